@@ -1,7 +1,8 @@
 use core::fmt;
+use core::mem::MaybeUninit;
 use std::io;
 
-use zeroize::Zeroize;
+use zeroize::optimization_barrier;
 
 /// Secret bytes of any length in memory that is wiped when it grows, shrinks or is dropped.
 ///
@@ -80,7 +81,7 @@ impl SecretBytes {
     /// Makes the length `len`: adds zeros, or wipes what is cut off.
     pub fn resize(&mut self, len: usize) {
         if let Some(tail) = self.0.get_mut(len..) {
-            tail.zeroize();
+            wipe(tail);
             self.0.truncate(len);
         } else {
             self.reserve(len - self.0.len());
@@ -123,9 +124,15 @@ impl SecretBytes {
         let wanted = self.0.len().saturating_add(more);
         let mut larger = Vec::with_capacity(wanted.max(self.0.capacity().saturating_mul(2)));
         larger.extend_from_slice(&self.0);
-        self.0.zeroize();
-        self.0 = larger;
+        *self = Self(larger);
     }
+}
+
+/// Overwrites `bytes` with zeros, which the compiler may not leave out. `Zeroize` stores them one by one, and takes half
+/// as long as sealing them.
+pub(super) fn wipe(bytes: &mut [u8]) {
+    bytes.fill(0);
+    optimization_barrier(bytes);
 }
 
 impl From<&[u8]> for SecretBytes {
@@ -136,7 +143,11 @@ impl From<&[u8]> for SecretBytes {
 
 impl Drop for SecretBytes {
     fn drop(&mut self) {
-        self.0.zeroize();
+        // Like `wipe`, and beyond the length too.
+        self.0.clear();
+        let all = self.0.spare_capacity_mut();
+        all.fill(MaybeUninit::new(0));
+        optimization_barrier(all);
     }
 }
 
