@@ -6,6 +6,8 @@ use std::io::{self, BufRead, BufReader};
 use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 
+use rustix::fs::{AtFlags, StatxFlags, statx};
+
 const LIST: &str = "/proc/thread-self/mountinfo";
 
 /// All mounts that the process sees, at one moment. With many of them the list is long: it is read once
@@ -105,6 +107,12 @@ fn list(text: &str) -> Vec<String> {
 
 /// The number of the mount that an open file or folder is on.
 pub(super) fn id(file: &OwnedFd) -> io::Result<u64> {
+    // From Linux 5.8 on. Before 5.14, only root reads the `fdinfo` of a process that forbids core dumps.
+    if let Ok(found) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)
+        && found.stx_mask & StatxFlags::MNT_ID.bits() != 0
+    {
+        return Ok(found.stx_mnt_id);
+    }
     let text = fs::read_to_string(format!("/proc/thread-self/fdinfo/{}", file.as_raw_fd()))?;
     let id = text.lines().find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
     id.ok_or_else(|| io::ErrorKind::InvalidData.into())
