@@ -134,6 +134,9 @@ pub enum Error {
     },
     /// The folder is not on a memory-backed file system, and secrets are to stand in it.
     NotInMemory(PathBuf),
+    /// Keys lie in memory that lacks a protection, although all were
+    /// [required](crate::secret::require_protection). Says which ones the system refuses, and why.
+    Unprotected(String),
     /// An earlier write failed; what is on disk is unknown until it is opened anew.
     Poisoned,
     /// The keys were changed, but an open store could not record it. Until its next change, or another
@@ -260,8 +263,8 @@ pub enum Misuse {
         /// The version that both carry.
         version: u64,
     },
-    /// Another process opened the handle, and this one was forked from it: both would write the same
-    /// files. Open them again in the process that is to write, once the other has closed them.
+    /// Another process opened the handle or made the key, and this one was forked from it: it has none of
+    /// its parent's keys, and both would write the same files.
     Forked,
     /// The key file holds as many DEKs as it can, and what was asked for cannot wait.
     FullOfDeks {
@@ -351,6 +354,7 @@ impl Error {
             Self::Missing(_) | Self::NotAssigned { .. } => ErrorKind::Missing,
             Self::Busy(_) => ErrorKind::Busy,
             Self::Poisoned => ErrorKind::Poisoned,
+            Self::Unprotected(_) => ErrorKind::Io,
             Self::Unrecorded { source, .. } => source.kind(),
             Self::Unanchored(_)
             | Self::Io { .. }

@@ -39,6 +39,7 @@ pub fn secretbox_open(
     tag: &[u8; 16],
     data: &mut [u8],
 ) -> Result<()> {
+    key.check()?;
     secretbox::open(key.expose(), nonce, tag, data)
 }
 

@@ -20,7 +20,7 @@ use crate::key::{
     Card, Event, Holder, Identity, Lock, LockRecord, MAX_VERSION, Mode, Reason, Reconciled, Rekey,
     RotateDek, SlotChange, SlotId, SlotIds, Wanted, valid_name,
 };
-use crate::secret::SecretBytes;
+use crate::secret::GuardedBytes;
 
 mod anchor;
 mod contents;
@@ -112,7 +112,7 @@ impl<P: AsRef<Path>> From<P> for Location {
 /// once. The lock on the key file is released when the last of them, and of the sealers made from
 /// them, is dropped.
 ///
-/// In a process that is forked later every call that would write is [`Misuse::Forked`]: open the key
+/// In a process that is forked later every call that would write, seal or open is [`Misuse::Forked`]: open the key
 /// file after the fork. Two processes that have the same number in different namespaces are not told
 /// apart.
 ///
@@ -305,7 +305,7 @@ impl Keyring {
     }
 
     fn put_attachment(&self, name: &str, bytes: &[u8], secret: bool) -> Result<()> {
-        let (key, value) = (name.to_owned(), Arc::new(SecretBytes::from(bytes)));
+        let (key, value) = (name.to_owned(), Arc::new(GuardedBytes::from(bytes)));
         self.shared
             .drive(|set| {
                 let others = set.attachments.iter().filter(|(other, _)| *other != name);
@@ -357,7 +357,7 @@ impl Keyring {
 
     /// An attachment's bytes.
     #[must_use]
-    pub fn attachment(&self, name: &str) -> Option<Arc<SecretBytes>> {
+    pub fn attachment(&self, name: &str) -> Option<Arc<GuardedBytes>> {
         self.shared.writer().set.attachments.get(name).map(Arc::clone)
     }
 

@@ -11,7 +11,7 @@
 //! - [`seal`]: records, batches, streams, cells; their formats.
 //! - [`store`]: a durable sealed log on segment files, for any raft engine or none.
 //! - [`key`]: unlock key, lock record, ids, the rotation's words.
-//! - [`secret`]: memory that is wiped.
+//! - [`secret`]: memory that is locked, kept out of dumps and forks, and wiped.
 //! - [`grant`]: ids, references to secrets, and what a node is given.
 //! - [`audit`]: events for whoever accounts for secrets and keys.
 //! - [`fs`]: the seam for files, and a file system that fails on demand for tests.
@@ -29,12 +29,13 @@
 //!
 //! # Unsafe code
 //!
-//! Denied for the whole crate but for two modules of the kernels that seal and open, on x86-64:
+//! Denied for the whole crate but for these modules:
 //!
 //! | where | what | why |
 //! |---|---|---|
 //! | `crypto::kernel::memory` | loads and stores of vectors | their intrinsics take raw pointers |
 //! | `crypto::kernel::vector` | calls of functions that need processor features | they are unsafe to call where the features are missing |
+//! | `secret::memory` (Linux) | mappings for keys and payloads, and slots in them | the allocator cannot lock pages or keep them out of dumps |
 //! | `secret::spare`, `seal::buf_mut` (feature `bytes`) | memory that nobody wrote yet, for encoders | `bytes::BufMut` is unsafe to implement |
 
 /// Tests share helpers with those that use the crate from outside.

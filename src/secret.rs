@@ -1,19 +1,43 @@
-//! Memory that holds secrets: 32-byte keys and payloads of any length.
+//! Memory that holds secrets: 32-byte keys, payloads that are kept, and bytes of any length on their way.
 //!
-//! Both are filled in place and overwritten with zeros before their memory is released, also when
-//! filling fails half-way. Neither can be cloned, compared with `==` or serialized, and their
-//! `Debug` tells nothing.
+//! | | memory | wiped |
+//! |---|---|---|
+//! | [`SecretKey`], [`GuardedBytes`] | guarded: locked, not in core dumps, not in forked processes | on drop |
+//! | [`SecretBytes`] | ordinary | on drop, and when it grows or shrinks |
+//!
+//! All are filled in place, and wiped also if filling fails half-way. None can be cloned, compared with `==` or
+//! serialized, and their `Debug` shows no byte.
+//!
+//! Memory is guarded on Linux. [`protection`] reports what the system grants, and [`require_protection`] refuses to
+//! go without.
+//!
+//! # Forks
+//!
+//! A forked child has zeros where its parent has keys, and never uses them. Calls that seal, open, wrap or unlock with an
+//! inherited key fail with [`Misuse::Forked`](crate::Misuse::Forked). Any other use of it panics, such as encoding or
+//! comparing it. A daemon therefore forks first, and reads its keys afterwards.
 //!
 //! # Security
 //!
-//! Promised: every heap block that held the secret is overwritten before it is released. Not
-//! promised: registers, stack spills, swap, core dumps, hibernation.
+//! These are not guarded:
+//!
+//! - registers, which the kernel also copies to signal frames and core dumps;
+//! - the stack while a computation runs, which overwrites it when it returns;
+//! - [`SecretBytes`]: entries, assignments and encoded states on their way, and a store's metadata;
+//! - the caller's own buffers.
 
 mod bytes;
+mod guarded;
 mod key;
+#[cfg_attr(not(target_os = "linux"), path = "secret/unguarded.rs")]
+mod memory;
+mod report;
 #[cfg(feature = "bytes")]
 mod spare;
 
 pub use bytes::SecretBytes;
+pub use guarded::GuardedBytes;
 pub(crate) use key::KEY_LEN;
 pub use key::SecretKey;
+pub(crate) use report::check;
+pub use report::{MemoryGuard, ProtectionReport, protection, require_protection};

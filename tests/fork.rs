@@ -12,16 +12,19 @@ mod killed;
 #[path = "fork/writes.rs"]
 mod writes;
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::FromRawFd;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use nodeseal::seal::{Batch, Era, Log, LogId, RECORD_OVERHEAD};
-use nodeseal::{Identity, Keyring, Protector, UnlockKey};
+use nodeseal::grant::{Assignment, NodeId, Position, Scope};
+use nodeseal::key::NodeKey;
+use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
+use nodeseal::secret::SecretKey;
+use nodeseal::{Keyring, LockPolicy, Opened, Protector, UnlockKey};
+use writes::{child_leaves, me, refused};
 
-const ROUNDS: u64 = 32;
 const PLAIN: &[u8] = b"the same plaintext in both processes";
 const TERM: Era = Era::term(1);
 
@@ -50,7 +53,7 @@ fn in_both<T>(
     // and leaves without running anything of the test harness.
     match unsafe { libc::fork() } {
         0 => {
-            let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| child(prepared)));
+            let done = catch_unwind(AssertUnwindSafe(|| child(prepared)));
             let written = done.ok().flatten().is_some_and(|done| input.write_all(&done).is_ok());
             // SAFETY: ends the child at once.
             unsafe { libc::_exit(i32::from(!written)) }
@@ -70,45 +73,53 @@ fn in_both<T>(
     }
 }
 
-fn opens(log: &Log, round: u64, sealed: &[u8]) {
-    let mut record = sealed[..RECORD_OVERHEAD + PLAIN.len()].to_vec();
-    assert_eq!(log.open_in_place(LogId::new(round + 1, TERM), TERM, &mut record).unwrap(), PLAIN);
-}
-
+/// No nonce can come twice, and nothing is sealed under a key of zeros, which is what the child has.
 #[test]
-fn no_prefix_repeats_in_a_forked_child() {
+fn a_forked_child_has_no_keys() {
     let _alone = alone();
     let dir = tempfile::tempdir().unwrap();
-    let me = Identity::new("prod", "m1").unwrap();
-    let protector = Protector::unlock_key(&UnlockKey::generate().unwrap());
-    let keyring = Keyring::create(dir.path(), &me, protector, &[]).unwrap();
-    let log = keyring.keyspace("raft").unwrap().log();
-    let prefix = |sealed: &[u8]| sealed[9..25].to_vec();
-    let mut prefixes = BTreeSet::new();
-    for round in 0..ROUNDS {
-        let mut batch = log.batch(LogId::new(round, TERM));
-        for index in round + 1..round + 5 {
-            batch.push(LogId::new(index, TERM), |out| out.extend_from_slice(PLAIN)).unwrap();
-        }
-        let seal = |batch: Batch<'_>| Some(batch.seal().ok()?.bytes().to_vec());
-        let (parents, childs) = in_both(batch, seal, |batch| seal(batch).unwrap());
-        assert_eq!(parents.len(), childs.len());
-        for sealed in [&parents, &childs] {
-            opens(&log, round, sealed);
-            assert!(prefixes.insert(prefix(sealed)), "a prefix repeats in round {round}");
-        }
-
-        let record = [&[0; RECORD_OVERHEAD], PLAIN].concat();
-        let seal = |mut record: Vec<u8>| {
-            let mut records = [(LogId::new(round + 1, TERM), &mut record[..])];
-            log.seal_batch(LogId::new(round, TERM), &mut records).ok()?.durable();
-            Some(record)
-        };
-        let (parents, childs) = in_both(record, seal, |record| seal(record).unwrap());
-        for sealed in [&parents, &childs] {
-            opens(&log, round, sealed);
-            assert!(prefixes.insert(prefix(sealed)), "a prefix repeats in round {round}");
-        }
-    }
-    assert_eq!(prefixes.len() as u64, 4 * ROUNDS);
+    let unlock = UnlockKey::generate().unwrap();
+    let keyring = Keyring::create(dir.path(), &me(), Protector::unlock_key(&unlock), &[]).unwrap();
+    let keyspace = keyring.keyspace("raft").unwrap();
+    let (log, cells, streams) = (keyspace.log(), keyspace.cells(), keyspace.streams());
+    let id = LogId::new(1, TERM);
+    let mut record = [&[0; RECORD_OVERHEAD], PLAIN].concat();
+    log.seal_in_place(id, TERM, &mut record).unwrap().durable();
+    let cell = cells.seal("t", b"x", PLAIN).unwrap();
+    let mut batch = log.batch(LogId::START);
+    batch.push(id, |out| out.extend_from_slice(PLAIN)).unwrap();
+    let key = SecretKey::init(|key| key.fill(7));
+    let card = NodeKey::generate().unwrap();
+    let inbox = card.inbox(&me()).unwrap();
+    let outbox = card.card().outbox(&me(), inbox.session()).unwrap();
+    let to = NodeId::new("m1").unwrap();
+    let assignment = Assignment::new(to, Scope::Complete, Position::default(), Vec::new());
+    child_leaves(dir.path(), (batch, inbox, outbox), |(batch, mut inbox, mut outbox)| {
+        let mut other = [&[0; RECORD_OVERHEAD], PLAIN].concat();
+        refused("seal", log.seal_in_place(id, TERM, &mut other));
+        refused("seal a batch", batch.seal());
+        refused("open", log.open_in_place(id, TERM, &mut record.clone()));
+        refused("seal a cell", cells.seal("t", b"x", PLAIN));
+        refused("open a cell", cells.open("t", b"x", cell.bytes()));
+        let stream = streams.create("s", std::io::Cursor::new(Vec::new())).unwrap();
+        refused("finish a stream", stream.finish(id, b"").map(drop));
+        refused("seal an assignment", outbox.seal(&assignment));
+        refused("open an assignment", inbox.open(&[0; 2000]));
+        refused(
+            "unlock",
+            Keyring::open_read_only(dir.path(), &me(), LockPolicy::Locked).and_then(|opened| {
+                match opened {
+                    Opened::Locked(locked) => Ok(locked.unlock(&unlock)?),
+                    Opened::Unlocked(keyring) => Ok(keyring),
+                }
+            }),
+        );
+        assert!(catch_unwind(AssertUnwindSafe(|| key.expose().to_vec())).is_err());
+        // Keys of its own are as good as any.
+        let mut keys: Vec<_> = (0..600).map(|_| SecretKey::init(|key| key.fill(8))).collect();
+        drop(keys.split_off(300));
+        assert!(keys.iter().all(|key| key.expose() == &[8; 32]));
+    });
+    assert_eq!(key.expose(), &[7; 32]);
+    assert_eq!(log.open_in_place(id, TERM, &mut record).unwrap(), PLAIN);
 }

@@ -179,8 +179,8 @@ impl FileSink {
         anchor: Option<&Anchor>,
     ) -> Result<Option<u64>> {
         let (fs, path) = (&RealFs, path.as_ref());
-        let marked = End::read(fs, path, &key.for_end())?;
-        let found = read::check(fs, path, &key.for_lines(), &marked, anchor)?;
+        let marked = End::read(fs, path, &key.for_end()?)?;
+        let found = read::check(fs, path, &key.for_lines()?, &marked, anchor)?;
         if let Some(anchor) = anchor {
             earlier::check(fs, path, &found, anchor.file, Some(anchor))?;
         }
@@ -194,8 +194,8 @@ impl FileSink {
         anchor: Option<&Anchor>,
     ) -> Result<Verified> {
         // First the mark: what is written meanwhile is behind it.
-        let marked = End::read(fs, path, &key.for_end())?;
-        let found = read::check(fs, path, &key.for_lines(), &marked, anchor)?;
+        let marked = End::read(fs, path, &key.for_end()?)?;
+        let found = read::check(fs, path, &key.for_lines()?, &marked, anchor)?;
         let earlier = earlier::check(fs, path, &found, 1, anchor)?;
         let lines = (found.tail.at.lines + 1).saturating_sub(earlier.first);
         Ok(Verified { lines, unfinished: found.unfinished, deleted: earlier.deleted })
@@ -213,17 +213,17 @@ impl FileSink {
         }
         // Before the file: one without an end mark was tampered with. One that a crash left alone says
         // that nothing was written.
-        match End::read(&*fs, &path, &key.for_end()) {
+        match End::read(&*fs, &path, &key.for_end()?) {
             Ok(marked) if marked.lines > 0 => return Err(Error::Exists(end::path(&path))),
             Err(error @ Error::Io { .. }) => return Err(error),
             _ => {}
         }
-        let end = End::create(&*fs, &path, key.for_end(), &Anchor::START)?;
+        let end = End::create(&*fs, &path, key.for_end()?, &Anchor::START)?;
         let file = fs.create_new(&path).map_err(|e| Error::io("create", &path, e))?;
         file.sync().map_err(|e| Error::io("sync", &path, e))?;
         let dir = fs::folder(&path);
         fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
-        Ok(Self::new(fs, path, lock, key, file, end, Tail::start()))
+        Self::new(fs, path, lock, key, file, end, Tail::start())
     }
 
     pub(crate) fn open_on(
@@ -233,8 +233,8 @@ impl FileSink {
         anchor: Option<&Anchor>,
     ) -> Result<Self> {
         let lock = lock(&*fs, &path)?;
-        let marked = End::read(&*fs, &path, &key.for_end())?;
-        let found = read::check(&*fs, &path, &key.for_lines(), &marked, anchor)?;
+        let marked = End::read(&*fs, &path, &key.for_end()?)?;
+        let found = read::check(&*fs, &path, &key.for_lines()?, &marked, anchor)?;
         if let Some(anchor) = anchor {
             earlier::check(&*fs, &path, &found, anchor.file, Some(anchor))?;
         }
@@ -253,8 +253,8 @@ impl FileSink {
             file.write_all_at(&found.behind, from).map_err(|e| Error::io("write", &path, e))?;
             file.sync().map_err(|e| Error::io("sync", &path, e))?;
         }
-        let end = End::create(&*fs, &path, key.for_end(), &tail.at)?;
-        Ok(Self::new(fs, path, lock, key, file, end, tail))
+        let end = End::create(&*fs, &path, key.for_end()?, &tail.at)?;
+        Self::new(fs, path, lock, key, file, end, tail)
     }
 
     fn new(
@@ -265,10 +265,10 @@ impl FileSink {
         file: Box<dyn File>,
         end: End,
         tail: Tail,
-    ) -> Self {
-        let inner = Mutex::new(Inner { file, key: key.for_lines(), end, tail, poisoned: false });
+    ) -> Result<Self> {
+        let inner = Mutex::new(Inner { file, key: key.for_lines()?, end, tail, poisoned: false });
         let process = Process::current();
-        Self { fs, path, size: rotate::SIZE, age: None, inner, process, _lock: lock }
+        Ok(Self { fs, path, size: rotate::SIZE, age: None, inner, process, _lock: lock })
     }
 
     /// The path of the end mark.

@@ -52,12 +52,14 @@ impl AuditKey {
         self.0.expose()
     }
 
-    pub(super) fn for_lines(&self) -> SecretKey {
-        hkdf::derive(self.0.expose(), "nodeseal/v1/audit-line", &[])
+    pub(super) fn for_lines(&self) -> Result<SecretKey> {
+        self.0.check()?;
+        Ok(hkdf::derive(self.0.expose(), "nodeseal/v1/audit-line", &[]))
     }
 
-    pub(super) fn for_end(&self) -> SecretKey {
-        hkdf::derive(self.0.expose(), "nodeseal/v1/audit-end", &[])
+    pub(super) fn for_end(&self) -> Result<SecretKey> {
+        self.0.check()?;
+        Ok(hkdf::derive(self.0.expose(), "nodeseal/v1/audit-end", &[]))
     }
 }
 

@@ -73,6 +73,11 @@ impl Sender {
         Ok((share, Self(Context::new(&shared, psk, info))))
     }
 
+    /// Fails in a forked process, which does not have the key.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.0.key.check()
+    }
+
     /// Seals `message` but for its last 16 bytes in place, and puts the tag there.
     ///
     /// # Errors

@@ -30,7 +30,7 @@ pub(crate) struct Subkey(Zeroizing<[u8; KEY_LEN]>);
 impl Subkey {
     /// Fills it with `HSalsa20(key, prefix)`.
     pub(crate) fn set(&mut self, key: &[u8; KEY_LEN], prefix: &[u8; PREFIX_LEN]) {
-        Kernel::current().derive(key, prefix, &mut self.0);
+        derive(key, prefix, &mut self.0);
     }
 
     /// Runs `call` with `HSalsa20(key, prefix)`, which is wiped before this returns.
@@ -73,6 +73,11 @@ impl Subkey {
     pub(crate) fn open_many(&self, messages: &mut [Message<'_>]) {
         Kernel::current().open_many(&self.0, messages);
     }
+}
+
+/// Fills `out` with `HSalsa20(key, prefix)`.
+pub(crate) fn derive(key: &[u8; KEY_LEN], prefix: &[u8; PREFIX_LEN], out: &mut [u8; KEY_LEN]) {
+    Kernel::current().derive(key, prefix, out);
 }
 
 /// Encrypts `data` and gives its tag.

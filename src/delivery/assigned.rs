@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::grant::{
     Assignment, Change, Grant, NodeId, Position, Progress, Scope, SecretId, TaskId,
 };
-use crate::secret::SecretBytes;
+use crate::secret::GuardedBytes;
 
 /// What a node was assigned: the payloads, and which task was granted which. In memory only.
 ///
@@ -17,7 +17,7 @@ pub struct Assigned {
     seen: Option<Position>,
     /// Whether it is here.
     holds: bool,
-    payloads: BTreeMap<(SecretId, u64), Arc<SecretBytes>>,
+    payloads: BTreeMap<(SecretId, u64), Arc<GuardedBytes>>,
     tasks: BTreeMap<TaskId, Vec<Grant>>,
 }
 
@@ -161,7 +161,7 @@ impl Assigned {
         for change in changes {
             match change {
                 Change::Secret { secret, version, payload } => {
-                    self.payloads.insert((secret, version), Arc::new(payload));
+                    self.payloads.insert((secret, version), Arc::new(payload.into()));
                 }
                 Change::Task { task, grants } => {
                     changed.tasks.push(task.clone());
@@ -221,7 +221,7 @@ pub struct TaskSecrets<'a> {
     node: &'a NodeId,
     task: &'a TaskId,
     grants: &'a [Grant],
-    payloads: &'a BTreeMap<(SecretId, u64), Arc<SecretBytes>>,
+    payloads: &'a BTreeMap<(SecretId, u64), Arc<GuardedBytes>>,
 }
 
 impl<'a> TaskSecrets<'a> {
@@ -249,7 +249,7 @@ impl<'a> TaskSecrets<'a> {
     ///
     /// [`Error::NotGranted`] if it was not, whether it is there or not; [`Error::NotAssigned`] if the
     /// node was not given it.
-    pub fn get(&self, secret: &SecretId, version: u64) -> Result<&'a SecretBytes> {
+    pub fn get(&self, secret: &SecretId, version: u64) -> Result<&'a GuardedBytes> {
         let granted =
             self.grants.iter().any(|grant| grant.secret == *secret && grant.version == version);
         let (task, name) = (self.task.to_string(), secret.to_string());
@@ -257,7 +257,9 @@ impl<'a> TaskSecrets<'a> {
             return Err(Error::NotGranted { task, secret: name });
         }
         let payload = self.payloads.get(&(secret.clone(), version));
-        payload.map(|payload| &**payload).ok_or(Error::NotAssigned { task, secret: name })
+        let payload = payload.ok_or(Error::NotAssigned { task, secret: name })?;
+        payload.check()?;
+        Ok(payload)
     }
 }
 

@@ -73,6 +73,7 @@ impl fmt::Display for Error {
                 )
             }
             Self::NotInMemory(path) => write!(f, "{} is not memory-backed", path.display()),
+            Self::Unprotected(report) => write!(f, "keys are not fully protected: {report}"),
             Self::Poisoned => f.write_str("an earlier write failed: open anew before going on"),
             Self::Unrecorded { store, source } => write!(
                 f,
@@ -152,9 +153,9 @@ impl fmt::Display for Misuse {
             Self::ConflictingLockRecord { version } => {
                 write!(f, "another unlock key under the same version {version}")
             }
-            Self::Forked => f.write_str(
-                "opened before this process was forked: only the process that opened it may write",
-            ),
+            Self::Forked => {
+                f.write_str("opened before this process was forked: open it again in this process")
+            }
             Self::FullOfDeks { limit } => write!(
                 f,
                 "the key file holds {limit} DEKs, as many as it can: run Store::rotation, or re-seal \

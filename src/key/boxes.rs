@@ -36,6 +36,7 @@ pub struct Outbox {
 
 impl Outbox {
     pub(super) fn new(card: &Card, node: &Identity, session: [u8; 16]) -> Result<Self> {
+        card.auth.check()?;
         let psk = psk(&card.auth);
         let psk = Psk { key: &psk, id: PSK_ID };
         let (share, sender) = Sender::new(&card.recipient, psk, &info(node, &session))?;
@@ -57,6 +58,7 @@ impl Outbox {
         if assignment.node != self.node {
             return Err(Misuse::State("an assignment of another node").into());
         }
+        self.sender.check()?;
         let share = self.share.as_ref().map_or(&[][..], |share| &share[..]);
         let (plain, head) = (assignment.encode(), 8 + share.len());
         let mut message = SecretBytes::with_capacity(head + plain.len() + TAG_LEN);
@@ -114,6 +116,7 @@ impl Inbox {
     /// altered, or sealed for another session, node or cluster; [`Error::Damaged`] or
     /// [`Error::Unsupported`] if it is not one of this version.
     pub fn open(&mut self, sealed: &[u8]) -> Result<Assignment> {
+        self.key.check()?;
         let (number, rest) = sealed.split_first_chunk().ok_or_else(short)?;
         let found = u64::from_le_bytes(*number);
         if found != self.next {

@@ -83,6 +83,7 @@ impl NodeKey {
     ///
     /// [`Error::Random`] if the system's generator fails.
     pub fn inbox(&self, me: &Identity) -> Result<Inbox> {
+        self.0.check()?;
         Ok(Inbox::new(self.0.duplicate(), me, random::array()?))
     }
 }

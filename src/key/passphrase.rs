@@ -2,13 +2,13 @@ use core::fmt;
 
 use crate::crypto::argon2id::{self, Costs};
 use crate::error::{Misuse, Result};
-use crate::secret::{SecretBytes, SecretKey};
+use crate::secret::{GuardedBytes, SecretBytes, SecretKey};
 
 /// A person's passphrase, as an additional way into a key file.
 ///
 /// Its bytes are used as they are: 1 to 1024 of them, no normalisation. A new slot takes only one of at
 /// least 8 characters.
-pub struct Passphrase(SecretBytes);
+pub struct Passphrase(GuardedBytes);
 
 impl Passphrase {
     /// Takes the passphrase over.
@@ -18,7 +18,7 @@ impl Passphrase {
     /// [`Misuse::OutOfBounds`] for one that is empty or longer than 1024 bytes.
     pub fn new(bytes: SecretBytes) -> Result<Self> {
         if (1..=1024).contains(&bytes.len()) {
-            Ok(Self(bytes))
+            Ok(Self(bytes.into()))
         } else {
             Err(Misuse::OutOfBounds("passphrase length").into())
         }
@@ -27,6 +27,7 @@ impl Passphrase {
     /// Refuses a passphrase, or costs, that are too weak for a new slot.
     pub(crate) fn check_new(&self, costs: Costs) -> Result<()> {
         const LEAST: usize = 8;
+        self.0.check()?;
         let bytes = self.0.expose();
         // What is no text counts by its bytes.
         let len = core::str::from_utf8(bytes).map_or(bytes.len(), |text| text.chars().count());
@@ -42,6 +43,7 @@ impl Passphrase {
 
     /// Argon2id of the passphrase: what takes the place of an unlock key.
     pub(crate) fn stretch(&self, salt: &[u8; 16], costs: Costs) -> Result<SecretKey> {
+        self.0.check()?;
         argon2id::derive(self.0.expose(), salt, costs)
     }
 }

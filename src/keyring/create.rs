@@ -12,7 +12,7 @@ use crate::fs;
 use crate::key::{
     Card, Dek, Identity, Lifecycle, Lock, LockRecord, MAX_VERSION, Mode, Offer, UnlockKey,
 };
-use crate::secret::SecretBytes;
+use crate::secret::{self, GuardedBytes};
 
 /// What a new key file is locked with.
 pub struct Protector {
@@ -106,6 +106,7 @@ impl Keyring {
         let set =
             KeySet { lifecycle, deks, slots, attachments, keyspaces, kept: Vec::new(), proven };
 
+        secret::check()?;
         location
             .fs
             .create_dir_all(&location.dir)
@@ -129,13 +130,13 @@ impl Keyring {
     }
 }
 
-fn collect(attachments: &[(&str, &[u8])]) -> Result<BTreeMap<String, Arc<SecretBytes>>> {
+fn collect(attachments: &[(&str, &[u8])]) -> Result<BTreeMap<String, Arc<GuardedBytes>>> {
     let mut collected = BTreeMap::new();
     let mut total = 0;
     for (name, bytes) in attachments {
         check_attachment(name, bytes, total)?;
         total += bytes.len();
-        let value = Arc::new(SecretBytes::from(*bytes));
+        let value = Arc::new(GuardedBytes::from(*bytes));
         if collected.insert((*name).to_owned(), value).is_some() {
             return Err(Misuse::State("two attachments of one name").into());
         }

@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError};
 
 use super::striped::{Striped, stripe};
-use crate::crypto::secretbox::Subkey;
 use crate::key::{Dek, DekId};
-use crate::secret::SecretKey;
+use crate::secret::{KEY_LEN, SecretKey};
 
 /// Uses of a DEK that a thread takes at once, to count them apart from the others.
 const LEASE: u64 = 1 << 10;
@@ -42,7 +41,7 @@ struct Thread {
 #[derive(Default)]
 struct Last {
     of: Option<[u8; 32]>,
-    key: Subkey,
+    key: Option<SecretKey>,
 }
 
 /// Keys, by keyspace and format.
@@ -88,25 +87,25 @@ impl LiveDek {
     pub(crate) fn with_last<T>(
         &self,
         of: [u8; 32],
-        derive: impl FnOnce(&mut Subkey),
-        call: impl FnOnce(&Subkey) -> T,
+        derive: impl FnOnce(&mut [u8; KEY_LEN]),
+        call: impl FnOnce(&[u8; KEY_LEN]) -> T,
     ) -> T {
         let mut last = match self.threads.mine().last.try_lock() {
             Ok(last) => last,
             Err(TryLockError::Poisoned(last)) => last.into_inner(),
             // Nobody waits for another thread's message.
             Err(TryLockError::WouldBlock) => {
-                let mut key = Subkey::default();
-                derive(&mut key);
-                return call(&key);
+                return call(SecretKey::init(derive).expose());
             }
         };
-        if last.of != Some(of) {
-            last.of = None;
-            derive(&mut last.key);
-            last.of = Some(of);
+        let Last { of: known, key } = &mut *last;
+        let key = key.get_or_insert_with(|| SecretKey::init(|_| ()));
+        if *known != Some(of) {
+            *known = None;
+            derive(key.expose_mut());
+            *known = Some(of);
         }
-        call(&last.key)
+        call(key.expose())
     }
 
     /// Returns how often it has sealed, or may have.

@@ -14,7 +14,7 @@ use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Unreplaced};
 use crate::grant::Time;
 use crate::key::{Costs, Credential, Identity, Secret, SlotId};
-use crate::secret::{SecretBytes, SecretKey};
+use crate::secret::{self, SecretBytes, SecretKey};
 
 /// Whether a key file that is not locked will do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -272,6 +272,7 @@ impl LockedFile {
         with: Option<(SlotId, With<'_>)>,
     ) -> Result<Keyring, (Error, Box<Self>)> {
         match self.file.set(file_key).and_then(|set| {
+            secret::check()?;
             let (set, epoch) = self.enroll_again(set, with)?;
             Ok((live(&set, epoch)?, set))
         }) {

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::key::{
     Card, Dek, DekFacts, DekId, Lifecycle, MAX_DEKS, Mode, Reasons, SlotId, valid_name,
 };
-use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
+use crate::secret::{GuardedBytes, KEY_LEN, SecretBytes, SecretKey};
 
 const VERSION: u8 = 1;
 /// Active DEK: `key 32 · made-at 8 · exposed 1 · uses 8`.
@@ -52,11 +52,11 @@ pub(super) struct KeySet {
     pub(super) lifecycle: Lifecycle,
     pub(super) deks: Vec<StoredDek>,
     pub(super) slots: Vec<Arc<Slot>>,
-    pub(super) attachments: BTreeMap<String, Arc<SecretBytes>>,
+    pub(super) attachments: BTreeMap<String, Arc<GuardedBytes>>,
     /// The register of keyspaces, by their names.
     pub(super) keyspaces: BTreeMap<String, Registered>,
     /// Optional fields of a later version.
-    pub(super) kept: Vec<(u8, Arc<SecretBytes>)>,
+    pub(super) kept: Vec<(u8, Arc<GuardedBytes>)>,
     /// The slots that this process has opened, or made with what opens them. Not stored.
     pub(super) proven: BTreeSet<SlotId>,
 }
@@ -194,11 +194,11 @@ struct Parts {
     rotation: Option<Rotation>,
     cards: Vec<(bool, Card)>,
     exposure: BTreeMap<String, bool>,
-    attachments: BTreeMap<String, Arc<SecretBytes>>,
+    attachments: BTreeMap<String, Arc<GuardedBytes>>,
     /// Length of all attachments, in bytes.
     attached: usize,
     keyspaces: BTreeMap<String, Registered>,
-    kept: Vec<(u8, Arc<SecretBytes>)>,
+    kept: Vec<(u8, Arc<GuardedBytes>)>,
 }
 
 impl Parts {

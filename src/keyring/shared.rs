@@ -169,6 +169,7 @@ impl Shared {
             self.intact()?;
             let dek = {
                 let live = self.live();
+                live.active.secret().check()?;
                 if live.active.count(uses) {
                     return Ok(Pin::new(Arc::clone(&live.active)));
                 }
@@ -186,7 +187,9 @@ impl Shared {
     /// A DEK to open with.
     pub(crate) fn find(&self, id: DekId) -> Result<DekHandle> {
         let live = self.live();
-        live.find(id).map(Arc::clone).ok_or_else(|| id.unknown())
+        let dek = live.find(id).ok_or_else(|| id.unknown())?;
+        dek.secret().check()?;
+        Ok(Arc::clone(dek))
     }
 
     /// Reports whether a DEK was exposed. Once it is, it stays so, and so is every other DEK that there

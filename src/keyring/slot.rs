@@ -99,6 +99,7 @@ pub(super) enum With<'a> {
 
 impl Slot {
     pub(super) fn for_card(kind: Kind, card: Card) -> Result<Self> {
+        card.auth.check()?;
         Ok(Self { head: Head { kind, id: random::array()?, blob: Vec::new() }, card })
     }
 
@@ -182,6 +183,7 @@ impl WrappedSlot {
     }
 
     fn open(&self, identity: &Identity, secret: &SecretKey) -> Result<Option<SecretKey>> {
+        secret.check()?;
         let context = Context::new(identity, &self.head);
         let auth = auth(secret, &context.of_card());
         if !self.confirms(identity, &auth) {

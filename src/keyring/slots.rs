@@ -47,6 +47,7 @@ impl Keyring {
     /// [`Misuse::State`] if the file is not locked; [`Misuse::TooLarge`] if it has such a key already, or as
     /// [`Keyring::rotate_dek`].
     pub fn add_recovery(&self, card: &RecoveryCard) -> Result<()> {
+        card.card().auth.check()?;
         let kind = Kind::Recovery { of_cluster: false };
         self.add_slot(Slot::for_card(kind, card.card().duplicate())?, false)
     }

@@ -9,7 +9,7 @@ use crate::crypto::{random, xchacha};
 use crate::fs::SimFs;
 use crate::key::{Costs, Passphrase, UnlockKey};
 use crate::seal::{Era, InFlight, Log, LogId, RECORD_OVERHEAD};
-use crate::secret::SecretKey;
+use crate::secret::{SecretBytes, SecretKey};
 
 mod anchors;
 mod crash;

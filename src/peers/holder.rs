@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::grant::{NodeId, Time};
 use crate::key::{Protection, psk};
 use crate::keyring::{PEER_SHARES, are_same};
-use crate::secret::SecretBytes;
+use crate::secret::{GuardedBytes, SecretBytes};
 
 /// A node, as the manager that it asks knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +107,7 @@ impl Holder {
     fn change<T>(&self, change: impl Fn(&mut Held) -> Answered<T>) -> Result<Answered<T>> {
         loop {
             let before = self.keyring.attachment(PEER_SHARES);
+            before.as_deref().map(GuardedBytes::check).transpose()?;
             let held = before.as_ref().map(|bytes| Held::decode(bytes.expose()));
             let mut held = held.transpose()?.unwrap_or_default();
             let done = match change(&mut held) {
@@ -114,7 +115,7 @@ impl Holder {
                 refused => return Ok(refused),
             };
             let after = (!held.is_empty()).then(|| held.encode());
-            let (before, after) = (before.as_deref().map(SecretBytes::expose), after.as_ref());
+            let (before, after) = (before.as_deref().map(GuardedBytes::expose), after.as_ref());
             let after = after.map(SecretBytes::expose);
             if are_same(before, after) {
                 return Ok(Ok(done));

@@ -5,10 +5,11 @@ use super::log_id::{Era, LogId};
 use super::record::{self, Eras, Sealer};
 use super::{InFlight, RECORD, key, named};
 use crate::crypto::random;
-use crate::crypto::secretbox::Subkey;
+use crate::crypto::secretbox;
 use crate::error::{Error, Result};
 use crate::key::DekId;
 use crate::keyring::{Keyspace, LiveDek};
+use crate::secret::KEY_LEN;
 
 /// Seals and opens the records of a keyspace's log.
 ///
@@ -111,13 +112,14 @@ impl Log {
     }
 
     /// Runs `call` with the log's key between two eras, which is kept for the next record.
-    fn with_key<T>(&self, dek: &LiveDek, eras: Eras, call: impl FnOnce(&Subkey) -> T) -> T {
+    fn with_key<T>(&self, dek: &LiveDek, eras: Eras, call: impl FnOnce(&[u8; KEY_LEN]) -> T) -> T {
         let bytes = record::era_bytes(eras);
         let mut of = [0; 32];
         of[..16].copy_from_slice(self.keyspace.id_bytes());
         of[16..].copy_from_slice(&bytes);
-        let derive =
-            |subkey: &mut Subkey| subkey.set(key(&self.keyspace, dek, RECORD).expose(), &bytes);
+        let derive = |out: &mut [u8; KEY_LEN]| {
+            secretbox::derive(key(&self.keyspace, dek, RECORD).expose(), &bytes, out);
+        };
         dek.with_last(of, derive, call)
     }
 

@@ -19,7 +19,7 @@ use crate::crypto::TAG_LEN;
 use crate::crypto::secretbox::{self, Message, NONCE_LEN, PREFIX_LEN, SUFFIX_LEN, Subkey};
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
-use crate::secret::SecretKey;
+use crate::secret::{KEY_LEN, SecretKey};
 
 /// How much longer a record is than its plaintext, in bytes.
 pub const RECORD_OVERHEAD: usize = NAME_LEN + PREFIX_LEN + TAG_LEN;
@@ -84,9 +84,9 @@ fn put_head<'r>(head: &Head, record: &'r mut [u8]) -> Result<&'r mut [u8]> {
 
 /// Seals `record`, whose plaintext stands after [`RECORD_OVERHEAD`] bytes of room. `key` is the log's between
 /// the eras of this record and of the one before.
-pub(super) fn seal(key: &Subkey, head: &Head, id: LogId, record: &mut [u8]) -> Result<()> {
+pub(super) fn seal(key: &[u8; KEY_LEN], head: &Head, id: LogId, record: &mut [u8]) -> Result<()> {
     let (tag, body) = put_head(head, record)?.split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
-    *tag = secretbox::seal(key.as_key(), &nonce(head, id), body);
+    *tag = secretbox::seal(key, &nonce(head, id), body);
     Ok(())
 }
 
@@ -161,10 +161,14 @@ pub(super) fn check(record: &mut [u8]) -> Result<(&mut [u8; RECORD_OVERHEAD], &m
 
 /// Opens `record` in place and gives its plaintext; one that does not authenticate stays as it is. `key` is as
 /// for [`seal`].
-pub(super) fn open<'a>(key: &Subkey, id: LogId, record: &'a mut [u8]) -> Result<&'a mut [u8]> {
+pub(super) fn open<'a>(
+    key: &[u8; KEY_LEN],
+    id: LogId,
+    record: &'a mut [u8],
+) -> Result<&'a mut [u8]> {
     let (head, sealed) = parts(record)?;
     let (tag, body) = sealed.split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
-    secretbox::open(key.as_key(), &nonce(head, id), tag, body)?;
+    secretbox::open(key, &nonce(head, id), tag, body)?;
     Ok(body)
 }
 

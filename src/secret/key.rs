@@ -3,10 +3,14 @@ use core::fmt;
 use secrecy::{ExposeSecret, ExposeSecretMut, SecretBox};
 use subtle::ConstantTimeEq;
 
+use super::memory::Slot;
+use super::report::{KEYS_AT_RISK, ORDINARY};
+use crate::error::{Misuse, Result};
+
 /// Length of every symmetric key, in bytes.
 pub(crate) const KEY_LEN: usize = 32;
 
-/// A 32-byte key in memory of its own, wiped on drop.
+/// A 32-byte key in [guarded memory](super), wiped on drop.
 ///
 /// Moving one moves a pointer; the bytes stay where they were filled in.
 ///
@@ -31,13 +35,20 @@ pub(crate) const KEY_LEN: usize = 32;
 /// # let key = SecretKey::init(|bytes| bytes.fill(7));
 /// let copy = key.clone();
 /// ```
-pub struct SecretKey(SecretBox<[u8; KEY_LEN]>);
+pub struct SecretKey(Memory);
+
+enum Memory {
+    Guarded(Slot),
+    Ordinary(SecretBox<[u8; KEY_LEN]>),
+}
 
 impl SecretKey {
-    /// A key whose zeroed memory `fill` fills in place.
+    /// Makes a key whose zeroed memory `fill` fills in place.
     #[must_use]
     pub fn init(fill: impl FnOnce(&mut [u8; KEY_LEN])) -> Self {
-        Self(SecretBox::init_with_mut(fill))
+        let mut key = Self(Slot::take().map_or_else(Memory::ordinary, Memory::Guarded));
+        fill(key.expose_mut());
+        key
     }
 
     /// As [`SecretKey::init`], with a `fill` that may fail; what it had filled in is wiped then.
@@ -47,18 +58,46 @@ impl SecretKey {
     /// The error of `fill`.
     pub fn try_init<E>(fill: impl FnOnce(&mut [u8; KEY_LEN]) -> Result<(), E>) -> Result<Self, E> {
         let mut key = Self::init(|_| ());
-        fill(key.0.expose_secret_mut())?;
+        fill(key.expose_mut())?;
         Ok(key)
     }
 
-    /// The bytes. Every use of a key passes here.
+    /// Returns the bytes. Every use of a key passes here.
+    ///
+    /// # Panics
+    ///
+    /// In a forked process, which does not have the keys of its parent: there are zeros.
     ///
     /// # Security
     ///
     /// A copy that the caller makes is the caller's to wipe.
+    #[inline]
     #[must_use]
     pub fn expose(&self) -> &[u8; KEY_LEN] {
-        self.0.expose_secret()
+        match &self.0 {
+            Memory::Guarded(slot) => {
+                assert!(slot.is_kept(), "a forked process has none of its parent's keys");
+                slot.get()
+            }
+            Memory::Ordinary(key) => key.expose_secret(),
+        }
+    }
+
+    /// Returns the bytes, to fill them.
+    pub(crate) fn expose_mut(&mut self) -> &mut [u8; KEY_LEN] {
+        match &mut self.0 {
+            Memory::Guarded(slot) => slot.get_mut(),
+            Memory::Ordinary(key) => key.expose_secret_mut(),
+        }
+    }
+
+    /// Fails in a forked process, which does not have the key.
+    #[inline]
+    pub(crate) fn check(&self) -> Result<()> {
+        match &self.0 {
+            Memory::Guarded(slot) if !slot.is_kept() => Err(Misuse::Forked.into()),
+            _ => Ok(()),
+        }
     }
 
     /// Whether two keys are equal, in time that does not depend on their bytes.
@@ -70,6 +109,23 @@ impl SecretKey {
     /// The same key in memory of its own.
     pub(crate) fn duplicate(&self) -> Self {
         Self::init(|bytes| bytes.copy_from_slice(self.expose()))
+    }
+}
+
+impl Memory {
+    fn ordinary() -> Self {
+        ORDINARY.add(KEY_LEN);
+        KEYS_AT_RISK.add(KEY_LEN);
+        Self::Ordinary(SecretBox::default())
+    }
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        if let Self::Ordinary(_) = self {
+            ORDINARY.sub(KEY_LEN);
+            KEYS_AT_RISK.sub(KEY_LEN);
+        }
     }
 }
 

@@ -75,6 +75,7 @@ impl Directory {
                 Error::Missing(path.join("certificates"))
             });
         }
+        key.map_or(Ok(()), |key| key.secret().check())?;
         let key = key.map(|key| UnlockKey::from_key(key.secret().duplicate()));
         Ok(Self { fs, path, key })
     }

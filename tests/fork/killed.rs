@@ -46,6 +46,7 @@ fn the_child_of_a_killed_process_holds_its_key_file_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let key = UnlockKey::generate().unwrap();
     drop(Keyring::create(dir.path(), &me(), Protector::unlock_key(&key), &[]).unwrap());
+    let text = key.to_text();
     for round in 0..30 {
         let [(mut records, say), (mut refusal, refuse), (mut alive, dead), (mut wait, go)] =
             [pipe(), pipe(), pipe(), pipe()];
@@ -53,6 +54,7 @@ fn the_child_of_a_killed_process_holds_its_key_file_and_changes_nothing() {
         let defender = unsafe { libc::fork() };
         if defender == 0 {
             drop((refusal, go));
+            let key = UnlockKey::from_text(&text).unwrap();
             let keyring = open(dir.path(), &key).unwrap();
             // SAFETY: as above.
             if unsafe { libc::fork() } != 0 {

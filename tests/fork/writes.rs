@@ -171,13 +171,7 @@ fn a_child_cannot_change_the_key_file() {
         // Nothing would change, but what the file holds is not known here.
         refused("attach", keyring.attach("tls", b"key"));
 
-        // What is in memory can be read and sealed with.
         assert_eq!(keyring.status().deks.len(), 1);
-        assert_eq!(keyring.attachment("tls").unwrap().expose(), b"key");
-        let log = keyring.keyspace("mine").unwrap().log();
-        let mut record = [&[0; RECORD_OVERHEAD], PLAIN].concat();
-        log.seal_in_place(id(1), Era::NONE, &mut record).unwrap().durable();
-        assert_eq!(log.open_in_place(id(1), Era::NONE, &mut record).unwrap(), PLAIN);
         refused("destroy", keyring.destroy());
     });
 }
@@ -192,7 +186,10 @@ fn a_child_cannot_change_a_key_file_that_it_unlocked() {
     else {
         panic!("not locked")
     };
+    // As the child reads it from its terminal.
+    let text = unlock.to_text();
     let locked = child_leaves(dir.path(), locked, |locked| {
+        let unlock = UnlockKey::from_text(&text).unwrap();
         let keyring = locked.unlock(&unlock).unwrap();
         refused("rotate", keyring.rotate_dek(Reason::Requested));
     });
@@ -241,15 +238,7 @@ fn a_child_cannot_change_the_store() {
         refused("show", node.keyring.sweep().and_then(|mut sweep| store.show(&mut sweep)));
         drop(unfinished);
 
-        // What the parent wrote can be read.
-        let mut read = 0;
-        store
-            .read(1..=4, |_, entry| {
-                read += u64::from(entry == PLAIN);
-                Ok::<(), Error>(())
-            })
-            .unwrap();
-        assert_eq!(read, 4);
+        refused("read", store.read(1..=4, |_, _| Ok::<(), Error>(())));
         drop(store);
     });
     let (_, pending, mut writer, whole, _) = kept;

@@ -44,6 +44,8 @@ impl Subkey {
     }
 }
 
+pub(crate) fn derive(_: &[u8; KEY_LEN], _: &[u8; PREFIX_LEN], _: &mut [u8; KEY_LEN]) {}
+
 pub(crate) fn seal(_: &[u8; KEY_LEN], _: &[u8; NONCE_LEN], _: &mut [u8]) -> [u8; TAG_LEN] {
     [0; TAG_LEN]
 }

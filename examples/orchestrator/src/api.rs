@@ -103,6 +103,6 @@ pub enum Reply {
 pub async fn call(dir: &Path, call: &Call<'_>) -> Result<Reply> {
     let mut stream = UnixStream::connect(dir.join(manager::SOCKET)).await?;
     wire::send(&mut stream, call).await?;
-    let reply: Result<Reply, String> = wire::decode(&wire::receive(&mut stream).await?)?;
+    let reply: Result<Reply, String> = wire::decode(wire::receive(&mut stream).await?.expose())?;
     Ok(reply?)
 }

@@ -167,7 +167,7 @@ impl Daemon {
     async fn serve(self: Arc<Self>, mut stream: UnixStream) {
         let by = stream.peer_cred().map(|who| format!("uid {}", who.uid())).unwrap_or_default();
         while let Ok(bytes) = wire::receive(&mut stream).await {
-            let reply: Answer<Reply> = match wire::decode(&bytes) {
+            let reply: Answer<Reply> = match wire::decode(bytes.expose()) {
                 Ok(call) => self.answer(&by, call).await.map_err(|error| error.to_string()),
                 Err(error) => Err(error.to_string()),
             };
@@ -232,7 +232,7 @@ impl Daemon {
         let ask = Ask::Join { token, node, manager: at, public_key: &new.public_key };
         let mut connection = Connection::join(manager, root).await?;
         let answer = timeout(2 * PATIENCE, connection.ask_secret(&ask)).await??;
-        let Joined { cluster, papers, lock } = wire::decode::<Answer<_>>(&answer)??;
+        let Joined { cluster, papers, lock } = wire::decode::<Answer<_>>(answer.expose())??;
         papers.check_fresh()?;
         let record = lock.map(LockRecord::decode).transpose()?;
         let protector = record.as_ref().map_or_else(Protector::none, Protector::lock_record);

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use nodeseal::keyring::Exposed;
-use nodeseal::secret::SecretBytes;
+use nodeseal::secret::{GuardedBytes, SecretBytes};
 use nodeseal::{Identity, Keyring, Protection, Protector};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -70,7 +70,7 @@ pub(crate) struct Caller {
 
 /// A node's credentials, which can be replaced while they are in use.
 pub(crate) struct Tls {
-    key: RwLock<Arc<SecretBytes>>,
+    key: RwLock<Arc<GuardedBytes>>,
     current: RwLock<Option<Arc<Current>>>,
 }
 
@@ -103,7 +103,8 @@ impl Tls {
     pub(crate) fn load(keyring: &Keyring) -> Result<Self> {
         let key = keyring.attachment(KEY).ok_or("the key file lacks the node's TLS key")?;
         let tls = Self { key: RwLock::new(key), current: RwLock::default() };
-        let papers = keyring.attachment(PAPERS).map(|papers| wire::decode(&papers)).transpose()?;
+        let papers = keyring.attachment(PAPERS);
+        let papers = papers.map(|papers| wire::decode(papers.expose())).transpose()?;
         // A crash can leave a new key with the papers of the previous one: a manager then makes new ones.
         if let Some(papers) = papers {
             let _ = tls.take(papers);
@@ -113,7 +114,7 @@ impl Tls {
 
     /// Returns credentials that are not stored in a key file.
     pub(crate) fn with(key: &SecretBytes, papers: Papers) -> Result<Self> {
-        let key = Arc::new(SecretBytes::from(key.expose()));
+        let key = Arc::new(GuardedBytes::from(key.expose()));
         let tls = Self { key: RwLock::new(key), current: RwLock::default() };
         tls.take(papers)?;
         Ok(tls)
@@ -147,7 +148,7 @@ impl Tls {
         self.take(papers)
     }
 
-    fn key(&self) -> Arc<SecretBytes> {
+    fn key(&self) -> Arc<GuardedBytes> {
         Arc::clone(&self.key.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -259,7 +260,7 @@ impl Connection {
 
     /// Sends a message and returns the answer. Drop the connection after an error, and if this is canceled.
     pub(crate) async fn ask<T: DeserializeOwned>(&mut self, message: &Ask<'_>) -> io::Result<T> {
-        wire::decode(&self.ask_secret(message).await?)
+        wire::decode(self.ask_secret(message).await?.expose())
     }
 
     /// Like [`Connection::ask`], for answers with secrets: they are decoded in place.

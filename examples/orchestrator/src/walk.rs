@@ -159,7 +159,7 @@ async fn strangers(cluster: &Local) -> Result<()> {
         let ask = Ask::Join { token, node: "w9", public_key: &public_key, manager: None };
         let answer =
             Connection::join(&manager.address, root.clone()).await?.ask_secret(&ask).await?;
-        let joined: Answer<Joined<'_>> = wire::decode(&answer)?;
+        let joined: Answer<Joined<'_>> = wire::decode(answer.expose())?;
         Ok::<_, crate::Error>(joined.map(|joined| joined.papers))
     };
     holds("nobody joins with another token", join("worker-0-0").await?.is_err())?;

@@ -50,8 +50,8 @@ pub(crate) async fn receive_up_to(
     Ok(bytes)
 }
 
-pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a SecretBytes) -> io::Result<T> {
-    postcard::from_bytes(bytes.expose()).map_err(invalid)
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> io::Result<T> {
+    postcard::from_bytes(bytes).map_err(invalid)
 }
 
 fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {

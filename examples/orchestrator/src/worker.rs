@@ -120,7 +120,7 @@ async fn join(settings: &Settings) -> Result<()> {
         let joined = async {
             let mut connection = Connection::join(manager, root.clone()).await?;
             let answer = timeout(4 * PATIENCE, connection.ask_secret(&ask)).await??;
-            let Joined { cluster, papers, .. } = wire::decode::<Answer<_>>(&answer)??;
+            let Joined { cluster, papers, .. } = wire::decode::<Answer<_>>(answer.expose())??;
             papers.check_fresh()?;
             Ok::<_, crate::Error>((cluster, papers))
         };
@@ -172,7 +172,7 @@ impl Worker {
             let tasks = self.processes.keys().map(TaskId::as_str).collect();
             let ask = Ask::Work { progress: &progress, tasks };
             let answer = timeout(PATIENCE, connection.ask_secret(&ask)).await??;
-            let renew = match wire::decode(&answer)? {
+            let renew = match wire::decode(answer.expose())? {
                 Work::Elsewhere(leader) => return Ok(Next::Manager(leader.ok_or("no leader")?)),
                 Work::Removed => {
                     std::mem::take(&mut self.processes).into_values().for_each(Process::end);

@@ -54,7 +54,7 @@ impl FileSink {
     pub fn rekey(&self, event: &Event, keep: impl FnOnce(&AuditKey) -> Result<()>) -> Result<()> {
         let mut inner = self.writer()?;
         let key = AuditKey::generate()?;
-        let (lines, end) = (key.for_lines(), key.for_end());
+        let (lines, end) = (key.for_lines()?, key.for_end()?);
         let (mut tail, mut text) = (inner.tail.clone(), Vec::new());
         tail.write(event, true, &lines, &mut text);
         inner.poisoned = true;

@@ -76,11 +76,11 @@ impl FileSink {
             _ => digest(&*fs, &earlier::name(&path, last))?,
         };
         let (mut tail, mut text) = (Tail::begin(last + 1, before), Vec::new());
-        tail.write(event, false, &key.for_lines(), &mut text);
+        tail.write(event, false, &key.for_lines()?, &mut text);
         fs::replace(&*fs, &path, &text)?;
         let file = fs.open_write(&path).map_err(|e| Error::io("open", &path, e))?;
-        let end = End::create(&*fs, &path, key.for_end(), &tail.at)?;
-        Ok((Self::new(fs, path, lock, &key, file, end, tail), aside))
+        let end = End::create(&*fs, &path, key.for_end()?, &tail.at)?;
+        Ok((Self::new(fs, path, lock, &key, file, end, tail)?, aside))
     }
 
     /// Reports whether an event of this time is to begin another file.

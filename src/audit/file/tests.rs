@@ -34,8 +34,8 @@ fn open(disk: &SimFs) -> Result<FileSink> {
 }
 
 fn check(disk: &SimFs, anchor: Option<&Anchor>) -> Result<read::Found> {
-    let marked = End::read(disk, &log(), &key().for_end())?;
-    read::check(disk, &log(), &key().for_lines(), &marked, anchor)
+    let marked = End::read(disk, &log(), &key().for_end()?)?;
+    read::check(disk, &log(), &key().for_lines()?, &marked, anchor)
 }
 
 /// A disk with a file of `lines` lines.
@@ -77,7 +77,7 @@ fn a_line_is_json_with_the_fields_in_their_order() {
     assert!(text.starts_with(head), "{text}");
     // The documented code over the documented bytes.
     let (body, chain) = text.trim_end().split_once(",\"chain\":\"").unwrap();
-    let code = crate::crypto::hmac::code(&key().for_lines(), &[&[0; 32], body.as_bytes()]);
+    let code = crate::crypto::hmac::code(&key().for_lines().unwrap(), &[&[0; 32], body.as_bytes()]);
     let hex: String = code.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(chain, format!("{hex}\"}}"));
 }
@@ -179,7 +179,7 @@ fn what_is_put_back_with_its_end_mark_shows_by_the_anchor() {
     let whole = [&b"{\"n\":"[..], &[b'9'; 2 << 20]].concat();
     drop(with_lines(0));
     disk.write_file(&log(), &whole).unwrap();
-    drop(End::create(&disk, &log(), key().for_end(), &Anchor::START).unwrap());
+    drop(End::create(&disk, &log(), key().for_end().unwrap(), &Anchor::START).unwrap());
     assert_eq!(check(&disk, None).unwrap().unfinished, whole.len() as u64);
 }
 

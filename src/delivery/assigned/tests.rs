@@ -1,5 +1,6 @@
 use super::*;
 use crate::grant::{Incarnation, Mode, Target};
+use crate::secret::SecretBytes;
 
 fn id(name: &str) -> SecretId {
     SecretId::new(name).unwrap()

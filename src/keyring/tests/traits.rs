@@ -48,7 +48,7 @@ macro_rules! none_of {
 macro_rules! no_key_is {
     ($($bound:path, but $control:ty;)+) => {
         $(none_of!($bound:
-            SecretKey, SecretBytes, UnlockKey, Passphrase, LockRecord, Protector,
+            SecretKey, SecretBytes, GuardedBytes, UnlockKey, Passphrase, LockRecord, Protector,
             Card, Dek, LiveDek, Slot; but $control);)+
     };
 }

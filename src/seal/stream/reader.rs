@@ -214,6 +214,7 @@ fn read_chunk(
 
 /// Opens a chunk in place; its plaintext then stands after [`CHUNK_OVERHEAD`] bytes.
 fn open_chunk(header: &Header, index: u64, chunk: &mut [u8]) -> Result<()> {
+    header.content.check()?;
     let short = || Error::damaged("a chunk of a stream is too short");
     let (head, body) = chunk.split_first_chunk_mut::<CHUNK_OVERHEAD>().ok_or_else(short)?;
     let (prefix, tag) = head.split_first_chunk::<PREFIX_LEN>().ok_or_else(short)?;

@@ -216,6 +216,7 @@ impl<W: Write + Seek> StreamWriter<W> {
 
 /// Seals a chunk, whose plaintext stands after [`CHUNK_OVERHEAD`] bytes of room.
 fn seal(content: &SecretKey, chunk: &mut [u8], index: u64, last: bool) -> Result<()> {
+    content.check()?;
     // Drawn here, where the plaintext is at hand.
     let prefix: [u8; PREFIX_LEN] = random::array()?;
     let (head, body) =

@@ -9,7 +9,7 @@ use std::path::Path;
 use super::independent::{Plan, Spot};
 use super::record;
 use super::*;
-use crate::crypto::secretbox::Subkey;
+use crate::crypto::secretbox;
 use crate::keyring::{LockPolicy, Opened};
 
 const KEYS: &[u8] = include_bytes!("../../../tests/data/seal/node.keys");
@@ -80,9 +80,9 @@ fn records_are_sealed_and_opened_as_ever() {
     for &(name, index, era, prev, plain) in RECORDS {
         let expected = golden(name);
         let mut record = [&[0; RECORD_OVERHEAD], plain].concat();
-        let mut eras = Subkey::default();
-        eras.set(key.expose(), &record::era_bytes((Era::term(era), Era::term(prev))));
-        record::seal(&eras, &head, entry(index, era), &mut record).unwrap();
+        let eras = record::era_bytes((Era::term(era), Era::term(prev)));
+        let eras = SecretKey::init(|out| secretbox::derive(key.expose(), &eras, out));
+        record::seal(eras.expose(), &head, entry(index, era), &mut record).unwrap();
         assert_eq!(record, expected, "{name}");
         assert_eq!(by_hand().record(Spot(index, era, prev), &PREFIX, plain), expected);
         let opened = log.open_in_place(entry(index, era), Era::term(prev), &mut record).unwrap();

@@ -203,7 +203,7 @@ impl<'a> Native<'a> {
             }
         }
         let contents = Contents {
-            tls_key: &*attachment(TLS_KEY)?,
+            tls_key: &SecretBytes::from(attachment(TLS_KEY)?.expose()),
             kek_version: self.facts.kek_version,
             current: Some(dek),
             pending: None,

@@ -43,11 +43,11 @@ impl Running {
             // It can only join, or is a manager that is locked.
             let _place = timeout(WAIT, strangers.acquire()).await??;
             let bytes = timeout(WAIT, connection.receive_short()).await??;
-            return self.answer(&mut connection, wire::decode(&bytes)?).await;
+            return self.answer(&mut connection, wire::decode(bytes.expose())?).await;
         }
         loop {
             let bytes = connection.receive().await?;
-            let ask = wire::decode(&bytes)?;
+            let ask = wire::decode(bytes.expose())?;
             self.answer(&mut connection, ask).await?;
         }
     }

@@ -1,0 +1,105 @@
+use core::fmt;
+
+use super::SecretBytes;
+use super::memory::Pages;
+use super::report::ORDINARY;
+use crate::error::{Misuse, Result};
+
+/// A payload or attachment that is kept: in guarded pages of its own, which are wiped on drop.
+///
+/// ```
+/// use nodeseal::secret::GuardedBytes;
+///
+/// let payload = GuardedBytes::from(&b"correct horse"[..]);
+/// assert_eq!(payload.expose(), b"correct horse");
+/// assert_eq!(format!("{payload:?}"), "GuardedBytes(13 bytes)");
+/// ```
+///
+/// # Security
+///
+/// [`protection`](super::protection) reports what the system grants for the pages, and how many bytes have none.
+pub struct GuardedBytes {
+    memory: Memory,
+    len: usize,
+}
+
+enum Memory {
+    Guarded(Pages),
+    Ordinary(SecretBytes),
+}
+
+impl GuardedBytes {
+    /// Returns the bytes.
+    ///
+    /// # Panics
+    ///
+    /// In a forked process, which does not have them.
+    #[must_use]
+    pub fn expose(&self) -> &[u8] {
+        match &self.memory {
+            Memory::Guarded(pages) => {
+                assert!(pages.is_kept(), "a forked process has none of its parent's payloads");
+                &pages.get()[..self.len]
+            }
+            Memory::Ordinary(bytes) => bytes.expose(),
+        }
+    }
+
+    /// Fails in a forked process, which does not have the bytes.
+    pub(crate) fn check(&self) -> Result<()> {
+        match &self.memory {
+            Memory::Guarded(pages) if !pages.is_kept() => Err(Misuse::Forked.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the number of bytes.
+    #[must_use]
+    pub const fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Reports whether there are no bytes.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+}
+
+impl From<&[u8]> for GuardedBytes {
+    fn from(bytes: &[u8]) -> Self {
+        let len = bytes.len();
+        let pages = if len == 0 { None } else { Pages::map(len) };
+        let memory = match pages {
+            Some(mut pages) => {
+                pages.get_mut()[..len].copy_from_slice(bytes);
+                Memory::Guarded(pages)
+            }
+            None => {
+                ORDINARY.add(len);
+                Memory::Ordinary(bytes.into())
+            }
+        };
+        Self { memory, len }
+    }
+}
+
+impl From<SecretBytes> for GuardedBytes {
+    fn from(bytes: SecretBytes) -> Self {
+        Self::from(bytes.expose())
+    }
+}
+
+impl Drop for GuardedBytes {
+    fn drop(&mut self) {
+        if matches!(self.memory, Memory::Ordinary(_)) {
+            ORDINARY.sub(self.len);
+        }
+    }
+}
+
+impl fmt::Debug for GuardedBytes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "GuardedBytes({} bytes)", self.len)
+    }
+}
