@@ -22,7 +22,7 @@ const MAX_LABELS: usize = 64 << 10;
 /// Most references of a service, and secrets of a referrer.
 const MAX_LIST: usize = 1024;
 /// Most payloads in one step of re-sealing.
-pub(super) const MAX_RESEALED: usize = 512;
+pub(super) const MAX_RESEALED: usize = 1024;
 
 type Fits = Result<(), Refusal>;
 
@@ -60,7 +60,7 @@ impl Command {
             Request::RemoveReferrer { referrer: found } => referrer(found),
             Request::Reseal { payloads } => fits(
                 payloads.len() <= MAX_RESEALED,
-                "a step of re-sealing has 512 payloads at most",
+                "a step of re-sealing has 1,024 payloads at most",
             ),
             // No node reads another one.
             Request::SetLock { record, .. } => {

@@ -1,7 +1,7 @@
 use core::fmt;
 use std::sync::Arc;
 
-use super::request::{NewSecret, Request};
+use super::request::{NewSecret, Request, Resealed};
 use crate::crypto::hkdf;
 use crate::crypto::{random, xchacha};
 use crate::error::{Error, Misuse, Result};
@@ -78,6 +78,7 @@ impl PayloadKey {
         if payload.len() > MAX_PAYLOAD {
             return Err(Error::too_large("a payload", payload.len(), MAX_PAYLOAD));
         }
+        self.key.check()?;
         let mut message = SecretBytes::with_capacity(xchacha::OVERHEAD + payload.len());
         message.resize(xchacha::OVERHEAD);
         message.extend_from_slice(payload);
@@ -92,11 +93,44 @@ impl PayloadKey {
         version: u64,
         sealed: &SealedPayload,
     ) -> Result<SecretBytes> {
+        self.key.check()?;
         let mut message = SecretBytes::from(&*sealed.bytes);
         let aad = aad(secret, version);
         xchacha::open(self.key.expose(), &aad, message.expose_mut())?;
         message.remove_front(xchacha::OVERHEAD);
         Ok(message)
+    }
+
+    /// Seals `old`, which is under the key `before`, again under this key.
+    pub(super) fn reseal(
+        &self,
+        (secret, number): (&SecretId, u64),
+        before: &Self,
+        old: &SealedPayload,
+        scratch: &mut SecretBytes,
+    ) -> Result<Resealed> {
+        before.key.check()?;
+        let (aad, message) = (aad(secret, number), old.copy_to(scratch));
+        xchacha::open(before.key.expose(), &aad, message)?;
+        xchacha::seal(self.key.expose(), &aad, message)?;
+        let head = *message.first_chunk().ok_or_else(Misuse::buffer)?;
+        Ok(Resealed { secret: secret.clone(), number, from: before.version, head })
+    }
+
+    /// Replaces `payload`, which is under the key `before`, by what the proposer of `step` made of it. Changes nothing and
+    /// returns `None` if that was not the same plaintext under this key.
+    pub(super) fn repeat(
+        &self,
+        step: &Resealed,
+        before: &Self,
+        payload: &mut SealedPayload,
+        scratch: &mut SecretBytes,
+    ) -> Option<()> {
+        let (keys, message) = ([before.key.expose(), self.key.expose()], payload.copy_to(scratch));
+        xchacha::repeat(keys, &aad(&step.secret, step.number), &step.head, message).then(|| {
+            Arc::make_mut(&mut payload.bytes).copy_from_slice(message);
+            payload.key = self.version;
+        })
     }
 
     /// Reports whether a payload was sealed as that of this version.
@@ -146,6 +180,12 @@ impl SealedPayload {
     #[must_use]
     pub fn payload_len(&self) -> usize {
         self.bytes.len().saturating_sub(xchacha::OVERHEAD)
+    }
+
+    fn copy_to<'a>(&self, scratch: &'a mut SecretBytes) -> &'a mut [u8] {
+        scratch.resize(self.bytes.len());
+        scratch.expose_mut().copy_from_slice(&self.bytes);
+        scratch.expose_mut()
     }
 
     pub(super) fn sealed_len(&self) -> usize {

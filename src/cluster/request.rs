@@ -4,6 +4,7 @@ use super::node::KeyReport;
 use super::object::{Dates, Referrer, TaskState};
 use super::payload::{PayloadKey, SealedPayload};
 use super::policy::{Labels, Selector};
+use crate::crypto::xchacha;
 use crate::grant::wire::{choice, record};
 use crate::grant::{Incarnation, NodeId, Reference, SecretId, ServiceId, TaskId};
 use crate::key::{LockRecord, NodeCard};
@@ -274,9 +275,7 @@ impl Request {
             Self::CreateSecret { payload, .. } | Self::AddVersion { payload, .. } => {
                 payload.sealed_len()
             }
-            Self::Reseal { payloads } => {
-                payloads.iter().map(|resealed| 128 + resealed.payload.sealed_len()).sum()
-            }
+            Self::Reseal { payloads } => payloads.len() * 128,
             _ => 0,
         }
     }
@@ -348,7 +347,7 @@ choice!(SecretChange {
     3 => Current(number),
 });
 
-/// A payload under the current payload key, and what it replaces. Made by
+/// A payload under the current payload key, without its ciphertext, which each replica computes from the old one. Made by
 /// [`Cluster::reseal`](super::Cluster::reseal).
 #[derive(Debug, Clone)]
 pub struct Resealed {
@@ -356,7 +355,8 @@ pub struct Resealed {
     pub(super) number: u64,
     /// Version of the payload key that it was sealed under.
     pub(super) from: u64,
-    pub(super) payload: SealedPayload,
+    /// The new nonce and tag.
+    pub(super) head: [u8; xchacha::OVERHEAD],
 }
 
-record!(Resealed { secret, number, from, payload });
+record!(Resealed { secret, number, from, head });

@@ -2,13 +2,13 @@
 
 use super::Cluster;
 use super::bounds::MAX_RESEALED;
-use super::keys::HeldKey;
-use super::payload::{PayloadKey, Unopened};
+use super::payload::{PayloadKey, SealedPayload, Unopened};
 use super::request::{Request, Resealed};
 use crate::audit::{self, Action, Event, Sink};
 use crate::crypto::verdict;
 use crate::error::{Error, Misuse, Result};
 use crate::grant::{SecretId, Time};
+use crate::secret::SecretBytes;
 
 /// Bytes after which a step takes no further payload.
 const STEP_BYTES: usize = 1 << 20;
@@ -45,7 +45,7 @@ impl Cluster {
         Ok(Request::AddPayloadKey { key: PayloadKey::generate(next)?, exposed })
     }
 
-    /// Returns the request that brings some more payloads under the current payload key: at most 512
+    /// Returns the request that brings some more payloads under the current payload key: at most 1,024
     /// of them, and no more after a mebibyte. `None` when there are none left that can be. Make it on
     /// one node and replicate it; what was changed meanwhile stays as it is.
     ///
@@ -62,65 +62,76 @@ impl Cluster {
         by: &str,
         sink: &dyn Sink,
     ) -> Result<(Option<Request>, Vec<Unopened>)> {
-        self.reseal_after(None, at, by, sink)
+        reseal_after(|| self.clone(), None, at, by, sink)
     }
 
-    /// Like [`Cluster::reseal`], for the payloads that follow those of an earlier request, which may still be on its way.
-    pub(super) fn reseal_after(
-        &self,
-        last: Option<&Resealed>,
-        at: Time,
-        by: &str,
-        sink: &dyn Sink,
-    ) -> Result<(Option<Request>, Vec<Unopened>)> {
-        let mut unopened = Vec::new();
-        let Some((current, old)) = self.keys.payload.split_last() else {
-            return Ok((None, unopened));
-        };
-        let is_done = |held: &HeldKey, (secret, number): &(SecretId, u64)| {
-            let reached = |last: &Resealed| {
-                (held.key.version(), secret, number) <= (last.from, &last.secret, &last.number)
-            };
-            last.is_some_and(reached)
-        };
-        let left = old.iter().flat_map(|held| held.seals.keys().map(move |what| (held, what)));
-        let mut left = left.skip_while(|(held, what)| is_done(held, what));
-        let mut payloads = Vec::new();
-        // Payloads that do not open must not hold up the others.
-        while payloads.is_empty() {
-            let (mut step, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
-            while step.len() < MAX_RESEALED
-                && bytes < STEP_BYTES
-                && let Some((held, (secret, number))) = left.next()
-            {
-                let version = self.secrets.get(secret).and_then(|s| s.versions.get(number));
-                let payload = &version.ok_or(Error::damaged("a payload is not there"))?.payload;
-                let mut event = Event::new(Action::PayloadOpened, at);
-                by.clone_into(&mut event.by);
-                event.secret = Some(secret.clone());
-                event.version = Some(*number);
-                event.detail = Some("to be re-sealed".to_owned());
-                events.push(event);
-                bytes += payload.sealed_len();
-                step.push((held, secret, *number, payload));
-            }
-            if step.is_empty() {
+    /// Returns the payloads of the next step: those under an old key that follow `last`.
+    fn stale_after(&self, last: Option<&Position>) -> Result<Vec<Stale>> {
+        let old = self.keys.payload.split_last().map_or(&[][..], |(_, old)| old);
+        let left = old.iter().flat_map(|held| held.seals.keys().map(move |what| (&held.key, what)));
+        let last = last.map(|(key, secret, number)| (*key, secret, number));
+        let left = left
+            .skip_while(|(key, (secret, number))| Some((key.version(), secret, number)) <= last);
+        let (mut step, mut bytes) = (Vec::new(), 0);
+        for (key, (secret, number)) in left.take(MAX_RESEALED) {
+            let version = self.secrets.get(secret).and_then(|s| s.versions.get(number));
+            let payload = version.ok_or(Error::damaged("a payload is not there"))?.payload.clone();
+            bytes += payload.sealed_len();
+            step.push(Stale { key: key.clone(), secret: secret.clone(), number: *number, payload });
+            if bytes >= STEP_BYTES {
                 break;
             }
-            for ((held, secret, number, sealed), recorded) in
-                step.into_iter().zip(audit::record_each(sink, &events))
-            {
-                let secret = secret.clone();
-                match recorded.and_then(|()| held.key.open(&secret, number, sealed)) {
-                    Ok(plain) => {
-                        let payload = current.key.seal(&secret, number, plain.expose())?;
-                        let from = held.key.version();
-                        payloads.push(Resealed { secret, number, from, payload });
-                    }
-                    Err(error) => unopened.push(Unopened { secret, version: number, error }),
-                }
+        }
+        Ok(step)
+    }
+}
+
+/// A payload under an old key.
+struct Stale {
+    key: PayloadKey,
+    secret: SecretId,
+    number: u64,
+    payload: SealedPayload,
+}
+
+/// The order in which payloads are re-sealed: by the version of their key, their secret, and their number.
+type Position = (u64, SecretId, u64);
+
+/// Like [`Cluster::reseal`], for the payloads that follow those of an earlier request, which may still be on its way.
+///
+/// A `view` is dropped before the work begins: applying that earlier request would have to copy what it shares.
+pub(super) fn reseal_after(
+    view: impl Fn() -> Cluster,
+    last: Option<&Resealed>,
+    at: Time,
+    by: &str,
+    sink: &dyn Sink,
+) -> Result<(Option<Request>, Vec<Unopened>)> {
+    let mut last = last.map(|last| (last.from, last.secret.clone(), last.number));
+    let (mut payloads, mut unopened, mut scratch) = (Vec::new(), Vec::new(), SecretBytes::new());
+    // Payloads that do not open must not hold up the others.
+    while payloads.is_empty() {
+        let view = view();
+        let (current, step) = (view.payload_key(), view.stale_after(last.as_ref())?);
+        drop(view);
+        let Some((current, end)) = current.zip(step.last()) else { return Ok((None, unopened)) };
+        last = Some((end.key.version(), end.secret.clone(), end.number));
+        let event = |stale: &Stale| {
+            let mut event = Event::new(Action::PayloadOpened, at);
+            by.clone_into(&mut event.by);
+            (event.secret, event.version) = (Some(stale.secret.clone()), Some(stale.number));
+            event.detail = Some("to be re-sealed".to_owned());
+            event
+        };
+        let recorded = audit::record_each(sink, &step.iter().map(event).collect::<Vec<_>>());
+        for (Stale { key, secret, number, payload }, recorded) in step.into_iter().zip(recorded) {
+            let reseal = |()| current.reseal((&secret, number), &key, &payload, &mut scratch);
+            match recorded.and_then(reseal) {
+                Ok(resealed) => payloads.push(resealed),
+                Err(Error::Random) => return Err(Error::Random),
+                Err(error) => unopened.push(Unopened { secret, version: number, error }),
             }
         }
-        Ok(((!payloads.is_empty()).then_some(Request::Reseal { payloads }), unopened))
     }
+    Ok((Some(Request::Reseal { payloads }), unopened))
 }

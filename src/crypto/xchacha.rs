@@ -29,14 +29,55 @@ pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Resul
         return Err(Misuse::TooLarge { what: "a message", actual, limit: LIMIT }.into());
     }
     let nonce = random::array()?;
-    let tag = wiped::<STACK, _>(|| {
-        let (mut stream, mac) = start(key, &nonce);
-        stream.apply_keystream(body);
-        tag_of(mac, aad, body)
-    });
+    let tag = wiped::<STACK, _>(|| encrypt(key, &nonce, aad, body));
     head[..NONCE_LEN].copy_from_slice(&nonce);
     head[NONCE_LEN..].copy_from_slice(&tag);
     Ok(())
+}
+
+/// Turns `message`, which is sealed under `before`, into what [`seal`] made of its plaintext under `key`, given the nonce
+/// and the tag that this produced. The new tag vouches for the plaintext, so that the old one is not checked.
+///
+/// Reports whether the tag is authentic. If not, the text is overwritten: no second ciphertext under that nonce leaves.
+#[cfg(any(test, feature = "cluster"))]
+pub(crate) fn repeat(
+    [before, key]: [&[u8; KEY_LEN]; 2],
+    aad: &[u8],
+    head: &[u8; OVERHEAD],
+    message: &mut [u8],
+) -> bool {
+    let Ok((old_head, body)) = split(message) else { return false };
+    let ((old_nonce, _), (nonce, tag)) = (parts(old_head), parts(head));
+    *old_head = *head;
+    let right = length(body) <= LIMIT
+        && wiped::<STACK, _>(|| {
+            let mut old = XChaCha20::new(before.into(), (&old_nonce).into());
+            old.seek(64u32);
+            old.apply_keystream(body);
+            equal(&tag, encrypt(key, &nonce, aad, body))
+        });
+    if !right {
+        body.zeroize();
+    }
+    right
+}
+
+/// Encrypts `body` in place, and returns its tag.
+#[inline(always)]
+fn encrypt(
+    key: &[u8; KEY_LEN],
+    nonce: &[u8; NONCE_LEN],
+    aad: &[u8],
+    body: &mut [u8],
+) -> [u8; TAG_LEN] {
+    let mut stream = XChaCha20::new(key.into(), nonce.into());
+    // Four blocks take hardly longer than one, and hold all of a state cell.
+    let mut first = [[0; 32]; 8];
+    stream.apply_keystream(first.as_flattened_mut());
+    let (start, rest) = body.split_at_mut(body.len().min(192));
+    start.iter_mut().zip(first[2..].as_flattened()).for_each(|(byte, stream)| *byte ^= stream);
+    stream.apply_keystream(rest);
+    tag_of(Poly64::from_key(&first[0]), aad, body)
 }
 
 /// Opens `message` in place and gives its plaintext; one that does not authenticate stays as it is.
@@ -46,9 +87,7 @@ pub(crate) fn open<'a>(
     message: &'a mut [u8],
 ) -> Result<&'a mut [u8]> {
     let (head, body) = split(message)?;
-    let (mut nonce, mut tag) = ([0; NONCE_LEN], [0; TAG_LEN]);
-    nonce.copy_from_slice(&head[..NONCE_LEN]);
-    tag.copy_from_slice(&head[NONCE_LEN..]);
+    let (nonce, tag) = parts(head);
     let opened = length(body) <= LIMIT
         && wiped::<STACK, _>(|| {
             let (mut stream, mac) = start(key, &nonce);
@@ -65,12 +104,11 @@ pub(crate) fn open<'a>(
 #[cfg(any(test, feature = "cluster"))]
 pub(crate) fn is_authentic(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> bool {
     let Some((head, body)) = message.split_first_chunk::<OVERHEAD>() else { return false };
-    let Some((nonce, tag)) = head.split_first_chunk::<NONCE_LEN>() else { return false };
-    let Some(tag) = tag.first_chunk() else { return false };
+    let (nonce, tag) = parts(head);
     length(body) <= LIMIT
         && wiped::<STACK, _>(|| {
-            let (_, mac) = start(key, nonce);
-            equal(tag, tag_of(mac, aad, body))
+            let (_, mac) = start(key, &nonce);
+            equal(&tag, tag_of(mac, aad, body))
         })
 }
 
@@ -93,6 +131,10 @@ fn tag_of(mut mac: Poly64, aad: &[u8], sealed: &[u8]) -> [u8; TAG_LEN] {
     mac.update_padded(sealed);
     let lengths = u128::from(length(aad)) | u128::from(length(sealed)) << 64;
     mac.tag(&lengths.to_le_bytes())
+}
+
+fn parts(head: &[u8; OVERHEAD]) -> ([u8; NONCE_LEN], [u8; TAG_LEN]) {
+    (core::array::from_fn(|at| head[at]), core::array::from_fn(|at| head[NONCE_LEN + at]))
 }
 
 fn length(bytes: &[u8]) -> u64 {

@@ -61,7 +61,7 @@ pub(super) fn write(
     out: &mut Vec<u8>,
 ) -> [u8; 32] {
     let start = out.len();
-    let mut text = String::new();
+    let mut text = String::with_capacity(256);
     // Writing to a string does not fail.
     let _ = fields(event, n, &mut text);
     if let Some(Before { file, applied: Applied { index, events }, .. }) = before {
@@ -82,9 +82,7 @@ pub(super) fn write(
 }
 
 fn write_hex(bytes: &[u8; 32], out: &mut Vec<u8>) {
-    for byte in bytes {
-        out.extend([byte >> 4, byte & 15].map(|n| b"0123456789abcdef"[usize::from(n)]));
-    }
+    out.extend_from_slice(base16ct::lower::encode(bytes, &mut [0; 64]).unwrap_or_default());
 }
 
 fn fields(event: &Event, n: u64, out: &mut String) -> fmt::Result {

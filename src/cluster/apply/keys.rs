@@ -8,11 +8,11 @@ use crate::cluster::outcome::Refusal;
 use crate::cluster::payload::{PayloadKey, SealedPayload};
 use crate::cluster::request::Resealed;
 use crate::cluster::wide;
-use crate::crypto::verdict;
 use crate::error::{Error, Result};
 use crate::grant::SecretId;
 use crate::key::LockRecord;
 use crate::keyring::MAX_STEP;
+use crate::secret::SecretBytes;
 
 impl Step<'_> {
     pub(super) fn set_lock(&mut self, record: Arc<LockRecord>, rotation: bool) -> Done {
@@ -136,40 +136,26 @@ impl Step<'_> {
     }
 
     pub(super) fn reseal(&mut self, payloads: Vec<Resealed>) -> Done {
-        for Resealed { secret: id, number, from, payload } in payloads {
-            let Some(old) = self.resealed(&id, number, from, &payload) else { continue };
-            if let Some(version) =
-                self.state.secret_mut(&id).and_then(|secret| secret.versions.get_mut(&number))
-            {
-                version.payload = payload.clone();
-            }
-            self.unsealed(&id, number, &old);
-            self.sealed(&id, number, &payload);
+        let mut scratch = SecretBytes::new();
+        for step in payloads {
+            self.reseal_one(step, &mut scratch);
         }
         self.drop_empty_keys();
         Ok(())
     }
 
-    /// Returns the payload that `payload` takes the place of: one under the key `from`, not under the
-    /// current one, that holds the same.
-    fn resealed(
-        &self,
-        id: &SecretId,
-        number: u64,
-        from: u64,
-        payload: &SealedPayload,
-    ) -> Option<SealedPayload> {
-        let keys = &self.state.keys;
-        let current = &keys.current()?.key;
-        // Compare and swap: the payload may be gone, or under the current key already.
-        let old = &self.state.secrets.get(id)?.versions.get(&number)?.payload;
-        if payload.key_version() != current.version() || from == current.version() {
-            return None;
-        }
-        let before = &keys.get(from).filter(|_| old.key_version() == from)?.key;
-        let plain = before.open(id, number, old).ok()?;
-        let new = current.open(id, number, payload).ok()?;
-        verdict::same(new.expose(), plain.expose()).then(|| old.clone())
+    /// Compares and swaps: the payload may be gone, or under the current key already.
+    fn reseal_one(&mut self, step: Resealed, scratch: &mut SecretBytes) -> Option<()> {
+        let (current, old) = self.state.keys.payload.split_last_mut()?;
+        let before = old.iter_mut().find(|held| held.key.version() == step.from)?;
+        let secret = Arc::make_mut(self.state.secrets.get_mut(&step.secret)?);
+        let version = secret.versions.get_mut(&step.number);
+        let version = version.filter(|version| version.payload.key_version() == step.from)?;
+        current.key.repeat(&step, &before.key, &mut version.payload, scratch)?;
+        let moved = (step.secret, step.number);
+        before.seals.remove(&moved);
+        current.seals.insert(moved, ());
+        Some(())
     }
 
     /// Refuses a payload that is under no key of the state, or that was not sealed for this version of

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::Replica;
+use crate::cluster::rotation::reseal_after;
 use crate::cluster::{Cluster, KeyReport, Request, Unopened};
 use crate::error::Result;
 use crate::grant::Time;
@@ -55,7 +56,7 @@ impl<L> Replica<L> {
     pub fn due_after(&self, last: &Request) -> Result<Option<Request>> {
         let Request::Reseal { payloads } = last else { return Ok(None) };
         let by = self.keyring.identity().node();
-        let next = self.view().reseal_after(payloads.last(), Time::now(), by, &*self.audit);
+        let next = reseal_after(|| self.view(), payloads.last(), Time::now(), by, &*self.audit);
         Ok(next?.0)
     }
 

@@ -32,14 +32,14 @@ fn payloads_come_under_a_new_key_in_bounded_steps() {
     let mut steps = 0;
     while let Some(request) = reseal(&bench) {
         let Request::Reseal { payloads } = &request else { panic!("another request") };
-        assert!(payloads.len() <= 512);
+        assert!(payloads.len() <= 1024);
         let events = bench.ok(request).events;
         dropped.extend(events.into_iter().map(|event| (event.action, event.version)));
         let (index, command) = bench.log.last().unwrap().clone();
         replica.apply(index, command);
         steps += 1;
     }
-    assert_eq!(steps, 3);
+    assert_eq!(steps, 2);
     assert_eq!(dropped, [(Action::PayloadKeyDropped, Some(1))]);
     assert!(bench.cluster.under_exposed_key().is_empty());
     assert_eq!(replica.encode().expose(), bench.cluster.encode().expose());
@@ -62,6 +62,9 @@ fn large_payloads_make_short_steps() {
     rotate(&mut bench, false);
     let Some(Request::Reseal { payloads }) = reseal(&bench) else { panic!("nothing to do") };
     assert_eq!(payloads.len(), 3);
+    bench.ok(Request::Reseal { payloads });
+    assert_eq!(bench.cluster.stats().to_reseal, 1);
+    assert!(bench.log.last().unwrap().1.encode().len() < 200, "no ciphertext is in the log");
 }
 
 /// Between the making of a step and its application, payloads were removed, replaced, and brought

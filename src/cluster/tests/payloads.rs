@@ -65,11 +65,16 @@ fn a_step_of_resealing_takes_what_is_the_same_and_leaves_the_rest() {
     let mut bench = granted();
     bench.add_secret("s3");
     bench.ok(bench.cluster.new_payload_key(false).unwrap());
-    let resealed = |id: &str, payload| Resealed { secret: secret(id), number: 1, from: 1, payload };
+    let key = bench.cluster.payload_key().unwrap();
+    let resealed = |id: &str, made_for: &str, plain: &[u8]| {
+        let old = bench.sealed(made_for, 1, plain);
+        let made = key.reseal((&secret(made_for), 1), &key, &old, &mut Default::default());
+        Resealed { secret: secret(id), from: 1, ..made.unwrap() }
+    };
     let payloads = vec![
-        resealed("s1", bench.sealed("s2", 1, b"s1 1")),
-        resealed("s2", bench.sealed("s2", 1, b"s2 1")),
-        resealed("s3", bench.sealed("s3", 1, b"another payload")),
+        resealed("s1", "s2", b"s1 1"),
+        resealed("s2", "s2", b"s2 1"),
+        resealed("s3", "s3", b"s3 2"),
     ];
     bench.ok(Request::Reseal { payloads });
     let keys = |bench: &Bench| {

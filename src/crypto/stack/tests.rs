@@ -210,6 +210,24 @@ fn xchacha_leaves_nothing() {
 }
 
 #[test]
+fn xchacha_leaves_nothing_of_its_stream() {
+    use chacha20::cipher::{KeyIvInit, StreamCipher};
+
+    let (key, mut old, mut new) = (key(), pattern(700), pattern(700));
+    xchacha::seal(key.expose(), b"", &mut old).unwrap();
+    let sealed = dead_stack(|| xchacha::seal(key.expose(), b"", &mut new).unwrap());
+    let [old_stream, new_stream] = [&old, &new].map(|message| {
+        let (nonce, mut stream) = (message.first_chunk::<24>().unwrap(), [0; 768]);
+        chacha20::XChaCha20::new(key.expose().into(), nonce.into()).apply_keystream(&mut stream);
+        stream
+    });
+    assert_eq!(depths(&sealed, &[&new_stream]), [0; 0]);
+    assert_none(&[key.expose(), &old_stream, &new_stream], || {
+        assert!(xchacha::repeat([key.expose(); 2], b"", new.first_chunk().unwrap(), &mut old));
+    });
+}
+
+#[test]
 fn hkdf_leaves_nothing() {
     let ikm = key();
     let prk = hkdf::tests::hmac(&[0; 32], &[ikm.expose()]);

@@ -60,3 +60,24 @@ fn every_message_has_a_nonce_of_its_own() {
         (0..100).map(|_| sealer.seal(&pattern(1))[..NONCE_LEN].to_vec()).collect();
     assert_eq!(nonces.len(), 100);
 }
+
+#[test]
+fn a_seal_is_repeated_for_its_own_plaintext_alone() {
+    let sealed = |key, plain: &[u8]| {
+        let mut message = [&[0; OVERHEAD], plain].concat();
+        seal(&[key; 32], b"aad", &mut message).unwrap();
+        message
+    };
+    for len in 8..600 {
+        let (plain, new) = (vec![7; len], sealed(2, &vec![7; len]));
+        let again = |key, aad: &[u8], mut message: Vec<u8>| {
+            let right =
+                repeat([&[1; 32], &[key; 32]], aad, new.first_chunk().unwrap(), &mut message);
+            assert!(if right { message == new } else { message[OVERHEAD..] == vec![0; len] });
+            right
+        };
+        assert!(again(2, b"aad", sealed(1, &plain)));
+        assert!(!again(3, b"aad", sealed(1, &plain)) && !again(2, b"aad", sealed(3, &plain)));
+        assert!(!again(2, b"", sealed(1, &plain)) && !again(2, b"aad", sealed(1, &vec![8; len])));
+    }
+}
