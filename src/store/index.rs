@@ -47,6 +47,8 @@ pub(super) struct Segment {
     pub(super) version: u32,
     /// How many entries of the log are stored in it, lost ones among them.
     pub(super) live: u64,
+    /// The length of their frames.
+    pub(super) live_bytes: u64,
     /// DEKs that its records name, or named.
     pub(super) deks: Vec<DekId>,
     /// Not all of it can be read.
@@ -69,6 +71,7 @@ impl Segment {
             number,
             version: 0,
             live: 0,
+            live_bytes: 0,
             deks: Vec::new(),
             damaged: false,
             going: false,
@@ -194,8 +197,7 @@ impl Index {
     /// Bytes that the entries take on the disk.
     #[cfg(feature = "cluster")]
     pub(super) fn bytes(&self) -> u64 {
-        let slots = (0..self.slots.len()).filter_map(|n| self.slots.get(n));
-        slots.map(|slot| u64::from(slot.len)).sum()
+        self.segments.values().map(|segment| segment.live_bytes).sum()
     }
 
     pub(super) fn get(&self, index: u64) -> Option<Slot> {
@@ -278,7 +280,9 @@ impl Index {
     pub(super) fn replace(&mut self, index: u64, slot: Slot) {
         if let Some(place) = index.checked_sub(self.first).and_then(|n| self.slots.get_mut(n)) {
             debug_assert!(same_segment(place, &slot), "an entry stays in its segment");
-            *place = slot;
+            let old = core::mem::replace(place, slot);
+            self.remove_live(old);
+            self.add_live(&[slot]);
         }
     }
 
@@ -288,12 +292,14 @@ impl Index {
             && let Some(segment) = self.segments.get_mut(&first.segment)
         {
             segment.live += u64::try_from(slots.len()).unwrap_or(u64::MAX);
+            segment.live_bytes += slots.iter().map(|slot| u64::from(slot.len)).sum::<u64>();
         }
     }
 
     fn remove_live(&mut self, slot: Slot) {
         if let Some(segment) = self.segments.get_mut(&slot.segment) {
             segment.live = segment.live.saturating_sub(1);
+            segment.live_bytes = segment.live_bytes.saturating_sub(slot.len.into());
         }
     }
 }

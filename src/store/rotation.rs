@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::index::Segment;
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
@@ -257,15 +256,16 @@ impl Rotation {
 
     fn reseal(&mut self, inner: &Inner, mut reseal: Box<Reseal>) -> Result<Step> {
         let entries = reseal.go_on(self.budget)?;
-        let copied = reseal.copied();
+        let copied = if entries == 0 { (0, 0) } else { reseal.copied() };
         if entries == 0 {
             reseal.put_in_place()?;
         } else {
             self.work = Work::Reseal(reseal);
         }
-        let (_, left) = inner.to_reseal(&inner.retiring());
-        let left = if entries == 0 { left } else { left.saturating_sub(copied) };
-        inner.stats.add().entries_to_reseal = left;
+        let (_, left, bytes) = inner.to_reseal(&inner.retiring());
+        let (left, bytes) = (left.saturating_sub(copied.0), bytes.saturating_sub(copied.1));
+        let mut stats = inner.stats.add();
+        (stats.entries_to_reseal, stats.bytes_to_reseal) = (left, bytes);
         Ok(Step::Resealed { entries, left })
     }
 
@@ -331,18 +331,17 @@ impl Inner {
     }
 
     /// The first segment that names a DEK that is to go, or of which it is not known that it does
-    /// not after a power cut; and how many entries stand in all of those.
-    fn to_reseal(&self, retiring: &BTreeSet<DekId>) -> (Option<u32>, u64) {
+    /// not after a power cut; and the entries in all of those, and their bytes.
+    fn to_reseal(&self, retiring: &BTreeSet<DekId>) -> (Option<u32>, u64, u64) {
         let last = self.writer().segment;
         let index = self.index();
         let left = index.segments.range(..last).filter(|(_, entry)| !entry.going);
         let left = left.filter(|(_, entry)| {
             !entry.is_settled() || entry.deks.iter().any(|dek| retiring.contains(dek))
         });
-        let add = |(first, sum): (Option<u32>, u64), (id, entry): (&u32, &Segment)| {
-            (first.or(Some(*id)), sum + entry.live)
-        };
-        left.fold((None, 0), add)
+        left.fold((None, 0, 0), |(first, entries, bytes), (id, entry)| {
+            (first.or(Some(*id)), entries + entry.live, bytes + entry.live_bytes)
+        })
     }
 
     /// Writes the high-water mark anew, durably, and with it everything that is on its way.

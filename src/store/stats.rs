@@ -23,6 +23,8 @@ pub struct Stats {
     pub snapshots_rewritten: u64,
     /// Entries in segments that a rotation has still to write anew, as of its last step.
     pub entries_to_reseal: u64,
+    /// The bytes that these entries take on the disk.
+    pub bytes_to_reseal: u64,
     /// Failed calls by kind.
     pub failures: BTreeMap<ErrorKind, u64>,
 }

@@ -104,7 +104,7 @@ pub(crate) struct Keys {
     pub(crate) protection: String,
     /// When the oldest DEK in use was made, in seconds since 1970.
     pub(crate) oldest_dek: u64,
-    /// Entries of the log that are to be sealed again.
+    /// Bytes of the log that are to be sealed again.
     pub(crate) to_reseal: u64,
     /// The reason why the rotation does not finish, if it does not.
     pub(crate) blocked: Option<String>,

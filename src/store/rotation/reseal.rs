@@ -31,6 +31,7 @@ pub(super) struct Reseal {
     /// The entry that is looked at next.
     next: u64,
     moved: Vec<Moved>,
+    moved_bytes: u64,
     in_flight: Vec<InFlight>,
     deks: Vec<DekId>,
     /// Bytes of records that were sealed again.
@@ -72,6 +73,7 @@ impl Reseal {
             placed: false,
             next,
             moved: Vec::new(),
+            moved_bytes: 0,
             in_flight: Vec::new(),
             deks: Vec::new(),
             bytes: 0,
@@ -84,9 +86,9 @@ impl Reseal {
         Ok(Some(begun))
     }
 
-    /// How many entries were copied.
-    pub(super) fn copied(&self) -> u64 {
-        u64::try_from(self.moved.len()).unwrap_or(u64::MAX)
+    /// Returns the number of entries that were copied, and the length of their old frames.
+    pub(super) fn copied(&self) -> (u64, u64) {
+        (u64::try_from(self.moved.len()).unwrap_or(u64::MAX), self.moved_bytes)
     }
 
     /// Writes the next entries, `budget` bytes of them or a single longer one, and makes them
@@ -142,6 +144,7 @@ impl Reseal {
                 ..*old
             };
             self.moved.push(Moved { id: *id, old: *old, new });
+            self.moved_bytes += u64::from(old.len);
             (prev, self.next) = (id.era, id.index.saturating_add(1));
         }
         append(&mut self.out, &frames)?;

@@ -163,6 +163,10 @@ fn a_step_is_bounded_and_tells_what_is_left() {
                 resealed += entries;
                 assert!(left <= before && left == 80 - resealed, "{left} after {resealed}");
                 assert_eq!(store.stats().entries_to_reseal, left);
+                assert_eq!(
+                    store.stats().bytes_to_reseal,
+                    (resealed + 1..=80).map(len).sum::<u64>()
+                );
                 before = left;
             }
             Step::Counted => counted += 1,

@@ -128,7 +128,7 @@ impl Running {
             version: status.kek_version,
             protection: protection(status.protection).to_owned(),
             oldest_dek,
-            to_reseal: self.store.stats().entries_to_reseal,
+            to_reseal: self.store.stats().bytes_to_reseal,
             blocked: self.blocked(),
         })
     }
@@ -143,7 +143,7 @@ impl Running {
             "APPLIED",
             "PROTECTION",
             "OLDEST DEK",
-            "TO RESEAL",
+            "BYTES TO RESEAL",
             "BLOCKED BY",
             "OVERDUE SINCE",
         ];
