@@ -157,6 +157,8 @@ impl Worker {
                 }
                 Ok(Next::Removed) => return Err("the worker was removed from the cluster".into()),
                 Err(_) => {
+                    // A withdrawal that failed does not wait for a manager.
+                    block_in_place(|| self.bring());
                     managers.rotate_left(1);
                     sleep(PAUSE).await;
                 }
