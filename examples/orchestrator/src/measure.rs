@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use nodeseal::secret::SecretBytes;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::Result;
 use crate::api::{Call, call};
@@ -13,7 +14,9 @@ use crate::local::{Local, free_address, read_in_task, until};
 const TIMES: usize = 200;
 /// Secrets of 1 KiB whose payload key is changed.
 const SECRETS: u32 = 20_000;
-/// The number of these that are created at once.
+/// The number of times that it is changed.
+const KEYS: usize = 9;
+/// The number of secrets that are created at once.
 const AT_ONCE: u32 = 200;
 
 pub(crate) async fn run() -> Result<()> {
@@ -25,7 +28,11 @@ pub(crate) async fn run() -> Result<()> {
     cluster.add_worker("w1").await?;
     rotations(&cluster).await?;
     restarts(&mut cluster).await?;
-    payload_key(&cluster).await
+    payload_key(&cluster).await?;
+    drop(cluster);
+    // In a real cluster, the leader has its machine to itself.
+    let base = tempfile::tempdir()?;
+    payload_key(&Local::start(base.path(), &[&free_address()?], Some(&key), 3600).await?).await
 }
 
 fn show(what: &str, mut took: Vec<Duration>) {
@@ -102,14 +109,25 @@ async fn payload_key(cluster: &Local) -> Result<()> {
             created??;
         }
     }
-    let begun = Instant::now();
-    leader.ask(Call::NewPayloadKey).await?;
-    until("all payloads are sealed again", async || {
-        let metrics = leader.text(Call::Metrics).await?;
-        Ok(metrics.lines().any(|line| line == "nodeseal_payloads_to_reseal 0"))
-    })
-    .await?;
-    let rate = f64::from(SECRETS) / begun.elapsed().as_secs_f64();
-    println!("payload key changed: {rate:.0} secrets of 1 KiB a second");
+    let mut rates = Vec::new();
+    for _ in 0..KEYS {
+        // The certificate authority is replaced after each payload key.
+        sleep(Duration::from_secs(1)).await;
+        let begun = Instant::now();
+        leader.ask(Call::NewPayloadKey).await?;
+        until("all payloads are sealed again", async || {
+            sleep(Duration::from_millis(8)).await;
+            let metrics = leader.text(Call::Metrics).await?;
+            Ok(metrics.lines().any(|line| line == "nodeseal_payloads_to_reseal 0"))
+        })
+        .await?;
+        rates.push(f64::from(SECRETS) / begun.elapsed().as_secs_f64());
+    }
+    let managers = cluster.managers.len();
+    rates.sort_unstable_by(f64::total_cmp);
+    let [least, median, most] = [0, KEYS / 2, KEYS - 1].map(|at| rates[at]);
+    println!(
+        "payload key changed, {managers} managers: p50 {median:.0} secrets of 1 KiB a second, {least:.0} to {most:.0}, {KEYS} times"
+    );
     Ok(())
 }

@@ -63,7 +63,9 @@ struct Due {
 impl Running {
     pub(super) async fn stay_enrolled(self: Arc<Self>) {
         let mut last = String::new();
+        let payload_key = || self.manager.view().payload_key().map(|key| key.version());
         loop {
+            let known = payload_key();
             let failed =
                 self.enrol().await.err().map(|error| error.to_string()).unwrap_or_default();
             if failed != last && !failed.is_empty() {
@@ -75,7 +77,9 @@ impl Running {
                 crate::say(&format!("{}: {error}", self.me));
                 std::process::exit(1);
             }
-            sleep(PAUSE).await;
+            // Re-sealing begins as soon as another payload key is applied.
+            let changed = self.manager.raft().wait(Some(PAUSE));
+            let _ = changed.metrics(|_| payload_key() != known, "another payload key").await;
         }
     }
 

@@ -218,12 +218,14 @@ impl Running {
                     break tasks;
                 }
             }
+            // While a view is held, each change copies what it touches.
+            drop(view);
             if !matches!(timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
                 // Payloads that could not be opened before may open now.
                 if progress.missing.is_empty() {
                     return Ok(connection.send(&Work::Nothing).await?);
                 }
-                break tasks_of(&view);
+                break tasks_of(&self.manager.view());
             }
         };
         let (assignment, _) = self.manager.dispatch(node.clone(), progress.clone()).await??;
