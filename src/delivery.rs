@@ -54,6 +54,7 @@
 //!
 //! # Requirements
 //!
+//! An unprivileged process that forbids core dumps, as the command does, needs Linux 5.8.
 //! Mounting needs Linux 5.2, `/proc`, and `CAP_SYS_ADMIN` in the user namespace that owns the mount
 //! namespace; owners other than the process's own need `CAP_CHOWN`. Without them
 //! [`Options::in_place`] lays files out in a folder that is memory-backed already.

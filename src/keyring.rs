@@ -112,7 +112,7 @@ impl<P: AsRef<Path>> From<P> for Location {
 /// once. The lock on the key file is released when the last of them, and of the sealers made from
 /// them, is dropped.
 ///
-/// In a process that is forked later every call that would write, seal or open is [`Misuse::Forked`]: open the key
+/// In a process that is forked later every call that would write, or use a [guarded](crate::secret) key, is [`Misuse::Forked`]: open the key
 /// file after the fork. Two processes that have the same number in different namespaces are not told
 /// apart.
 ///
@@ -305,7 +305,7 @@ impl Keyring {
     }
 
     fn put_attachment(&self, name: &str, bytes: &[u8], secret: bool) -> Result<()> {
-        let (key, value) = (name.to_owned(), Arc::new(GuardedBytes::from(bytes)));
+        let (key, value) = (name.to_owned(), Arc::new(GuardedBytes::key(bytes)));
         self.shared
             .drive(|set| {
                 let others = set.attachments.iter().filter(|(other, _)| *other != name);
@@ -413,6 +413,7 @@ fn wanted(
 ) -> Result<(Wanted, SlotChange, Vec<Arc<Slot>>)> {
     let held: Vec<_> = set.slots.iter().filter(|slot| slot.head.kind.follows_record()).collect();
     let slot = |(kind, card): (Kind, &Card)| {
+        card.auth.check()?;
         let same = |slot: &&&Arc<Slot>| slot.head.kind == kind && slot.card.same(card);
         match held.iter().find(same) {
             Some(slot) => Ok(Arc::clone(slot)),

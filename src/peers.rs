@@ -180,6 +180,7 @@ fn chosen(node: &NodeId, peers: &[Peer]) -> Vec<Peer> {
 
 /// Returns what tells this key file from one that is made anew for the same node.
 fn file_id(keyring: &Keyring) -> Result<FileId> {
+    keyring.shared().check_process()?;
     if let Some(id) = keyring.attachment(FILE).and_then(|id| id.expose().try_into().ok()) {
         return Ok(id);
     }

@@ -13,7 +13,7 @@
 //!
 //! # Forks
 //!
-//! A forked child has zeros where its parent has keys, and never uses them. Calls that seal, open, wrap or unlock with an
+//! A forked child has zeros where its parent has guarded keys, and never uses them. Calls that seal, open, wrap or unlock with an
 //! inherited key fail with [`Misuse::Forked`](crate::Misuse::Forked). Any other use of it panics, such as encoding or
 //! comparing it. A daemon therefore forks first, and reads its keys afterwards.
 //!

@@ -139,7 +139,7 @@ use write::Writer;
 /// Clones are handles on the same store: cheap, `Send + Sync + 'static`. The directory's lock is
 /// released when the last of them is dropped.
 ///
-/// In a process that is forked later every call that would write, seal or open is [`Misuse::Forked`], as for a
+/// In a process that is forked later every call that would write, or use a [guarded](crate::secret) key, is [`Misuse::Forked`], as for a
 /// [`Keyring`].
 #[derive(Clone)]
 pub struct Store {

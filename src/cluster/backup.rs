@@ -141,6 +141,7 @@ impl Backup {
         identity: &Identity,
         protector: Protector,
     ) -> Result<BackupInfo> {
+        cluster.payload_key().map(|key| key.check()).transpose()?;
         // A key file of its own, made in memory: the slots are the same, and so is what opens them.
         let memory = SimFs::new();
         let at = Location::on(Arc::new(memory.clone()), "/");

@@ -29,6 +29,11 @@ impl PayloadKey {
         Ok(Self { version, key: Arc::new(random::key()?) })
     }
 
+    /// Fails in a forked process, which does not have the key.
+    pub(super) fn check(&self) -> Result<()> {
+        self.key.check()
+    }
+
     /// Its version. The first is 1.
     #[must_use]
     pub const fn version(&self) -> u64 {

@@ -115,6 +115,7 @@ pub(super) fn reseal_after(
         let (current, step) = (view.payload_key(), view.stale_after(last.as_ref())?);
         drop(view);
         let Some((current, end)) = current.zip(step.last()) else { return Ok((None, unopened)) };
+        current.check()?;
         last = Some((end.key.version(), end.secret.clone(), end.number));
         let event = |stale: &Stale| {
             let mut event = Event::new(Action::PayloadOpened, at);

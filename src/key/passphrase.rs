@@ -18,7 +18,7 @@ impl Passphrase {
     /// [`Misuse::OutOfBounds`] for one that is empty or longer than 1024 bytes.
     pub fn new(bytes: SecretBytes) -> Result<Self> {
         if (1..=1024).contains(&bytes.len()) {
-            Ok(Self(bytes.into()))
+            Ok(Self(GuardedBytes::key(bytes.expose())))
         } else {
             Err(Misuse::OutOfBounds("passphrase length").into())
         }

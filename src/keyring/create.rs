@@ -136,7 +136,7 @@ fn collect(attachments: &[(&str, &[u8])]) -> Result<BTreeMap<String, Arc<Guarded
     for (name, bytes) in attachments {
         check_attachment(name, bytes, total)?;
         total += bytes.len();
-        let value = Arc::new(GuardedBytes::from(*bytes));
+        let value = Arc::new(GuardedBytes::key(bytes));
         if collected.insert((*name).to_owned(), value).is_some() {
             return Err(Misuse::State("two attachments of one name").into());
         }

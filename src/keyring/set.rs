@@ -222,7 +222,7 @@ impl Parts {
             CARD => self.cards.push(card(value)?),
             ATTACHMENT => self.attachment(value)?,
             KEYSPACE => self.keyspace(value)?,
-            _ if tag & OPTIONAL != 0 => self.kept.push((tag, Arc::new(value.into()))),
+            _ if tag & OPTIONAL != 0 => self.kept.push((tag, Arc::new(GuardedBytes::key(value)))),
             _ => return Err(Error::unsupported("key set field", tag)),
         }
         Ok(())
@@ -252,7 +252,7 @@ impl Parts {
         if exposed != PUBLIC {
             self.exposure.insert(name.to_owned(), flag(exposed)?);
         }
-        match self.attachments.insert(name.to_owned(), Arc::new(bytes.into())) {
+        match self.attachments.insert(name.to_owned(), Arc::new(GuardedBytes::key(bytes))) {
             None => Ok(()),
             Some(_) => Err(unreadable()),
         }

@@ -270,7 +270,7 @@ impl Shared {
         self.followers.exposures()
     }
 
-    pub(super) fn check_process(&self) -> Result<()> {
+    pub(crate) fn check_process(&self) -> Result<()> {
         self.process.check()
     }
 

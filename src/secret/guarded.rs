@@ -2,7 +2,7 @@ use core::fmt;
 
 use super::SecretBytes;
 use super::memory::Pages;
-use super::report::ORDINARY;
+use super::report::{KEYS_AT_RISK, ORDINARY};
 use crate::error::{Misuse, Result};
 
 /// A payload or attachment that is kept: in guarded pages of its own, which are wiped on drop.
@@ -21,6 +21,8 @@ use crate::error::{Misuse, Result};
 pub struct GuardedBytes {
     memory: Memory,
     len: usize,
+    /// The bytes that count as keys which lack a protection.
+    at_risk: usize,
 }
 
 enum Memory {
@@ -29,6 +31,24 @@ enum Memory {
 }
 
 impl GuardedBytes {
+    /// Copies an attachment or a passphrase, which is protected like a key: before any payload.
+    pub(crate) fn key(bytes: &[u8]) -> Self {
+        Self::new(bytes, true)
+    }
+
+    fn new(bytes: &[u8], is_key: bool) -> Self {
+        let len = bytes.len();
+        let pages = if len == 0 { None } else { Pages::map(len, is_key) };
+        let at_risk = if is_key && !pages.as_ref().is_some_and(Pages::has_all) { len } else { 0 };
+        KEYS_AT_RISK.add(at_risk);
+        let Some(mut pages) = pages else {
+            ORDINARY.add(len);
+            return Self { memory: Memory::Ordinary(bytes.into()), len, at_risk };
+        };
+        pages.get_mut()[..len].copy_from_slice(bytes);
+        Self { memory: Memory::Guarded(pages), len, at_risk }
+    }
+
     /// Returns the bytes.
     ///
     /// # Panics
@@ -68,19 +88,7 @@ impl GuardedBytes {
 
 impl From<&[u8]> for GuardedBytes {
     fn from(bytes: &[u8]) -> Self {
-        let len = bytes.len();
-        let pages = if len == 0 { None } else { Pages::map(len) };
-        let memory = match pages {
-            Some(mut pages) => {
-                pages.get_mut()[..len].copy_from_slice(bytes);
-                Memory::Guarded(pages)
-            }
-            None => {
-                ORDINARY.add(len);
-                Memory::Ordinary(bytes.into())
-            }
-        };
-        Self { memory, len }
+        Self::new(bytes, false)
     }
 }
 
@@ -92,6 +100,7 @@ impl From<SecretBytes> for GuardedBytes {
 
 impl Drop for GuardedBytes {
     fn drop(&mut self) {
+        KEYS_AT_RISK.sub(self.at_risk);
         if matches!(self.memory, Memory::Ordinary(_)) {
             ORDINARY.sub(self.len);
         }

@@ -7,13 +7,13 @@
 //!
 //! | | bytes |
 //! |---|---|
-//! | header | [`MARK`] 8 · the slots in use, a bit each 32 · its number in the arena |
+//! | header | [`MARK`] 8 · the slots in use, a bit each 32 · its number in the arena · whether it lacks a protection |
 //! | slot | key 32 · [`MARK`] four times 32 |
 #![expect(unsafe_code, reason = "maps memory, and hands out parts of it")]
 
 use core::mem::ManuallyDrop;
 use core::ptr::{self, NonNull};
-use core::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, AtomicUsize, Ordering};
 
 use super::KEY_LEN;
 use super::bytes::wipe;
@@ -39,6 +39,8 @@ struct Header {
     mark: AtomicU64,
     used: [AtomicU64; SLOTS / 64],
     number: AtomicUsize,
+    /// The system refused some protection.
+    at_risk: AtomicBool,
 }
 
 #[repr(C, align(64))]
@@ -68,6 +70,9 @@ impl Slot {
                 None => Region::make(place, number)?,
             };
             if let Some(cell) = region.take() {
+                if region.is_at_risk() {
+                    KEYS_AT_RISK.add(KEY_LEN);
+                }
                 return Some(Self { cell, region });
             }
             let relaxed = Ordering::Relaxed;
@@ -100,6 +105,9 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         wipe(self.get_mut());
+        if self.region.is_at_risk() {
+            KEYS_AT_RISK.sub(KEY_LEN);
+        }
         // SAFETY: as in `is_kept`.
         let intact = unsafe { (*self.cell.as_ptr()).canary == [MARK; 4] };
         // A slot that something else wrote to is not used again, nor one of a parent process.
@@ -116,7 +124,7 @@ struct Region(NonNull<Header>);
 impl Region {
     /// Maps a region for `place`, unless another thread was faster.
     fn make(place: &AtomicPtr<Header>, number: usize) -> Option<Self> {
-        let pages = Pages::map_for_keys(SLOTS * size_of::<Cell>())?;
+        let pages = Pages::map_region(SLOTS * size_of::<Cell>())?;
         let region = Self(pages.start().cast());
         for n in 1..SLOTS {
             // SAFETY: the new pages have room for so many cells, and nobody else knows of them.
@@ -124,6 +132,7 @@ impl Region {
         }
         region.header().used[0].store(1, Ordering::Relaxed);
         region.header().number.store(number, Ordering::Relaxed);
+        region.header().at_risk.store(!pages.has_all(), Ordering::Relaxed);
         region.header().mark.store(MARK, Ordering::Relaxed);
         let none = ptr::null_mut();
         let set =
@@ -131,11 +140,12 @@ impl Region {
         if let Err(other) = set {
             return NonNull::new(other).map(Self);
         }
-        let pages = ManuallyDrop::new(pages);
-        if !pages.has_all() {
-            KEYS_AT_RISK.add(SLOTS * size_of::<Cell>());
-        }
+        let _for_good = ManuallyDrop::new(pages);
         Some(region)
+    }
+
+    fn is_at_risk(self) -> bool {
+        self.header().at_risk.load(Ordering::Relaxed)
     }
 
     fn header(&self) -> &Header {

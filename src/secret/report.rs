@@ -108,8 +108,8 @@ pub fn protection() -> ProtectionReport {
 /// Requires that all keys are protected from now on. Without this call, protection is only preferred: what the system refuses
 /// is left out and [reported](protection).
 ///
-/// Afterwards no key file is created or opened while a key of this process lies in memory that lacks a protection. Payloads
-/// beyond `ulimit -l` may be swapped all the same.
+/// Afterwards no key file is created or opened while a key, an attachment or a passphrase of this process lacks a protection.
+/// Payloads beyond `ulimit -l` may be swapped all the same.
 ///
 /// # Errors
 ///
@@ -123,7 +123,7 @@ pub fn protection() -> ProtectionReport {
 pub fn require_protection() -> Result<()> {
     REQUIRED.store(true, Ordering::Relaxed);
     // Takes the first pages.
-    drop(SecretKey::init(|_| ()));
+    let _key = SecretKey::init(|_| ());
     check()
 }
 

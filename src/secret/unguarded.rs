@@ -25,8 +25,12 @@ impl Slot {
 }
 
 impl Pages {
-    pub(super) const fn map(_: usize) -> Option<Self> {
+    pub(super) const fn map(_: usize, _: bool) -> Option<Self> {
         None
+    }
+
+    pub(super) const fn has_all(&self) -> bool {
+        match *self {}
     }
 
     pub(super) const fn is_kept(&self) -> bool {

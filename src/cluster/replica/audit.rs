@@ -27,6 +27,7 @@ pub(super) fn open(
         keyring.attach(KEY, key.expose())?;
         return Ok(sink);
     };
+    key.check()?;
     let sink = FileSink::open_on(fs, path, &AuditKey::from_bytes(key.expose())?, anchor)?;
     renew_exposed(keyring, &sink)?;
     Ok(sink)
@@ -34,6 +35,7 @@ pub(super) fn open(
 
 pub(super) fn key(keyring: &Keyring) -> Result<AuditKey> {
     let key = keyring.attachment(KEY).ok_or(Misuse::State("the key file has no audit key"))?;
+    key.check()?;
     AuditKey::from_bytes(key.expose())
 }
 

@@ -10,7 +10,7 @@ use crate::secret::report::{LOCKED, MemoryGuard as Guard, SWAPPABLE, Total, refu
 
 /// The part of `ulimit -l` that payloads leave to keys, at least: all that many containers have. Half of a larger limit.
 const FOR_KEYS: usize = 64 << 10;
-/// The number of mappings beyond which payloads get none. Each takes up to three of the 65,530 that Linux allows by
+/// The number of mappings beyond which payloads get none; keys get as many again. Each takes up to three of the 65,530 that Linux allows by
 /// default, and a process that has none left can start no thread.
 pub(super) const MAX_MAPPINGS: usize = 4096;
 
@@ -30,22 +30,22 @@ unsafe impl Send for Pages {}
 unsafe impl Sync for Pages {}
 
 impl Pages {
-    /// Maps pages for a payload of `len` bytes. Returns `None` if no more can be had.
-    pub(in crate::secret) fn map(len: usize) -> Option<Self> {
-        if MAPPINGS.get() >= MAX_MAPPINGS {
+    /// Maps pages for `len` bytes of a payload, or of keys, which come first. Returns `None` if no more can be had.
+    pub(in crate::secret) fn map(len: usize, is_key: bool) -> Option<Self> {
+        if MAPPINGS.get() >= if is_key { 2 * MAX_MAPPINGS } else { MAX_MAPPINGS } {
             return None;
         }
         let limit = limit();
         let room = limit.saturating_sub(FOR_KEYS).min(limit / 2).saturating_sub(LOCKED.get());
         let len = len.checked_add(size_of_val(&MARK))?.checked_next_multiple_of(page())?;
-        let mut pages = Self::new(len, len <= room)?;
+        let mut pages = Self::new(len, is_key || len <= room)?;
         let end = len - size_of_val(&MARK);
         pages.get_mut()[end..].copy_from_slice(&MARK.to_le_bytes());
         Some(pages)
     }
 
     /// Maps at least `len` zeros.
-    pub(super) fn map_for_keys(len: usize) -> Option<Self> {
+    pub(super) fn map_region(len: usize) -> Option<Self> {
         Self::new(len.checked_next_multiple_of(page())?, true)
     }
 
@@ -81,7 +81,7 @@ impl Pages {
     }
 
     /// Reports whether the system granted every protection.
-    pub(super) const fn has_all(&self) -> bool {
+    pub(in crate::secret) const fn has_all(&self) -> bool {
         self.has_all
     }
 
@@ -108,6 +108,8 @@ impl Pages {
 impl Drop for Pages {
     fn drop(&mut self) {
         wipe(self.get_mut());
+        // No test can look at pages that are gone.
+        debug_assert!(self.get().iter().all(|byte| *byte == 0));
         MAPPINGS.sub(1);
         if self.is_locked { &LOCKED } else { &SWAPPABLE }.sub(self.len);
         let first = self.start.as_ptr().wrapping_sub(page());
@@ -124,13 +126,13 @@ fn granted(guard: Guard, done: bool) -> bool {
     done
 }
 
-fn page() -> usize {
+pub(super) fn page() -> usize {
     // SAFETY: reads a constant of the system.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
 }
 
 /// Returns how many bytes the process may lock.
-fn limit() -> usize {
+pub(super) fn limit() -> usize {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` has room for the answer.
     let read = unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) };

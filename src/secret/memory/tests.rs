@@ -50,6 +50,9 @@ fn child() -> Option<Command> {
 
 /// Runs `test` in an unprivileged process that has no keys yet, and may lock `limit` bytes.
 fn with_limit(limit: usize, test: fn()) {
+    if pages::limit() < limit || pages::page() > 16 << 10 {
+        return println!("SKIPPED: `ulimit -l` is too low, or pages are larger than a region");
+    }
     if let Some(mut command) = child() {
         let output = command.output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -89,6 +92,15 @@ fn a_thousand_keys_are_locked_within_a_containers_limit() {
         assert!(has(payload, &["dd", "wf"]) && !has(payload, &["lo"]));
         let report = protection();
         assert!(report.locked == 64 << 10 && report.swappable >= 5000, "{report}");
+        // Keys beyond the limit are refused for as long as they live.
+        let more: Vec<_> = (0..100).map(|_| key()).collect();
+        assert!(require_protection().is_err());
+        drop(more);
+        require_protection().unwrap();
+        let attachment = GuardedBytes::key(b"a TLS key");
+        assert!(require_protection().is_err());
+        drop(attachment);
+        require_protection().unwrap();
     });
 }
 
@@ -101,6 +113,7 @@ fn payloads_are_locked_as_far_as_the_limit_goes_and_leave_mappings_to_the_proces
         let report = protection();
         assert_eq!(report.locked, 512 << 10);
         assert_eq!(report.ordinary, 10 * (all.len() - pages::MAX_MAPPINGS));
+        assert!(has(GuardedBytes::key(b"a TLS key").expose().as_ptr(), &["lo", "dd", "wf"]));
         thread::spawn(require_protection).join().unwrap().unwrap();
         drop(all);
         assert_eq!((protection().swappable, protection().ordinary), (0, 0));

@@ -76,6 +76,7 @@ impl KeyFile {
             (true, Some(key)) => Some(key.secret()),
             (false, _) => None,
         };
+        key.map(SecretKey::check).transpose()?;
         if self.dek(DekSlot::Current) == DekHeader::Absent
             && self.dek(DekSlot::Pending) != DekHeader::Absent
         {
