@@ -21,10 +21,23 @@ mod swarm;
 use std::process::ExitCode;
 
 use clap::Parser;
+use rustix::process::{self, Resource, Rlimit};
 
 use args::{Args, Command};
 
+/// Keeps this process's memory out of core dumps, and from debuggers of the same user.
+fn forbid_dumps() -> rustix::io::Result<()> {
+    let limited = process::setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
+    // The limit does not apply to a dump that is piped to a program.
+    #[cfg(target_os = "linux")]
+    process::set_dumpable_behavior(process::DumpableBehavior::NotDumpable)?;
+    limited
+}
+
 fn main() -> ExitCode {
+    if let Err(error) = forbid_dumps() {
+        tell!("core dumps cannot be turned off, and could contain secrets: {error}");
+    }
     // Before anything echoes it.
     if std::env::args_os().any(|arg| stdio::is_secret(&arg.to_string_lossy())) {
         tell!(

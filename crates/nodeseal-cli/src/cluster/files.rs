@@ -76,9 +76,8 @@ impl Files {
 
     /// Keeps root from writing into another user's store, who could not open its files any more.
     fn is_for_root(&self) -> Result<()> {
-        let uid = |path: &Path| fs::metadata(path).map_or(0, |found| found.uid());
-        match uid(&self.dir) {
-            owner @ 1.. if uid(Path::new("/proc/self")) == 0 => Err(Failure::Refused(format!(
+        match fs::metadata(&self.dir).map_or(0, |found| found.uid()) {
+            owner @ 1.. if rustix::process::geteuid().is_root() => Err(Failure::Refused(format!(
                 "{} belongs to the user {owner}, who could not open what root writes there: run the command as that \
                  user",
                 self.dir.display()

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -214,5 +213,5 @@ fn is_confirmed(
 
 /// Who runs the command, for the audit file.
 pub(super) fn whoever() -> String {
-    fs::metadata("/proc/self").map_or_else(|_| String::new(), |me| format!("uid {}", me.uid()))
+    format!("uid {}", rustix::process::geteuid().as_raw())
 }

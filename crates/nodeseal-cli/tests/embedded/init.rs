@@ -82,3 +82,24 @@ fn a_killed_init_is_finished_by_the_next_one() {
         assert!(listed.status.success(), "{round}: {}", err(&listed));
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_command_that_aborts_leaves_no_core_dump() {
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::{Command, Stdio};
+
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let data = Data::new();
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", r#"ulimit -c "$(ulimit -Hc)"; exec "$0" secret create a - --data-dir data"#]);
+    command.arg(env!("CARGO_BIN_EXE_nodeseal")).current_dir(data.dir.path());
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    // More than a pipe holds: the command is reading when this returns.
+    std::io::Write::write_all(child.stdin.as_mut().unwrap(), &vec![7; 200_000]).unwrap();
+    kill_process(Pid::from_child(&child), Signal::ABORT).unwrap();
+    let status = child.wait().unwrap();
+    assert!(status.signal().is_some() && !status.core_dumped(), "{status}");
+}
