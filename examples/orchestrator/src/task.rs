@@ -2,7 +2,7 @@
 //! other task.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio, exit};
@@ -18,8 +18,6 @@ use crate::Result;
 
 /// The user and group of tasks: nobody.
 const NOBODY: u32 = 65534;
-/// Tells the first process that the one before it lives.
-const GO: &[u8] = b"go";
 /// The program that is running, even if its file was replaced.
 pub(crate) const PROGRAM: &str = "/proc/self/exe";
 
@@ -64,16 +62,18 @@ impl Task {
             first.arg("--secrets").arg(secrets);
         }
         let mut first = first.arg("--").args(&self.command).spawn()?;
-        first.stdin.take().ok_or("no pipe")?.write_all(GO)?;
+        let _open_until_this_ends = first.stdin.take();
         exit(first.wait()?.code().unwrap_or(128))
     }
 
     /// Runs the command as the first process of its namespaces. When that one ends, the kernel kills all others in them,
     /// whatever user they are.
     fn run_command(self) -> Result<()> {
-        set_pdeathsig(Signal::SIGKILL)?;
-        // Nothing comes if the watching process ended before that.
-        io::stdin().read_exact(&mut [0; GO.len()])?;
+        // The pipe closes when the watching process ends. A death signal would be missed if that has happened already.
+        std::thread::spawn(|| {
+            let _ = io::copy(&mut io::stdin(), &mut io::sink());
+            exit(128)
+        });
         setsid()?;
         let none = None::<&Path>;
         mount(Some("proc"), "/proc", Some("proc"), MsFlags::empty(), none)?;
