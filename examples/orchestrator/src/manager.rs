@@ -332,6 +332,8 @@ impl Daemon {
             install_snapshot_timeout: 10_000,
             snapshot_max_chunk_size: 1 << 20,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(1000),
+            // The log still has the ciphertext of secrets that were removed.
+            max_in_snapshot_log_to_keep: 64,
             ..Config::default()
         };
         let (config, audit) = (Arc::new(config.validate()?), dir.join("audit.log"));
@@ -342,6 +344,8 @@ impl Daemon {
         };
         let manager = Manager::start(id, config, network.clone(), store.clone(), audit).await?;
         let _ = network.manager.set(manager.clone());
+        // openraft's metrics are zeros until it answers.
+        manager.raft().with_raft_state(|_| ()).await?;
         let me = keyring.identity().node_id().clone();
         let audit = manager.run(|replica| Arc::clone(replica.audit())).await?;
         let holder = Arc::new(Holder::new(&keyring, audit));

@@ -23,6 +23,9 @@ pub(crate) async fn check(world: &World) -> Result<String> {
     let begun = Instant::now();
     gather(world).await?;
     settle(world).await?;
+    // Before the next changes can repair a delivery.
+    workers(world).await?;
+    grants(world, &BTreeMap::new()).await?;
     // Whatever went wrong before, every change works now.
     let mut random = Random::new(world.seed);
     for change in 0..faults::CHANGES {
@@ -138,7 +141,8 @@ async fn lock(world: &World) -> Result<String> {
     Ok(key)
 }
 
-async fn workers(world: &World) -> Result<()> {
+/// Waits until both workers are up.
+pub(crate) async fn workers(world: &World) -> Result<()> {
     let all = until("both workers are up", async || {
         // One that was killed before it had joined needs a token that is still valid.
         let Reply::Text(token) = world.ask(Call::Token(Role::Worker)).await? else {
@@ -182,7 +186,8 @@ async fn workers(world: &World) -> Result<()> {
 
 /// Reads every secret in a task that was granted all of them.
 async fn secrets(world: &World) -> Result<BTreeMap<u64, Secret>> {
-    let rows = world.table(Call::Secrets).await?;
+    let mut rows = world.table(Call::Secrets).await?;
+    rows.retain(|row| !faults::QUIET_SECRETS.contains(&&*row[0]));
     let names: Vec<_> = rows.iter().map(|row| &*row[0]).collect();
     let command = vec!["sh", "-c", "while :; do sleep 1; done"];
     world.ask(Call::CreateService { name: "all", secrets: names, replicas: 1, command }).await?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use nodeseal::UnlockKey;
 use nodeseal::cluster::Backup;
-use nodeseal_example_orchestrator::api::{Call, Reply};
+use nodeseal_example_orchestrator::api::{Call, Reply, call};
 use nodeseal_example_orchestrator::{Result, Role};
 use nodeseal_testkit::Random;
 use tokio::task::{JoinSet, block_in_place};
@@ -19,6 +19,11 @@ use super::world::{MANAGERS, World};
 
 /// Services whose secrets change.
 pub(crate) const SERVICES: [&str; 2] = ["web", "api"];
+/// Services that lose a secret once, and never change otherwise: no later update makes up for a missed withdrawal.
+pub(crate) const QUIET_SERVICES: [&str; 3] = ["quiet1", "quiet2", "quiet3"];
+pub(crate) const QUIET_SECRETS: [&str; 2] = ["kept", "revoked"];
+/// The time that a fault lasts at most.
+pub(crate) const LONGEST: Duration = Duration::from_secs(3);
 const GONE: Weather = Weather { lost: 100, repeated: 0, delay: Duration::ZERO };
 
 #[derive(Debug, Clone, Copy)]
@@ -77,11 +82,11 @@ pub(crate) async fn machines(world: Arc<World>, until: Instant) {
     let mut running = JoinSet::new();
     while Instant::now() < until {
         let (fault, slot) = (*random.choose(&FAULTS), random.below(MANAGERS as u64));
-        let (length, seed) = (300 + random.below(2700), random.next());
+        let (length, seed) = (Duration::from_millis(random.below(2700)), random.next());
         let world = Arc::clone(&world);
         running.spawn(async move {
             let slot = usize::try_from(slot).unwrap();
-            happen(&world, fault, slot, Duration::from_millis(length), seed).await;
+            happen(&world, fault, slot, LONGEST - length, seed).await;
         });
         sleep(Duration::from_millis(300 + random.below(1500))).await;
     }
@@ -96,6 +101,11 @@ async fn happen(world: &World, fault: Fault, slot: usize, length: Duration, seed
     let weather = |all: &[(usize, usize)], weather| {
         all.iter().for_each(|(a, b)| world.network.set(*a, *b, weather))
     };
+    // A crash during or just after a snapshot, from which the manager then starts.
+    if matches!(fault, Fault::Kill | Fault::PowerCut) && !seed.is_multiple_of(3) {
+        let _ = timeout(length, call(&world.dirs()[slot], &Call::Snapshot)).await;
+        sleep(Duration::from_millis(seed % 200)).await;
+    }
     match fault {
         Fault::Kill => {
             let mut node = world.nodes[slot].lock().await;
@@ -173,7 +183,7 @@ async fn happen(world: &World, fault: Fault, slot: usize, length: Duration, seed
             let all: Vec<_> = (0..MANAGERS).map(|manager| (manager, MANAGERS + number)).collect();
             if seed.is_multiple_of(2) {
                 weather(&all, GONE);
-                sleep(length).await;
+                revoke_during(world, length).await;
                 weather(&all, Weather::default());
                 world.count("worker cut off");
             } else {
@@ -194,7 +204,7 @@ async fn happen(world: &World, fault: Fault, slot: usize, length: Duration, seed
                     .status();
             };
             limit("3:");
-            sleep(length).await;
+            revoke_during(world, length).await;
             limit("1024:");
             world.count("no open files");
         }
@@ -206,6 +216,16 @@ async fn happen(world: &World, fault: Fault, slot: usize, length: Duration, seed
             world.count("clock jump");
         }
     }
+}
+
+/// Waits for `length`, and meanwhile revokes the secret of a quiet service.
+async fn revoke_during(world: &World, length: Duration) {
+    let done = world.counts().get("revocation").copied().unwrap_or(0);
+    world.count("revocation");
+    let name = QUIET_SERVICES[usize::try_from(done).unwrap() % QUIET_SERVICES.len()];
+    let remove = vec![QUIET_SECRETS[1]];
+    let revoked = world.ask(Call::UpdateService { name, add: vec![], remove, replicas: None });
+    let _ = tokio::join!(timeout(length, revoked), sleep(length));
 }
 
 /// The number of different changes that an operator makes to keys and members.
@@ -236,12 +256,12 @@ pub(crate) async fn operate(
     match choice {
         0 => {
             let dir = random.choose(&world.dirs()).clone();
-            nodeseal_example_orchestrator::api::call(&dir, &Call::NewDek).await?;
+            call(&dir, &Call::NewDek).await?;
             Ok("new DEK")
         }
         1 => {
             let dir = random.choose(&world.dirs()).clone();
-            nodeseal_example_orchestrator::api::call(&dir, &Call::Snapshot).await?;
+            call(&dir, &Call::Snapshot).await?;
             Ok("snapshot")
         }
         2 => {

@@ -5,7 +5,7 @@
 //! cargo test -p nodeseal-example-orchestrator --test nemesis -- 1 2 3       # seeds; `--seconds 60` for longer ones
 //! ```
 //!
-//! After each seed:
+//! While the faults last, no manager's term goes back, and no two states differ at one index. After each seed:
 //!
 //! - what clients were told is linearizable, and no acknowledged change is lost;
 //! - every task has exactly what it was granted, in its newest version;
@@ -25,6 +25,7 @@ mod end;
 mod faults;
 mod leaks;
 mod linear;
+mod monitor;
 mod network;
 mod node;
 mod world;

@@ -17,7 +17,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::linear::Event;
 use super::network::{Network, address};
 use super::node::Node;
-use super::{client, end, faults};
+use super::{client, end, faults, monitor};
 
 /// The number of managers. Workers are numbered after them.
 pub(crate) const MANAGERS: usize = 5;
@@ -132,6 +132,7 @@ impl World {
         let watching = tokio::spawn(faults::watch(Arc::clone(&world)));
         *lock(&world.watching) = Some(watching.abort_handle());
         let over = Instant::now() + length;
+        let monitor = tokio::spawn(monitor::run(Arc::clone(&world), over + faults::LONGEST));
         let mut running = JoinSet::new();
         running.spawn(faults::machines(Arc::clone(&world), over));
         running.spawn(faults::operator(Arc::clone(&world), over));
@@ -140,7 +141,12 @@ impl World {
         while let Some(done) = running.join_next().await {
             done?;
         }
-        let checked = end::check(&world).await;
+        let checked = match monitor.await? {
+            Ok(equal) => {
+                end::check(&world).await.map(|rest| format!("{equal} states equal; {rest}"))
+            }
+            Err(error) => Err(error),
+        };
         if checked.is_err() {
             world.tell().await;
         }
@@ -154,7 +160,7 @@ impl World {
         })
     }
 
-    /// Starts the cluster, with two services that have no secret yet.
+    /// Starts the cluster, with its services.
     async fn begin(mut self) -> Result<Self> {
         let key = self.told.new_key();
         let mut token = String::new();
@@ -194,9 +200,15 @@ impl World {
             worker.start().await?;
             self.workers.push(tokio::sync::Mutex::new(worker));
         }
-        for name in faults::SERVICES {
+        end::workers(&self).await?;
+        for name in faults::QUIET_SECRETS {
+            self.ask(Call::CreateSecret { name, payload: client::MARK.as_bytes() }).await?;
+        }
+        let busy = faults::SERVICES.map(|name| (name, vec![]));
+        let quiet = faults::QUIET_SERVICES.map(|name| (name, faults::QUIET_SECRETS.to_vec()));
+        for (name, secrets) in busy.into_iter().chain(quiet) {
             let command = vec!["sh", "-c", "while :; do sleep 1; done"];
-            self.ask(Call::CreateService { name, secrets: vec![], replicas: 2, command }).await?;
+            self.ask(Call::CreateService { name, secrets, replicas: 2, command }).await?;
         }
         Ok(self)
     }
