@@ -31,7 +31,7 @@ mod tests;
 #[cfg(feature = "cluster")]
 pub(crate) use position::Positioned;
 pub use real::RealFs;
-pub use sim::{Loss, SimFs};
+pub use sim::{Fault, Loss, SimFs};
 
 /// How much is copied at once, in bytes.
 const COPIED: usize = 64 << 10;

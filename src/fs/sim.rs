@@ -8,6 +8,7 @@ use super::{File, FileId, Fs, Lock, folder};
 
 mod content;
 mod disk;
+mod fault;
 mod handle;
 mod journal;
 mod names;
@@ -15,7 +16,9 @@ mod prng;
 #[cfg(test)]
 mod tests;
 
-use disk::{Disk, Node, When};
+use disk::{Disk, Node};
+use fault::Failure;
+pub use fault::Fault;
 use handle::{SimFile, SimLock};
 use journal::Journal;
 use names::NameChange;
@@ -49,14 +52,14 @@ use names::NameChange;
 ///
 /// # Examples
 ///
-/// A counter that must never go back. Whichever operation is the last before the power cut, and
+/// A counter that must never go back. Whichever operation fails, in whichever way, and
 /// whatever the disk makes of what it was not told to sync, the counter is the old or the new one;
 /// once `save` returned, the new one.
 ///
 /// ```
 /// use std::io;
 /// use std::path::Path;
-/// use nodeseal::fs::{Fs, SimFs};
+/// use nodeseal::fs::{Fault, Fs, SimFs};
 ///
 /// fn save(fs: &dyn Fs, counter: u64) -> io::Result<()> {
 ///     let temp = Path::new("counter.tmp");
@@ -82,10 +85,10 @@ use names::NameChange;
 /// save(&disk, 1)?;
 /// let operations = disk.operations();
 ///
-/// for last in 0..=operations {
+/// for (n, fault) in Fault::at_each(0..=operations) {
 ///     let disk = SimFs::new();
 ///     disk.write_file(Path::new("counter"), &1_u64.to_le_bytes())?;
-///     disk.cut_at(last);
+///     disk.inject(n, fault);
 ///     let saved = save(&disk, 2);
 ///     for (_, disk) in disk.power_cuts(0..16) {
 ///         let counter = load(&disk)?;
@@ -140,14 +143,23 @@ impl SimFs {
     pub fn fail_at(&self, n: u64, kind: io::ErrorKind) {
         let mut disk = self.disk();
         let at = disk.operations.saturating_add(n);
-        disk.failures.insert(at, kind);
+        disk.failures.insert(at, Failure { error: kind.into(), ..Fault::Broken.failure() });
     }
 
     /// Cuts the power amid an operation: 0 the next one, 1 the one after it, and so on. It and all
     /// later ones fail.
     pub fn cut_at(&self, n: u64) {
+        self.inject(n, Fault::CrashAmid);
+    }
+
+    /// Lets an operation meet a fault: 0 the next one, 1 the one after it, and so on.
+    pub fn inject(&self, n: u64, fault: Fault) {
         let mut disk = self.disk();
-        disk.cut = Some(disk.operations.saturating_add(n));
+        let at = disk.operations.saturating_add(n);
+        match fault {
+            Fault::Crash | Fault::CrashAmid => disk.cut = Some((at, fault)),
+            _ => drop(disk.failures.insert(at, fault.failure())),
+        }
     }
 
     /// The disk as it comes up after a power cut now, or where [`cut_at`](Self::cut_at) cut it.
@@ -294,7 +306,7 @@ impl Fs for SimFs {
             Ok(()) => names.map(Journal::sync),
             Err(fault) => {
                 if let Ok(names) = names
-                    && fault.when == When::Failed
+                    && fault.loses
                 {
                     names.fail_sync();
                 }

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::Loss;
 use super::content::{Content, wide};
+use super::fault::{Failure, Fault};
 use super::journal::Journal;
 use super::names::{Inode, NameChange, Names};
 use super::prng::Prng;
@@ -27,30 +28,14 @@ impl Node {
     }
 }
 
-/// Why an operation does not take place.
-pub(super) struct Fault {
-    pub(super) error: io::Error,
-    pub(super) when: When,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum When {
-    /// The operation failed.
-    Failed,
-    /// The power was cut amid the operation.
-    Cut,
-    /// The power was cut before.
-    Off,
-}
-
 pub(super) struct Disk {
     /// Also what has no name any more: it may be open.
     nodes: BTreeMap<Inode, Node>,
     /// Locked files: how many share the lock, 0 for one that has it alone.
     locked: BTreeMap<Inode, usize>,
     pub(super) operations: u64,
-    pub(super) failures: BTreeMap<u64, io::ErrorKind>,
-    pub(super) cut: Option<u64>,
+    pub(super) failures: BTreeMap<u64, Failure>,
+    pub(super) cut: Option<(u64, Fault)>,
     /// What happens once, right after a file was synced.
     #[cfg(test)]
     pub(super) after_sync: Option<Box<dyn FnOnce() + Send>>,
@@ -72,15 +57,14 @@ impl Default for Disk {
 
 impl Disk {
     /// Counts an operation.
-    pub(super) fn begin(&mut self) -> Result<(), Fault> {
+    pub(super) fn begin(&mut self) -> Result<(), Failure> {
         let now = self.operations;
         self.operations += 1;
         let failure = self.failures.remove(&now);
-        if let Some(cut) = self.cut.filter(|cut| *cut <= now) {
-            let when = if cut == now { When::Cut } else { When::Off };
-            return Err(Fault { error: io::Error::other("the power is cut"), when });
+        if let Some((cut, fault)) = self.cut.filter(|(cut, _)| *cut <= now) {
+            return Err(if cut == now { fault } else { Fault::Crash }.failure());
         }
-        failure.map_or(Ok(()), |kind| Err(Fault { error: kind.into(), when: When::Failed }))
+        failure.map_or(Ok(()), Err)
     }
 
     /// Takes a lock, to share it or alone; `false`: another holds one that conflicts.

@@ -2,7 +2,7 @@ use core::fmt;
 use std::io;
 
 use super::content::{Write, wide};
-use super::disk::{Disk, When};
+use super::disk::Disk;
 use super::names::Inode;
 use super::{File, FileId, Lock, SimFs};
 
@@ -54,7 +54,7 @@ impl File for SimFile {
         match begun {
             Ok(()) => checked.and_then(|()| self.write(&mut disk, buf, offset)),
             Err(fault) => {
-                if fault.when != When::Off && checked.is_ok() {
+                if fault.tears && checked.is_ok() {
                     let part = disk.part(buf.len());
                     self.write(&mut disk, buf.split_at(part).0, offset)?;
                 }
@@ -76,7 +76,7 @@ impl File for SimFile {
         let begun = disk.begin();
         let file = disk.file_mut(self.inode)?;
         begun.map(|()| file.sync()).map_err(|fault| {
-            if fault.when == When::Failed {
+            if fault.loses {
                 file.fail_sync();
             }
             fault.error

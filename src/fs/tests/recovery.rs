@@ -7,20 +7,6 @@ const SEEDS: u64 = 24;
 
 type Replace = fn(&dyn Fs, &Path, &[u8]) -> Result<()>;
 
-#[derive(Debug, Clone, Copy)]
-enum Fault {
-    None,
-    Cut,
-    Fail(io::ErrorKind),
-}
-
-const FAULTS: [Fault; 4] = [
-    Fault::Cut,
-    Fault::Fail(io::ErrorKind::StorageFull),
-    Fault::Fail(io::ErrorKind::Other),
-    Fault::Fail(io::ErrorKind::PermissionDenied),
-];
-
 /// Several sectors, and not a whole number of them.
 fn bytes(version: u8) -> Vec<u8> {
     vec![version; 1300 + usize::from(version) * 700]
@@ -42,14 +28,9 @@ fn check(replace: Replace, old: Option<Vec<u8>>) -> core::result::Result<(), Str
     let start = calm.operations();
     replace(&calm, path, &bytes(2)).map_err(|e| e.to_string())?;
     let count = calm.operations() - start;
-    let faulty = (0..count).flat_map(|n| FAULTS.map(|fault| (n, fault)));
-    for (n, fault) in core::iter::once((count, Fault::None)).chain(faulty) {
+    for (n, fault) in Fault::at_each(0..=count) {
         let disk = disk(old.as_deref());
-        match fault {
-            Fault::None => {}
-            Fault::Cut => disk.cut_at(n),
-            Fault::Fail(kind) => disk.fail_at(n, kind),
-        }
+        disk.inject(n, fault);
         let replaced = replace(&disk, path, &bytes(2));
         let judge = |disk: &SimFs, when: &str| {
             let found = disk.read_file(path);
@@ -73,7 +54,7 @@ fn check(replace: Replace, old: Option<Vec<u8>>) -> core::result::Result<(), Str
             }
         }
         // A caller that tries again without a crash in between.
-        if matches!(fault, Fault::Fail(_)) && replaced.is_err() {
+        if !matches!(fault, Fault::Crash | Fault::CrashAmid) && replaced.is_err() {
             replace(&disk, path, &bytes(3)).map_err(|e| e.to_string())?;
             for loss in Loss::ALL {
                 for seed in 0..SEEDS {
@@ -185,7 +166,7 @@ fn a_sync_tried_again_is_caught() {
         fs.rename(&temp, path).map_err(io)?;
         fs.sync_dir(folder(path)).map_err(io)
     });
-    assert!(fault.contains("Fail") && fault.contains("Dropped"), "{fault}");
+    assert!(fault.starts_with("Full") && fault.contains("Dropped"), "{fault}");
 }
 
 #[test]

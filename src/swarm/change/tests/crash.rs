@@ -3,11 +3,10 @@
 //! Whatever the disk makes of it, what comes up opens with the old unlock key or the new one, and
 //! once the change returned with the new one alone; nothing is lost; and a second run finishes.
 //!
-//! With `NODESEAL_LONG` in the environment more outcomes of each cut are looked at.
-
-use std::io;
+//! With `NODESEAL_LONG` in the environment each operation meets every fault, and more outcomes are looked at.
 
 use super::*;
+use crate::fs::Fault;
 
 /// A change, its new unlock key if it has one, and the one that opens the folder afterwards.
 struct Case {
@@ -17,12 +16,6 @@ struct Case {
     new_key: Option<bool>,
     /// Whether the log ends in a write that did not finish.
     torn: bool,
-}
-
-#[derive(Debug, Clone, Copy)]
-enum Fault {
-    Cut(u64),
-    Fail(u64, io::ErrorKind),
 }
 
 fn long() -> bool {
@@ -66,21 +59,25 @@ impl Case {
             *(if unchanged(middle) { &mut start } else { &mut writes }) = middle;
         }
         assert!(operations - start > 20, "{operations} operations, {start} of them at first");
-        for n in start..operations {
-            let kind = if n % 2 == 0 { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
-            for fault in [Fault::Cut(n), Fault::Fail(n, kind)] {
-                let disk = folder.disk.after_kill();
-                match fault {
-                    Fault::Cut(n) => disk.cut_at(n),
-                    Fault::Fail(n, kind) => disk.fail_at(n, kind),
-                }
-                let done = apply(&disk, folder.key.as_ref(), (self.change)(&new));
-                for (name, survivor) in outcomes(&disk) {
-                    let name = format!("{} {fault:?} {name}", self.capture);
-                    self.survives(&folder, &survivor, after, done.is_ok(), &name);
-                }
+        // A crash, and the others in turn.
+        let chosen = |(n, fault): &(u64, Fault)| {
+            let others = Fault::ALL.iter().filter(|other| **other != Fault::CrashAmid);
+            let turn = others.cycle().nth(usize::try_from(*n).unwrap());
+            long() || *fault == Fault::CrashAmid || turn == Some(fault)
+        };
+        let (mut faults, mut disks) = (0, 0);
+        for (n, fault) in Fault::at_each(start..=operations).filter(chosen) {
+            let disk = folder.disk.after_kill();
+            disk.inject(n, fault);
+            let done = apply(&disk, folder.key.as_ref(), (self.change)(&new));
+            for (name, survivor) in outcomes(&disk) {
+                let name = format!("{} {fault:?} at {n} {name}", self.capture);
+                self.survives(&folder, &survivor, after, done.is_ok(), &name);
+                disks += 1;
             }
+            faults += 1;
         }
+        println!("{} operations, {faults} faults, {disks} disks", operations - start);
     }
 
     /// The same change again, with the same key, is finished, or there is nothing left of it.
@@ -138,7 +135,7 @@ impl Case {
                 folder.key.as_ref()
             }
         };
-        if !long() && !name.ends_with("killed") && !name.ends_with("Dropped 0") {
+        if !long() && !name.ends_with("killed") && !name.ends_with("Dropped") {
             return;
         }
         self.repeated(disk, opening, name);
