@@ -15,6 +15,8 @@ mod key;
 #[cfg(feature = "tracing")]
 mod tracing;
 
+#[cfg(feature = "cluster")]
+pub(crate) use file::Line;
 pub use file::{Anchor, FileSink, Verified};
 pub use key::AuditKey;
 #[cfg(feature = "tracing")]

@@ -106,7 +106,7 @@ use object::{Secret, Service, Task};
 pub use outcome::{Kind, Outcome, Refusal, User};
 pub use payload::{MAX_PAYLOAD, PayloadKey, SealedPayload, Unopened};
 pub use policy::{Labels, Required, Selector};
-pub use replica::{Engine, Replica};
+pub use replica::{Engine, Replica, Untrusted};
 pub use request::{NewSecret, Request, Resealed, SecretChange};
 use stats::Counters;
 pub use stats::Stats;

@@ -25,6 +25,7 @@ mod tests;
 
 pub use anchor::Anchor;
 use end::End;
+pub(crate) use line::Line;
 use tail::Tail;
 
 /// An audit file: one event a line, as JSON, in which a line that was altered, added, moved or
@@ -180,9 +181,9 @@ impl FileSink {
     ) -> Result<Option<u64>> {
         let (fs, path) = (&RealFs, path.as_ref());
         let marked = End::read(fs, path, &key.for_end()?)?;
-        let found = read::check(fs, path, &key.for_lines()?, &marked, anchor)?;
+        let found = read::check(fs, path, &key.for_lines()?, &marked, anchor, &mut |_| ())?;
         if let Some(anchor) = anchor {
-            earlier::check(fs, path, &found, anchor.file, Some(anchor))?;
+            earlier::check(fs, path, &found, anchor.file, Some(anchor), &mut |_| ())?;
         }
         Ok(found.tail.applied.last_index())
     }
@@ -193,10 +194,22 @@ impl FileSink {
         key: &AuditKey,
         anchor: Option<&Anchor>,
     ) -> Result<Verified> {
+        Self::read_on(fs, path, key, anchor, &mut |_| ())
+    }
+
+    /// Like [`FileSink::verify`], and passes every line to `each`, the newest file first. They are authentic only if
+    /// this succeeds.
+    pub(crate) fn read_on(
+        fs: &dyn Fs,
+        path: &Path,
+        key: &AuditKey,
+        anchor: Option<&Anchor>,
+        each: &mut dyn FnMut(&Line<'_>),
+    ) -> Result<Verified> {
         // First the mark: what is written meanwhile is behind it.
         let marked = End::read(fs, path, &key.for_end()?)?;
-        let found = read::check(fs, path, &key.for_lines()?, &marked, anchor)?;
-        let earlier = earlier::check(fs, path, &found, 1, anchor)?;
+        let found = read::check(fs, path, &key.for_lines()?, &marked, anchor, each)?;
+        let earlier = earlier::check(fs, path, &found, 1, anchor, each)?;
         let lines = (found.tail.at.lines + 1).saturating_sub(earlier.first);
         Ok(Verified { lines, unfinished: found.unfinished, deleted: earlier.deleted })
     }
@@ -234,9 +247,9 @@ impl FileSink {
     ) -> Result<Self> {
         let lock = lock(&*fs, &path)?;
         let marked = End::read(&*fs, &path, &key.for_end()?)?;
-        let found = read::check(&*fs, &path, &key.for_lines()?, &marked, anchor)?;
+        let found = read::check(&*fs, &path, &key.for_lines()?, &marked, anchor, &mut |_| ())?;
         if let Some(anchor) = anchor {
-            earlier::check(&*fs, &path, &found, anchor.file, Some(anchor))?;
+            earlier::check(&*fs, &path, &found, anchor.file, Some(anchor), &mut |_| ())?;
         }
         let tail = found.tail;
         // What is behind the mark may not be durable, and a sync after one that failed proves nothing:

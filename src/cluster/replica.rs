@@ -19,8 +19,10 @@ mod log;
 mod single;
 #[cfg(test)]
 mod tests;
+mod untrusted;
 
 pub use engine::Engine;
+pub use untrusted::Untrusted;
 
 /// A node's copy of the cluster: [`Cluster`] with the log that its commands come from, the node's keys, and
 /// an audit file.
@@ -157,6 +159,7 @@ impl<L> Replica<L> {
     ///
     /// Like [`Backup::write`].
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
+        self.keyring.shared().check_process()?;
         // In this order, so that a leak declared meanwhile counts.
         let cluster = self.view();
         let protector = Protector::lock_record(&Backup::lock_record(&cluster, &self.keyring));

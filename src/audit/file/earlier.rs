@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use super::line;
+use super::line::{self, Line};
 use super::read::{ANOTHER, Found, Reader};
 use super::tail::sha256;
 use super::{Anchor, beside};
@@ -47,6 +47,7 @@ pub(super) fn check(
     current: &Found,
     oldest: u64,
     anchor: Option<&Anchor>,
+    each: &mut dyn FnMut(&Line<'_>),
 ) -> Result<Earlier> {
     let mut found = Earlier { first: current.first, deleted: 0 };
     let mut before = current.before.clone();
@@ -70,10 +71,8 @@ pub(super) fn check(
         while let Some(text) = reader.line()? {
             digest.update(text);
             let first = core::mem::take(&mut begins);
-            if !first && sought.is_none() {
-                continue;
-            }
             let Some(line) = text.strip_suffix(b"\n").and_then(line::read) else { continue };
+            each(&line);
             sought = sought.filter(|at| (at.lines, at.chain) != (line.n, line.chain));
             if first {
                 if found.first > 1 {

@@ -116,16 +116,23 @@ fn escape(text: &str, out: &mut String) -> fmt::Result {
 }
 
 /// A line as it was read: what it says counts only once it is authentic, or bound by one that is.
-pub(super) struct Line<'a> {
+pub(crate) struct Line<'a> {
     pub(super) n: u64,
     pub(super) time: &'a str,
-    pub(super) index: Option<u64>,
+    pub(crate) index: Option<u64>,
     pub(super) before: Option<Before>,
     pub(super) chain: [u8; 32],
     body: &'a [u8],
 }
 
 impl Line<'_> {
+    /// Returns the value of a field that is a name or an id. No text can imitate one: its quotation marks are escaped.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn field<T: core::str::FromStr>(&self, name: &str) -> Option<T> {
+        let text = core::str::from_utf8(self.body).ok()?;
+        text.split_once(&format!(",\"{name}\":\""))?.1.split_once('"')?.0.parse().ok()
+    }
+
     /// Reports whether the line was written under `key`, after one of the chain `last`.
     pub(super) fn is_authentic(&self, key: &SecretKey, last: &[u8; 32]) -> bool {
         hmac::is_code(key, &[last, self.body], &self.chain)

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::line::{self, Before, MAX_LINE};
+use super::line::{self, Before, Line, MAX_LINE};
 use super::{Anchor, Tail};
 use crate::error::{Error, Place, Result};
 use crate::fs::{File, Fs};
@@ -34,6 +34,7 @@ pub(super) fn check(
     key: &SecretKey,
     marked: &Anchor,
     anchor: Option<&Anchor>,
+    each: &mut dyn FnMut(&Line<'_>),
 ) -> Result<Found> {
     let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
     let mut reader = Reader::new(&*file, path);
@@ -71,6 +72,7 @@ pub(super) fn check(
         if found.before.is_none() {
             (found.first, found.before) = (line.n, line.before.clone());
         }
+        each(&line);
         found.tail.read(&line, at, text);
     }
     let tail = &found.tail;

@@ -35,7 +35,7 @@ fn open(disk: &SimFs) -> Result<FileSink> {
 
 fn check(disk: &SimFs, anchor: Option<&Anchor>) -> Result<read::Found> {
     let marked = End::read(disk, &log(), &key().for_end()?)?;
-    read::check(disk, &log(), &key().for_lines()?, &marked, anchor)
+    read::check(disk, &log(), &key().for_lines()?, &marked, anchor, &mut |_| ())
 }
 
 /// A disk with a file of `lines` lines.

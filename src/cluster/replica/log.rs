@@ -36,7 +36,8 @@ impl Replica {
 
     /// As [`Replica::read`], of a log with [damage](crate::store::Accept::Damage): returns the state up to the first
     /// entry that is missing or corrupted, and the error about that entry. To go on from there, make a
-    /// [backup](super::super::Backup) of the state and [restore](Replica::restore) it.
+    /// [backup](super::super::Backup) of the state and [restore](Replica::restore) it. [`Replica::untrusted`]
+    /// names what is out of date in it.
     ///
     /// If the lock record in use is lost, the state gets that of the key file: it opens with the
     /// present unlock key, and not with one that was given up.
@@ -134,7 +135,7 @@ impl Replica {
         }
     }
 
-    fn compact(&self, last: LogId) -> Result<()> {
+    pub(super) fn compact(&self, last: LogId) -> Result<()> {
         let mut snapshot = self.log.write_snapshot()?;
         let bytes = self.view().encode();
         snapshot.write_all(bytes.expose()).map_err(Error::Stream)?;

@@ -14,6 +14,9 @@ use crate::keyring::{Keyring, Location, LockPolicy, Opened, Protector};
 use crate::secret::SecretKey;
 use crate::store::{Options, Store};
 
+mod faults;
+mod untrusted;
+
 const AUDIT: &str = "/audit.log";
 
 fn me() -> Identity {
@@ -43,7 +46,11 @@ fn create(disk: &SimFs, protector: Protector) -> Result<Replica> {
 
 /// Opens what is there with one of `keys`.
 fn keyring(disk: &SimFs, keys: &[UnlockKey]) -> Result<Keyring> {
-    let mut locked = match Keyring::open(at(disk, "/keys"), &me(), LockPolicy::Any)? {
+    unlock(Keyring::open(at(disk, "/keys"), &me(), LockPolicy::Any)?, keys)
+}
+
+fn unlock(opened: Opened, keys: &[UnlockKey]) -> Result<Keyring> {
+    let mut locked = match opened {
         Opened::Unlocked(keyring) => return Ok(keyring),
         Opened::Locked(locked) => locked,
     };

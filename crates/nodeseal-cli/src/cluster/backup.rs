@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use nodeseal::cluster::{Backup, BackupInfo, Cluster, Replica};
+use nodeseal::cluster::{Backup, BackupInfo, Cluster, Replica, Untrusted};
+use nodeseal::grant::SecretId;
 use nodeseal::store::{Accept, Options};
 use nodeseal::{Error, Identity, Keyring, LockRecord, Protector, Store};
 
@@ -71,9 +72,34 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
         }
         None => tell!("no entry up to {last} is lost; later ones may be"),
     }
+    let mut whole = error.is_none() && store.accepted().is_empty();
+    match Replica::untrusted(&store, &files.audit) {
+        Ok(untrusted) => {
+            whole &= untrusted == Untrusted::default();
+            warn(&untrusted, &cluster);
+        }
+        Err(error) => tell!("any secret, grant or key may be out of date: {error}"),
+    }
     let lock_record = Backup::lock_record(&cluster, &keyring);
-    let whole = error.is_none() && store.accepted().is_empty();
     Ok(((cluster, lock_record, keyring.identity().clone()), whole))
+}
+
+/// Lists what the lost entries changed, by name where the salvaged state has one.
+fn warn(untrusted: &Untrusted, cluster: &Cluster) {
+    let secret = |id: &SecretId| cluster.secret(id).map_or_else(|| id.to_string(), |it| it.name);
+    for id in &untrusted.secrets {
+        tell!("out of date: secret {}: repeat its changes after `restore`", secret(id));
+    }
+    for (service, id) in &untrusted.grants {
+        let service = cluster.service(service).map_or_else(|| service.to_string(), |it| it.name);
+        tell!("out of date: the grant of {} to {service}: check it before `deliver`", secret(id));
+    }
+    for task in &untrusted.tasks {
+        tell!("out of date: the secrets of task {task}: check it before `deliver`");
+    }
+    if untrusted.keys {
+        tell!("out of date: the keys: run `payload-key rotate --leaked` after `restore`");
+    }
 }
 
 pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {

@@ -122,6 +122,8 @@ fn lost_entries_are_named_and_not_repaired() {
     restored(&["restore", &backup]);
     let left = restored(&["secret", "ls", "--format", "{{.Name}}"]);
     assert!(left == "a\n" || left == "a\nb\n", "{left}");
+    let named = err(&output).matches("out of date: secret ").count();
+    assert_eq!(named, 3 - left.lines().count(), "{}", err(&output));
     let audit = fs::read_to_string(Path::new(&dir).join("audit.log")).unwrap();
     assert!(audit.contains("\"action\":\"restore\""), "{audit}");
 }

@@ -1,13 +1,17 @@
-//! A member that lost the end of its log, and with it votes and entries.
+//! A member that lost a part of its log, and with it votes and entries.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::fs::{Loss, SimFs};
-use nodeseal::store::Accept;
-use nodeseal_openraft::accept_loss;
+use nodeseal::keyring::Location;
+use nodeseal::store::{Accept, Options};
+use nodeseal::{Error, Store};
+use nodeseal_openraft::{LogStore, accept_loss};
 use openraft::{Config, SnapshotPolicy};
 use tokio::task::JoinHandle;
 
+use crate::support::machine::Types;
 use crate::support::network::Network;
 use crate::support::node::{Node, config, open};
 use crate::support::until;
@@ -17,6 +21,17 @@ use crate::{holds, leader, start, stop, write};
 fn bring_back(network: &Network, id: u64, disk: SimFs, config: fn() -> Config) -> JoinHandle<Node> {
     let network = network.clone();
     tokio::spawn(async move { Node::rejoin(disk, &network, id, config()).await })
+}
+
+/// Has the leader take snapshots and purge its log until a node is back.
+async fn send_snapshot(nodes: &[Node], back: JoinHandle<Node>) -> Node {
+    while !back.is_finished() {
+        let raft = &nodes[leader(nodes).await].raft;
+        raft.trigger().snapshot().await.unwrap();
+        raft.trigger().purge_log(u64::MAX).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    back.await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,14 +93,7 @@ async fn a_leader_that_purges_nothing_by_itself_can_be_told_to() {
     write(&nodes, 20..40).await;
     until("all values", || holds(&nodes[2], 0..40)).await;
     let disk = nodes.pop().unwrap().forget(&network, earlier).await;
-    let back = bring_back(&network, 3, disk, config);
-    while !back.is_finished() {
-        let raft = &nodes[leader(&nodes).await].raft;
-        raft.trigger().snapshot().await.unwrap();
-        raft.trigger().purge_log(u64::MAX).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    nodes.push(back.await.unwrap());
+    nodes.push(send_snapshot(&nodes, bring_back(&network, 3, disk, config)).await);
     write(&nodes, 40..50).await;
     until("all values", || holds(&nodes[2], 0..50)).await;
     stop(&network, nodes).await;
@@ -105,5 +113,44 @@ async fn a_node_alone_leads_again_once_the_loss_is_accepted() {
     nodes.push(Node::on(disk.after_kill(), &network, 1, config()).await);
     write(&nodes, 30..40).await;
     assert!(holds(&nodes[0], 0..20) && holds(&nodes[0], 30..40));
+    stop(&network, nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_flipped_record_is_refused_accepted_and_healed() {
+    let config = || Config { snapshot_policy: SnapshotPolicy::Never, ..config() };
+    let network = Network::new(23);
+    let mut nodes = start(&network, 3, config).await;
+    write(&nodes, 0..40).await;
+    until("all values", || holds(&nodes[2], 0..40)).await;
+    network.leave(3);
+    let (disk, era) = (nodes[2].disk(), nodes[2].store.id_at(20).unwrap().era);
+    nodes.pop().unwrap().stop().await;
+
+    // An entry's frame has its index and era, then 8 bytes, then the record.
+    let head = [20, era.get()].map(u64::to_le_bytes).concat();
+    for path in disk.paths() {
+        let mut bytes = disk.read_file(&path).unwrap();
+        if let Some(at) = bytes.windows(16).position(|bytes| bytes == head) {
+            bytes[at + 66] ^= 1;
+            disk.write_file(&path, &bytes).unwrap();
+        }
+    }
+    let copy = disk.after_kill();
+    let (keyring, store) = open(&copy, |options| options.read_only().accept(Accept::Damage)).await;
+    let lost: Vec<_> =
+        (1..=40).filter(|index| !matches!(store.entry(*index), Ok(Some(_)))).collect();
+    assert_eq!(lost, [20], "all others are served");
+    assert!(LogStore::<Types>::new(store).unwrap_err().to_string().contains("must not vote"));
+    let refused =
+        Store::open(Location::on(Arc::new(copy), "/raft"), &keyring, Options::new("raft"));
+    assert!(matches!(refused, Err(Error::Damaged { .. })), "{refused:?}");
+
+    let healed = send_snapshot(&nodes, bring_back(&network, 3, disk, config)).await;
+    // An ordinary opening takes it again.
+    nodes.push(healed.restart(&network, config()).await);
+    write(&nodes, 40..50).await;
+    let same = |node: &Node| holds(node, 0..50) && node.machine.order() == nodes[2].machine.order();
+    until("equal states", || nodes.iter().all(same)).await;
     stop(&network, nodes).await;
 }

@@ -1,0 +1,102 @@
+//! The changes that a corrupted log has lost, according to the audit file.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::Replica;
+use crate::audit::{Action, FileSink, Line};
+use crate::error::{Error, ErrorKind, Result};
+use crate::grant::{SecretId, ServiceId, TaskId};
+use crate::store::Store;
+
+/// The objects that were changed at or after the first corrupted entry of a log. A state that is
+/// [salvaged](Replica::salvage) has them as they were before: a secret that was removed or revoked is back.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Untrusted {
+    /// Secrets that were created, updated, rotated or removed.
+    pub secrets: BTreeSet<SecretId>,
+    /// Grants that were made or revoked.
+    pub grants: BTreeSet<(ServiceId, SecretId)>,
+    /// Tasks that were given a secret or lost one, also because they ended or their node's labels changed.
+    pub tasks: BTreeSet<TaskId>,
+    /// The payload key or the lock record was replaced, perhaps after a leak.
+    pub keys: bool,
+}
+
+impl Replica {
+    /// Returns the objects that cannot be trusted in a store that was opened with
+    /// [`Options::accept`](crate::store::Options::accept). `audit` is the path of the node's audit file, on the file system
+    /// of the keyring. Nothing is changed.
+    ///
+    /// The audit file has the events of every command that this node applied, also of those that are now unreadable or
+    /// cut off. The log may be a raft engine's.
+    ///
+    /// ```
+    /// # use nodeseal::cluster::{Replica, Untrusted};
+    /// # use nodeseal::store::{Accept, Options};
+    /// # use nodeseal::{Identity, Keyring, Protector, Store};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (log, audit) = (dir.path().join("log"), dir.path().join("audit.log"));
+    /// # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, Protector::none(), &[])?;
+    /// # Replica::open(Store::create(&log, &keyring, Options::new("cluster"))?, &audit)?.close()?;
+    /// let store = Store::open(&log, &keyring, Options::new("cluster").read_only().accept(Accept::Damage))?;
+    /// for (service, secret) in Replica::untrusted(&store, &audit)?.grants {
+    ///     println!("check whether {service} may have {secret}");
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Like [`Store::snapshot`] and [`FileSink::verify`], and [`Error::Damaged`] if the audit files of that time were
+    /// deleted. No object can be trusted then.
+    pub fn untrusted(store: &Store, audit: impl AsRef<Path>) -> Result<Untrusted> {
+        let whole = last_whole(store)?;
+        let ((key, anchor), fs) = (Self::audit_key(store)?, store.keyring().shared().fs());
+        let (mut untrusted, mut reaches_back) = (Untrusted::default(), false);
+        let mut each = |line: &Line<'_>| match line.index {
+            Some(index) if index > whole => untrusted.add(line),
+            index => reaches_back |= index.is_some(),
+        };
+        let verified = FileSink::read_on(&*fs, audit.as_ref(), &key, anchor.as_ref(), &mut each)?;
+        if verified.deleted > 0 && !reaches_back {
+            let what = "the audit files with the events of the lost entries were deleted";
+            return Err(Error::damaged(what).in_file(audit.as_ref()));
+        }
+        Ok(untrusted)
+    }
+}
+
+/// Returns the index up to which the snapshot and the log have everything.
+fn last_whole(store: &Store) -> Result<u64> {
+    store.snapshot()?;
+    let mut whole = store.snapshot_at().map_or(0, |at| at.index);
+    let read = store.read(whole.saturating_add(1).., |id, _| {
+        whole = id.index;
+        Ok::<_, Error>(())
+    });
+    match read {
+        Err(error) if error.kind() != ErrorKind::Damaged => Err(error),
+        _ => Ok(whole),
+    }
+}
+
+impl Untrusted {
+    fn add(&mut self, line: &Line<'_>) {
+        use Action::{
+            Assigned, Granted, LockChanged, PayloadKeyRotated, Released, Revoked, SecretCreated,
+            SecretRemoved, SecretRotated, SecretUpdated, VersionRemoved,
+        };
+        let name = line.field::<String>("action").unwrap_or_default();
+        let is = |actions: &[Action]| actions.iter().any(|action| action.name() == name);
+        if is(&[SecretCreated, SecretUpdated, SecretRotated, VersionRemoved, SecretRemoved]) {
+            self.secrets.extend(line.field::<SecretId>("secret"));
+        } else if is(&[Granted, Revoked]) {
+            self.grants.extend(line.field("service").zip(line.field("secret")));
+        } else if is(&[Assigned, Released]) {
+            self.tasks.extend(line.field::<TaskId>("task"));
+        }
+        self.keys |= is(&[PayloadKeyRotated, LockChanged]);
+    }
+}
