@@ -1,7 +1,7 @@
 //! Every command on an embedded store, with one of its writes failing for lack of room: it says so, ends with the
 //! documented code, and leaves a store that opens.
 //!
-//! `NODESEAL_EVERY_WRITE=1` tries each write; otherwise some of them. It needs strace, which makes the write fail.
+//! `NODESEAL_LONG=1` tries each write; otherwise some of them. It needs strace, which makes the write fail.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,6 +9,8 @@
     reason = "a test that cannot set itself up fails"
 )]
 
+#[path = "full_disk/faults.rs"]
+mod faults;
 #[path = "support/command.rs"]
 mod support;
 
@@ -195,21 +197,34 @@ impl Made {
         assert!(opens || run(&list, b"").status.success(), "{what}: the store does not open");
     }
 
-    /// Runs a command on a copy of the store, of which the `n`th call of `write` fails; `None` if it has fewer.
-    fn attempt(&self, (line, input): (&str, &str), write: &str, n: usize) -> Option<Output> {
-        let (dir, trace) = (self.path("copy"), self.path("trace"));
+    /// Makes a new copy of the store, and returns its directory.
+    fn copy(&self) -> PathBuf {
+        let dir = self.path("copy");
         drop(fs::remove_dir_all(&dir));
         let mut copy = Command::new("cp");
         copy.args(["-a", "--sparse=always"]).arg(self.path("base")).arg(&dir);
         assert!(copy.status().unwrap().success());
+        dir
+    }
+
+    /// Runs a command on a new copy, and returns its output and its system calls of one kind, which may meet a fault.
+    fn traced(
+        &self,
+        (line, input): (&str, &str),
+        call: &str,
+        fault: Option<&str>,
+    ) -> (Output, String) {
+        let (dir, trace) = (self.copy(), self.path("trace"));
         if line.starts_with("lock ") {
             self.ok(&dir, "unlock", "");
         }
         let mut child = Command::new("strace")
-            .args(["-f", "-qq", "-o", trace.to_str().unwrap(), "-e", &format!("trace={write}")])
-            .args(["-e", &format!("inject={write}:error=ENOSPC:when={n}")])
+            .args(["-f", "-qq", "-o", trace.to_str().unwrap(), "-e", &format!("trace={call}")])
+            .args(fault.map(|fault| format!("--inject={call}:{fault}")))
             .arg(env!("CARGO_BIN_EXE_nodeseal"))
             .args(self.words(&dir, line))
+            // Cargo sets it, and the loader then opens dozens of files.
+            .env_remove("LD_LIBRARY_PATH")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -218,7 +233,12 @@ impl Made {
         // A command that ends before it reads needs no input.
         drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
         let output = child.wait_with_output().unwrap();
-        let trace = fs::read_to_string(&trace).unwrap();
+        (output, fs::read_to_string(&trace).unwrap())
+    }
+
+    /// Runs a command of which the `n`th call of `write` fails; `None` if it has fewer.
+    fn attempt(&self, command: (&str, &str), write: &str, n: usize) -> Option<Output> {
+        let (output, trace) = self.traced(command, write, Some(&format!("error=ENOSPC:when={n}")));
         let failed = trace.lines().find(|line| line.contains("INJECTED"))?;
         // What cannot be said is not said.
         let said = failed.contains("write(2,");
@@ -229,12 +249,16 @@ impl Made {
     }
 }
 
+fn has_strace() -> bool {
+    Command::new("strace").arg("-V").output().is_ok()
+}
+
 #[test]
 fn without_room_for_a_write_every_command_says_so_and_the_store_opens() {
-    if Command::new("strace").arg("-V").stdout(Stdio::null()).status().is_err() {
-        return eprintln!("skipped: no strace");
+    if !has_strace() {
+        return eprintln!("SKIPPED: no strace");
     }
-    let every = std::env::var_os("NODESEAL_EVERY_WRITE").is_some();
+    let every = std::env::var_os("NODESEAL_LONG").is_some();
     let (made, mut count) = (Made::new(), 0);
     for (number, (line, input)) in COMMANDS.iter().enumerate() {
         let (first, step) = if every { (1, 1) } else { (1 + number % 19, 23) };
