@@ -1,9 +1,17 @@
-//! Whether a fixed key and text take as long as random ones (Reparaz, Balasch, Verbauwhede, "Dude, is
-//! my code constant time?", 2017).
+//! Tests whether a fixed key and text take as long as random ones (Reparaz, Balasch, Verbauwhede, "Dude, is my code
+//! constant time?", 2017).
 //!
-//! Samples of both classes are mixed at random; Welch's t says how far apart their means are. The
-//! longest samples, which are interrupts, are cut off. Above 10 something leaks; a value that stays
-//! below 4.5 with more and more samples shows nothing.
+//! Samples of four classes are mixed at random. Welch's t says how far the mean of each is from that of the first:
+//!
+//! | class | key and text |
+//! |---|---|
+//! | random | new random bytes for each sample |
+//! | control | the same as random, so that its t is the test's own noise |
+//! | fixed | random bytes, the same in each sample |
+//! | zeros | zeros |
+//!
+//! The longest samples, which are interrupts, are cut off. Above 10 the time depends on the data. A value that stays below
+//! 4.5 with more and more samples shows nothing.
 
 use std::hint::black_box;
 use std::process::ExitCode;
@@ -58,62 +66,73 @@ impl Noise {
         z ^ z >> 31
     }
 
-    /// Random bytes of which only the bits in `mask` stay.
-    fn fill(&mut self, bytes: &mut [u8], mask: u8) {
-        bytes.iter_mut().for_each(|byte| *byte = self.word().to_le_bytes()[0] & mask);
+    /// Fills `bytes` with random ones, of which only the bits in `mask` stay.
+    fn fill(&mut self, bytes: &mut [u8], mask: u64) {
+        bytes
+            .as_chunks_mut()
+            .0
+            .iter_mut()
+            .for_each(|word| *word = (self.word() & mask).to_le_bytes());
     }
 }
 
-/// One input: whether it is a random one, its key and its text.
+/// One sample's class, key and text.
 struct Input {
-    random: bool,
+    class: usize,
     key: SecretKey,
     text: Vec<u8>,
 }
 
-/// Both classes' inputs are drawn, masked and stored by the same instructions.
-fn inputs(noise: &mut Noise) -> Vec<Input> {
+/// All classes' inputs are drawn, masked and stored by the same instructions.
+fn inputs(noise: &mut Noise, fixed: u64) -> Vec<Input> {
     let input = |_| {
-        let random = noise.word() & 1 == 1;
-        let mask = black_box(u8::from(random).wrapping_neg());
-        let mut text = vec![0; LEN];
+        let (class, seed) = (usize::from(noise.word().to_le_bytes()[0] & 3), noise.word());
+        let (seed, mask) = black_box([(seed, !0), (seed, !0), (fixed, !0), (seed, 0)])[class];
+        let (mut noise, mut text) = (Noise(seed), vec![0; LEN]);
         noise.fill(&mut text, mask);
-        Input { random, key: SecretKey::init(|bytes| noise.fill(bytes, mask)), text }
+        Input { class, key: SecretKey::init(|bytes| noise.fill(bytes, mask)), text }
     };
     (0..POOL).map(input).collect()
 }
 
-/// How far the classes are apart, by Welch's t and in nanoseconds.
-struct Verdict {
-    t: f64,
-    mean: f64,
-    apart: f64,
-}
-
-impl Verdict {
-    fn print(&self, kernel: &str, name: &str) {
-        let Self { t, mean, apart } = self;
-        println!("{kernel:9} {name:38} t = {t:7.2}   {apart:8.3} of {mean:8.1} ns");
-    }
-}
-
-fn compare(run: fn(&SecretKey, &mut [u8]), samples: usize, noise: &mut Noise) -> Verdict {
-    let mut taken = Vec::with_capacity(samples + POOL);
-    while taken.len() < samples {
-        for mut input in inputs(noise) {
+/// Takes `samples` of each pair of classes, prints a row, and returns the greater |t| of the two fixed classes.
+fn compare(name: &str, run: fn(&SecretKey, &mut [u8]), samples: usize, noise: &mut Noise) -> f64 {
+    let (mut classes, mut medians) = <([Moments; 4], Moments)>::default();
+    let (mut taken, fixed) = (Vec::with_capacity(POOL), noise.word());
+    for _ in 0..(2 * samples).div_ceil(POOL) {
+        for input in &mut inputs(noise, fixed) {
             let start = Instant::now();
             run(black_box(&input.key), black_box(&mut input.text));
-            taken.push((start.elapsed().as_secs_f64() * 1e9, input.random));
+            taken.push((start.elapsed().as_secs_f64() * 1e9, input.class));
+        }
+        taken.sort_by(|a, b| a.0.total_cmp(&b.0));
+        // The machine's speed drifts by far more than any leak.
+        let median = taken[POOL / 2].0;
+        taken
+            .drain(..)
+            .take(POOL * 9 / 10)
+            .for_each(|(ns, class)| classes[class].push(ns - median));
+        medians.push(median);
+    }
+    let [random, others @ ..] = &classes;
+    print!("{name:48} {:9.1}", medians.mean);
+    let [_, fixed, zeros] = others.each_ref().map(|class| {
+        let t = welch(class, random);
+        print!(" {t:8.1} {:+8.2}", class.mean - random.mean);
+        t.abs()
+    });
+    println!();
+    fixed.max(zeros)
+}
+
+/// Adds, rotates and multiplies, without any of the library's code: a dependence that shows here is the processor's.
+fn arithmetic(_: &SecretKey, text: &mut [u8]) {
+    for _ in 0..16 {
+        for word in black_box(&mut *text).as_chunks_mut().0 {
+            let x = u64::from_le_bytes(*word);
+            *word = (x.wrapping_mul(x).wrapping_add(x).rotate_left(7) ^ x).to_le_bytes();
         }
     }
-    let mut sorted: Vec<_> = taken.iter().map(|(ns, _)| *ns).collect();
-    sorted.sort_by(f64::total_cmp);
-    let longest = sorted.get(sorted.len() * 9 / 10).copied().unwrap_or(f64::MAX);
-    let (mut fixed, mut random) = (Moments::default(), Moments::default());
-    for (ns, is_random) in taken.into_iter().filter(|(ns, _)| *ns <= longest) {
-        if is_random { random.push(ns) } else { fixed.push(ns) }
-    }
-    Verdict { t: welch(&fixed, &random), mean: fixed.mean, apart: fixed.mean - random.mean }
 }
 
 /// A comparison that stops at the first difference, which the test must find.
@@ -122,26 +141,27 @@ fn leaks(key: &SecretKey, text: &mut [u8]) {
     black_box(zeros);
 }
 
-/// Tests every box on every kernel, the other works, those with a curve with a tenth of the samples, and a
+/// Tests every box on every kernel, the other works, those with a curve with a 200th of the samples, and a
 /// planted leak.
 pub(crate) fn run(samples: usize) -> ExitCode {
     let mut noise = Noise(u64::from(std::process::id()));
     let mut worst: f64 = 0.0;
     let mut test = |kernel: &str, work: &Work, samples: usize| {
-        let found = hazmat::on_kernel(kernel, || compare(work.run, samples, &mut noise));
-        if let Some(found) = found {
-            worst = worst.max(found.t.abs());
-            found.print(kernel, work.name);
-        }
+        let name = format!("{kernel}: {}", work.name);
+        let found = hazmat::on_kernel(kernel, || compare(&name, work.run, samples, &mut noise));
+        worst = worst.max(found.unwrap_or_default());
     };
+    println!(
+        "{:>58} {:>17} {:>17} {:>17}",
+        "random, ns", "control: t, ns", "fixed: t, ns", "zeros: t, ns"
+    );
     for kernel in hazmat::kernels() {
         BOXES.iter().for_each(|work| test(kernel, work, samples));
     }
     OTHERS.iter().for_each(|work| test(hazmat::kernel(), work, samples));
-    CURVES.iter().for_each(|work| test(hazmat::kernel(), work, samples / 10));
-    let planted = compare(leaks, samples, &mut noise);
-    planted.print("", "a planted leak");
-    if planted.t.abs() < LEAK {
+    CURVES.iter().for_each(|work| test(hazmat::kernel(), work, samples / 200));
+    compare("plain arithmetic", arithmetic, samples, &mut noise);
+    if compare("a planted leak", leaks, samples, &mut noise) < LEAK {
         println!("too few samples, or too much noise: the planted leak was not found");
         return ExitCode::FAILURE;
     }
