@@ -46,14 +46,19 @@ pub(crate) fn in_namespaces(name: &str, test: impl FnOnce(As)) {
             println!("SKIPPED as {}: this machine allows no such mount namespace", who.name());
             continue;
         }
-        let status = who
+        let output = who
             .unshare()
             .arg(env::current_exe().unwrap())
             .args([name, "--exact", "--nocapture"])
             .env(WHO, who.name())
-            .status()
+            .stderr(Stdio::inherit())
+            .output()
             .unwrap();
-        assert!(status.success(), "{name} as {}", who.name());
+        let said = String::from_utf8_lossy(&output.stdout);
+        said.lines().filter(|line| line.contains("SKIPPED")).for_each(|line| println!("{line}"));
+        // A name that is no test's runs nothing, and succeeds.
+        let passed = output.status.success() && said.contains(" 1 passed");
+        assert!(passed, "{name} as {}: {said}", who.name());
     }
 }
 

@@ -82,7 +82,6 @@ fn a_flipped_bit_in_the_body_is_no_wrong_key() {
 }
 
 #[test]
-#[ignore = "2048 iterations for each of 1800 bits: half a minute without optimisation"]
 fn a_flipped_bit_in_any_genuine_body_is_no_wrong_key() {
     for name in ["1-autolocked", "4-dek-rotated", "docker-26"] {
         assert_eq!(flip_the_body(&Case::genuine(name), |_| true), 8 * PASSING_BYTES, "{name}");

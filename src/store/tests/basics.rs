@@ -231,7 +231,16 @@ fn keys_without_a_log_and_a_log_without_keys_are_refused() {
 }
 
 #[test]
-fn several_writers_share_fsyncs_and_readers_see_what_is_written() {
+fn changes_that_were_written_share_one_fsync() {
+    let (_disk, _keyring, store) = fresh();
+    let before = store.stats().fsyncs;
+    let pending = [1, 2, 3].map(|n| store.write(entries(n..=n, 1)).unwrap());
+    pending.into_iter().for_each(|pending| pending.wait().unwrap());
+    assert_eq!(store.stats().fsyncs, before + 1);
+}
+
+#[test]
+fn readers_see_what_several_writers_have_written() {
     let (disk, keyring, store) = fresh();
     thread::scope(|scope| {
         for _ in 0..4 {
@@ -256,7 +265,6 @@ fn several_writers_share_fsyncs_and_readers_see_what_is_written() {
     let stats = store.stats();
     // Some more say that a segment counts no more in which there were votes alone.
     assert!((300..400).contains(&stats.changes), "{}", stats.changes);
-    assert!(stats.fsyncs <= stats.changes && stats.fsyncs > 0);
     let dek = keyring.status().deks[0].id;
     assert_eq!(stats.deks[&dek].records_sealed, 100);
     drop((store, keyring));

@@ -142,7 +142,7 @@ fn systemd_31202_a_large_secret_is_replaced_only_when_the_task_is_refreshed() {
     let first = deliver();
     if !first.status.success() {
         assert!(err(&first).contains("mount"), "{shown}: {}", err(&first));
-        return eprintln!("skipped: no right to mount");
+        return eprintln!("SKIPPED: no right to mount");
     }
     let file = super::out(&first).trim_end().split_once(' ').unwrap().1.to_owned() + "/state";
     for byte in ["2", "3"] {

@@ -139,7 +139,7 @@ fn a_look_works_on_a_full_disk_and_on_a_read_only_mount() {
             command.args([state, env!("CARGO_BIN_EXE_nodeseal")]).arg(&key).args(words);
             let Ok(output) = command.output() else { return };
             if output.status.code() == Some(77) || err(&output).starts_with("unshare:") {
-                eprintln!("skipped, no mount namespace: {}", err(&output));
+                eprintln!("SKIPPED: no mount namespace: {}", err(&output));
                 return;
             }
             assert!(output.status.success(), "{state}, {words:?}: {}", err(&output));
