@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Inner;
 use super::chain::Heads;
+use super::change::Change;
 use super::format::{Extra, MAGIC, SnapshotHeader, TABLE};
 use super::frames::{put, put_header};
 use super::index::Segment;
@@ -29,20 +30,32 @@ struct Begun {
 impl Inner {
     /// Ends the last segment if it is full. Where there is no room for another one, a change that
     /// needs little goes into the one that there is.
-    pub(super) fn roll_if_full(&self, for_what: Use) -> Result<()> {
+    pub(super) fn roll_before(&self, change: &Change) -> Result<()> {
         let mut synced = self.synced();
         let mut writer = self.writer();
         self.intact()?;
         // Another may have done so.
+        if self.leaves_damage(&writer, change) {
+            return self.roll(&mut synced, &mut writer);
+        }
         if writer.out.end() < self.segment_size {
             return Ok(());
         }
         match self.roll(&mut synced, &mut writer) {
-            Err(Error::Io { source, .. }) if for_what == Use::Reserve && fs::is_full(&source) => {
+            Err(Error::Io { source, .. })
+                if change.use_of_room() == Use::Reserve && fs::is_full(&source) =>
+            {
                 self.intact()
             }
             rolled => rolled,
         }
+    }
+
+    /// Reports whether `change` ends what was accepted while the last segment is corrupted. It then needs a new one: the
+    /// last segment is never removed, and the next opening would refuse it.
+    pub(super) fn leaves_damage(&self, writer: &Writer, change: &Change) -> bool {
+        change.clear_accepted
+            && self.index().segments.get(&writer.segment).is_some_and(|last| last.damaged)
     }
 
     /// Ends the last segment and begins the next, which holds all that is not entries: nothing but

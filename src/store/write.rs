@@ -122,12 +122,13 @@ impl Inner {
             let guard = self.writer();
             self.intact()?;
             let plan = self.plan(&guard, &change, snapshot.as_ref())?;
-            if rolled || guard.out.end() < self.segment_size {
+            if rolled || guard.out.end() < self.segment_size && !self.leaves_damage(&guard, &change)
+            {
                 break (guard, plan);
             }
             drop(guard);
             rolled = true;
-            self.roll_if_full(change.use_of_room())?;
+            self.roll_before(&change)?;
         };
         self.write_planned(&mut guard, change, snapshot, plan, None)
     }
