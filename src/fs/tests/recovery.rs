@@ -28,7 +28,8 @@ fn check(replace: Replace, old: Option<Vec<u8>>) -> core::result::Result<(), Str
     let start = calm.operations();
     replace(&calm, path, &bytes(2)).map_err(|e| e.to_string())?;
     let count = calm.operations() - start;
-    for (n, fault) in Fault::at_each(0..=count) {
+    // A crash after the last operation comes first: it shows a missing sync most plainly.
+    for (n, fault) in [(count, Fault::Crash)].into_iter().chain(Fault::at_each(0..count)) {
         let disk = disk(old.as_deref());
         disk.inject(n, fault);
         let replaced = replace(&disk, path, &bytes(2));

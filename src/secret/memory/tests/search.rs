@@ -16,8 +16,10 @@ pub(super) struct Secrets(HashMap<[u8; PIECE], usize>);
 impl Secrets {
     pub(super) fn new<'a>(secrets: impl Iterator<Item = &'a [u8]>) -> Self {
         let mut pieces = HashMap::new();
-        // A slot is noted before it is first filled, too.
-        for (n, secret) in secrets.filter(|secret| *secret != [0; 32]).enumerate() {
+        // Neither is secret: a slot before it is filled, and the constant with which X-Wing checks a recipient.
+        for (n, secret) in
+            secrets.filter(|secret| *secret != [0; 32] && *secret != [1; 32]).enumerate()
+        {
             pieces.extend(
                 secret.windows(PIECE).map(|piece| (<[u8; PIECE]>::try_from(piece).unwrap(), n)),
             );
