@@ -28,8 +28,8 @@ struct Begun {
 }
 
 impl Inner {
-    /// Ends the last segment if it is full. Where there is no room for another one, a change that
-    /// needs little goes into the one that there is.
+    /// Ends the last segment if it is full, or if `change` must leave it. Where there is no room for another one, a
+    /// change that needs little goes into a full one.
     pub(super) fn roll_before(&self, change: &Change) -> Result<()> {
         let mut synced = self.synced();
         let mut writer = self.writer();
