@@ -85,6 +85,7 @@ pub(super) fn derive_and_seal(
 pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     match data.len() {
         ..=MEDIUM => short::open(&Key::load(key), suffix, tag, data),
+        BEYOND_MEDIUM..=NEAR => open_near(key, suffix, tag, data),
         _ => open_long(key, suffix, tag, data),
     }
 }
@@ -100,6 +101,7 @@ pub(super) fn derive_and_open(
 ) -> bool {
     match data.len() {
         ..=MEDIUM => short::open(&Key::load(key).derive(prefix), suffix, tag, data),
+        BEYOND_MEDIUM..=NEAR => open_near(&derived(key, prefix), suffix, tag, data),
         _ => open_long(&derived(key, prefix), suffix, tag, data),
     }
 }
@@ -187,11 +189,24 @@ pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn seal_near(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
     let mut first = [0; 64];
-    let blocks = lanes::near(key, suffix, &mut first);
+    let blocks = lanes::near::<false>(key, suffix, &mut first);
     let (poly, _) = split(&first);
     let powers = Powers::new(poly.r);
     xor_near(load512(&first), blocks, data);
     authenticate_with(&powers, poly, data)
+}
+
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+fn open_near(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
+    let mut first = [0; 64];
+    let blocks = lanes::near::<true>(key, suffix, &mut first);
+    let (poly, _) = split(&first);
+    let right = equal(tag, authenticate_with(&Powers::new(poly.r), poly, data));
+    if right {
+        xor_near(load512(&first), blocks, data);
+    }
+    right
 }
 
 #[inline(never)]

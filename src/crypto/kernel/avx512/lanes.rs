@@ -159,10 +159,16 @@ pub(super) fn first(key: &[u8; 32], suffix: &[u8; 8], zero: &mut [u8; 64]) -> Wa
     beside(key, suffix, zero, |words| wait(words))
 }
 
-/// Makes block 0, and blocks 1 to 16 in registers.
+/// Computes block 0, and blocks 1 to 16 in registers.
+///
+/// `OPEN` gives sealing and opening a copy each. A shared one is not inlined and returns its blocks through memory.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-pub(super) fn near(key: &[u8; 32], suffix: &[u8; 8], zero: &mut [u8; 64]) -> [__m512i; LANES] {
+pub(super) fn near<const OPEN: bool>(
+    key: &[u8; 32],
+    suffix: &[u8; 8],
+    zero: &mut [u8; 64],
+) -> [__m512i; LANES] {
     beside(key, suffix, zero, |words| all(words))
 }
 
