@@ -1,3 +1,5 @@
+//! The top-level command line, and the arguments of `swarm` and `keys`.
+
 use core::net::{AddrParseError, IpAddr, SocketAddr};
 use nodeseal::swarm::objects::ObjectKind;
 use std::path::PathBuf;
@@ -9,10 +11,9 @@ use crate::cluster::args as cluster;
 use crate::recovery::Recovery;
 use crate::store::Store;
 
-/// Keeps and delivers secrets; looks into a Docker Swarm manager's sealed state, changes it, and makes
-/// others of it; looks into key files.
+/// Stores and delivers secrets, manages their keys, and inspects and repairs the state of a Docker Swarm manager.
 ///
-/// Exit codes: 0; 2 for wrong usage; 3 for a wrong or missing key; 4 for corruption; 1 otherwise.
+/// Exit codes: 0 for success, 2 for a usage error, 3 for a wrong or missing key, 4 for corruption, 1 otherwise.
 #[derive(Parser)]
 #[command(name = "nodeseal", version)]
 pub(crate) struct Args {
@@ -22,57 +23,57 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// The state of a Docker Swarm manager.
+    /// Inspects, repairs and modifies the state of a Docker Swarm manager.
     #[command(subcommand)]
     Swarm(Swarm),
-    /// nodeseal's own key files.
+    /// Inspects nodeseal key files.
     #[command(subcommand)]
     Keys(Keys),
-    /// Makes an embedded single-node store of secrets.
+    /// Creates an embedded store: a single-node secret store in one directory.
     Init(cluster::Init),
-    /// Secrets in an embedded store.
+    /// Manages the secrets in an embedded store.
     #[command(subcommand)]
     Secret(cluster::Secret),
-    /// Services, whose tasks are granted secrets.
+    /// Manages services, whose tasks are granted secrets.
     #[command(subcommand)]
     Service(cluster::Service),
-    /// Nodes, whose labels policies ask for.
+    /// Manages nodes and the labels that secret policies select them by.
     #[command(subcommand)]
     Node(cluster::Node),
-    /// Tasks of services.
+    /// Manages the tasks of services.
     #[command(subcommand)]
     Task(cluster::Task),
-    /// Lays out what a node's tasks were granted, and takes away what they were not.
+    /// Delivers the secrets granted to a node's tasks as files, and withdraws all others.
     Deliver(cluster::Deliver),
-    /// The audit file of an embedded store.
+    /// Verifies or restarts the audit file of an embedded store.
     #[command(subcommand)]
     Audit(cluster::Audit),
-    /// The unlock key of an embedded store.
+    /// Rotates the unlock key of an embedded store.
     #[command(subcommand)]
     UnlockKey(cluster::UnlockKey),
     /// Locks an embedded store with a new unlock key.
     Lock(cluster::Lock),
-    /// Turns the lock of an embedded store off.
+    /// Removes the lock from an embedded store, so that it opens without a key.
     Unlock(cluster::Data),
-    /// The key under which an embedded store seals payloads.
+    /// Rotates the key that seals the payloads in an embedded store.
     #[command(subcommand)]
     PayloadKey(cluster::PayloadKey),
-    /// A key that is made and kept offline, and opens a store whose unlock key is lost.
+    /// Manages the recovery key, an offline key that opens a store whose unlock key is lost.
     #[command(subcommand)]
     Recovery(Recovery),
-    /// The keys of an embedded store, what is exposed, and what is due.
+    /// Shows the keys of an embedded store, what is exposed, and what is due.
     Status(cluster::Status),
-    /// Plans for leaks.
+    /// Plans the response to a leak.
     #[command(subcommand)]
     Plan(cluster::Plan),
-    /// Writes an embedded store to one file, which its unlock key or recovery key opens.
+    /// Backs up an embedded store to one file, which opens with the unlock key or the recovery key.
     Backup(cluster::Backup),
-    /// Verifies a backup, or makes a new store of it.
+    /// Verifies a backup, or creates a new store from it.
     Restore(cluster::Restore),
-    /// Any native store, by its directory, keys and name.
+    /// Inspects, verifies or repairs any native store, given its directory, keys and name.
     #[command(subcommand)]
     Store(Store),
-    /// Prints the completion for a shell.
+    /// Prints a shell completion script.
     Completion {
         /// The shell.
         shell: Shell,
@@ -86,56 +87,60 @@ pub(crate) enum Command {
 
 #[derive(Subcommand)]
 pub(crate) enum Swarm {
-    /// Lock state, segments, snapshots, entries, findings; without a key, what can be known so.
+    /// Shows the lock state, segments, snapshots, entries and findings.
+    ///
+    /// Without the unlock key, shows only what is stored unencrypted.
     Inspect {
         #[command(flatten)]
         state: State,
-        /// As JSON.
+        /// Prints JSON.
         #[arg(long)]
         json: bool,
     },
-    /// The secrets, without their payloads, but with the SHA-256 of each: it lets short ones be guessed.
+    /// Lists the secrets, with the SHA-256 of each payload instead of the payload.
+    ///
+    /// Treat the output as sensitive: a short payload can be guessed from its hash.
     Secrets {
         #[command(flatten)]
         state: State,
-        /// As JSON.
+        /// Prints JSON.
         #[arg(long)]
         json: bool,
     },
-    /// One secret's payload, as it is, on standard output.
+    /// Writes a secret's raw payload to standard output.
     Secret {
-        /// Its name.
+        /// The name of the secret.
         name: String,
         #[command(flatten)]
         state: State,
-        /// Says that the payload is really wanted.
+        /// Confirms that the payload should be printed.
         #[arg(long, required = true)]
         reveal: bool,
     },
-    /// The store's objects of one kind, with all that Swarm keeps of them but payloads, keys and tokens.
+    /// Lists the objects of one kind, without payloads, keys or tokens.
     Objects {
         /// node, service, task, network, cluster, secret, resource, extension, config or volume.
         #[arg(value_parser = crate::swarm::kind)]
         kind: ObjectKind,
-        /// Only this one, by name or id.
+        /// Shows only the object with this name or ID.
         object: Option<String>,
         #[command(flatten)]
         state: State,
-        /// As JSON, with every field.
+        /// Prints JSON, with every field.
         #[arg(long)]
         json: bool,
     },
-    /// One config's payload, as it is, on standard output.
+    /// Writes a config's raw payload to standard output.
     Config {
-        /// Its name or id.
+        /// The name or ID of the config.
         name: String,
         #[command(flatten)]
         state: State,
-        /// Says that the payload is really wanted.
+        /// Confirms that the payload should be printed.
         #[arg(long, required = true)]
         reveal: bool,
     },
-    /// The log's entries, and what each one changes.
+    /// Lists the raft log entries and what each one changes.
     Log {
         #[command(flatten)]
         state: State,
@@ -145,217 +150,223 @@ pub(crate) enum Swarm {
         /// The last index.
         #[arg(long, value_name = "INDEX", default_value_t = u64::MAX, hide_default_value = true)]
         to: u64,
-        /// Leaves out names and ids.
+        /// Omits names and IDs.
         #[arg(long)]
         redact: bool,
-        /// As JSON.
+        /// Prints JSON.
         #[arg(long)]
         json: bool,
     },
-    /// The certificate of the cluster's CA, as `docker swarm ca` prints it, and who signs with it.
+    /// Prints the cluster's CA certificate, like `docker swarm ca`, and reports whether nodeseal can sign with it.
     Ca {
         #[command(flatten)]
         state: State,
     },
-    /// Several managers of one cluster side by side: whose log is the newest, what only one of them has.
+    /// Compares the managers of one cluster: which log is the newest, and which secrets and services differ.
     Compare {
-        /// The managers' folders.
+        /// The managers' state directories.
         #[arg(required = true, num_args = 2.., value_name = "DIR")]
         dirs: Vec<PathBuf>,
-        /// The file that holds the unlock key (SWMKEY-1-…), `-` for standard input. Several where one of the managers
+        /// The file that holds the unlock key (SWMKEY-1-…), `-` for standard input. Repeat the option if one manager
         /// has an older key than the others.
         #[arg(long, value_name = "FILE|-")]
         unlock_key_file: Vec<PathBuf>,
     },
-    /// The status of every file and every record; without a key, what can be known so.
+    /// Checks every file and record, and reports its status.
+    ///
+    /// Without the unlock key, checks only what is stored unencrypted.
     Doctor {
         #[command(flatten)]
         state: State,
-        /// All records, not only those with which something is wrong.
+        /// Lists all records, not only those with a problem.
         #[arg(long)]
         records: bool,
-        /// As JSON.
+        /// Prints JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Removes what crashes, repairs and upgrades left behind. The daemon must be stopped.
+    /// Removes files left behind by crashes, repairs and upgrades. Stop dockerd first.
     #[command(group = clap::ArgGroup::new("do").required(true).args(["dry_run", "remove"]))]
     Clean {
         #[command(flatten)]
         state: State,
-        /// Only shows what would be removed, and what not, and why.
+        /// Shows what would be removed, and why the rest would be kept.
         #[arg(long)]
         dry_run: bool,
-        /// Overwrites and removes it. Overwriting is a best effort: see SECURITY.md.
+        /// Overwrites and removes the files. Overwriting is best-effort: see SECURITY.md.
         #[arg(long)]
         remove: bool,
     },
-    /// Writes an integrity manifest of a stopped manager's folder, under the folder's keys.
+    /// Writes an integrity manifest of a stopped manager's directory, authenticated with the manager's keys.
     Manifest {
         #[command(flatten)]
         state: State,
-        /// The file to write, which must not exist. Keep it elsewhere than the folder.
+        /// The file to write, which must not exist. Keep it outside the state directory.
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
-    /// Compares a stopped manager's folder with its integrity manifest.
+    /// Compares a stopped manager's directory with its integrity manifest.
     Verify {
         #[command(flatten)]
         state: State,
         /// The file that `manifest` wrote.
         #[arg(long, value_name = "FILE")]
         manifest: PathBuf,
-        /// As JSON.
+        /// Prints JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Saves all that still opens into a new folder, from which dockerd starts.
+    /// Copies everything that is still readable to a new directory that dockerd can start from.
     ///
-    /// Says what is lost, and ends with 4 if anything is.
+    /// Reports what is lost, and exits with code 4 if anything is.
     Salvage {
         #[command(flatten)]
         state: State,
-        /// The new folder, which must not exist or be empty.
+        /// The directory to create. If it exists, it must be empty.
         #[arg(long, value_name = "NEW")]
         to: PathBuf,
-        /// Other managers' folders of the cluster, or older copies of this one: what this one lacks is taken from them.
+        /// Fills gaps from these directories: other managers of the cluster, or older copies of this one.
         #[arg(long, num_args = 1.., value_name = "DIR")]
         with: Vec<PathBuf>,
-        /// A file with an unlock key of theirs, where it is another one.
+        /// A file with the unlock key of a --with directory, if that key is different.
         #[arg(long, value_name = "FILE|-", requires = "with")]
         with_unlock_key_file: Vec<PathBuf>,
-        /// Only says what would be saved and what is lost.
+        /// Shows what would be saved and what is lost, without writing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// A copy for others to look at, without payloads and keys.
+    /// Creates a copy without payloads and keys, for others to examine.
     Redact {
         #[command(flatten)]
         state: State,
-        /// The copy, which must not exist or be an empty folder.
+        /// The directory to create. If it exists, it must be empty.
         #[arg(long, value_name = "NEW")]
         to: PathBuf,
-        /// Only says what would be copied.
+        /// Shows what would be copied, without writing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Makes a native keyring and store of a manager's folder, locked with the same unlock key.
+    /// Converts a manager's directory to a native keyring and store, locked with the same unlock key.
     Export {
         #[command(flatten)]
         state: State,
-        /// The native folder, which must not exist or be empty.
+        /// The directory to create. If it exists, it must be empty.
         #[arg(long, value_name = "NEW")]
         to: PathBuf,
-        /// Only says what would be exported.
+        /// Shows what would be exported, without writing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Makes a manager's folder of what `export` made: --state-dir must not exist or be empty.
+    /// Converts the output of `export` back to a manager's directory.
+    ///
+    /// If --state-dir exists, it must be empty.
     Import {
-        /// The native folder.
+        /// The directory that `export` created.
         #[arg(long, value_name = "NATIVE")]
         from: PathBuf,
         #[command(flatten)]
         state: State,
-        /// Only says what would be imported.
+        /// Shows what would be imported, without writing anything.
         #[arg(long)]
         dry_run: bool,
     },
-    /// Another unlock key, with a new DEK.
+    /// Replaces the unlock key and the data encryption key (DEK).
     ///
-    /// Everything is sealed anew, so that the old unlock key and an old copy of the key file open
-    /// nothing of what is on the disk afterwards. In a cluster of several managers this is only
-    /// possible with --to-unlock-key-file.
+    /// Re-seals everything, so that the old unlock key with an old copy of the key file opens nothing that is on the
+    /// disk afterward. A cluster with several managers requires --to-unlock-key-file.
     RotateUnlockKey {
         #[command(flatten)]
         of: Changing,
         #[command(flatten)]
         new: NewKey,
-        /// Keeps the DEK: the old unlock key and an old copy of the key file go on opening all.
+        /// Keeps the DEK. The old unlock key with an old copy of the key file then still opens everything.
         #[arg(long)]
         keep_dek: bool,
     },
-    /// A new DEK; everything is sealed anew.
+    /// Replaces the data encryption key (DEK) and re-seals everything.
     ///
-    /// Also for one of several managers: only its own files change.
+    /// Also works on one of several managers, because only that manager's files change.
     RotateDek {
         #[command(flatten)]
         of: Changing,
     },
-    /// Locks a manager that is not locked, with a new DEK.
+    /// Locks an unlocked manager and replaces its DEK.
     Lock {
         #[command(flatten)]
         of: Changing,
         #[command(flatten)]
         new: NewKey,
     },
-    /// Autolock off, with a new DEK.
+    /// Turns autolock off and replaces the DEK.
     AutolockOff {
         #[command(flatten)]
         of: Changing,
     },
-    /// Finishes a rotation, or a change of the unlock key, that was interrupted.
+    /// Finishes an interrupted DEK rotation or unlock key change.
     FinishRotation {
         #[command(flatten)]
         of: Changing,
     },
-    /// Mends what keeps dockerd from starting although nothing is lost.
+    /// Fixes problems that keep dockerd from starting even though no data is lost.
     ///
-    /// A write at the log's end that did not finish, `docker-state.json` and `state.json`, a certificate that is missing
-    /// or has expired, half-written files, and what a change that was cut short left undone. `salvage` is for a log of
-    /// which something is lost.
+    /// Repairs a torn write at the end of the log, `docker-state.json` and `state.json`, and a missing or expired
+    /// certificate. Also removes half-written files and finishes an interrupted change. If part of the log is lost, use
+    /// `salvage` instead.
     Repair {
         #[command(flatten)]
         of: Changing,
     },
-    /// Signs the node's certificate anew with the cluster's own CA: dockerd does not start a manager whose certificate
-    /// has expired, and does not renew it then.
+    /// Renews the node's certificate with the cluster's own CA.
+    ///
+    /// Once a manager's certificate has expired, dockerd neither starts the manager nor renews the certificate.
     RenewCertificate {
         #[command(flatten)]
         of: Changing,
     },
-    /// Makes this node the only manager, for a cluster that lost its quorum for good.
+    /// Makes this node the only manager of a cluster that has permanently lost its quorum.
     ///
-    /// The other managers must never be started with it again.
+    /// Never start the other managers alongside it again.
     ForceNewCluster {
         #[command(flatten)]
         of: Changing,
-        /// The node's new address, if the folder comes from another one: a manager or worker that joins is sent to the
-        /// one that the cluster knows. Its port is 2377 unless it is given. Also for a manager that is the only one already.
+        /// The node's new address, if it has moved. The default port is 2377.
+        ///
+        /// Joining managers and workers are sent to the address that the cluster has on record. This option also works
+        /// on a node that is already the only manager.
         #[arg(long, value_name = "IP[:PORT]", value_parser = address)]
         advertise_addr: Option<SocketAddr>,
     },
 }
 
-/// An address with Swarm's port, unless it has one.
+/// Parses an address, with Swarm's port as the default.
 fn address(text: &str) -> Result<SocketAddr, AddrParseError> {
     text.parse().or_else(|_| text.parse().map(|ip: IpAddr| SocketAddr::new(ip, 2377)))
 }
 
 #[derive(clap::Args)]
 pub(crate) struct State {
-    /// The folder that holds `certificates` and `raft`, for Docker `/var/lib/docker/swarm`.
+    /// The directory that holds `certificates` and `raft`, for Docker `/var/lib/docker/swarm`.
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: PathBuf,
     /// The file that holds the unlock key (SWMKEY-1-…), `-` for standard input.
     #[arg(long, value_name = "FILE|-")]
     pub(crate) unlock_key_file: Option<PathBuf>,
-    /// Shows progress although standard error is no terminal.
+    /// Shows progress even if standard error is not a terminal.
     #[arg(long)]
     pub(crate) progress: bool,
 }
 
-/// What every command that changes a folder takes.
+/// Arguments shared by the commands that modify a manager's directory.
 #[derive(clap::Args)]
 pub(crate) struct Changing {
     #[command(flatten)]
     pub(crate) state: State,
-    /// Says what would be done, and changes nothing.
+    /// Shows what would be done, without changing anything.
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
 
-/// Where a new unlock key goes. It is written before anything changes.
+/// The source or destination of a new unlock key. A generated key is written before anything changes.
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct NewKey {
@@ -365,18 +376,18 @@ pub(crate) struct NewKey {
     /// Writes the new unlock key to standard output.
     #[arg(long)]
     pub(crate) new_unlock_key_stdout: bool,
-    /// Takes the unlock key in this file instead of making one, `-` for standard input.
+    /// Uses the unlock key in this file instead of generating one, `-` for standard input.
     #[arg(long, value_name = "FILE|-")]
     pub(crate) to_unlock_key_file: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Keys {
-    /// What a key file tells without any key.
+    /// Shows the metadata of a key file. Needs no key.
     Inspect {
         /// The key file.
         file: PathBuf,
-        /// As JSON.
+        /// Prints JSON.
         #[arg(long)]
         json: bool,
     },

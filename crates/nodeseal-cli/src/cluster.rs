@@ -182,13 +182,13 @@ pub(crate) fn payload_key(command: &args::PayloadKey) -> Result<ExitCode> {
     in_session(data, |session| keys::rotate_payload_key(session, *leaked))
 }
 
-/// Lets the recovery key of `card` open the store, or none.
+/// Enrolls the recovery key of `card`, or drops the recovery key if there is no card.
 pub(crate) fn recovery(data: &args::Data, card: Option<&RecoveryCard>) -> Result<ExitCode> {
     let key = data.unlock_key()?;
     if matches!(key, Some(Key::Recovery(_))) {
         // Otherwise the store could be left with an unlock key that is lost.
-        let why =
-            "change the unlock key first, with `unlock-key rotate`, and then give the new one";
+        let why = "the recovery key cannot authorize this change: run `unlock-key rotate` first, \
+             then use the new unlock key";
         return Err(Failure::Refused(why.to_owned()));
     }
     within(Session::open_with(data, key.as_ref(), KeyChange::Waits)?, |session| match card {
@@ -223,7 +223,9 @@ pub(crate) fn deliver(command: &Deliver) -> Result<ExitCode> {
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn deliver(_: &Deliver) -> Result<ExitCode> {
-    Err(Failure::Refused("secrets are delivered on Linux only".to_owned()))
+    Err(Failure::Refused(
+        "delivery is not supported on this platform: run `deliver` on Linux".to_owned(),
+    ))
 }
 
 pub(crate) fn audit(command: &Audit) -> Result<ExitCode> {
@@ -236,13 +238,14 @@ pub(crate) fn audit(command: &Audit) -> Result<ExitCode> {
 fn payload(file: &Path, data: &args::Data) -> Result<SecretBytes> {
     let stdin = Some(Path::new("-"));
     if Some(file) == stdin && data.unlock_key_file.as_deref() == stdin {
-        let why = "only one of payload and unlock key can come from standard input";
+        let why = "the payload and the unlock key cannot both come from standard input: pass one of \
+             them as a file";
         return Err(Failure::Usage(why.to_owned()));
     }
     stdio::payload(file)
 }
 
-/// Runs a command on the store. What it changed is noted also if it fails.
+/// Runs a command on the store. Its changes are recorded even if it fails.
 fn in_session(
     data: &args::Data,
     command: impl FnOnce(&mut Session) -> Result<ExitCode>,
@@ -250,8 +253,8 @@ fn in_session(
     within(Session::open(data)?, command)
 }
 
-/// As [`in_session`], also where a change of the unlock key was cut short. Tells the command whether the store
-/// opened without a key.
+/// Like [`in_session`], but can handle an interrupted unlock key change. The command's second argument is `true` if the
+/// store opened without a key.
 fn in_key_change(
     data: &args::Data,
     change: KeyChange<'_>,
@@ -271,12 +274,12 @@ fn within(
     done
 }
 
-/// Runs a command that only shows something.
+/// Runs a read-only command.
 fn in_view(data: &args::Data, command: impl FnOnce(&View) -> Result<ExitCode>) -> Result<ExitCode> {
     command(&View::of(data)?)
 }
 
-/// Does something for each word. Continues after an error, and fails in the end if there was one.
+/// Calls `act` for each word. Continues after an error, and returns the exit code of the last one.
 fn all(words: &[String], mut act: impl FnMut(&str) -> Result<()>) -> ExitCode {
     let mut code = ExitCode::SUCCESS;
     for word in words {
@@ -288,7 +291,7 @@ fn all(words: &[String], mut act: impl FnMut(&str) -> Result<()>) -> ExitCode {
     code
 }
 
-/// Like [`all`], and prints the words for which it was done.
+/// Like [`all`], and prints each word for which `act` succeeded.
 fn each(words: &[String], mut act: impl FnMut(&str) -> Result<()>) -> Result<ExitCode> {
     Ok(all(words, |word| {
         act(word)?;
@@ -296,7 +299,7 @@ fn each(words: &[String], mut act: impl FnMut(&str) -> Result<()>) -> Result<Exi
     }))
 }
 
-/// Prints the objects that exist, and fails in the end if one does not.
+/// Prints the objects that exist, then fails if any does not.
 fn inspected<T: Serialize>(
     words: &[String],
     mut find: impl FnMut(&str) -> Result<T>,
@@ -310,9 +313,11 @@ fn inspected<T: Serialize>(
     Ok(code)
 }
 
-/// Prints what was made or changed.
+/// Prints the result of a change.
 fn print_line(line: &str) -> Result<ExitCode> {
     let written = stdio::write_out(format!("{line}\n").as_bytes());
-    written.inspect_err(|_| tell!("the change is made; only the answer could not be written"))?;
+    written.inspect_err(|_| {
+        tell!("the change was applied, but its result could not be printed: do not repeat it")
+    })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,3 +1,5 @@
+//! Command failures, their messages and their exit codes.
+
 use core::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,33 +15,33 @@ pub(crate) const DAMAGED: u8 = 4;
 
 pub(crate) type Result<T> = core::result::Result<T, Failure>;
 
-/// Why a command failed.
+/// The reason a command failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Library(Error),
-    /// Reading a file, or writing the result.
+    /// Reading a file or writing the result failed.
     Io(PathBuf, io::Error),
-    /// The file has no unlock key, and why.
+    /// No key could be read from the file, for the given reason.
     UnlockKey(PathBuf, String),
     NoSuchSecret(String),
-    /// The store said no.
+    /// The request was refused.
     Refused(String),
-    /// An argument is not of the right form.
+    /// An argument is malformed.
     Usage(String),
     /// The log in this data directory is corrupted, or a part of it is gone.
     Log(Error, PathBuf),
-    /// The audit file is damaged, cut or gone.
+    /// The audit file is corrupted, truncated or missing.
     Audit(Error),
-    /// One before the current audit file is.
+    /// An earlier audit file is corrupted, truncated or missing.
     EarlierAudit(Error),
-    /// The audit file has an event of a later entry than the log's last one.
+    /// The audit file refers to an entry beyond the end of the log.
     OlderLog {
         log: u64,
         audit: u64,
     },
     /// `init` or `restore` did not finish in this directory.
     Unfinished(PathBuf, &'static str),
-    /// Other commands used the store all the time.
+    /// Other commands held the store until the timeout.
     InUse {
         path: PathBuf,
         waited: Wait,
@@ -51,7 +53,7 @@ impl Failure {
         |error| Self::Io(path.to_owned(), error)
     }
 
-    /// Reports whether a command that changed the store meanwhile may have made a reader fail so.
+    /// Returns `true` if a concurrent writer could have caused this failure in a reader.
     pub(crate) const fn may_pass(&self) -> bool {
         use Error as E;
         match self {
@@ -105,50 +107,77 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Library(Error::KeyRequired) => f.write_str(
-                "locked: give the unlock key with --unlock-key-file FILE, or `-` to type it",
+                "the key file is locked: pass the unlock key with --unlock-key-file FILE, or \
+                 `-` to type it",
             ),
-            Self::Library(error @ Error::ExpectedLocked) => write!(
+            Self::Library(Error::WrongKey) => f.write_str(
+                "wrong key: check that it belongs to this cluster and was current when the data \
+                 was written",
+            ),
+            Self::Library(Error::ExpectedLocked) => write!(
                 f,
-                "{error}: give no unlock key (--unlock-key-file, NODESEAL_UNLOCK_KEY_FILE) if that is right"
+                "the key file is not locked, but a key was given: if it is meant to be \
+                 unlocked, omit the unlock key (--unlock-key-file, NODESEAL_UNLOCK_KEY_FILE)"
             ),
-            // Here it is the user's mistake.
+            // On the command line this is a usage error, not a bug in the caller.
             Self::Library(Error::Misuse(misuse)) => misuse.fmt(f),
             Self::Library(error) => error.fmt(f),
-            Self::Io(path, error) => write!(f, "{}: {error}", path.display()),
-            Self::UnlockKey(path, why) => write!(f, "{}: {why}", path.display()),
+            Self::Io(path, error) => write!(f, "{}: {error}{}", path.display(), advice(error)),
+            Self::UnlockKey(path, why) => {
+                write!(f, "{}: {why}; check the path and the file's contents", path.display())
+            }
             Self::Refused(why) | Self::Usage(why) => f.write_str(why),
             Self::Log(error, dir) => {
                 let dir = dir.display();
                 write!(
                     f,
-                    "{error} (`store repair --dir {dir}/log --keys {dir}/keys --name cluster --dry-run` says \
-                     what can be done; `backup --salvage FILE` keeps what comes before the damage)"
+                    "{error}; run `store repair --dir {dir}/log --keys {dir}/keys --name \
+                     cluster --dry-run` to see the options, or `backup --salvage FILE` to \
+                     save everything before the corruption"
                 )
             }
             Self::Audit(error) => {
-                write!(f, "the audit file: {error} (`audit restart` puts it aside)")
+                write!(
+                    f,
+                    "cannot use the audit file: {error}; run `audit restart` to move it aside \
+                     and start a new one"
+                )
             }
             Self::EarlierAudit(error) => {
                 write!(
                     f,
-                    "the audit file: {error} (what came after it is whole; to leave it out from now on, \
-                     move it away with all before it)"
+                    "cannot verify the audit file: {error}; later files are intact, so to \
+                     skip this one from now on, move it and all earlier ones away"
                 )
             }
             Self::OlderLog { log, audit } => write!(
                 f,
-                "rolled back: the log ends with entry {log}, but entry {audit} is in the audit file: an \
-                 older copy of the log was put back (to accept it, begin a new audit file with `audit restart`)"
+                "rolled back: the log ends with entry {log}, but entry {audit} is in the \
+                 audit file, so the log was replaced with an older copy: to accept that copy, \
+                 run `audit restart`"
             ),
             Self::Unfinished(dir, command) => {
-                write!(f, "{}: `{command}` did not finish there: run it again", dir.display())
+                write!(f, "{}: `{command}` did not finish: run it again", dir.display())
             }
             Self::InUse { path, waited } => write!(
                 f,
-                "{} was in use by other commands for {waited} (--wait sets how long to wait)",
+                "{} was in use by other commands for {waited}: try again, or increase --wait",
                 path.display()
             ),
-            Self::NoSuchSecret(name) => write!(f, "there is no secret named {name:?}"),
+            Self::NoSuchSecret(name) => {
+                write!(f, "there is no secret named {name:?}: run `swarm secrets` to list them")
+            }
         }
+    }
+}
+
+/// Returns the next step after an I/O error, as a suffix for its message.
+fn advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::NotFound => "; check the path",
+        io::ErrorKind::AlreadyExists => "; choose a path that does not exist",
+        io::ErrorKind::PermissionDenied => "; check the owner and permissions",
+        io::ErrorKind::StorageFull => "; free some disk space",
+        _ => "",
     }
 }

@@ -1,26 +1,93 @@
-//! What shells and `man` are told of the commands.
+//! The command definition with its examples, and the shell completions and manual pages generated from it.
 
 use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::CommandFactory;
+use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 
 use crate::args::Args;
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
+/// One block for each command, separated by empty lines: the command's full name, then its indented examples.
+const EXAMPLES: &str = include_str!("help/examples.txt");
+
+/// Returns the command definition, with examples in the long help.
+pub(crate) fn command() -> Command {
+    with_examples(Args::command(), "nodeseal")
+}
+
+fn examples() -> impl Iterator<Item = (&'static str, &'static str)> {
+    EXAMPLES.trim_end().split("\n\n").filter_map(|block| block.split_once('\n'))
+}
+
+fn with_examples(mut command: Command, path: &str) -> Command {
+    if let Some((_, lines)) = examples().find(|(name, _)| *name == path) {
+        command = command.after_long_help(format!("Examples:\n{lines}"));
+    }
+    command.mut_subcommands(|child| {
+        let path = format!("{path} {}", child.get_name());
+        with_examples(child, &path)
+    })
+}
+
 pub(crate) fn completion(shell: Shell) -> Result<ExitCode> {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Args::command(), "nodeseal", &mut script);
+    clap_complete::generate(shell, &mut command(), "nodeseal", &mut script);
     stdio::write_out(&script)?;
     Ok(ExitCode::SUCCESS)
 }
 
 pub(crate) fn man(dir: &Path) -> Result<ExitCode> {
-    let written =
-        fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Args::command(), dir));
+    let written = fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(command(), dir));
     written.map_err(Failure::io(dir))?;
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    /// Returns a command and all its descendants, with their full names.
+    fn tree(command: &Command, path: &str) -> Vec<(String, Command)> {
+        let mut all = vec![(path.to_owned(), command.clone())];
+        for child in command.get_subcommands() {
+            all.extend(tree(child, &format!("{path} {}", child.get_name())));
+        }
+        all
+    }
+
+    #[test]
+    fn the_long_help_of_every_leaf_command_has_an_example_of_it() {
+        let all = tree(&command(), "nodeseal");
+        for (path, _) in all.iter().filter(|(_, command)| !command.has_subcommands()) {
+            let words = path.split(' ').chain(["--help"]);
+            let help = command().try_get_matches_from(words).unwrap_err().to_string();
+            let (_, section) = help.split_once("\nExamples:").unwrap_or_default();
+            assert!(section.contains(&format!("\n  {path} ")), "{path} has no example:\n{help}");
+        }
+    }
+
+    #[test]
+    fn every_block_of_examples_belongs_to_a_command_of_its_own() {
+        let all = tree(&command(), "nodeseal");
+        let shown = all.iter().filter(|(_, command)| command.get_after_long_help().is_some());
+        assert_eq!(shown.count(), EXAMPLES.split("\n\n").count());
+    }
+
+    #[test]
+    fn every_example_parses() {
+        let lines = examples().flat_map(|(_, lines)| lines.lines()).map(str::trim);
+        for line in lines.filter(|line| !line.starts_with('#')) {
+            assert!(line.starts_with("nodeseal "), "{line}");
+            // The only shell syntax in the examples is output redirection and quotes around a single word.
+            let words = line.split(' ').take_while(|word| *word != ">");
+            let parsed = Args::try_parse_from(words.map(|word| word.trim_matches('\'')));
+            assert_eq!(parsed.err().map(|error| error.to_string()), None, "{line}");
+        }
+    }
 }

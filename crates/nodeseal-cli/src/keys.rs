@@ -1,3 +1,5 @@
+//! The `keys` command, and opening a key file with an operator's key.
+
 use core::fmt::Write as _;
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -23,12 +25,12 @@ pub(crate) fn run(command: &Keys) -> Result<ExitCode> {
         stdio::write_out(text(&found).as_bytes())?;
     }
     if !found.is_locked() {
-        tell!("this key file is NOT locked: whoever reads it has all its keys");
+        tell!("this key file is NOT locked: anyone who can read it has all its keys");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Whether a command changes what the keys are for, or only shows something of it.
+/// The access that a command needs to a store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Write,
@@ -50,8 +52,8 @@ impl Key {
     }
 }
 
-/// Reads the unlock key or the recovery key for the key file in `dir` from `file`. Without a file, a terminal asks for it if
-/// the key file is locked.
+/// Reads the unlock key or recovery key from `file`. Without a file, prompts on a terminal if the key file in `dir` is
+/// locked.
 pub(crate) fn key(file: Option<&Path>, dir: &Path) -> Result<Option<Key>> {
     let is_locked = || Inspection::read(dir.join("node.keys")).is_ok_and(|found| found.is_locked());
     let typed = || (io::stdin().is_terminal() && is_locked()).then_some(Path::new("-"));
@@ -98,7 +100,7 @@ fn text(found: &Inspection) -> String {
     line("locked", &if found.is_locked() { "yes" } else { "NO" });
     for slot in &found.slots {
         match slot {
-            SlotInfo::None => line("slot", &"none: the file key stands in the clear"),
+            SlotInfo::None => line("slot", &"none: the file key is stored unencrypted"),
             SlotInfo::Unlock => line("slot", &"unlock key"),
             SlotInfo::Recovery => line("slot", &"recovery key"),
             SlotInfo::Provider(name) => line("slot", &format_args!("provider {name}")),
@@ -111,8 +113,10 @@ fn text(found: &Inspection) -> String {
                     costs.lanes()
                 ),
             ),
-            SlotInfo::Unknown(kind) => line("slot", &format_args!("{kind} (unknown here)")),
-            _ => line("slot", &"unknown here"),
+            SlotInfo::Unknown(kind) => {
+                line("slot", &format_args!("{kind} (unknown to this version)"))
+            }
+            _ => line("slot", &"unknown to this version"),
         }
     }
     line("sealed", &format_args!("{} bytes", found.sealed_bytes));

@@ -1,6 +1,6 @@
-//! The command `nodeseal`.
+//! The `nodeseal` command.
 //!
-//! Exit codes: 0; 2 for wrong usage; 3 for a wrong or missing key; 4 for corruption; 1 otherwise.
+//! Exit codes: 0 for success, 2 for a usage error, 3 for a wrong or missing key, 4 for corruption, 1 otherwise.
 //! Results go to standard output, everything else to standard error. Keys come from files or
 //! standard input, never from an argument or the environment.
 
@@ -20,7 +20,7 @@ mod swarm;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::FromArgMatches;
 use rustix::process::{self, Resource, Rlimit};
 
 use args::{Args, Command};
@@ -38,14 +38,15 @@ fn main() -> ExitCode {
     if let Err(error) = forbid_dumps() {
         tell!("core dumps cannot be turned off, and could contain secrets: {error}");
     }
-    // Before anything echoes it.
+    // Check before parsing, because a usage error would echo the key.
     if std::env::args_os().any(|arg| stdio::is_secret(&arg.to_string_lossy())) {
         tell!(
-            "a key is among the arguments, where other users can see it: put it in a file, and change it"
+            "a key was passed as an argument, where other users can see it: pass it in a file \
+             instead, and rotate it"
         );
         return ExitCode::from(fail::USAGE);
     }
-    let args = match Args::try_parse() {
+    let args = match help::command().try_get_matches().and_then(|it| Args::from_arg_matches(&it)) {
         Ok(args) => args,
         Err(error) if error.use_stderr() => return shown::usage(&error),
         // Help, or the version.

@@ -1,4 +1,4 @@
-//! A line that is typed at a terminal, which does not show it.
+//! Reading a line from a terminal without echo.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -8,13 +8,13 @@ use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
 
-/// Longest line that a terminal hands on, in bytes. It drops what is behind.
+/// The longest line that a terminal passes on, in bytes. It drops the rest.
 const MAX_LINE: usize = 4095;
 
-/// Asks for `what`, and reads a line, which is returned without its end.
+/// Prompts for `what` and returns the line without its newline.
 pub(crate) fn hidden_line(mut terminal: File, what: &str) -> io::Result<SecretBytes> {
     let quiet = Quiet::new(terminal.try_clone()?)?;
-    tell!("{what}, which is not shown:");
+    tell!("enter the {what}; input is not shown:");
     let mut line = SecretBytes::new();
     line.resize(MAX_LINE + 1);
     let mut len = 0;
@@ -43,7 +43,7 @@ pub(crate) fn hidden_line(mut terminal: File, what: &str) -> io::Result<SecretBy
     Ok(line)
 }
 
-/// A terminal that shows nothing of what is typed, until this is dropped.
+/// A guard that disables terminal echo until it is dropped.
 struct Quiet {
     terminal: File,
     before: Termios,
@@ -58,7 +58,7 @@ impl Quiet {
         let mut quiet = before.clone();
         quiet.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
         quiet.local_modes.insert(LocalModes::ECHONL | LocalModes::ICANON);
-        // It ends the line in place of this process, which would leave the terminal as it is now.
+        // Make the interrupt character end the line. Killing the process would leave echo disabled.
         quiet.special_codes[SpecialCodeIndex::VEOL] = interrupt;
         tcsetattr(&terminal, OptionalActions::Flush, &quiet)?;
         Ok(Self { terminal, before, interrupt })

@@ -1,4 +1,4 @@
-//! The recovery key: made on a machine without a network, and kept on paper.
+//! The `recovery` commands. A recovery key is generated offline and kept on paper.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -20,13 +20,13 @@ const LINE: usize = 40;
 
 #[derive(Subcommand)]
 pub(crate) enum Recovery {
-    /// Makes a recovery key.
+    /// Generates a recovery key.
     New {
         /// The file for the key (0600), which must not exist; `-` for standard output.
         #[arg(long, value_name = "FILE|-")]
         to: PathBuf,
     },
-    /// Writes the card of a recovery key: all that a store needs, and it opens nothing.
+    /// Writes a recovery key's card, which is all that a store needs to enroll the key. The card opens nothing.
     Card {
         #[command(flatten)]
         key: KeyFile,
@@ -34,7 +34,7 @@ pub(crate) enum Recovery {
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
-    /// Splits a recovery key into shares, each a page to print.
+    /// Splits a recovery key into shares, one printable page each.
     Split {
         #[command(flatten)]
         key: KeyFile,
@@ -44,20 +44,20 @@ pub(crate) enum Recovery {
         /// The number of shares.
         #[arg(long, value_name = "NUMBER")]
         shares: u8,
-        /// The directory for the pages, `share-1.txt` and so on. It is made if it is missing.
+        /// The directory for the pages, `share-1.txt` and so on. It is created if it is missing.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
     },
     /// Combines shares into the recovery key. White space, hyphens and case do not matter.
     Combine {
-        /// Files with a share each, `-` for standard input.
+        /// Files with one share each, `-` for standard input.
         #[arg(required = true, value_name = "FILE|-")]
         shares: Vec<PathBuf>,
         /// The file for the key (0600), which must not exist; `-` for standard output.
         #[arg(long, value_name = "FILE|-")]
         to: PathBuf,
     },
-    /// Lets a recovery key open an embedded store and its later backups, beside the unlock key.
+    /// Lets a recovery key open an embedded store and its later backups, in addition to the unlock key.
     Enroll {
         /// The file with the key's card.
         card: PathBuf,
@@ -97,7 +97,7 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
             for share in split {
                 let file = to.join(format!("share-{}.txt", share.number()));
                 stdio::write_new(&file, &[page(&share, shares).expose()]).inspect_err(|_| {
-                    // Enough of them would be the key.
+                    // Enough leftover shares would reveal the key.
                     written.iter().for_each(|file| drop(fs::remove_file(file)));
                 })?;
                 written.push(file);

@@ -1,4 +1,4 @@
-//! Text for people: names, labels and messages may hold what would move a terminal's cursor.
+//! Terminal-safe output. Names, labels and messages may contain control characters.
 
 use core::fmt::{self, Display, Formatter, Write};
 use std::io::Write as _;
@@ -30,7 +30,7 @@ impl Write for Escaping<'_, '_> {
     }
 }
 
-/// Also the characters that end a line or change the direction of a text, or that cannot be seen.
+/// Returns `true` for control characters, line separators, bidirectional controls and invisible characters.
 fn is_control(character: char) -> bool {
     character.is_control()
         || matches!(
@@ -40,7 +40,7 @@ fn is_control(character: char) -> bool {
         )
 }
 
-/// Escapes in JSON what would move a terminal's cursor and JSON leaves as it is.
+/// Escapes the control characters that JSON serialization leaves unescaped.
 pub(crate) fn in_json(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
@@ -56,10 +56,10 @@ pub(crate) fn in_json(text: &str) -> String {
     shown
 }
 
-/// Longest message, in characters: some repeat what was typed.
+/// The maximum length of a message in characters, because some messages echo user input.
 const MAX_MESSAGE: usize = 2000;
 
-/// A message that is not too long.
+/// Escapes and truncates a message.
 fn short(message: impl Display) -> String {
     let text = Shown(message).to_string();
     match text.char_indices().nth(MAX_MESSAGE) {
@@ -68,12 +68,12 @@ fn short(message: impl Display) -> String {
     }
 }
 
-/// Writes a message to standard error. If that fails there is nobody left to tell.
+/// Writes a message to standard error. A failure is ignored, because there is nowhere to report it.
 pub(crate) fn tell(message: impl Display) {
     let _ = writeln!(std::io::stderr(), "nodeseal: {}", short(message));
 }
 
-/// Writes what is wrong with the arguments, which it repeats, to standard error.
+/// Writes a usage error to standard error, escaping the arguments that it echoes.
 pub(crate) fn usage(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     for line in text.lines() {

@@ -1,4 +1,4 @@
-//! Standard input and output without a buffer in between that would keep a copy of a secret.
+//! Unbuffered standard input and output, so that no buffer keeps a copy of a secret.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};
@@ -20,13 +20,13 @@ const MAX_KEY_FILE: usize = 1024;
 /// The prefix of a recovery key's text.
 const RECOVERY: &str = "NSRECOVERY";
 
-/// Reports whether a text has a key, or a share of one, in it.
+/// Returns `true` if the text contains a key or a key share.
 pub(crate) fn is_secret(text: &str) -> bool {
     text.contains("SWMKEY-")
         || ["NSRECOVERY-1-", "NSSHARE-1-"].iter().any(|name| find(text, name).is_some())
 }
 
-/// Returns where `name` begins in a text, in upper or lower case. It makes no copy of what may be a secret.
+/// Finds `name` in `text`, ignoring case, without copying what may be a secret.
 pub(crate) fn find(text: &str, name: &str) -> Option<usize> {
     text.as_bytes().windows(name.len()).position(|at| at.eq_ignore_ascii_case(name.as_bytes()))
 }
@@ -52,33 +52,36 @@ pub(crate) fn secret<T>(
     from_text: impl FnOnce(&str) -> nodeseal::Result<T>,
 ) -> Result<T> {
     if is_secret(&path.to_string_lossy()) {
-        // Whoever reads the message must not learn it.
-        let why = format!("the {what} itself was given in the place of its file's name");
+        // The message must not reveal the key.
+        let why = format!(
+            "the {what} itself was given instead of a file name: put it in a file and pass \
+             the path"
+        );
         return Err(Failure::Usage(why));
     }
     let refused = |why: &dyn core::fmt::Display| Failure::UnlockKey(path.into(), why.to_string());
     let bytes = read(path, MAX_KEY_FILE, what).map_err(|error| refused(&error))?;
     if bytes.len() > MAX_KEY_FILE {
-        return Err(refused(&format_args!("not a {what}: the file is too long")));
+        return Err(refused(&format_args!("not a valid {what}: the file is too long")));
     }
     let text = core::str::from_utf8(bytes.expose());
-    let text = text.map_err(|_| refused(&format_args!("not a {what}: the file is not text")))?;
+    let text =
+        text.map_err(|_| refused(&format_args!("not a valid {what}: the file is not text")))?;
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
     let key = from_text(text).map_err(|error| refused(&error))?;
     let open_to_others = |found: fs::Metadata| found.is_file() && found.mode() & 0o077 != 0;
     if path != Path::new("-") && fs::metadata(path).is_ok_and(open_to_others) {
-        tell!("{} is open to other users: `chmod 600` it", path.display());
+        tell!("{} is accessible to other users: run `chmod 600` on it", path.display());
     }
     Ok(key)
 }
 
-/// Reads a secret's payload from a file, or from standard input for `-`, as it is. Of one that is too
-/// long, one byte too many is read.
+/// Reads a raw payload from a file, or from standard input for `-`. Stops one byte past the size limit.
 pub(crate) fn payload(path: &Path) -> Result<SecretBytes> {
-    read(path, MAX_PAYLOAD, "payload, one line").map_err(Failure::io(path))
+    read(path, MAX_PAYLOAD, "payload (one line)").map_err(Failure::io(path))
 }
 
-/// Reads at most `limit` bytes and one more. At a terminal it asks for `what`.
+/// Reads at most `limit + 1` bytes. On a terminal, prompts for `what`.
 fn read(path: &Path, limit: usize, what: &str) -> io::Result<SecretBytes> {
     let mut file = open(path)?;
     if path == Path::new("-") && file.is_terminal() {
@@ -104,7 +107,7 @@ pub(crate) fn write_new_key(path: &Path, key: &str) -> Result<()> {
     if path == Path::new("-") { write_key(key) } else { write_key_file(path, key) }
 }
 
-/// Like [`write_new_key`], to a file whatever its name.
+/// Like [`write_new_key`], but treats `-` as a file name.
 pub(crate) fn write_key_file(path: &Path, key: &str) -> Result<()> {
     // In one write, so that a killed process leaves the whole key or nothing.
     write_new(path, &[key_line(key).expose()])
@@ -122,10 +125,11 @@ pub(crate) fn write_key(key: &str) -> Result<()> {
     let path = Path::new("standard output");
     let out =
         io::stdout().as_fd().try_clone_to_owned().map(File::from).map_err(Failure::io(path))?;
-    // Where it was closed, /dev/null is in its place.
+    // A closed standard output is reopened as /dev/null at startup.
     let null = fs::metadata("/dev/null").map(|null| null.rdev()).ok();
     if out.metadata().is_ok_and(|found| Some(found.rdev()) == null) {
-        let why = "standard output is closed, or leads to /dev/null: the key would be lost";
+        let why = "standard output is closed or redirected to /dev/null, so the key would be lost: \
+             write it to a file";
         return Err(Failure::Refused(why.to_owned()));
     }
     write_out(key_line(key).expose())?;
@@ -156,8 +160,7 @@ pub(crate) fn write_out(bytes: &[u8]) -> Result<()> {
     out.write_all(bytes).map_err(Failure::io(path))
 }
 
-/// Writes a file that must not exist (0600), durably. One that could not be written whole is
-/// removed.
+/// Creates a file (0600) durably. Fails if it exists, and removes it if the write fails.
 pub(crate) fn write_new(path: &Path, parts: &[&[u8]]) -> Result<()> {
     let mut options = File::options();
     let mut file =
@@ -168,7 +171,7 @@ pub(crate) fn write_new(path: &Path, parts: &[&[u8]]) -> Result<()> {
         .and_then(|()| file.sync_all())
         .and_then(|()| File::open(folder(path))?.sync_all());
     written.map_err(|error| {
-        // What is there is not what was asked for.
+        // Do not leave a partial file behind.
         let _ = fs::remove_file(path);
         Failure::Io(path.to_owned(), error)
     })
@@ -180,7 +183,7 @@ pub(crate) fn write_json(value: &impl serde::Serialize) -> Result<()> {
     write_out(format!("{}\n", in_json(&text)).as_bytes())
 }
 
-/// As [`write_json`], indented as Docker's command does it.
+/// Like [`write_json`], with the Docker CLI's indentation.
 pub(crate) fn write_json_as_docker(value: &impl serde::Serialize) -> Result<()> {
     let mut text = Vec::new();
     let form = serde_json::ser::PrettyFormatter::with_indent(b"    ");

@@ -1,4 +1,4 @@
-//! Any native store, as its orchestrator made it: what is in it, whether it opens, and what lets it open again.
+//! The `store` commands, which inspect, verify and repair the native store of any orchestrator.
 
 mod repair;
 
@@ -17,36 +17,38 @@ use crate::stdio;
 
 #[derive(Subcommand)]
 pub(crate) enum Store {
-    /// The status of every file; without the unlock key, what can be known so.
+    /// Reports the status of every file.
+    ///
+    /// Without the unlock key, checks only what is stored unencrypted.
     Inspect {
         #[command(flatten)]
         place: Place,
-        /// All frames, not only those with which something is wrong.
+        /// Lists all frames, not only those with a problem.
         #[arg(long)]
         frames: bool,
     },
-    /// Opens every entry and the snapshot.
+    /// Decrypts and authenticates every entry and the snapshot.
     Verify {
         #[command(flatten)]
         place: Place,
     },
-    /// Lets a store open again that is refused, and prints first what that means.
+    /// Prints the risks of opening a store that is refused, and lets you accept them.
     ///
-    /// It brings nothing back and removes nothing. The store must not be in use. Keep a copy of it.
+    /// Recovers no data and removes none. The store must not be in use. Make a copy of it first.
     #[command(group = clap::ArgGroup::new("do").required(true).args(["dry_run", "accept"]))]
     Repair {
         #[command(flatten)]
         place: Place,
-        /// Only prints it.
+        /// Prints the risks without changing anything.
         #[arg(long)]
         dry_run: bool,
-        /// Accepts it.
+        /// Accepts the risks, so that the store opens again.
         #[arg(long)]
         accept: bool,
     },
 }
 
-/// Where a store is, and what it is opened with.
+/// The location of a store and its keys.
 #[derive(clap::Args)]
 pub(crate) struct Place {
     /// The store's directory.
@@ -55,10 +57,12 @@ pub(crate) struct Place {
     /// The directory with the key file, `node.keys`.
     #[arg(long, value_name = "DIR")]
     keys: PathBuf,
-    /// The store's name, as its orchestrator has it.
+    /// The name that the orchestrator gave the store (`cluster` for an embedded store).
     #[arg(long)]
     name: String,
-    /// The file that holds the unlock key (SWMKEY-1-…) or the recovery key, `-` for standard input. A terminal asks for it.
+    /// The file that holds the unlock key (SWMKEY-1-…) or the recovery key, `-` for standard input.
+    ///
+    /// Without this option, a locked store prompts for the key on a terminal.
     #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
     unlock_key_file: Option<PathBuf>,
 }
@@ -69,7 +73,7 @@ impl Place {
         keys::open(&self.keys, key.as_ref(), access, None)
     }
 
-    /// Opens the store without writing, and everything in it.
+    /// Opens the store read-only and verifies its contents.
     fn open(&self, keyring: &Keyring, options: Options<'_>) -> nodeseal::Result<Native> {
         Native::open(&self.dir, keyring, options.read_only().verify(|_| {}))
     }
@@ -91,7 +95,10 @@ fn inspect(place: &Place, frames: bool) -> Result<ExitCode> {
     let (keyring, code) = match place.keyring(Access::Read) {
         Ok(keyring) => (Some(keyring), ExitCode::SUCCESS),
         Err(Failure::Library(Error::KeyRequired)) => {
-            tell!("without the unlock key (--unlock-key-file) nothing was opened");
+            tell!(
+                "nothing was decrypted: pass the unlock key with --unlock-key-file for a full \
+                 report"
+            );
             (None, ExitCode::SUCCESS)
         }
         Err(failure) => {
@@ -121,7 +128,9 @@ fn inspect(place: &Place, frames: bool) -> Result<ExitCode> {
     }
     stdio::write_out(text.as_bytes())?;
     if let Some(refusal) = &found.refusal {
-        tell!("the store does not open: {refusal}");
+        tell!(
+            "the store does not open: {refusal}; run `store repair --dry-run` to see the options"
+        );
         return Ok(ExitCode::from(if refusal.kind() == ErrorKind::Key { KEY } else { DAMAGED }));
     }
     let wrong = keyring.is_none() && found.files.iter().any(|file| is_wrong(&file.verdict));
@@ -139,7 +148,7 @@ fn line(frame: &FrameReport<'_>) -> String {
     format!("  {:<12}{entry} at {}{why}\n", status(&frame.verdict), frame.offset)
 }
 
-/// The words of `swarm doctor`.
+/// Returns the same status words as `swarm doctor`.
 const fn status(verdict: &Verdict) -> &'static str {
     match verdict {
         Verdict::Good => "good",
@@ -153,7 +162,7 @@ const fn status(verdict: &Verdict) -> &'static str {
     }
 }
 
-/// A write at the end that did not finish is nothing wrong.
+/// Returns `true` for a real problem. A torn write at the end is not one.
 const fn is_wrong(verdict: &Verdict) -> bool {
     matches!(
         verdict,
@@ -165,21 +174,24 @@ fn verify(place: &Place) -> Result<ExitCode> {
     let keyring = place.keyring(Access::Read)?;
     let store = match place.open(&keyring, place.options()) {
         Err(error) if is_damage(&error, &place.dir) => {
-            tell!("{error}");
+            tell!(
+                "{error}; run `store inspect` for details, or `store repair --dry-run` to see \
+                 the options"
+            );
             return Ok(ExitCode::from(DAMAGED));
         }
         store => store?,
     };
     let state = store.state();
     let entries = state.last.index.saturating_sub(state.purged.index);
-    say!("{entries} entries open, the last is {}", state.last.index)?;
+    say!("{entries} entries verified, the last is {}", state.last.index)?;
     if let Some(at) = store.snapshot_at() {
         say!("snapshot up to entry {}", at.index)?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// A file that is missing is damage, but for the whole directory.
+/// Returns `true` for corruption, which includes a missing file but not a missing directory.
 fn is_damage(error: &Error, dir: &Path) -> bool {
     match error.kind() {
         ErrorKind::Damaged => true,

@@ -1,3 +1,5 @@
+//! The `swarm` commands: dispatch, secrets and certificate renewal.
+
 mod change;
 mod compare;
 mod copy;
@@ -30,8 +32,9 @@ use crate::stdio;
 
 pub(crate) fn run(command: Swarm) -> Result<ExitCode> {
     act(command).map_err(|failure| match failure {
-        Failure::Library(error @ Error::Busy(_)) => Failure::Refused(format!(
-            "{error}: dockerd or another nodeseal is using it; stop dockerd first"
+        Failure::Library(Error::Busy(path)) => Failure::Refused(format!(
+            "{} is locked by another process (dockerd or nodeseal): stop dockerd first",
+            path.display()
         )),
         other => other,
     })
@@ -41,7 +44,7 @@ fn act(command: Swarm) -> Result<ExitCode> {
     match command {
         Swarm::Inspect { state, json } => inspect::run(&state, json),
         Swarm::Secrets { state, json } => secrets(&state, json),
-        // clap has made sure that it is to be revealed.
+        // clap has already required `--reveal`.
         Swarm::Secret { name, state, reveal: _ } => secret(name, &state),
         Swarm::Objects { kind, object, state, json } => {
             objects::objects(kind, object.as_deref(), &state, json)
@@ -81,7 +84,7 @@ fn act(command: Swarm) -> Result<ExitCode> {
 fn renew_certificate(Changing { state, dry_run }: &Changing) -> Result<ExitCode> {
     let (key, work) = (unlock_key(state)?, Work::new(state));
     let directory = work.open(state, key.as_ref())?;
-    // With a clock that is wrong the new one would have expired, or not be valid yet.
+    // With a wrong clock, the new certificate would be expired or not yet valid.
     let dated = |one: &&Finding| {
         one.kind == FindingKind::CertificateDates && one.severity == Severity::Error
     };
@@ -90,19 +93,19 @@ fn renew_certificate(Changing { state, dry_run }: &Changing) -> Result<ExitCode>
         if file.is_some_and(|file| file.ends_with("swarm-root-ca.crt")) {
             return Err(Failure::Refused(finding.to_string()));
         }
-        tell!("by this machine's clock: {finding}");
+        tell!("according to this machine's clock: {finding}");
     }
     let plan = directory.renew_certificate(Time::now())?;
     work.end();
     if *dry_run {
-        say!("the certificate would hold until {}", plan.report())?;
+        say!("the certificate would be valid until {}", plan.report())?;
     } else {
-        say!("the certificate holds until {}", plan.apply()?)?;
+        say!("the certificate is valid until {}", plan.apply()?)?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Opens it with the first of the keys that is right, else with the last; and says which.
+/// Opens the directory with the first matching key, or else the last one, and returns that key's index.
 fn open_with(dir: &Path, keys: &[&UnlockKey]) -> nodeseal::Result<(Directory, usize)> {
     let last = keys.len().saturating_sub(1);
     for (number, key) in keys.iter().enumerate().take(last) {
@@ -125,7 +128,7 @@ fn read(state: &State) -> Result<swarm::State> {
     Ok(work.open(state, key.as_ref())?.state()?)
 }
 
-/// What is told of a secret.
+/// A secret as `swarm secrets` lists it.
 #[derive(Serialize)]
 struct Listed<'a> {
     id: &'a str,
@@ -186,15 +189,18 @@ fn secret(name: String, state: &State) -> Result<ExitCode> {
         stdio::write_out(secret.payload.expose())?;
         return Ok(findings::losses(&state.findings));
     }
-    // It may be among what is lost.
+    // The secret may be in the lost data.
     if findings::losses(&state.findings) != ExitCode::SUCCESS {
-        tell!("there is no secret named {name:?} in what could be read");
+        tell!(
+            "there is no secret named {name:?} in the readable data: try another manager or \
+             an older copy"
+        );
         return Ok(ExitCode::from(DAMAGED));
     }
     Err(Failure::NoSuchSecret(name))
 }
 
-/// As Docker prints it; nothing where there is none.
+/// Formats a time as Docker does, or returns an empty string.
 fn time(time: Option<Timestamp>) -> String {
     time.map_or_else(String::new, |time| time.to_string())
 }

@@ -189,9 +189,9 @@ fn everything_in_the_store_can_be_seen() {
     let ca = swarm(&capture, &["ca"]);
     let held = fs::read(capture.dir().join("certificates/swarm-root-ca.crt")).unwrap();
     assert_eq!(ca.stdout.trim_ascii_end(), held.trim_ascii_end());
-    assert!(String::from_utf8_lossy(&ca.stderr).contains("its key is in the store"));
+    assert!(String::from_utf8_lossy(&ca.stderr).contains("the CA key is in the store"));
     let until = swarm(&capture, &["renew-certificate", "--dry-run"]);
-    assert!(String::from_utf8_lossy(&until.stdout).contains("would hold until"));
+    assert!(String::from_utf8_lossy(&until.stdout).contains("would be valid until"));
     assert_eq!(code(&swarm(&capture, &["objects", "service", "none"])), 1);
     assert_eq!(code(&swarm(&capture, &["config", "none", "--reveal"])), 1);
     assert_eq!(code(&swarm(&capture, &["config", "none"])), 2);
@@ -243,7 +243,7 @@ fn managers_are_compared() {
     assert_eq!(code(&damaged), 4);
     let said = String::from_utf8(damaged.stdout).unwrap();
     assert!(said.contains(&format!("the newest is {}", all[0])), "{said}");
-    assert!(String::from_utf8(damaged.stderr).unwrap().contains("`salvage` it"));
+    assert!(String::from_utf8(damaged.stderr).unwrap().contains("`swarm salvage` on it"));
     segment::flip(&wal, old.range.start + 60);
     // What it lacks is taken from the first.
     let new = keys.path().join("new").to_str().unwrap().to_owned();

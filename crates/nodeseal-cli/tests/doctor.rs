@@ -53,7 +53,10 @@ fn what_repeats_or_follows_is_told_once() {
     assert_eq!(code(&told), 4);
     let lines = text(&told.stdout);
     assert!(lines.contains("lost: entry 1; 16 more like it, the last at entry 17"), "{lines}");
-    assert!(lines.contains("changes behind the loss that do not fit what is left"), "{lines}");
+    assert!(
+        lines.contains("changes after the loss that conflict with the remaining state"),
+        "{lines}"
+    );
     assert_eq!(lines.lines().filter(|line| line.contains("entry 1")).count(), 1, "{lines}");
     assert!(lines.lines().count() < 10, "{lines}");
 }

@@ -305,7 +305,7 @@ fn selectors_keep_a_secret_from_services_and_nodes_without_their_labels() {
         assert!(code == 2 && said.contains("expected KEY[=VALUE]"), "{said}");
     }
     let twice = ["secret", "create", "x", "-", "--node-selector", "a=1", "--node-selector", "a=2"];
-    assert!(data.fails(&twice, PAYLOAD).1.contains("asks for label a twice"));
+    assert!(data.fails(&twice, PAYLOAD).1.contains("names label a twice"));
 
     let refused = |words: &[&str], whom: &str| {
         let (code, said) = data.fails(words, "");
@@ -409,7 +409,7 @@ fn keys_are_told_apart_from_damage_and_nothing_opens_without_one() {
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3);
     data.key = key;
     let both = ["secret", "create", "x", "-", "--data-dir", &path, "--unlock-key-file", "-"];
-    assert!(err(&run(&both, b"x")).contains("only one of payload and unlock key"));
+    assert!(err(&run(&both, b"x")).contains("cannot both come from standard input"));
     assert_eq!(run(&["init", "--data-dir", &path], b"").status.code(), Some(1));
     // A payload is no argument.
     let argument = ["secret", "create", "x", PAYLOAD];
@@ -440,7 +440,7 @@ fn the_audit_file_tells_what_happened_and_which_line_was_changed() {
     assert_eq!(actions, expected);
     assert!(!text.contains(PAYLOAD));
     let verified = data.ok(&["audit", "verify"]);
-    assert_eq!(verified, format!("{} lines, whole and in their order", lines.len()));
+    assert_eq!(verified, format!("{} lines, intact and in order", lines.len()));
 
     // An edited line, and a cut.
     let whole = fs::read_to_string(data.audit_file()).unwrap();
@@ -490,7 +490,8 @@ fn failed_unlocks_become_lines_of_the_audit_file_with_the_next_change() {
     };
     fails(&mut data, 3);
     assert!(
-        err(&data.run(&["audit", "verify"], "")).contains("3 failed unlocks are not in it yet")
+        err(&data.run(&["audit", "verify"], ""))
+            .contains("3 failed unlocks are not in the audit file yet")
     );
     assert_eq!(failures(&data).len(), 0);
     let mode = fs::metadata(&note).unwrap().permissions();
@@ -636,7 +637,7 @@ fn deliver_brings_the_folder_in_line_with_what_is_assigned() {
     assert!(copying.arg("-a").arg(data.path()).arg(copy.path()).status().unwrap().success());
     assert_eq!(data.ok(&["task", "stop", &one]), one);
     let output = deliver("w1");
-    assert!(err(&output).contains(&format!("took away what {one} had")), "{}", err(&output));
+    assert!(err(&output).contains(&format!("withdrew the secrets of {one}")), "{}", err(&output));
     assert!(!file(&one).exists() && file(&two).exists());
     let (older, key) = (copy.path().join("data"), data.key_file());
     let (older, key) = (older.to_str().unwrap(), key.to_str().unwrap());
@@ -681,7 +682,8 @@ fn deliver_brings_the_folder_in_line_with_what_is_assigned() {
     data.ok(&["node", "rm", "w1"]);
     let output = deliver("w1");
     assert!(
-        output.status.success() && err(&output).contains(&format!("took away what {last} had"))
+        output.status.success()
+            && err(&output).contains(&format!("withdrew the secrets of {last}"))
     );
     assert!(!file(&last).exists());
     let from = ["--data-dir", later.to_str().unwrap(), "--unlock-key-file", key];

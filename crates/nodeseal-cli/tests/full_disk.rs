@@ -188,7 +188,7 @@ impl Made {
             self.ok(&copy, "audit restart", "");
         }
         let opens = ["key", "new-key", "pending"].into_iter().any(with);
-        let told = ["change is made", "was applied", "look whether"];
+        let told = ["was applied", "check whether"];
         let told = output.status.success() || told.iter().any(|it| said.contains(it));
         if what.starts_with("secret create") && !told {
             let listed = self.ok(&copy, "secret ls", "");

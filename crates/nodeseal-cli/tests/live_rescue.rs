@@ -107,7 +107,7 @@ fn dockerd_starts_with_a_renewed_certificate_and_with_files_that_were_made_anew(
     let told = cluster.run(&["inspect"]).stdout;
     assert!(String::from_utf8_lossy(&told).contains("the certificate expired"));
     cluster.is_refused();
-    assert!(cluster.done(&["renew-certificate"]).contains("holds until"));
+    assert!(cluster.done(&["renew-certificate"]).contains("is valid until"));
     cluster.start(None);
     cluster.daemon.stop();
 

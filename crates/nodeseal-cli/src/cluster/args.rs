@@ -1,3 +1,5 @@
+//! Arguments of the commands that work on an embedded store.
+
 mod keys;
 mod node;
 mod secret;
@@ -20,16 +22,18 @@ use super::wait::Wait;
 use crate::fail::Result;
 use crate::keys::Key;
 
-/// Where the store is, and how it is opened.
+/// The location of the store and the options for opening it.
 #[derive(clap::Args)]
 pub(crate) struct Data {
-    /// The directory that `init` made.
+    /// The directory that `init` created.
     #[arg(long, value_name = "DIR", env = "NODESEAL_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
-    /// The file that holds the unlock key (SWMKEY-1-…) or the recovery key, `-` for standard input. A terminal asks for it.
+    /// The file that holds the unlock key (SWMKEY-1-…) or the recovery key, `-` for standard input.
+    ///
+    /// Without this option, a locked store prompts for the key on a terminal.
     #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
     pub(crate) unlock_key_file: Option<PathBuf>,
-    /// How long to wait for other commands that use the store: 500ms, 10s, 2m; 0 for not at all.
+    /// The time to wait for other commands to release the store: 500ms, 10s, 2m, or 0 to fail immediately.
     #[arg(long, value_name = "TIME", default_value = "10s")]
     pub(crate) wait: Wait,
 }
@@ -42,16 +46,16 @@ impl Data {
 
 #[derive(clap::Args)]
 pub(crate) struct Init {
-    /// The directory to make; it must not exist, or be empty. An `init` that was cut short is made again.
+    /// The directory to create. If it exists, it must be empty or left over from an interrupted `init`.
     #[arg(long, value_name = "DIR", env = "NODESEAL_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
-    /// The cluster's name, bound into everything that is sealed; by default a random one.
+    /// The cluster's name, which all sealed data is bound to. Defaults to a random name.
     #[arg(long)]
     pub(crate) cluster: Option<String>,
-    /// This node's name, bound into everything that is sealed.
+    /// This node's name, which all sealed data is bound to.
     #[arg(long, default_value = "node")]
     pub(crate) node: String,
-    /// Locks the key file. The unlock key is printed once, on standard output, unless a file is named for it.
+    /// Locks the key file. Prints the unlock key once on standard output, unless --unlock-key-file names a file.
     #[arg(long)]
     pub(crate) autolock: bool,
     /// Locks the key file and writes the unlock key to this file (0600), which must not exist; `-` for
@@ -62,10 +66,10 @@ pub(crate) struct Init {
 
 #[derive(clap::Args)]
 pub(crate) struct LabelChange {
-    /// Adds a label, or gives it another value.
+    /// Adds or updates a label.
     #[arg(long = "label-add", value_name = "KEY[=VALUE]")]
     pub(crate) add: Vec<String>,
-    /// Takes a label away.
+    /// Removes a label.
     #[arg(long = "label-rm", value_name = "KEY")]
     pub(crate) remove: Vec<String>,
 }
@@ -76,20 +80,20 @@ impl LabelChange {
     }
 }
 
-/// How a list is printed.
+/// Output options for lists.
 #[derive(clap::Args)]
 pub(crate) struct List {
-    /// Of a table only the first column, without a heading.
+    /// Prints only the first column of a table, without a heading.
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// `table`, `json` (an object a line), or a template: `{{.ID}} {{.Name}}`, `table {{.ID}}\t{{.Name}}`.
+    /// `table`, `json` (one object per line), or a template: `{{.ID}} {{.Name}}`, `table {{.ID}}\t{{.Name}}`.
     #[arg(long, default_value = "table", value_name = "FORMAT")]
     pub(crate) format: Format,
 }
 
 #[derive(clap::Args)]
 pub(crate) struct Refresh {
-    /// Refreshes the running tasks too; otherwise they keep what they have.
+    /// Also refreshes running tasks, which otherwise keep their current secrets.
     #[arg(long)]
     pub(crate) refresh: bool,
 }
@@ -99,21 +103,25 @@ pub(crate) struct Deliver {
     /// The node whose tasks get their secrets.
     #[arg(long)]
     pub(crate) node: String,
-    /// The folder for the tasks' secrets; it is made where it is missing. It keeps in `nodeseal.progress` what came
-    /// last, so that another copy of the store brings back nothing.
+    /// The directory for the tasks' secrets, which is created if it is missing.
+    ///
+    /// Its `nodeseal.progress` file records the last delivery, so that another copy of the store cannot bring back
+    /// withdrawn secrets.
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: PathBuf,
-    /// Refuses to deliver where the kernel does not take `noswap`.
+    /// Refuses to deliver if the kernel does not accept the `noswap` mount option.
     #[arg(long)]
     pub(crate) require_no_swap: bool,
-    /// Mounts nothing: the files stand in the folder itself, which must be memory-backed.
+    /// Writes the files directly into the directory, which must be memory-backed, instead of mounting anything.
     #[arg(long)]
     pub(crate) in_place: bool,
-    /// With --in-place: a folder on a disk will do. Payloads reach it in the clear.
+    /// Allows a disk-backed directory with --in-place. Payloads are written to the disk unencrypted.
     #[arg(long, requires = "in_place")]
     pub(crate) allow_disk: bool,
-    /// Lays the files out as Docker Swarm does, without symbolic links. A new certificate and an old key
-    /// can then be seen together for a moment. A task that was delivered before keeps the layout it has.
+    /// Lays the files out as Docker Swarm does, without symbolic links.
+    ///
+    /// A task may then briefly see a new certificate with an old key. A task that already has a delivery keeps its
+    /// layout.
     #[arg(long)]
     pub(crate) plain_files: bool,
     /// The SELinux context of the tasks' file systems, for example
@@ -126,13 +134,12 @@ pub(crate) struct Deliver {
 
 #[derive(Subcommand)]
 pub(crate) enum Audit {
-    /// Checks that no line of the audit file, or of an earlier one, was altered, added, moved, removed or
-    /// cut off.
+    /// Checks that no line of the current or an earlier audit file was altered, added, moved, removed or truncated.
     Verify {
         #[command(flatten)]
         data: Data,
     },
-    /// Puts a corrupted audit file aside and begins a new one; also accepts an older log that was put back.
+    /// Moves a corrupted audit file aside and starts a new one. Also accepts a log that was rolled back.
     Restart {
         #[command(flatten)]
         data: Data,

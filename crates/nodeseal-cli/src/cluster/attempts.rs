@@ -1,5 +1,5 @@
-//! Unlocks that failed. The audit file's key is behind the lock, so they are noted beside it, and
-//! become lines of it at the next unlock.
+//! Failed unlock attempts. The audit key is unavailable while the key file is locked, so attempts are kept in a
+//! separate file until the next command that changes the store moves them to the audit file.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -13,7 +13,7 @@ use nodeseal::grant::Time;
 use super::session::whoever;
 use crate::fail::{Failure, Result};
 
-/// What is noted, at most, in bytes: some hundred attempts. Whoever has no key cannot fill the disk.
+/// The size limit in bytes (a few hundred attempts), so that a caller without a key cannot fill the disk.
 const MAX: u64 = 64 << 10;
 
 /// The file: for each attempt, `length 2 (little-endian) · encoded event`. Nothing protects it but
@@ -25,7 +25,7 @@ impl Attempts {
         Self(data_dir.join("unlock-failures"))
     }
 
-    /// Notes an attempt that failed, for good.
+    /// Records a failed attempt durably.
     fn note(&self, event: &Event) -> Result<()> {
         let mut event = event.clone();
         event.by = whoever();
@@ -44,7 +44,7 @@ impl Attempts {
         noted.map_err(Failure::io(&self.0))
     }
 
-    /// What was noted, for the audit file.
+    /// Returns the recorded attempts as audit events.
     pub(super) fn read(&self) -> Result<Vec<Event>> {
         let file = match File::open(&self.0) {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -76,12 +76,12 @@ impl Attempts {
         Ok(events)
     }
 
-    /// How many were noted.
+    /// Returns the number of recorded attempts.
     pub(super) fn count(&self) -> Result<usize> {
         self.read().map(|events| events.len())
     }
 
-    /// Forgets what the audit file has.
+    /// Deletes the attempts once they are in the audit file.
     pub(super) fn forget(&self) -> Result<()> {
         match std::fs::remove_file(&self.0) {
             Err(e) if e.kind() != ErrorKind::NotFound => Err(Failure::io(&self.0)(e)),
@@ -90,13 +90,13 @@ impl Attempts {
     }
 }
 
-/// Told of every attempt while the key file is locked to others. One that succeeds needs no note: what is
-/// done with it is an event of its own.
+/// Receives every attempt while this process holds the key file's lock. Successful attempts are not recorded, because
+/// the operation that follows has its own event.
 impl Sink for Attempts {
     fn record(&self, event: &Event) -> nodeseal::Result<()> {
         let failed = event.action == Action::UnlockFailed;
         if let Some(Err(failure)) = failed.then(|| self.note(event)) {
-            tell!("the failed unlock is not noted: {failure}");
+            tell!("could not record the failed unlock: {failure}");
         }
         Ok(())
     }

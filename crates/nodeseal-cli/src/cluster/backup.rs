@@ -1,3 +1,5 @@
+//! The `backup` and `restore` commands.
+
 use std::fs;
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
@@ -18,18 +20,22 @@ use crate::keys::{Access, Key};
 use crate::stdio;
 
 const NOT_LOCKED: &str =
-    "the backup is not locked, so that anyone can have made it: to accept it, give no unlock key";
+    "the backup is not locked, so anyone could have created it: to accept it, omit the unlock key";
 
-/// Writes a backup beside commands that change the store.
+/// Writes a backup. Other commands may change the store in the meantime.
 pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
-    // It takes the place of what is there.
-    let refused =
-        |why| Err(Failure::Refused(format!("{} is there, and {why}", command.file.display())));
+    // The backup replaces an existing file, so check what would be lost.
+    let refused = |why| {
+        Err(Failure::Refused(format!(
+            "{} already exists and {why}: choose another path",
+            command.file.display()
+        )))
+    };
     match fs::symlink_metadata(&command.file) {
-        Ok(_) if command.salvage => return refused("what is salvaged may be less"),
-        Ok(found) if !found.is_file() => return refused("is no regular file"),
+        Ok(_) if command.salvage => return refused("may hold more than can be salvaged"),
+        Ok(found) if !found.is_file() => return refused("is not a regular file"),
         Ok(found) if found.len() > 0 && Backup::open(&command.file).is_err() => {
-            return refused("is no backup");
+            return refused("is not a backup");
         }
         _ => {}
     }
@@ -41,7 +47,10 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
     };
     let protector = Protector::lock_record(&lock_record);
     if !lock_record.is_locked() {
-        tell!("the backup is NOT locked, like the store: anyone who can read it has every secret");
+        tell!(
+            "the backup is NOT locked, so anyone who can read it has every secret: `lock` the \
+             store to get locked backups"
+        );
     }
     let written = print(&Backup::write(&command.file, &cluster, &identity, protector)?)?;
     Ok(if whole { written } else { ExitCode::from(DAMAGED) })
@@ -49,8 +58,8 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
 
 type Saved = (Cluster, Arc<LockRecord>, Identity);
 
-/// Reads what is left of a store, and says what is lost and whether nothing is. A log that may be forged is no
-/// better for it.
+/// Reads what is left of a store and reports the losses. The flag is `true` if there are none. A log that may be forged
+/// is still refused.
 fn salvage(data: &Data) -> Result<(Saved, bool)> {
     let files = Files::of(&data.data_dir);
     let keyring = files.keyring(data.unlock_key()?.as_ref(), Access::Read)?;
@@ -59,7 +68,7 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
     let options = accepted.into_iter().fold(options, Options::accept);
     let store = files.store(&keyring, options)?;
     let salvaged = Replica::salvage(&store).inspect_err(|_| {
-        tell!("without its snapshot nothing of the log can be salvaged: `restore` a backup");
+        tell!("the log cannot be salvaged without its snapshot: `restore` a backup");
     });
     let (cluster, error) = salvaged?;
     for damage in store.damages() {

@@ -1,5 +1,5 @@
-//! Brings a folder in line with what is assigned to a node: once, as a node's daemon would do it
-//! after every change.
+//! The `deliver` command: reconciles a directory with a node's assignment once, as a node's daemon would after every
+//! change.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,8 +39,8 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let found = folder.recover(dispatch.tasks().map(|(task, _)| task.clone()))?;
     let mut kept: BTreeMap<TaskId, Delivery> =
         found.kept.into_iter().map(|delivery| (delivery.task().clone(), delivery)).collect();
-    // What stands in its place already need not be opened again. Another store, or one that was restored, can mean
-    // another payload by the same number.
+    // Payloads that are already delivered need not be opened again. In another store, or a restored one, the same
+    // version number can refer to a different payload.
     let lacks = |task: &TaskId, grant: &Grant| {
         !same
             || !kept
@@ -72,7 +72,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
         let delivered = match kept.remove(task) {
             Some(mut delivery) => match delivery.update(&secrets) {
                 Ok(_) => Ok(delivery),
-                // The task goes on with what it has.
+                // The task keeps its current secrets.
                 Err(error) => {
                     delivery.detach();
                     Err(error)
@@ -93,7 +93,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
         }
     }
     for name in &found.removed {
-        tell!("took away what {name} had");
+        tell!("withdrew the secrets of {name}");
     }
     for one in missing {
         tell!("{one}");
@@ -102,22 +102,22 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     Ok(code)
 }
 
-/// Refuses a store that is older than the one that delivered last, or another copy of it, and notes before anything
-/// is taken away that this one did. Returns what was noted before, and whether that was by this very store.
+/// Refuses an older or different copy of the store that delivered last, then records this delivery before anything is
+/// withdrawn. Returns the previous progress, and `true` if this store recorded it.
 fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(Progress, bool)> {
     let before = Followed::read(&command.dir, &command.data.data_dir);
     let newer = before.check(cluster).and_then(|()| granted(cluster, me, before.progress()));
     let newer = newer.inspect_err(|_| {
         let file = before.file().display();
-        tell!("if this store is the right one all the same, remove {file}");
+        tell!("if you are sure that this is the right store, remove {file}");
     })?;
     let same = before.is_ours();
     before.follow(newer.position());
     Ok((before.progress().clone(), same))
 }
 
-/// Reports whether a node was removed from the very store that delivered to it, or from one that was restored since.
-/// One that a store does not know may be another store's, and keeps what it has.
+/// Returns `true` if the node was removed from the store that delivered to it, or from one restored since. Any other
+/// unknown node may belong to another store, and keeps its secrets.
 fn is_removed(cluster: &Cluster, me: &Identity, command: &Deliver) -> bool {
     let followed = Followed::read(&command.dir, &command.data.data_dir);
     let seen = followed.progress().seen.map(|seen| seen.incarnation.number());
@@ -125,25 +125,27 @@ fn is_removed(cluster: &Cluster, me: &Identity, command: &Deliver) -> bool {
     cluster.node(me.node_id()).is_none() && (followed.is_ours() || restored)
 }
 
-/// Takes away all that a node had that was removed, and notes it first, as every delivery.
+/// Withdraws all secrets of a removed node. Like every delivery, records its progress first.
 fn empty(folder: &Deliveries, cluster: &Cluster, command: &Deliver) -> Result<ExitCode> {
     Followed::read(&command.dir, &command.data.data_dir)
         .follow(Position::new(cluster.incarnation(), cluster.applied()));
     let found = folder.recover([])?;
-    found.removed.iter().for_each(|name| tell!("took away what {name} had"));
+    found.removed.iter().for_each(|name| tell!("withdrew the secrets of {name}"));
     found.failed.iter().for_each(|(name, error)| tell!("{name}: {error}"));
     Ok(if found.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns what a node was granted. A node that is not known keeps what it has, and so does one that has seen more.
+/// Returns a node's grants. Fails if the node is unknown or has seen a newer state, so that it keeps its secrets.
 fn granted(cluster: &Cluster, me: &Identity, before: &Progress) -> Result<Dispatch> {
     let dispatch = cluster.dispatch(me.node_id(), before);
-    let refused = |error| format!("node {}: {error}; nothing was changed", me.node());
+    let refused = |error| {
+        format!("node {}: {error}; nothing was changed: check --node and --data-dir", me.node())
+    };
     dispatch.map_err(|error| Failure::Refused(refused(error)))
 }
 
-/// Reports whether a file came after the version that it is said to hold was made. After a restore the number
-/// of an old version can come again, with another payload.
+/// Returns `true` if the file was written after the version it claims to hold was created. After a restore, a version
+/// number can be reused for a different payload.
 fn is_as_new(cluster: &Cluster, delivery: &Delivery, grant: &Grant) -> bool {
     let secret = cluster.secret(&grant.secret);
     let version = secret.iter().flat_map(|it| &it.versions).find(|it| it.number == grant.version);
@@ -154,19 +156,22 @@ fn is_as_new(cluster: &Cluster, delivery: &Delivery, grant: &Grant) -> bool {
     })
 }
 
-/// Takes away what is not granted any more, although the store cannot be opened to record anything: its disk is
-/// full, or its audit file is corrupted. Nothing is put in place.
+/// Withdraws revoked secrets when the store cannot be opened for writing, because its disk is full or its audit file is
+/// corrupted. Delivers nothing new.
 pub(super) fn withdraw(command: &Deliver, key: Option<&Key>, why: &Failure) {
-    // The grants of an older log are not those of now.
+    // The grants in a rolled-back log are stale.
     if matches!(why, Failure::OlderLog { .. }) {
         return;
     }
-    // Without the state nobody knows what is granted: `why` says so.
+    // Without the state, the grants are unknown. The caller reports `why`.
     let Ok((cluster, store)) = View::state(&command.data, key) else {
-        return tell!("nothing was taken away: what was revoked may still be there");
+        return tell!(
+            "nothing was withdrawn, so revoked secrets may still be readable: fix the error \
+             below, then run `deliver` again"
+        );
     };
     if let Err(failure) = withdraw_by(command, &cluster, &store) {
-        tell!("what is not granted any more may still be there: {failure}");
+        tell!("revoked secrets may still be readable: {failure}");
     }
 }
 
@@ -186,18 +191,18 @@ fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result
     assigned.take(Assignment::new(node, Scope::Complete, position, changes))?;
     let found = folder.recover(assigned.tasks().cloned())?;
     for name in &found.removed {
-        tell!("took away what {name} had");
+        tell!("withdrew the secrets of {name}");
     }
     for (name, error) in &found.failed {
         tell!("{name}: {error}");
     }
     for mut delivery in found.kept {
         if let Some(secrets) = assigned.task(delivery.task()) {
-            // An error of one task must not end the others: a delivery that is dropped is wiped.
+            // Do not return early on one task's error: dropping the other deliveries would wipe them.
             match delivery.withdraw(&secrets) {
                 Ok(withdrawn) => {
                     for target in &withdrawn.gone {
-                        tell!("took away {target} of {}", delivery.task());
+                        tell!("withdrew {target} from {}", delivery.task());
                     }
                     for (_, error) in &withdrawn.failed {
                         tell!("{}: {error}", delivery.task());

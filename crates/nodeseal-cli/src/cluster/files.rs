@@ -22,7 +22,7 @@ pub(super) struct Files {
     pub(super) audit: PathBuf,
     /// Exists until `init` has finished.
     pub(super) unfinished: PathBuf,
-    /// Exists while the unlock key is changed to one that nobody has shown yet.
+    /// Exists during a change to an unlock key that the operator has not presented yet.
     pub(super) key_change: PathBuf,
     pub(super) dir: PathBuf,
 }
@@ -43,7 +43,7 @@ impl Files {
         Attempts::of(&self.dir)
     }
 
-    /// Says of an error of the replica whether the audit file or an older log is its reason.
+    /// Attributes a replica error to the audit file or to a rolled-back log, if either caused it.
     pub(super) fn explain(&self, error: Error) -> Failure {
         let is_audit = |path: &Path| {
             let name =
@@ -74,12 +74,12 @@ impl Files {
         keys::open(&self.keys, key, access, Some(Arc::new(self.attempts())))
     }
 
-    /// Keeps root from writing into another user's store, who could not open its files any more.
+    /// Keeps root from writing to another user's store, because the owner could not open the new files.
     fn is_for_root(&self) -> Result<()> {
         match fs::metadata(&self.dir).map_or(0, |found| found.uid()) {
             owner @ 1.. if rustix::process::geteuid().is_root() => Err(Failure::Refused(format!(
-                "{} belongs to the user {owner}, who could not open what root writes there: run the command as that \
-                 user",
+                "{} belongs to user {owner}, who could not open files written by root: run \
+                 the command as that user",
                 self.dir.display()
             ))),
             _ => Ok(()),
@@ -91,13 +91,13 @@ impl Files {
         store.map_err(|error| self.lost(error))
     }
 
-    /// Says of an error of the log that it is corrupted or gone.
+    /// Adds repair advice to an error if the log is corrupted or missing.
     pub(super) fn lost(&self, error: Error) -> Failure {
         lost(error, |error| Failure::Log(error, self.dir.clone()))
     }
 }
 
-/// Tells files that are corrupted or gone from ones that cannot be read.
+/// Applies `failure` to errors about corrupted or missing files, and passes other errors through.
 pub(super) fn lost(error: Error, failure: impl FnOnce(Error) -> Failure) -> Failure {
     let lost = matches!(error.kind(), ErrorKind::Damaged | ErrorKind::Missing);
     if lost { failure(error) } else { error.into() }

@@ -1,7 +1,7 @@
-//! Which copy of a store delivered into a folder last, so that no other one brings back what was withdrawn.
+//! Tracks which copy of a store last delivered to a directory, so that no other copy brings back withdrawn secrets.
 //!
-//! Positions alone do not tell: an older copy that takes commands of its own overtakes the newer one. Each delivery of
-//! something new leaves a random mark in the folder, which its store keeps too. A copy made before does not have it.
+//! Positions are not enough: an older copy that receives its own commands can overtake the newer one. So each delivery
+//! of a new state leaves a random mark in both the directory and the store. Earlier copies lack that mark.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -13,9 +13,9 @@ use nodeseal::grant::{Position, Progress};
 
 use crate::fail::{Failure, Result};
 
-/// In the folder of deliveries: the mark, and what was delivered last.
+/// The file in the delivery directory that holds the mark and the last delivered position.
 const PROGRESS: &str = "nodeseal.progress";
-/// In the data directory: an empty file for each folder's mark.
+/// The subdirectory of the data directory that holds an empty file for each delivery directory's mark.
 const MARKS: &str = "deliveries";
 
 type Mark = [u8; 16];
@@ -28,7 +28,7 @@ pub(super) struct Followed {
 }
 
 impl Followed {
-    /// Reads what a folder says. A file that cannot be read keeps nothing from being withdrawn.
+    /// Reads a directory's progress. An unreadable file must not block withdrawals, so it only causes a warning.
     pub(super) fn read(folder: &Path, data_dir: &Path) -> Self {
         let (file, marks) = (folder.join(PROGRESS), data_dir.join(MARKS));
         let (mark, progress) = match read(&file) {
@@ -46,23 +46,25 @@ impl Followed {
         &self.progress
     }
 
-    /// Reports whether this very store delivered last, or a copy that was made since.
+    /// Returns `true` if the last delivery came from this store, or this store was copied from that one afterward.
     pub(super) fn is_ours(&self) -> bool {
         self.mark.is_some_and(|mark| self.mark_file(&mark).exists())
     }
 
-    /// Refuses a store of which another copy delivered here since. One that was restored may follow any other.
+    /// Refuses a store if another copy of it has delivered here since. A restored store may follow any other.
     pub(super) fn check(&self, cluster: &Cluster) -> Result<()> {
         let same = self.progress.seen.map(|seen| seen.incarnation) == Some(cluster.incarnation());
         if same && self.mark.is_some() && !self.is_ours() {
             return Err(Failure::Refused(
-                "another copy of this store delivered here last; nothing was changed".to_owned(),
+                "another copy of this store delivered here last; nothing was changed: deliver \
+                 from that copy"
+                    .to_owned(),
             ));
         }
         Ok(())
     }
 
-    /// Notes what is delivered next.
+    /// Records the position that is about to be delivered.
     pub(super) fn follow(&self, position: Position) {
         if self.progress.seen == Some(position) {
             return;
@@ -75,10 +77,10 @@ impl Followed {
         match replace(&self.file, &[&mark[..], &now.encode()].concat()) {
             Ok(()) => {
                 let old = self.mark.filter(|_| new.is_some());
-                // One that stays does no harm.
+                // A leftover mark is harmless.
                 let _ = old.map(|mark| fs::remove_file(self.mark_file(&mark)));
             }
-            // What is to be withdrawn does not wait for it.
+            // This failure must not block withdrawals.
             Err(error) => {
                 let path = self.file.display();
                 tell!("{path}: {error}: another copy of the store would not be noticed");
@@ -110,7 +112,7 @@ fn read(path: &Path) -> Result<Option<(Mark, Progress)>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(Failure::io(path))?,
     };
-    let form = || Failure::Refused(format!("{}: not what a delivery left", path.display()));
+    let form = || Failure::Refused(format!("{}: not a valid progress file", path.display()));
     let (mark, progress) = bytes.split_first_chunk().ok_or_else(form)?;
     Ok(Some((*mark, Progress::decode(progress).map_err(|_| form())?)))
 }

@@ -1,5 +1,4 @@
-//! `init`: stores the unlock key before there is anything that it locks. What a killed `init` leaves behind is
-//! made again by the next one.
+//! The `init` command. It saves the unlock key before locking anything with it, and can be repeated if it is killed.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
@@ -20,11 +19,11 @@ use crate::stdio;
 
 /// A file whose lock is held while a store is made.
 const LOCK: &str = "init.lock";
-/// What a `restore` notes. Its directory is not for `init`, which would make an empty store of it.
+/// The marker of an unfinished `restore`. `init` refuses such a directory rather than create an empty store in it.
 const RESTORE: &[u8] = b"restore";
 
 pub(super) fn run(init: &Init) -> Result<ExitCode> {
-    // Two stores of one name would take each other's deliveries for their own.
+    // Two stores with the same name would mistake each other's deliveries for their own.
     let cluster = init.cluster.clone().map_or_else(random_name, Ok)?;
     let me = Identity::new(&cluster, &init.node)?;
     let begun = Begun::at(&init.data_dir)?;
@@ -45,18 +44,24 @@ pub(super) fn run(init: &Init) -> Result<ExitCode> {
     begun.end()?;
     match file {
         _ if key.is_none() => {
-            tell!("the key file is NOT locked: anyone who can read it has everything");
+            tell!(
+                "the key file is NOT locked, so anyone who can read it has every key: run \
+                 `lock --to FILE` to lock it"
+            );
         }
         Some(file) if file != Path::new("-") => {
-            tell!("without the unlock key in {} nothing opens again", file.display());
+            tell!(
+                "the store cannot be opened without the unlock key in {}: keep a copy in a \
+                 safe place",
+                file.display()
+            );
         }
         _ => {}
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Makes a store in another way, in a directory that must not exist or be empty. If that is cut short, it can
-/// be made again.
+/// Creates a store with `store`, in a new or empty directory. Can be repeated after an interruption.
 pub(super) fn make(dir: &Path, store: impl FnOnce(&Files) -> Result<()>) -> Result<()> {
     let begun = Begun::at(dir)?;
     begun.note(RESTORE)?;
@@ -71,16 +76,18 @@ fn random_name() -> Result<String> {
 
 fn key_on_standard_output() -> Result<UnlockKey> {
     let key = UnlockKey::generate()?;
-    tell!("the unlock key is shown this once; without it nothing opens again:");
+    tell!(
+        "save this unlock key; it is shown only once, and the store cannot be opened without it:"
+    );
     stdio::write_key(&key.to_text())?;
     Ok(key)
 }
 
-/// A store that is being made. Until the end there is a file that says so, with the digests of the unlock keys
-/// that were written to files for it.
+/// A store under construction. Until it is finished, a marker file holds the digests of the unlock keys that were
+/// written to files for it.
 struct Begun {
     files: Files,
-    /// The file as an earlier `init` left it, which was cut short.
+    /// The contents of the marker file that an interrupted `init` left.
     earlier: Option<Vec<u8>>,
     _lock: Box<dyn Lock>,
 }
@@ -88,7 +95,7 @@ struct Begun {
 impl Begun {
     fn at(dir: &Path) -> Result<Self> {
         let files = Files::of(dir);
-        // Before anything is created in a directory that is in use.
+        // Check first, so that nothing is created in a directory that is in use.
         earlier(&files)?;
         RealFs::default().create_dir_all(dir).map_err(Failure::io(dir))?;
         let lock = dir.join(LOCK);
@@ -113,7 +120,8 @@ impl Begun {
         }
         if self.earlier.as_ref().is_some_and(|noted| !noted.is_empty()) {
             tell!(
-                "an earlier `init` was cut short; the unlock key that it wrote to another file opens nothing"
+                "an earlier `init` was interrupted: the unlock key that it wrote to another \
+                 file opens nothing"
             );
         }
         let key = UnlockKey::generate()?;
@@ -171,7 +179,7 @@ fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
     Ok(None)
 }
 
-/// Says which command did not finish.
+/// Returns an error that names the interrupted command.
 pub(super) fn unfinished(files: &Files) -> Failure {
     let restore = fs::read(&files.unfinished).is_ok_and(|noted| noted.ends_with(RESTORE));
     Failure::Unfinished(files.dir.clone(), if restore { "restore" } else { "init" })

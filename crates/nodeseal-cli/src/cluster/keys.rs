@@ -19,9 +19,11 @@ use crate::stdio;
 /// Locks a store that is not locked.
 pub(super) fn lock(session: &mut Session, was_open: bool, to: &Path) -> Result<ExitCode> {
     let record = record(&session.cluster);
-    // Unless that is what is left of a `lock` that was cut short.
+    // A store that opened without a key but has a locked record is left over from an interrupted `lock`.
     if !was_open && record.as_ref().is_some_and(|record| record.is_locked()) {
-        return Err(Failure::Refused("the store is locked already".to_owned()));
+        return Err(Failure::Refused(
+            "the store is already locked: use `unlock-key rotate` to change its key".to_owned(),
+        ));
     }
     let version = record.map_or(1, |record| record.version() + 1);
     let key = new_key(to)?;
@@ -33,16 +35,20 @@ pub(super) fn unlock(session: &mut Session) -> Result<ExitCode> {
     let before = locked(&session.cluster)?;
     finish(session, Request::set_lock(before.turned_off()?))?;
     if before.has_recovery() {
-        tell!("the recovery key is forgotten: after the next `lock`, `recovery enroll` it again");
+        tell!("the recovery key was removed: run `recovery enroll` again after the next `lock`");
     }
-    tell!("the key file is NOT locked any more: anyone who can read it has everything");
+    tell!(
+        "the key file is NOT locked, so anyone who can read it has every key: run `lock --to \
+         FILE` to lock it"
+    );
     Ok(ExitCode::SUCCESS)
 }
 
 pub(super) fn rotate(session: &mut Session, to: &Path, leaked: bool) -> Result<ExitCode> {
     let old = locked(&session.cluster)?;
     if old.has_pending() && !leaked {
-        let why = "a new unlock key waits already: `unlock-key confirm` or `withdraw` it first";
+        let why = "a new unlock key is already pending: run `unlock-key confirm` or `unlock-key \
+             withdraw` first";
         return Err(Failure::Refused(why.to_owned()));
     }
     let key = new_key(to)?;
@@ -61,15 +67,15 @@ pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode
     finish(session, request)
 }
 
-/// Changes the unlock key at once to the one in `file`. If that is cut short, no other command finishes it before
-/// somebody has shown the key.
+/// Switches to the unlock key in `file` immediately. If this is interrupted, no other command finishes the change until
+/// the operator has presented the key.
 fn change_to(session: &mut Session, file: &Path, request: Request) -> Result<ExitCode> {
     session.begin_key_change()?;
     let before = session.cluster.lock_record().map(|record| record.version());
     let done = finish(session, request);
     let after = session.cluster.lock_record().map(|record| record.version());
     if done.is_err() && before == after {
-        tell!("the unlock key is as before, and the new one opens nothing");
+        tell!("the unlock key was not changed, and the new one opens nothing");
     } else if done.is_err() {
         let file = file.display();
         tell!(
@@ -84,9 +90,9 @@ pub(super) fn withdraw(session: &mut Session) -> Result<ExitCode> {
     finish(session, Request::withdraw_unlock_key(version))
 }
 
-/// Lets a recovery key open the store and its backups, beside the unlock key.
+/// Lets a recovery key open the store and its backups, in addition to the unlock key.
 pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitCode> {
-    // After a change that was cut short, the cluster does not know yet that the key file has followed it.
+    // After a change that was interrupted, the cluster does not know yet that the key file has followed it.
     session.maintain()?;
     let request = session.cluster.set_recovery(Some(card))?;
     finish(session, request)
@@ -94,7 +100,10 @@ pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitC
 
 pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
     if !locked(&session.cluster)?.has_recovery() {
-        return Err(Failure::Refused("the store has no recovery key".to_owned()));
+        return Err(Failure::Refused(
+            "the store has no recovery key to drop: check --data-dir if you expected one"
+                .to_owned(),
+        ));
     }
     let request = session.cluster.set_recovery(None)?;
     finish(session, request)
@@ -111,7 +120,9 @@ fn record(cluster: &Cluster) -> Option<Arc<LockRecord>> {
 
 fn locked(cluster: &Cluster) -> Result<Arc<LockRecord>> {
     let record = record(cluster).filter(|record| record.is_locked());
-    record.ok_or_else(|| Failure::Refused("the store is not locked".to_owned()))
+    record.ok_or_else(|| {
+        Failure::Refused("the store is not locked: run `lock --to FILE` to lock it".to_owned())
+    })
 }
 
 /// Stores a new key before anything is locked with it.
@@ -121,11 +132,14 @@ fn new_key(to: &Path) -> Result<UnlockKey> {
     Ok(key)
 }
 
-/// Proposes a change of keys, and does what follows from it.
+/// Proposes a key change and runs the maintenance that it requires.
 fn finish(session: &mut Session, request: Request) -> Result<ExitCode> {
     session.propose(request)?;
     follow_up(session).inspect_err(|_| {
-        tell!("the change of keys is made; the next command that changes the store does what is left of it");
+        tell!(
+            "the key change was applied: the next command that changes the store finishes the \
+             remaining steps"
+        );
     })
 }
 
@@ -133,7 +147,8 @@ fn follow_up(session: &mut Session) -> Result<ExitCode> {
     let unopened = session.maintain()?;
     if session.exposed().contains(&Exposed::RecoveryKey) {
         tell!(
-            "the recovery key was exposed, too: make another one, and `recovery enroll` its card"
+            "the recovery key was exposed, too: replace it with `recovery new`, `recovery \
+             card` and `recovery enroll`"
         );
     }
     unopened.iter().for_each(|payload| tell!("{payload}"));
@@ -154,7 +169,7 @@ const fn task(task: UnlockKeyTask) -> &'static str {
     }
 }
 
-/// Something that was exposed, with the command that ends it.
+/// Describes an exposed key and the command that replaces it.
 fn ended(exposed: &Exposed) -> String {
     match exposed {
         Exposed::Dek(id) => format!(
@@ -171,14 +186,14 @@ fn ended(exposed: &Exposed) -> String {
     }
 }
 
-/// What `status` prints.
+/// The output of `status`.
 #[derive(Serialize)]
 struct Shown<'a> {
     keys: &'a Status,
     payload_keys: Vec<PayloadKeyInfo>,
-    /// What is exposed and still in use.
+    /// Exposed keys and data that are still in use.
     exposed: Vec<String>,
-    /// What is due.
+    /// Actions that are due.
     due: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! The store's past, as the audit files have it.
+//! The store's history, reconstructed from the audit files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::view::View;
 use crate::fail::{Failure, Result};
 
-/// A line of an audit file, as far as it matters here. Whoever reads it has verified the files.
+/// The relevant fields of an audit line. The caller must have verified the files.
 #[derive(Deserialize)]
 struct Line {
     time: String,
@@ -22,7 +22,7 @@ struct Line {
     detail: Option<String>,
 }
 
-/// A time in which something was in use. Without an end it still is.
+/// A period in which something was in use. It is still in use if `until` is `None`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Period {
     pub(super) from: Time,
@@ -44,12 +44,12 @@ impl Period {
 pub(super) struct Ledger {
     /// The time of the first line.
     pub(super) begun: Option<Time>,
-    /// The unlock keys, in their order. While a new one waits for its confirmation, there are two.
+    /// The unlock keys, oldest first. Two periods overlap while a new key awaits confirmation.
     pub(super) unlock_keys: Vec<Period>,
     pub(super) recovery_keys: Vec<Period>,
-    /// When all keys were replaced: by a first lock, or after a leak.
+    /// The times at which all keys were replaced, by a first lock or after a leak.
     pub(super) renewed: Vec<Time>,
-    /// When the store was made of a backup, whose past is in the audit files of another store.
+    /// The time of the restore from a backup. Earlier history is in the original store's audit files.
     pub(super) restored: Option<Time>,
     /// The versions of secrets, by the secret's id and their numbers.
     pub(super) versions: BTreeMap<(String, u64), Period>,
@@ -76,13 +76,17 @@ impl Ledger {
         let mut ledger = Self::default();
         for path in files.iter().map(|(_, path)| path.as_path()).chain([current]) {
             let text = fs::read_to_string(path).map_err(Failure::io(path))?;
-            // What is behind the last line end is of a write that did not finish.
+            // Anything after the last newline is a torn write.
             let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
             for line in whole.lines() {
                 let line: Option<Line> = serde_json::from_str(line).ok();
                 let at = line.as_ref().and_then(|line| line.time.parse().ok());
                 let (Some(line), Some(at)) = (line, at) else {
-                    let why = format!("{}: a line is of another version", path.display());
+                    let why = format!(
+                        "{}: a line has an unknown format: use the version of nodeseal that \
+                         wrote it",
+                        path.display()
+                    );
                     return Err(Failure::Refused(why));
                 };
                 ledger.add(line, at);
@@ -148,7 +152,7 @@ impl Ledger {
         }
     }
 
-    /// Adds what the state has and the audit files do not say: that of a backup that the store was made of.
+    /// Adds what is in the state but not in the audit files because it was restored from a backup.
     pub(super) fn complete(&mut self, view: &View, begun: Time) {
         for secret in view.cluster.secrets(&Filter::all()) {
             let id = secret.id.to_string();

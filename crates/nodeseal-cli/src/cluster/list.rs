@@ -26,11 +26,11 @@ pub(super) const fn hidden(name: &'static str, heading: &'static str) -> Field {
     Field { name, heading, in_table: false }
 }
 
-/// How a list is printed.
+/// The output format of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Format {
     Table,
-    /// An object a line.
+    /// One object per line.
     Json,
     /// A line for each row; with a heading, and in columns, for `table …`.
     Template {
@@ -86,7 +86,7 @@ fn plain(text: &str) -> Part {
     Part::Text(text.replace(r"\t", "\t").replace(r"\n", "\n"))
 }
 
-/// Prints a list, of which the first field names each row.
+/// Prints a list. The first field identifies each row.
 pub(super) fn print<const N: usize>(
     list: &List,
     fields: &[Field; N],
@@ -147,7 +147,10 @@ fn filled<const N: usize>(
                 let cell = fields.iter().zip(row).find(|(field, _)| field.name == name);
                 let (_, cell) = cell.ok_or_else(|| {
                     let names: Vec<_> = fields.iter().map(|field| field.name).collect();
-                    Failure::Usage(format!("no field .{name}, only .{}", names.join(", .")))
+                    Failure::Usage(format!(
+                        "unknown field .{name} in --format: use one of .{}",
+                        names.join(", .")
+                    ))
                 })?;
                 line += &Shown(cell).to_string();
             }

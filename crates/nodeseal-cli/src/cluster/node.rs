@@ -1,3 +1,5 @@
+//! The `node` commands.
+
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Cluster, NodeInfo, Request};
@@ -13,7 +15,9 @@ use crate::fail::{Failure, Result};
 pub(super) fn add(session: &mut Session, word: &str, labels: &[String]) -> Result<ExitCode> {
     let node = NodeId::new(word)?;
     if session.cluster.node(&node).is_some() {
-        return Err(Failure::Refused(format!("node {node} already exists")));
+        return Err(Failure::Refused(format!(
+            "node {node} already exists: use `node update` to change its labels"
+        )));
     }
     let labels = words::labels(labels);
     session.propose(Request::put_node(node, labels, None))?;
@@ -44,7 +48,7 @@ pub(super) fn inspect(cluster: &Cluster, wanted: &[String]) -> Result<ExitCode> 
 
 pub(super) fn update(session: &mut Session, word: &str, change: &LabelChange) -> Result<ExitCode> {
     let NodeInfo { id: node, labels, .. } = found(&session.cluster, word)?;
-    // As Docker does for nodes, and for nothing else.
+    // Docker makes this check for nodes only.
     if let Some(key) = change.remove.iter().find(|key| !labels.contains_key(*key)) {
         return Err(Failure::Refused(format!("key {key} doesn't exist in node's labels")));
     }

@@ -1,4 +1,5 @@
-//! Plans for leaks: their extent, and the steps that end them, from the audit files and the store's state.
+//! The `plan leak` command: derives the extent of a leak, and the steps that contain it, from the audit files and the
+//! store's state.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -44,7 +45,8 @@ struct Plan {
 pub(super) fn run(command: &Command) -> Result<ExitCode> {
     let Command::Leak { what, at, node, act, to, json, data } = command;
     if *act && data.unlock_key_file.as_deref() == Some(Path::new("-")) {
-        let why = "--do needs the unlock key several times: give it in a file";
+        let why = "--do reads the unlock key several times, so it cannot use standard input: pass \
+             --unlock-key-file FILE";
         return Err(Failure::Usage(why.to_owned()));
     }
     let mut plan = Plan::of(&View::of(data)?, *what, *at, node.as_deref())?;
@@ -71,18 +73,28 @@ impl Plan {
     fn of(view: &View, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
         let verified = view.verify_audit()?;
         let mut ledger = view.ledger()?;
-        let begun = ledger.begun.ok_or_else(|| refused("the audit file has no lines"))?;
+        let begun = ledger.begun.ok_or_else(|| {
+            refused(
+                "the audit file is empty, so there is no history to plan from: check --data-dir",
+            )
+        })?;
         if at > Time::now() {
-            return Err(refused("the time of the leak is in the future"));
+            return Err(refused(
+                "the time of the leak is in the future: check --at and this machine's clock",
+            ));
         }
         if at < begun {
-            return Err(refused(&format!("the first record of the store is of {begun}")));
+            return Err(refused(&format!(
+                "the leak predates the store's first record: pass --at {begun} or later"
+            )));
         }
         ledger.complete(view, begun);
         let mut plan = match node.filter(|node| *node != view.identity.node()) {
             Some(node) if what == Leaked::Node => Self::of_worker(view, &ledger, node)?,
             Some(_) => {
-                return Err(refused("another node than the store's has no keys: see --what node"));
+                return Err(refused(
+                    "only the store's own node has keys: use --what node, or omit --node",
+                ));
             }
             None => Self::of_store(view, &ledger, what, at)?,
         };
@@ -100,7 +112,7 @@ impl Plan {
                 "failed unlocks that are not in the audit file yet: see `audit verify`".to_owned(),
             );
         }
-        // The keys of the store's own node are in view.
+        // The keys of the store's own node were examined directly.
         let lagging = view.cluster.lagging_nodes().into_iter();
         for lag in lagging.filter(|lag| lag.node != *view.identity.node_id()) {
             plan.unseen.push(format!(
@@ -111,13 +123,15 @@ impl Plan {
         Ok(plan)
     }
 
-    /// A node that ran tasks alone.
+    /// Plans for a node that only ran tasks.
     fn of_worker(view: &View, ledger: &Ledger, node: &str) -> Result<Self> {
         let given = ledger.assigned.iter().filter(|(to, ..)| to == node);
         let given: Vec<_> = given.map(|(_, version, _)| version.clone()).collect();
         let is_there = view.cluster.nodes().iter().any(|known| known.id.as_str() == node);
         if given.is_empty() && !is_there {
-            return Err(refused(&format!("there never was a node {node}")));
+            return Err(refused(&format!(
+                "the store has no record of node {node}: check the name with `node ls`"
+            )));
         }
         let opens = format!("what tasks on {node} were given, also after the leak");
         let mut plan = Self { opens, ..Self::default() };
@@ -140,7 +154,9 @@ impl Plan {
         let mut plan = Self::default();
         let period = match (what, lock) {
             (Leaked::UnlockKey, None) => {
-                return Err(refused("the store had no unlock key at that time"));
+                return Err(refused(
+                    "the store had no unlock key at that time: check --what and --at",
+                ));
             }
             (Leaked::UnlockKey, Some(key)) => {
                 plan.opens =
@@ -151,8 +167,9 @@ impl Plan {
                 let is_there = view.lock_record.has_recovery();
                 let key = in_use(&ledger.recovery_keys, at);
                 let key = key.filter(|key| key.until.is_some() || is_there);
-                let key =
-                    key.ok_or_else(|| refused("the store had no recovery key at that time"))?;
+                let key = key.ok_or_else(|| {
+                    refused("the store had no recovery key at that time: check --what and --at")
+                })?;
                 plan.opens =
                     format!("copies of the disk and backups from {} {}", key.from, until(&key));
                 if key.until.is_none() {
@@ -186,11 +203,11 @@ impl Plan {
                 period
             }
         };
-        // Another unlock key alone leaves in use what else the old one opened, such as the other ways in.
+        // An ordinary unlock key rotation keeps other keys that the old one revealed, such as those of other slots.
         if renewed.is_none() {
             plan.steps.push(end);
         }
-        // Whoever had a log has the payload key in it.
+        // An attacker who could read the log has the payload key stored in it.
         let payload_key = view.cluster.payload_keys().into_iter().next_back();
         let known =
             payload_key.is_some_and(|key| period.until.is_none_or(|until| key.made < until));
@@ -209,7 +226,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Notes that these versions are known, and which secrets are to get another payload.
+    /// Records these versions as exposed, and adds a command for each secret that needs a new payload.
     fn reveal(&mut self, view: &View, ledger: &Ledger, mut versions: Vec<(String, u64)>) {
         versions.sort_unstable();
         versions.dedup();
@@ -255,9 +272,13 @@ impl Step {
         }
     }
 
-    /// Takes it. A change of the unlock key that was cut short is first to be finished with the key that it wrote.
+    /// Performs the step. An interrupted unlock key change must first be finished with the key that it wrote.
     fn take(self, data: &Data, to: Option<&Path>) -> Result<ExitCode> {
-        let to = || to.ok_or_else(|| Failure::Usage("--do needs --to FILE".to_owned()));
+        let to = || {
+            to.ok_or_else(|| {
+                Failure::Usage("--do needs a file for the new unlock key: add --to FILE".to_owned())
+            })
+        };
         in_key_change(data, KeyChange::Waits, |session, was_open| match self {
             Self::Lock => keys::lock(session, was_open, to()?),
             Self::ReplaceUnlockKey => keys::rotate(session, to()?, true),

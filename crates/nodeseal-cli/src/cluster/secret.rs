@@ -1,3 +1,5 @@
+//! The `secret` commands, except those for versions.
+
 use std::process::ExitCode;
 
 use nodeseal::cluster::{
@@ -57,7 +59,7 @@ pub(super) fn update(
     print_line(word)
 }
 
-/// What is asked for after a change: what is given takes the place of what there was.
+/// Returns the labels required after an update. Given selectors replace the previous ones.
 fn selected(before: Required, given: &[String], any: bool) -> Result<Required> {
     if any {
         Ok(Required::new())
@@ -68,7 +70,7 @@ fn selected(before: Required, given: &[String], any: bool) -> Result<Required> {
     }
 }
 
-/// The key to seal a payload with, which is held to Docker's limits in its words.
+/// Returns the key to seal a payload with, after checking Docker's size limits (with Docker's message).
 pub(super) fn payload_key(session: &Session, payload: &SecretBytes) -> Result<PayloadKey> {
     if payload.is_empty() || payload.len() > MAX_PAYLOAD {
         let limit = MAX_PAYLOAD + 1;
@@ -77,7 +79,11 @@ pub(super) fn payload_key(session: &Session, payload: &SecretBytes) -> Result<Pa
         )));
     }
     let key = session.cluster.payload_key();
-    key.ok_or_else(|| Failure::Refused("the store has no payload key".to_owned()))
+    key.ok_or_else(|| {
+        Failure::Refused(
+            "the store has no payload key: run `payload-key rotate` to create one".to_owned(),
+        )
+    })
 }
 
 const FIELDS: [Field; 6] = [
@@ -119,7 +125,7 @@ pub(super) fn remove(session: &mut Session, word: &str) -> Result<()> {
     }
 }
 
-/// Says how to let go of a secret that services no longer ask for.
+/// Returns the commands that release a secret that services no longer reference.
 fn way_out(cluster: &Cluster, secret: &SecretId) -> String {
     let mut ways = Vec::new();
     for service in cluster.services() {
@@ -132,8 +138,8 @@ fn way_out(cluster: &Cluster, secret: &SecretId) -> String {
             ways.push(format!("`task refresh --service {}`", service.name));
         }
         if service.previous.is_some_and(|previous| asks(&previous)) {
-            ways.push(format!("`service update {}`, which gives up its rollback", service.name));
+            ways.push(format!("`service update {}`, which discards its rollback", service.name));
         }
     }
-    if ways.is_empty() { String::new() } else { format!(": first {}", ways.join(", then ")) }
+    if ways.is_empty() { String::new() } else { format!(": first run {}", ways.join(", then ")) }
 }

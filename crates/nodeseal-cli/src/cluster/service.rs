@@ -1,3 +1,5 @@
+//! The `service` commands.
+
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Cluster, Request, ServiceInfo};
@@ -35,14 +37,15 @@ pub(super) fn update(
     let remove: Vec<&str> = remove.iter().map(String::as_str).collect();
     for name in &remove {
         if !service.references.iter().any(|reference| reference.name == *name) {
-            // As with Docker this is no error.
+            // As in Docker, this is not an error.
             tell!("service {} has no secret {name}", service.name);
         }
     }
     let references = edit_references(&service.references, &remove, &add)?;
     let nothing_asked = remove.is_empty() && add.is_empty() && labels.is_empty();
     let labels = words::changed(&service.labels, labels);
-    // Each update gives up what could be rolled back to: one without options is for that alone, one without effect is not.
+    // Every update discards the rollback target. An update without options is meant to do just that, but one whose
+    // options change nothing is skipped.
     if nothing_asked || (&references, &labels) != (&service.references, &service.labels) {
         let (id, version) = (service.id.clone(), service.index);
         session.propose(Request::update_service(id, version, labels, references))?;
@@ -92,7 +95,7 @@ pub(super) fn inspect(cluster: &Cluster, wanted: &[String]) -> Result<ExitCode> 
     inspected(wanted, |word| words::service(cluster, word))
 }
 
-/// With its tasks, as Docker does.
+/// Removes a service and its tasks, as Docker does.
 pub(super) fn remove(session: &mut Session, word: &str) -> Result<()> {
     let service = words::service(&session.cluster, word)?.id;
     for task in session.cluster.tasks_of(&service) {

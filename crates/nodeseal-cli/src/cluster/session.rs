@@ -1,4 +1,4 @@
-//! The store for commands that change it.
+//! Write access to the store, for commands that change it.
 
 use std::fs;
 use std::io;
@@ -19,30 +19,30 @@ use super::wait::Turn;
 use crate::fail::{Failure, Result};
 use crate::keys::{Access, Key};
 
-/// A command's stance on a change of the unlock key that was cut short. Until it is finished the old key opens
-/// the store, or none; afterwards the new one alone, which perhaps nobody has kept.
+/// The way a command handles an interrupted unlock key change. Until the change is finished, the store opens with the
+/// old key (or without one). Afterward only the new key opens it, and the operator may not have kept that key.
 #[derive(Clone, Copy)]
 pub(super) enum KeyChange<'a> {
-    /// It leaves it alone, and is refused.
+    /// The command is refused, and the change stays unfinished.
     Waits,
-    /// It finishes it, for whoever has the key.
+    /// The command finishes the change if this is the new key.
     Confirmed(&'a UnlockKey),
-    /// It sets another key, or none. The store opens with the old key until that is durable.
+    /// The command sets another key, or none. The old key opens the store until that is durable.
     Replaced,
 }
 
-const WAITS: &str = "a change of the unlock key was cut short, and the store would open with the new key alone: \
-    `unlock-key confirm --new-key-file FILE` finishes it with the file that it wrote; if that is lost, repeat the \
-    change with another file";
+const WAITS: &str = "an unlock key change was interrupted, and only the new key will open the store once it \
+     is finished: run `unlock-key confirm --new-key-file FILE` with the new key's file or, if \
+     that is lost, repeat the change with another file";
 
 pub(super) struct Session {
     /// The state after the last change.
     pub(super) cluster: Cluster,
     replica: Replica,
     by: String,
-    /// What was due after a change of keys was done, or tried.
+    /// Maintenance after a key change has been attempted.
     maintained: bool,
-    /// A change of the unlock key that was cut short was finished when the store was opened.
+    /// Opening the store finished an interrupted unlock key change.
     pub(super) confirmed: bool,
     key_change: PathBuf,
     _turn: Turn,
@@ -77,8 +77,7 @@ impl Session {
         Ok(Self { confirmed, ..Self::begin(&files, replica, turn)? })
     }
 
-    /// Like [`Session::open`], with a new audit file in the place of the current one, if there is one.
-    /// Returns the name under which that one is kept.
+    /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
     pub(super) fn restart_audit(data: &Data) -> Result<(Self, Option<PathBuf>)> {
         let key = data.unlock_key()?;
         let files = Files::of(&data.data_dir);
@@ -100,25 +99,28 @@ impl Session {
         Ok(Self { cluster, replica, by, maintained, confirmed, key_change, _turn: turn })
     }
 
-    /// Notes that the store is about to get an unlock key that nobody has shown.
+    /// Records that the store is about to get an unlock key that the operator has not presented.
     pub(super) fn begin_key_change(&self) -> Result<()> {
         let made = fs::File::create(&self.key_change).and_then(|file| file.sync_all());
         let dir = self.key_change.parent().unwrap_or(&self.key_change);
         made.and_then(|()| RealFs::default().sync_dir(dir)).map_err(Failure::io(&self.key_change))
     }
 
-    /// Makes a change durable. One that is refused is an error.
+    /// Applies a change durably. Returns an error if it is refused.
     pub(super) fn propose(&mut self, request: Request) -> Result<Outcome> {
         let before = self.cluster.applied();
         let outcome = self.replica.propose(&self.by, request);
         self.cluster = self.replica.view();
         let outcome = outcome.inspect_err(|error| match error {
             _ if self.cluster.applied() > before => {
-                tell!("the request is durable and was applied; what failed came after it");
+                tell!("the request is durable and was applied, but a later step failed");
             }
-            // After which nothing has changed.
+            // A full disk leaves the store unchanged.
             Error::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull => {}
-            Error::Io { .. } => tell!("look whether it was done after all, before you repeat it"),
+            Error::Io { .. } => tell!(
+                "the outcome is unknown: check whether the change took effect before you \
+                 repeat it"
+            ),
             _ => {}
         })?;
         match outcome.result {
@@ -127,7 +129,7 @@ impl Session {
         }
     }
 
-    /// Does what is due after a change of keys. Returns the payloads that do not open.
+    /// Runs the maintenance that is due after a key change. Returns the payloads that do not open.
     pub(super) fn maintain(&mut self) -> Result<Vec<Unopened>> {
         self.maintained = true;
         let unopened = self.replica.maintain();
@@ -135,7 +137,7 @@ impl Session {
         let unopened = unopened?;
         let followed = self.replica.keyring().status().applied_version;
         if self.cluster.lock_record().is_none_or(|record| record.version() <= followed) {
-            // One that stays is judged by the next command.
+            // If the marker cannot be removed, the next command checks it again.
             let _ = fs::remove_file(&self.key_change);
         }
         Ok(unopened)
@@ -158,17 +160,17 @@ impl Session {
         &self.by
     }
 
-    /// Also finishes a change of keys that an earlier command was killed in. What the command was to do is done:
-    /// an error here is said, and changes nothing about that.
+    /// Closes the store, finishing any key change that an earlier command was killed in. The command's own work is
+    /// already done, so errors here are only warnings.
     pub(super) fn close(mut self) {
         if !self.maintained
             && self.is_changing_keys()
             && let Err(failure) = self.maintain()
         {
-            return tell!("an earlier change of keys is not finished yet: {failure}");
+            return tell!("an earlier key change is still unfinished: {failure}");
         }
         if let Err(error) = self.replica.close() {
-            tell!("the log does not say how far the audit file is: {error}");
+            tell!("could not record the audit file's position in the log: {error}");
         }
     }
 
@@ -184,7 +186,7 @@ fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
     files.store(&keyring, Options::new(LOG))
 }
 
-/// Reports whether opening the store finishes a change of the unlock key.
+/// Returns `true` if opening the store finishes a change of the unlock key.
 fn is_confirmed(
     files: &Files,
     store: &Store,
@@ -198,20 +200,20 @@ fn is_confirmed(
     let followed = store.keyring().status().kek_version;
     let waits = cluster.lock_record().filter(|it| it.is_locked() && it.version() > followed);
     let Some(record) = waits else {
-        // One that stays is looked at again.
+        // If the marker cannot be removed, the next command checks it again.
         let _ = fs::remove_file(&files.key_change);
         return Ok(false);
     };
     match change {
         KeyChange::Replaced => Ok(false),
         KeyChange::Confirmed(new) if record.is_for(new) => Ok(true),
-        // Who has the recovery key alone has not shown the new one.
+        // The recovery key does not prove that the operator has the new unlock key.
         _ if matches!(key, Some(Key::Unlock(key)) if record.is_for(key)) => Ok(true),
         _ => Err(Failure::Refused(WAITS.to_owned())),
     }
 }
 
-/// Who runs the command, for the audit file.
+/// Identifies the user who runs the command, for the audit file.
 pub(super) fn whoever() -> String {
     format!("uid {}", rustix::process::geteuid().as_raw())
 }

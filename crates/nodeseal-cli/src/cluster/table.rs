@@ -1,15 +1,15 @@
-//! Tables, times and order as Docker's command has them.
+//! Tables, relative times and sort order, matching the Docker CLI.
 
 use core::cmp::Ordering;
 use core::fmt::Write as _;
 
 use nodeseal::grant::Time;
 
-/// Narrowest column, in characters, and what stands between two.
+/// The minimum column width and the gap between columns, in characters.
 const MIN: usize = 10;
 const PADDING: usize = 3;
 
-/// Lines in columns; nothing is added behind the last one.
+/// Aligns rows in columns. The last column is not padded.
 pub(super) fn table(rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
@@ -28,7 +28,7 @@ pub(super) fn table(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// How long ago a moment was, in words.
+/// Describes how long ago `moment` was.
 pub(super) fn ago(moment: Time, now: Time) -> String {
     let seconds = now.nanos().saturating_sub(moment.nanos()) / 1_000_000_000;
     let minutes = seconds / 60;
@@ -49,7 +49,7 @@ pub(super) fn ago(moment: Time, now: Time) -> String {
     format!("{words} ago")
 }
 
-/// Names in the order in which people expect them: `s2` before `s10`.
+/// Compares names in natural order: `s2` before `s10`.
 pub(super) fn natural(one: &str, other: &str) -> Ordering {
     let (mut a, mut b) = (one, other);
     while let (Some(x), Some(y)) = (a.chars().next(), b.chars().next()) {

@@ -1,3 +1,5 @@
+//! The `task` commands.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
@@ -23,7 +25,7 @@ pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<Ex
     print_line(task.as_str())
 }
 
-/// Ends a task and forgets it.
+/// Stops and removes a task.
 pub(super) fn stop(session: &mut Session, id: &str) -> Result<()> {
     let task = TaskId::new(id)?;
     let state = TaskState::Shutdown;
@@ -56,13 +58,16 @@ fn tell_withheld(cluster: &Cluster, tasks: impl IntoIterator<Item = TaskInfo>) {
         for secret in &task.withheld {
             let name = cluster.secret(secret).map(|secret| secret.name).unwrap_or_default();
             let task = &task.id;
-            tell!("task {task} goes without secret {name}, whose policy does not allow it there");
+            tell!(
+                "task {task} does not get secret {name}, whose policy does not allow it \
+                 there: see `secret inspect {name}`"
+            );
         }
     }
 }
 
-/// Refreshes the tasks of `services` that are behind after a change, or says that they are. A task that is
-/// refused keeps none of the others back.
+/// Refreshes or reports the tasks of `services` that are behind after a change. A refusal for one task does not block
+/// the others.
 pub(super) fn after_change(
     session: &mut Session,
     services: &[ServiceInfo],
@@ -73,14 +78,14 @@ pub(super) fn after_change(
         let behind = session.cluster.tasks_behind(&service.id);
         if !refresh && !behind.is_empty() {
             let keep = match behind.len() {
-                1 => "a running task keeps what it has".to_owned(),
-                tasks => format!("{tasks} running tasks keep what they have"),
+                1 => "a running task keeps its current secrets".to_owned(),
+                tasks => format!("{tasks} running tasks keep their current secrets"),
             };
-            tell!("{keep}: `task refresh --service {}` changes that", service.name);
+            tell!("{keep}: run `task refresh --service {}` to update them", service.name);
             continue;
         }
         if refresh {
-            // The others say it when they are refreshed.
+            // Tasks that are behind are reported when they are refreshed.
             let mut tasks = session.cluster.tasks_of(&service.id);
             tasks.retain(|task| !behind.contains(&task.id));
             tell_withheld(&session.cluster, tasks);
@@ -88,7 +93,7 @@ pub(super) fn after_change(
         for task in behind {
             match refresh_one(session, &task) {
                 Err(Failure::Refused(why)) => {
-                    tell!("task {task} keeps what it has: {why}");
+                    tell!("task {task} keeps its current secrets: {why}");
                     code = ExitCode::FAILURE;
                 }
                 done => done?,

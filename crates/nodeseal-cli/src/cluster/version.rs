@@ -1,4 +1,4 @@
-//! The versions of a secret: adding one, going back to one, removing those that nothing needs.
+//! The commands for a secret's versions: `rotate`, `rollback`, `versions` and `prune`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -26,7 +26,7 @@ pub(super) fn rotate(
     let key = secret::payload_key(session, payload)?;
     let mut number = secret.current;
     if session.cluster.has_payload(&secret.id, payload.expose()) {
-        tell!("version {number} has this payload already");
+        tell!("version {number} already has this payload");
     } else {
         number = secret.next;
         session.propose(key.add_version(&secret.id, number, payload.expose(), true)?)?;
@@ -48,7 +48,10 @@ pub(super) fn roll_back(
     };
     let number = to.or_else(earlier).ok_or_else(|| {
         let (name, current) = (&secret.name, secret.current);
-        Failure::Refused(format!("secret {name} has no version before {current}, the current one"))
+        Failure::Refused(format!(
+            "secret {name} has no version before {current}, the current one: see `secret \
+             versions {name}`"
+        ))
     })?;
     if number != secret.current {
         let change = SecretChange::Current(number);
@@ -87,7 +90,7 @@ pub(super) fn list(cluster: &Cluster, word: &str, list: &List) -> Result<ExitCod
     list::print(list, &FIELDS, &secret.versions.iter().map(row).collect::<Vec<_>>())
 }
 
-/// Removes the versions that nothing needs, but for the latest `keep` of them. Prints `NAME VERSION` for each.
+/// Removes unused versions, except the newest `keep`. Prints `NAME VERSION` for each.
 pub(super) fn prune(session: &mut Session, word: &str, keep: usize) -> Result<()> {
     let SecretInfo { id, name, current, versions, .. } = words::secret(&session.cluster, word)?;
     let users = users(&session.cluster, &id);
@@ -101,7 +104,7 @@ pub(super) fn prune(session: &mut Session, word: &str, keep: usize) -> Result<()
     Ok(())
 }
 
-/// Returns what needs each version, but for those that follow the current one.
+/// Returns the users of each version, except references that follow the current version.
 fn users(cluster: &Cluster, secret: &SecretId) -> BTreeMap<u64, Vec<String>> {
     let mut users = BTreeMap::<u64, Vec<String>>::new();
     for service in cluster.services() {

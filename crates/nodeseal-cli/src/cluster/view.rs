@@ -1,5 +1,4 @@
-//! The store for commands that only show something: read beside a command that changes it, on a full
-//! disk and on a read-only mount.
+//! Read-only access to the store. Works alongside a writer, on a full disk and on a read-only mount.
 
 use std::sync::Arc;
 
@@ -14,11 +13,10 @@ use super::ledger::Ledger;
 use crate::fail::{Failure, Result};
 use crate::keys::{Access, Key};
 
-/// How often the files are read again at once because an error may come of a command that changed them
-/// meanwhile.
+/// The number of attempts to read the files, because a concurrent writer can cause transient errors.
 const ATTEMPTS: usize = 3;
 
-/// A state of the store. Nothing is locked any more: what is shown may take its time.
+/// A snapshot of the store. It holds no locks, so slow output does not block other commands.
 pub(super) struct View {
     pub(super) cluster: Cluster,
     pub(super) keys: Status,
@@ -47,7 +45,7 @@ impl View {
     }
 
     /// Reads the store once. `recorded` is the last entry that an earlier attempt found in the audit file.
-    /// At the `last` attempt a corrupted audit file keeps nobody from reading.
+    /// On the `last` attempt, a corrupted audit file is only a warning.
     fn read(
         data: &Data,
         key: Option<&Key>,
@@ -78,15 +76,15 @@ impl View {
         let (keys, lock_record) = (keyring.status(), Backup::lock_record(&cluster, &keyring));
         if cluster.lock_record().is_some_and(|record| record.version() > keys.kek_version) {
             tell!(
-                "a change of the unlock key was cut short: keep the file of the new key, with which \
-                 `unlock-key confirm --new-key-file FILE` finishes it"
+                "an unlock key change was interrupted: keep the new key's file, and run \
+                 `unlock-key confirm --new-key-file FILE` to finish the change"
             );
         }
         let identity = keyring.identity().clone();
         Ok(Self { cluster, keys, lock_record, identity, files, audit_key, audit_anchor })
     }
 
-    /// Reads the state alone, also where the audit file is corrupted.
+    /// Reads only the state, even if the audit file is corrupted.
     pub(super) fn state(data: &Data, key: Option<&Key>) -> Result<(Cluster, Identity)> {
         let files = Files::of(&data.data_dir);
         let keyring = files.keyring(key, Access::Read)?;
@@ -101,12 +99,12 @@ impl View {
             .map_err(|error| lost(error, Failure::EarlierAudit))
     }
 
-    /// Reads what the audit files say. Verify them first.
+    /// Reads the history from the audit files. Verify them first.
     pub(super) fn ledger(&self) -> Result<Ledger> {
         Ledger::read(&self.files.audit)
     }
 
-    /// How many unlocks failed that are not in the audit file yet.
+    /// Returns the number of failed unlocks that are not in the audit file yet.
     pub(super) fn failed_unlocks(&self) -> Result<usize> {
         self.files.attempts().count()
     }

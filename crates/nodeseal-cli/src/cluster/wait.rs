@@ -11,19 +11,18 @@ use std::time::Instant;
 
 use crate::fail::{Failure, Result};
 
-/// Time between two attempts. A command holds the store for some ten times as long.
+/// The pause between attempts. A command holds the store for about ten times as long.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a command waits.
+/// The maximum time that a command waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wait(Duration);
 
-/// A command's turn to change a store, until this is dropped. `None` where the file system knows no locks.
+/// The right to change a store, released on drop. Holds `None` if the file system does not support locks.
 pub(super) struct Turn(#[expect(dead_code, reason = "the lock is held")] Option<File>);
 
 impl Wait {
-    /// Waits until the commands are done that came before to change the store in `dir`, then makes attempts as
-    /// [`Wait::until_free`] does.
+    /// Waits for earlier writers of the store in `dir`, then retries like [`Wait::until_free`].
     pub(super) fn in_turn<T>(
         self,
         dir: &Path,
@@ -38,9 +37,9 @@ impl Wait {
         })
     }
 
-    /// The kernel lets those in that wait for a lock one after the other.
+    /// Locks the directory. The kernel admits waiting processes one at a time.
     fn turn(self, dir: &Path) -> Result<Turn> {
-        // What is wrong with the directory is said where it is opened.
+        // Opening the store reports any problem with the directory.
         let Ok(file) = File::open(dir) else { return Ok(Turn(None)) };
         match file.try_lock() {
             Ok(()) => return Ok(Turn(Some(file))),
@@ -48,7 +47,7 @@ impl Wait {
             Err(TryLockError::Error(_)) => return Ok(Turn(None)),
         }
         let (done, waiting) = channel();
-        // It has no time limit; where there is one, the process ends before the thread does.
+        // `lock` has no timeout. If the wait expires, the process exits with this thread still blocked.
         thread::spawn(move || done.send(file.lock().map(|()| file)));
         match waiting.recv_timeout(self.0) {
             Ok(locked) => Ok(Turn(locked.ok())),
@@ -59,7 +58,7 @@ impl Wait {
         }
     }
 
-    /// Makes attempts until one does not fail because of another process, or the time is over.
+    /// Retries `attempt` while another process holds the store, until the timeout.
     pub(super) fn until_free<T>(self, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
         let begun = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! What users write: labels, filters, references to secrets; and new ids.
+//! Parsing of user input: labels, filters and secret references.
 
 use nodeseal::cluster::{
     Cluster, Filter, Found, Labels, Required, SecretInfo, Selector, ServiceInfo,
@@ -20,13 +20,13 @@ fn malformed(error: nodeseal::Error) -> Failure {
     usage(Failure::from(error).to_string())
 }
 
-/// `KEY=VALUE` or `KEY`.
+/// Parses labels of the form `KEY=VALUE` or `KEY`.
 pub(super) fn labels(texts: &[String]) -> Labels {
     let pairs = texts.iter().map(|text| text.split_once('=').unwrap_or((text, "")));
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
-/// Labels after a change: what is removed is so even if it is added as well.
+/// Returns the labels after a change. Removal wins if a label is both added and removed.
 pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Labels {
     let mut labels = labels.clone();
     labels.extend(self::labels(&change.add));
@@ -34,13 +34,13 @@ pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Labels {
     labels
 }
 
-/// Labels as Docker's lists print them.
+/// Formats labels as Docker's lists do.
 pub(super) fn listed(labels: &Labels) -> String {
     let labels = labels.iter().map(|(key, value)| format!("{key}={value}"));
     labels.collect::<Vec<_>>().join(",")
 }
 
-/// `KEY=VALUE`, or `KEY` for any value, as what a policy asks for.
+/// Parses a policy's selectors: `KEY=VALUE`, or `KEY` for any value.
 pub(super) fn required(texts: &[String]) -> Result<Required> {
     let mut required = Required::new();
     for text in texts {
@@ -49,23 +49,23 @@ pub(super) fn required(texts: &[String]) -> Result<Required> {
             return Err(usage(format!("invalid selector '{text}', expected KEY[=VALUE]")));
         }
         if required.insert(key.to_owned(), value).is_some() {
-            return Err(usage(format!("the selector asks for label {key} twice")));
+            return Err(usage(format!("the selector names label {key} twice: remove one of them")));
         }
     }
     Ok(required)
 }
 
-/// As Docker has it, an empty value stands for any.
+/// Parses one selector. As in Docker, an empty value matches any value.
 fn required_label(text: &str) -> (&str, Option<String>) {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     (key, (!value.is_empty()).then(|| value.to_owned()))
 }
 
-/// Docker's filters. Of those with one name any must fit, but of labels all.
+/// Docker-style filters. Filters with the same name are alternatives, but all label filters must match.
 pub(super) struct Filters<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Filters<'a> {
-    /// Reads `NAME=VALUE`, of which `names` are known.
+    /// Parses `NAME=VALUE` filters, accepting only `names`.
     pub(super) fn new(texts: &'a [String], names: &[&str]) -> Result<Self> {
         let filter = |text: &'a String| {
             let (name, value) = text
@@ -79,7 +79,7 @@ impl<'a> Filters<'a> {
         texts.iter().map(filter).collect::<Result<_>>().map(Self)
     }
 
-    /// Refuses another value of the filter `name` than `true` and `false`.
+    /// Fails if the filter `name` has a value other than `true` or `false`.
     pub(super) fn check_flag(&self, name: &str) -> Result<()> {
         match self.values(name).find(|value| !matches!(*value, "true" | "false")) {
             Some(value) => {
@@ -93,12 +93,12 @@ impl<'a> Filters<'a> {
         self.0.iter().filter(move |(of, _)| *of == name).map(|(_, value)| *value)
     }
 
-    /// Reports whether there is no filter with this name, or one whose value fits.
+    /// Returns `true` if there is no filter with this name, or one of them matches.
     pub(super) fn fits(&self, name: &str, fits: impl FnMut(&str) -> bool) -> bool {
         self.values(name).next().is_none() || self.values(name).any(fits)
     }
 
-    /// Reports whether all labels of the filters are there.
+    /// Returns `true` if all label filters match.
     pub(super) fn fit_labels(&self, labels: &Labels) -> bool {
         let mut selector = Selector::default();
         selector.services = self.labels();
@@ -121,12 +121,12 @@ pub(super) fn filter(texts: &[String]) -> Result<Filter> {
     Ok(filter)
 }
 
-/// The secret that a user means.
+/// Finds a secret by name, ID or ID prefix.
 pub(super) fn secret(cluster: &Cluster, word: &str) -> Result<SecretInfo> {
     one(cluster.find_secret(word), "secret", word)
 }
 
-/// The service that a user means.
+/// Finds a service by name, ID or ID prefix.
 pub(super) fn service(cluster: &Cluster, word: &str) -> Result<ServiceInfo> {
     one(cluster.find_service(word), "service", word)
 }
@@ -141,8 +141,7 @@ fn one<T>(found: Found<T>, kind: &str, word: &str) -> Result<T> {
     }
 }
 
-/// Docker's `--secret`: a name, or `source=,target=,uid=,gid=,mode=`, and here also `version=` for
-/// one that stays whatever becomes the current one.
+/// Parses Docker's `--secret`: a name, or `source=,target=,uid=,gid=,mode=`. The extension `version=` pins a version.
 pub(super) fn references(cluster: &Cluster, texts: &[String]) -> Result<Vec<Reference>> {
     let references: Vec<Reference> =
         texts.iter().map(|text| reference(cluster, text)).collect::<Result<_>>()?;
@@ -177,9 +176,9 @@ fn reference(cluster: &Cluster, text: &str) -> Result<Reference> {
                 }
                 "version" => {
                     let number = value.parse();
-                    follow = Follow::Pinned(
-                        number.map_err(|_| usage(format!("invalid version {value:?}")))?,
-                    );
+                    follow = Follow::Pinned(number.map_err(|_| {
+                        usage(format!("invalid version {value:?}, expected a number"))
+                    })?);
                 }
                 _ => return Err(usage(format!("invalid field in secret request: {key}"))),
             }
@@ -189,7 +188,7 @@ fn reference(cluster: &Cluster, text: &str) -> Result<Reference> {
     }
     let source =
         source.filter(|source| !source.is_empty()).ok_or_else(|| usage("source is required"))?;
-    // By name alone: a reference must say the name.
+    // Look up by name only, because a reference must contain the name.
     let mut wanted = Filter::all();
     wanted.names.push(source.to_owned());
     let found = cluster.secrets(&wanted).into_iter().find(|secret| secret.name == source);

@@ -1,4 +1,4 @@
-//! What an operator accepts, so that a store opens again.
+//! The `store repair` command: finds the risks that an operator must accept for a store to open again.
 
 use std::process::ExitCode;
 
@@ -13,25 +13,25 @@ const ALL: [Accept; 5] =
     [Accept::HighWater, Accept::Snapshot, Accept::Damage, Accept::Floor, Accept::Fence];
 
 pub(super) fn run(place: &Place, accept: bool) -> Result<ExitCode> {
-    // Nobody else has the store open while the keys are.
+    // Holding the keyring keeps other processes from opening the store.
     let keyring = place.keyring(if accept { Access::Write } else { Access::Read })?;
     match place.open(&keyring, place.options()) {
         Ok(_) => {
-            say!("the store opens: nothing is to be repaired")?;
+            say!("the store opens: nothing to repair")?;
             return Ok(ExitCode::SUCCESS);
         }
         Err(error) if is_damage(&error, &place.dir) => say!("refused: {error}")?,
         Err(error) => return Err(error.into()),
     }
     let needed = match plan(place, &keyring) {
-        // Not even with everything accepted.
+        // The store does not open even with everything accepted.
         Err(Failure::Library(error)) if is_damage(&error, &place.dir) => vec![Accept::Damage],
         needed => needed?,
     };
     if needed.iter().any(|one| matches!(one, Accept::Snapshot | Accept::Damage)) {
         tell!(
-            "what is lost cannot be repaired here: restore a backup, or let a peer's snapshot replace the log; \
-             nothing was changed"
+            "repair cannot recover lost data, so nothing was changed: restore a backup, or \
+             let a peer's snapshot replace the log"
         );
         return Ok(ExitCode::from(DAMAGED));
     }
@@ -45,10 +45,10 @@ pub(super) fn run(place: &Place, accept: bool) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Finds out what must be accepted at least, and prints what that means.
+/// Finds the minimal set of risks to accept, and prints them.
 fn plan(place: &Place, keyring: &Keyring) -> Result<Vec<Accept>> {
     let open = |what: &[Accept]| place.open(keyring, accepting(place, what));
-    // Also what was accepted at an earlier time, and what follows from something else.
+    // This includes risks that were accepted earlier or that follow from others.
     let mut needed = open(&ALL)?.accepted();
     for one in ALL {
         let fewer: Vec<Accept> = needed.iter().copied().filter(|other| *other != one).collect();
@@ -73,11 +73,13 @@ fn accepting(place: &Place, what: &[Accept]) -> Options<'static> {
 
 const fn meaning(accept: Accept) -> &'static str {
     match accept {
-        Accept::HighWater => "the end of the log may have been cut off; a raft node must not vote",
+        Accept::HighWater => {
+            "the end of the log may have been truncated; a raft node must not vote"
+        }
         Accept::Snapshot => "the snapshot is missing or corrupted",
         Accept::Damage => "entries are missing or corrupted",
         Accept::Floor => {
-            "the log may be an older copy that was put back; a raft node must not vote"
+            "the log may have been replaced with an older copy; a raft node must not vote"
         }
         Accept::Fence => "the log may be forged: it is under a DEK that was exposed",
         _ => "something that this version of the command does not know",

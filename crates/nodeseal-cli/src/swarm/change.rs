@@ -1,4 +1,4 @@
-//! The commands that change a folder.
+//! The commands that change a directory.
 
 use core::fmt::Write as _;
 use core::net::SocketAddr;
@@ -57,7 +57,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
         warn(plan.report());
         return Ok(ExitCode::SUCCESS);
     }
-    // Whoever the key is for has it before anything changes.
+    // Hand over the new key before anything changes.
     let made = to.filter(|_| given.is_none());
     let file = made.and_then(|to| to.new_unlock_key_file.as_deref());
     match (made, file) {
@@ -73,7 +73,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     let report = done?;
     let text = text(&report, false);
     if made.is_some() && file.is_none() {
-        // If this fails, the change is made all the same.
+        // The change has been applied even if this write fails.
         let _ = std::io::stderr().write_all(text.as_bytes());
     } else {
         stdio::write_out(text.as_bytes())?;
@@ -82,18 +82,18 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     Ok(if matches!(what, What::Repair) { left(of, old.as_ref())? } else { ExitCode::SUCCESS })
 }
 
-/// Says what keeps dockerd from starting that a repair does not mend.
+/// Reports the problems that still keep dockerd from starting after a repair.
 fn left(of: &Changing, key: Option<&UnlockKey>) -> Result<ExitCode> {
     let found = Directory::open(&*of.state.state_dir, key)?.inspect()?.findings;
     let left: Vec<_> = found.iter().filter(|one| one.severity == Severity::Error).collect();
-    left.iter().for_each(|finding| tell!("still there: {finding}"));
+    left.iter().for_each(|finding| tell!("not repaired: {finding}"));
     if left.iter().any(|finding| finding.loss.is_some()) {
-        tell!("`salvage --to NEW` makes a folder without it");
+        tell!("data is lost: run `swarm salvage --to NEW` to copy the rest to a new directory");
     }
     Ok(if left.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) })
 }
 
-/// Says which key opens the folder now.
+/// Reports which key opens the directory after a failed change.
 fn after_failure(
     of: &Changing,
     old: Option<&UnlockKey>,
@@ -106,18 +106,18 @@ fn after_failure(
         found.is_ok_and(|found| !found.key_error.as_ref().is_some_and(refused))
     };
     let Some(new) = new else {
-        tell!("it did not finish: run it again");
+        tell!("the change did not finish: run the command again");
         return;
     };
     if opens(old) {
-        tell!("the folder opens as before");
+        tell!("the directory still opens as before");
         if let Some(file) = file {
             tell!("the key in {} is not in use", file.display());
         }
     } else if opens(Some(new)) {
         tell!(
-            "the folder opens with the NEW unlock key; finish with finish-rotation and \
-             that one before dockerd is started"
+            "the directory now opens with the NEW unlock key: run `swarm finish-rotation` \
+             with that key before you start dockerd"
         );
     }
 }
@@ -132,13 +132,13 @@ fn tell(work: &Work, progress: Progress) {
     }
 }
 
-/// What still lies there.
+/// Warns about findings from before the change.
 fn warn(report: &Report) {
-    // What stood under retired keys goes with the files that are replaced.
+    // Data under retired keys disappears with the replaced files.
     let told =
         |one: &&Finding| one.severity != Severity::Note && one.kind != FindingKind::RetiredKey;
     for finding in report.findings.iter().filter(told) {
-        tell!("found before: {finding}");
+        tell!("found before the change: {finding}");
     }
 }
 
@@ -157,25 +157,28 @@ fn text(report: &Report, planned: bool) -> String {
     };
     line("change", &change);
     if report.restores_certificate {
-        line("certificate", &"replaced: it was missing, had expired or is not the CA's");
+        line("certificate", &"replaced: it was missing, expired or not signed by the CA");
     }
     for path in &report.start_files {
-        let done = if path.ends_with("state.json") { "removed" } else { "made anew" };
+        let done = if path.ends_with("state.json") { "removed" } else { "recreated" };
         line(done, &path.display());
         if path.ends_with("docker-state.json") {
-            line("listens on", &"all addresses, where it listened on one: ListenAddr in that file");
+            line(
+                "listens on",
+                &"all addresses: to listen on only one, set ListenAddr in that file",
+            );
         }
     }
     for path in &report.leftovers {
         line("removed", &format_args!("{}, which a crash left half-written", path.display()));
     }
     if report.finishes_rotation {
-        line("rotation", &"a half-done one is finished");
+        line("rotation", &"finishes an interrupted rotation");
     }
     if report.finishes_unlock_key {
         line(
             "unlock key",
-            &"the cluster gets the key file's, which an interrupted change did not give it",
+            &"finishes an interrupted change: the cluster adopts the key file's unlock key",
         );
     }
     line("new DEK", &if report.new_dek { "yes" } else { "no" });
@@ -193,10 +196,10 @@ fn text(report: &Report, planned: bool) -> String {
         line("removed", &format_args!("member {} at {}", member.node_id, member.address));
     }
     if report.entries_committed > 0 {
-        line("counts now", &format_args!("{} uncommitted entries", report.entries_committed));
+        line("now committed", &format_args!("{} uncommitted entries", report.entries_committed));
     }
     for change in &report.changes_committed {
-        line("counts now", change);
+        line("now committed", change);
     }
     for path in &report.replaced {
         line("replaced", &path.display());

@@ -1,4 +1,4 @@
-//! Several managers' directories of one cluster, side by side: which one to go on with.
+//! The `swarm compare` command: finds the manager to recover a cluster from.
 
 use core::fmt::Write as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,10 +12,10 @@ use crate::fail::{DAMAGED, Failure, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
-/// The order of an election, the term and index of the last entry; of two that are level the one that is complete.
+/// The term and index of the last entry, as in an election. A complete state breaks a tie.
 type Reach = (u64, u64, bool);
 
-/// So many objects of a kind are named.
+/// The maximum number of objects named in each list of differences.
 const NAMED: usize = 10;
 
 struct Manager<'a> {
@@ -46,11 +46,11 @@ impl Manager<'_> {
     fn notes(&self) -> Vec<&'static str> {
         let has = |kind| self.state.findings.iter().any(|finding| finding.kind == kind);
         let notes = [
-            (!self.state.is_complete(), "something is lost"),
-            (has(FindingKind::LogBehind), "its log was cut or put back"),
+            (!self.state.is_complete(), "some data is lost"),
+            (has(FindingKind::LogBehind), "its log was truncated or rolled back"),
             (
                 has(FindingKind::KekVersionAhead) || has(FindingKind::UnlockKeyAhead),
-                "its log is older than its unlock key: it was put back, or lags behind",
+                "its log is older than its unlock key: it was rolled back, or lags behind",
             ),
             (has(FindingKind::UnlockKeyBehind), "its unlock key is older than its store's"),
         ];
@@ -69,7 +69,7 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
                 let key_file = key_files.get(key).map(PathBuf::as_path);
                 managers.push(Manager { dir, key_file, directory, state });
             }
-            // The others can be compared all the same.
+            // The other managers can still be compared.
             Err(error) => {
                 let failure = Failure::from(error);
                 tell!("{}: {failure}", dir.display());
@@ -82,7 +82,10 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
     let clusters: BTreeSet<&str> =
         managers.iter().flat_map(|one| one.state.objects.clusters.keys()).map(|id| &**id).collect();
     if clusters.len() > 1 {
-        return Err(Failure::Refused("they are managers of different clusters".to_owned()));
+        return Err(Failure::Refused(
+            "the directories belong to different clusters: pass the managers of one cluster"
+                .to_owned(),
+        ));
     }
     let known = newest.objects();
     let mut text = String::new();
@@ -97,7 +100,7 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
             text,
             "  node {node}, last entry {last} of term {term}, committed {commit}, {count} secrets"
         );
-        // With one key there is nothing to tell.
+        // With a single key, this line would add nothing.
         if let [_, _, ..] = key_files
             && let Some(file) = manager.key_file
         {
@@ -121,21 +124,28 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
     stdio::write_out(text.as_bytes())?;
     if unread > 0 {
         tell!(
-            "{unread} could not be read, and may be newer: do nothing before they are (--unlock-key-file takes several keys)"
+            "{unread} of the directories could not be read and may be newer: change nothing \
+             until all can be read (repeat --unlock-key-file to pass several keys)"
         );
         return Ok(code);
     }
     if newest.state.is_complete() {
-        tell!("where no majority is left, `force-new-cluster` it; the others must join anew");
+        tell!(
+            "if the quorum is lost, run `swarm force-new-cluster` on the newest manager, then \
+             have the others rejoin"
+        );
         return Ok(code);
     }
-    tell!("something is lost of the newest: `salvage` it, `--with` the others");
+    tell!(
+        "the newest manager has lost data: run `swarm salvage` on it, and pass the others to \
+         --with"
+    );
     Ok(ExitCode::from(DAMAGED))
 }
 
 type Named<'a> = BTreeMap<(ObjectKind, &'a str), &'a str>;
 
-/// Names the objects that one has and the other has not.
+/// Lists the objects that are in `one` but not in `other`.
 fn difference(text: &mut String, said: &str, one: &Named<'_>, other: &Named<'_>) {
     let mut missing = one.iter().filter(|(id, _)| !other.contains_key(*id));
     for ((kind, id), name) in missing.by_ref().take(NAMED) {
@@ -148,7 +158,7 @@ fn difference(text: &mut String, said: &str, one: &Named<'_>, other: &Named<'_>)
     }
 }
 
-/// Changes by entries that the node does not know to be committed.
+/// Returns the changes in entries that the node does not know to be committed.
 fn uncommitted(directory: &Directory, commit: u64) -> Vec<String> {
     let listing = directory.log(commit + 1..=u64::MAX).unwrap_or_default();
     listing

@@ -1,4 +1,4 @@
-//! The commands that make another folder and leave the first as it is.
+//! The commands that create a new directory and leave the source unchanged.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,25 +15,32 @@ use crate::args::State;
 use crate::fail::{DAMAGED, Failure, Result};
 use crate::stdio;
 
-/// Refuses a new folder that would stand in the one that it is made of.
+/// Refuses a destination inside the source directory.
 fn apart(dir: &Path, to: &Path) -> Result<()> {
     let above = to.parent().filter(|above| !above.as_os_str().is_empty());
     let above = above.unwrap_or(Path::new(".")).canonicalize();
     if above.ok().zip(dir.canonicalize().ok()).is_some_and(|(above, dir)| above.starts_with(dir)) {
-        return Err(Failure::Refused(format!("{} is in {}", to.display(), dir.display())));
+        return Err(Failure::Refused(format!(
+            "{} is inside {}: choose a destination outside it",
+            to.display(),
+            dir.display()
+        )));
     }
     Ok(())
 }
 
-/// Tells whose a new folder must become: a rootless dockerd cannot read what root has made.
+/// Prints the `chown` that the new directory needs: a rootless dockerd cannot read files that root created.
 fn owner(from: &Path, to: &Path) {
     let of = |dir: &Path| fs::metadata(dir).map(|found| (found.uid(), found.gid())).ok();
     if let Some((uid, gid)) = of(from).filter(|owner| of(to).is_some_and(|new| new != *owner)) {
-        tell!("before dockerd starts from it: chown -R {uid}:{gid} {}", to.display());
+        tell!(
+            "before you start dockerd from the new directory, run: chown -R {uid}:{gid} {}",
+            to.display()
+        );
     }
 }
 
-/// With other managers' folders, and the unlock keys of those that have another one.
+/// Salvages a manager, filling gaps from other managers' directories, which may have their own unlock keys.
 pub(crate) fn salvage(
     state: &State,
     to: &Path,
@@ -49,12 +56,12 @@ pub(crate) fn salvage(
         apart(dir, to)?;
         match super::open_with(dir, &keys) {
             Ok((other, _)) => others.push(other),
-            // The others help all the same.
-            Err(error) => tell!("{} is left out: {error}", dir.display()),
+            // The remaining directories are still useful.
+            Err(error) => tell!("skipping {}: {error}", dir.display()),
         }
     }
     let work = Work::new(state);
-    work.phase("reading what still opens");
+    work.phase("reading the intact data");
     apart(&state.state_dir, to)?;
     let directory = work.open(state, key.as_ref())?;
     let salvage = directory.salvage(to, &others)?;
@@ -71,7 +78,7 @@ pub(crate) fn salvage(
         objects("would save", &report.objects)?;
     } else {
         let work = Work::new(state);
-        work.phase("writing it");
+        work.phase("writing the new directory");
         let report = salvage.apply()?;
         work.end();
         objects("saved", &report.objects)?;
@@ -81,7 +88,10 @@ pub(crate) fn salvage(
     if whole {
         return Ok(ExitCode::SUCCESS);
     }
-    tell!("the state is NOT complete; what is lost stands above");
+    tell!(
+        "the state is NOT complete: review the losses above; if you have other managers or \
+         older copies, pass them to --with"
+    );
     Ok(ExitCode::from(DAMAGED))
 }
 
@@ -102,7 +112,7 @@ pub(crate) fn redact(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
     if done.left_out > 0 {
         say!("{would}left out {} corrupted ranges", done.left_out)?;
     }
-    say!("names, labels, host names and addresses are in the copy")?;
+    say!("the copy still contains names, labels, host names and addresses")?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -128,7 +138,7 @@ pub(crate) fn export(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
 pub(crate) fn import(from: &Path, state: &State, dry_run: bool) -> Result<ExitCode> {
     let key = super::unlock_key(state)?;
     let (work, to) = (Work::new(state), &state.state_dir);
-    work.phase(if dry_run { "reading the store" } else { "writing the manager's folder" });
+    work.phase(if dry_run { "reading the store" } else { "writing the manager's directory" });
     let plan = Directory::import(work.at(from), to, key.as_ref())?;
     let done = if dry_run { plan.report().clone() } else { plan.apply()? };
     work.end();

@@ -1,3 +1,5 @@
+//! The `swarm doctor` and `swarm clean` commands.
+
 use core::fmt::Write as _;
 use std::process::ExitCode;
 
@@ -26,7 +28,10 @@ pub(crate) fn doctor(state: &State, records: bool, json: bool) -> Result<ExitCod
     match &found.inspection.key_error {
         None => {}
         Some(Error::KeyRequired) => {
-            tell!("without the unlock key (--unlock-key-file) nothing was opened");
+            tell!(
+                "nothing was decrypted: pass the unlock key with --unlock-key-file for a full \
+                 report"
+            );
         }
         Some(error) => tell!("{error}"),
     }
@@ -120,8 +125,8 @@ pub(crate) fn clean(state: &State, remove: bool) -> Result<ExitCode> {
     if remove {
         plan.apply()?;
         tell!(
-            "what was removed was overwritten first, as far as that reaches; what stood \
-             there in the clear counts as exposed"
+            "the removed files were overwritten first, on a best-effort basis: treat anything \
+             they held in plaintext as exposed"
         );
     }
     Ok(ExitCode::SUCCESS)

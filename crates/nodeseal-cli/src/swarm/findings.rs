@@ -1,4 +1,4 @@
-//! Findings for people: what repeats another, or follows from it, is told in one line with it.
+//! Formatting of findings. A finding that repeats or follows from another shares its line.
 
 use std::process::ExitCode;
 
@@ -6,18 +6,18 @@ use nodeseal::swarm::{Finding, FindingKind, Loss};
 
 use crate::fail::DAMAGED;
 
-/// A line for each finding that tells something new.
+/// Returns one line for each distinct finding.
 pub(super) fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
     let (mut first, mut more): (Vec<&Finding>, Vec<Vec<&Finding>>) = (Vec::new(), Vec::new());
     let (mut lost, mut misfits) = (false, 0);
     for finding in findings {
         lost |= finding.loss.is_some();
-        // What changes an object that is lost does not fit.
+        // Changes to a lost object are bound to conflict.
         if lost && finding.kind == FindingKind::ChangeConflict {
             misfits += 1;
             continue;
         }
-        // That entries are missing follows from the damage that cost them.
+        // Missing entries follow from the corruption that was already reported.
         let follows = matches!(finding.kind, FindingKind::IndexGap | FindingKind::LogBehind);
         if follows && first.iter().any(|before| covers(before.loss, finding.loss)) {
             continue;
@@ -33,13 +33,14 @@ pub(super) fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<
     let mut lines: Vec<String> =
         first.iter().zip(&more).map(|(finding, more)| line(finding, more)).collect();
     if misfits > 0 {
-        lines
-            .push(format!("note: changes behind the loss that do not fit what is left: {misfits}"));
+        lines.push(format!(
+            "note: changes after the loss that conflict with the remaining state: {misfits}"
+        ));
     }
     lines
 }
 
-/// Reports whether all entries of `less` are among those of `loss`.
+/// Returns `true` if all entries of `less` are among those of `loss`.
 fn covers(loss: Option<Loss>, less: Option<Loss>) -> bool {
     let range = |loss| match loss {
         Some(Loss::Entries { first, last }) => Some((first, last.unwrap_or(u64::MAX))),
@@ -67,13 +68,16 @@ fn line(finding: &Finding, more: &[&Finding]) -> String {
     format!("{finding}; {} more like it{up_to}", more.len())
 }
 
-/// Tells what is lost; the exit code that follows.
+/// Reports the losses and returns the matching exit code.
 pub(super) fn losses(findings: &[Finding]) -> ExitCode {
     let lines = lines(findings.iter().filter(|finding| finding.loss.is_some()));
     if lines.is_empty() {
         return ExitCode::SUCCESS;
     }
     lines.iter().for_each(|line| tell!("{line}"));
-    tell!("the state is NOT complete; this is what could be read");
+    tell!(
+        "the state is NOT complete, so only the readable part is shown: run `swarm doctor` \
+         for details"
+    );
     ExitCode::from(DAMAGED)
 }

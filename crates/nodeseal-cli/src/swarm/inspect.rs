@@ -1,3 +1,5 @@
+//! The `swarm inspect` command.
+
 use core::fmt::{self, Write as _};
 use std::process::ExitCode;
 
@@ -24,14 +26,17 @@ pub(crate) fn run(state: &State, json: bool) -> Result<ExitCode> {
     match &found.key_error {
         None => {}
         Some(Error::KeyRequired) => {
-            tell!("without the unlock key (--unlock-key-file) this is all");
+            tell!(
+                "nothing was decrypted: pass the unlock key with --unlock-key-file for a full \
+                 report"
+            );
         }
         Some(error) => tell!("{error}"),
     }
     Ok(code(&found))
 }
 
-/// To leave the key out is no fault here: what can be known without it was told.
+/// Returns the exit code. Omitting the key is not an error here: it only shortens the report.
 fn code(found: &Inspection) -> ExitCode {
     let damaged = found.findings.iter().any(|finding| finding.severity == Severity::Error);
     match &found.key_error {
@@ -80,8 +85,8 @@ impl Text {
         let rotation = match (key.has_pending_dek, key.needs_rotation) {
             (false, false) => "none",
             (true, false) => "a pending DEK",
-            (false, true) => "asked for",
-            (true, true) => "a pending DEK, and one more asked for",
+            (false, true) => "requested",
+            (true, true) => "a pending DEK, and one more requested",
         };
         self.line("rotation", &rotation);
     }

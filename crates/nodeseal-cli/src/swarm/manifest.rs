@@ -1,3 +1,5 @@
+//! The `swarm manifest` and `swarm verify` commands.
+
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -47,9 +49,9 @@ pub(crate) fn verify(state: &State, from: &Path, json: bool) -> Result<ExitCode>
             say!("the manifest ends with entry {last}")?;
         }
         if found.compacted > 0 {
-            say!("{} went with segments that a snapshot covers", found.compacted)?;
+            say!("{} were removed with segments that a snapshot covers", found.compacted)?;
         }
-        say!("{} records came after them", found.added)?;
+        say!("{} records were added since", found.added)?;
         for finding in found.findings.iter().filter(|one| one.severity < Severity::Error) {
             say!("{finding}")?;
         }
@@ -60,6 +62,9 @@ pub(crate) fn verify(state: &State, from: &Path, json: bool) -> Result<ExitCode>
     if found.is_intact() {
         return Ok(ExitCode::SUCCESS);
     }
-    tell!("the folder does NOT match the manifest");
+    tell!(
+        "the directory does NOT match the manifest: review the differences before you start \
+         dockerd"
+    );
     Ok(ExitCode::from(DAMAGED))
 }

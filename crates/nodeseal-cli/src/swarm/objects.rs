@@ -1,4 +1,4 @@
-//! Objects in the store beside secrets.
+//! The `swarm objects`, `config`, `log` and `ca` commands.
 
 use core::fmt::Write as _;
 use std::process::ExitCode;
@@ -63,7 +63,9 @@ pub(super) fn objects(
     let code = findings::losses(&table.findings);
     match wanted {
         Some(wanted) if table.objects.is_empty() && code == ExitCode::SUCCESS => {
-            Err(Failure::Refused(format!("there is no {kind} {wanted:?}")))
+            Err(Failure::Refused(format!(
+                "there is no {kind} {wanted:?}: run `swarm objects {kind}` to list them"
+            )))
         }
         _ => Ok(code),
     }
@@ -73,8 +75,11 @@ pub(super) fn config(name: &str, state: &State) -> Result<ExitCode> {
     let (key, work) = (super::unlock_key(state)?, Work::new(state));
     let (payload, findings) = work.open(state, key.as_ref())?.config(name)?;
     work.end();
-    let payload =
-        payload.ok_or_else(|| Failure::Refused(format!("there is no config {name:?}")))?;
+    let payload = payload.ok_or_else(|| {
+        Failure::Refused(format!(
+            "there is no config {name:?}: run `swarm objects config` to list them"
+        ))
+    })?;
     stdio::write_out(payload.expose())?;
     Ok(findings::losses(&findings))
 }
@@ -119,21 +124,21 @@ pub(super) fn ca(state: &State) -> Result<ExitCode> {
     let state = super::read(state)?;
     let code = findings::losses(&state.findings);
     let Some(cluster) = state.objects.clusters.values().next().map(|one| &one.facts) else {
-        tell!("the store has no cluster object");
+        tell!("the store has no cluster object: run `swarm doctor` to look for corruption");
         return Ok(ExitCode::from(DAMAGED));
     };
     for line in cluster.root_ca_certificate.lines() {
         say!("{line}")?;
     }
     match cluster.cannot_sign() {
-        None => tell!("its key is in the store: `renew-certificate` can sign with it"),
-        Some(why) => tell!("`renew-certificate` cannot sign with it: {why}"),
+        None => tell!("the CA key is in the store: `renew-certificate` can sign with it"),
+        Some(why) => tell!("`renew-certificate` cannot sign with this CA: {why}"),
     }
     if cluster.root_ca_rotates {
-        tell!("it is being rotated");
+        tell!("the CA is being rotated");
     }
     if cluster.certificate_seconds > 0 {
-        tell!("nodes' certificates hold for {} hours", cluster.certificate_seconds / 3600);
+        tell!("node certificates are valid for {} hours", cluster.certificate_seconds / 3600);
     }
     Ok(code)
 }

@@ -1,4 +1,4 @@
-//! How far long work has come, seen where it reads and writes its files.
+//! Progress reporting for long-running commands, measured at their file reads and writes.
 
 use core::fmt;
 use std::ffi::OsString;
@@ -14,11 +14,11 @@ use nodeseal::swarm::Directory;
 
 use crate::args::State;
 
-/// How often a line is shown on a terminal, and elsewhere if asked to.
+/// The interval between progress lines on a terminal, and elsewhere with `--progress`.
 const ON_TERMINAL: Duration = Duration::from_millis(200);
 const ELSEWHERE: Duration = Duration::from_secs(1);
 
-/// Work on a folder, and its file system.
+/// Work on a directory, and its file system.
 pub(crate) struct Work {
     fs: Arc<dyn Fs>,
     meter: Option<Arc<Meter>>,
@@ -62,14 +62,14 @@ impl Work {
         Location::on(Arc::clone(&self.fs), dir)
     }
 
-    /// Says what begins.
+    /// Announces a new phase.
     pub(crate) fn phase(&self, what: &str) {
         if let Some(meter) = &self.meter {
             meter.phase(what);
         }
     }
 
-    /// Takes the last line away, before anything else is said.
+    /// Clears the progress line. Call this before printing anything else.
     pub(crate) fn end(self) {
         drop(self);
     }
@@ -83,7 +83,7 @@ impl Drop for Work {
 
 impl Meter {
     fn new(terminal: bool, out: Box<dyn Write + Send>) -> Self {
-        // Work that is soon done shows nothing.
+        // Work that finishes quickly shows no progress.
         let shown = Shown { out, last: Instant::now(), open: false };
         Self { terminal, shown: Mutex::new(shown) }
     }
@@ -94,7 +94,7 @@ impl Meter {
         let _ = writeln!(shown.out, "nodeseal: {what} …");
     }
 
-    /// Whoever comes while another shows something does not wait.
+    /// Updates the progress line, unless another thread is doing so.
     fn moved(&self, verb: &str, path: &Path, done: u64, total: Option<u64>) {
         let Ok(mut shown) = self.shown.try_lock() else { return };
         let every = if self.terminal { ON_TERMINAL } else { ELSEWHERE };
@@ -102,7 +102,7 @@ impl Meter {
             return;
         }
         let line = line(verb, path, done, total);
-        // That it cannot be shown is no reason to stop.
+        // A failure to show progress must not stop the work.
         let _ = if self.terminal {
             write!(shown.out, "\r\x1b[K{line}").and_then(|()| shown.out.flush())
         } else {
@@ -131,7 +131,7 @@ fn line(verb: &str, path: &Path, done: u64, total: Option<u64>) -> String {
     }
 }
 
-/// The real file system, its reading and writing shown.
+/// The real file system, with progress reporting for reads and writes.
 #[derive(Debug)]
 struct Watched {
     fs: RealFs,
@@ -261,7 +261,7 @@ impl fmt::Debug for Meter {
 mod tests {
     use super::*;
 
-    /// What is shown, kept.
+    /// Captured output.
     #[derive(Clone, Default)]
     struct Kept(Arc<Mutex<Vec<u8>>>);
 

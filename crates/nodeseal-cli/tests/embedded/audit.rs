@@ -69,7 +69,7 @@ fn an_older_log_that_is_put_back_shows_by_the_audit_file() {
     copy(&old, &log);
     for words in [&["secret", "ls"][..], &["secret", "create", "x", "-"], &["audit", "verify"]] {
         let (code, said) = data.fails(words, PAYLOAD);
-        assert!(code == 4 && said.contains("an older copy of the log was put back"), "{said}");
+        assert!(code == 4 && said.contains("the log was replaced with an older copy"), "{said}");
         assert!(said.contains("ends with entry 5, but entry 6"), "{said}");
     }
     // An operator may have done it on purpose.
@@ -89,12 +89,12 @@ fn verify_checks_the_earlier_files_too_and_says_which_were_deleted() {
     drop((sink, keys));
     // The store notes how far the audit file has come.
     data.ok(&["service", "create", "web"]);
-    assert_eq!(data.ok(&["audit", "verify"]), "5 lines, whole and in their order");
+    assert_eq!(data.ok(&["audit", "verify"]), "5 lines, intact and in order");
     let file = |number: u64| Path::new(&data.path()).join(format!("audit.log.{number}"));
     fs::remove_file(file(1)).unwrap();
     let output = data.run(&["audit", "verify"], "");
-    assert_eq!(out(&output), "3 lines, whole and in their order\n");
-    assert!(err(&output).contains("audit.log.1 and all before it were deleted"));
+    assert_eq!(out(&output), "3 lines, intact and in order\n");
+    assert!(err(&output).contains("audit.log.1 and all earlier files were deleted"));
     write(&file(2), b"{}\n");
     data.ok(&["secret", "ls"]);
     let (code, said) = data.fails(&["audit", "verify"], "");

@@ -30,7 +30,7 @@ fn init_writes_the_unlock_key_to_a_new_file() {
     let listed = with_key(&["secret", "ls"], &data, &key);
     assert!(listed.status.success() && listed.stderr.is_empty(), "{}", err(&listed));
     fs::set_permissions(&key, fs::Permissions::from_mode(0o640)).unwrap();
-    assert!(err(&with_key(&["secret", "ls"], &data, &key)).contains("open to other users"));
+    assert!(err(&with_key(&["secret", "ls"], &data, &key)).contains("accessible to other users"));
     let without = run(&["secret", "ls", "--data-dir", data.to_str().unwrap()], b"");
     assert_eq!(without.status.code(), Some(3));
     // A store is not made again, whatever else is asked for.

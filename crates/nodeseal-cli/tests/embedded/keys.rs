@@ -44,7 +44,7 @@ fn a_store_is_locked_its_key_changed_and_unlocked_again() {
     assert_eq!(data.fails(&["secret", "ls"], "").0, 3, "it is locked now");
     data.use_key("first");
     let (code, said) = data.fails(&["lock", "--to", text(&second)], "");
-    assert!(code == 1 && said.contains("locked already"), "{said}");
+    assert!(code == 1 && said.contains("already locked"), "{said}");
 
     data.ok(&["unlock-key", "rotate", "--to", text(&second)]);
     for key in ["first", "second"] {
@@ -66,7 +66,7 @@ fn a_store_is_locked_its_key_changed_and_unlocked_again() {
     // One that is not wanted after all.
     data.ok(&["unlock-key", "rotate", "--to", text(&data.file("third"))]);
     let (code, said) = data.fails(&["unlock-key", "rotate", "--to", text(&data.file("next"))], "");
-    assert!(code == 1 && said.contains("waits already"), "{said}");
+    assert!(code == 1 && said.contains("already pending"), "{said}");
     assert!(!data.file("next").exists());
     data.ok(&["unlock-key", "withdraw"]);
     data.use_key("third");
@@ -75,7 +75,7 @@ fn a_store_is_locked_its_key_changed_and_unlocked_again() {
     data.use_key("second");
     data.ok(&["unlock"]);
     let (code, said) = data.fails(&["secret", "ls"], "");
-    assert!(code == 1 && said.contains("give no unlock key"), "{said}");
+    assert!(code == 1 && said.contains("omit the unlock key"), "{said}");
     data.key = None;
     assert_eq!(data.ok(&["secret", "ls", "-q"]).len(), 25);
     data.ok(&["audit", "verify"]);
@@ -150,7 +150,7 @@ fn a_backup_replaces_regular_files_alone() {
     data.ok(&["backup", text(&file)]);
     std::os::unix::fs::symlink(&file, &link).unwrap();
     let (code, said) = data.fails(&["backup", text(&link)], "");
-    assert!(code == 1 && said.contains("no regular file"), "{said}");
+    assert!(code == 1 && said.contains("not a regular file"), "{said}");
     assert!(link.is_symlink());
 }
 
@@ -198,7 +198,9 @@ fn a_backup_is_verified_and_becomes_another_store() {
     // One that an attacker made, who has no key.
     Data::new().ok(&["backup", text(&backup)]);
     let forged = with(&key);
-    assert!(forged.status.code() == Some(1) && err(&forged).contains("anyone can have made it"));
+    assert!(
+        forged.status.code() == Some(1) && err(&forged).contains("anyone could have created it")
+    );
     assert!(run(&verify, b"").status.success());
 }
 
@@ -235,7 +237,7 @@ fn a_change_of_the_unlock_key_is_finished_for_whoever_has_the_new_one() {
         let (code, said) = data.fails(&["node", "add", "w1"], "");
         assert!(code == 1 && said.contains("`unlock-key confirm --new-key-file"), "{said}");
         let seen = data.run(&["secret", "ls", "-q"], "");
-        assert!(seen.status.success() && err(&seen).contains("keep the file of the new key"));
+        assert!(seen.status.success() && err(&seen).contains("keep the new key's file"));
         if lost {
             std::fs::remove_file(&new).unwrap();
             let words: &[&str] =
@@ -284,7 +286,7 @@ fn a_backup_takes_the_place_of_no_other_file() {
     for file in [key.clone(), std::path::Path::new(&data.path()).join("keys/node.keys")] {
         let before = std::fs::read(&file).unwrap();
         let (_, said) = data.fails(&["backup", file.to_str().unwrap()], "");
-        assert!(said.contains("is no backup"), "{said}");
+        assert!(said.contains("is not a backup"), "{said}");
         assert_eq!(std::fs::read(&file).unwrap(), before);
     }
     let backup = data.path() + ".backup";

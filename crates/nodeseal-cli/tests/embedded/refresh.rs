@@ -29,12 +29,12 @@ fn a_rotation_reaches_every_task_and_is_made_once() {
     assert!(err(&output).contains("`task refresh --service bb`"), "{}", err(&output));
     assert_eq!(granted(&data), "aa (aa:1),shared:1 true\nbb bb:1,shared:1 true");
 
-    let said = format!("task {} goes without secret aa", tasks[0]);
+    let said = format!("task {} does not get secret aa", tasks[0]);
     // Again, when no task is behind any more.
     for _ in 0..2 {
         let output = data.run(&["secret", "rotate", "shared", "-", "--refresh"], "second");
         assert_eq!((output.status.code(), &*out(&output)), (Some(0), "2\n"));
-        assert!(err(&output).contains("version 2 has this payload already"));
+        assert!(err(&output).contains("version 2 already has this payload"));
         assert_eq!(err(&output).matches(&said).count(), 1, "{}", err(&output));
     }
     assert_eq!(granted(&data), "aa (aa:1),shared:2 false\nbb bb:1,shared:2 false");
@@ -71,13 +71,16 @@ fn dockers_recipe_ends_with_the_old_secret_removed() {
     let (data, _) = running();
     let update = ["service", "update", "aa", "--secret-rm", "aa", "--secret-add"];
     let output = data.run(&[&update[..], &["source=bb,target=aa"]].concat(), "");
-    assert!(err(&output).contains("a running task keeps what it has"), "{}", err(&output));
+    assert!(err(&output).contains("a running task keeps its current secrets"), "{}", err(&output));
     // What keeps it is said with what to do about it, until nothing does.
     let (_, said) = data.fails(&["secret", "rm", "aa"], "");
-    assert!(said.contains("first `task refresh --service aa`, then `service update aa`"), "{said}");
+    assert!(
+        said.contains("first run `task refresh --service aa`, then `service update aa`"),
+        "{said}"
+    );
     data.ok(&["task", "refresh", "--service", "aa"]);
     let (_, said) = data.fails(&["secret", "rm", "aa"], "");
-    assert!(said.contains("first `service update aa`") && !said.contains("refresh"), "{said}");
+    assert!(said.contains("first run `service update aa`") && !said.contains("refresh"), "{said}");
     data.ok(&["service", "update", "aa"]);
     assert_eq!(data.ok(&["secret", "rm", "aa"]), "aa");
     // With `--refresh` the running tasks are no reason.

@@ -42,7 +42,7 @@ fn a_lost_audit_file_keeps_no_secret_that_was_withdrawn() {
     let to = dir.path().join("w1");
     let again = ["deliver", "--node", "w1", "--in-place", "--dir", to.to_str().unwrap()];
     let (code, said) = data.fails(&again, "");
-    assert!(code == 4 && said.contains("took away one"), "{said}");
+    assert!(code == 4 && said.contains("withdrew one"), "{said}");
     assert!(!task.join("one").exists());
     assert_eq!(fs::read_to_string(task.join("two")).unwrap(), "two");
 }
@@ -176,7 +176,7 @@ fn portainer_3180_a_secret_in_use_is_moved_and_removed() {
     data.ok(&["service", "update", "web", "--secret-rm", "config", "--refresh"]);
     // The service could still be rolled back to it.
     let (_, said) = data.fails(&["secret", "rm", "config"], "");
-    assert!(said.contains("first `service update web`"), "{said}");
+    assert!(said.contains("first run `service update web`"), "{said}");
     data.ok(&["service", "update", "web"]);
     data.ok(&["secret", "rm", "config"]);
 }

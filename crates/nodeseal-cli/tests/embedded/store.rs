@@ -50,9 +50,9 @@ fn a_whole_store_is_inspected_with_and_without_its_key() {
         assert_eq!(on_log(&data, &[command], other.to_str()).status.code(), Some(3));
     }
     let output = on_log(&data, &["verify"], None);
-    assert_eq!(out(&output), "7 entries open, the last is 7\n", "{}", err(&output));
+    assert_eq!(out(&output), "7 entries verified, the last is 7\n", "{}", err(&output));
     let output = on_log(&data, &["repair", "--accept"], None);
-    assert!(out(&output).contains("nothing is to be repaired"), "{}", err(&output));
+    assert!(out(&output).contains("nothing to repair"), "{}", err(&output));
     assert_eq!(on_log(&data, &["repair"], None).status.code(), Some(2));
     assert!(files(&data) == before);
 }
@@ -71,7 +71,7 @@ fn a_store_that_lost_its_high_water_mark_is_repaired_after_a_plan() {
     let planned = on_log(&data, &["repair", "--dry-run"], None);
     assert!(planned.status.success(), "{}", err(&planned));
     assert!(
-        out(&planned).contains("the end of the log may have been cut off"),
+        out(&planned).contains("the end of the log may have been truncated"),
         "{}",
         out(&planned)
     );
@@ -111,7 +111,7 @@ fn lost_entries_are_named_and_not_repaired() {
     assert!(output.status.code() == Some(4), "{}", err(&output));
     assert!(err(&output).contains("lost: entries "), "{}", err(&output));
     // It replaces nothing, least of all a whole backup.
-    assert!(data.fails(&["backup", "--salvage", &backup], "").1.contains("is there"));
+    assert!(data.fails(&["backup", "--salvage", &backup], "").1.contains("already exists"));
     assert_eq!(fs::read(&segment).unwrap(), bytes);
     let restored = |words: &[&str]| {
         let place = ["--data-dir", &dir, "--unlock-key-file", key.to_str().unwrap()];
@@ -191,7 +191,7 @@ fn root_writes_into_no_other_users_store() {
     std::os::unix::fs::chown(data.path(), Some(1234), None).unwrap();
     let before = files(&data);
     let (code, said) = data.fails(&["secret", "rm", "a"], "");
-    assert!(code == 1 && said.contains("belongs to the user 1234"), "{said}");
+    assert!(code == 1 && said.contains("belongs to user 1234"), "{said}");
     assert!(files(&data) == before);
     assert_eq!(data.ok(&["secret", "ls", "-q"]).lines().count(), 3);
 }

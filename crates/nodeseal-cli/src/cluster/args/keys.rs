@@ -1,3 +1,5 @@
+//! Arguments of the key, status, backup and leak commands.
+
 use std::path::PathBuf;
 
 use clap::Subcommand;
@@ -8,19 +10,19 @@ use crate::fail::Failure;
 
 #[derive(Subcommand)]
 pub(crate) enum UnlockKey {
-    /// Makes a new unlock key. Until it is confirmed, the old key and the new one both open the store.
+    /// Generates a new unlock key. Both the old and the new key open the store until you confirm the new one.
     Rotate {
         /// The file for the new key (0600), which must not exist; `-` for standard output.
         #[arg(long, value_name = "FILE|-")]
         to: PathBuf,
-        /// The old key leaked: it ends at once, and nothing that was written under the old keys counts as
-        /// authentic from now on.
+        /// Declares the old key leaked. It is revoked immediately, and data written under the old keys is no longer
+        /// trusted as authentic.
         #[arg(long)]
         leaked: bool,
         #[command(flatten)]
         data: Data,
     },
-    /// Makes the new unlock key the only one, for an operator who has it; also finishes a change that was cut short.
+    /// Confirms that you have the new unlock key and makes it the only one. Also finishes an interrupted change.
     Confirm {
         /// The file that holds the new key.
         #[arg(long, value_name = "FILE")]
@@ -28,7 +30,7 @@ pub(crate) enum UnlockKey {
         #[command(flatten)]
         data: Data,
     },
-    /// Drops the new unlock key that is not confirmed yet.
+    /// Discards a new unlock key that has not been confirmed.
     Withdraw {
         #[command(flatten)]
         data: Data,
@@ -46,9 +48,9 @@ pub(crate) struct Lock {
 
 #[derive(Subcommand)]
 pub(crate) enum PayloadKey {
-    /// Seals all payloads again, under a new key.
+    /// Re-seals all payloads under a new key.
     Rotate {
-        /// The old key leaked.
+        /// Declares the old key leaked.
         #[arg(long)]
         leaked: bool,
         #[command(flatten)]
@@ -58,7 +60,7 @@ pub(crate) enum PayloadKey {
 
 #[derive(clap::Args)]
 pub(crate) struct Status {
-    /// As JSON.
+    /// Prints JSON.
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -67,10 +69,9 @@ pub(crate) struct Status {
 
 #[derive(clap::Args)]
 pub(crate) struct Backup {
-    /// The file to write. It is replaced if it exists.
+    /// The file to write. An existing backup is replaced.
     pub(crate) file: PathBuf,
-    /// Of a store that does not open because entries are missing or corrupted: all that comes before the first of them.
-    /// Replaces no file.
+    /// Backs up a store that does not open, up to its first missing or corrupted entry. Never replaces a file.
     #[arg(long)]
     pub(crate) salvage: bool,
     #[command(flatten)]
@@ -81,19 +82,19 @@ pub(crate) struct Backup {
 pub(crate) struct Restore {
     /// The backup.
     pub(crate) file: PathBuf,
-    /// The file that holds the unlock key of the time of the backup, or the recovery key; `-` for standard input.
+    /// The file that holds the unlock key from the time of the backup, or the recovery key; `-` for standard input.
     #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
     pub(crate) unlock_key_file: Option<PathBuf>,
-    /// Only reads all of the backup, and says what it is.
+    /// Checks and describes the whole backup without restoring it.
     #[arg(long, conflicts_with = "data_dir")]
     pub(crate) verify: bool,
-    /// The directory to make; it must not exist, or be empty. NODESEAL_DATA_DIR does not set it.
+    /// The directory to create. If it exists, it must be empty. NODESEAL_DATA_DIR does not apply here.
     #[arg(long, value_name = "DIR", required_unless_present = "verify")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The name of the new cluster; by default that of the old one.
+    /// The name of the new cluster. Defaults to the name in the backup.
     #[arg(long)]
     pub(crate) cluster: Option<String>,
-    /// The name of the new node; by default that of the node that made the backup.
+    /// The name of the new node. Defaults to the name in the backup.
     #[arg(long)]
     pub(crate) node: Option<String>,
 }
@@ -112,31 +113,32 @@ pub(crate) enum Leaked {
     Disk,
     /// A backup file.
     Backup,
-    /// A node that ran, with what was in its memory.
+    /// A running node, including its memory.
     Node,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum Plan {
-    /// Says what a leak opens, and the steps that end it. The exit code is 4 if something could not be seen.
+    /// Reports what a leak exposes and the steps that contain it. Exits with code 4 if the evidence is incomplete.
     Leak {
         /// The thing that leaked.
         #[arg(long)]
         what: Leaked,
-        /// The time of the leak, for example 2026-01-31T12:00:00Z: the earliest that is possible. Of a copy or a backup: when it
+        /// The earliest possible time of the leak, such as 2026-01-31T12:00:00Z. For a copy or a backup, the time it
         /// was made.
         #[arg(long, value_name = "TIME", value_parser = time)]
         at: Time,
-        /// The node, if it is not the one that has the store.
+        /// The affected node, if it is not the one that holds the store.
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
-        /// Takes the steps that replace keys. If it was cut short, keep the file of the new key, and repeat it: it says what to do.
+        /// Performs the steps that replace keys. If interrupted, keep the new key's file and run the command again for
+        /// instructions.
         #[arg(long = "do")]
         act: bool,
         /// The file for the new unlock key (0600), which must not exist; `-` for standard output.
         #[arg(long, value_name = "FILE|-", requires = "act")]
         to: Option<PathBuf>,
-        /// As JSON.
+        /// Prints JSON.
         #[arg(long)]
         json: bool,
         #[command(flatten)]

@@ -1,14 +1,16 @@
+//! Arguments of `node`.
+
 use clap::Subcommand;
 
 use super::{Data, LabelChange, List};
 
 #[derive(Subcommand)]
 pub(crate) enum Node {
-    /// Adds a node; prints its name. `task run` adds one that is new, without labels.
+    /// Adds a node and prints its name. `task run` also adds unknown nodes, without labels.
     Add {
-        /// Its name.
+        /// The name of the node.
         node: String,
-        /// Its labels, for the policies of secrets.
+        /// Sets a label, which secret policies can select.
         #[arg(short, long = "label", value_name = "KEY[=VALUE]")]
         labels: Vec<String>,
         #[command(flatten)]
@@ -18,32 +20,32 @@ pub(crate) enum Node {
     Ls {
         #[command(flatten)]
         list: List,
-        /// `id=` or `name=` (a beginning), `label=KEY[=VALUE]`.
+        /// Filters by `id=PREFIX`, `name=PREFIX` or `label=KEY[=VALUE]`.
         #[arg(short, long = "filter", value_name = "NAME=VALUE")]
         filters: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Everything about nodes, as JSON.
+    /// Prints the details of nodes as JSON.
     Inspect {
-        /// Names.
+        /// The names of the nodes.
         #[arg(required = true)]
         nodes: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Changes a node's labels. Its tasks lose at once what policies no more allow there.
+    /// Changes a node's labels. Its tasks immediately lose the secrets that policies no longer allow there.
     Update {
-        /// Its name.
+        /// The name of the node.
         node: String,
         #[command(flatten)]
         labels: LabelChange,
         #[command(flatten)]
         data: Data,
     },
-    /// Removes nodes that have no task. What their last tasks had, the next `deliver` for the node takes away.
+    /// Removes nodes that have no tasks. The next `deliver` for such a node withdraws its remaining secrets.
     Rm {
-        /// Names.
+        /// The names of the nodes.
         #[arg(required = true)]
         nodes: Vec<String>,
         #[command(flatten)]

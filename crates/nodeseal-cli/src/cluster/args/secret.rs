@@ -1,3 +1,5 @@
+//! Arguments of `secret`.
+
 use std::path::PathBuf;
 
 use clap::Subcommand;
@@ -6,14 +8,15 @@ use super::{Data, LabelChange, List, Refresh};
 
 #[derive(Subcommand)]
 pub(crate) enum Secret {
-    /// Creates a secret from a file or standard input; prints its id.
+    /// Creates a secret from a file or standard input and prints its ID.
     Create {
-        /// Its name.
+        /// The name of the secret.
         name: String,
-        /// Where its payload is read from, 1 to 511,999 bytes. A terminal asks for one line.
+        /// The file that holds the payload (1 to 511,999 bytes), `-` for standard input. On a terminal, `-` prompts for
+        /// one line.
         #[arg(value_name = "FILE|-", default_value = "-")]
         file: PathBuf,
-        /// Its labels.
+        /// Sets a label.
         #[arg(short, long = "label", value_name = "KEY[=VALUE]")]
         labels: Vec<String>,
         #[command(flatten)]
@@ -21,18 +24,18 @@ pub(crate) enum Secret {
         #[command(flatten)]
         data: Data,
     },
-    /// Changes a secret's labels, and who may have it: at once, also where it is in use.
+    /// Changes a secret's labels and policy. Takes effect immediately, even if the secret is in use.
     Update {
-        /// Id, name, or beginning of an id.
+        /// The secret's name, ID or ID prefix.
         secret: String,
         #[command(flatten)]
         labels: LabelChange,
         #[command(flatten)]
         policy: Policy,
-        /// Any service may have it.
+        /// Allows any service to use the secret.
         #[arg(long, conflicts_with = "services")]
         any_service: bool,
-        /// It may be on any node.
+        /// Allows the secret on any node.
         #[arg(long, conflicts_with = "nodes")]
         any_node: bool,
         #[command(flatten)]
@@ -42,15 +45,15 @@ pub(crate) enum Secret {
     Ls {
         #[command(flatten)]
         list: List,
-        /// `id=` and `name=` (beginnings), `label=KEY[=VALUE]`.
+        /// Filters by `id=PREFIX`, `name=PREFIX` or `label=KEY[=VALUE]`.
         #[arg(short, long = "filter", value_name = "NAME=VALUE")]
         filters: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Everything about secrets but their payloads, as JSON.
+    /// Prints the details of secrets as JSON, without their payloads.
     Inspect {
-        /// Ids, names, or beginnings of ids.
+        /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]
         secrets: Vec<String>,
         #[command(flatten)]
@@ -58,20 +61,21 @@ pub(crate) enum Secret {
     },
     /// Removes secrets that nothing refers to.
     Rm {
-        /// Ids, names, or beginnings of ids.
+        /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]
         secrets: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Adds a version to a secret and makes it the current one; prints its number.
+    /// Adds a version to a secret, makes it current, and prints its number.
     ///
-    /// If the current version has this payload already, none is added. So a rotation can be repeated if some
-    /// tasks could not be refreshed.
+    /// Adds nothing if the current version already has this payload, so it is safe to repeat a rotation when some tasks
+    /// could not be refreshed.
     Rotate {
-        /// Id, name, or beginning of an id.
+        /// The secret's name, ID or ID prefix.
         secret: String,
-        /// Where its payload is read from, 1 to 511,999 bytes. A terminal asks for one line.
+        /// The file that holds the payload (1 to 511,999 bytes), `-` for standard input. On a terminal, `-` prompts for
+        /// one line.
         #[arg(value_name = "FILE|-", default_value = "-")]
         file: PathBuf,
         #[command(flatten)]
@@ -81,18 +85,18 @@ pub(crate) enum Secret {
     },
     /// Lists the versions of a secret, without their payloads.
     Versions {
-        /// Id, name, or beginning of an id.
+        /// The secret's name, ID or ID prefix.
         secret: String,
         #[command(flatten)]
         list: List,
         #[command(flatten)]
         data: Data,
     },
-    /// Makes an earlier version of a secret the current one; prints its number.
+    /// Makes an earlier version of a secret the current one and prints its number.
     Rollback {
-        /// Id, name, or beginning of an id.
+        /// The secret's name, ID or ID prefix.
         secret: String,
-        /// The version; the one before the current one if it is not given.
+        /// The version to make current. Defaults to the previous one.
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
@@ -100,12 +104,12 @@ pub(crate) enum Secret {
         #[command(flatten)]
         data: Data,
     },
-    /// Removes the versions of secrets that are not current and that no service or task needs; prints them.
+    /// Removes and prints the secret versions that are neither current nor used by a service or task.
     Prune {
-        /// Ids, names, or beginnings of ids.
+        /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]
         secrets: Vec<String>,
-        /// Keeps the latest of them, to roll back to.
+        /// Keeps this many of the newest unused versions for rollbacks.
         #[arg(long, value_name = "NUMBER", default_value_t = 0)]
         keep: usize,
         #[command(flatten)]
@@ -116,10 +120,10 @@ pub(crate) enum Secret {
 /// The operator's policy for a secret.
 #[derive(clap::Args)]
 pub(crate) struct Policy {
-    /// Only services with this label may have it.
+    /// Restricts the secret to services with this label.
     #[arg(long = "service-selector", value_name = "KEY[=VALUE]")]
     pub(crate) services: Vec<String>,
-    /// It may only be on nodes with this label.
+    /// Restricts the secret to nodes with this label.
     #[arg(long = "node-selector", value_name = "KEY[=VALUE]")]
     pub(crate) nodes: Vec<String>,
 }

@@ -1,36 +1,39 @@
+//! Arguments of `service`.
+
 use clap::Subcommand;
 
 use super::{Data, LabelChange, List, Refresh};
 
 #[derive(Subcommand)]
 pub(crate) enum Service {
-    /// Creates a service; prints its id.
+    /// Creates a service and prints its ID.
     Create {
-        /// Its name.
+        /// The name of the service.
         name: String,
-        /// A secret for its tasks: NAME, or source=,target=,uid=,gid=,mode=,version=.
+        /// Grants a secret to the service's tasks: NAME, or source=,target=,uid=,gid=,mode=,version=.
         #[arg(long = "secret", value_name = "SECRET")]
         secrets: Vec<String>,
-        /// Its labels.
+        /// Sets a label.
         #[arg(short, long = "label", value_name = "KEY[=VALUE]")]
         labels: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Changes which secrets new tasks of a service get; running ones keep what they have, unless a
-    /// policy no more allows it for the service's labels.
+    /// Changes a service's labels and the secrets that its new tasks get.
+    ///
+    /// Running tasks keep their secrets, unless a policy no longer allows them for the service's labels.
     Update {
-        /// Id, name, or beginning of an id.
+        /// The service's name, ID or ID prefix.
         service: String,
         #[command(flatten)]
         labels: LabelChange,
-        /// Adds a secret, after those to remove are gone; as with `service create --secret`.
+        /// Adds a secret, in the syntax of `service create --secret`. Applied after --secret-rm.
         #[arg(long = "secret-add", value_name = "SECRET")]
         secret_add: Vec<String>,
         /// Removes every reference to the secret of this name.
         #[arg(long = "secret-rm", value_name = "NAME")]
         secret_remove: Vec<String>,
-        /// Exchanges its secrets for those before its last update.
+        /// Swaps the service's secrets with those it had before its last update.
         #[arg(long, conflicts_with_all = ["secret_add", "secret_remove", "add", "remove"])]
         rollback: bool,
         #[command(flatten)]
@@ -42,23 +45,23 @@ pub(crate) enum Service {
     Ls {
         #[command(flatten)]
         list: List,
-        /// `id=` and `name=` (beginnings), `label=KEY[=VALUE]`.
+        /// Filters by `id=PREFIX`, `name=PREFIX` or `label=KEY[=VALUE]`.
         #[arg(short, long = "filter", value_name = "NAME=VALUE")]
         filters: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Everything about services, as JSON.
+    /// Prints the details of services as JSON.
     Inspect {
-        /// Ids, names, or beginnings of ids.
+        /// The services' names, IDs or ID prefixes.
         #[arg(required = true)]
         services: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Removes services, with their tasks.
+    /// Removes services and their tasks.
     Rm {
-        /// Ids, names, or beginnings of ids.
+        /// The services' names, IDs or ID prefixes.
         #[arg(required = true)]
         services: Vec<String>,
         #[command(flatten)]

@@ -1,14 +1,18 @@
+//! Arguments of `task`.
+
 use clap::Subcommand;
 
 use super::{Data, List};
 
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// Runs a task of a service on a node, which is added if it is new; prints the task's id.
+    /// Records a running task of a service on a node and prints the task's ID.
+    ///
+    /// Starts no process. The next `deliver` for the node writes the task's secrets.
     Run {
-        /// Id, name, or beginning of an id.
+        /// The service's name, ID or ID prefix.
         service: String,
-        /// The node.
+        /// The node, which is added if it does not exist.
         #[arg(long)]
         node: String,
         #[command(flatten)]
@@ -18,29 +22,29 @@ pub(crate) enum Task {
     Ls {
         #[command(flatten)]
         list: List,
-        /// `id=` (a beginning), `service=` (id, name, or beginning of an id), `node=`, `behind=true|false`.
+        /// Filters by `id=PREFIX`, `service=` (name, ID or ID prefix), `node=NAME` or `behind=true|false`.
         #[arg(short, long = "filter", value_name = "NAME=VALUE")]
         filters: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Gives running tasks the secrets and versions that new tasks of their services get; prints their ids.
+    /// Updates running tasks to their service's current secrets and versions, and prints their IDs.
     ///
-    /// The next delivery puts them in place.
+    /// The next `deliver` updates the files.
     #[command(group = clap::ArgGroup::new("which").required(true).multiple(true))]
     Refresh {
-        /// Ids.
+        /// The IDs of the tasks.
         #[arg(group = "which")]
         tasks: Vec<String>,
-        /// All tasks of this service that are behind.
+        /// Refreshes all tasks of this service that are behind.
         #[arg(long = "service", value_name = "SERVICE", group = "which")]
         services: Vec<String>,
         #[command(flatten)]
         data: Data,
     },
-    /// Ends tasks: the next delivery takes their secrets away.
+    /// Stops tasks. The next `deliver` withdraws their secrets.
     Stop {
-        /// Ids.
+        /// The IDs of the tasks.
         #[arg(required = true)]
         tasks: Vec<String>,
         #[command(flatten)]
