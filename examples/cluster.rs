@@ -1,4 +1,4 @@
-//! A secret's life in a cluster: created, granted, assigned, replaced task by task, removed.
+//! The life cycle of a secret in a cluster: creation, grant, assignment, rotation task by task, and a refused removal.
 //!
 //! `cargo run --release --features cluster --example cluster`
 
@@ -22,7 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (secret, service) = (SecretId::random()?, ServiceId::random()?);
     let (task, node) = (TaskId::random()?, NodeId::new("w1")?);
 
-    // Only for nodes in the zone "pci", whatever developers grant.
+    // Restrict the secret to nodes in the zone "pci", regardless of what developers grant.
     let mut new = NewSecret::new(secret.clone(), "db_password");
     new.selector.nodes.insert("zone".to_owned(), Some("pci".to_owned()));
     let key = replica.view().payload_key().ok_or("no payload key")?;
@@ -52,10 +52,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     deliver(&replica, &node)?;
 
-    // What anything refers to is not removed.
+    // A secret that is in use cannot be removed.
     match propose(Request::remove_secret(secret))?.result {
         Err(refusal) => println!("{refusal}"),
-        Ok(()) => return Err("removed while it is in use".into()),
+        Ok(()) => return Err("the secret was removed while in use".into()),
     }
     replica.close()?;
     println!("{}", std::fs::read_to_string(audit)?);
@@ -64,7 +64,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Prints what a notified node gets.
 fn deliver(replica: &Replica, node: &NodeId) -> Result<(), Box<dyn Error>> {
-    let shown = Progress::default(); // of a node that has nothing
+    let shown = Progress::default(); // This node has received nothing yet.
     let (assignment, unopened) = replica.dispatch(node, &shown)?;
     unopened.iter().for_each(|payload| eprintln!("{payload}"));
     for change in assignment.changes {

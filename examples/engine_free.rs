@@ -1,24 +1,27 @@
-//! Sealing a log in storage of one's own, without a raft engine and without our store: what to
-//! call, and what must be durable before what.
+//! Seals a log in your own storage, without a raft engine or `Store`. The table lists the calls and what must be
+//! durable at each step.
 //!
 //! ```text
 //! cargo run --example engine_free
 //! ```
 //!
-//! | step | call | durable before it continues |
+//! | step | call | must be durable before you continue |
 //! |---|---|---|
-//! | first start | `Keyring::create`, `keyspace`, then an empty log with its state cell | all when they return: file, name and directory |
+//! | first start | `Keyring::create`, `keyspace`, then an empty log with its state cell | the file, its name and its directory, when the calls return |
 //! | start | `Keyring::open`, `unlock`, `reconcile`, `keyspace` | done when they return |
-//! | | `open_state`: the log must end where it says | what was found, written again; without what was not acknowledged |
+//! | | `open_state`: the log must end where it says | the recovered log, rewritten without unacknowledged appends |
 //! | append | `batch`, `push`, `seal`; `seal_state` | records and state cell, under one fsync, before the entries are acknowledged and `durable` is called |
 //! | rotate | `rotate_dek` | done when it returns; from then on the new DEK seals |
 //! | re-seal | `reseal` of everything, in bounded steps, only where it is still stored | each new location, before its old one is overwritten or removed |
 //! | end of the rotation | `sweep`, `see` everything, `shown`, `finish` | everything re-sealed, before `sweep` |
 //!
-//! Never: acknowledge before the fsync; write after a failed write or fsync, but open the log again;
-//! take a missing log for a new one; use an index twice for two entries of one era (raft has a new
-//! term after each start; without raft, count the starts); store a sealed record under any index but
-//! its own.
+//! Follow these rules:
+//!
+//! - Never acknowledge an entry before the fsync.
+//! - After a failed write or fsync, reopen the log before you write again.
+//! - Never treat a missing log as a new one.
+//! - Never reuse an index within an era. Raft has a new term after each start; without raft, count the starts.
+//! - Never store a sealed record under any index but its own.
 
 #[path = "support/plain_log.rs"]
 mod plain_log;
@@ -46,7 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("appended up to entry {}", log.state().last.index);
     drop((log, keyring));
 
-    // The machine stopped in the middle of an append: half a batch is at the end.
+    // Simulate a crash during an append, which leaves a partial batch at the end.
     let whole = std::fs::metadata(&file)?.len();
     std::fs::OpenOptions::new().append(true).open(&file)?.set_len(whole + 17)?;
 
@@ -57,18 +60,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     };
     keyring.reconcile(&lock_record)?;
     let mut log = PlainLog::open(Arc::clone(&fs), &file, &keyring)?;
-    assert_eq!(std::fs::metadata(&file)?.len(), whole, "what was not acknowledged is left out");
+    assert_eq!(std::fs::metadata(&file)?.len(), whole, "the unacknowledged append is dropped");
     assert_eq!(entries(&log)?, 2);
-    println!("opened again, {} entries", entries(&log)?);
+    println!("reopened with {} entries", entries(&log)?);
 
-    // Rotation: a new DEK at once, then everything under it, then the proof, then the old one goes.
+    // Rotation: switch to a new DEK, re-seal everything, then let a sweep confirm that the old DEK can be dropped.
     keyring.rotate_dek(Reason::Age)?;
     log.append(Era::term(2), &["while it rotates"])?;
     log.reseal()?;
     let mut sweep = keyring.sweep()?;
     log.sealed(|sealed| sweep.see(sealed))?;
     sweep.shown(log.name());
-    assert!(sweep.finish()?.is_empty(), "the old DEK is named nowhere");
+    assert!(sweep.finish()?.is_empty(), "nothing uses the old DEK");
     assert_eq!(keyring.status().deks.len(), 1);
     assert_eq!(entries(&log)?, 3);
     println!("rotated, {} entries under one DEK", entries(&log)?);

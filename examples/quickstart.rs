@@ -1,4 +1,4 @@
-//! The main job, one checked fact a line.
+//! A tour of the library that checks each claim as it prints it.
 //!
 //! ```text
 //! cargo run --release --features swarm --example quickstart
@@ -22,13 +22,13 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 const ENTRIES: usize = 1000;
 const PAYLOAD: &str = "correct horse battery staple";
 
-/// Says a fact that was just checked; a fact that does not hold ends the program.
+/// Prints a claim if it holds, and returns an error otherwise.
 macro_rules! fact {
     ($holds:expr, $($text:tt)+) => {
         if $holds {
             println!("  ok  {}", format_args!($($text)+));
         } else {
-            return Err(format!("this does not hold: {}", format_args!($($text)+)).into());
+            return Err(format!("check failed: {}", format_args!($($text)+)).into());
         }
     };
 }
@@ -37,7 +37,7 @@ fn main() -> Result<()> {
     let dir = tempfile::tempdir()?;
     native(dir.path())?;
     docker_swarm(dir.path())?;
-    println!("Every fact above was checked.");
+    println!("All checks passed.");
     Ok(())
 }
 
@@ -61,10 +61,10 @@ fn native(dir: &Path) -> Result<()> {
     let sealed = store.stats().deks.values().map(|dek| dek.bytes_sealed).sum::<u64>();
     fact!(
         sealed == u64::try_from(sizes)? && store.stats().fsyncs == 1,
-        "{ENTRIES} entries sealed with one fsync, {RECORD_OVERHEAD} bytes longer each"
+        "{ENTRIES} entries sealed with one fsync, {RECORD_OVERHEAD} bytes of overhead each"
     );
     let finds = count(&[&raft, &keys], PAYLOAD)? + count(&[&raft, &keys], &shown)?;
-    fact!(finds == 0, "disk searched for payload and unlock key, {finds} finds");
+    fact!(finds == 0, "searched the disk for the payload and the unlock key: {finds} matches");
     drop((store, keyring));
 
     println!("A restart");
@@ -78,11 +78,11 @@ fn native(dir: &Path) -> Result<()> {
     fact!(read(&store)? == texts, "unlocked; {ENTRIES} entries opened");
     drop(store);
 
-    println!("An attacker on the disk");
+    println!("An attacker with access to the disk");
     let (segment, whole) = only_segment(&raft)?;
     put(&segment, &altered(&whole))?;
     let refused = Store::open(&raft, &keyring, Options::new("raft"));
-    fact!(matches!(refused, Err(Error::Damaged { .. })), "an entry that was altered is refused");
+    fact!(matches!(refused, Err(Error::Damaged { .. })), "a modified entry is refused");
     put(&segment, &whole)?;
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     store.apply(entries(ENTRIES + 1, 1, &["a vote, or an entry"])?)?;
@@ -91,19 +91,19 @@ fn native(dir: &Path) -> Result<()> {
     put(&segment, &whole)?;
     let refused = Store::open(&raft, &keyring, Options::new("raft"));
     let refused = matches!(refused, Err(Error::RolledBack { what: "log", .. }));
-    fact!(refused, "a log that was put back is refused");
+    fact!(refused, "a rolled-back log is refused");
     put(&segment, &newer)?;
     moved(&keyring)?;
 
-    println!("Another unlock key");
+    println!("Unlock key rotation");
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     let (old_key, old_file, old_log) = (unlock_key, fs::read(&key_file)?, fs::read(&segment)?);
     let unlock_key = UnlockKey::generate()?;
     keyring.reconcile(&LockRecord::locked(1, &unlock_key))?;
-    // Behind the entries, in what was preallocated, is now a state with the key file's new epoch.
+    // The preallocated space after the entries now holds a state with the key file's new epoch.
     let end = old_log.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let untouched = fs::read(&segment)?.starts_with(&old_log[..end]);
-    fact!(untouched, "changed; no entry was written again");
+    fact!(untouched, "rotated without rewriting any entry");
     store.apply(entries(ENTRIES + 2, 2, &["after the change"])?)?;
     drop((store, keyring));
     let new_file = fs::read(&key_file)?;
@@ -117,7 +117,7 @@ fn native(dir: &Path) -> Result<()> {
     fact!(refused, "the new key file does not open with the old key");
     let keyring = reopen(&keys, &me)?.unlock(&unlock_key)?;
 
-    println!("Another DEK");
+    println!("DEK rotation");
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     let old: Vec<DekId> = keyring.status().deks.iter().map(|dek| dek.id).collect();
     keyring.rotate_dek(Reason::Requested)?;
@@ -133,14 +133,14 @@ fn native(dir: &Path) -> Result<()> {
         let names = |id: &DekId| bytes.windows(8).any(|found| found == id.to_bytes());
         named += old.iter().filter(|id| names(id)).count();
     }
-    fact!(named == 0, "rotated while writing; the {} old DEKs are named nowhere", old.len());
+    fact!(named == 0, "rotated while writing; no log file uses the {} old DEKs", old.len());
     let gone = keyring.status().deks.iter().all(|dek| !old.contains(&dek.id));
     fact!(gone, "they are gone from the key file");
     fact!(read(&store)?.len() == next - 1, "all {} entries open", next - 1);
     Ok(())
 }
 
-/// Records under their own checks alone, without the store's.
+/// Shows that records are bound to their position even without the store's checks.
 fn moved(keyring: &Keyring) -> Result<()> {
     let (log, term) = (keyring.keyspace("records")?.log(), Era::term(1));
     let mut seventh = [&[0; RECORD_OVERHEAD], PAYLOAD.as_bytes()].concat();
@@ -150,16 +150,16 @@ fn moved(keyring: &Keyring) -> Result<()> {
     let moved = log.open_in_place(LogId::new(9, term), term, &mut seventh);
     fact!(matches!(moved, Err(Error::Unauthentic)), "a record moved to another index is refused");
     let replaced = log.open_in_place(LogId::new(7, term), term, &mut eighth);
-    fact!(matches!(replaced, Err(Error::Unauthentic)), "a record in another's place is refused");
+    fact!(matches!(replaced, Err(Error::Unauthentic)), "a record swapped for another is refused");
     let opened = log.open_in_place(LogId::new(7, term), term, &mut seventh)?;
-    fact!(*opened == *PAYLOAD.as_bytes(), "in its own place it opens");
+    fact!(*opened == *PAYLOAD.as_bytes(), "the record opens at its own index");
     drop(log);
-    fact!(keyring.forget("records")?, "nothing of it is kept: its keyspace is forgotten");
+    fact!(keyring.forget("records")?, "the unused keyspace is removed");
     Ok(())
 }
 
 fn docker_swarm(dir: &Path) -> Result<()> {
-    println!("A genuine Docker Swarm manager, autolocked");
+    println!("A real Docker Swarm manager, autolocked");
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/swarm/1-autolocked");
     let unpacked = Command::new("tar")
         .args(["--sparse", "-xJf"])
@@ -167,7 +167,7 @@ fn docker_swarm(dir: &Path) -> Result<()> {
         .arg("-C")
         .arg(dir)
         .status()?;
-    fact!(unpacked.success(), "its folder, as dockerd left it, unpacked");
+    fact!(unpacked.success(), "unpacked the directory as dockerd left it");
     let expected: serde_json::Value =
         serde_json::from_slice(&fs::read(data.join("expected.json"))?)?;
     let folder = dir.join("swarm");
@@ -190,7 +190,7 @@ fn docker_swarm(dir: &Path) -> Result<()> {
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();
         fact!(
             known["sha256"] == *hash && known["name"] == *secret.facts.name,
-            "{:<12} {:>5} bytes, SHA-256 {}… as dockerd had it",
+            "{:<12} {:>5} bytes, SHA-256 {}… matches the original",
             secret.facts.name,
             secret.payload.len(),
             &hash[..16]
@@ -206,7 +206,7 @@ fn reopen(keys: &Path, me: &Identity) -> Result<nodeseal::LockedKeyring> {
     }
 }
 
-/// Entries from `first` on, of one term.
+/// Returns a change that appends `texts` in one term, starting at index `first`.
 fn entries(first: usize, term: u64, texts: &[impl AsRef<str>]) -> Result<Change> {
     let mut change = Change::new();
     for (index, text) in (u64::try_from(first)?..).zip(texts) {
@@ -237,7 +237,7 @@ fn only_segment(raft: &Path) -> Result<(PathBuf, Vec<u8>)> {
     Ok((segment.clone(), fs::read(segment)?))
 }
 
-/// One bit of an entry in the middle is another.
+/// Flips one bit of an entry in the middle of the segment.
 fn altered(segment: &[u8]) -> Vec<u8> {
     let mut bytes = segment.to_vec();
     bytes[60_000] ^= 1;

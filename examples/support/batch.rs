@@ -1,4 +1,4 @@
-//! The bytes of the plain log's file.
+//! The file format of the plain log.
 //!
 //! | offset | bytes | |
 //! |---|---|---|
@@ -12,9 +12,9 @@
 use nodeseal::seal::{Era, LogId, SealedCell};
 use nodeseal::{Error, Misuse, Result};
 
-/// What a disk writes whole or not at all, in bytes: each mark has one of these for itself.
+/// The size of an atomic disk write, in bytes. Each mark has its own sector.
 pub(crate) const SECTOR: usize = 512;
-/// Where the batches begin.
+/// The offset of the first batch.
 pub(crate) const HEAD: usize = 2 * SECTOR;
 /// Length of a mark: a cell with eight bytes.
 const MARK: usize = 57;
@@ -55,17 +55,17 @@ impl Batch {
     }
 }
 
-/// Something sealed, in its place.
+/// A sealed record with its position, or a state cell.
 pub(super) enum Frame<'a> {
     Record { id: LogId, prev: Era, sealed: &'a [u8] },
     State(&'a [u8]),
 }
 
-/// What a file holds, up to the first batch that is not whole.
+/// The contents of a file, up to the first incomplete batch.
 pub(super) struct Contents<'a> {
     pub(super) marks: [&'a [u8]; 2],
     pub(super) frames: Vec<Frame<'a>>,
-    /// Offset behind the last whole batch.
+    /// The offset just past the last complete batch.
     pub(super) end: usize,
     last: LogId,
 }
@@ -87,7 +87,7 @@ impl<'a> Contents<'a> {
         Ok(contents)
     }
 
-    /// Everything that is sealed.
+    /// Returns every sealed record and cell.
     pub(super) fn sealed(&self) -> impl Iterator<Item = &'a [u8]> {
         let frames = self.frames.iter().map(|frame| match frame {
             Frame::Record { sealed, .. } | Frame::State(sealed) => *sealed,
@@ -117,8 +117,8 @@ impl<'a> Contents<'a> {
     }
 }
 
-/// The frames of the first batch, and what comes after it; `None` if it is not whole. Zeros are not:
-/// the CRC covers the length too.
+/// Splits off the frames of the first batch, or returns `None` if it is incomplete. A run of zeros is not a valid
+/// batch, because the CRC also covers the length.
 fn split_batch(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (crc, rest) = bytes.split_first_chunk::<4>()?;
     let (length, _) = rest.split_first_chunk::<8>()?;

@@ -1,28 +1,28 @@
-//! A sealed log in one plain file: what an embedder with storage of their own has to do. Copy it
-//! together with its tests (`tests/plain_log.rs`), which cut the power at every operation.
+//! A sealed log in one plain file, as a model for embedders with their own storage. Copy it together with its tests
+//! (`tests/plain_log.rs`), which simulate a power loss at every operation.
 //!
 //! | rule | how |
 //! |---|---|
-//! | An append counts whole or not at all. | A batch has a CRC, and ends with the state cell. |
-//! | An append is acknowledged only if it can be found again. | One write and one fsync; after that the file of the log's name must end with it. |
+//! | An append is atomic. | A batch has a CRC, and ends with the state cell. |
+//! | An append is acknowledged only if it can be found again. | One write and one fsync; the file at the log's path must then end with the append. |
 //! | After a failed write or fsync nothing more is written. | The file is taken before the write, and put back only after success. |
-//! | What one start reads, the next reads too. | Opening writes what it found to a new file and renames that over the log. Another fsync would prove nothing: after a failed one the kernel takes the lost bytes for written. |
-//! | The file's name is durable. | The directory is synced after every rename, also the first. |
+//! | What one start reads, the next reads too. | Opening writes what it found to a new file and renames that over the log. Another fsync would prove nothing: after a failed one the kernel treats the lost bytes as written. |
+//! | The file's name is durable. | The directory is synced after every rename, including the first. |
 //! | A missing log is an error. | `create` and `open` are two calls. |
 //!
 //! Once an append is durable, its sequence is written to the file's head, the *mark*, without an
 //! fsync of its own. The mark is never ahead of what is durable, and at most one append behind it.
 //!
-//! | `open` finds | it is |
+//! | `open` finds | meaning |
 //! |---|---|
-//! | a last batch that is not whole, and a mark that does not cover it | an append that was never acknowledged: left out |
-//! | a mark that is ahead of the last whole batch | corruption of an acknowledged append: an error |
-//! | a whole batch that does not open | tampering, or another key file: an error |
+//! | an incomplete last batch that no mark covers | an append that was never acknowledged: dropped |
+//! | a mark that is ahead of the last complete batch | corruption of an acknowledged append: an error |
+//! | a complete batch that does not open | tampering, or another key file: an error |
 //!
-//! It cannot tell:
+//! The log cannot detect:
 //!
 //! - that the last acknowledged append was corrupted, if its mark is lost too (in a power cut, or
-//!   corrupted itself): that append is left out;
+//!   corrupted itself): that append is dropped;
 //! - that the file as a whole is an older copy: to find that, keep the state's sequence elsewhere.
 //!
 //! Opening and re-sealing need room for a second copy of the log.
@@ -48,10 +48,9 @@ const MARKS: &str = "plain-log-marks";
 pub(crate) struct PlainLog {
     fs: Arc<dyn Fs>,
     path: PathBuf,
-    /// `None` after a failed write or fsync: nothing knows what is durable until the log is opened
-    /// again.
+    /// `None` after a failed write or fsync, because the durable state is unknown until the log is reopened.
     file: Option<Box<dyn File>>,
-    /// Where the next batch goes.
+    /// The offset of the next batch.
     end: u64,
     keyspace: Keyspace,
     log: Log,
@@ -62,7 +61,7 @@ pub(crate) struct PlainLog {
 }
 
 impl PlainLog {
-    /// Creates an empty log. Its directory must be there, and durable.
+    /// Creates an empty log. Its directory must exist and be durable.
     pub(crate) fn create(fs: Arc<dyn Fs>, path: &Path, keyring: &Keyring) -> Result<Self> {
         let mut plain = Self::locked(fs, path, keyring)?;
         match plain.fs.open_read(path) {
@@ -77,7 +76,7 @@ impl PlainLog {
         Ok(plain)
     }
 
-    /// Opens the log, without what was never acknowledged, and makes durable what it found.
+    /// Opens the log, drops an incomplete, unacknowledged append, and makes the rest durable.
     pub(crate) fn open(fs: Arc<dyn Fs>, path: &Path, keyring: &Keyring) -> Result<Self> {
         let mut plain = Self::locked(fs, path, keyring)?;
         let file = plain.fs.open_read(path).map_err(|e| failed("open", path, e))?;
@@ -89,7 +88,7 @@ impl PlainLog {
         Ok(plain)
     }
 
-    /// The name of its keyspace, for a sweep.
+    /// Returns the name of the log's keyspace, for a sweep.
     pub(crate) fn name(&self) -> &str {
         self.keyspace.name()
     }
@@ -98,9 +97,9 @@ impl PlainLog {
         &self.state
     }
 
-    /// Appends entries of one era: sealed together, durable together when it returns.
+    /// Seals and appends entries of one era. They are all durable when this returns.
     ///
-    /// After an error they may be there or not, all or none: opening the log again tells.
+    /// After an error, either all of them were appended or none. Reopen the log to find out.
     pub(crate) fn append(&mut self, era: Era, entries: &[impl AsRef<[u8]>]) -> Result<()> {
         let mut state = self.state.clone();
         let mut batch = self.log.batch(state.last).with_buffer(std::mem::take(&mut self.buffer));
@@ -116,7 +115,7 @@ impl PlainLog {
         sealed.records().try_for_each(|record| bytes.record(era, record.bytes))?;
         let bytes = bytes.state(&cell)?;
 
-        // Every return with an error from here on leaves the log without its file.
+        // From here on, any error leaves the log poisoned.
         let file = self.file.take().ok_or(Error::Poisoned)?;
         file.write_all_at(&bytes, self.end).map_err(|e| failed("write", &self.path, e))?;
         file.sync_data().map_err(|e| failed("sync", &self.path, e))?;
@@ -134,7 +133,7 @@ impl PlainLog {
         Ok(())
     }
 
-    /// Passes every entry to `each`, opened at its place.
+    /// Opens every entry and passes it to `each`.
     pub(crate) fn read(&self, each: impl FnMut(LogId, &[u8])) -> Result<()> {
         self.open_each(&self.contents(&self.bytes()?)?, each).map(drop)
     }
@@ -144,7 +143,7 @@ impl PlainLog {
         self.contents(&self.bytes()?)?.sealed().try_for_each(each)
     }
 
-    /// Writes the whole log again under the active DEK, and puts it in the old one's place.
+    /// Replaces the log with a copy sealed under the active DEK.
     pub(crate) fn reseal(&mut self) -> Result<()> {
         let bytes = self.bytes()?;
         let (mut batch, mut in_flight) = (Batch::new(), Vec::new());
@@ -162,7 +161,7 @@ impl PlainLog {
         Ok(())
     }
 
-    /// A log that has no file yet. The lock keeps a second process from writing the same file.
+    /// Returns a log that has no file yet. The lock keeps a second process from writing the same file.
     fn locked(fs: Arc<dyn Fs>, path: &Path, keyring: &Keyring) -> Result<Self> {
         let lock_path = beside(path, ".lock");
         let lock = fs.try_lock(&lock_path).map_err(|e| failed("lock", &lock_path, e))?;
@@ -187,18 +186,18 @@ impl PlainLog {
         let acknowledged = self.acknowledged(contents.marks)?;
         let state = self.open_each(contents, |_, _| {})?;
         if state.sequence < acknowledged {
-            return Err(self.damaged("an acknowledged append is not whole", contents.end));
+            return Err(self.damaged("an acknowledged append is incomplete", contents.end));
         }
         Ok(state)
     }
 
-    /// The sequence of the last append that is known to have been durable. Of two marks one may be
-    /// torn: they are written in turn.
+    /// Returns the sequence of the last append known to be durable. The two marks are written alternately, so one of
+    /// them may be torn.
     fn acknowledged(&self, marks: [&[u8]; 2]) -> Result<u64> {
         let [one, two] = marks.map(|mark| {
             let sequence = self.cells.open(MARKS, NAME.as_bytes(), mark)?;
             let sequence = sequence.expose().try_into().map(u64::from_le_bytes);
-            sequence.map_err(|_| self.damaged("a mark of another form", 0))
+            sequence.map_err(|_| self.damaged("a mark is malformed", 0))
         });
         match (one, two) {
             (Ok(one), Ok(two)) => Ok(one.max(two)),
@@ -227,16 +226,18 @@ impl PlainLog {
                     let next = self.cells.open_state(sealed)?;
                     let follows = state.is_none_or(|s: State| next.sequence == s.sequence + 1);
                     if next.last != last || !follows {
-                        return Err(self.damaged("a state cell of another append", found.end));
+                        return Err(
+                            self.damaged("a state cell belongs to another append", found.end)
+                        );
                     }
                     state = Some(next);
                 }
             }
         }
-        state.ok_or_else(|| self.damaged("no whole batch", HEAD))
+        state.ok_or_else(|| self.damaged("no complete batch", HEAD))
     }
 
-    /// Puts a file with these batches in the log's place, durably, and continues with that.
+    /// Durably replaces the log's file with one that holds these batches.
     fn replace(&mut self, batches: &[u8], state: State) -> Result<()> {
         let mark = self.mark(state.sequence)?;
         let mut bytes = vec![0; HEAD];
@@ -255,11 +256,11 @@ impl PlainLog {
         let file = self.fs.create_new(&temp).map_err(|e| failed("create", &temp, e))?;
         let written = file.write_all_at(&bytes, 0).map_err(|e| failed("write", &temp, e));
         if let Err(e) = written.and_then(|()| file.sync().map_err(|e| failed("sync", &temp, e))) {
-            // Gives a full disk its room back. The log itself was not touched.
+            // Free the space in case the disk is full. The log itself is untouched.
             let _ = self.fs.remove(&temp);
             return Err(e);
         }
-        // From here on a failure leaves it open which of the two has the name.
+        // After a failure from here on, either file may be at the log's path.
         self.file = None;
         self.fs.rename(&temp, &self.path).map_err(|e| failed("rename", &temp, e))?;
         self.fs.sync_dir(folder(&self.path)).map_err(|e| failed("sync", folder(&self.path), e))?;
@@ -276,7 +277,7 @@ impl PlainLog {
         read_at(&*file, &mut found, end - wide(written.len()))
             .map_err(|e| failed("read", &self.path, e))?;
         if found != written {
-            return Err(self.damaged("another file has the log's name", 0));
+            return Err(self.damaged("the log file was replaced", 0));
         }
         Ok(())
     }
@@ -285,11 +286,11 @@ impl PlainLog {
         read_all(&**self.file.as_ref().ok_or(Error::Poisoned)?, &self.path)
     }
 
-    /// What the open log holds: all that was acknowledged, or an error.
+    /// Parses the open log. Fails unless every acknowledged append is present.
     fn contents<'a>(&self, bytes: &'a [u8]) -> Result<Contents<'a>> {
         let contents = Contents::parse(bytes)?;
         if wide(contents.end) != self.end {
-            return Err(self.damaged("an acknowledged append is not whole", contents.end));
+            return Err(self.damaged("an acknowledged append is incomplete", contents.end));
         }
         Ok(contents)
     }
@@ -331,7 +332,7 @@ fn read_at(file: &dyn File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     Ok(filled)
 }
 
-/// The file beside `path` whose name is longer by `ending`.
+/// Returns `path` with `ending` appended.
 fn beside(path: &Path, ending: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(ending);
