@@ -1,7 +1,7 @@
-//! Assignments for a transport whose own protection ends before the node.
+//! Sealed assignments, for transports whose own protection ends before it reaches the node.
 //!
-//! HPKE is set up once for a session of a node, and all assignments are sealed in that context, in
-//! order: one costs no operation of the KEM, and nothing of another session, node or cluster opens.
+//! HPKE is set up once per node session, and all assignments are sealed in order in that context. An assignment
+//! therefore costs no KEM operation, and messages of another session, node or cluster do not open.
 
 use core::fmt;
 
@@ -18,18 +18,18 @@ use crate::secret::{SecretBytes, SecretKey};
 /// Names the pre-shared key.
 const PSK_ID: &[u8] = b"node";
 
-/// Seals a node's assignments for one of its sessions. Made by
+/// Seals a node's [assignments](crate::glossary#assignment) for one of its sessions. Created by
 /// [`NodeCard::outbox`](super::NodeCard::outbox).
 ///
 /// # Format
 ///
-/// A sealed assignment is `number 8 · ciphertext · tag 16`, numbers little-endian and from 0 on; in the
-/// first one, the 1120 bytes that HPKE's set-up sends are between number and ciphertext.
+/// A sealed assignment is `number 8 · ciphertext · tag 16`. Numbers are little-endian and start at 0. The first message
+/// carries HPKE's 1120-byte encapsulated key between the number and the ciphertext.
 pub struct Outbox {
     node: NodeId,
     session: [u8; 16],
     sender: Sender,
-    /// What the first message brings along.
+    /// The encapsulated key, which is sent with the first message.
     share: Option<Share>,
     next: u64,
 }
@@ -43,7 +43,7 @@ impl Outbox {
         Ok(Self { node: node.node_id().clone(), session, sender, share: Some(share), next: 0 })
     }
 
-    /// Returns the session that it seals for. When the node shows another one, begin anew.
+    /// Returns the session that this outbox seals for. Create a new outbox when the node presents another session.
     #[must_use]
     pub const fn session(&self) -> [u8; 16] {
         self.session
@@ -53,10 +53,10 @@ impl Outbox {
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] for another node's assignment.
+    /// Fails with [`Misuse::State`] for another node's assignment.
     pub fn seal(&mut self, assignment: &Assignment) -> Result<Vec<u8>> {
         if assignment.node != self.node {
-            return Err(Misuse::State("an assignment of another node").into());
+            return Err(Misuse::State("the assignment is for another node").into());
         }
         self.sender.check()?;
         let share = self.share.as_ref().map_or(&[][..], |share| &share[..]);
@@ -82,11 +82,10 @@ impl fmt::Debug for Outbox {
     }
 }
 
-/// Opens a node's assignments in one of its sessions. Made by
-/// [`NodeKey::inbox`](super::NodeKey::inbox).
+/// Opens a node's assignments in one of its sessions. Created by [`NodeKey::inbox`](super::NodeKey::inbox).
 ///
-/// A session is one with one manager. Begin another one whenever the node starts, turns to another
-/// manager, or got an error here.
+/// A session is with a single manager. Start a new one whenever the node starts, switches to another manager, or gets
+/// an error from the inbox.
 pub struct Inbox {
     key: SecretKey,
     session: [u8; 16],
@@ -101,20 +100,21 @@ impl Inbox {
         Self { key, session, info: info(me, &session), receiver: None, next: 0 }
     }
 
-    /// Returns what tells the session from all others. The node sends it when it asks for its
-    /// assignment; it is not secret.
+    /// Returns the session's unique id. The node sends it when it asks for its assignment; it is not secret.
     #[must_use]
     pub const fn session(&self) -> [u8; 16] {
         self.session
     }
 
-    /// Opens the next assignment. What does not open is not counted.
+    /// Opens the next assignment. A message that fails to open does not advance the session.
     ///
     /// # Errors
     ///
-    /// [`Error::OutOfOrder`] if an assignment was lost, or comes again; [`Error::Unauthentic`] if it was
-    /// altered, or sealed for another session, node or cluster; [`Error::Damaged`] or
-    /// [`Error::Unsupported`] if it is not one of this version.
+    /// Fails with:
+    ///
+    /// - [`Error::OutOfOrder`] if an assignment was lost or repeated.
+    /// - [`Error::Unauthentic`] if it was altered, or sealed for another session, node or cluster.
+    /// - [`Error::Damaged`] or [`Error::Unsupported`] if it is not an assignment of this version.
     pub fn open(&mut self, sealed: &[u8]) -> Result<Assignment> {
         self.key.check()?;
         let (number, rest) = sealed.split_first_chunk().ok_or_else(short)?;

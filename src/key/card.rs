@@ -1,17 +1,20 @@
+//! Cards: key material that seals to the holder of a secret, and its derivation.
+
 use crate::crypto::hkdf;
 use crate::crypto::xwing::{self, PUBLIC_LEN, Public};
 use crate::error::{Error, Result};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
-/// The context in which an unlock key and a recovery key have their cards: the same one on every node of a cluster.
+/// The derivation contexts for the cards of unlock keys and recovery keys. They are the same on every node of a
+/// cluster.
 pub(crate) const UNLOCK: &str = "unlock";
 pub(crate) const RECOVERY: &str = "recovery";
 
-/// Tells a slot from all others: random, drawn when it is made.
+/// The unique id of a slot, generated at random when the slot is created.
 pub(crate) type SlotId = [u8; 16];
 
-/// Enough to seal for the holder of a secret without having it, and not enough to open. The secret is
-/// that of a slot of the key file, or a node's key.
+/// Key material that can seal to the holder of a secret, but cannot open. The secret is a key file slot's or a node's
+/// key.
 ///
 /// `auth` keeps an attacker who can only write to the disk from forging, and keeps the KEM from
 /// being the only barrier.
@@ -31,7 +34,7 @@ impl Card {
         Self::of(key, &[RECOVERY.as_bytes()])
     }
 
-    /// Returns the card that follows from `secret` in `context`.
+    /// Returns the card derived from `secret` in `context`.
     pub(crate) fn of(secret: &SecretKey, context: &[&[u8]]) -> Self {
         Self { recipient: xwing::public(&seed(secret, context)), auth: auth(secret, context) }
     }
@@ -44,13 +47,13 @@ impl Card {
         self.auth.ct_eq(&other.auth) && self.recipient == other.recipient
     }
 
-    /// Writes it: `recipient 1216 · auth 32`.
+    /// Encodes the card as `recipient 1216 · auth 32`.
     pub(crate) fn put(&self, out: &mut SecretBytes) {
         out.extend_from_slice(&*self.recipient);
         out.extend_from_slice(self.auth.expose());
     }
 
-    /// Reads what [`Card::put`] wrote. Its recipient is one that something can be sealed to.
+    /// Decodes the output of [`Card::put`]. The recipient's public key is validated.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self> {
         let form = || Error::damaged("not a card");
         let (recipient, auth) = bytes.split_first_chunk::<PUBLIC_LEN>().ok_or_else(form)?;
@@ -67,13 +70,13 @@ pub(crate) fn seed(secret: &SecretKey, context: &[&[u8]]) -> SecretKey {
     hkdf::derive(secret.expose(), LABEL, context)
 }
 
-/// Returns the auth of a secret: it says who may seal for its holder.
+/// Returns the auth of a secret, which authorizes sealing to its holder.
 pub(crate) fn auth(secret: &SecretKey, context: &[&[u8]]) -> SecretKey {
     const LABEL: &str = "nodeseal/v1/auth";
     hkdf::derive(secret.expose(), LABEL, context)
 }
 
-/// Returns the PSK that follows from an auth, which is the key of one construction only.
+/// Derives the PSK from an auth, so that the auth itself keys only one construction.
 pub(crate) fn psk(auth: &SecretKey) -> SecretKey {
     const LABEL: &str = "nodeseal/v1/psk";
     hkdf::derive(auth.expose(), LABEL, &[])

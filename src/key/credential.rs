@@ -1,8 +1,10 @@
+//! The trait for secrets that unlock a key file.
+
 use core::fmt;
 
 use super::{Passphrase, RecoveryKey, UnlockKey};
 
-/// A secret of a person or of the cluster that opens a key file: an [`UnlockKey`], a [`RecoveryKey`] or a [`Passphrase`].
+/// A personal or cluster-wide secret that opens a key file: an [`UnlockKey`], a [`RecoveryKey`] or a [`Passphrase`].
 pub trait Credential: fmt::Debug + Send + Sync + sealed::Sealed {}
 
 impl<T: fmt::Debug + Send + Sync + sealed::Sealed> Credential for T {}

@@ -1,24 +1,26 @@
+//! Data encryption keys and their ids.
+
 use core::fmt;
 
 use crate::crypto::{hkdf, random};
 use crate::error::{Error, Result};
 use crate::secret::SecretKey;
 
-/// Length of a DEK's id, in bytes.
+/// The length of a DEK's id, in bytes.
 pub(crate) const ID_LEN: usize = 8;
 
-/// Names a DEK without telling anything of it: the first 8 bytes of `HKDF(DEK, "dek-id")`.
+/// The id of a DEK, which reveals nothing about the key: the first 8 bytes of `HKDF(DEK, "dek-id")`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DekId([u8; ID_LEN]);
 
 impl DekId {
-    /// The id from its bytes.
+    /// Creates an id from its bytes.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; ID_LEN]) -> Self {
         Self(bytes)
     }
 
-    /// The id's bytes, as they stand in what is sealed.
+    /// Returns the id's bytes, as stored in sealed data.
     #[must_use]
     pub const fn to_bytes(self) -> [u8; ID_LEN] {
         self.0
@@ -48,14 +50,14 @@ impl serde::Serialize for DekId {
     }
 }
 
-/// A data encryption key. It never touches data itself: what seals is derived from it.
+/// A data encryption key. It never touches data itself: the sealing keys are derived from it.
 pub(crate) struct Dek {
     id: DekId,
     key: SecretKey,
 }
 
 impl Dek {
-    /// A new random DEK whose id is none of those that `known` tells.
+    /// Generates a random DEK with an id for which `known` returns `false`.
     pub(crate) fn generate(known: impl Fn(DekId) -> bool) -> Result<Self> {
         loop {
             let dek = Self::from_key(random::key()?);

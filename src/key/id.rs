@@ -1,13 +1,25 @@
+//! The identity of a node, and the validation of names.
+
 use core::fmt;
 
 use crate::error::{Misuse, Result};
 use crate::grant::{NodeId, is_name};
 
-/// Whose keys these are: one node of one cluster.
+/// The owner of a set of keys: one node of one cluster.
 ///
-/// Both names have 1 to 64 characters of `[A-Za-z0-9._-]`, the first a letter or a digit, as every
-/// [`NodeId`]. They are bound into every key and every sealed byte, so that nothing opens on another
-/// node or in another cluster.
+/// Both names have 1 to 64 characters of `[A-Za-z0-9._-]`, the first a letter or a digit, like every [`NodeId`]. They
+/// are bound into every key and every sealed byte, so that nothing opens on another node or in another cluster.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::Identity;
+///
+/// let me = Identity::new("prod", "m1")?;
+/// assert_eq!(me.to_string(), "prod/m1");
+/// assert!(Identity::new("prod", "not a name").is_err());
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Identity {
@@ -16,24 +28,24 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The node `node` of the cluster `cluster`.
+    /// Creates the identity of `node` in `cluster`.
     ///
     /// # Errors
     ///
-    /// [`Misuse::Name`] if a name is not of the form above.
+    /// Fails with [`Misuse::Name`] if a name is not of the form above.
     pub fn new(cluster: &str, node: &str) -> Result<Self> {
         valid_name("cluster", cluster)?;
         let node = NodeId::new(node).map_err(|_| Misuse::Name("node"))?;
         Ok(Self { cluster: cluster.to_owned(), node })
     }
 
-    /// The cluster's name.
+    /// Returns the cluster's name.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// The node's name.
+    /// Returns the node's name.
     #[must_use]
     pub fn node(&self) -> &str {
         self.node.as_str()
@@ -52,7 +64,7 @@ impl fmt::Display for Identity {
     }
 }
 
-/// Refuses what is not of the form of an id.
+/// Rejects a name that is not a valid id.
 pub(crate) fn valid_name(what: &'static str, name: &str) -> Result<()> {
     if is_name(name) { Ok(()) } else { Err(Misuse::Name(what).into()) }
 }

@@ -1,12 +1,11 @@
 //! The rotation life cycle: events in, the next state and its effects out.
 //!
-//! Pure: no key material, no clock, no randomness, no files. Whoever drives it (the native key
-//! file, Docker Swarm's key file) writes the next state together with the effects in one atomic
-//! write of the key file, and forgets it if that write fails.
+//! The state machine is pure: it has no key material, clock, randomness or files. Its driver (the native key file, or
+//! Docker Swarm's) persists the next state and the effects in one atomic write of the key file, and discards them if
+//! that write fails.
 //!
-//! A rotation makes a new active DEK at once; the one before becomes retiring and is dropped when
-//! nothing names it any more. Rules that hold in every state, whatever led to it, stand in
-//! [`Lifecycle::settle`].
+//! A rotation activates a new DEK immediately. The previous one starts retiring, and is dropped once nothing references
+//! it. [`Turn::settle`] enforces the invariants of every state.
 
 use core::mem;
 use std::collections::BTreeMap;
@@ -23,18 +22,18 @@ mod tests;
 pub use reason::{Reason, Reasons};
 pub(crate) use slots::{SlotChange, SlotIds};
 
-/// How many DEKs a key file holds at most, the active one among them.
+/// The maximum number of DEKs in a key file, including the active one.
 pub(crate) const MAX_DEKS: usize = 64;
 /// The number of them that are reserved for a leak, a first lock and an exposed slot that is dropped, which
 /// cannot wait for a sweep.
 pub(crate) const RESERVED_DEKS: usize = 2;
 
-/// Most slots of a key file that are opened with a passphrase.
+/// The maximum number of passphrase slots in a key file.
 pub(crate) const MAX_PASSPHRASES: usize = 4;
-/// Most slots that are opened by a provider.
+/// The maximum number of provider slots.
 pub(crate) const MAX_PROVIDERS: usize = 4;
 
-/// How far a node's keys are protected.
+/// The protection level of a node's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -45,53 +44,53 @@ pub enum Protection {
     Locking,
     /// Locked, and nothing that is in use was ever exposed.
     Locked,
-    /// Locked still; the file will stand in the clear when the DEKs of the locked time are gone.
+    /// Still locked. The file will be stored in plaintext once the DEKs that were used while it was locked are dropped.
     Unlocking,
 }
 
-/// What a changed unlock key means for the DEKs.
+/// The effect that a change of the unlock key has on the DEKs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Rekey {
-    /// A new active DEK in the same write, so that the old unlock key and an old key file open
-    /// nothing that is sealed from now on.
+    /// Activates a new DEK in the same write, so that the old unlock key and an old key file open nothing that is
+    /// sealed from now on.
     #[default]
     NewDek,
-    /// The DEK stays. The old unlock key and an old key file go on opening what this node seals.
+    /// Keeps the DEK. The old unlock key and an old key file can still open what this node seals.
     KeepDek,
-    /// The old unlock key leaked: a new DEK, and everything under the old key counts as exposed.
-    /// Acts also where the record was applied before.
+    /// Declares the old unlock key leaked: activates a new DEK and marks everything under the old key as exposed. This
+    /// takes effect even if the record was already applied.
     Leaked,
 }
 
-/// What became of a lock record.
+/// The outcome of applying a lock record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reconciled {
-    /// It says what the key file says.
+    /// The key file already matches the record.
     Unchanged,
-    /// It is older than what the key file has applied, and was ignored.
+    /// The record is older than the one that the key file has applied, and was ignored.
     Stale {
         /// The version that the key file has applied.
         applied: u64,
     },
-    /// It was applied.
+    /// The record was applied.
     Applied,
 }
 
-/// The answer to a request for another DEK.
+/// The outcome of a request to rotate the DEK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RotateDek {
     /// A new DEK is active.
     Rotated,
-    /// The active DEK is the same; a new one follows, as [`Keyring::rotate_dek`] says.
+    /// The active DEK is unchanged. A new one follows later, as [`Keyring::rotate_dek`] describes.
     ///
     /// [`Keyring::rotate_dek`]: crate::Keyring::rotate_dek
     Queued,
 }
 
-/// Whether, and until when, the file is locked.
+/// The lock state of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
     Clear,
@@ -102,7 +101,7 @@ pub(crate) enum Mode {
     },
 }
 
-/// What is known of a DEK beside its bytes.
+/// The metadata of a DEK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DekFacts {
     pub(crate) id: DekId,
@@ -112,7 +111,7 @@ pub(crate) struct DekFacts {
     pub(crate) exposed: bool,
 }
 
-/// How a lock record compares with the key that the file is locked for.
+/// The result of comparing a lock record with the key that the file is locked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wanted {
     Off,
@@ -125,7 +124,7 @@ pub(crate) enum Event<'a> {
     /// The cluster's lock record, at start and after every change.
     Lock {
         version: u64,
-        /// Version of the record that last declared a leak.
+        /// The version of the record that last declared a leak.
         leaked: u64,
         wanted: Wanted,
         slots: SlotChange,
@@ -133,20 +132,20 @@ pub(crate) enum Event<'a> {
     },
     /// A slot was added that does not follow the lock record.
     SlotAdded(SlotId),
-    /// The second slot took the place of the first: the same one opens it, with another auth. With a new DEK if somebody may
-    /// know the secret of the first, who is to open nothing that is sealed from now on.
+    /// `new` replaced `old`: the same party opens it, with another auth. `rekey` asks for a new DEK, for when someone
+    /// who may know the old secret must not open data sealed from now on.
     SlotReplaced { old: SlotId, new: SlotId, rekey: bool },
     /// Slots were removed that do not follow the lock record.
     SlotsRemoved(SlotIds),
     /// Another DEK is wanted.
     Rotate(Reason),
-    /// Nothing on disk or on its way there names these DEKs.
+    /// No stored or in-flight data references these DEKs.
     Unreferenced(&'a [DekId]),
     /// An attachment was added or replaced.
     Attached(&'a str),
     /// An attachment was removed.
     Detached(&'a str),
-    /// Nothing but what follows from the rules.
+    /// Only enforces the invariants.
     Settle,
 }
 
@@ -154,11 +153,11 @@ pub(crate) enum Event<'a> {
 pub(crate) enum Effect {
     /// The DEK that was offered becomes the active one.
     NewDek(DekId),
-    /// This DEK goes.
+    /// This DEK is dropped.
     DropDek(DekId),
     /// The file is wrapped for the lock record's keys from now on.
     WrapForRecord,
-    /// The file stands in the clear from now on, without any other slot.
+    /// The file is stored in plaintext from now on, without any other slot.
     StandInClear,
 }
 
@@ -170,7 +169,7 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// Returns whether it made a new DEK.
+    /// Returns `true` if it made a new DEK.
     pub(crate) fn rotate_dek(&self) -> RotateDek {
         let made = self.effects.iter().any(|effect| matches!(effect, Effect::NewDek(_)));
         if made { RotateDek::Rotated } else { RotateDek::Queued }
@@ -180,23 +179,23 @@ impl Step {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Lifecycle {
     pub(crate) mode: Mode,
-    /// Version of the lock record that the file's slots follow.
+    /// The version of the lock record that the file's slots follow.
     pub(crate) kek_version: u64,
     pub(crate) active: DekFacts,
     pub(crate) retiring: Vec<DekFacts>,
-    /// Why DEKs are retiring.
+    /// The reasons for the rotation in progress.
     pub(crate) running: Reasons,
-    /// Why there will be one more round.
+    /// The reasons for the rotation that is queued behind the current one.
     pub(crate) queued: Reasons,
     /// The attachments, and whether each was exposed.
     pub(crate) attachments: BTreeMap<String, bool>,
-    /// The slots, and whether each was exposed: who has its auth can forge a key file.
+    /// The slots, and whether each was exposed. Anyone who has a slot's auth can forge a key file.
     pub(crate) slots: BTreeMap<SlotId, bool>,
-    /// Version of the lock record whose leak was acted on last.
+    /// The version of the lock record whose leak was acted on last.
     pub(crate) leak: u64,
 }
 
-/// A DEK that the machine may take: its id and the present time.
+/// A DEK that the machine may take: its id and the current time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Offer {
     pub(crate) id: DekId,
@@ -204,7 +203,7 @@ pub(crate) struct Offer {
 }
 
 impl Lifecycle {
-    /// The state of a new key file.
+    /// Returns the state of a new key file.
     pub(crate) fn first(mode: Mode, kek_version: u64, offer: Offer) -> Self {
         let exposed = mode == Mode::Clear;
         Self {
@@ -220,7 +219,7 @@ impl Lifecycle {
         }
     }
 
-    /// The version of the newest lock record that was applied or is being applied.
+    /// Returns the version of the newest lock record that was applied or is being applied.
     pub(crate) const fn applied_version(&self) -> u64 {
         match self.mode {
             Mode::Unlocking { target } => target,
@@ -237,8 +236,8 @@ impl Lifecycle {
         }
     }
 
-    /// Reports whether a DEK that was trusted in the state `before` is so no more: it was exposed since, or
-    /// was exposed all the time while no other was better.
+    /// Returns `true` if a DEK that was trusted in `before` no longer is: either it was exposed since, or it was always
+    /// exposed and there was no better one.
     pub(crate) fn exposes_since(&self, before: &Self) -> bool {
         let trusted = |dek: &DekFacts| {
             before.active.exposed || before.deks().any(|known| known.id == dek.id && !known.exposed)
@@ -255,14 +254,14 @@ impl Lifecycle {
         self.deks().any(|dek| dek.exposed) || others.any(|exposed| *exposed)
     }
 
-    /// Notes that a secret was enrolled again: its new slot has another auth, which nobody else knows.
+    /// Records that a secret was enrolled again: its new slot has another auth, which nobody else knows.
     pub(crate) fn replace_slot(&mut self, old: &SlotId, new: SlotId) {
         if self.slots.remove(old).is_some() {
             self.slots.insert(new, false);
         }
     }
 
-    /// What follows from `event`.
+    /// Returns the next state and the effects of `event`.
     pub(crate) fn apply(&self, event: Event<'_>, offer: Offer) -> Result<Step> {
         self.apply_within::<MAX_DEKS>(event, offer)
     }
@@ -318,7 +317,7 @@ const LATE_LEAK: Misuse = Misuse::State(
     "a leak was declared with a lock record older than the one applied: rotate the DEK as leaked",
 );
 
-/// One event on its way to the next state, which has at most `MAX` DEKs.
+/// A transition in progress. The next state has at most `MAX` DEKs.
 struct Turn<const MAX: usize> {
     next: Lifecycle,
     effects: Vec<Effect>,
@@ -337,7 +336,7 @@ impl<const MAX: usize> Turn<MAX> {
     ) -> Result<Reconciled> {
         let applied = self.next.applied_version();
         if version < applied {
-            // A wish is not ignored because the record that came with it is.
+            // A declared leak must not be silently ignored along with a stale record.
             let stale = rekey == Rekey::Leaked;
             return if stale { Err(LATE_LEAK.into()) } else { Ok(Reconciled::Stale { applied }) };
         }
@@ -386,15 +385,15 @@ impl<const MAX: usize> Turn<MAX> {
                 {
                     self.rotate(Reason::UnlockKeyChanged)?;
                 }
-                // Last: what is made now was not there when something leaked.
+                // Added last, because these slots did not exist at the time of the leak.
                 self.next.slots.extend(slots.added.iter().map(|id| (id, false)));
             }
         }
         Ok(Reconciled::Applied)
     }
 
-    /// Drops slots whose secrets open the file no more. The secret of one that was exposed may be
-    /// known: then so is what the file held under it until now.
+    /// Drops slots whose secrets no longer open the file. An exposed slot's secret may be known, and with it everything
+    /// that the file has held so far.
     fn drop_slots(&mut self, ids: SlotIds) {
         let exposed = ids.iter().filter(|id| self.next.slots.remove(id) == Some(true)).count();
         if exposed != 0 {
@@ -432,8 +431,7 @@ impl<const MAX: usize> Turn<MAX> {
         self.effects.extend(dropped.iter().map(|dek| Effect::DropDek(dek.id)));
     }
 
-    /// Makes the offered DEK the active one. It answers what was queued too, and what else the same
-    /// event asks for.
+    /// Activates the offered DEK. It also satisfies queued requests, and other requests of the same event.
     fn new_dek(&mut self, reasons: Reasons) -> Result<()> {
         if self.offer.is_some() && self.next.deks().count() >= MAX {
             return Err(Misuse::FullOfDeks { limit: MAX }.into());
@@ -454,14 +452,14 @@ impl<const MAX: usize> Turn<MAX> {
         self.next.slots.values_mut().for_each(|exposed| *exposed = true);
     }
 
-    /// What the file holds, but for its slots.
+    /// Marks everything in the file as exposed, except the slots.
     fn expose_contents(&mut self) {
         self.next.active.exposed = true;
         self.next.retiring.iter_mut().for_each(|dek| dek.exposed = true);
         self.next.attachments.values_mut().for_each(|exposed| *exposed = true);
     }
 
-    /// The rules that hold in every state.
+    /// Enforces the invariants of every state.
     fn settle(&mut self) -> Result<()> {
         // A locked file never seals under a DEK that others may have.
         if self.next.mode != Mode::Clear && self.next.active.exposed {
@@ -477,7 +475,7 @@ impl<const MAX: usize> Turn<MAX> {
         if !queued.is_empty() && begins {
             self.new_dek(Reasons::NONE)?;
         }
-        // Only a file that holds no DEK of the locked time may stand in the clear.
+        // The file may be stored in plaintext only once it holds no DEK from the time when it was locked.
         if let Mode::Unlocking { target } = self.next.mode
             && self.next.retiring.is_empty()
         {

@@ -1,3 +1,5 @@
+//! The cluster's lock record and its transitions.
+
 use core::fmt;
 
 use super::card::Card;
@@ -10,42 +12,42 @@ mod format;
 #[cfg(test)]
 mod tests;
 
-/// The last version that a record can have.
+/// The highest version that a record can have.
 pub(crate) const MAX_VERSION: u64 = u64::MAX - 1;
 
-/// The replicated record from which every node learns how to lock its key file.
+/// The replicated [lock record](crate::glossary#lock-record) from which every node learns how to lock its key file.
 ///
-/// It holds a version that only grows, the version at which a leak was last declared, and, if the
-/// cluster is locked, the unlock key's *card*: an X-Wing public key and `auth`, enough to wrap for
-/// the key. The unlock key itself does not follow from it, unless the record was made
-/// [`retrievable`](LockRecord::retrievable).
+/// It holds a version that only grows, the version at which a leak was last declared, and, if the cluster is locked,
+/// the unlock key's *card*: an X-Wing public key and `auth`, enough to wrap for the key. The unlock key itself cannot
+/// be derived from it, unless the record was made [`retrievable`](LockRecord::retrievable).
 ///
 /// # Changing the unlock key
 ///
-/// A new key binds only once its operator has it: [`LockRecord::with_pending`] puts its card beside
-/// the current one, and every node that applies the record opens with either key.
-/// [`LockRecord::confirm`], once [`LockRecord::is_pending_for`] held for the key that the operator
-/// typed, makes it the only one; [`LockRecord::withdraw`] drops it. Where the new key is known to be
-/// in the operator's hands, [`LockRecord::with_key`] does both steps at once.
+/// A new key is required only once the operator is known to have it. [`LockRecord::with_pending`] adds its card next to
+/// the current one, and every node that applies the record opens with either key. Once [`LockRecord::is_pending_for`]
+/// has accepted the key that the operator typed, [`LockRecord::confirm`] makes it the only one.
+/// [`LockRecord::withdraw`] drops it instead. If the operator already has the new key, [`LockRecord::with_key`] does
+/// both steps at once.
 ///
 /// # Recovery
 ///
-/// A record can have the card of a [`RecoveryKey`], too ([`LockRecord::with_recovery`]): every node's key file then also
-/// opens with that key, which is on no node. It stays when the unlock key changes.
+/// A record can have the card of a [`RecoveryKey`], too ([`LockRecord::with_recovery`]): every node's key file then
+/// also opens with that key, which is on no node. It stays when the unlock key changes.
 ///
 /// # Format
 ///
-/// `format 1 (0x01) · version 8 · leaked 8 · current · pending · recovery · check 32`, numbers little-endian.
-/// `current` and `pending` are `kind 1`, then for kind 1 `recipient 1216 · auth 32`, for kind 2 also
-/// `unlock key 32`; kind 0 has no more. `recovery` is `recipient 1216 · auth 32`, or nothing. `check` is over all bytes
-/// before it:
-/// `HKDF(auth, "nodeseal/v1/lock-record", bytes)` with the current card's auth, or their SHA-256 where
-/// the cluster is not locked. It finds corruption.
+/// `format 1 (0x01) · version 8 · leaked 8 · current · pending · recovery · check 32`, numbers little-endian. `current`
+/// and `pending` are `kind 1`, then for kind 1 `recipient 1216 · auth 32`, for kind 2 also `unlock key 32`; kind 0 has
+/// no further fields. `recovery` is `recipient 1216 · auth 32`, or nothing. `check` covers all bytes before it:
+/// `HKDF(auth, "nodeseal/v1/lock-record", bytes)` with the current card's auth, or their SHA-256 where the cluster is
+/// not locked. It detects corruption.
 ///
 /// # Security
 ///
 /// `auth` is a secret of the cluster's managers: replicate the record only in sealed logs. An attacker
 /// who has it can make key files that open with the unlock key, but can open none.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::{LockRecord, UnlockKey};
@@ -95,8 +97,7 @@ impl Holder {
 impl LockRecord {
     /// Returns the record of a cluster that is locked with `key`.
     ///
-    /// Made for a cluster that has no record yet, or that is not locked. A node refuses a version of
-    /// `u64::MAX`.
+    /// Use this for a cluster that has no record yet, or that is not locked. A node refuses a version of `u64::MAX`.
     #[must_use]
     pub fn locked(version: u64, key: &UnlockKey) -> Self {
         Self { version, leaked: 0, lock: Lock::on(Holder::of(key, false)) }
@@ -136,13 +137,13 @@ impl LockRecord {
         Self { version, leaked, lock }
     }
 
-    /// Returns the next record, with `key` as the current key at once and no pending one.
+    /// Returns the next record, in which `key` is immediately the current key and none is pending.
     ///
     /// It is retrievable if this one is.
     ///
     /// # Errors
     ///
-    /// [`Misuse::OutOfBounds`] if there is no next version; [`Misuse::State`] if the cluster is not
+    /// Fails with [`Misuse::OutOfBounds`] if there is no next version, or with [`Misuse::State`] if the cluster is not
     /// locked, or `key` is the current one.
     pub fn with_key(&self, key: &UnlockKey) -> Result<Self> {
         let next = Holder::of(key, self.new_holder(key)?);
@@ -156,7 +157,7 @@ impl LockRecord {
     ///
     /// # Errors
     ///
-    /// Like [`LockRecord::with_key`].
+    /// Fails like [`LockRecord::with_key`].
     pub fn with_pending(&self, key: &UnlockKey) -> Result<Self> {
         let pending = Some(Holder::of(key, self.new_holder(key)?));
         let Lock::On { current, recovery, .. } = &self.lock else { return Err(NOT_LOCKED.into()) };
@@ -164,15 +165,16 @@ impl LockRecord {
         self.next(Lock::On { current: current.duplicate(), pending, recovery })
     }
 
-    /// Returns the next record, with `card` as that of the cluster's recovery key: every key file, and every backup that
-    /// is made from then on, also opens with that key. The card of an earlier recovery key is replaced.
+    /// Returns the next record, with `card` as the card of the cluster's recovery key: every key file, and every backup
+    /// that is made from then on, also opens with that key. The card of an earlier recovery key is replaced.
     ///
     /// A cluster with several nodes gets it from `Cluster::set_recovery` (feature `cluster`), which waits
     /// until no node's log would store the card under an exposed key.
     ///
     /// # Errors
     ///
-    /// [`Misuse::OutOfBounds`] if there is no next version; [`Misuse::State`] if the cluster is not locked.
+    /// Fails with [`Misuse::OutOfBounds`] if there is no next version, or with [`Misuse::State`] if the cluster is not
+    /// locked.
     pub fn with_recovery(&self, card: &RecoveryCard) -> Result<Self> {
         self.recovered_by(Some(card.card().duplicate()))
     }
@@ -181,7 +183,7 @@ impl LockRecord {
     ///
     /// # Errors
     ///
-    /// Like [`LockRecord::with_recovery`].
+    /// Fails like [`LockRecord::with_recovery`].
     pub fn without_recovery(&self) -> Result<Self> {
         self.recovered_by(None)
     }
@@ -192,13 +194,13 @@ impl LockRecord {
         self.next(Lock::On { current: current.duplicate(), pending, recovery })
     }
 
-    /// Reports whether the cluster has a recovery key.
+    /// Returns `true` if the cluster has a recovery key.
     #[must_use]
     pub const fn has_recovery(&self) -> bool {
         matches!(self.lock, Lock::On { recovery: Some(_), .. })
     }
 
-    /// Reports whether `key` is the cluster's recovery key.
+    /// Returns `true` if `key` is the cluster's recovery key.
     #[must_use]
     pub fn is_recovered_with(&self, key: &RecoveryKey) -> bool {
         let same = |card: &Card| verdict::public(card.same(&Card::of_recovery_key(key.secret())));
@@ -209,7 +211,7 @@ impl LockRecord {
     ///
     /// # Errors
     ///
-    /// [`Misuse::OutOfBounds`] if there is no next version; [`Misuse::State`] if no key is pending.
+    /// Fails with [`Misuse::OutOfBounds`] if there is no next version, or with [`Misuse::State`] if no key is pending.
     pub fn confirm(&self) -> Result<Self> {
         match &self.lock {
             Lock::On { pending: Some(pending), .. } => {
@@ -223,7 +225,7 @@ impl LockRecord {
     ///
     /// # Errors
     ///
-    /// Like [`LockRecord::confirm`].
+    /// Fails like [`LockRecord::confirm`].
     pub fn withdraw(&self) -> Result<Self> {
         match &self.lock {
             Lock::On { current, pending: Some(_), .. } => {
@@ -233,11 +235,11 @@ impl LockRecord {
         }
     }
 
-    /// Returns the next record of a cluster that is not locked any more.
+    /// Returns the next record of a cluster that is no longer locked.
     ///
     /// # Errors
     ///
-    /// [`Misuse::OutOfBounds`] if there is no next version.
+    /// Fails with [`Misuse::OutOfBounds`] if there is no next version.
     pub fn turned_off(&self) -> Result<Self> {
         self.next(Lock::Off)
     }
@@ -257,9 +259,9 @@ impl LockRecord {
     /// Returns the same record with a leak declared at its version: every node that applies it, or a
     /// later one, rekeys once as with [`Rekey::Leaked`](super::Rekey::Leaked).
     ///
-    /// Combine it with the record of a new key, current or pending. A leak does not wait for the
-    /// pending key: the new DEK is made at once, and the node reports
-    /// [`Protection::Locking`](super::Protection::Locking) until the leaked key's slot is gone.
+    /// Combine it with a record that introduces a new key, current or pending. A leak does not wait for the pending
+    /// key: the new DEK is made at once, and the node reports [`Protection::Locking`](super::Protection::Locking) until
+    /// the leaked key's slot is gone.
     #[must_use]
     pub fn with_leak(mut self) -> Self {
         self.leaked = self.version;
@@ -278,26 +280,26 @@ impl LockRecord {
         self.leaked
     }
 
-    /// Reports whether the cluster is locked.
+    /// Returns `true` if the cluster is locked.
     #[must_use]
     pub const fn is_locked(&self) -> bool {
         matches!(self.lock, Lock::On { .. })
     }
 
-    /// Reports whether a new unlock key waits to be confirmed.
+    /// Returns `true` if a new unlock key is awaiting confirmation.
     #[must_use]
     pub const fn has_pending(&self) -> bool {
         matches!(self.lock, Lock::On { pending: Some(_), .. })
     }
 
-    /// Reports whether `key` is the cluster's current unlock key, so that operators can prove theirs
-    /// before they need it.
+    /// Returns `true` if `key` is the cluster's current unlock key, so that operators can verify theirs before they
+    /// need it.
     #[must_use]
     pub fn is_for(&self, key: &UnlockKey) -> bool {
         matches!(&self.lock, Lock::On { current, .. } if current.is_for(key))
     }
 
-    /// Reports whether `key` is the unlock key that waits to be confirmed.
+    /// Returns `true` if `key` is the unlock key that is awaiting confirmation.
     #[must_use]
     pub fn is_pending_for(&self, key: &UnlockKey) -> bool {
         matches!(&self.lock, Lock::On { pending: Some(pending), .. } if pending.is_for(key))
@@ -325,7 +327,7 @@ impl LockRecord {
         &self.lock
     }
 
-    /// Reports whether both have the same current card.
+    /// Returns `true` if both have the same current card.
     #[cfg(feature = "cluster")]
     pub(crate) fn same_current(&self, other: &Self) -> bool {
         match (&self.lock, &other.lock) {
@@ -337,7 +339,7 @@ impl LockRecord {
         }
     }
 
-    /// Reports whether both have the same recovery key, or none.
+    /// Returns `true` if both have the same recovery key, or none.
     #[cfg(feature = "cluster")]
     pub(crate) fn same_recovery(&self, other: &Self) -> bool {
         match (self.recovery(), other.recovery()) {
@@ -354,7 +356,7 @@ impl LockRecord {
         }
     }
 
-    /// Reports whether the pending card of `self` is the current one of `next`.
+    /// Returns `true` if the pending card of `self` is the current one of `next`.
     #[cfg(feature = "cluster")]
     pub(crate) fn promotes(&self, next: &Self) -> bool {
         match (self.pending(), &next.lock) {
@@ -363,7 +365,7 @@ impl LockRecord {
         }
     }
 
-    /// Reports whether `self` holds a pending card that is not the one of `before`.
+    /// Returns `true` if `self` holds a pending card that is not the one of `before`.
     #[cfg(feature = "cluster")]
     pub(crate) fn brings_pending(&self, before: &Self) -> bool {
         let same = |one: &Holder| before.pending().is_some_and(|other| one.card.same(&other.card));
@@ -378,7 +380,7 @@ impl LockRecord {
         }
     }
 
-    /// Whether the new holder of `key` is retrievable; an error if it cannot be a new one.
+    /// Returns `true` if the new holder of `key` is retrievable. Fails if `key` cannot be a new key.
     fn new_holder(&self, key: &UnlockKey) -> Result<bool> {
         match &self.lock {
             Lock::Off => Err(NOT_LOCKED.into()),

@@ -1,3 +1,5 @@
+//! Node keys and their cards, for sealed assignments.
+
 use core::fmt;
 use std::sync::Arc;
 
@@ -9,13 +11,15 @@ use crate::error::{Error, Result};
 use crate::grant::wire::{Reader, Wire};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
-/// What a node's card and seed follow from, beside its key.
+/// The context in which a node's card and seed are derived from its key.
 pub(super) const CONTEXT: &[&[u8]] = &[b"node"];
 
 /// The key with which a node opens the assignments that managers seal for it.
 ///
 /// Keep it as an attachment of the node's key file. Its [card](NodeKey::card) goes to the managers when
 /// the node joins.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::Identity;
@@ -35,7 +39,7 @@ pub(super) const CONTEXT: &[&[u8]] = &[b"node"];
 /// let sealed = outbox.seal(&Assignment::new(node, scope, position, vec![]))?;
 ///
 /// assert_eq!(inbox.open(&sealed)?.position, position);
-/// assert!(inbox.open(&sealed).is_err()); // it comes again
+/// assert!(inbox.open(&sealed).is_err()); // a replay
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
 pub struct NodeKey(SecretKey);
@@ -45,19 +49,19 @@ impl NodeKey {
     ///
     /// # Errors
     ///
-    /// [`Error::Random`] if the system's generator fails.
+    /// Fails with [`Error::Random`] if the system's generator fails.
     pub fn generate() -> Result<Self> {
         random::key().map(Self)
     }
 
-    /// Returns the key of these 32 bytes.
+    /// Creates a key from 32 bytes.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for another number of bytes.
+    /// Fails with [`Error::Damaged`] for any other length.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         let bytes: &[u8; KEY_LEN] =
-            bytes.try_into().map_err(|_| Error::damaged("a node's key has 32 bytes"))?;
+            bytes.try_into().map_err(|_| Error::damaged("a node key is not 32 bytes"))?;
         Ok(Self(SecretKey::init(|key| key.copy_from_slice(bytes))))
     }
 
@@ -65,7 +69,7 @@ impl NodeKey {
     ///
     /// # Security
     ///
-    /// A copy that the caller makes is the caller's to wipe.
+    /// The caller is responsible for wiping any copy that it makes.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         self.0.expose()
@@ -77,11 +81,11 @@ impl NodeKey {
         NodeCard(Arc::new(Card::of(&self.0, CONTEXT)))
     }
 
-    /// Begins a session of the node `me`: draws what tells it from all others.
+    /// Starts a session for the node `me`, with a new random session id.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`] if the system's generator fails.
+    /// Fails with [`Error::Random`] if the system's generator fails.
     pub fn inbox(&self, me: &Identity) -> Result<Inbox> {
         self.0.check()?;
         Ok(Inbox::new(self.0.duplicate(), me, random::array()?))
@@ -94,8 +98,8 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-/// What it takes to seal assignments for a node, and not enough to open them: the X-Wing public key of
-/// its [`NodeKey`], and a secret that it shares with the managers. Clones share their memory.
+/// Key material that can seal assignments for a node, but cannot open them: the X-Wing public key of its [`NodeKey`],
+/// and a secret that it shares with the managers. Clones share their memory.
 ///
 /// # Format
 ///
@@ -103,8 +107,8 @@ impl fmt::Debug for NodeKey {
 ///
 /// # Security
 ///
-/// It is a secret of the managers and of the node, which hands it in over a connection that both have
-/// authenticated. An attacker who has it can forge assignments where the transport lets them.
+/// The card is a secret of the managers and the node, which submits it over a mutually authenticated connection. An
+/// attacker who has it can forge assignments if the transport allows that.
 #[derive(Clone)]
 pub struct NodeCard(Arc<Card>);
 
@@ -117,21 +121,21 @@ impl NodeCard {
         bytes
     }
 
-    /// Reads what [`NodeCard::to_bytes`] wrote.
+    /// Decodes the output of [`NodeCard::to_bytes`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for bytes of another form, or a public key to which nothing can be sealed.
+    /// Fails with [`Error::Damaged`] for malformed bytes, or a public key to which nothing can be sealed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         Ok(Self(Arc::new(Card::read(bytes)?)))
     }
 
-    /// Begins to seal assignments for the session that `node` has drawn ([`Inbox::session`]).
+    /// Creates an outbox that seals assignments for the session that `node` has started ([`Inbox::session`]).
     ///
     /// # Errors
     ///
-    /// [`Error::Random`] if the system's generator fails; [`Error::Damaged`] if nothing can be sealed
-    /// to the card.
+    /// Fails with [`Error::Random`] if the system's generator fails, or with [`Error::Damaged`] if nothing can be
+    /// sealed to the card.
     pub fn outbox(&self, node: &Identity, session: [u8; 16]) -> Result<Outbox> {
         Outbox::new(&self.0, node, session)
     }
@@ -154,7 +158,7 @@ impl fmt::Debug for NodeCard {
     }
 }
 
-/// Its bytes are not checked here: a state machine refuses a bad card and does not stop at it.
+/// The bytes are not validated here, so that a state machine can reject a bad card instead of halting on it.
 impl Wire for NodeCard {
     fn put(&self, out: &mut SecretBytes) {
         self.0.put(out);

@@ -1,3 +1,5 @@
+//! Recovery keys and their cards.
+
 use core::fmt;
 use std::sync::Arc;
 
@@ -23,13 +25,15 @@ const NAME: &str = "NSRECOVERY-1";
 /// A key that opens a cluster's key files and backups when nothing else does: 32 random bytes, made offline and kept
 /// there.
 ///
-/// No node has it. What a node locks its key file with is its [card](RecoveryKey::card), which opens nothing.
+/// No node has the key. A node locks its key file with the key's [card](RecoveryKey::card), which opens nothing.
 ///
 /// # Format
 ///
-/// Its text is for paper: `NSRECOVERY-1`, then in groups of four hexadecimal digits the key and the first 4 bytes of
-/// `SHA-256("NSRECOVERY-1" ‖ key)`, 102 characters in all. White space, hyphens and the case of letters do not matter
-/// when it is read.
+/// The text form is meant to be printed: `NSRECOVERY-1`, then in groups of four hexadecimal digits the key and the
+/// first 4 bytes of `SHA-256("NSRECOVERY-1" ‖ key)`, 102 characters in all. White space, hyphens and letter case are
+/// ignored when it is read.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::key::{LockRecord, RecoveryKey, UnlockKey};
@@ -49,22 +53,23 @@ impl RecoveryKey {
     ///
     /// # Errors
     ///
-    /// [`Error::Random`](crate::Error::Random) if the system's generator fails.
+    /// Fails with [`Error::Random`](crate::Error::Random) if the system's generator fails.
     pub fn generate() -> Result<Self> {
         random::key().map(Self)
     }
 
-    /// Returns the key of these bytes.
+    /// Creates a key from its bytes.
     #[must_use]
     pub const fn from_key(key: SecretKey) -> Self {
         Self(key)
     }
 
-    /// Reads the text form.
+    /// Parses the text form.
     ///
     /// # Errors
     ///
-    /// [`Error::Recovery`](crate::Error::Recovery) says which part of the form is wrong, and nothing of the text.
+    /// Fails with [`Error::Recovery`](crate::Error::Recovery), which identifies the malformed part without revealing
+    /// any of the text.
     pub fn from_text(text: &str) -> Result<Self> {
         let bytes = text::read::<32>(NAME, text)?;
         Ok(Self(SecretKey::init(|key| key.copy_from_slice(bytes.expose()))))
@@ -82,22 +87,23 @@ impl RecoveryKey {
         RecoveryCard(Arc::new(Card::of_recovery_key(&self.0)))
     }
 
-    /// Splits the key into `count` shares, of which any `threshold` give it back. Fewer reveal nothing about it.
+    /// Splits the key into `count` shares, of which any `threshold` reconstruct it. Fewer reveal nothing about it.
     ///
     /// # Errors
     ///
-    /// [`Misuse::OutOfBounds`](crate::Misuse::OutOfBounds) unless the threshold is 2 to `count`;
+    /// Fails with [`Misuse::OutOfBounds`](crate::Misuse::OutOfBounds) unless the threshold is 2 to `count`, or with
     /// [`Error::Random`](crate::Error::Random) if the system's generator fails.
     pub fn split(&self, threshold: u8, count: u8) -> Result<Vec<RecoveryShare>> {
         share::split(&self.0, threshold, count)
     }
 
-    /// Returns the key that `shares` were made of.
+    /// Reconstructs the key from `shares`.
     ///
     /// # Errors
     ///
-    /// [`Error::Recovery`](crate::Error::Recovery) if they are too few, of different sets, or one came twice; or if they
-    /// give no key, because one was altered. No error reveals whether a particular share is authentic.
+    /// Fails with [`Error::Recovery`](crate::Error::Recovery) if the shares are too few, are from different sets,
+    /// contain a duplicate, or yield no key because one was altered. No error reveals whether a particular share is
+    /// authentic.
     pub fn combine(shares: &[RecoveryShare]) -> Result<Self> {
         share::combine(shares).map(Self)
     }
@@ -117,13 +123,13 @@ impl fmt::Debug for RecoveryKey {
 ///
 /// # Format
 ///
-/// `X-Wing public key 1216 · auth 32 · check 32`. The check is the SHA-256 of `nodeseal/v1/recovery-card` and of all before
-/// it: with a corrupted card, the key would open nothing.
+/// `X-Wing public key 1216 · auth 32 · check 32`. The check is the SHA-256 of `nodeseal/v1/recovery-card` and of all
+/// preceding bytes. It is needed because with a corrupted card, the key would open nothing.
 ///
 /// # Security
 ///
-/// An attacker who has it can make key files that open with the recovery key, but can open none. Keep it as secret as the
-/// managers' log, which has it, too.
+/// An attacker who has it can make key files that open with the recovery key, but can open none. Keep it as secret as
+/// the managers' log, which has it, too.
 #[derive(Clone)]
 pub struct RecoveryCard(Arc<Card>);
 
@@ -138,11 +144,11 @@ impl RecoveryCard {
         bytes
     }
 
-    /// Reads what [`RecoveryCard::to_bytes`] wrote.
+    /// Decodes the output of [`RecoveryCard::to_bytes`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for bytes of another form, or whose check is wrong.
+    /// Fails with [`Error::Damaged`] for malformed bytes or a wrong check.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         match bytes.split_last_chunk::<32>() {
             Some((card, found)) if verdict::public(check(card).ct_eq(found).into()) => {

@@ -1,3 +1,5 @@
+//! The cluster's unlock key and its text form.
+
 use core::fmt;
 
 use base64ct::{Base64Unpadded, Encoding};
@@ -15,9 +17,11 @@ const BODY_LEN: usize = 43;
 ///
 /// # Format
 ///
-/// Its text is Docker's: `SWMKEY-1-` and the standard base64 of the key without padding, 52
-/// characters in all. Unlike Docker's reader, which takes any length and ignores unused bits, exactly one
-/// text is accepted for a key, with or without a line end behind it.
+/// Its text is Docker's: `SWMKEY-1-` and the standard base64 of the key without padding, 52 characters in all. Unlike
+/// Docker's reader, which takes any length and ignores unused bits, this one accepts exactly one text per key, with or
+/// without a trailing line ending.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::UnlockKey;
@@ -31,26 +35,26 @@ const BODY_LEN: usize = 43;
 pub struct UnlockKey(SecretKey);
 
 impl UnlockKey {
-    /// A new random key.
+    /// Returns a new random key.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`] if the system's generator fails.
+    /// Fails with [`Error::Random`] if the system's generator fails.
     pub fn generate() -> Result<Self> {
         random::key().map(Self)
     }
 
-    /// A key from its bytes.
+    /// Creates a key from its bytes.
     #[must_use]
     pub const fn from_key(key: SecretKey) -> Self {
         Self(key)
     }
 
-    /// Reads the text form. One line end behind it, as files and tools have it, is no part of the text.
+    /// Parses the text form. One trailing line ending, as files and tools often add, is ignored.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyText`] says which part of the form is wrong, and nothing of the text.
+    /// Fails with [`Error::KeyText`], which identifies the malformed part without revealing any of the text.
     pub fn from_text(text: &str) -> Result<Self> {
         let text =
             text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line));
@@ -62,7 +66,7 @@ impl UnlockKey {
         .map(Self)
     }
 
-    /// The text form, in memory that is wiped.
+    /// Returns the text form, in memory that is wiped.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut buffer = SecretBytes::new();
@@ -75,17 +79,17 @@ impl UnlockKey {
         text
     }
 
-    /// The key's bytes.
+    /// Returns the key's bytes.
     ///
     /// # Security
     ///
-    /// A copy that the caller makes is the caller's to wipe.
+    /// The caller is responsible for wiping any copy that it makes.
     #[must_use]
     pub const fn secret(&self) -> &SecretKey {
         &self.0
     }
 
-    /// Whether two keys are equal, in time that does not depend on their bytes.
+    /// Returns `true` if the keys are equal. The comparison takes constant time.
     #[must_use]
     pub fn ct_eq(&self, other: &Self) -> bool {
         self.0.ct_eq(&other.0)
@@ -98,7 +102,7 @@ impl fmt::Debug for UnlockKey {
     }
 }
 
-/// What is wrong with a body that did not decode to 32 bytes.
+/// Diagnoses a body that did not decode to 32 bytes.
 fn fault(body: &str) -> KeyTextFault {
     let alphabet = |c: char| c.is_ascii_alphanumeric() || c == '+' || c == '/';
     let unpadded = body.trim_end_matches('=');

@@ -1,3 +1,5 @@
+//! Tests of sealed assignments and their sessions.
+
 use hpke::aead::ChaCha20Poly1305;
 use hpke::kdf::HkdfSha256;
 use hpke::kem::{Kem, XWing};
@@ -21,7 +23,7 @@ fn assignment(sequence: u64) -> Assignment {
     Assignment { node, scope: Scope::Complete, position, changes: vec![] }
 }
 
-/// A session with its first three messages.
+/// Returns a session with its first three messages.
 fn session() -> (Inbox, Outbox, Vec<Vec<u8>>) {
     let inbox = key(1).inbox(&me("prod", "w1")).unwrap();
     let mut outbox = key(1).card().outbox(&me("prod", "w1"), inbox.session()).unwrap();

@@ -1,20 +1,21 @@
+//! The reasons for rotating a DEK.
+
 use core::fmt;
 
-/// Why a DEK is replaced.
+/// The reason for replacing a DEK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub enum Reason {
-    /// Somebody asked for it.
+    /// A rotation was requested.
     Requested,
-    /// It has been in use for long enough.
+    /// The DEK has been in use for long enough.
     Age,
-    /// It has sealed enough.
+    /// The DEK has been used often enough.
     Uses,
-    /// It is known, or must be feared, to have leaked: it and everything beside it counts as
-    /// exposed.
+    /// The DEK is known or suspected to have leaked. It and everything else in the key file count as exposed.
     Leaked,
-    /// It stood in the clear.
+    /// The DEK was stored in plaintext.
     Exposed,
     /// The unlock key changed.
     UnlockKeyChanged,
@@ -40,7 +41,7 @@ const ALL: [Reason; 8] = [
 pub struct Reasons(u8);
 
 impl Reasons {
-    /// No reason.
+    /// The empty set.
     pub const NONE: Self = Self(0);
 
     pub(crate) const fn of(reason: Reason) -> Self {
@@ -59,19 +60,19 @@ impl Reasons {
         self.0
     }
 
-    /// Whether there is none.
+    /// Returns `true` if the set is empty.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Whether `reason` is among them.
+    /// Returns `true` if the set contains `reason`.
     #[must_use]
     pub const fn contains(self, reason: Reason) -> bool {
         self.0 & Self::of(reason).0 != 0
     }
 
-    /// The reasons, one by one.
+    /// Returns an iterator over the reasons.
     pub fn iter(self) -> impl Iterator<Item = Reason> {
         ALL.into_iter().filter(move |reason| self.contains(*reason))
     }
@@ -98,7 +99,7 @@ mod tests {
     fn each_reason_is_a_bit_of_its_own() {
         for (n, reason) in ALL.into_iter().enumerate() {
             let one = Reasons::of(reason);
-            assert_eq!(one.bits(), 1 << n, "the bits stand in key files");
+            assert_eq!(one.bits(), 1 << n, "the bits are stored in key files");
             assert_eq!(Reasons::from_bits(one.bits()).iter().collect::<Vec<_>>(), [reason]);
         }
         let two = Reasons::of(Reason::Age).and(Reasons::of(Reason::Leaked));

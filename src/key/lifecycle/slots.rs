@@ -1,3 +1,5 @@
+//! The sets of slots that a life cycle event adds or removes.
+
 use super::{MAX_PASSPHRASES, MAX_PROVIDERS};
 use crate::key::SlotId;
 

@@ -1,3 +1,5 @@
+//! Tests of individual life cycle transitions.
+
 use super::*;
 
 mod lives;
@@ -19,7 +21,7 @@ fn lock(version: u64, wanted: Wanted, rekey: Rekey) -> Event<'static> {
     Event::Lock { version, leaked: 0, wanted, slots: SlotChange::default(), rekey }
 }
 
-/// A record with a leak that was declared at `leaked`, and with other slots.
+/// Returns a record with a leak that was declared at `leaked`, and with other slots.
 fn leaky(version: u64, leaked: u64, wanted: Wanted, added: u8, dropped: u8) -> Event<'static> {
     let some = |n: u8| (n != 0).then(|| slot(n)).into_iter().collect();
     let slots = SlotChange { added: some(added), dropped: some(dropped) };
@@ -127,7 +129,7 @@ fn old_and_conflicting_records_change_nothing() {
     assert_eq!((newer.next.kek_version, newer.next.active.id), (9, id(1)));
 }
 
-/// The wish is not dropped because the record that comes with it was applied already.
+/// A declared leak is not ignored just because its record was already applied.
 #[test]
 fn a_leak_declared_with_an_applied_record_acts_and_with_an_older_one_is_an_error() {
     let locked = first(Mode::Locked);
@@ -152,7 +154,7 @@ fn a_declared_leak_is_acted_on_once_also_by_a_node_that_was_away() {
     // The same record with a leak that was not seen yet, as after a write that was lost.
     let again = step(&leaked.next, leaky(9, 9, Wanted::SameKey, 0, 0), 3);
     assert!(again.next.active.id == id(3) && again.next.leak == 9);
-    // Off: no DEK of the leaked time is left when the file stands in the clear.
+    // Off: no DEK of the leaked time is left when the file is stored in plaintext.
     let off = step(&with_slots(), leaky(6, 6, Wanted::Off, 0, 0), 2).next;
     assert!(off.retiring[0].exposed && !off.active.exposed && off.queued.is_empty());
     assert!(off.running.contains(Reason::Leaked) && off.running.contains(Reason::AutolockOff));
@@ -239,7 +241,7 @@ fn the_active_dek_cannot_be_dropped() {
     assert_eq!(step(&state, Event::Unreferenced(&[id(1)]), 2).next, state);
 }
 
-/// A locked state in which only a leak or a lock has room.
+/// Returns a locked state in which only a leak or a lock has room.
 fn full() -> Lifecycle {
     let mut state = first(Mode::Locked);
     for n in 2.. {

@@ -1,4 +1,4 @@
-//! The bytes of a lock record.
+//! The encoding of a lock record.
 
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -11,7 +11,7 @@ use crate::key::{Card, UnlockKey};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
 const FORMAT: u8 = 1;
-/// The byte that is stored in the place of a key.
+/// The byte that is stored in place of a key.
 const NONE: u8 = 0;
 const CARD: u8 = 1;
 const CARD_AND_KEY: u8 = 2;
@@ -47,12 +47,12 @@ impl LockRecord {
         bytes
     }
 
-    /// Reads what [`LockRecord::encode`] wrote.
+    /// Decodes the output of [`LockRecord::encode`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for bytes of another form, for a check that does not hold, and for a version
-    /// of `u64::MAX`; [`Error::Unsupported`] for a later format.
+    /// Fails with [`Error::Damaged`] for malformed bytes, a wrong check or a version of `u64::MAX`, or with
+    /// [`Error::Unsupported`] for a later format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         match bytes.first() {
             Some(&FORMAT) => {}
@@ -116,7 +116,7 @@ fn get(rest: &mut &[u8]) -> Result<Option<Holder>> {
             if holder.card.same(&Card::read(card)?) {
                 Ok(Some(holder))
             } else {
-                Err(Error::damaged("a lock record's key is not its card's"))
+                Err(Error::damaged("a lock record's key does not match its card"))
             }
         }
         _ => Err(malformed()),

@@ -1,3 +1,5 @@
+//! Tests of the lock record's encoding and transitions.
+
 use super::format::{CHECK_LEN, check};
 use super::*;
 use crate::crypto::xwing::PUBLIC_LEN;

@@ -1,3 +1,5 @@
+//! Shamir shares of a recovery key.
+
 use core::fmt;
 
 use subtle::ConstantTimeEq;
@@ -17,11 +19,13 @@ const LEN: usize = 2 + SET_LEN + 32;
 ///
 /// # Format
 ///
-/// `threshold 1 · number 1 · set 16 · share 32`. The number is at least 1. The set is 8 random bytes and the first 8 bytes
-/// of `HKDF(key, "share-set", random)`: shares of different sets are not mixed, and a wrong result is noticed. The share is
-/// Shamir's, each byte over GF(2⁸) with the polynomial x⁸ + x⁴ + x³ + x + 1.
+/// `threshold 1 · number 1 · set 16 · share 32`. The number is at least 1. The set is 8 random bytes and the first 8
+/// bytes of `HKDF(key, "share-set", random)`: shares of different sets are not mixed, and a wrong result is detected.
+/// The share is Shamir's, each byte over GF(2⁸) with the polynomial x⁸ + x⁴ + x³ + x + 1.
 ///
-/// The text is `NSSHARE-1` and these bytes with a checksum, as that of a [`RecoveryKey`](super::RecoveryKey).
+/// The text is `NSSHARE-1` and these bytes with a checksum, like that of a [`RecoveryKey`](super::RecoveryKey).
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::key::{RecoveryKey, RecoveryShare};
@@ -41,11 +45,11 @@ pub struct RecoveryShare {
 }
 
 impl RecoveryShare {
-    /// Reads the text form.
+    /// Parses the text form.
     ///
     /// # Errors
     ///
-    /// [`Error::Recovery`] says which part of the form is wrong, and nothing of the text.
+    /// Fails with [`Error::Recovery`], which identifies the malformed part without revealing any of the text.
     pub fn from_text(text: &str) -> Result<Self> {
         let bytes = text::read::<LEN>(NAME, text)?;
         let wrong = || Error::Recovery(RecoveryFault::Misread);
@@ -73,13 +77,13 @@ impl RecoveryShare {
         text::write(NAME, bytes.expose())
     }
 
-    /// Returns the share's number in its set, from 1 on.
+    /// Returns the share's number in its set, starting at 1.
     #[must_use]
     pub const fn number(&self) -> u8 {
         self.number
     }
 
-    /// Returns how many shares of the set give the key back.
+    /// Returns the number of shares needed to reconstruct the key.
     #[must_use]
     pub const fn threshold(&self) -> u8 {
         self.threshold

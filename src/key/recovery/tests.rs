@@ -1,3 +1,5 @@
+//! Tests of recovery keys, their shares and their text forms.
+
 use super::*;
 use crate::error::{Error, Misuse, RecoveryFault};
 

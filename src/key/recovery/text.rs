@@ -26,7 +26,7 @@ pub(super) fn write(name: &str, bytes: &[u8]) -> Zeroizing<String> {
     text
 }
 
-/// Reads what [`write`] wrote, whatever white space, hyphens and case are now.
+/// Parses the output of [`write`], ignoring white space, hyphens and case.
 pub(super) fn read<const N: usize>(name: &str, text: &str) -> Result<SecretBytes> {
     let wrong = |fault| Error::Recovery(fault);
     let is_space = |c: char| c.is_whitespace() || c == '-' || c == '\u{feff}';

@@ -69,7 +69,7 @@ impl Action {
         Self::Record { newer: 1, keys: Some(keys), rekey: Rekey::NewDek, declares: false }
     }
 
-    /// Reports whether it says of what the file holds that it leaked.
+    /// Returns `true` if it says of what the file holds that it leaked.
     const fn leaks(self) -> bool {
         match self {
             Self::Record { newer, rekey, declares, .. } => {
@@ -139,7 +139,7 @@ impl Node {
         Self { state, oracle }.named()
     }
 
-    /// The state after `action`, if it can happen here and does something.
+    /// Returns the state after `action`, if it can happen here and does something.
     fn after(&self, action: Action) -> Option<Self> {
         self.unnamed_after(action).map(Self::named)
     }
@@ -238,8 +238,8 @@ impl Node {
         assert_ne!(swept.oracle.answer(action, changes), Answer::Full);
     }
 
-    /// Compares a record with the file, like whoever drives the machine; nothing if it names a key
-    /// that the file has no slot of.
+    /// Compares a record with the file, like the machine's driver; nothing if it names a key that the file has no slot
+    /// of.
     fn compared(&self, keys: Option<Keys>) -> Option<(Wanted, SlotChange)> {
         let Some(keys) = keys else { return Some((Wanted::Off, SlotChange::default())) };
         let held = [CURRENT, PENDING].map(|role| self.oracle.slots[role].map(|slot| slot.id));
@@ -315,7 +315,7 @@ impl Node {
         assert_eq!(node.state.protection(), Protection::Locked);
     }
 
-    /// The same state with the names that the oracle's has.
+    /// Returns the same state with the names that the oracle's has.
     fn named(self) -> Self {
         let (mut state, oracle) = (self.state, self.oracle.named());
         let deks = core::iter::once(&mut state.active).chain(&mut state.retiring);

@@ -1,16 +1,16 @@
-//! Knowledge of the search that is not the machine's.
+//! The oracle: a model that is independent of the state machine.
 
 use super::*;
 
-/// What is known of a DEK.
+/// The oracle's view of a DEK.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Known {
     pub(super) exposed: bool,
-    /// It sealed while the file was locked, and no record asked for the clear.
+    /// It sealed while the file was locked, and no record asked to unlock it.
     locked: bool,
 }
 
-/// What is known of a slot.
+/// The oracle's view of a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct KnownSlot {
     pub(super) id: u8,
@@ -21,12 +21,12 @@ pub(super) struct KnownSlot {
 pub(super) enum File {
     Clear,
     Locked,
-    /// Locked, and a record asked for the clear.
+    /// Locked, and a record asked to unlock it.
     Unlocking,
 }
 
-/// What was ever exposed, what sealed when, which requests wait. Follows the events and what is written
-/// to the key file, and reads none of the machine's flags.
+/// Tracks what was ever exposed, what sealed when, and which requests wait. Follows the events and what is written to
+/// the key file, and reads none of the machine's flags.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Oracle {
     pub(super) file: File,
@@ -41,7 +41,7 @@ pub(super) struct Oracle {
     pub(super) urgent: bool,
 }
 
-/// How an event must be answered.
+/// The expected outcome of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
     Done(Reconciled),
@@ -50,7 +50,7 @@ pub(super) enum Answer {
     Full,
 }
 
-/// How soon an event needs a new DEK.
+/// The urgency with which an event needs a new DEK.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     Nothing,
@@ -73,7 +73,7 @@ impl Oracle {
         }
     }
 
-    /// How `action` must be answered; `changes` says that its record is not what the file follows.
+    /// Returns the expected outcome of `action`. `changes` says that its record is not what the file follows.
     pub(super) fn answer(&self, action: Action, changes: bool) -> Answer {
         let unchanged = Answer::Done(Reconciled::Unchanged);
         let answer = match action {
@@ -112,7 +112,7 @@ impl Oracle {
         }
     }
 
-    /// The slots that `action`, which acts, takes out of the file.
+    /// Returns the slots that `action`, which acts, takes out of the file.
     fn dropped(&self, action: Action) -> impl Iterator<Item = KnownSlot> + use<> {
         let kept = move |role: usize| match action {
             Action::Record { newer: 1, keys: Some(keys), .. } => {
@@ -126,7 +126,7 @@ impl Oracle {
         dropped.filter_map(|(_, slot)| slot)
     }
 
-    /// The oracle after `action`, which acted, and the machine's `step` from `before`.
+    /// Returns the oracle after `action`, which acted, and the machine's `step` from `before`.
     pub(super) fn after(&self, action: Action, before: &Lifecycle, step: &Step) -> Self {
         let mut next = self.clone();
         let leaked = action.leaks() || self.dropped(action).any(|slot| slot.exposed);
@@ -171,7 +171,7 @@ impl Oracle {
         self.slots[PASSPHRASE] = Some(KnownSlot { id: FRESH[PASSPHRASE], exposed: false });
     }
 
-    /// What the write of the key file does: it must be what the rules ask for.
+    /// Applies the write of the key file, and checks it against the rules.
     fn write(&mut self, action: Action, need: Need, before: &Lifecycle, step: &Step) {
         let wraps = matches!(action, Action::Record { newer: 1, keys: Some(_), .. });
         assert_eq!(step.effects.contains(&Effect::WrapForRecord), wraps, "{action:?}");
@@ -216,7 +216,7 @@ impl Oracle {
         self.attached = self.attached.map(|_| true);
     }
 
-    /// The same with names and an order of its own: the machine treats all that are retiring alike.
+    /// Returns the same with names and an order of its own: the machine treats all that are retiring alike.
     pub(super) fn named(mut self) -> Self {
         self.deks[1..].sort_unstable();
         for (slot, name) in self.slots.iter_mut().zip(NAMES) {
@@ -225,19 +225,19 @@ impl Oracle {
         self
     }
 
-    /// Whether anything that the file holds was ever exposed.
+    /// Returns `true` if anything that the file holds was ever exposed.
     pub(super) fn any_exposed(&self) -> bool {
         let slots = self.slots.iter().flatten().any(|slot| slot.exposed);
         self.deks.iter().any(|dek| dek.exposed) || slots || self.attached == Some(true)
     }
 
-    /// What must hold of every file.
+    /// Checks the invariants of every file.
     pub(super) fn check(&self) {
         assert!(self.deks.len() <= MAX);
         match self.file {
             File::Clear => {
                 let kept = self.deks.iter().any(|dek| dek.locked);
-                assert!(!kept, "a DEK of the locked time is stored in the clear");
+                assert!(!kept, "a DEK of the locked time is stored in plaintext");
             }
             File::Locked | File::Unlocking => {
                 assert!(!self.deks[0].exposed, "an exposed DEK seals");
@@ -247,7 +247,7 @@ impl Oracle {
         assert!(!(self.waiting && room), "a request waits although there is room");
     }
 
-    /// How much is left to do. Each sweep that drops a DEK lowers it, so that all requests end.
+    /// Returns a measure of the remaining work. Each sweep that drops a DEK lowers it, so that all requests end.
     pub(super) fn left(&self) -> usize {
         self.deks.len() - 1 + 2 * usize::from(self.waiting)
     }
