@@ -1,9 +1,9 @@
 //! The key file of a node, and the handles through which its keys are used.
 //!
-//! A node has one key file, `node.keys` in a folder of the caller's choice. It holds the node's
-//! DEKs and a few attachments (the node's TLS key, for example), sealed under a file key that is
-//! fresh at every write; the file key is wrapped in *slots*, for the cluster's unlock key, a recovery key, passphrases and
-//! [providers](Provider). `docs/design.md` has the bytes.
+//! A node has one key file, `node.keys` in a directory of the caller's choice. It holds the node's DEKs and a few
+//! attachments (the node's TLS key, for example), sealed under a file key that is fresh at every write; the file key is
+//! wrapped in [slots](crate::glossary#slot), for the cluster's unlock key, a recovery key, passphrases and
+//! [providers](Provider). `docs/design.md` specifies the format.
 //!
 //! All calls block on the disk; none is `async`. Under an async runtime, call them where blocking
 //! is allowed (`spawn_blocking`).
@@ -65,18 +65,18 @@ pub use sweep::Sweep;
 pub(crate) use text::MAX_FILE;
 pub use ways::{Order, Provider, StillLocked, Tried, Unlocked, Way, WayError};
 
-/// How far the version of a lock record may be beyond the one applied.
+/// The maximum amount by which a lock record's version may exceed the applied one.
 pub(crate) const MAX_STEP: u64 = 1 << 32;
-/// The provider of the slot that other managers open, and the attachment with what this node holds of their keys. Both are gone
-/// as soon as they are exposed.
+/// The provider of the slot that other managers open, and the attachment with what this node holds of their keys. Both
+/// are gone as soon as they are exposed.
 pub(crate) const PEERS: &str = "peers";
 pub(crate) const PEER_SHARES: &str = "peer-shares";
-/// Largest attachment, in bytes.
+/// The size of the largest attachment, in bytes.
 const MAX_ATTACHMENT: usize = 64 << 10;
-/// Largest sum of all attachments, in bytes.
+/// The size of the largest sum of all attachments, in bytes.
 const MAX_ATTACHMENTS: usize = 1 << 20;
 
-/// Where a key file is: a folder, on the real file system unless said otherwise.
+/// The location of a key file: a directory, by default on the real file system.
 #[derive(Debug, Clone)]
 pub struct Location {
     fs: Arc<dyn Fs>,
@@ -84,20 +84,20 @@ pub struct Location {
 }
 
 impl Location {
-    /// The folder `dir` on `fs`.
+    /// Returns the location of the directory `dir` on `fs`.
     #[must_use]
     pub fn on(fs: Arc<dyn Fs>, dir: impl Into<PathBuf>) -> Self {
         Self { fs, dir: dir.into() }
     }
 
-    /// The file system and the folder.
+    /// Returns the file system and the directory.
     pub(crate) fn into_parts(self) -> (Arc<dyn Fs>, PathBuf) {
         (self.fs, self.dir)
     }
 }
 
 impl<P: AsRef<Path>> From<P> for Location {
-    /// A relative path is one of the directory that the process is in now.
+    /// Resolves a relative path against the current working directory.
     fn from(dir: P) -> Self {
         let dir = dir.as_ref();
         Self::on(Arc::new(RealFs), std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()))
@@ -106,15 +106,17 @@ impl<P: AsRef<Path>> From<P> for Location {
 
 /// An open, unlocked key file.
 ///
-/// What seals and opens belongs to a [`Keyspace`]: [`Keyring::keyspace`], or a [`Store`](crate::Store).
+/// Data is sealed and opened in a [`Keyspace`]: use [`Keyring::keyspace`] or a [`Store`](crate::Store).
 ///
 /// Clones are handles on the same keys: cheap, `Send + Sync + 'static`, and all see a rotation at
 /// once. The lock on the key file is released when the last of them, and of the sealers made from
 /// them, is dropped.
 ///
-/// In a process that is forked later every call that would write, or use a [guarded](crate::secret) key, is [`Misuse::Forked`]: open the key
-/// file after the fork. Two processes that have the same number in different namespaces are not told
-/// apart.
+/// In a process that is forked later, every call that would write, or use a [guarded](crate::secret) key, fails with
+/// [`Misuse::Forked`]: open the key file after the fork. Two processes that have the same id in different PID
+/// namespaces cannot be distinguished.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
@@ -148,22 +150,22 @@ impl Keyring {
 
     /// Returns the epoch of the key file, for [`Opened::not_before`].
     ///
-    /// A store finds an older key file that is put back. Without a store, keep this number where it cannot
-    /// be put back with the file, after each change and before the change is acknowledged.
-    /// [`Store::anchor`](crate::Store::anchor) is the same for keys and a store together.
+    /// A store detects a rolled-back key file. Without a store, save this number where it cannot be rolled back with
+    /// the file. Do so after each change, before acknowledging the change. [`Store::anchor`](crate::Store::anchor) is
+    /// the equivalent for keys and a store together.
     #[must_use]
     pub fn anchor(&self) -> u64 {
         self.shared.epoch()
     }
 
-    /// Whose keys these are.
+    /// Returns the cluster and node that these keys belong to.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         self.shared.identity()
     }
 
-    /// Returns the lock record that the key file follows, with the cards that it is wrapped for: for the
-    /// replicated state of a cluster that begins with this node.
+    /// Returns the lock record that the key file follows, with the cards that it is wrapped for. Use it to seed the
+    /// replicated state of a cluster that starts with this node.
     ///
     /// It is never [`retrievable`](LockRecord::retrievable).
     #[must_use]
@@ -181,31 +183,34 @@ impl Keyring {
     }
 
     /// Brings the key file in line with the cluster's lock record, with a new DEK if the unlock
-    /// key changed or a recovery key was removed. Idempotent: call it at every start, once the stores are open, and after every change of
-    /// the record.
+    /// key changed or a recovery key was removed. Idempotent: call it at every start, once the stores are open, and
+    /// after every change of the record.
     ///
-    /// With a pending unlock key in the record the file opens with either key until a later record
-    /// confirms or withdraws it. A leak that the record declares ([`LockRecord::leaked`]) is acted on
-    /// once, like [`Rekey::Leaked`], also by a node that was away when it was declared.
+    /// With a pending unlock key in the record the file opens with either key until a later record confirms or
+    /// withdraws it. A leak that the record declares ([`LockRecord::leaked`]) is acted on once, like [`Rekey::Leaked`],
+    /// even by a node that was offline when it was declared.
     ///
     /// # Errors
     ///
-    /// [`Misuse::ConflictingLockRecord`] if the record has the version of the one that was applied
-    /// but says something else; [`Misuse::OutOfBounds`] if its version is `u64::MAX` or more than 2^32
-    /// beyond the one applied; or like [`Keyring::rotate_dek`].
+    /// Fails with:
+    ///
+    /// - [`Misuse::ConflictingLockRecord`] if the record has the version of the one that was applied but different
+    ///   contents.
+    /// - [`Misuse::OutOfBounds`] if its version is `u64::MAX` or more than 2^32 beyond the one applied.
+    /// - Any error of [`Keyring::rotate_dek`].
     pub fn reconcile(&self, record: &LockRecord) -> Result<Reconciled> {
         self.reconcile_with(record, Rekey::default())
     }
 
-    /// Like [`Keyring::reconcile`], with what a changed unlock key means for the DEK.
+    /// Like [`Keyring::reconcile`], but `rekey` decides how a changed unlock key affects the DEK.
     ///
-    /// [`Rekey::Leaked`] acts also where the record was applied before, each time it is given. It
-    /// concerns this node alone: [`LockRecord::with_leak`] declares a leak to every node.
+    /// [`Rekey::Leaked`] takes effect on every call, even if the record was already applied. It affects only this node:
+    /// [`LockRecord::with_leak`] declares a leak to every node.
     ///
     /// # Errors
     ///
-    /// Like [`Keyring::reconcile`], and [`Misuse::State`] for [`Rekey::Leaked`] with a record older
-    /// than the one applied, which would otherwise be ignored.
+    /// Fails like [`Keyring::reconcile`], and with [`Misuse::State`] for [`Rekey::Leaked`] with a record older than the
+    /// one applied, which would otherwise be ignored.
     pub fn reconcile_with(&self, record: &LockRecord, rekey: Rekey) -> Result<Reconciled> {
         let version = record.version();
         let done = self.shared.drive_once_open(|set| {
@@ -226,10 +231,10 @@ impl Keyring {
         done.map(|(reconciled, _)| reconciled)
     }
 
-    /// Makes a new DEK the active one, or queues the request. [`Keyring::sweep`] ends a round:
-    /// it drops the DEKs that nothing names.
+    /// Makes a new DEK the active one, or queues the request. [`Keyring::sweep`] ends a round: it drops the DEKs that
+    /// nothing references.
     ///
-    /// A key file holds at most 64 DEKs, two of them reserved for what cannot wait:
+    /// A key file holds at most 64 DEKs, two of them reserved for rotations that cannot wait:
     ///
     /// | reason | a new DEK at once | otherwise queued until |
     /// |---|---|---|
@@ -243,14 +248,20 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// [`Misuse::FullOfDeks`] if the request may not wait and there is no room: nothing was changed,
-    /// and [`Store::rotation`](crate::Store::rotation) or a finished [`Keyring::sweep`] makes room.
-    /// [`Misuse::Unfenced`] if a DEK is to count as exposed and a store of this keyring is not open:
-    /// nothing was changed, and the error names it ([`Keyring::allow_unfenced`]). A store that another
-    /// thread is opening is waited for.
-    /// [`Error::Poisoned`] after an earlier failure; [`Misuse::ReadOnly`] for a file of a later
-    /// version; [`Error::Io`] and the like if the key file could not be written, after which every
-    /// handle is poisoned; [`Error::Unrecorded`] if the change stands and a store could not record it.
+    /// Fails with:
+    ///
+    /// - [`Misuse::FullOfDeks`] if the request cannot wait and there is no room. Nothing was changed.
+    ///   [`Store::rotation`](crate::Store::rotation) or a finished [`Keyring::sweep`] makes room.
+    /// - [`Misuse::Unfenced`] if a DEK would become exposed while a store of this keyring is not open. Nothing was
+    ///   changed, and the error names the store (see [`Keyring::allow_unfenced`]). The call waits for a store that
+    ///   another thread is opening.
+    /// - [`Error::Poisoned`] after an earlier failure.
+    /// - [`Misuse::ReadOnly`] for a file of a later version.
+    /// - [`Error::Io`] or a similar error if the key file could not be written. Every handle is then poisoned, unless
+    ///   the file is known to be unchanged.
+    /// - [`Error::Unrecorded`] if the change took effect but a store could not record it.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use nodeseal::{Identity, Keyring, Protector, Reason, UnlockKey};
@@ -271,35 +282,37 @@ impl Keyring {
         done.map(|(_, rotate)| rotate)
     }
 
-    /// Begins to look for the DEKs that nothing names any more.
+    /// Starts a sweep, which finds the DEKs that are no longer referenced.
     ///
     /// # Errors
     ///
-    /// [`Misuse::InFlight`] as long as data that was sealed under a retiring DEK is not said to be
-    /// durable; [`Error::Poisoned`] after an earlier failure.
+    /// Fails with [`Misuse::InFlight`] as long as data that was sealed under a retiring DEK is not acknowledged as
+    /// durable, or with [`Error::Poisoned`] after an earlier failure.
     pub fn sweep(&self) -> Result<Sweep> {
         Sweep::begin(Arc::clone(&self.shared))
     }
 
-    /// Adds an attachment, or replaces it. With the bytes that are there already nothing changes:
-    /// an attachment that was exposed is so until other bytes take its place.
+    /// Adds or replaces an attachment. Attaching the same bytes again changes nothing: an exposed attachment stays
+    /// exposed until different bytes replace it.
     ///
-    /// What is no secret, for example a certificate, belongs into [`Keyring::attach_public`].
+    /// Use [`Keyring::attach_public`] for data that is not secret, such as a certificate.
     ///
     /// # Errors
     ///
-    /// [`Misuse::Name`] for a name that has not the form of those in [`Identity`];
-    /// [`Misuse::TooLarge`] for one over 64 KiB, or for over 1 MiB in all; or as [`Keyring::rotate_dek`].
+    /// Fails with:
+    ///
+    /// - [`Misuse::Name`] for a name that breaks the naming rules of [`Identity`].
+    /// - [`Misuse::TooLarge`] for an attachment over 64 KiB, or for over 1 MiB in all.
+    /// - Any error of [`Keyring::rotate_dek`].
     pub fn attach(&self, name: &str, bytes: &[u8]) -> Result<()> {
         self.put_attachment(name, bytes, true)
     }
 
-    /// Adds an attachment that is public, or replaces one. It is authenticated like any other, and never
-    /// counts as exposed.
+    /// Adds or replaces a public attachment. It is authenticated like any other, and never counts as exposed.
     ///
     /// # Errors
     ///
-    /// Like [`Keyring::attach`].
+    /// Fails like [`Keyring::attach`].
     pub fn attach_public(&self, name: &str, bytes: &[u8]) -> Result<()> {
         self.put_attachment(name, bytes, false)
     }
@@ -318,14 +331,14 @@ impl Keyring {
                 let edit = Change::edit(|set| {
                     set.attachments.insert(key, value);
                 });
-                // The life cycle knows secrets alone.
+                // The life cycle tracks only secrets.
                 let event = if secret { Event::Attached(name) } else { Event::Detached(name) };
                 Ok((event, edit))
             })
             .map(drop)
     }
 
-    /// Replaces an attachment if it is still `before`. Reports whether it was. `None` stands for none.
+    /// Replaces an attachment if it still equals `before`, and returns `true` if so. `None` means no attachment.
     pub(crate) fn swap_attachment(
         &self,
         name: &str,
@@ -355,17 +368,17 @@ impl Keyring {
         Ok(same)
     }
 
-    /// An attachment's bytes.
+    /// Returns an attachment's bytes.
     #[must_use]
     pub fn attachment(&self, name: &str) -> Option<Arc<GuardedBytes>> {
         self.shared.writer().set.attachments.get(name).map(Arc::clone)
     }
 
-    /// Removes an attachment; whether it was there.
+    /// Removes an attachment. Returns `true` if it existed.
     ///
     /// # Errors
     ///
-    /// As [`Keyring::rotate_dek`].
+    /// Fails like [`Keyring::rotate_dek`].
     pub fn detach(&self, name: &str) -> Result<bool> {
         let mut found = false;
         self.shared.drive(|set| {
@@ -387,11 +400,11 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] and the like; the file may then still be there.
+    /// Fails with [`Error::Io`] or a similar error. The file may then still exist.
     ///
     /// # Security
     ///
-    /// Copies that the disk or its file system keeps are not reached.
+    /// Copies that the disk or its file system keeps are not erased.
     pub fn destroy(self) -> Result<()> {
         self.shared.destroy()
     }
@@ -403,8 +416,8 @@ impl fmt::Debug for Keyring {
     }
 }
 
-/// Returns how a lock record's unlock key compares with the file's, and the slots that the record asks for. Those of cards
-/// that the file has already stay what they are.
+/// Returns how a lock record's unlock key compares with the file's, and the slots that the record asks for. Those of
+/// cards that the file has already stay what they are.
 fn wanted(
     set: &KeySet,
     current: &Holder,
@@ -431,13 +444,13 @@ fn wanted(
     Ok((wanted, SlotChange { added, dropped }, slots))
 }
 
-/// The ids of `these` slots that are not among `those`.
+/// Returns the ids of `these` slots that are not among `those`.
 fn without<S: AsRef<Slot>, T: AsRef<Slot>>(these: &[S], those: &[T]) -> SlotIds {
     let among = |id: &SlotId| those.iter().any(|slot| slot.as_ref().head.id == *id);
     these.iter().map(|slot| slot.as_ref().head.id).filter(|id| !among(id)).collect()
 }
 
-/// Refuses an attachment that does not fit beside `others` bytes of others.
+/// Rejects an attachment that does not fit when the other attachments take `others` bytes.
 fn check_attachment(name: &str, bytes: &[u8], others: usize) -> Result<()> {
     valid_name("attachment", name)?;
     if bytes.len() > MAX_ATTACHMENT {

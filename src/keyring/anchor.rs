@@ -1,4 +1,4 @@
-//! Anchors: what tells a key file that is put back, with everything beside it, from the current one.
+//! Anchors, which detect a key file that was rolled back together with everything stored next to it.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
@@ -9,23 +9,24 @@ use super::{Keyring, WayError};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, RealFs};
 
-/// Remembers how far a key file had come, where an attacker who puts back the node's disk cannot change it: on another
-/// device, or in the counter of a TPM.
+/// An [anchor](crate::glossary#anchor): a record of a key file's latest epoch, kept where an attacker who rolls back
+/// the node's disk cannot change it, such as another device or a TPM counter.
 ///
-/// The epoch of a key file grows by one at every write. Calls may block. [`Keyring::hold_to`] makes them.
+/// The epoch of a key file grows by one at every write. The keyring calls these methods from [`Keyring::hold_to`]
+/// onward, and they may block.
 pub trait Anchor: Send + Sync {
     /// Returns the highest epoch that it was given, or 0.
     ///
     /// # Errors
     ///
-    /// The reason why it cannot say.
+    /// Returns an error if the epoch cannot be read.
     fn epoch(&self) -> Result<u64, WayError>;
 
-    /// Remembers `epoch`, unless it knows a higher one. It is durable when this returns.
+    /// Records `epoch`, unless a higher one is recorded. The value is durable when this returns.
     ///
     /// # Errors
     ///
-    /// The reason why it did not.
+    /// Returns an error if the epoch was not recorded.
     fn raise(&self, epoch: u64) -> Result<(), WayError>;
 }
 
@@ -34,7 +35,7 @@ pub trait Anchor: Send + Sync {
 pub(super) struct Held {
     anchor: Arc<dyn Anchor>,
     time: Duration,
-    /// Held during a call, which may take longer than it may.
+    /// Held during a call, which can outlast its timeout.
     calling: Arc<Mutex<()>>,
 }
 
@@ -60,15 +61,17 @@ impl Held {
 }
 
 impl Keyring {
-    /// Refuses a key file that is older than `anchor` knows, and raises the anchor from now on: after each change of the
-    /// keys, before the call that makes it returns. A crash in between leaves the file ahead, which the next opening accepts. An
-    /// earlier anchor is not raised any more.
+    /// Rejects a key file that is older than the epoch in `anchor`, and raises the anchor from now on: after each
+    /// change of the keys, before the call that makes it returns. A crash in between leaves the file ahead, which the
+    /// next opening accepts. A previously set anchor is no longer raised.
     ///
-    /// Call this before a store is opened. The file also says how far each store had come when it was last written, so that
-    /// keys, log and high-water mark that are put back together are refused, too, if they are from before that write.
-    /// This call writes it, and [`Keyring::checkpoint`] does.
+    /// Call this before opening a store. Each write of the key file also records the position of each store, so keys,
+    /// log and high-water mark that are rolled back together to before that write are rejected too. Both this call and
+    /// [`Keyring::checkpoint`] write the file.
     ///
-    /// `time` is the time that the anchor may take for one call.
+    /// `time` is the timeout for each call to the anchor.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::sync::Arc;
@@ -86,11 +89,14 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// [`Error::RolledBack`] if the file is older; [`Error::Unanchored`] if the anchor does not answer; or like
-    /// [`Keyring::checkpoint`].
+    /// Fails with:
+    ///
+    /// - [`Error::RolledBack`] if the file is older.
+    /// - [`Error::Unanchored`] if the anchor does not answer.
+    /// - Any error of [`Keyring::checkpoint`].
     pub fn hold_to(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
         let held = Held { anchor, time, calling: Arc::default() };
-        // First the anchor: it is never ahead.
+        // Read the anchor first, so that it is never ahead.
         let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.anchor());
         if found < expected {
             return Err(Error::RolledBack { what: "key file", found, expected });
@@ -102,22 +108,22 @@ impl Keyring {
         Ok(())
     }
 
-    /// Writes the key file once more, so that it and its anchors say how far the open stores have come. Returns the file's
-    /// new epoch, which no other write has.
+    /// Rewrites the key file, so that it and its anchors record the current position of the open stores. Returns the
+    /// file's new epoch, which is unique to this write.
     ///
     /// # Errors
     ///
-    /// Like [`Keyring::rotate_dek`], but for those about DEKs.
+    /// Fails like [`Keyring::rotate_dek`], except for the errors about DEKs.
     pub fn checkpoint(&self) -> Result<u64> {
         self.shared().checkpoint()
     }
 }
 
-/// An [`Anchor`] in a file, which belongs on another device than the key file: one that an attacker cannot put back with it.
+/// An [`Anchor`] stored in a file. Keep it on a device that an attacker cannot roll back together with the key file.
 ///
 /// # Format
 ///
-/// `nodeseal-anchor 1 EPOCH`, EPOCH in decimal, and a line end.
+/// `nodeseal-anchor 1 EPOCH`, EPOCH in decimal, and a line ending.
 #[derive(Debug)]
 pub struct FileAnchor {
     fs: Arc<dyn Fs>,
@@ -135,7 +141,7 @@ impl FileAnchor {
     ///
     /// # Errors
     ///
-    /// [`Error::Exists`] if it is there; [`Error::Io`] and the like.
+    /// Fails with [`Error::Exists`] if the file exists, or with [`Error::Io`] or a similar error.
     pub fn create(path: impl Into<PathBuf>) -> Result<Self> {
         let anchor = Self::open(path);
         match anchor.fs.open_read(&anchor.path) {

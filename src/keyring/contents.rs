@@ -13,8 +13,8 @@ use crate::key::{Card, Costs, Mode, Secret, SlotId};
 use crate::secret::{SecretBytes, SecretKey};
 
 impl KeyFile {
-    /// Returns the file key, and the slot that gave it. The confirmations decide: if none fits, the key is wrong. A
-    /// passphrase's slot that asks for more than `ceiling` is passed over.
+    /// Returns the file key, and the slot that yielded it. The confirmations decide: if none matches, the key is wrong.
+    /// A passphrase's slot that asks for more than `ceiling` is skipped.
     pub(super) fn file_key(&self, with: With<'_>, ceiling: &Costs) -> Result<(SecretKey, SlotId)> {
         let Slots::Wrapped(slots) = &self.header.slots else { return Err(Error::WrongKey) };
         let mut passed_over = None;
@@ -37,13 +37,13 @@ impl KeyFile {
         }))
     }
 
-    /// Reports whether the file has slots that this version does not know, and so cannot write.
+    /// Returns `true` if the file has slots that this version does not know, and so cannot write.
     pub(super) fn is_later(&self) -> bool {
         matches!(&self.header.slots, Slots::Wrapped(slots)
             if slots.iter().any(|slot| matches!(slot, SlotLine::Unknown(_))))
     }
 
-    /// Returns what the file holds, with the file key.
+    /// Decrypts the key set with the file key.
     pub(super) fn set(&self, file_key: &SecretKey) -> Result<KeySet> {
         let commit = commitment(file_key).ct_eq(&self.header.commit);
         if !verdict::public(commit.into()) {
@@ -55,7 +55,7 @@ impl KeyFile {
         let set = KeySet::decode(opened, self.header.kek_version, |cards| self.slots(cards))?;
         let clear = matches!(self.header.slots, Slots::Clear(_));
         if clear != (set.lifecycle.mode == Mode::Clear) {
-            return Err(Error::damaged("the key set does not fit its slots"));
+            return Err(Error::damaged("the key set does not match its slots"));
         }
         Ok(set)
     }
@@ -80,7 +80,7 @@ impl KeyFile {
         ids.sort_unstable();
         ids.dedup();
         if ids.len() != cards.len() || known.len() != cards.len() || !fit {
-            return Err(Error::damaged("the key set does not fit its slots"));
+            return Err(Error::damaged("the key set does not match its slots"));
         }
         let slot = |(line, card): (&&super::slot::WrappedSlot, Card)| {
             Arc::new(Slot { head: line.head.clone(), card })

@@ -1,3 +1,5 @@
+//! Creating a key file.
+
 use core::fmt;
 use std::collections::BTreeMap;
 use std::io;
@@ -14,26 +16,26 @@ use crate::key::{
 };
 use crate::secret::{self, GuardedBytes};
 
-/// What a new key file is locked with.
+/// The key material that a new key file is locked with.
 pub struct Protector {
     kek_version: u64,
-    /// Of the record whose leak need not be acted on: what is made now is newer.
+    /// The version of the last declared leak. It needs no action, because the new keys postdate it.
     leak: u64,
-    /// The slots' cards, in their order.
+    /// The slots' cards, in order.
     cards: Vec<(Kind, Card)>,
     /// The caller has the unlock key, and not only its card.
     has_key: bool,
 }
 
 impl Protector {
-    /// The unlock key, as version 0: for the first node of a cluster.
+    /// Locks the file with the unlock key, as version 0. Use this for the first node of a cluster.
     #[must_use]
     pub fn unlock_key(key: &UnlockKey) -> Self {
         let cards = vec![(Kind::Unlock, Card::of_unlock_key(key.secret()))];
         Self { kek_version: 0, leak: 0, cards, has_key: true }
     }
 
-    /// What the cluster's lock record says: for a node that joins. It need not have the key.
+    /// Locks the file as the cluster's lock record specifies. Use this for a joining node, which need not have the key.
     #[must_use]
     pub fn lock_record(record: &LockRecord) -> Self {
         let cards = match record.lock() {
@@ -49,11 +51,11 @@ impl Protector {
         Self { kek_version: record.version(), leak: record.leaked(), cards, has_key: false }
     }
 
-    /// Nothing: the file key stands in the file in the clear.
+    /// Leaves the file unlocked: the file key is stored in it in plaintext.
     ///
     /// # Security
     ///
-    /// Whoever reads the disk, or a backup of it, has everything that this node sealed.
+    /// Anyone who can read the disk, or a backup of it, can open everything that this node sealed.
     #[must_use]
     pub const fn none() -> Self {
         Self { kek_version: 0, leak: 0, cards: Vec::new(), has_key: false }
@@ -70,15 +72,19 @@ impl fmt::Debug for Protector {
 }
 
 impl Keyring {
-    /// Makes the keys of a new node and writes them, with `attachments`, in one write.
+    /// Generates the keys of a new node and writes them, with `attachments`, in one write.
     ///
-    /// The folder is created where it is missing.
+    /// The directory is created if it is missing.
     ///
     /// # Errors
     ///
-    /// [`Error::Exists`] if there is a key file already, [`Error::Busy`] if another is at it,
-    /// [`Misuse::Name`] and [`Misuse::TooLarge`] for attachments as with [`Keyring::attach`],
-    /// [`Misuse::State`] for two of one name, [`Error::Io`] and the like.
+    /// Fails with:
+    ///
+    /// - [`Error::Exists`] if there is already a key file.
+    /// - [`Error::Busy`] if another handle holds the lock.
+    /// - [`Misuse::Name`] or [`Misuse::TooLarge`] for attachments, like [`Keyring::attach`].
+    /// - [`Misuse::State`] if two attachments have the same name.
+    /// - [`Error::Io`] or a similar error.
     pub fn create(
         at: impl Into<Location>,
         identity: &Identity,
@@ -138,7 +144,7 @@ fn collect(attachments: &[(&str, &[u8])]) -> Result<BTreeMap<String, Arc<Guarded
         total += bytes.len();
         let value = Arc::new(GuardedBytes::key(bytes));
         if collected.insert((*name).to_owned(), value).is_some() {
-            return Err(Misuse::State("two attachments of one name").into());
+            return Err(Misuse::State("two attachments have the same name").into());
         }
     }
     Ok(collected)

@@ -1,9 +1,9 @@
 //! Changes after which others may know a DEK that was trusted until then.
 //!
-//! Who has a DEK can write anything under it. So every store is held while the key file is written,
-//! which then says what each of them held: the *fence*. After that each store continues in a new segment
-//! under the new DEK, with a hash over every older file, and its fence is removed. A crash in between
-//! leaves the fence, by which the next opening tells the store from a forgery.
+//! Anyone who has a DEK can write anything under it. So every store is paused while the key file is written, and the
+//! file records what each of them held: the *fence*. After that each store continues in a new segment under the new
+//! DEK, with a hash over every older file, and its fence is removed. A crash in between leaves the fence, by which the
+//! next opening distinguishes the store from a forgery.
 
 use super::Keyring;
 use super::keyspace::{KeyspaceId, Owner};
@@ -14,17 +14,17 @@ use crate::error::{Error, Misuse, Result};
 use crate::key::valid_name;
 
 impl Keyring {
-    /// Allows changes that expose a DEK although the store `name` is not open, or is poisoned. Holds as long
-    /// as this keyring is open.
+    /// Allows changes that expose a DEK even if the store `name` is not open, or is poisoned. This lasts as long as
+    /// this keyring is open.
     ///
-    /// When a leak is declared, or a key file is locked that was not, each registered store must be open.
-    /// What it holds at that moment is bound by hashes, so that nothing can be added to it under the
-    /// exposed DEK. A store that is left out opens later only with
+    /// When a leak is declared, or an unlocked key file is locked, each registered store must be open. A
+    /// [fence](crate::glossary#fence) binds its contents at that moment by hashes, so that nothing can be added to it
+    /// under the exposed DEK. A store that is left out opens later only with
     /// [`Accept::Fence`](crate::store::Accept::Fence).
     ///
     /// # Errors
     ///
-    /// [`Misuse::Name`] for a name that no store can have.
+    /// Fails with [`Misuse::Name`] for a name that no store can have.
     pub fn allow_unfenced(&self, name: &str) -> Result<()> {
         valid_name("keyspace", name)?;
         self.shared().writer().unfenced.insert(name.to_owned());
@@ -55,7 +55,7 @@ impl Shared {
         }
         self.followers().changed();
         self.followers().exposed();
-        // The change stands. A store that fails is poisoned, and its fence stays until it is opened again.
+        // The change has taken effect. A store that fails is poisoned, and its fence stays until it is opened again.
         let mut resumed = Ok(());
         let mut passed = Vec::with_capacity(quiet.len());
         for (id, quiet) in quiet {
@@ -67,7 +67,7 @@ impl Shared {
         resumed.and(self.remove_fences(&passed))
     }
 
-    /// Removes the fences of stores that hold nothing any more that only a fence tells from a forgery.
+    /// Removes the fences of stores that no longer depend on them to detect forgery.
     fn remove_fences(&self, of: &[KeyspaceId]) -> Result<()> {
         let mut writer = self.writer();
         let mut fenced = 0;
@@ -79,7 +79,7 @@ impl Shared {
         }
         let set = writer.set.clone();
         match self.write(&mut writer, set) {
-            // For want of room or descriptors. The next write leaves them out.
+            // The disk is full, or descriptors ran out. The next write removes the fences.
             Err(Error::Io { .. }) if !self.is_poisoned() => Ok(()),
             written => {
                 self.followers().changed();
@@ -88,7 +88,7 @@ impl Shared {
         }
     }
 
-    /// Notes that a store that was opened holds nothing any more that only its fence tells from a forgery.
+    /// Records that a newly opened store no longer depends on its fence to detect forgery.
     pub(crate) fn pass_fence(&self, keyspace: KeyspaceId) -> Result<()> {
         self.check_process()?;
         let _changing = self.followers().changing();
@@ -97,7 +97,7 @@ impl Shared {
     }
 }
 
-/// Passes over a store that is poisoned: it cannot say what it holds.
+/// Skips a poisoned store, whose contents are unknown.
 fn unless_poisoned<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(Error::Poisoned) => Ok(None),

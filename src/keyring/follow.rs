@@ -1,7 +1,7 @@
 //! The stores that are open on a keyring: what they record of its changes, and what it records of them.
 //!
-//! A key file that is put back alone looks like any key file. What is stored elsewhere has to say how
-//! far it had come, and has to say so when the change is made, not when it is next written to.
+//! A rolled-back key file looks like any other. Its epoch must therefore be recorded elsewhere, at the time of the
+//! change rather than at the store's next write.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
@@ -26,14 +26,14 @@ pub(crate) trait Follower: Send + Sync {
 
 /// A store in which nothing changes.
 pub(crate) trait Quiet {
-    /// What there is.
+    /// Returns the fence over the store's current contents.
     fn fence(&self) -> Fence;
 
-    /// Binds what there is under the DEK that is active now, and lets changes continue.
+    /// Binds the current contents under the DEK that is active now, and lets changes continue.
     fn resume(self: Box<Self>) -> Result<()>;
 }
 
-/// How the keyring knows a store that is open.
+/// The keyring's reference to an open store.
 pub(crate) struct Following {
     pub(crate) keyspace: KeyspaceId,
     /// The sequence up to which it is durable.
@@ -44,11 +44,11 @@ pub(crate) struct Following {
 #[derive(Default)]
 pub(super) struct Followers {
     all: Mutex<Vec<Following>>,
-    /// What else records the epoch of the key file.
+    /// The anchor, which also records the epoch of the key file.
     anchor: Mutex<Option<Held>>,
     /// A change was made that not all of them have recorded.
     behind: AtomicBool,
-    /// How many changes there were, and how many that exposed a DEK.
+    /// The number of changes, and of those that exposed a DEK.
     changes: AtomicU64,
     exposures: AtomicU64,
     /// Held for a change and until it is recorded: a caller who finds nothing to record must not return
@@ -63,7 +63,7 @@ pub(super) struct Followers {
 struct Openings {
     /// Each with the thread that opens it.
     names: Vec<(String, ThreadId)>,
-    /// How many have ended.
+    /// The number of openings that have ended.
     ended: u64,
 }
 
@@ -98,7 +98,7 @@ impl Followers {
         Opening { followers: self, name: name.to_owned() }
     }
 
-    /// How many openings have ended.
+    /// Returns the number of openings that have ended.
     pub(super) fn openings(&self) -> u64 {
         self.lock_openings().ended
     }
@@ -128,13 +128,13 @@ impl Followers {
         all.push(following);
     }
 
-    /// The stores that are open.
+    /// Returns the stores that are open.
     pub(super) fn open(&self) -> Vec<(KeyspaceId, Arc<dyn Follower>)> {
         let all = self.all();
         all.iter().filter_map(|one| Some((one.keyspace, one.store.upgrade()?))).collect()
     }
 
-    /// The sequence up to which each of them is durable. Waits for none of them.
+    /// Returns the sequence up to which each of them is durable. Waits for none of them.
     pub(super) fn floors(&self) -> Vec<(KeyspaceId, u64)> {
         let floor =
             |one: &Following| Some((one.keyspace, one.durable.upgrade()?.load(Ordering::Acquire)));
@@ -162,8 +162,8 @@ impl Followers {
         *self.anchor.lock().unwrap_or_else(PoisonError::into_inner) = Some(anchor);
     }
 
-    /// Lets all of them record what changed, also what an earlier call failed to. One that fails keeps
-    /// none of the others from it; the first error is returned. `epoch` is that of the key file.
+    /// Has every follower record the key file's `epoch`, including changes that an earlier call failed to record. A
+    /// failure does not stop the others, and the first error is returned.
     pub(super) fn tell(&self, epoch: u64) -> Result<()> {
         if !self.behind.swap(false, Ordering::AcqRel) {
             return Ok(());

@@ -1,3 +1,5 @@
+//! Inspecting a key file without a key.
+
 use std::path::Path;
 
 use super::open::read;
@@ -8,31 +10,31 @@ use crate::error::Result;
 use crate::fs::{Fs, RealFs};
 use crate::key::{Costs, Identity};
 
-/// What a key file tells without any key. None of it is authenticated.
+/// The information that can be read from a key file without a key. None of it is authenticated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Inspection {
-    /// Whose keys it says they are.
+    /// The cluster and node that the file claims to belong to.
     pub identity: Identity,
-    /// Grows by one at every write.
+    /// The epoch, which increases by one with every write of the key file.
     pub epoch: u64,
-    /// Version of the lock record that it follows.
+    /// The version of the lock record that it follows.
     pub kek_version: u64,
-    /// The ways into it.
+    /// The file's slots, in order.
     pub slots: Vec<SlotInfo>,
-    /// Length of the sealed key set, in bytes.
+    /// The length of the sealed key set, in bytes.
     pub sealed_bytes: usize,
-    /// Length of the file, in bytes.
+    /// The length of the file, in bytes.
     pub file_bytes: usize,
 }
 
-/// A way into a key file.
+/// A slot of a key file, as seen without a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum SlotInfo {
-    /// The file stands in the clear.
+    /// The file is not locked: its file key is stored in plaintext.
     None,
     /// The cluster's unlock key.
     Unlock,
@@ -42,32 +44,32 @@ pub enum SlotInfo {
     Passphrase(Costs),
     /// A provider, by name.
     Provider(String),
-    /// Of a kind that this version does not know; the file cannot be written.
+    /// A kind of slot that this version does not know. The file cannot be written.
     Unknown(String),
 }
 
 impl Inspection {
-    /// Whether the file is locked.
+    /// Returns `true` if the file is locked.
     #[must_use]
     pub fn is_locked(&self) -> bool {
         !self.slots.contains(&SlotInfo::None)
     }
 
-    /// Reads the key file `path`, also while another has it open.
+    /// Reads the key file at `path`, even while another handle has it open.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`](crate::Error::Missing), [`Error::Damaged`](crate::Error::Damaged),
+    /// Fails with [`Error::Missing`](crate::Error::Missing), [`Error::Damaged`](crate::Error::Damaged),
     /// [`Error::Unsupported`](crate::Error::Unsupported), [`Error::Io`](crate::Error::Io).
     pub fn read(path: impl AsRef<Path>) -> Result<Self> {
         Self::read_in(&RealFs::default(), path.as_ref())
     }
 
-    /// As [`Inspection::read`], through a given file system.
+    /// Like [`Inspection::read`], on the given file system.
     ///
     /// # Errors
     ///
-    /// As for [`Inspection::read`].
+    /// Fails like [`Inspection::read`].
     pub fn read_in(fs: &dyn Fs, path: &Path) -> Result<Self> {
         let (file, bytes) = read(fs, path)?;
         Ok(Self::of(&file, bytes.len()))
@@ -105,11 +107,11 @@ fn slot_info(slot: &SlotLine) -> SlotInfo {
 }
 
 impl Keyring {
-    /// Reads what a key file tells without any key, also while another has it open.
+    /// Inspects a key file without a key, even while another handle has it open.
     ///
     /// # Errors
     ///
-    /// As [`Inspection::read`].
+    /// Fails like [`Inspection::read`].
     pub fn inspect(at: impl Into<Location>) -> Result<Inspection> {
         let location = at.into();
         let (file, bytes) = read(&*location.fs, &location.file())?;

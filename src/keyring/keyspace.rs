@@ -14,15 +14,15 @@ use crate::crypto::random;
 use crate::error::{Error, Misuse, Result};
 use crate::key::{Event, valid_name};
 
-/// How many keyspaces a key file registers at most.
+/// The maximum number of keyspaces in a key file.
 pub(super) const MAX_KEYSPACES: usize = 4096;
 
-/// The id of a keyspace: 16 random bytes, drawn when its name is registered. It is no secret.
+/// The id of a keyspace: 16 random bytes, generated when its name is registered. It is not secret.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyspaceId([u8; 16]);
 
 impl KeyspaceId {
-    /// Returns the id that has these bytes.
+    /// Creates an id from its bytes.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
@@ -58,7 +58,7 @@ impl serde::Serialize for KeyspaceId {
     }
 }
 
-/// What the key set holds of a keyspace beside its name.
+/// A keyspace's entry in the key set, without its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Registered {
     pub(super) id: KeyspaceId,
@@ -66,7 +66,7 @@ pub(super) struct Registered {
     /// The sequence up to which the owner was durable when the key file was last written while it was
     /// open.
     pub(super) floor: u64,
-    /// While the owner has not begun again under a DEK that nobody else knows.
+    /// Set until the owner has continued under a DEK that is not exposed.
     pub(super) fence: Option<Fence>,
 }
 
@@ -83,25 +83,27 @@ pub(super) enum Owner {
     Begun,
     /// A store.
     Store,
-    /// A caller who keeps what is sealed.
+    /// A caller that stores the sealed data itself.
     Caller,
 }
 
-/// The last state of a store that may be believed although the DEK that it is under was exposed, and a
-/// hash over every byte that counted then.
+/// The last state of a store that can be trusted although its DEK was exposed, and a hash over every byte that belonged
+/// to that state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Fence {
     pub(crate) sequence: u64,
     pub(crate) hash: [u8; 32],
 }
 
-/// A keyspace that is open: one owner's log, cells and streams, under keys of their own.
+/// An open [keyspace](crate::glossary#keyspace): one owner's log, cells and streams, under keys of their own.
 ///
-/// What was sealed in one keyspace does not open in another, whatever its name was and also under the
-/// same DEK. Clones, and the sealers made from them, share the keyspace; it is open until the last of
-/// them is dropped, and can be open only once at a time in the process.
+/// Data sealed in one keyspace does not open in another, even with the same name and the same DEK. Clones, and the
+/// sealers made from them, share the keyspace; it is open until the last of them is dropped, and can be open only once
+/// at a time in the process.
 ///
-/// [`Keyring::keyspace`] registers it. A [`Store`](crate::Store) has one of its own, of its name.
+/// [`Keyring::keyspace`] registers it. A [`Store`](crate::Store) has one of its own, under the store's name.
+///
+/// # Examples
 ///
 /// ```
 /// # use nodeseal::{Error, Identity, Keyring, Misuse, Protector, UnlockKey};
@@ -112,7 +114,7 @@ pub(crate) struct Fence {
 /// let mine = keyring.keyspace("mine")?;
 /// let sealed = mine.cells().seal("table", b"row", b"value")?;
 /// let stored = sealed.bytes().to_vec();
-/// sealed.durable(); // once it is
+/// sealed.durable(); // once it is on disk
 ///
 /// let other = keyring.keyspace("other")?;
 /// assert!(matches!(other.cells().open("table", b"row", &stored), Err(Error::Unauthentic)));
@@ -129,7 +131,7 @@ struct Open {
     shared: Arc<Shared>,
     name: String,
     id: KeyspaceId,
-    /// `None`: it is only read, beside the one that has it open.
+    /// `None` for a reader, which may coexist with the handle that has the keyspace open.
     _claim: Option<Claim>,
 }
 
@@ -139,13 +141,13 @@ impl Keyspace {
         Self { open: Arc::new(Open { shared, name, id, _claim: claim }) }
     }
 
-    /// Returns its name.
+    /// Returns the keyspace's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.open.name
     }
 
-    /// Returns its id.
+    /// Returns the keyspace's id.
     #[must_use]
     pub fn id(&self) -> KeyspaceId {
         self.open.id
@@ -159,7 +161,7 @@ impl Keyspace {
         self.open.id.as_bytes()
     }
 
-    /// Notes that the store of this name is whole, unless that is noted already.
+    /// Marks the store of this name as fully created, unless it already is.
     pub(crate) fn set_made(&self) -> Result<()> {
         match self.registered() {
             Some(found) if found.owner == Owner::Begun => {
@@ -170,12 +172,12 @@ impl Keyspace {
         }
     }
 
-    /// The sequence that its owner had reached for certain.
+    /// Returns the sequence that its owner had reached for certain.
     pub(crate) fn floor(&self) -> u64 {
         self.registered().map_or(0, |found| found.floor)
     }
 
-    /// The state that may be believed although its DEK was exposed.
+    /// Returns the state that may be trusted although its DEK was exposed.
     pub(crate) fn fence(&self) -> Option<Fence> {
         self.registered()?.fence
     }
@@ -214,7 +216,7 @@ impl Claim {
         Ok(Self { shared: Arc::clone(shared), name: name.to_owned() })
     }
 
-    /// Reports whether the name is registered, and whether its owner was made whole.
+    /// Returns the id if the name is registered, and whether its owner was fully created.
     pub(crate) fn registered(&self) -> Option<(KeyspaceId, bool)> {
         let found = self.shared.registered(&self.name);
         found.map(|found| (found.id, found.owner != Owner::Begun))
@@ -228,8 +230,8 @@ impl Claim {
         }
     }
 
-    /// Registers the name for a store that is being created, under a new id, also in the place of one that
-    /// was never whole.
+    /// Registers the name for a store that is being created, under a new id. It may replace one that was never
+    /// completed.
     pub(crate) fn register_store(self) -> Result<Keyspace> {
         self.register(Owner::Begun)
     }
@@ -282,8 +284,8 @@ impl Shared {
             let edit = Change::edit(move |set| {
                 set.keyspaces.insert(entered, registered);
             });
-            // A file that is put back to before this does not open the new store. A thousand others need not
-            // write that down.
+            // A file rolled back to before this point cannot open the new store, so the other stores need not record
+            // the change.
             let unrecorded = registered.owner != Owner::Caller;
             Ok((Event::Settle, Change { unrecorded, ..edit }))
         })
@@ -292,15 +294,18 @@ impl Shared {
 }
 
 impl Keyring {
-    /// Opens the keyspace `name`, and registers it in the key file if it is not yet.
+    /// Opens the keyspace `name`, and registers it in the key file if necessary.
     ///
     /// # Errors
     ///
-    /// [`Misuse::KeyspaceOpen`] while it is open in this process, also as a store's;
-    /// [`Misuse::TooManyKeyspaces`] for the 4097th; [`Misuse::Name`] for a name that has not the form of
-    /// those in [`Identity`](crate::Identity); [`Misuse::State`] if a store of that name was being created when the
-    /// process ended, or if it is not registered and the file is open read-only; or like
-    /// [`Keyring::rotate_dek`].
+    /// Fails with:
+    ///
+    /// - [`Misuse::KeyspaceOpen`] while it is open in this process, including by a store.
+    /// - [`Misuse::TooManyKeyspaces`] for the 4097th keyspace.
+    /// - [`Misuse::Name`] for a name that breaks the naming rules of [`Identity`](crate::Identity).
+    /// - [`Misuse::State`] if a store of that name was being created when the process ended, or if it is not registered
+    ///   and the file is open read-only.
+    /// - Any error of [`Keyring::rotate_dek`].
     pub fn keyspace(&self, name: &str) -> Result<Keyspace> {
         let claim = self.claim(name)?;
         match claim.registered() {
@@ -313,19 +318,19 @@ impl Keyring {
         }
     }
 
-    /// Removes the keyspace `name` from the key file; whether it was registered.
+    /// Removes the keyspace `name` from the key file. Returns `true` if it was registered.
     ///
-    /// What was sealed in it does not open any more. The name may be registered again, by
-    /// [`Keyring::keyspace`] or [`Store::create`](crate::Store::create), as another keyspace.
+    /// Data sealed in it no longer opens. The name may be registered again, by [`Keyring::keyspace`] or
+    /// [`Store::create`](crate::Store::create), as another keyspace.
     ///
     /// # Errors
     ///
-    /// [`Misuse::KeyspaceOpen`] while it is open; or like [`Keyring::rotate_dek`].
+    /// Fails with [`Misuse::KeyspaceOpen`] while it is open, or with any error of [`Keyring::rotate_dek`].
     ///
     /// # Security
     ///
-    /// An older copy of the key file still has the id, which is no secret: what was sealed opens with it
-    /// for as long as its DEK is there.
+    /// An older copy of the key file still has the id, which is not secret: the sealed data opens with it for as long
+    /// as its DEK is available.
     pub fn forget(&self, name: &str) -> Result<bool> {
         let claim = self.claim(name)?;
         let found = claim.registered().is_some();
@@ -343,7 +348,7 @@ impl Keyring {
         Claim::take(self.shared(), name)
     }
 
-    /// Opens the keyspace `name` to read what is sealed in it, also beside the one that has it open.
+    /// Opens the keyspace `name` for reading, even while another handle has it open.
     pub(crate) fn keyspace_to_read(&self, name: &str) -> Result<Keyspace> {
         valid_name("keyspace", name)?;
         let shared = self.shared();

@@ -8,10 +8,9 @@ use super::striped::{Striped, stripe};
 use crate::key::{Dek, DekId};
 use crate::secret::{KEY_LEN, SecretKey};
 
-/// Uses of a DEK that a thread takes at once, to count them apart from the others.
+/// The number of DEK uses that a thread leases at a time, to count them locally.
 const LEASE: u64 = 1 << 10;
-/// Uses more that a process takes on a full disk, which the file then does not know of: as many as
-/// it needs to make room.
+/// The extra uses that a process may take on a full disk without recording them: enough to free space.
 pub(super) const OVERDRAFT: u64 = 1 << 12;
 
 /// A DEK in use.
@@ -29,15 +28,15 @@ pub(crate) struct LiveDek {
 /// State that a thread changes with every use.
 #[derive(Default)]
 struct Thread {
-    /// Uses that it has taken and not had yet.
+    /// Uses that it has leased and not yet consumed.
     left: AtomicU64,
-    /// Sealed data that names the DEK and is not yet said to be durable.
+    /// Sealed data that names the DEK and is not yet acknowledged as durable.
     pins: AtomicU64,
     /// The key that it derived last.
     last: Mutex<Last>,
 }
 
-/// A key, and of what it was derived.
+/// A key, and the input that it was derived from.
 #[derive(Default)]
 struct Last {
     of: Option<[u8; 32]>,
@@ -66,7 +65,7 @@ impl LiveDek {
         self.dek.secret()
     }
 
-    /// The key for `format` in `keyspace`; `derive` makes it of the DEK at the first call.
+    /// Returns the key for `format` in `keyspace`; `derive` derives it from the DEK at the first call.
     pub(crate) fn derived(
         &self,
         format: u8,
@@ -114,12 +113,12 @@ impl LiveDek {
         self.taken().saturating_sub(left)
     }
 
-    /// The same, with what threads have taken to use it next.
+    /// Returns the number of uses, including those that threads have leased.
     pub(super) fn taken(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// Counts `uses` more; `false`: they are not reserved, and were not counted.
+    /// Counts `uses` more uses. Returns `false`, and counts nothing, if they are not reserved.
     pub(super) fn count(&self, uses: u64) -> bool {
         let left = &self.threads.mine().left;
         let had = |left: u64| left.checked_sub(uses);
@@ -127,7 +126,7 @@ impl LiveDek {
             return true;
         }
         let reserved = self.reserved.load(Ordering::Acquire);
-        // The last ones are for whoever needs them: on a full disk there are no more.
+        // The last uses are not leased ahead: on a full disk no more can be reserved.
         let lease = |taken: u64| {
             let free = reserved.saturating_sub(taken);
             let more = if free > OVERDRAFT { uses.max(LEASE) } else { uses };
@@ -154,10 +153,10 @@ impl LiveDek {
     }
 }
 
-/// A DEK as one thread holds it: it counts its holders apart from those of the others.
+/// A thread's handle on a DEK, with its own reference count.
 pub(crate) type DekHandle = Arc<Arc<LiveDek>>;
 
-/// Holds a DEK as one that sealed data on its way to the disk names.
+/// Keeps a DEK from being dropped while in-flight sealed data references it.
 pub(crate) struct Pin {
     dek: DekHandle,
     stripe: usize,
@@ -186,7 +185,7 @@ pub(super) struct Live {
     pub(super) active: DekHandle,
     pub(super) all: Vec<DekHandle>,
     pub(super) exposed: Vec<DekId>,
-    /// The epoch of the file that they stand in.
+    /// The epoch of the file that holds them.
     pub(super) epoch: u64,
 }
 
@@ -195,7 +194,7 @@ impl Live {
         self.all.iter().find(|dek| dek.id() == id)
     }
 
-    /// The same for another thread.
+    /// Returns a copy for another thread.
     pub(super) fn again(&self) -> Self {
         let again = |dek: &DekHandle| Arc::new(Arc::clone(&**dek));
         let (active, all) = (again(&self.active), self.all.iter().map(again).collect());

@@ -8,7 +8,7 @@ use super::slot::Kind;
 use super::{PEER_SHARES, PEERS};
 use crate::key::{Dek, Effect, Step};
 
-/// The next state of the key set, on its way.
+/// A pending change to the key set.
 pub(super) struct Next {
     pub(super) step: Step,
     pub(super) change: Change,
@@ -16,7 +16,7 @@ pub(super) struct Next {
 }
 
 impl Next {
-    /// What the file holds then, if it holds `set` now.
+    /// Returns the key set that results from applying the change to `set`.
     pub(super) fn of(self, set: &KeySet) -> KeySet {
         let Self { step, change, fresh } = self;
         let mut set = set.clone();
@@ -45,8 +45,8 @@ impl Next {
     }
 }
 
-/// Drops what other managers hold of this node's keys, and what it holds of theirs, once it was exposed. Both are made anew
-/// by the managers themselves, so that nobody has to wait for it.
+/// Drops what other managers hold of this node's keys, and what it holds of theirs, once it was exposed. The managers
+/// recreate both themselves, so that nobody has to wait for it.
 fn forget_exposed_peers(set: &mut KeySet) {
     let KeySet { slots, attachments, lifecycle, .. } = set;
     if lifecycle.attachments.get(PEER_SHARES) == Some(&true) {

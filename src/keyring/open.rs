@@ -1,3 +1,5 @@
+//! Opening and unlocking a key file.
+
 use core::fmt;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -16,35 +18,35 @@ use crate::grant::Time;
 use crate::key::{Costs, Credential, Identity, Secret, SlotId};
 use crate::secret::{self, SecretBytes, SecretKey};
 
-/// Whether a key file that is not locked will do.
+/// The policy for key files that are not locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LockPolicy {
-    /// Only a locked file: a node of an autolocked cluster must not seal under the DEK of a file
-    /// that anybody could have put there.
+    /// Accepts only a locked file: a node of an autolocked cluster must not seal under the DEK of a file that anybody
+    /// could have put there.
     Locked,
-    /// A file in the clear will do too. Whoever can write to the disk decides then what is sealed
-    /// under.
+    /// Also accepts an unlocked key file. Anyone with write access to the disk can then choose the DEK that this node
+    /// seals with.
     Any,
 }
 
 /// A key file that was opened.
 #[derive(Debug)]
 pub enum Opened {
-    /// It is locked.
+    /// The file is locked.
     Locked(LockedKeyring),
-    /// It stood in the clear.
+    /// The file was not locked.
     Unlocked(Keyring),
 }
 
 impl Opened {
-    /// Refuses a key file that is older than the [`Keyring::anchor`] that the caller kept elsewhere.
+    /// Rejects a key file that is older than the [`Keyring::anchor`] that the caller kept elsewhere.
     ///
-    /// Before it is unlocked the file only claims its epoch; one that is changed does not unlock.
+    /// Until the file is unlocked, its epoch is only a claim. A file whose epoch was altered does not unlock.
     ///
     /// # Errors
     ///
-    /// [`Error::RolledBack`].
+    /// Fails with [`Error::RolledBack`] if the file is older.
     pub fn not_before(self, anchor: u64) -> Result<Self> {
         let found = match &self {
             Self::Locked(locked) => locked.0.file.header.epoch,
@@ -66,28 +68,34 @@ struct LockedFile {
     file: KeyFile,
     bytes: usize,
     audit: Option<Arc<dyn Sink>>,
-    /// The most that is paid for a guess.
+    /// The maximum costs of one passphrase attempt.
     ceiling: Costs,
 }
 
-/// Why a file could not be unlocked, and the file to try again with.
+/// A failed unlock: the error, and the locked file for another attempt.
 pub struct UnlockError {
-    /// Why.
+    /// The cause of the failure.
     pub error: Error,
-    /// The file as it was.
+    /// The file, still locked.
     pub locked: LockedKeyring,
 }
 
 impl Keyring {
-    /// Opens the key file of `identity`. The file is written once more as it is, because one who
-    /// was interrupted may have left it less than durable.
+    /// Opens the key file of `identity`. The file is rewritten unchanged: an interrupted writer may have left a version
+    /// that is not yet durable.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`] if there is none (it is never created here); [`Error::Busy`] if another
-    /// handle has it open; [`Error::Damaged`]; [`Error::Unsupported`] for a later version;
-    /// [`Error::OtherIdentity`]; [`Error::ExpectedLocked`] if it stands in the clear and `policy`
-    /// does not allow that; [`Error::Unauthentic`] if such a file was altered; [`Error::Io`].
+    /// Fails with:
+    ///
+    /// - [`Error::Missing`] if there is no key file (it is never created here).
+    /// - [`Error::Busy`] if another handle has it open.
+    /// - [`Error::Damaged`].
+    /// - [`Error::Unsupported`] for a later version.
+    /// - [`Error::OtherIdentity`].
+    /// - [`Error::ExpectedLocked`] if it is not locked and `policy` does not allow that.
+    /// - [`Error::Unauthentic`] if an unlocked file was altered.
+    /// - [`Error::Io`].
     pub fn open(
         at: impl Into<Location>,
         identity: &Identity,
@@ -95,7 +103,7 @@ impl Keyring {
     ) -> Result<Opened> {
         let location = at.into();
         let path = location.file();
-        // Before the lock file is created in a folder that may not even be ours.
+        // Before the lock file is created in a directory that may not even be ours.
         location.fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
         let lock = location.lock()?;
         let (file, bytes) = read(&*location.fs, &path)?;
@@ -121,8 +129,8 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// [`Error::ExpectedLocked`] if the file is not locked, so that the key would not be used; and like the
-    /// two calls.
+    /// Fails with [`Error::ExpectedLocked`] if the file is not locked, so that the key would not be used, or with any
+    /// error of those two calls.
     pub fn unlock(
         at: impl Into<Location>,
         identity: &Identity,
@@ -134,15 +142,15 @@ impl Keyring {
         }
     }
 
-    /// Opens the key file of `identity` without creating, writing or syncing anything, also on a
-    /// mount that is read-only or beside a process that has it open. What is sealed can be opened with
-    /// the DEKs that the file holds now; every call that would seal or write is an error.
+    /// Opens the key file of `identity` without creating, writing or syncing anything, even on a read-only mount or
+    /// while another process has it open. Sealed data can be opened with the DEKs that the file holds now. Every call
+    /// that would seal or write fails.
     ///
     /// A shared lock is held where the file system has such locks and no other process writes.
     ///
     /// # Errors
     ///
-    /// As [`Keyring::open`], but [`Error::Busy`].
+    /// Fails like [`Keyring::open`], but never with [`Error::Busy`].
     pub fn open_read_only(
         at: impl Into<Location>,
         identity: &Identity,
@@ -177,35 +185,36 @@ impl LockedKeyring {
         self
     }
 
-    /// Sets the most that [`LockedKeyring::unlock`] pays for a passphrase's slot;
-    /// [`Costs::CEILING`] if it is not called. A file says what its slots cost before anything in it is
-    /// authenticated.
+    /// Sets the maximum costs that [`LockedKeyring::unlock`] accepts for a passphrase slot. The default is
+    /// [`Costs::CEILING`]. A file states the costs of its slots before anything in it is authenticated.
     #[must_use]
     pub fn ceiling(mut self, most: Costs) -> Self {
         self.0.ceiling = most;
         self
     }
 
-    /// Unlocks the file with a secret that a person or the caller has: an unlock key, a recovery key or a passphrase.
-    /// [`LockedKeyring::unlock_any`] tries several, and providers.
+    /// Unlocks the file with an unlock key, a recovery key or a passphrase. [`LockedKeyring::unlock_any`] tries several
+    /// credentials and providers.
     ///
-    /// A passphrase takes one guess's time for each passphrase of the file, but for those that ask for more than the
-    /// [ceiling](LockedKeyring::ceiling), which are passed over. If its slot was exposed, it is enrolled again, in one more
-    /// guess's time and a write of the file: the new slot has another `auth`. On a full disk, and in a file that is open
-    /// read-only, that waits for the next unlock.
+    /// A passphrase takes one key derivation for each passphrase slot of the file. Slots whose costs exceed the
+    /// [ceiling](LockedKeyring::ceiling) are skipped. If the matching slot was exposed, the passphrase is enrolled
+    /// again with a new `auth`, which takes one more derivation and a write of the file. On a full disk, or if the file
+    /// is open read-only, that is deferred to the next unlock.
     ///
     /// # Errors
     ///
-    /// The locked keyring comes back with the error: [`Error::WrongKey`]; [`Error::Unauthentic`]
-    /// or [`Error::Damaged`] if the key is right and the file was altered;
-    /// [`Error::Unsupported`] if a later version wrote it; [`Error::TooCostly`] if no passphrase's slot opened and one was
-    /// passed over.
+    /// Returns the locked keyring together with the error:
+    ///
+    /// - [`Error::WrongKey`] if the credential matches no slot.
+    /// - [`Error::Unauthentic`] or [`Error::Damaged`] if the key is correct but the file was altered.
+    /// - [`Error::Unsupported`] if a later version wrote the file.
+    /// - [`Error::TooCostly`] if no passphrase slot opened and one was skipped.
     pub fn unlock(self, credential: &(impl Credential + ?Sized)) -> Result<Keyring, UnlockError> {
         self.unlock_with(With::Secret(credential.secret()))
     }
 
     pub(super) fn unlock_with(self, with: With<'_>) -> Result<Keyring, UnlockError> {
-        // Before anything opens: what is not recorded does not happen.
+        // Report first: an unlock that cannot be audited must not happen.
         let unlocked = self.0.file.file_key(with, &self.0.ceiling).and_then(|unlocked| {
             self.0.report(None)?;
             Ok(unlocked)
@@ -215,7 +224,7 @@ impl LockedKeyring {
             Err(error) => Err((error, self.0)),
         };
         if let Err((error, file)) = &opened {
-            // There is nothing left to hold back.
+            // The unlock has already failed, so an audit failure changes nothing.
             file.report(Some(error)).ok();
         }
         opened.map_err(|(error, file)| UnlockError { error, locked: Self(file) })
@@ -225,7 +234,7 @@ impl LockedKeyring {
         &self.0.file
     }
 
-    /// The file's public facts.
+    /// Returns the information that can be read without a key.
     #[must_use]
     pub fn inspection(&self) -> Inspection {
         Inspection::of(&self.0.file, self.0.bytes)
@@ -235,7 +244,7 @@ impl LockedKeyring {
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] and the like; the file may then still be there.
+    /// Fails with [`Error::Io`] or a similar error. The file may then still exist.
     pub fn destroy(self) -> Result<()> {
         match self.0.access {
             Access::Write(lock) => destroy(&self.0.location, lock),
@@ -319,7 +328,7 @@ impl LockedFile {
         let file = encode(identity, next, &set)?;
         match fs::try_replace(&*self.location.fs, &self.location.file(), file.expose()) {
             Ok(()) => Ok((set, next)),
-            // Opening does without: the slot stays what it was.
+            // The open still succeeds, with the old slot.
             Err(Unreplaced::Kept(_)) => Ok((before, *epoch)),
             Err(Unreplaced::Unknown(error)) => Err(error),
         }
@@ -345,7 +354,7 @@ impl fmt::Display for UnlockError {
         match self.error {
             Error::WrongKey => {
                 let version = self.locked.0.file.header.kek_version;
-                write!(f, ": the file is locked after version {version} of the lock record")
+                write!(f, ": the file is locked with version {version} of the lock record")
             }
             _ => Ok(()),
         }
@@ -353,7 +362,7 @@ impl fmt::Display for UnlockError {
 }
 
 impl std::error::Error for UnlockError {
-    /// What is behind [`UnlockError::error`], whose text is this one's.
+    /// Returns the source of [`UnlockError::error`], because that error's own text is already part of this one's.
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         self.error.source()
     }
@@ -365,22 +374,22 @@ impl From<UnlockError> for Error {
     }
 }
 
-/// Reads and parses the key file; gives its bytes too.
+/// Reads and parses the key file, and also returns its bytes.
 pub(super) fn read(fs: &dyn Fs, path: &Path) -> Result<(KeyFile, SecretBytes)> {
     let bytes = SecretBytes::from_vec(fs::read(fs, path, MAX_FILE)?);
     let file = KeyFile::parse(&bytes).map_err(|error| error.in_file(path))?;
     Ok((file, bytes))
 }
 
-/// Makes the key file that was found durable, by writing it once more as it is.
+/// Makes the key file durable by rewriting it unchanged.
 ///
-/// One who was killed while he replaced it, or whose last sync failed, may have left it so that a
-/// power cut would bring the one before back, without the newest DEK or for an unlock key that
-/// nobody has any more. After a failed sync another one proves nothing; only another write does.
+/// A writer that was killed while replacing it, or whose last sync failed, may have left it so that a power cut would
+/// bring the previous version back, without the newest DEK or for an unlock key that nobody has any more. After a
+/// failed sync another one proves nothing; only another write does.
 fn settle(location: &Location, bytes: &SecretBytes) -> Result<()> {
     let path = location.file();
     match fs::replace(&*location.fs, &path, bytes.expose()) {
-        // Without room nothing is sealed either, but what there is can still be opened.
+        // On a full disk nothing is sealed either, but existing data can still be opened.
         Err(Error::Io { path: at, source, .. })
             if at != location.dir
                 && matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>

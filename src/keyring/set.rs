@@ -1,4 +1,4 @@
-//! The key set: what is stored sealed in a key file.
+//! The key set: the sealed contents of a key file.
 //!
 //! A version byte, then fields of `tag 1 · length 4 (little-endian) · value`. Unknown fields with
 //! the tag's highest bit set are kept as they are; any other unknown field means that a later
@@ -35,11 +35,11 @@ const KEYSPACE: u8 = 6;
 const OPTIONAL: u8 = 0x80;
 const CARD_LEN: usize = 1 + PUBLIC_LEN + KEY_LEN;
 
-/// What a keyspace's field holds before the name, in bytes.
+/// The length of a keyspace's field before the name, in bytes.
 const KEYSPACE_HEAD: usize = 66;
 const OWNERS: [Owner; 3] = [Owner::Begun, Owner::Store, Owner::Caller];
 
-/// In the place of an attachment's exposure: it is no secret.
+/// In the place of an attachment's exposure: it is not secret.
 const PUBLIC: u8 = 2;
 
 const CLEAR: u8 = 0;
@@ -83,7 +83,7 @@ impl KeySet {
         self.deks.iter().find(|stored| stored.live.id() == id)
     }
 
-    /// The set's bytes, after room for what sealing puts before them.
+    /// Encodes the set, leaving room in front for the nonce and the tag.
     pub(super) fn encode(&self) -> Result<SecretBytes> {
         let mut out = SecretBytes::new();
         out.resize(xchacha::OVERHEAD);
@@ -140,7 +140,7 @@ impl KeySet {
         Ok(out)
     }
 
-    /// Reads what [`KeySet::encode`] wrote; `slots` makes slots of the cards that it held.
+    /// Decodes the output of [`KeySet::encode`]; `slots` makes slots of the cards that it held.
     pub(super) fn decode(
         bytes: &[u8],
         kek_version: u64,
@@ -195,7 +195,7 @@ struct Parts {
     cards: Vec<(bool, Card)>,
     exposure: BTreeMap<String, bool>,
     attachments: BTreeMap<String, Arc<GuardedBytes>>,
-    /// Length of all attachments, in bytes.
+    /// The length of all attachments, in bytes.
     attached: usize,
     keyspaces: BTreeMap<String, Registered>,
     kept: Vec<(u8, Arc<GuardedBytes>)>,
@@ -238,7 +238,7 @@ impl Parts {
         if self.deks.len() == MAX_DEKS || self.deks.iter().any(|d| d.live.id() == id) {
             return Err(unreadable());
         }
-        // What was reserved counts as used: how much of it was is not known.
+        // Reserved uses count as consumed, because the actual number is unknown.
         self.deks.push(StoredDek { live: Arc::new(LiveDek::new(dek, reserved)), reserved });
         Ok(facts)
     }

@@ -1,4 +1,4 @@
-//! What all handles of one open key file share, and the one way in which it is written.
+//! The state shared by all handles of an open key file, and the single path by which it is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -24,7 +24,7 @@ use crate::process::Process;
 use crate::secret::SecretBytes;
 use crate::threads::Pools;
 
-/// How many uses of a DEK one write of the key file reserves.
+/// The number of DEK uses that one write of the key file reserves.
 const RESERVE: u64 = 1 << 20;
 
 pub(crate) struct Shared {
@@ -52,11 +52,11 @@ pub(super) struct Writer {
     access: Access,
 }
 
-/// What the file was opened for.
+/// The access mode of the file.
 pub(super) enum Access {
-    /// To be written: the lock keeps others out.
+    /// Writable, with an exclusive lock.
     Write(Held),
-    /// To be read, with a shared lock if there was one to be had.
+    /// Read-only, with a shared lock if one was available.
     Read { _lock: Option<Box<dyn Lock>> },
 }
 
@@ -74,7 +74,7 @@ impl Writer {
     }
 }
 
-/// What a change adds to the effects of its event.
+/// The edits that a change adds to the effects of its event.
 #[derive(Default)]
 pub(super) struct Change {
     /// The slots of the lock record that the file is wrapped for, if the event asks for it.
@@ -93,7 +93,7 @@ impl Change {
 }
 
 impl Shared {
-    /// The file system on which the key file is.
+    /// Returns the file system on which the key file is.
     #[cfg(feature = "cluster")]
     pub(crate) fn fs(&self) -> Arc<dyn fs::Fs> {
         Arc::clone(&self.location.fs)
@@ -124,7 +124,7 @@ impl Shared {
         &self.identity
     }
 
-    /// The epoch of the key file as it was last written. Waits for no write of it.
+    /// Returns the epoch of the key file as it was last written. Waits for no write of it.
     pub(crate) fn epoch(&self) -> u64 {
         self.live().epoch
     }
@@ -137,7 +137,7 @@ impl Shared {
         self.live.mine().read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The threads of the stores that use these keys.
+    /// Returns the threads of the stores that use these keys.
     pub(crate) const fn pools(&self) -> &Arc<Pools> {
         &self.pools
     }
@@ -154,7 +154,7 @@ impl Shared {
         self.poison.is_set()
     }
 
-    /// Refuses after a write that failed.
+    /// Rejects after a write that failed.
     pub(crate) fn intact(&self) -> Result<()> {
         if self.is_poisoned() { Err(Error::Poisoned) } else { Ok(()) }
     }
@@ -163,7 +163,7 @@ impl Shared {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The active DEK, pinned, for `uses` uses that are counted and reserved on disk.
+    /// Returns the active DEK, pinned, for `uses` uses that are counted and reserved on disk.
     pub(crate) fn acquire(&self, uses: u64) -> Result<Pin> {
         loop {
             self.intact()?;
@@ -179,12 +179,12 @@ impl Shared {
         }
     }
 
-    /// Whether `id` is the DEK that seals now.
+    /// Returns `true` if `id` is the DEK that seals now.
     pub(crate) fn is_active(&self, id: DekId) -> bool {
         self.live().active.id() == id
     }
 
-    /// A DEK to open with.
+    /// Returns a DEK to open with.
     pub(crate) fn find(&self, id: DekId) -> Result<DekHandle> {
         let live = self.live();
         let dek = live.find(id).ok_or_else(|| id.unknown())?;
@@ -192,14 +192,14 @@ impl Shared {
         Ok(Arc::clone(dek))
     }
 
-    /// Reports whether a DEK was exposed. Once it is, it stays so, and so is every other DEK that there
-    /// was when it became so.
+    /// Returns `true` if a DEK was exposed. Once it is, it stays so, and so is every other DEK that there was when it
+    /// became so.
     pub(crate) fn is_exposed(&self, id: DekId) -> Result<bool> {
         let live = self.live();
         live.find(id).map(|_| live.exposed.contains(&id)).ok_or_else(|| id.unknown())
     }
 
-    /// Reports whether a DEK was exposed, and the active one was not.
+    /// Returns `true` if a DEK was exposed, and the active one was not.
     pub(crate) fn is_exposed_unlike_active(&self, id: DekId) -> bool {
         let live = self.live();
         live.exposed.contains(&id) && !live.exposed.contains(&live.active.id())
@@ -230,7 +230,7 @@ impl Shared {
         }
     }
 
-    /// Lets a DEK be used a little although the file could not be written; `false`: it has been.
+    /// Allows a few more uses of a DEK although the file could not be written. Returns `false` once they are used up.
     fn overdraw(&self, writer: &Writer, id: DekId, uses: u64) -> bool {
         let Some(stored) = writer.set.stored(id).filter(|_| !self.is_poisoned()) else {
             return false;
@@ -251,7 +251,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Lets whoever declares a leak wait for the store `name` until the result is dropped.
+    /// Makes a caller that declares a leak wait for the store `name` until the result is dropped.
     pub(crate) fn opening(&self, name: &str) -> Opening<'_> {
         self.followers.opening(name)
     }
@@ -260,12 +260,12 @@ impl Shared {
         &self.followers
     }
 
-    /// How often the keys were changed since the file was opened, but for new stores.
+    /// Returns the number of key changes since the file was opened, not counting new stores.
     pub(crate) fn changes(&self) -> u64 {
         self.followers.changes()
     }
 
-    /// How often a DEK was exposed since the file was opened.
+    /// Returns the number of DEK exposures since the file was opened.
     pub(crate) fn exposures(&self) -> u64 {
         self.followers.exposures()
     }
@@ -274,7 +274,7 @@ impl Shared {
         self.process.check()
     }
 
-    /// Reports whether the key file can be written.
+    /// Returns `true` if the key file can be written.
     pub(super) fn is_writable(&self) -> bool {
         let writer = self.writer();
         matches!(writer.access, Access::Write(_)) && !writer.later
@@ -285,10 +285,10 @@ impl Shared {
         read(&*self.location.fs, &self.location.file()).map(|(file, _)| file)
     }
 
-    /// Lets `event` happen: the next state and its effects in one write of the key file. Then tells
-    /// the followers; if one of them fails, the change stands.
+    /// Applies an event: persists the next state and its effects in one write of the key file, then notifies the
+    /// followers. The change remains in effect if one of them fails.
     ///
-    /// `plan` tells the event, and what else changes, from what stands now.
+    /// `plan` derives the event and any other edits from the current key set.
     pub(super) fn drive<'a>(
         &self,
         plan: impl FnOnce(&KeySet) -> Result<(Event<'a>, Change)>,
@@ -337,7 +337,7 @@ impl Shared {
         plan: impl FnOnce(&KeySet) -> Result<(Event<'a>, Change)>,
     ) -> Result<(Reconciled, RotateDek)> {
         let mut writer = self.writer();
-        // Also where nothing would change: what is on disk is not known any more.
+        // Even if nothing would change, because the state on disk is no longer known.
         self.intact()?;
         let (event, change) = plan(&writer.set)?;
         let fresh = Dek::generate(|id| writer.set.stored(id).is_some())?;
@@ -384,7 +384,7 @@ impl Shared {
         let file = encode(&self.identity, epoch, &set)?;
         match fs::try_replace(&*self.location.fs, &self.location.file(), file.expose()) {
             Ok(()) => {}
-            // Nothing was changed: what the file allows may go on.
+            // The file is unchanged, so the keyring remains usable.
             Err(Unreplaced::Kept(error)) => return Err(error),
             Err(Unreplaced::Unknown(error)) => {
                 self.poison.set();
@@ -421,7 +421,7 @@ impl Shared {
     }
 }
 
-/// Whether every retiring DEK is free of sealed data on its way to the disk.
+/// Returns the retiring DEKs. Fails if in-flight sealed data references one of them.
 pub(super) fn settled(writer: &Writer) -> Result<Vec<DekId>> {
     let ids: Vec<DekId> = writer.set.lifecycle.retiring.iter().map(|dek| dek.id).collect();
     let pinned = |id: &DekId| writer.set.stored(*id).is_some_and(|stored| stored.live.is_pinned());
@@ -446,12 +446,12 @@ pub(super) fn destroy(location: &Location, lock: Held) -> Result<()> {
     Ok(())
 }
 
-/// A DEK that was just made, with its first uses reserved in the write that it comes with.
+/// Returns a DEK that was just made, with its first uses reserved in the write that it comes with.
 pub(super) fn first_reserve(dek: Dek) -> StoredDek {
     StoredDek { live: Arc::new(LiveDek::new(dek, 0)), reserved: RESERVE }
 }
 
-/// The bytes of a key file with fresh keys for everything that is wrapped or sealed.
+/// Returns the bytes of a key file with fresh keys foreverything that is wrapped or sealed.
 pub(super) fn encode(identity: &Identity, epoch: u64, set: &KeySet) -> Result<SecretBytes> {
     let file_key = random::key()?;
     let slots = if set.lifecycle.mode == Mode::Clear {
@@ -486,12 +486,12 @@ pub(super) fn now() -> u64 {
 }
 
 impl Location {
-    /// The key file.
+    /// Returns the key file.
     pub(crate) fn file(&self) -> PathBuf {
         self.dir.join("node.keys")
     }
 
-    /// Takes a lock to read with, if there is one to be had.
+    /// Takes a shared lock, if one is available.
     pub(super) fn shared_lock(&self) -> Result<Option<Box<dyn Lock>>> {
         let path = self.dir.join("node.keys.lock");
         match self.fs.try_lock_shared(&path) {

@@ -1,8 +1,8 @@
 //! Slots: the file key, wrapped for whatever opens the key file.
 //!
-//! A slot's secret gives a card: an X-Wing public key and `auth`. The file key is wrapped with HPKE
-//! in PSK mode to that public key, with a PSK out of `auth`, so that only who has the card can wrap,
-//! and only who has the secret can unwrap.
+//! A slot's secret gives a card: an X-Wing public key and `auth`. The file key is wrapped with HPKE in PSK mode to that
+//! public key, with a PSK derived from `auth`. Wrapping therefore requires the card, and unwrapping requires the
+//! secret.
 
 use subtle::ConstantTimeEq;
 
@@ -17,7 +17,7 @@ use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
 pub(super) const CONFIRM_LEN: usize = 32;
 pub(super) const WRAPPED_LEN: usize = KEY_LEN + TAG_LEN;
-/// Largest blob of a [`Provider`](super::Provider), in bytes.
+/// The size of the largest blob of a [`Provider`](super::Provider), in bytes.
 pub const MAX_BLOB: usize = 4 << 10;
 
 /// The kind of secret that opens a slot, with its parameters.
@@ -25,7 +25,7 @@ pub const MAX_BLOB: usize = 4 << 10;
 pub(super) enum Kind {
     /// An unlock key of the lock record.
     Unlock,
-    /// A recovery key: that of the lock record, or one of this node alone.
+    /// A recovery key: that of the lock record, or one for this node only.
     Recovery { of_cluster: bool },
     /// A passphrase, with what a guess costs.
     Passphrase(Costs),
@@ -44,7 +44,7 @@ impl Kind {
         }
     }
 
-    /// Reports whether the lock record decides over the slot.
+    /// Returns `true` if the lock record decides over the slot.
     pub(super) const fn follows_record(&self) -> bool {
         matches!(self, Self::Unlock | Self::Recovery { of_cluster: true })
     }
@@ -63,11 +63,11 @@ impl Kind {
     }
 }
 
-/// What a slot's line says beside what is wrapped.
+/// The fields of a slot's line that precede the wrapped key.
 #[derive(Clone)]
 pub(super) struct Head {
     pub(super) kind: Kind,
-    /// Random, drawn when the slot is made; a passphrase's salt.
+    /// Random, generated when the slot is made; a passphrase's salt.
     pub(super) id: SlotId,
     /// The provider's blob.
     pub(super) blob: Vec<u8>,
@@ -82,7 +82,7 @@ pub(super) struct Slot {
 /// A slot as it is stored in the file.
 pub(super) struct WrappedSlot {
     pub(super) head: Head,
-    /// Follows from auth: tells a wrong secret from corruption.
+    /// Derived from auth. Distinguishes a wrong secret from corruption.
     pub(super) confirm: [u8; CONFIRM_LEN],
     pub(super) share: Share,
     pub(super) wrapped: [u8; WRAPPED_LEN],
@@ -91,7 +91,7 @@ pub(super) struct WrappedSlot {
 /// The secret that a file is opened with.
 #[derive(Clone, Copy)]
 pub(super) enum With<'a> {
-    /// A secret, for every slot of its kind.
+    /// A secret, forevery slot of its kind.
     Secret(Secret<'a>),
     /// The secret that the provider of this slot returned.
     Provided(SlotId, &'a SecretKey),
@@ -205,14 +205,14 @@ impl WrappedSlot {
         Ok(Some(file_key))
     }
 
-    /// Reports whether the slot is for the secret that `auth` follows from.
+    /// Returns `true` if the slot is for the secret that `auth` follows from.
     pub(super) fn confirms(&self, identity: &Identity, auth: &SecretKey) -> bool {
         let confirm = Context::new(identity, &self.head).confirm(auth);
         verdict::public(confirm.ct_eq(&self.confirm).into())
     }
 }
 
-/// What a slot's keys are bound to: cluster, node, kind, id, parameters and blob.
+/// The context that a slot's keys are bound to: cluster, node, kind, id, parameters and blob.
 struct Context<'a> {
     identity: &'a Identity,
     head: &'a Head,
@@ -235,8 +235,8 @@ impl<'a> Context<'a> {
         ]
     }
 
-    /// Returns what the card follows from. Of an unlock key and a recovery key that is the kind alone: every node derives
-    /// the same card.
+    /// Returns the card's derivation context. For an unlock key and a recovery key that is the kind alone: every node
+    /// derives the same card.
     fn of_card(&self) -> Vec<&[u8]> {
         match self.head.kind {
             Kind::Unlock | Kind::Recovery { .. } => vec![self.head.kind.word().as_bytes()],
@@ -261,7 +261,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// What a key file says of its file key, so that all its slots hold the same one.
+/// Returns the commitment to a file key, which ensures that all slots hold the same key.
 pub(super) fn commitment(file_key: &SecretKey) -> [u8; CONFIRM_LEN] {
     const LABEL: &str = "nodeseal/v1/commit";
     let mut commitment = [0; CONFIRM_LEN];

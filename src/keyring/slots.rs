@@ -1,4 +1,4 @@
-//! Adding and removing ways into an open key file, and trying them.
+//! Adding, removing and testing the slots of an open key file.
 
 use core::mem::discriminant;
 use std::sync::Arc;
@@ -17,52 +17,62 @@ const NOT_LOCKED: Misuse = Misuse::State("the key file is not locked");
 const ENROLLED: Misuse =
     Misuse::State("the key file has a provider of this name: remove its slot first");
 const NOT_PROVEN: Misuse = Misuse::State(
-    "no slot that would stay was opened in this process: try one with Keyring::drill first",
+    "none of the remaining slots was opened in this process: test one with Keyring::drill first",
 );
 
 impl Keyring {
-    /// Adds a passphrase as another way to unlock this file. Takes as long as one guess at it.
+    /// Adds a passphrase as another way to unlock this file. This takes one key derivation.
     ///
     /// # Errors
     ///
-    /// [`Misuse::TooWeak`] for a passphrase of fewer than 8 characters, or costs below
-    /// [`Costs::FLOOR`]; [`Misuse::State`] if the file is not locked, [`Misuse::TooLarge`] if it has
-    /// four already, or as [`Keyring::rotate_dek`].
+    /// Fails with:
+    ///
+    /// - [`Misuse::TooWeak`] for a passphrase of fewer than 8 characters, or costs below [`Costs::FLOOR`].
+    /// - [`Misuse::State`] if the file is not locked.
+    /// - [`Misuse::TooLarge`] if it already has four passphrases.
+    /// - Any error of [`Keyring::rotate_dek`].
     ///
     /// # Security
     ///
-    /// Argon2id alone stands between the file and whoever guesses: costs multiply the price of a guess,
-    /// characters the number of guesses. Costs above [`Costs::CEILING`] have to be allowed again by
-    /// everyone who opens the file ([`LockedKeyring::ceiling`](super::LockedKeyring::ceiling)).
+    /// Only Argon2id protects the file against guessing: higher costs raise the price of each guess, and a longer
+    /// passphrase raises the number of guesses. Costs above [`Costs::CEILING`] must be explicitly allowed by everyone
+    /// who opens the file ([`LockedKeyring::ceiling`](super::LockedKeyring::ceiling)).
     pub fn add_passphrase(&self, passphrase: &Passphrase, costs: Costs) -> Result<()> {
         passphrase.check_new(costs)?;
         self.add_slot(Slot::for_passphrase(self.identity(), passphrase, costs)?, true)
     }
 
-    /// Adds a recovery key of this node alone. That of a whole cluster is in its lock record
+    /// Adds a recovery key for this node only. A cluster's recovery key is in its lock record
     /// ([`LockRecord::with_recovery`](crate::LockRecord::with_recovery)).
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] if the file is not locked; [`Misuse::TooLarge`] if it has such a key already, or as
-    /// [`Keyring::rotate_dek`].
+    /// Fails with:
+    ///
+    /// - [`Misuse::State`] if the file is not locked.
+    /// - [`Misuse::TooLarge`] if it already has such a key.
+    /// - Any error of [`Keyring::rotate_dek`].
     pub fn add_recovery(&self, card: &RecoveryCard) -> Result<()> {
         card.card().auth.check()?;
         let kind = Kind::Recovery { of_cluster: false };
         self.add_slot(Slot::for_card(kind, card.card().duplicate())?, false)
     }
 
-    /// Lets a provider open this file, under a name of the caller's ([`Way::provider`]). The provider is asked at once
-    /// whether it can.
+    /// Enrolls a provider under a name that the caller chooses (see [`Way::provider`]), and immediately checks that it
+    /// can unwrap its slot.
     ///
-    /// `within` is the time that it may take.
+    /// `within` is the timeout for the provider.
     ///
     /// # Errors
     ///
-    /// The provider's; [`WayError::Wrong`] if it does not return what it was given; [`WayError::TimedOut`]; or
-    /// [`WayError::File`] with [`Misuse::Name`], [`Misuse::State`] if the file is not locked or has a provider of this name,
-    /// [`Misuse::TooLarge`] if it has four providers already or the blob is larger than 4 KiB, or an error of
-    /// [`Keyring::rotate_dek`].
+    /// Fails with:
+    ///
+    /// - The provider's own error.
+    /// - [`WayError::Wrong`] if the provider does not return the secret that it was given.
+    /// - [`WayError::TimedOut`].
+    /// - [`WayError::File`], which holds [`Misuse::Name`], [`Misuse::State`] if the file is not locked or has a
+    ///   provider of this name, [`Misuse::TooLarge`] if it already has four providers or the blob exceeds 4 KiB, or an
+    ///   error of [`Keyring::rotate_dek`].
     pub fn add_provider(
         &self,
         name: &str,
@@ -81,12 +91,12 @@ impl Keyring {
         Ok(self.add_slot(self.provider_slot(name, provider, within)?, true)?)
     }
 
-    /// Gives a provider another slot in the place of the one that it has, with another secret. Until that is written, the
-    /// file opens with the old one, and nothing happens if the name has no slot.
+    /// Replaces a provider's slot with one that has a new secret. The old slot opens the file until the new one is
+    /// written. Nothing changes if the name has no slot.
     ///
     /// # Errors
     ///
-    /// Like [`Keyring::add_provider`].
+    /// Fails like [`Keyring::add_provider`].
     pub fn renew_provider(
         &self,
         name: &str,
@@ -132,7 +142,7 @@ impl Keyring {
         ways::within(within, move || {
             Slot::for_provider(&identity, &name, |context, secret| {
                 let blob = provider.wrap(context, secret)?;
-                // It may be allowed to do the one and not the other.
+                // A provider may have permission to wrap but not to unwrap.
                 let opens = provider.unwrap(context, &blob)?.ct_eq(secret);
                 if opens { Ok(blob) } else { Err(WayError::Wrong) }
             })
@@ -171,12 +181,14 @@ impl Keyring {
         self.shared().drive(add).map(drop)
     }
 
-    /// Removes the slots that `which` names, with a new DEK, so that an old copy of the file opens nothing that is sealed
-    /// from now on. Nothing happens if there is none. The slots of the lock record are not asked about: they go with a
-    /// change of that record.
+    /// Removes the slots that `which` selects and activates a new DEK, so that an old copy of the file opens nothing
+    /// that is sealed from now on. Nothing happens if none is selected. The slots of the lock record are not passed to
+    /// `which`: only a change of that record removes them.
     ///
     /// If the file holds 62 DEKs or more, the new one follows when a sweep leaves fewer, and
-    /// [`Status::queued`](super::Status::queued) says so until then; for slots that were exposed it does not wait.
+    /// [`Status::queued`](super::Status::queued) lists it until then. Removing an exposed slot does not wait.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use nodeseal::{Costs, Identity, Keyring, Passphrase, Protector, UnlockKey};
@@ -196,8 +208,8 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] if this process has opened no slot that would stay, be it to unlock the file or with
-    /// [`Keyring::drill`]; and like [`Keyring::rotate_dek`].
+    /// Fails with [`Misuse::State`] if this process has opened none of the remaining slots, either to unlock the file
+    /// or with [`Keyring::drill`], or with any error of [`Keyring::rotate_dek`].
     pub fn remove_slots(&self, which: impl Fn(&SlotStatus) -> bool) -> Result<()> {
         self.remove(which, true)
     }
@@ -233,11 +245,13 @@ impl Keyring {
         self.shared().drive_once_open(remove).map(drop)
     }
 
-    /// Checks that a way opens the key file as it is on the disk, without changing the file. Do this before the way is needed.
+    /// Checks that a way opens the key file as it is on the disk, without changing the file. Do this before the way is
+    /// needed.
     ///
     /// # Errors
     ///
-    /// The reason why the way does not open the file. A passphrase whose costs exceed [`Costs::CEILING`] cannot be checked.
+    /// Returns the reason why the way does not open the file. A passphrase whose costs exceed [`Costs::CEILING`] cannot
+    /// be checked.
     pub fn drill(&self, way: Way) -> Result<(), WayError> {
         let file = self.shared().read_file()?;
         let answer = way.ask_for(&file)?;

@@ -1,3 +1,5 @@
+//! The status of an open key file.
+
 use core::fmt;
 
 use super::keyspace::Owner;
@@ -11,51 +13,50 @@ use crate::key::{DekId, Protection, Reasons};
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Status {
-    /// How far the keys are protected.
+    /// The protection level of the keys.
     pub protection: Protection,
-    /// Grows by one at every write of the key file.
+    /// The epoch, which increases by one with every write of the key file.
     pub epoch: u64,
-    /// Version of the lock record that the file is locked after.
+    /// The version of the lock record that the file is locked with.
     pub kek_version: u64,
-    /// Version of the newest lock record that was accepted; greater than `kek_version` while the
-    /// file is [`Protection::Unlocking`].
+    /// The version of the newest lock record that was accepted; greater than `kek_version` while the file is
+    /// [`Protection::Unlocking`].
     pub applied_version: u64,
     /// The DEKs, the active one first.
     pub deks: Vec<DekStatus>,
-    /// Why DEKs are retiring.
+    /// The reasons for the rotation in progress.
     pub running: Reasons,
-    /// Why there will be one more round after this one.
+    /// The reasons for the rotation that is queued behind the current one.
     pub queued: Reasons,
     /// The attachments' names, and whether each was exposed.
     pub attachments: Vec<(String, bool)>,
     /// The keyspaces that are registered, in the order of their names.
     pub keyspaces: Vec<KeyspaceStatus>,
-    /// How many passphrases open the file.
+    /// The number of passphrases that open the file.
     pub passphrases: usize,
-    /// The ways into the file, in their order.
+    /// The file's slots, in order.
     pub slots: Vec<SlotStatus>,
-    /// Says whether a new unlock key waits to be confirmed: until then the file opens with either key.
+    /// `true` if a new unlock key is awaiting confirmation: until then the file opens with either key.
     pub pending_unlock_key: bool,
-    /// Version of the lock record whose declared leak was acted on last; 0 if there was none.
+    /// The version of the lock record whose declared leak was acted on last; 0 if there was none.
     pub leak: u64,
-    /// An earlier write failed; nothing is written or sealed until the file is opened anew.
+    /// `true` if an earlier write failed. Nothing is written or sealed until the file is reopened.
     pub poisoned: bool,
 }
 
-/// A keyspace that is registered.
+/// A registered keyspace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct KeyspaceStatus {
-    /// Its name.
+    /// The keyspace's name.
     pub name: String,
-    /// Its id.
+    /// The keyspace's id.
     pub id: KeyspaceId,
-    /// Says whether its owner is complete; a store is not until [`Store::create`](crate::Store::create)
-    /// has finished.
+    /// `true` if its owner is fully created. A store is not until [`Store::create`](crate::Store::create) has finished.
     pub made: bool,
-    /// Says whether it is a store's. Data in another keyspace is bound record by record alone: what is
-    /// under an exposed DEK there cannot be told from a forgery.
+    /// `true` if it belongs to a store. In other keyspaces, data is authenticated only record by record, so data under
+    /// an exposed DEK cannot be distinguished from a forgery.
     pub store: bool,
 }
 
@@ -68,7 +69,7 @@ pub struct SlotStatus {
     pub kind: SlotKind,
     /// The name of the provider that opens it, if one does.
     pub provider: Option<String>,
-    /// Says whether its `auth` was exposed: an attacker who knows it can forge a key file that opens with this slot's
+    /// `true` if its `auth` was exposed: an attacker who knows it can forge a key file that opens with this slot's
     /// secret.
     pub exposed: bool,
 }
@@ -80,11 +81,11 @@ pub struct SlotStatus {
 pub enum SlotKind {
     /// The cluster's current unlock key.
     UnlockKey,
-    /// An unlock key that waits to be confirmed.
+    /// An unlock key that is awaiting confirmation.
     PendingUnlockKey,
     /// The cluster's recovery key.
     RecoveryKey,
-    /// A recovery key of this node alone.
+    /// A recovery key for this node only.
     OwnRecoveryKey,
     /// A passphrase.
     Passphrase,
@@ -92,7 +93,7 @@ pub enum SlotKind {
     Provider,
 }
 
-/// Something that was exposed and is still in use.
+/// An item that was [exposed](crate::glossary#exposed) and is still in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
@@ -112,7 +113,7 @@ pub enum Exposed {
 }
 
 impl Exposed {
-    /// Returns the call that replaces it.
+    /// Returns a description of the calls that replace this item.
     #[must_use]
     pub const fn ended_by(&self) -> &'static str {
         match self {
@@ -140,13 +141,13 @@ impl fmt::Display for Exposed {
             Self::Passphrases(count) => write!(f, "slots of {count} passphrases")?,
             Self::Provider(name) => write!(f, "slot of the provider {name}")?,
         }
-        write!(f, " was exposed; ended by {}", self.ended_by())
+        write!(f, " was exposed; resolve this with {}", self.ended_by())
     }
 }
 
 impl Status {
-    /// Returns what was exposed and is still in use. The keys are [`Protection::Locked`] when the file
-    /// is locked and nothing is left.
+    /// Returns the exposed items that are still in use. The keys are [`Protection::Locked`] when the file is locked and
+    /// this list is empty.
     #[must_use]
     pub fn exposed(&self) -> Vec<Exposed> {
         let deks = self.deks.iter().filter(|dek| dek.exposed).map(|dek| Exposed::Dek(dek.id));
@@ -166,20 +167,20 @@ impl Status {
     }
 }
 
-/// What is known of a DEK beside its bytes.
+/// The metadata of a DEK.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct DekStatus {
-    /// Its id.
+    /// The DEK's id.
     pub id: DekId,
-    /// Whether it seals; if not, it only opens what is not yet re-sealed.
+    /// `true` for the DEK that seals. The others only open data that is not yet re-sealed.
     pub active: bool,
-    /// When it was made, in seconds since the Unix epoch.
+    /// The creation time, in seconds since the Unix epoch.
     pub made_at: u64,
-    /// Whether it stood in the clear, or under a key that was declared leaked.
+    /// `true` if it was stored in plaintext, or under a key that was declared leaked.
     pub exposed: bool,
-    /// How often it has sealed, at most: after a restart, what had been reserved counts as used.
+    /// An upper bound on the number of seal operations. After a restart, reserved uses count as consumed.
     pub uses: u64,
 }
 
@@ -200,7 +201,7 @@ impl KeySet {
 }
 
 impl Keyring {
-    /// The state of the key file and its DEKs.
+    /// Returns the state of the key file and its DEKs.
     #[must_use]
     pub fn status(&self) -> Status {
         let shared = self.shared();

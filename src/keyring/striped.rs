@@ -33,7 +33,7 @@ impl<T> Striped<T> {
     }
 }
 
-/// The number of this thread. Threads get theirs in turn.
+/// Returns the number of this thread. Threads get theirs in turn.
 pub(super) fn stripe() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     std::thread_local! {

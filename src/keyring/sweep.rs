@@ -1,3 +1,5 @@
+//! Sweeps, which drop the DEKs that are no longer referenced.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -6,13 +8,14 @@ use super::shared::{Change, Shared, settled};
 use crate::error::{Error, Misuse, Result};
 use crate::key::{DekId, Event};
 
-/// A look at everything that is sealed, to find the DEKs that nothing names any more.
+/// A [sweep](crate::glossary#sweep): a pass over all sealed data that finds the DEKs that are no longer referenced.
 ///
-/// Show it the sealed form of everything that is stored, every record, cell and stream, and say of
-/// each keyspace that this was all of it ([`Sweep::shown`]). Then [`Sweep::finish`] drops the
-/// retiring DEKs that were not seen. What is shown need not be opened; its first nine bytes
-/// suffice. While it runs, nothing that is sealed under a retiring DEK may be copied from a place
-/// that was not shown yet to one that was.
+/// Show it every stored record, cell and stream in sealed form, and mark each keyspace as complete with
+/// [`Sweep::shown`]. [`Sweep::finish`] then drops the retiring DEKs that were not seen. The data need not be opened:
+/// its first nine bytes suffice. During a sweep, do not copy data that is sealed under a retiring DEK from a location
+/// that has not been shown to one that has.
+///
+/// # Examples
 ///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, Reason, UnlockKey};
@@ -29,14 +32,14 @@ use crate::key::{DekId, Event};
 ///     sweep.see(sealed)?;
 /// }
 /// sweep.shown("raft");
-/// let left = sweep.finish()?; // what is still named, and how often
+/// let left = sweep.finish()?; // DEKs that are still referenced, with counts
 /// assert!(left.is_empty());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[must_use = "a sweep does nothing until it is finished"]
 pub struct Sweep {
     shared: Arc<Shared>,
-    /// How often each DEK that was retiring when it began was named.
+    /// The number of references to each DEK that was retiring when the sweep began.
     named: BTreeMap<DekId, u64>,
     /// The keyspaces that were registered when it began, and have not been shown.
     hidden: BTreeMap<String, KeyspaceId>,
@@ -53,11 +56,11 @@ impl Sweep {
         Ok(Self { shared, named: retiring.into_iter().map(|id| (id, 0)).collect(), hidden })
     }
 
-    /// Notes the DEK that `sealed` names.
+    /// Records the DEK that `sealed` references.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if it is shorter than nine bytes or not of a sealed format.
+    /// Fails with [`Error::Damaged`] if it is shorter than nine bytes or not of a sealed format.
     pub fn see(&mut self, sealed: &[u8]) -> Result<()> {
         match sealed.first_chunk::<9>() {
             Some([0x01..=0x03, id @ ..]) => {
@@ -68,8 +71,8 @@ impl Sweep {
         }
     }
 
-    /// Notes that everything that is stored of the keyspace `name` was shown.
-    /// [`Store::show`](crate::Store::show) does so for the store's.
+    /// Records that all stored data of the keyspace `name` was shown. [`Store::show`](crate::Store::show) does so for a
+    /// store's keyspace.
     pub fn shown(&mut self, name: &str) {
         self.hidden.remove(name);
     }
@@ -79,14 +82,13 @@ impl Sweep {
         self.hidden.retain(|_, id| *id != keyspace);
     }
 
-    /// Drops the DEKs that were retiring when the sweep began and that nothing named, in one write
-    /// of the key file. Gives those that are still named, and how often.
+    /// Drops the DEKs that were retiring when the sweep began and that nothing references, in one write of the key
+    /// file. Returns those that are still referenced, with their reference counts.
     ///
     /// # Errors
     ///
-    /// [`Misuse::NotShown`], with nothing dropped, if a keyspace that was registered when the sweep began
-    /// was neither shown nor has been forgotten since; or like
-    /// [`Keyring::rotate_dek`](super::Keyring::rotate_dek).
+    /// Fails with [`Misuse::NotShown`], with nothing dropped, if a keyspace that was registered when the sweep began
+    /// was neither shown nor forgotten since, or with any error of [`Keyring::rotate_dek`](super::Keyring::rotate_dek).
     pub fn finish(self) -> Result<Vec<(DekId, u64)>> {
         let unnamed: Vec<DekId> =
             self.named.iter().filter(|(_, count)| **count == 0).map(|(id, _)| *id).collect();

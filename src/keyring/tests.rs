@@ -1,3 +1,5 @@
+//! Shared helpers for the keyring's tests.
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,12 +40,12 @@ fn place(disk: &SimFs) -> Location {
     Location::on(Arc::new(disk.clone()), Path::new("/keys"))
 }
 
-/// The unlock key number `n`.
+/// Returns the unlock key number `n`.
 fn key(n: u8) -> UnlockKey {
     UnlockKey::from_key(SecretKey::init(|bytes| bytes.fill(n)))
 }
 
-/// A key file with a keyspace in it from the beginning.
+/// Returns a key file with a keyspace in it from the beginning.
 fn create(disk: &SimFs, protector: Protector) -> Keyring {
     let keyring = Keyring::create(place(disk), &me(), protector, &[("tls", PEM)]).unwrap();
     let mut writer = keyring.shared().writer();
@@ -57,7 +59,7 @@ fn create(disk: &SimFs, protector: Protector) -> Keyring {
     keyring
 }
 
-/// The keyspace of all that is sealed here, also while another handle has it open.
+/// Returns the keyspace of all that is sealed here, also while another handle has it open.
 fn raft(keyring: &Keyring) -> Result<Keyspace> {
     match keyring.keyspace_to_read("raft") {
         Err(Error::UnknownKeyspace(_)) => keyring.keyspace("raft"),
@@ -65,14 +67,14 @@ fn raft(keyring: &Keyring) -> Result<Keyspace> {
     }
 }
 
-/// A sweep to which everything was shown that there is of the keyspace.
+/// Returns a sweep in which the keyspace is marked as fully shown.
 fn shown(keyring: &Keyring) -> Result<Sweep> {
     let mut sweep = keyring.sweep()?;
     sweep.shown("raft");
     Ok(sweep)
 }
 
-/// A disk with a key file that is locked with `key(1)`.
+/// Returns a disk with a key file that is locked with `key(1)`.
 fn locked() -> (SimFs, Keyring) {
     let disk = SimFs::new();
     let keyring = create(&disk, Protector::unlock_key(&key(1)));
@@ -95,7 +97,7 @@ fn unlock(disk: &SimFs, key: &UnlockKey) -> Result<Keyring> {
     }
 }
 
-/// Drops `keyring`, opens its file anew and finds the same state.
+/// Drops `keyring`, opens its file again and finds the same state.
 fn restart(disk: &SimFs, keyring: Keyring, key: &UnlockKey) -> Keyring {
     let before = keyring.status();
     drop(keyring);
@@ -118,7 +120,7 @@ fn put(disk: &SimFs, bytes: &[u8]) {
     disk.write_file(Path::new(FILE), bytes).unwrap();
 }
 
-/// A key file's lines above the check.
+/// Returns a key file's lines above the check.
 fn above(disk: &SimFs) -> String {
     let text = String::from_utf8(bytes(disk)).unwrap();
     text[..text.find("\ncheck ").unwrap() + 1].to_owned()
@@ -130,7 +132,7 @@ fn checked(above: &[u8]) -> Vec<u8> {
     [above, b"check ", hex.as_bytes(), b"\n"].concat()
 }
 
-/// The keyring's file as another version, or somebody who has every key, could write it.
+/// Returns the keyring's file as another version, or somebody who has every key, could write it.
 fn written(
     keyring: &Keyring,
     slots: impl FnOnce(&mut Vec<SlotLine>),
@@ -151,7 +153,7 @@ fn written(
     KeyFile::encode(&header, sealed.expose()).expose().to_vec()
 }
 
-/// A field of a key set.
+/// Returns a field of a key set.
 fn field(tag: u8, value: &[u8]) -> Vec<u8> {
     [&[tag], &u32::try_from(value.len()).unwrap().to_le_bytes()[..], value].concat()
 }
@@ -199,7 +201,7 @@ impl Entry {
     }
 }
 
-/// One whole round: re-seals every entry and drops what nothing names.
+/// One whole round: re-seals every entry and drops what nothing references.
 fn round(keyring: &Keyring, entries: &mut [Entry]) {
     entries.iter_mut().for_each(|entry| entry.reseal(keyring));
     let mut sweep = shown(keyring).unwrap();

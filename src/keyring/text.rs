@@ -11,22 +11,22 @@ use crate::error::{Error, Result};
 use crate::key::{Costs, Identity, MAX_PASSPHRASES, MAX_PROVIDERS, RECOVERY, UNLOCK, valid_name};
 use crate::secret::{SecretBytes, SecretKey};
 
-/// Largest key file, in bytes.
+/// The size of the largest key file, in bytes.
 pub(crate) const MAX_FILE: usize = 4 << 20;
-/// Largest part above the line `sealed`, in bytes.
+/// The size of the largest part above the line `sealed`, in bytes.
 const MAX_HEADER: usize = 256 << 10;
 const MAX_SLOTS: usize = 16;
-/// Most slots that are opened with an unlock key: the current one, and after it a pending one.
+/// The maximum number of unlock key slots: the current one, followed by a pending one.
 const MAX_UNLOCK: usize = 2;
 const MAGIC: &str = "nodeseal-keys";
 const VERSION: u32 = 1;
-/// Where a line has no parameters or no blob.
+/// The placeholder for absent parameters or an absent blob.
 const NOTHING: &str = "-";
 /// The scope of a recovery key.
 const OF_CLUSTER: &str = "cluster";
 const OF_NODE: &str = "node";
 
-/// A key file as it stands on disk.
+/// A key file as it is stored on disk.
 pub(super) struct KeyFile {
     pub(super) header: Header,
     /// The sealed key set.
@@ -39,12 +39,12 @@ pub(super) struct Header {
     pub(super) epoch: u64,
     pub(super) kek_version: u64,
     pub(super) slots: Slots,
-    /// Follows from the file key: the slots of one file all hold the same one.
+    /// The commitment to the file key, which ensures that all slots hold the same one.
     pub(super) commit: [u8; CONFIRM_LEN],
 }
 
 pub(super) enum Slots {
-    /// The file key in the clear, alone.
+    /// The file key in plaintext, alone.
     Clear(SecretKey),
     Wrapped(Vec<SlotLine>),
 }
@@ -67,7 +67,7 @@ impl Header {
         Self { identity, epoch, kek_version, slots, commit: commitment(file_key) }
     }
 
-    /// The lines, with which the sealed key set authenticates.
+    /// Returns the lines, with which the sealed key set authenticates.
     pub(super) fn encode(&self) -> SecretBytes {
         let mut text = Text::default();
         text.line(&format!("{MAGIC} {VERSION}"));
@@ -125,7 +125,7 @@ impl Header {
 }
 
 impl KeyFile {
-    /// The whole file.
+    /// Returns the whole file.
     pub(super) fn encode(header: &SecretBytes, sealed: &[u8]) -> SecretBytes {
         let mut text = Text(SecretBytes::with_capacity(header.len() + sealed.len() * 2 + 128));
         text.0.extend_from_slice(header.expose());
@@ -142,11 +142,11 @@ impl KeyFile {
             return Err(Error::damaged("the key file is larger than its format allows"));
         }
         let text = core::str::from_utf8(bytes.expose()).map_err(|_| malformed())?;
-        // The check comes first: it tells an accident from everything else.
+        // The checksum comes first: it distinguishes accidental corruption from everything else.
         let above = text.trim_end_matches(|c| c != '\n').trim_end_matches('\n');
         let above = above.rfind('\n').map_or("", |end| &text[..=end]);
         if text[above.len()..] != format!("check {}\n", check(above.as_bytes())) {
-            return Err(Error::damaged("the key file's check is wrong"));
+            return Err(Error::damaged("the key file's checksum is wrong"));
         }
         let mut lines = Lines(above.split('\n'));
         let version: u32 = number(lines.fact(MAGIC)?)?;
@@ -245,7 +245,7 @@ fn check(above: &[u8]) -> String {
 }
 
 fn malformed() -> Error {
-    Error::damaged("not a key file of this form")
+    Error::damaged("the key file is malformed")
 }
 
 fn number<T: FromStr>(text: &str) -> Result<T> {
@@ -258,7 +258,7 @@ fn base64<const N: usize>(text: &str) -> Result<[u8; N]> {
     Ok(bytes)
 }
 
-/// As [`base64`], in memory of its own.
+/// Like [`base64`], in memory of its own.
 fn boxed<const N: usize>(text: &str) -> Result<Box<[u8; N]>> {
     let mut bytes = Box::new([0; N]);
     base64_into(text, &mut *bytes)?;

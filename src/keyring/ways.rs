@@ -1,4 +1,4 @@
-//! Several ways to open a key file, each with the time that it may take.
+//! Ways to open a key file, each with a timeout.
 
 use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,57 +17,60 @@ mod trial;
 
 pub use trial::{Order, StillLocked, Tried, Unlocked};
 
-/// Time that a way may take unless the caller says otherwise.
+/// The default timeout of a way.
 const WITHIN: Duration = Duration::from_secs(30);
 /// Longest reason of a provider that is shown, in characters.
 const SHOWN: usize = 200;
 
-/// Keeps the secret of a slot where the node's disk does not have it: in a TPM, on a token, with a key-management service.
+/// A backend that keeps a slot's secret off the node's disk: in a TPM, on a token, or in a key management service.
 ///
-/// Calls may block. Each runs on a thread of its own, which is left behind if it takes longer than it may.
+/// Calls may block. Each runs on its own thread, which is abandoned if the call times out.
 ///
 /// # Security
 ///
 /// The provider's operator, with the key file, can open that file and forge others.
 pub trait Provider: Send + Sync {
-    /// Returns a blob of at most [`MAX_BLOB`](super::MAX_BLOB) bytes, from which [`Provider::unwrap`] makes `secret` again. It is stored in the key file
-    /// and not sealed, so nobody else must be able to.
+    /// Returns a blob of at most [`MAX_BLOB`](super::MAX_BLOB) bytes, from which [`Provider::unwrap`] recovers
+    /// `secret`. The blob is stored unsealed in the key file, so nobody else must be able to recover the secret from
+    /// it.
     ///
-    /// `context` names the cluster, the node and the slot. A provider that can authenticate it with the blob does.
+    /// `context` names the cluster, the node and the slot. A provider that can authenticate it with the blob should do
+    /// so.
     ///
     /// # Errors
     ///
-    /// The reason, as [`WayError::Gone`] or [`WayError::Refused`].
+    /// Fails with [`WayError::Gone`] or [`WayError::Refused`], with the reason.
     fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError>;
 
     /// Returns the secret of a blob that [`Provider::wrap`] made in this context.
     ///
     /// # Errors
     ///
-    /// The reason. After [`WayError::Changed`] the slot is enrolled again once another way has opened the file.
+    /// Returns the reason for the failure. After [`WayError::Changed`] the slot is enrolled again once another way has
+    /// opened the file.
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError>;
 
-    /// Reports whether a blob that still opens should be replaced, as after a rotation of the provider's own key. It is asked
-    /// once the file is open.
+    /// Returns `true` if a blob that still opens should be replaced, as after a rotation of the provider's own key. It
+    /// is called once the file is open.
     fn is_stale(&self, blob: &[u8]) -> bool {
         let _ = blob;
         false
     }
 }
 
-/// The reason why a way does not open a key file. Reasons in text are for people.
+/// The reason why a way does not open a key file. The strings are meant for humans.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum WayError {
-    /// The key file has no slot for it.
+    /// The key file has no slot for this way.
     NoSlot,
-    /// It cannot be reached, or is missing.
+    /// The key source is unreachable or missing.
     Gone(String),
-    /// It answered, and refuses.
+    /// The key source refused the request.
     Refused(String),
-    /// It took too long.
+    /// The key source did not answer in time.
     TimedOut,
-    /// Its secret does not open the slot.
+    /// The secret does not open the slot.
     Wrong,
     /// Something that the slot is bound to has changed since it was made, such as the measurement of a TPM.
     Changed(String),
@@ -109,7 +112,7 @@ impl From<Error> for WayError {
     }
 }
 
-/// A way to open a key file, and the time that it may take: 30 seconds, unless [`Way::within`] says otherwise.
+/// A way to open a key file, with a timeout. The default is 30 seconds (see [`Way::within`]).
 pub struct Way {
     source: Source,
     within: Duration,
@@ -136,13 +139,13 @@ impl Answer {
 }
 
 impl Way {
-    /// Opens with a key or passphrase that is at hand.
+    /// Creates a way that uses the given key or passphrase.
     #[must_use]
     pub fn key(key: impl Credential + 'static) -> Self {
         Self::ask(|| Ok(key))
     }
 
-    /// Opens with a key or passphrase that `ask` gets from somewhere: a prompt, or another machine.
+    /// Creates a way that calls `ask` for a key or passphrase, for example from a prompt or another machine.
     #[must_use]
     pub fn ask<C: Credential + 'static>(
         ask: impl FnOnce() -> Result<C, WayError> + Send + 'static,
@@ -151,13 +154,14 @@ impl Way {
         Self { source: Source::Ask(Box::new(ask)), within: WITHIN }
     }
 
-    /// Opens with the provider that was enrolled under this name ([`Keyring::add_provider`](super::Keyring::add_provider)).
+    /// Creates a way that uses the provider that was enrolled under this name
+    /// ([`Keyring::add_provider`](super::Keyring::add_provider)).
     #[must_use]
     pub fn provider(name: &str, provider: Arc<dyn Provider>) -> Self {
         Self { source: Source::Provider(name.to_owned(), provider), within: WITHIN }
     }
 
-    /// Sets the time that it may take.
+    /// Sets the timeout.
     #[must_use]
     pub const fn within(mut self, time: Duration) -> Self {
         self.within = time;
@@ -170,7 +174,7 @@ impl Way {
         within(time, self.question(file)?)
     }
 
-    /// Returns what gets the answer, however long that takes.
+    /// Returns a closure that fetches the answer, without a timeout.
     fn question(self, file: &KeyFile) -> Result<Question, WayError> {
         Ok(match self.source {
             Source::Ask(ask) => Box::new(move || ask().map(Answer::Credential)),
@@ -220,7 +224,7 @@ fn start<T: Send + 'static>(
     let run = move || {
         let answer = catch_unwind(AssertUnwindSafe(ask));
         let answer = answer.unwrap_or_else(|_| Err(WayError::Gone("it panicked".to_owned())));
-        // Nobody waits any more if it took too long.
+        // The receiver is gone after a timeout.
         let _ = answers.send((at, answer));
     };
     let started = thread::Builder::new().name("nodeseal-way".to_owned()).spawn(run);

@@ -1,4 +1,4 @@
-//! A key file that is put back together with everything beside it, and what remembers that it is older.
+//! Tests of anchors, against a key file that is rolled back with everything next to it.
 #![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
 use std::sync::Mutex;

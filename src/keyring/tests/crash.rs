@@ -78,7 +78,7 @@ fn start_opened(disk: &SimFs) -> (Keyring, Vec<Entry>) {
     (unlock(disk, &key(1)).unwrap(), entries)
 }
 
-/// Locked with `key(1)`, and `key(2)` waits to be confirmed.
+/// Locked with `key(1)`, and `key(2)` is awaiting confirmation.
 fn pending() -> LockRecord {
     LockRecord::locked(0, &key(1)).with_pending(&key(2)).unwrap()
 }
@@ -135,7 +135,7 @@ const CASES: &[Case] = &[
         keys: &[1],
     },
     Case {
-        name: "the end of a sweep that stands in the clear",
+        name: "the end of a sweep that unlocks the file",
         start: start_unlocking,
         call: |keyring| shown(keyring)?.finish().map(drop),
         done: |status| status.protection == Protection::Clear,
@@ -211,7 +211,7 @@ fn look(disk: &SimFs, keys: &[u8], entries: &[Entry], done: Option<fn(&Status) -
     entries.iter().for_each(|entry| entry.open(&keyring).unwrap());
     let status = keyring.status();
     assert!(done.is_none_or(|done| done(&status)), "{status:?}");
-    // And it goes on from there.
+    // And it continues from there.
     sealed(&keyring, 100).open(&keyring).unwrap();
     status.epoch
 }
@@ -243,7 +243,7 @@ fn a_full_disk_keeps_nobody_from_opening() {
     drop(keyring);
     let before = disk.operations();
     drop(unlock(&disk, &key(1)).unwrap());
-    // The file is read, written anew, and its folder synced.
+    // The file is read, written again, and its directory synced.
     let operations = disk.operations() - before;
     for n in 5..operations {
         disk.fail_at(n, io::ErrorKind::StorageFull);
@@ -259,7 +259,7 @@ fn a_full_disk_keeps_nobody_from_opening() {
     let keyring = unlock(&disk, &key(1)).unwrap();
     disk.fail_at(1, io::ErrorKind::StorageFull);
     let refused = seal(&raft(&keyring).unwrap().log(), 3).map(drop);
-    // What is sealed to make room is few.
+    // Freeing space takes only a few seals.
     refused.unwrap();
     let status = keyring.status();
     assert!(!status.poisoned);
@@ -329,7 +329,7 @@ fn check(case: &Case) {
         for (name, up) in disk.power_cuts(0..SEEDS) {
             outcome(name, &up);
         }
-        // Who was killed instead leaves a file that the next process makes durable.
+        // A killed process leaves a file that the next process makes durable.
         let next = disk.after_kill();
         let epoch = outcome("kill".to_owned(), &next);
         let next = disk.after_kill();

@@ -1,4 +1,4 @@
-//! Every kind of error that a key file gives, and that none of them tells a secret.
+//! Every kind of error that a key file returns, and that none of them reveals a secret.
 
 use std::io;
 
@@ -181,7 +181,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
     old.open(&other).unwrap();
     assert_eq!(keyring.attachment("tls").unwrap().expose(), PEM);
 
-    // The file is locked until the last handle goes; opened anew, it goes on.
+    // The file is locked until the last handle goes; opened again, it continues.
     drop((keyring, other));
     assert!(matches!(open_locked(&disk), Error::Busy(_)));
     drop(log);
@@ -231,8 +231,7 @@ fn a_destroyed_key_file_is_gone_for_every_handle() {
     create(&disk, Protector::none());
 }
 
-/// Whoever accounts for unlocks sees the failed ones too, and what cannot be recorded does not
-/// happen.
+/// Failed unlocks are audited too, and an unlock that cannot be audited does not happen.
 #[test]
 fn unlocks_are_reported_before_they_happen() {
     use std::sync::Mutex;

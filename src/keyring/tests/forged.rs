@@ -1,4 +1,4 @@
-//! Files that somebody wrote who can write to the disk and has no key.
+//! Tests of files forged by an attacker who can write to the disk but has no key.
 
 use super::*;
 use crate::key::Card;
@@ -37,7 +37,7 @@ impl Forger {
         unlock(&self.disk, &key(1)).unwrap_err()
     }
 
-    /// A slot for the operator's recipient, wrapped with an auth that the forger made up.
+    /// Returns a slot for the operator's recipient, wrapped with an auth that the forger made up.
     fn slot(&self, auth: u8, file_key: &SecretKey) -> WrappedSlot {
         let auth = SecretKey::init(|bytes| bytes.fill(auth));
         let card = Card { recipient: Card::of_unlock_key(key(1).secret()).recipient, auth };

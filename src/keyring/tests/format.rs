@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The files that are altered here, each with how it is told apart in a failure.
+/// Returns the files that are altered here, each with a label for failure messages.
 fn files() -> [(&'static str, SimFs); 2] {
     let clear = SimFs::new();
     drop(create(&clear, Protector::none()));
@@ -202,7 +202,7 @@ fn a_file_is_one_nodes() {
             opened => panic!("{opened:?}"),
         }
     }
-    // One who renames it in the file gains nothing.
+    // An attacker who renames it in the file gains nothing.
     let lines = above(&disk);
     for (identity, from, to) in [
         (other("dev", "m1"), "cluster prod", "cluster dev"),

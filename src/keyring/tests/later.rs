@@ -152,14 +152,14 @@ fn an_authentic_key_set_of_another_form_is_damage() {
         &keyring,
         |lines| lines.push(SlotLine::Unknown("x".to_owned())),
         |set| {
-            // The mode of a file in the clear, in a locked one.
+            // The mode of a file in plaintext, in a locked one.
             let at = set.expose().windows(6).rposition(|w| *w == [3, 19, 0, 0, 0, 1]).unwrap();
             set.expose_mut()[at + 5] = 0;
         },
     );
     drop(keyring);
     for (what, file) in
-        files.into_iter().chain([("cut", truncated), ("empty", empty), ("in the clear", slotless)])
+        files.into_iter().chain([("cut", truncated), ("empty", empty), ("in plaintext", slotless)])
     {
         put(&disk, &file);
         let opened = unlock(&disk, &key(1));
@@ -189,7 +189,7 @@ fn too_many_slots_and_too_large_costs_are_damage() {
         ("17 slots", "slot later\n".repeat(16)),
         ("five passphrases", cheap.repeat(5)),
         ("three unlock keys", unlock.repeat(2)),
-        ("one in the clear beside another", format!("slot none {}\n", "A".repeat(43))),
+        ("one in plaintext beside another", format!("slot none {}\n", "A".repeat(43))),
         ("a header that is too large", format!("slot later {}\n", "x".repeat(256 << 10))),
     ] {
         let opened = slots(&wrong);

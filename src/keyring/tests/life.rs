@@ -30,9 +30,9 @@ fn from_the_clear_to_locked() {
     entries.push(sealed(&keyring, 2));
 
     round(&keyring, &mut entries);
-    assert_eq!(keyring.status().protection, Protection::Locking, "the TLS key lay in the clear");
+    assert_eq!(keyring.status().protection, Protection::Locking, "the TLS key was in plaintext");
     let keyring = restart(&disk, keyring, &key(1));
-    // The same TLS key again is the one that lay in the clear.
+    // The same TLS key again is the one that was stored in plaintext.
     keyring.attach("tls", PEM).unwrap();
     assert_eq!(keyring.status().protection, Protection::Locking);
     keyring.attach("tls", b"new").unwrap();
@@ -41,7 +41,7 @@ fn from_the_clear_to_locked() {
     entries.iter().for_each(|entry| entry.open(&keyring).unwrap());
     drop(keyring);
 
-    // The file of the clear time, put back, opens nothing of now.
+    // The file of the clear time, rolled back, opens nothing of now.
     put(&disk, &clear_file);
     let old = open(&disk, &key(9)).unwrap();
     assert!(entries.iter().all(|entry| matches!(entry.open(&old), Err(Error::UnknownDek(_)))));
@@ -97,7 +97,7 @@ fn autolock_on_again_before_it_was_off() {
     }
 }
 
-/// W3: one who has an old file and the old unlock key, and all that is on the disk today.
+/// W3: an attacker who has an old file and the old unlock key, and all that is on the disk today.
 #[test]
 fn an_old_file_and_its_key_open_nothing_that_came_after_a_change() {
     for rekey in [Rekey::NewDek, Rekey::Leaked, Rekey::KeepDek] {

@@ -80,7 +80,7 @@ struct Node {
     last_key: u8,
     entries: Vec<Entry>,
     cells: BTreeMap<u8, Vec<u8>>,
-    /// What each attachment is, or may be after a call that failed; empty for none.
+    /// The value of each attachment, or its possible values after a failed call; empty for none.
     attached: BTreeMap<u8, Vec<Vec<u8>>>,
     next: u64,
 }
@@ -241,7 +241,7 @@ impl Node {
         self.rules();
     }
 
-    /// What is true at every moment.
+    /// Checks the invariants.
     fn rules(&self) {
         let (ids, status) = (self.ids(), self.keyring().status());
         let named = self.entries.iter().map(|entry| Log::dek_of(&entry.record).unwrap());

@@ -1,3 +1,5 @@
+//! Tests of passphrase slots.
+
 use super::*;
 
 pub(super) fn phrase(text: &str) -> Passphrase {
@@ -8,7 +10,7 @@ pub(super) fn remove(keyring: &Keyring) -> Result<()> {
     keyring.remove_slots(|slot| slot.kind == SlotKind::Passphrase)
 }
 
-/// The least that a new slot takes.
+/// Returns the least that a new slot takes.
 pub(super) fn cheap() -> Costs {
     Costs::FLOOR
 }
@@ -31,7 +33,7 @@ fn each_of_four_opens_and_no_other() {
     }
     let fifth = keyring.add_passphrase(&phrase("number five"), cheap());
     assert!(matches!(fifth, Err(Error::Misuse(Misuse::TooLarge { limit: 4, .. }))));
-    // They are wrapped anew without being there.
+    // They are wrapped again without being there.
     keyring.rotate_dek(Reason::Requested).unwrap();
     keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
     let status = keyring.status();
@@ -140,7 +142,7 @@ fn a_new_slot_is_not_weak() {
     keyring.add_passphrase(&other, Costs::FLOOR).unwrap();
 }
 
-/// What a file asks for is decided by whoever wrote it last, without any key.
+/// Anyone who can write the file can set its costs, without any key.
 #[test]
 fn a_file_cannot_demand_more_than_the_ceiling() {
     let (disk, keyring) = locked();
@@ -190,7 +192,7 @@ fn a_file_in_the_clear_takes_none() {
     assert!(Passphrase::new(SecretBytes::from(&[b'x'; 1025][..])).is_err());
 }
 
-/// Whoever had the key set has the slot's auth, and could make a file that opens with the passphrase.
+/// Anyone who had the key set has the slot's auth, and could make a file that opens with the passphrase.
 #[test]
 fn an_exposed_passphrase_is_enrolled_again_when_it_next_opens() {
     let (disk, keyring) = locked();

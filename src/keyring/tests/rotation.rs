@@ -41,7 +41,7 @@ fn a_leak_does_not_wait_for_a_rotation_under_way() {
     let keyring = restart(&disk, keyring, &key(1));
     round(&keyring, &mut entries);
     keyring.attach("tls", b"new").unwrap();
-    // Who had the key set has the slot's auth.
+    // Anyone who had the key set has the slot's auth.
     assert_eq!(keyring.status().protection, Protection::Locking);
     assert_eq!(keyring.status().exposed(), [Exposed::UnlockKey]);
     keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();

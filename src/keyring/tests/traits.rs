@@ -1,4 +1,4 @@
-//! What handles can do, and what keys cannot.
+//! Tests of the traits that handles must implement and keys must not.
 
 use core::fmt::Debug;
 use core::marker::PhantomData;
@@ -24,8 +24,8 @@ const _: () = {
     is_shared::<Error>();
 };
 
-/// What a probe says of a type that lacks the trait. One that has it brings an inherent constant,
-/// which hides this one.
+/// The probe's result for a type that lacks the trait. One that has it brings an inherent constant, which hides this
+/// one.
 trait Lacks {
     const HAS: bool = false;
 }
@@ -71,7 +71,7 @@ no_key_is! {
 #[cfg(feature = "serde")]
 no_key_is! { serde::Serialize, but u8; }
 
-/// The forms in which bytes are usually printed.
+/// Returns the forms in which bytes are usually printed.
 fn forms(bytes: &[u8]) -> [String; 4] {
     use base64ct::{Base64Unpadded, Encoding};
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();

@@ -10,7 +10,7 @@ use crate::key::{Protection, RecoveryKey};
 
 const PATIENCE: Duration = Duration::from_millis(300);
 
-/// The behaviour of a provider.
+/// The behavior of a provider.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Does {
     Answers,
@@ -62,7 +62,7 @@ impl Provider for Token {
             Does::Refuses => Err(WayError::Refused("wrong PIN".to_owned())),
             Does::Changed => Err(WayError::Changed("PCR 7".to_owned())),
             Does::Lies => Ok(SecretKey::init(|bytes| bytes.fill(1))),
-            Does::Panics => panic!("as it is told"),
+            Does::Panics => panic!("as instructed"),
             Does::Hangs => {
                 std::thread::sleep(20 * PATIENCE);
                 Err(WayError::Gone("too late".to_owned()))
@@ -132,7 +132,7 @@ const FAILING: [Failing; 14] = [
     ),
     (
         "a prompt that panics",
-        |_| Way::ask(|| -> Result<RecoveryKey, WayError> { panic!("as it is told") }),
+        |_| Way::ask(|| -> Result<RecoveryKey, WayError> { panic!("as instructed") }),
         |e| matches!(e, WayError::Gone(_)),
     ),
 ];
@@ -142,7 +142,7 @@ fn told(token: &Arc<Token>, does: Does) -> Way {
     way("token", token)
 }
 
-/// A file with a slot of each kind, an entry, and the providers `token` and `spare`.
+/// Returns a file with a slot of each kind, an entry, and the providers `token` and `spare`.
 fn furnished() -> (SimFs, Keyring, Entry, [Arc<Token>; 2]) {
     let (disk, keyring) = locked();
     let entry = sealed(&keyring, 1);

@@ -1,3 +1,5 @@
+//! Trying several ways to unlock a key file, in turn or concurrently.
+
 use core::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -16,7 +18,7 @@ const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
 pub enum Order {
     /// One after the other.
     InTurn,
-    /// All at the same time: the first that answers counts.
+    /// All concurrently. The first one that opens the file wins.
     AtOnce,
 }
 
@@ -24,9 +26,9 @@ pub enum Order {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Unlocked {
-    /// The keys.
+    /// The unlocked keyring.
     pub keyring: Keyring,
-    /// The result of each way, in their order.
+    /// The result of each way, in order.
     pub tried: Vec<Tried>,
 }
 
@@ -36,7 +38,8 @@ pub struct Unlocked {
 pub struct Tried {
     /// The name of the provider, if it is one.
     pub provider: Option<String>,
-    /// The result of opening the file with it. `None` if the file was opened before it was asked, or before it answered.
+    /// The result of opening the file with it. `None` if the file was opened before it was asked, or before it
+    /// answered.
     pub opened: Option<Result<(), WayError>>,
     /// The result of enrolling the provider again, if its slot was out of date or exposed.
     pub enrolled: Option<Result<(), WayError>>,
@@ -46,9 +49,9 @@ pub struct Tried {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StillLocked {
-    /// The result of each way, in their order.
+    /// The result of each way, in order.
     pub tried: Vec<Tried>,
-    /// The file, to try others.
+    /// The locked file, for another attempt.
     pub locked: LockedKeyring,
 }
 
@@ -80,7 +83,7 @@ impl Listed {
     fn is_stale(&self, keyring: &Keyring) -> bool {
         let (provider, blob) = (Arc::clone(&self.provider), keyring.provider_blob(&self.name));
         let ask = move || Ok(blob.is_some_and(|blob| provider.is_stale(&blob)));
-        // One that does not say is asked again after the next start.
+        // A provider that does not answer is asked again after the next start.
         within(self.within, ask).unwrap_or_default()
     }
 }
@@ -90,20 +93,22 @@ struct Trial {
     tried: Vec<Tried>,
     /// In their order, if they are providers.
     listed: Vec<Option<Listed>>,
-    /// The ways that have not answered, and when they must have.
+    /// The ways that have not answered, and their deadlines.
     waiting: Vec<(usize, Instant)>,
     sender: Answers<Answer>,
     answers: Receiver<(usize, Result<Answer, WayError>)>,
 }
 
 impl LockedKeyring {
-    /// Tries several ways until one opens the file. They are waited for at most the sum of the times that they may take, or
-    /// the longest of them if they are asked [at once](Order::AtOnce).
+    /// Tries several ways until one opens the file. The call waits for at most the sum of their timeouts, or for the
+    /// longest timeout if they are tried [at once](Order::AtOnce).
     ///
-    /// A provider whose slot was out of date is then enrolled again, for which it may take its time once more: one that is
-    /// bound to something which has [changed](WayError::Changed), or one that opened the file and whose blob is
-    /// [stale](Provider::is_stale) or whose slot was exposed. One whose answer was [wrong](WayError::Wrong) is not: it may
-    /// be an impostor.
+    /// A provider whose slot was out of date is then enrolled again, with a fresh timeout. This applies to a provider
+    /// that is bound to something that has [changed](WayError::Changed), and to one that opened the file and whose blob
+    /// is [stale](Provider::is_stale) or whose slot was exposed. One whose answer was [wrong](WayError::Wrong) is not
+    /// enrolled again: it may be an impostor.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use nodeseal::keyring::{Order, Way, WayError};
@@ -124,7 +129,7 @@ impl LockedKeyring {
     ///
     /// # Errors
     ///
-    /// [`StillLocked`], with the file and the result of each way.
+    /// Fails with [`StillLocked`], which holds the file and the result of each way.
     pub fn unlock_any(self, ways: Vec<Way>, order: Order) -> Result<Unlocked, StillLocked> {
         let mut locked = self;
         let (mut trial, mut ways) = (Trial::new(&ways), ways.into_iter().enumerate());
