@@ -1,12 +1,13 @@
-//! Managers that open each other's key files, so that one that restarts needs no operator.
+//! Peer unlock: managers open each other's key files, so that a restart needs no operator.
 //!
-//! A manager gives the others shares of the secret of a slot in its key file ([`maintain`]). After a restart it asks them
-//! for these ([`asking`]), and those that run answer, by the rules of their [`Holder`]. What it takes to ask is in the key file:
-//! a stolen disk opens nothing without a running manager, which counts what it gives away, and gives nothing to a node that
-//! was removed. A holder answers by itself only while a majority of the cluster runs: with two managers, or once all of them were
+//! A manager splits the secret of a slot in its key file into shares, and gives them to the other managers
+//! ([`maintain`]). After a restart it requests the shares ([`asking`]), and running managers answer according to the
+//! rules of their [`Holder`]. The credentials for the request are in the key file, but a stolen disk opens nothing
+//! without a running manager, which counts the shares that it releases and releases none to a removed node. A holder
+//! answers automatically only while a majority of the cluster is running. With two managers, or after all of them were
 //! down, an operator is needed.
 //!
-//! The library makes and reads the messages. [`Link`] sends them.
+//! The library encodes and decodes the messages. [`Link`] sends them.
 //!
 //! # Messages
 //!
@@ -25,11 +26,12 @@
 //! | 2 | share | X-Wing ciphertext 1120 · the share, sealed, 48 |
 //! | 3 | refused | text |
 //!
-//! The *generation* of a slot is the epoch of the key file from before it was made, so that it only grows. *file* is random, drawn
-//! once for a key file: epochs begin again in one that is made anew. `auth` is
-//! `HKDF(r, "peer", slot context, holder)`, where `r` is 32 random bytes in the slot's blob. `code` is HMAC-SHA256 under
-//! `HKDF(auth, "peer-ask")` over the fields before it. The share is sealed with HPKE like the file key of a slot (§3), to the
-//! key in the question, with `HKDF(auth, "psk")`, the id `peer`, and `nodeseal/v1/peer`, the suite and the question as info.
+//! The *generation* of a slot is the epoch of the key file from before it was made, so that it only grows. *file* is
+//! random, generated once for a key file: epochs restart in a recreated file. `auth` is
+//! `HKDF(r, "peer", slot context, holder)`, where `r` is 32 random bytes in the slot's blob. `code` is HMAC-SHA256
+//! under `HKDF(auth, "peer-ask")` over the fields before it. The share is sealed with HPKE like the file key of a slot
+//! (§3), to the key in the request, with `HKDF(auth, "psk")`, the id `peer`, and `nodeseal/v1/peer`, the suite and the
+//! request as info.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,48 +55,55 @@ use blob::Blob;
 pub use holder::{Answer, Holder, Standing};
 use message::{FileId, Message, Reply};
 
-/// The name of the slot's provider in the key file. The slot is gone as soon as it is exposed.
+/// The name of the slot's provider in the key file. The slot is removed as soon as it is exposed.
 pub const NAME: &str = PEERS;
 /// The attachment with the id of the key file.
 const FILE: &str = "peer-file";
-/// Most managers that hold shares of one. More would not make it safer, nor would they fit into the slot.
+/// The maximum number of holders for one manager's shares. More would not make it safer, nor would they fit into the
+/// slot.
 const HOLDERS: usize = 16;
 
 /// Another manager, which holds a share.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(clippy::exhaustive_structs, reason = "the caller makes them")]
 pub struct Peer {
-    /// Its name.
+    /// The manager's name.
     pub node: NodeId,
-    /// The place where [`Link`] reaches it. It is stored unencrypted in the key file, for the time when the node is locked.
+    /// The address at which [`Link`] reaches it. It is stored unencrypted in the key file, for use while the node is
+    /// locked.
     pub address: String,
 }
 
 /// Sends messages to other managers, whose server passes them to [`Holder::answer`].
 pub trait Link: Send + Sync {
-    /// Sends `message` to `peer`, and returns the answer. It runs on a thread of its own, which it must not keep forever.
+    /// Sends `message` to `peer`, and returns the answer. It runs on a thread of its own, which it must not block
+    /// forever.
     ///
     /// # Errors
     ///
-    /// [`WayError::Gone`] if the manager is not reached.
+    /// Fails with [`WayError::Gone`] if the manager is unreachable.
     fn ask(&self, peer: &Peer, message: &[u8]) -> Result<Vec<u8>, WayError>;
 }
 
-/// Keeps the shares of this node's key file as they should be. `peers` are the other managers that are locked, whether they can be
-/// reached or not, and any `threshold` of those that hold a share can open the file together after a restart.
+/// Keeps the shares of this node's key file up to date. `peers` are the other managers that are locked, whether they
+/// can be reached or not, and any `threshold` of those that hold a share can open the file together after a restart.
 ///
-/// Call this after a start, when the managers have changed, after a leak, and every minute, on one thread at a time. New
-/// shares are made if there are none, if the file was opened since, and if a manager that is reached has none. Without `peers`
-/// the slot is removed.
+/// Call this after a start, when the managers have changed, after a leak, and every minute, on one thread at a time.
+/// New shares are made if there are none, if the file was opened since they were made, or if a reachable manager has
+/// none. Without `peers` the slot is removed.
 ///
-/// Returns the managers that gave this node's share to somebody else: a copy of its disk was started. Tell an operator.
+/// Returns the managers that gave this node's share to somebody else, which means that a copy of its disk was started.
+/// Alert an operator.
 ///
 /// # Errors
 ///
-/// [`WayError::File`] with [`Misuse::OutOfBounds`] for a threshold of 0 or above the number of peers;
-/// [`WayError::Gone`] or [`WayError::Refused`] if fewer than `threshold` of them take a share in half of the time `within`, and
-/// [`WayError::TimedOut`] if they do not give it back in the other half: the slot is then the one that it was; or like
-/// [`Keyring::add_provider`].
+/// Fails with:
+///
+/// - [`WayError::File`] with [`Misuse::OutOfBounds`] for a threshold of 0 or above the number of peers.
+/// - [`WayError::Gone`] or [`WayError::Refused`] if fewer than `threshold` of them accept a share in half of `within`.
+///   The slot is then unchanged.
+/// - [`WayError::TimedOut`] if they do not return it in the other half. The slot is then unchanged.
+/// - Any error of [`Keyring::add_provider`].
 ///
 /// # Security
 ///
@@ -126,7 +135,7 @@ pub fn maintain(
     if threshold == 0 || usize::from(threshold) > others.len() {
         return Err(WayError::File(Misuse::OutOfBounds("threshold of a node's peers").into()));
     }
-    // A former holder, with an older copy of the file, is to open nothing that is sealed from now on.
+    // A former holder with an older copy of the file must not open anything that is sealed from now on.
     let mut rekey = held.iter().any(|peer| !peers.contains(peer));
     let mut copied = Vec::new();
     let current = old.as_ref().map_or(0, |blob| blob.generation);
@@ -178,7 +187,7 @@ fn chosen(node: &NodeId, peers: &[Peer]) -> Vec<Peer> {
     all
 }
 
-/// Returns what tells this key file from one that is made anew for the same node.
+/// Returns the id that distinguishes this key file from a recreated one of the same node.
 fn file_id(keyring: &Keyring) -> Result<FileId> {
     keyring.shared().check_process()?;
     if let Some(id) = keyring.attachment(FILE).and_then(|id| id.expose().try_into().ok()) {
@@ -190,15 +199,15 @@ fn file_id(keyring: &Keyring) -> Result<FileId> {
 }
 
 /// Returns the provider that opens a key file by asking the managers that hold its shares, for
-/// [`Way::provider`](crate::keyring::Way::provider) with the name [`NAME`]. Use the same one until the file is open: what is asked
-/// again is answered again, and not counted twice.
+/// [`Way::provider`](crate::keyring::Way::provider) with the name [`NAME`]. Use the same one until the file is open: a
+/// repeated request is answered again, and not counted twice.
 ///
-/// Any connection will do for `link`: nobody who listens, or answers in a manager's place, learns anything. The way is
-/// [`WayError::Refused`] if a manager has a reason not to answer, which the text says.
+/// `link` may use any connection: neither an eavesdropper nor an impostor learns anything. If a manager declines, the
+/// way fails with [`WayError::Refused`], whose text gives the reason.
 ///
 /// # Errors
 ///
-/// [`Error::Random`](crate::Error::Random).
+/// Fails with [`Error::Random`](crate::Error::Random) if the system's generator fails.
 pub fn asking(locked: &LockedKeyring, link: Arc<dyn Link>) -> Result<Arc<dyn Provider>> {
     let node = locked.inspection().identity.node_id().clone();
     Ok(Arc::new(Asking { node, key: random::key()?, link, offers: None }))

@@ -32,7 +32,7 @@ pub(super) struct Asking {
     pub(super) offers: Option<Offers>,
 }
 
-/// What a new slot is made with.
+/// The parameters of a new slot.
 pub(super) struct Offers {
     pub(super) file: FileId,
     /// The generation in the key file now, or 0.
@@ -48,7 +48,7 @@ impl Provider for Asking {
     fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
         let Some(offers) = &self.offers else {
             return Err(WayError::Refused(
-                "the shares are made anew once the node runs".to_owned(),
+                "new shares are created once the node is running".to_owned(),
             ));
         };
         let Offers { file, current, generation, threshold, ref peers, patience } = *offers;
@@ -158,7 +158,7 @@ impl Failed {
     }
 }
 
-/// Sends each peer its message, all at the same time. Gives the answers as they come, with the numbers of the peers.
+/// Sends each peer its message, all at the same time. Returns the answers as they come, with the numbers of the peers.
 fn ask_all(
     link: &Arc<dyn Link>,
     messages: impl Iterator<Item = (Peer, SecretBytes)>,

@@ -1,3 +1,5 @@
+//! The blob of the peer slot, which lists the holders of its shares.
+
 use std::collections::BTreeSet;
 
 use super::{HOLDERS, Peer};
@@ -9,7 +11,7 @@ use crate::secret::SecretKey;
 const FORMAT: u8 = 1;
 pub(super) const CONFIRM_LEN: usize = 16;
 
-/// What the slot of the key file says, unencrypted: `1 (0x01) · generation · threshold · r 32 · list of: node · address ·
+/// The unencrypted blob in the key file's slot: `1 (0x01) · generation · threshold · r 32 · list of: node · address ·
 /// number · confirmation 16`.
 pub(super) struct Blob {
     pub(super) generation: u64,
@@ -23,9 +25,9 @@ record!(Blob { generation, threshold, r, holders });
 
 pub(super) struct ShareHolder {
     pub(super) peer: Peer,
-    /// The number of the share, from 1 on.
+    /// The number of the share, starting at 1.
     pub(super) number: u32,
-    /// Follows from the share: tells a wrong one.
+    /// Derived from the share, to detect a wrong one.
     pub(super) confirm: [u8; CONFIRM_LEN],
 }
 

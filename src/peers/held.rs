@@ -14,8 +14,8 @@ use crate::grant::wire::{self, Wire, record};
 use crate::secret::{SecretBytes, SecretKey};
 
 const FORMAT: u8 = 1;
-/// Questions of one generation that are answered without an operator. One is a restart; a second one is a crash soon after
-/// it, or somebody with a copy of the disk.
+/// Questions of one generation that are answered without an operator. One is a restart; a second one is a crash soon
+/// after it, or somebody with a copy of the disk.
 const ANSWERS: usize = 3;
 
 /// All shares. Clones are cheap, and independent of each other.
@@ -24,7 +24,7 @@ pub(super) struct Held(BTreeMap<NodeId, Owner>);
 
 #[derive(Clone)]
 struct Owner {
-    /// Tells the node's key file from one that is made anew, whose epochs begin again.
+    /// Distinguishes the node's key file from a recreated one, whose epochs restart.
     file: FileId,
     /// The generation that the key file has at least.
     settled: u64,
@@ -55,7 +55,8 @@ pub(super) enum Refusal {
 /// A share that is given back.
 pub(super) struct Release {
     pub(super) share: Arc<Share>,
-    /// The number of different questions of this generation that were answered with this one. 0 if it was answered before.
+    /// The number of different questions of this generation that were answered with this one. 0 if it was answered
+    /// before.
     pub(super) number: usize,
 }
 
@@ -81,8 +82,8 @@ impl Held {
         owner
     }
 
-    /// Takes a share of a new generation. The node's key file has the generation `current` when it sends this, and perhaps the
-    /// new one soon, so that both are given back until [`Held::settle`].
+    /// Takes a share of a new generation. The node's key file has the generation `current` when it sends this, and
+    /// perhaps the new one soon, so that both are given back until [`Held::settle`].
     pub(super) fn offer(
         &mut self,
         node: &NodeId,
@@ -99,7 +100,7 @@ impl Held {
         if generation <= owner.settled {
             return Err(Refusal::Older);
         }
-        // Others between the two are of enrolments that failed.
+        // Generations between the two belong to failed enrollments.
         owner.shares.retain(|held, _| *held == current || *held > generation);
         let (share, auth) = (share.duplicate(), auth.duplicate());
         let share = Share { share, auth, answered: Vec::new() };
@@ -107,8 +108,9 @@ impl Held {
         Ok(())
     }
 
-    /// Notes that the key file of a node has the slot of this generation: earlier ones are forgotten. Returns how many answers
-    /// the node cannot account for, if there is a share of this generation: an earlier one was answered once for its start.
+    /// Records that the key file of a node has the slot of this generation: earlier ones are forgotten. Returns how
+    /// many answers the node cannot account for, if there is a share of this generation: an earlier one was answered
+    /// once for its start.
     pub(super) fn settle(&mut self, node: &NodeId, file: FileId, generation: u64) -> Option<u64> {
         let owner = self.owner(node, file);
         let mut answers = 0;
@@ -135,8 +137,8 @@ impl Held {
         if ask.is_from_holder_of(&share.auth) { Ok(share) } else { Err(Refusal::NoShare) }
     }
 
-    /// Answers a question. One that is not answered again needs an operator if the node is not known to be a manager
-    /// (`is_current`), or if there were too many.
+    /// Answers a question. A new one needs an operator if the node is not known to be a manager (`is_current`), or if
+    /// there were too many.
     pub(super) fn release(
         &mut self,
         ask: &Ask,

@@ -1,3 +1,5 @@
+//! The manager that stores other managers' shares and answers their requests.
+
 use core::fmt;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,15 +17,16 @@ use crate::key::{Protection, psk};
 use crate::keyring::{PEER_SHARES, are_same};
 use crate::secret::{GuardedBytes, SecretBytes};
 
-/// A node, as the manager that it asks knows it.
+/// The status of a requesting node, as the answering manager knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Standing {
-    /// It is a manager: this one leads with a confirmed majority, or heard from the leader within an election timeout.
+    /// The node is a manager: this one leads with a confirmed majority, or heard from the leader within an election
+    /// timeout.
     Manager,
-    /// It was a manager when this one last heard from a leader. An operator has to [approve](Holder::approve) it.
+    /// The node was a manager when this one last heard from a leader. An operator has to [approve](Holder::approve) it.
     Unsure,
-    /// It is no manager. It gets nothing.
+    /// The node is not a manager, and gets nothing.
     Stranger,
 }
 
@@ -33,19 +36,19 @@ pub enum Standing {
 pub struct Answer {
     /// The message to send back.
     pub message: Vec<u8>,
-    /// Says that the node was given its share more than once since it last ran. Either it crashed soon after a start, or
-    /// somebody started a copy of its disk: tell an operator.
+    /// `true` if the node was given its share more than once since it last ran. Either it crashed soon after a start,
+    /// or somebody started a copy of its disk: alert an operator.
     pub alarm: bool,
 }
 
 /// A result, or the reason why there is none, for the manager that asks.
 type Answered<T> = Result<T, String>;
 
-/// The shares that a manager holds for others. They are stored in its own key file, as an attachment, which is gone as soon as it
-/// is exposed.
+/// The shares that a manager holds for others. They are stored in its own key file, as an attachment, which is removed
+/// as soon as it is exposed.
 ///
-/// Each answer with a share is reported to the audit sink and counted before it is given. The first three to questions of
-/// one generation need no operator.
+/// Each release of a share is reported to the audit sink and counted before it happens. The first three requests of a
+/// generation need no operator.
 pub struct Holder {
     keyring: Keyring,
     audit: Arc<dyn Sink>,
@@ -53,15 +56,16 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// Uses the shares in a key file.
+    /// Creates a holder that keeps its shares in the given key file.
     #[must_use]
     pub fn new(keyring: &Keyring, audit: Arc<dyn Sink>) -> Self {
         Self { keyring: keyring.clone(), audit, approved: Mutex::default() }
     }
 
-    /// Answers a message. `from` is the manager that sent it, if the connection authenticated one that this manager knows to be
-    /// a current one. A locked manager cannot do that, and what it sends is authenticated by itself. `standing` is asked about
-    /// it, which may take a moment, and not about a manager that tests its own shares.
+    /// Answers a message. `from` is the sender, if the connection authenticated it and it is known to be a current
+    /// manager. A locked manager cannot authenticate that way, so its request carries its own authentication.
+    /// `standing` is called for such a node and may take a moment. It is not called for a manager that tests its own
+    /// shares.
     #[must_use]
     pub fn answer(
         &self,
@@ -79,17 +83,17 @@ impl Holder {
         Answer { message: reply.encode(), alarm }
     }
 
-    /// Allows the next question of a node, whatever the number of earlier ones, and although no leader is known. Make sure
-    /// that it is the node that restarts, and not a copy of its disk.
+    /// Approves a node's next request, regardless of the number of earlier ones and even if no leader is known. First
+    /// make sure that the node itself is restarting, and not a copy of its disk.
     pub fn approve(&self, node: &NodeId) {
         self.approved().insert(node.clone());
     }
 
-    /// Forgets the shares of nodes that are no managers any more. Call it whenever the managers have changed.
+    /// Forgets the shares of nodes that are no longer managers. Call it whenever the managers have changed.
     ///
     /// # Errors
     ///
-    /// Like [`Keyring::attach`].
+    /// Fails like [`Keyring::attach`].
     pub fn tidy(&self, is_manager: impl Fn(&NodeId) -> bool) -> Result<()> {
         self.change(|held| {
             held.keep(&is_manager);
@@ -102,8 +106,8 @@ impl Holder {
         self.approved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the shares in the key file, or returns the reason why `change` refuses. It is asked again if something else came
-    /// in between, such as a leak that ended all of them.
+    /// Changes the shares in the key file, or returns the reason why `change` refuses. It is asked again if something
+    /// else came in between, such as a leak that ended all of them.
     fn change<T>(&self, change: impl Fn(&mut Held) -> Answered<T>) -> Result<Answered<T>> {
         loop {
             let before = self.keyring.attachment(PEER_SHARES);
@@ -211,7 +215,7 @@ fn why(refusal: Refusal) -> String {
         Refusal::NotManager => "the node is not a manager of the cluster",
         Refusal::NoShare => "it has no share for this key file",
         Refusal::Older => {
-            "the key file is older than the one that it has a share for: it was put back"
+            "the key file is older than the one that it has a share for: it was rolled back"
         }
         Refusal::Ask => "an operator has to approve it there",
     }

@@ -1,3 +1,5 @@
+//! The messages between a manager and the holders of its shares.
+
 use std::sync::Arc;
 
 use crate::crypto::hpke::SUITE;
@@ -10,10 +12,10 @@ use crate::secret::{SecretBytes, SecretKey};
 
 const FORMAT: u8 = 1;
 
-/// Random, drawn once for a key file.
+/// Random, generated once for a key file.
 pub(super) type FileId = [u8; 16];
 
-/// What a manager sends to a holder.
+/// A message from a manager to a holder.
 pub(super) enum Message {
     Offer { file: FileId, current: u64, generation: u64, share: SecretKey, auth: SecretKey },
     Settle { file: FileId, generation: u64 },
@@ -39,7 +41,7 @@ pub(super) struct Question {
 
 record!(Question { node, generation, public });
 
-/// What a holder answers.
+/// A holder's reply.
 pub(super) enum Reply {
     /// It is done. The number of answers that the node cannot account for.
     Done(u64),

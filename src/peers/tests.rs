@@ -1,4 +1,4 @@
-//! Managers that open each other's key files, in one process: what is sent, lost, forged and put back.
+//! Managers that open each other's key files, in one process: what is sent, lost, forged and rolled back.
 #![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ struct Machine {
 #[derive(Default)]
 struct Net {
     holders: Mutex<BTreeMap<String, Arc<Holder>>>,
-    /// How each manager stands with the others.
+    /// The standing of each manager with the others.
     standing: Mutex<BTreeMap<String, Standing>>,
     /// The manager whose messages are sent, if the connection says so.
     from: Mutex<Option<NodeId>>,
@@ -239,7 +239,7 @@ fn the_node_hears_of_a_copy_of_its_disk_that_was_started_once() {
     // With its next start, the copy is of no use.
     drop(net.restart(&a).unwrap());
     net.enroll(&a, &["b", "c"], 1).unwrap();
-    assert!(reason(&net.open(&copy).unwrap_err()).contains("it was put back"));
+    assert!(reason(&net.open(&copy).unwrap_err()).contains("it was rolled back"));
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn an_older_disk_is_refused_and_so_is_a_thief_with_two_disks() {
     a.keyring.lock().unwrap().take();
     a.put_back(&yesterday);
     let failed = net.open(&a).unwrap_err();
-    assert!(reason(&failed).contains("it was put back"), "{}", reason(&failed));
+    assert!(reason(&failed).contains("it was rolled back"), "{}", reason(&failed));
     drop(failed);
     // The disks of both, and nobody runs.
     a.put_back(&today);

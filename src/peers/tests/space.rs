@@ -1,5 +1,5 @@
-//! Every state that a manager and its holders can reach, with the holders' own rules: messages are lost, late and repeated, and
-//! the manager crashes between any two of its steps, any number of times.
+//! Every state that a manager and its holders can reach, with the holders' own rules: messages are lost, late and
+//! repeated, and the manager crashes between any two of its steps, any number of times.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
@@ -19,7 +19,7 @@ enum Sent {
     Settle(u64),
 }
 
-/// What the node that restarts is doing.
+/// The activity of the restarting node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Doing {
     Nothing,
@@ -47,7 +47,7 @@ fn secret(generation: u64) -> SecretKey {
     SecretKey::init(|bytes| bytes[..8].copy_from_slice(&generation.to_le_bytes()))
 }
 
-/// The question of a node, or of a thief, whose key file has this generation.
+/// Returns the question of a node, or of a thief, whose key file has this generation.
 fn question(generation: u64) -> Ask {
     Question { node: node(), generation, public: [0; crate::crypto::xwing::PUBLIC_LEN] }
         .ask(&secret(generation))
@@ -95,7 +95,7 @@ impl World {
                 next.sent.insert(Sent::Offer(current, next.epoch));
             }),
             Doing::Offering(generation, by) if !by.is_empty() => {
-                // The slot is written, and perhaps it crashes before anybody is told.
+                // The slot is written, and perhaps it crashes before it notifies anyone.
                 for doing in [Doing::Nothing, Doing::Locked] {
                     step(&|next| {
                         next.slot = Some((*generation, by.clone()));
@@ -123,7 +123,7 @@ impl World {
     }
 }
 
-/// What each state of a holder was found to give back. There are few of them.
+/// A cache of what each holder state releases. There are few such states.
 #[derive(Default)]
 struct Known(BTreeMap<(Vec<u8>, u64), bool>);
 
@@ -140,7 +140,7 @@ impl Known {
         })
     }
 
-    /// Whoever holds a share of the slot in the key file gives it back.
+    /// Anyone who holds a share of the slot in the key file gives it back.
     fn check(&mut self, world: &World) {
         let Some((generation, by)) = &world.slot else { return };
         for holder in by {
