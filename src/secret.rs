@@ -1,21 +1,21 @@
-//! Memory that holds secrets: 32-byte keys, payloads that are kept, and bytes of any length on their way.
+//! Memory for secrets: 32-byte keys, long-lived payloads, and transient bytes of any length.
 //!
 //! | | memory | wiped |
 //! |---|---|---|
 //! | [`SecretKey`], [`GuardedBytes`] | guarded: locked, not in core dumps, not in forked processes | on drop |
 //! | [`SecretBytes`] | ordinary | on drop, and when it grows or shrinks |
 //!
-//! All are filled in place, and wiped also if filling fails half-way. None can be cloned, compared with `==` or
-//! serialized, and their `Debug` shows no byte.
+//! All are filled in place, and are wiped even if filling fails halfway. None can be cloned, compared with `==` or
+//! serialized, and their `Debug` shows no contents.
 //!
-//! Memory is guarded on Linux. [`protection`] reports what the system grants, and [`require_protection`] refuses to
-//! go without.
+//! Memory is guarded on Linux. [`protection`] reports what the system grants, and [`require_protection`] makes it
+//! mandatory.
 //!
 //! # Forks
 //!
-//! A forked child has zeros where its parent has guarded keys, and never uses them. Calls that seal, open, wrap or unlock with an
-//! inherited key fail with [`Misuse::Forked`](crate::Misuse::Forked). Any other use of it panics, such as encoding or
-//! comparing it. A daemon therefore forks first, and reads its keys afterwards.
+//! A forked child has zeros where its parent has guarded keys, and never uses them. Calls that seal, open, wrap or
+//! unlock with an inherited key fail with [`Misuse::Forked`](crate::Misuse::Forked). Any other use of it panics, such
+//! as encoding or comparing it. A daemon therefore forks first, and reads its keys afterwards.
 //!
 //! # Security
 //!
@@ -23,7 +23,7 @@
 //!
 //! - registers, which the kernel also copies to signal frames and core dumps;
 //! - the stack while a computation runs, which overwrites it when it returns;
-//! - [`SecretBytes`]: entries, assignments and encoded states on their way, and a store's metadata;
+//! - [`SecretBytes`]: entries, assignments and encoded states in transit, and a store's metadata;
 //! - the caller's own buffers.
 
 mod bytes;

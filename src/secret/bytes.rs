@@ -1,3 +1,5 @@
+//! A growable buffer that wipes its memory.
+
 use core::fmt;
 use core::mem::MaybeUninit;
 use std::io;
@@ -5,6 +7,8 @@ use std::io;
 use zeroize::optimization_barrier;
 
 /// Secret bytes of any length in memory that is wiped when it grows, shrinks or is dropped.
+///
+/// # Examples
 ///
 /// ```
 /// use std::io::Write;
@@ -20,53 +24,53 @@ use zeroize::optimization_barrier;
 pub struct SecretBytes(pub(super) Vec<u8>);
 
 impl SecretBytes {
-    /// No bytes.
+    /// Creates an empty buffer.
     #[must_use]
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// No bytes, with room for `capacity` of them.
+    /// Creates an empty buffer with room for `capacity` bytes.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self(Vec::with_capacity(capacity))
     }
 
-    /// Takes a vector's memory over, to wipe it in the end.
+    /// Takes ownership of a vector's memory, which is wiped on drop.
     #[must_use]
     pub const fn from_vec(bytes: Vec<u8>) -> Self {
         Self(bytes)
     }
 
-    /// The bytes.
+    /// Returns the bytes.
     ///
     /// # Security
     ///
-    /// A copy that the caller makes is the caller's to wipe.
+    /// The caller is responsible for wiping any copy that it makes.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
 
-    /// The bytes, to change them in place.
+    /// Returns the bytes for modification in place.
     #[must_use]
     pub fn expose_mut(&mut self) -> &mut [u8] {
         &mut self.0
     }
 
-    /// How many bytes there are.
+    /// Returns the number of bytes.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if there are no bytes.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// How many bytes there is room for.
+    /// Returns the capacity, in bytes.
     pub(crate) const fn capacity(&self) -> usize {
         self.0.capacity()
     }
@@ -78,7 +82,7 @@ impl SecretBytes {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Makes the length `len`: adds zeros, or wipes what is cut off.
+    /// Resizes the buffer to `len`, padding with zeros or wiping the truncated bytes.
     pub fn resize(&mut self, len: usize) {
         if let Some(tail) = self.0.get_mut(len..) {
             wipe(tail);
@@ -89,13 +93,12 @@ impl SecretBytes {
         }
     }
 
-    /// Wipes all bytes and keeps the memory for the next ones.
+    /// Wipes all bytes and keeps the memory for reuse.
     pub fn clear(&mut self) {
         self.resize(0);
     }
 
-    /// Makes the length `len`, at most what it is, and wipes nothing: for bytes that are no longer
-    /// secret, having been sealed in place.
+    /// Truncates to `len` without wiping, for bytes that were sealed in place and are no longer secret.
     pub(crate) fn cut_sealed(&mut self, len: usize) {
         self.0.truncate(len);
     }
@@ -107,7 +110,7 @@ impl SecretBytes {
         self.resize(self.0.len() - count);
     }
 
-    /// The bytes as a vector that is not wiped: for what is no longer secret.
+    /// Returns the bytes as a vector that is not wiped: for what is no longer secret.
     pub(crate) fn into_vec(mut self) -> Vec<u8> {
         core::mem::take(&mut self.0)
     }
@@ -128,8 +131,8 @@ impl SecretBytes {
     }
 }
 
-/// Overwrites `bytes` with zeros, which the compiler may not leave out. `Zeroize` stores them one by one, and takes half
-/// as long as sealing them.
+/// Overwrites `bytes` with zeros, which the compiler may not leave out. `Zeroize` stores them one by one, and takes
+/// half as long as sealing them.
 pub(super) fn wipe(bytes: &mut [u8]) {
     bytes.fill(0);
     optimization_barrier(bytes);

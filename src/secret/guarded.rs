@@ -1,3 +1,5 @@
+//! Payloads and attachments in guarded pages.
+
 use core::fmt;
 
 use super::SecretBytes;
@@ -5,7 +7,9 @@ use super::memory::Pages;
 use super::report::{KEYS_AT_RISK, ORDINARY};
 use crate::error::{Misuse, Result};
 
-/// A payload or attachment that is kept: in guarded pages of its own, which are wiped on drop.
+/// A long-lived payload or attachment, in guarded pages of its own that are wiped on drop.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::secret::GuardedBytes;
@@ -17,7 +21,8 @@ use crate::error::{Misuse, Result};
 ///
 /// # Security
 ///
-/// [`protection`](super::protection) reports what the system grants for the pages, and how many bytes have none.
+/// [`protection`](super::protection) reports what the system grants for the pages, and how many bytes have no guarded
+/// pages.
 pub struct GuardedBytes {
     memory: Memory,
     len: usize,
@@ -53,7 +58,7 @@ impl GuardedBytes {
     ///
     /// # Panics
     ///
-    /// In a forked process, which does not have them.
+    /// Panics in a forked process, which does not have the bytes.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         match &self.memory {
@@ -79,7 +84,7 @@ impl GuardedBytes {
         self.len
     }
 
-    /// Reports whether there are no bytes.
+    /// Returns `true` if there are no bytes.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0

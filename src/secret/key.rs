@@ -1,3 +1,5 @@
+//! 32-byte keys in guarded memory.
+
 use core::fmt;
 
 use secrecy::{ExposeSecret, ExposeSecretMut, SecretBox};
@@ -7,12 +9,14 @@ use super::memory::Slot;
 use super::report::{KEYS_AT_RISK, ORDINARY};
 use crate::error::{Misuse, Result};
 
-/// Length of every symmetric key, in bytes.
+/// The length of every symmetric key, in bytes.
 pub(crate) const KEY_LEN: usize = 32;
 
 /// A 32-byte key in [guarded memory](super), wiped on drop.
 ///
-/// Moving one moves a pointer; the bytes stay where they were filled in.
+/// Moving a key moves a pointer; the bytes stay where they were filled in.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::secret::SecretKey;
@@ -22,7 +26,7 @@ pub(crate) const KEY_LEN: usize = 32;
 /// assert!(key.ct_eq(&SecretKey::init(|bytes| bytes.fill(7))));
 /// ```
 ///
-/// Keys are not compared with `==`, nor cloned:
+/// Keys cannot be compared with `==` or cloned:
 ///
 /// ```compile_fail
 /// # use nodeseal::secret::SecretKey;
@@ -43,7 +47,7 @@ enum Memory {
 }
 
 impl SecretKey {
-    /// Makes a key whose zeroed memory `fill` fills in place.
+    /// Creates a key by calling `fill` on its zeroed memory.
     #[must_use]
     pub fn init(fill: impl FnOnce(&mut [u8; KEY_LEN])) -> Self {
         let mut key = Self(Slot::take().map_or_else(Memory::ordinary, Memory::Guarded));
@@ -51,26 +55,26 @@ impl SecretKey {
         key
     }
 
-    /// As [`SecretKey::init`], with a `fill` that may fail; what it had filled in is wiped then.
+    /// Like [`SecretKey::init`], but `fill` may fail. The partly filled key is then wiped.
     ///
     /// # Errors
     ///
-    /// The error of `fill`.
+    /// Returns the error of `fill`.
     pub fn try_init<E>(fill: impl FnOnce(&mut [u8; KEY_LEN]) -> Result<(), E>) -> Result<Self, E> {
         let mut key = Self::init(|_| ());
         fill(key.expose_mut())?;
         Ok(key)
     }
 
-    /// Returns the bytes. Every use of a key passes here.
+    /// Returns the bytes. Every use of a key goes through this method.
     ///
     /// # Panics
     ///
-    /// In a forked process, which does not have the keys of its parent: there are zeros.
+    /// Panics in a forked process, where the parent's keys are zeroed.
     ///
     /// # Security
     ///
-    /// A copy that the caller makes is the caller's to wipe.
+    /// The caller is responsible for wiping any copy that it makes.
     #[inline]
     #[must_use]
     pub fn expose(&self) -> &[u8; KEY_LEN] {
@@ -100,13 +104,13 @@ impl SecretKey {
         }
     }
 
-    /// Whether two keys are equal, in time that does not depend on their bytes.
+    /// Returns `true` if the keys are equal. The comparison takes constant time.
     #[must_use]
     pub fn ct_eq(&self, other: &Self) -> bool {
         self.expose().ct_eq(other.expose()).into()
     }
 
-    /// The same key in memory of its own.
+    /// Copies the key into new memory.
     pub(crate) fn duplicate(&self) -> Self {
         Self::init(|bytes| bytes.copy_from_slice(self.expose()))
     }

@@ -81,7 +81,7 @@ impl Slot {
         None
     }
 
-    /// Reports whether the key is still there: neither a fork nor a write beyond its end has replaced the canary.
+    /// Returns `true` if the key is still there: neither a fork nor a write beyond its end has replaced the canary.
     #[inline]
     pub(super) fn is_kept(&self) -> bool {
         // SAFETY: the cell is mapped, and nobody writes to its canary.

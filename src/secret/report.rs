@@ -45,20 +45,20 @@ impl Total {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemoryGuard {
-    /// Pages of their own, between two that nothing can access.
+    /// Secrets have their own pages, between two inaccessible guard pages.
     Pages,
-    /// They are never written to swap.
+    /// The pages are never written to swap.
     Swap,
-    /// They are left out of core dumps.
+    /// The pages are left out of core dumps.
     Dumps,
-    /// They are zero in forked processes.
+    /// The pages are zero in forked processes.
     Forks,
 }
 
 const GUARDS: [MemoryGuard; 4] =
     [MemoryGuard::Pages, MemoryGuard::Swap, MemoryGuard::Dumps, MemoryGuard::Forks];
 
-/// Notes that the system refused `guard`.
+/// Records that the system refused `guard`.
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "nothing is asked for elsewhere"))]
 pub(super) fn refused(guard: MemoryGuard, error: &io::Error) {
     let code = error.raw_os_error().unwrap_or(-1);
@@ -68,6 +68,8 @@ pub(super) fn refused(guard: MemoryGuard, error: &io::Error) {
 
 /// The protection of the memory that holds this process's keys and payloads: every [`SecretKey`] and
 /// [`GuardedBytes`](super::GuardedBytes). It prints the figures, and a line for each protection that is missing.
+///
+/// # Examples
 ///
 /// ```
 /// let _key = nodeseal::UnlockKey::generate()?;
@@ -81,7 +83,7 @@ pub(super) fn refused(guard: MemoryGuard, error: &io::Error) {
 pub struct ProtectionReport {
     /// Bytes of guarded pages that are never written to swap.
     pub locked: usize,
-    /// Bytes of guarded pages that may be. Payloads leave half of `ulimit -l` to keys, and at least 64 KiB.
+    /// Bytes of guarded pages that may be swapped. Payloads leave half of `ulimit -l` to keys, and at least 64 KiB.
     pub swappable: usize,
     /// Bytes of keys and payloads in ordinary memory, which has none of the protections. On Linux these are the
     /// payloads beyond some 4,000 and the keys beyond 261,120.
@@ -90,7 +92,7 @@ pub struct ProtectionReport {
     pub refused: Vec<(MemoryGuard, String)>,
 }
 
-/// Returns how far keys and payloads are protected now.
+/// Returns the current protection of keys and payloads.
 #[must_use]
 pub fn protection() -> ProtectionReport {
     let refused = GUARDS.iter().zip(&REFUSED).filter_map(|(guard, code)| {
@@ -105,15 +107,17 @@ pub fn protection() -> ProtectionReport {
     ProtectionReport { locked, swappable, ordinary, refused }
 }
 
-/// Requires that all keys are protected from now on. Without this call, protection is only preferred: what the system refuses
-/// is left out and [reported](protection).
+/// Requires that all keys are protected from now on. Without this call, protection is best effort: a protection that
+/// the system refuses is skipped and [reported](protection).
 ///
-/// Afterwards no key file is created or opened while a key, an attachment or a passphrase of this process lacks a protection.
-/// Payloads beyond `ulimit -l` may be swapped all the same.
+/// Afterwards no key file is created or opened while a key, an attachment or a passphrase of this process lacks a
+/// protection. Payloads beyond `ulimit -l` may still be swapped.
 ///
 /// # Errors
 ///
-/// [`Error::Unprotected`] if that is so already, and always on systems other than Linux.
+/// Fails with [`Error::Unprotected`] if a protection is already lacking, and always on systems other than Linux.
+///
+/// # Examples
 ///
 /// ```
 /// if let Err(error) = nodeseal::secret::require_protection() {

@@ -1,4 +1,4 @@
-//! [`bytes::BufMut`] for memory that is wiped: what encoders of protobuf and others write to.
+//! [`bytes::BufMut`] for memory that is wiped, as a target for protobuf and other encoders.
 #![expect(
     unsafe_code,
     reason = "`BufMut` is unsafe to implement: it hands out memory that nobody wrote yet"
@@ -9,7 +9,7 @@ use bytes::buf::UninitSlice;
 
 use super::SecretBytes;
 
-/// How much room is made at once, in bytes.
+/// The number of bytes reserved at a time.
 const ROOM: usize = 64;
 
 // SAFETY: `chunk_mut` gives the vector's memory behind its end, which stays where it is until the next call that may

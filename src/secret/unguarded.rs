@@ -1,9 +1,9 @@
-//! Stands in for guarded memory where there is none.
+//! Stubs for platforms without guarded memory.
 
-/// Memory for one key, which there never is.
+/// Memory for one key. Never constructed.
 pub(super) enum Slot {}
 
-/// Pages for a payload, which there never are.
+/// Pages for a payload. Never constructed.
 pub(super) enum Pages {}
 
 impl Slot {

@@ -8,10 +8,11 @@ use super::MARK;
 use crate::secret::bytes::wipe;
 use crate::secret::report::{LOCKED, MemoryGuard as Guard, SWAPPABLE, Total, refused};
 
-/// The part of `ulimit -l` that payloads leave to keys, at least: all that many containers have. Half of a larger limit.
+/// The part of `ulimit -l` that payloads leave to keys, at least: all that many containers have. Half of a larger
+/// limit.
 const FOR_KEYS: usize = 64 << 10;
-/// The number of mappings beyond which payloads get none; keys get as many again. Each takes up to three of the 65,530 that Linux allows by
-/// default, and a process that has none left can start no thread.
+/// The number of mappings beyond which payloads get none; keys get as many again. Each takes up to three of the 65,530
+/// that Linux allows by default, and a process that has none left can start no thread.
 pub(super) const MAX_MAPPINGS: usize = 4096;
 
 static MAPPINGS: Total = Total::new();
@@ -52,7 +53,7 @@ impl Pages {
     fn new(len: usize, lock: bool) -> Option<Self> {
         let whole = len.checked_add(2 * page())?;
         let kind = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-        // SAFETY: a new mapping, where the system likes.
+        // SAFETY: a new mapping, at an address that the system chooses.
         let first = unsafe { libc::mmap(ptr::null_mut(), whole, libc::PROT_NONE, kind, -1, 0) };
         let mapped = first != libc::MAP_FAILED;
         if !granted(Guard::Pages, mapped) {
@@ -80,7 +81,7 @@ impl Pages {
         Some(Self { start: NonNull::new(start.cast())?, len, is_locked, has_all })
     }
 
-    /// Reports whether the system granted every protection.
+    /// Returns `true` if the system granted every protection.
     pub(in crate::secret) const fn has_all(&self) -> bool {
         self.has_all
     }
@@ -89,7 +90,7 @@ impl Pages {
         self.start
     }
 
-    /// Reports whether the payload is still there: it is not in a forked process.
+    /// Returns `true` if the payload is still there: it is not in a forked process.
     pub(in crate::secret) fn is_kept(&self) -> bool {
         self.get().ends_with(&MARK.to_le_bytes())
     }

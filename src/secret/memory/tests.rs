@@ -22,7 +22,8 @@ mod work;
 
 const CHILD: &str = "NODESEAL_TEST_CHILD";
 
-/// Every payload that was made and every key that was overwritten, [masked](mask). Set only in a process that is to be searched.
+/// Every payload that was made and every key that was overwritten, [masked](mask). Set only in a process that is to be
+/// searched.
 static NOTED: OnceLock<Mutex<Vec<Vec<u8>>>> = OnceLock::new();
 
 /// Notes a secret that the search is to look for.
@@ -75,7 +76,7 @@ fn key() -> SecretKey {
     SecretKey::init(|key| key.fill(7))
 }
 
-/// Reports whether the kernel lists all of `flags` for the mapping of `bytes`.
+/// Returns `true` if the kernel lists all of `flags` for the mapping of `bytes`.
 fn has(bytes: *const u8, flags: &[&str]) -> bool {
     let all = maps::of(std::process::id());
     all.iter().any(|mapping| mapping.range.contains(&bytes.addr()) && mapping.has(flags))

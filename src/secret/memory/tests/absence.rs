@@ -1,4 +1,4 @@
-//! A process at rest, searched from outside for every key and payload that it ever held.
+//! A process at rest, searched from outside forevery key and payload that it ever held.
 //!
 //! It rests twice: with the handles that a daemon keeps, and after it has dropped them. Then it lists the secrets.
 

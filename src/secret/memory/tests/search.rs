@@ -59,7 +59,8 @@ impl Image {
     }
 }
 
-/// Returns the memory in a core file of a 64-bit, little-endian process. Its notes, which hold the registers, are left out.
+/// Returns the memory in a core file of a 64-bit, little-endian process. Its notes, which hold the registers, are left
+/// out.
 pub(super) fn core(path: &Path) -> Vec<u8> {
     let file = fs::read(path).unwrap();
     let number =
