@@ -1,19 +1,18 @@
 //! Sealed records, cells and streams: bytes in, bytes out, no files.
 //!
-//! | format | first byte | what for | longer than its plaintext by |
+//! | format | first byte | purpose | longer than its plaintext by |
 //! |---|---|---|---|
 //! | record | `0x01` | an entry of a replicated log | 41 bytes |
 //! | stream | `0x02` | a snapshot, a backup | 4096 bytes, and 32 for each chunk |
 //! | cell | `0x03` | a vote, metadata: anything small that has a name | 49 bytes |
 //!
-//! Every one begins with its format byte and the id of the DEK, 8 bytes, so no reader tries keys.
-//! Which format is opened is the opener's choice; the first byte is checked, never dispatched on.
-//! `docs/design.md` has the bytes of each.
+//! Each begins with its format byte and the 8-byte id of the DEK, so readers never try several keys. The caller chooses
+//! which format to open: the first byte is checked, never dispatched on. `docs/design.md` specifies each format.
 //!
-//! Every sealer belongs to a [`Keyspace`], in which alone opens what it seals.
+//! Every sealer belongs to a [`Keyspace`], and the data that it seals opens only there.
 //!
-//! What is sealed belongs to one node and never leaves it: peers get the plaintext through the
-//! transport's TLS and seal it for themselves.
+//! Sealed data belongs to one node and never leaves it: peers get the plaintext through the transport's TLS and seal it
+//! for themselves.
 
 use std::sync::Arc;
 
@@ -53,25 +52,25 @@ const RECORD: u8 = 0x01;
 const STREAM: u8 = 0x02;
 const CELL: u8 = 0x03;
 
-/// Length of format byte and DEK id, in bytes.
+/// The length of format byte and DEK id, in bytes.
 const NAME_LEN: usize = 9;
-/// Largest plaintext of a record or a cell, in bytes.
+/// The size of the largest plaintext of a record or a cell, in bytes.
 const MAX_PLAINTEXT: usize = 1 << 30;
 
-/// Something that was sealed and is not yet said to be durable.
+/// A guard for sealed data that has not been acknowledged as durable.
 ///
-/// As long as one is held, [`Keyring::sweep`](crate::Keyring::sweep) refuses to look for DEKs that
-/// nothing names. One that is dropped unsaid counts as written.
+/// While a guard for a retiring DEK is held, [`Keyring::sweep`](crate::Keyring::sweep) refuses to start. Dropping the
+/// guard counts as an acknowledgment.
 #[must_use = "say that it is durable once it is"]
 pub struct InFlight(Pin);
 
 impl InFlight {
-    /// It has reached the disk, with what else it needs to be found there.
+    /// Acknowledges that the data is durable, along with everything needed to find it on disk.
     pub fn durable(self) {
         drop(self);
     }
 
-    /// The DEK that it names.
+    /// Returns the id of the DEK that the data is sealed under.
     #[must_use]
     pub fn dek(&self) -> DekId {
         self.0.dek().id()
@@ -90,19 +89,19 @@ fn put_name(format: u8, dek: DekId, out: &mut [u8; NAME_LEN]) {
     out[1..].copy_from_slice(&dek.to_bytes());
 }
 
-/// The DEK that `sealed` names, if it is of `format`.
+/// Returns the DEK that `sealed` names, if it is of `format`.
 fn named(format: u8, sealed: &[u8]) -> Result<DekId> {
     match sealed.first_chunk::<NAME_LEN>() {
         Some([found, id @ ..]) if *found == format => Ok(DekId::from_bytes(*id)),
         Some([found, ..]) if (0x01..=0x07).contains(found) => {
             Err(Error::unsupported("sealed format", format_args!("0x{found:02x}")))
         }
-        Some(_) => Err(Error::damaged("not of the sealed format that is expected here")),
-        None => Err(Error::damaged("too short for what it is to be")),
+        Some(_) => Err(Error::damaged("the data is not in the expected sealed format")),
+        None => Err(Error::damaged("the sealed data is too short")),
     }
 }
 
-/// The key of a DEK for one format in one keyspace.
+/// Returns the key of a DEK for one format in one keyspace.
 fn key(keyspace: &Keyspace, dek: &LiveDek, format: u8) -> Arc<SecretKey> {
     let id = keyspace.id_bytes();
     dek.derived(format, id, |dek| {
@@ -119,7 +118,7 @@ fn key(keyspace: &Keyspace, dek: &LiveDek, format: u8) -> Arc<SecretKey> {
     })
 }
 
-/// An AAD of names, each after its length.
+/// Returns an AAD of names, each after its length.
 fn aad(names: &[&[u8]]) -> Vec<u8> {
     let mut aad = Vec::with_capacity(names.iter().map(|name| 8 + name.len()).sum());
     for name in names {

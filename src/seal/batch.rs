@@ -1,3 +1,5 @@
+//! Batches of records that are sealed together.
+
 use core::fmt;
 use core::ops::Range;
 use std::io;
@@ -9,9 +11,9 @@ use super::record::{self, RECORD_OVERHEAD};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretBytes;
 
-/// Records to be sealed together: one draw of randomness, one buffer, written at once.
+/// A batch of records to be sealed together, with one draw of randomness, in one buffer that can be written at once.
 ///
-/// The plaintexts stand in memory that is wiped when it grows or is dropped.
+/// The plaintexts are stored in memory that is wiped when it grows or is dropped.
 pub struct Batch<'a> {
     log: &'a Log,
     after: LogId,
@@ -29,16 +31,16 @@ pub struct SealedBatch {
     in_flight: Option<InFlight>,
 }
 
-/// Where the plaintext of a record is written to; with the feature `bytes` also a `bytes::BufMut`.
+/// The writer for a record's plaintext. With the `bytes` feature it also implements `bytes::BufMut`.
 pub struct Plaintext<'a>(pub(super) &'a mut SecretBytes);
 
 /// One record of a [`SealedBatch`].
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct SealedRecord<'a> {
-    /// The entry.
+    /// The id of the entry.
     pub id: LogId,
-    /// What to store.
+    /// The sealed bytes to store.
     pub bytes: &'a [u8],
 }
 
@@ -48,7 +50,7 @@ impl<'a> Batch<'a> {
         Self { log, after, rising: Rising::after(after), buffer, records }
     }
 
-    /// Uses the memory of an earlier batch, which [`SealedBatch::durable`] gave back.
+    /// Reuses the memory of an earlier batch, which [`SealedBatch::durable`] returned.
     #[must_use]
     pub fn with_buffer(mut self, mut buffer: SecretBytes) -> Self {
         buffer.clear();
@@ -57,12 +59,12 @@ impl<'a> Batch<'a> {
         self
     }
 
-    /// Adds the entry `id`, whose plaintext `write` appends to what it is given.
+    /// Adds the entry `id`. `write` appends the plaintext to the writer that it receives.
     ///
     /// # Errors
     ///
-    /// [`Misuse::NotIncreasing`] if `id.index` does not come after the entry before;
-    /// [`Misuse::TooLarge`] for a plaintext over 1 GiB. The batch is then as it was.
+    /// Fails with [`Misuse::NotIncreasing`] if `id.index` does not come after the previous entry, or with
+    /// [`Misuse::TooLarge`] for a plaintext over 1 GiB. The batch is then unchanged.
     pub fn push(&mut self, id: LogId, write: impl FnOnce(&mut Plaintext<'_>)) -> Result<()> {
         self.try_push(id, |out| {
             write(out);
@@ -70,11 +72,11 @@ impl<'a> Batch<'a> {
         })
     }
 
-    /// As [`Batch::push`], with a `write` that may fail; what it had written is wiped then.
+    /// Like [`Batch::push`], but `write` may fail. Its partial output is then wiped.
     ///
     /// # Errors
     ///
-    /// As [`Batch::push`], and the error of `write`. The batch is then as it was.
+    /// Fails like [`Batch::push`], or with the error of `write`. The batch is then unchanged.
     pub fn try_push<E: From<Error>>(
         &mut self,
         id: LogId,
@@ -89,24 +91,24 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// How many records there are.
+    /// Returns the number of records.
     #[must_use]
     pub fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the batch has no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// Seals them all.
+    /// Seals all records.
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`](crate::Error::Poisoned), [`Error::Random`](crate::Error::Random), or
-    /// what the key file's write gives, as [`Log::seal_batch`].
+    /// Fails with [`Error::Poisoned`](crate::Error::Poisoned), [`Error::Random`](crate::Error::Random), or an error
+    /// from writing the key file, like [`Log::seal_batch`].
     pub fn seal(self) -> Result<SealedBatch> {
         let Self { log, after, mut buffer, records, .. } = self;
         if records.is_empty() {
@@ -128,7 +130,7 @@ impl<'a> Batch<'a> {
 }
 
 impl SealedBatch {
-    /// The records, in order.
+    /// Returns the records, in order.
     pub fn records(&self) -> impl ExactSizeIterator<Item = SealedRecord<'_>> {
         self.records.iter().map(|(id, range)| SealedRecord {
             id: *id,
@@ -136,15 +138,15 @@ impl SealedBatch {
         })
     }
 
-    /// All records, one after the other, as they stand in memory.
+    /// Returns all records as one contiguous slice.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         self.buffer.expose()
     }
 
-    /// They have reached the disk, with what else they need to be found there.
+    /// Acknowledges that the records are durable, along with everything needed to find them on disk.
     ///
-    /// Gives the batch's memory back, for [`Batch::with_buffer`].
+    /// Returns the batch's memory, for [`Batch::with_buffer`].
     pub fn durable(mut self) -> SecretBytes {
         self.buffer.cut_sealed(0);
         self.buffer
@@ -186,7 +188,7 @@ impl fmt::Debug for SealedBatch {
     }
 }
 
-/// Holds indices to rise. The first entry of all may have the index 0, as some engines count.
+/// Enforces increasing indices. The very first entry may have index 0, as in some engines.
 #[derive(Clone, Copy)]
 pub(super) struct Rising(Option<u64>);
 
@@ -195,7 +197,7 @@ impl Rising {
         Self((after != LogId::START).then_some(after.index))
     }
 
-    /// The state after `id`, if `id` comes after what was before.
+    /// Returns the state after `id`, if `id` comes after what was before.
     pub(super) fn then(self, id: LogId) -> Result<Self> {
         match self.0 {
             Some(after) if id.index <= after => {
@@ -206,8 +208,8 @@ impl Rising {
     }
 }
 
-/// An entry that is being written; cut off again, also by a panic, if it does not become whole:
-/// else its plaintext would stand between the records and be stored with them.
+/// An entry that is being written. Unless completed, it is removed again, even on a panic: otherwise its plaintext
+/// would be stored between the records.
 pub(crate) struct Entry<'a> {
     buffer: &'a mut SecretBytes,
     start: usize,
@@ -226,12 +228,12 @@ impl<'a> Entry<'a> {
         Plaintext(self.buffer)
     }
 
-    /// The room and the plaintext.
+    /// Returns the room and the plaintext.
     pub(crate) fn bytes(&mut self) -> &mut [u8] {
         self.buffer.expose_mut().get_mut(self.start..).unwrap_or_default()
     }
 
-    /// Keeps it, and tells where it stands, the room included.
+    /// Completes the entry and returns its range, including the room.
     pub(crate) fn end(mut self) -> Range<usize> {
         self.whole = true;
         self.start..self.buffer.len()

@@ -1,3 +1,5 @@
+//! The `BufMut` implementation for a record's plaintext.
+
 #![expect(unsafe_code, reason = "`BufMut` is unsafe to implement")]
 
 use bytes::BufMut;
@@ -13,7 +15,7 @@ unsafe impl BufMut for Plaintext<'_> {
     }
 
     unsafe fn advance_mut(&mut self, count: usize) {
-        // SAFETY: what the caller promises is what is asked for.
+        // SAFETY: the caller upholds the same contract.
         unsafe { self.0.advance_mut(count) }
     }
 

@@ -7,30 +7,31 @@ use super::log_id::LogId;
 use super::ordered::ordered;
 use crate::error::{Error, Result};
 
-/// How much a thread opens in one go at most: records, and bytes unless one record is longer.
+/// The limits of one job: records, and bytes unless a single record is longer.
 const RECORDS: usize = 4096;
 const BYTES: usize = 256 << 10;
 
 /// Records that one thread opens in one go.
 struct Piece<'p, 'r> {
-    /// How many records stand before them, and the entry that does.
+    /// The number of preceding records, and the last of them.
     start: usize,
     after: LogId,
     records: &'p mut [(LogId, &'r mut [u8])],
 }
 
 impl Log {
-    /// Opens records in place on `threads` threads, the caller's among them, each as
-    /// [`Log::open_batch`] does: for the many small ones of a start-up. `after` is the entry that
-    /// comes before the first.
+    /// Opens records in place on `threads` threads, including the caller's, like [`Log::open_batch`]. It suits the many
+    /// small records read at startup. `after` is the entry that comes before the first.
     ///
-    /// `progress` is told, now and then and at the end, how many records are open, counted from the
+    /// `progress` is called periodically and at the end with the number of records opened so far, counted from the
     /// first.
     ///
     /// # Errors
     ///
-    /// As [`Log::open_batch`]: the number of the first record that does not open, with its error. It
-    /// is then as it was, those before it are open, and those after it may be either.
+    /// Fails like [`Log::open_batch`], with the position of the first record that does not open and its error. That
+    /// record is then unchanged, those before it are open, and those after it may be either.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
@@ -87,7 +88,7 @@ impl Log {
     }
 }
 
-/// How many of `records` make the next piece.
+/// Returns the number of `records` in the next piece.
 fn piece(records: &[(LogId, &mut [u8])]) -> usize {
     let mut bytes = 0_usize;
     let fit = records.iter().take(RECORDS).take_while(|(_, record)| {

@@ -1,3 +1,5 @@
+//! Cells: small sealed values, named by table and row.
+
 use core::fmt;
 use std::sync::Arc;
 
@@ -8,10 +10,10 @@ use crate::key::DekId;
 use crate::keyring::{Keyspace, Shared};
 use crate::secret::SecretBytes;
 
-/// Tables of the crate's own begin so.
+/// The prefix of the tables that are reserved for this crate.
 const RESERVED: &str = "nodeseal/";
 
-/// Seals and opens a keyspace's cells: small things that have a name, a table and a row of it.
+/// Seals and opens a keyspace's [cells](crate::glossary#cell): small values that are named by a table and a row.
 ///
 /// # Format
 ///
@@ -19,10 +21,12 @@ const RESERVED: &str = "nodeseal/";
 /// `HKDF(DEK, "cell", 0x03, cluster, node, keyspace id)`, the AAD being table and row, each after its
 /// length (u64 little-endian). A cell opens only in its own table and row of its own keyspace.
 ///
-/// An older value of the same cell opens too: what must not be put back belongs into [`State`], or
-/// has to be named there.
+/// An older value of the same cell also opens. Data that must not be rolled back belongs in [`State`], or must be
+/// referenced from there.
 ///
 /// [`State`]: super::State
+///
+/// # Examples
 ///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
@@ -33,7 +37,7 @@ const RESERVED: &str = "nodeseal/";
 /// let cells = keyring.keyspace("raft")?.cells();
 /// let sealed = cells.seal("membership", b"last", b"m1,m2,m3")?;
 /// let stored = sealed.bytes().to_vec();
-/// sealed.durable(); // once it is
+/// sealed.durable(); // once it is on disk
 /// assert_eq!(cells.open("membership", b"last", &stored)?.expose(), b"m1,m2,m3");
 /// assert!(cells.open("membership", b"first", &stored).is_err());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -43,7 +47,7 @@ pub struct Cells {
     keyspace: Keyspace,
 }
 
-/// A cell that was sealed.
+/// A sealed cell.
 #[derive(Debug)]
 #[must_use = "write the cell, then say that it is durable"]
 pub struct SealedCell {
@@ -52,7 +56,7 @@ pub struct SealedCell {
 }
 
 impl SealedCell {
-    /// What to store.
+    /// Returns the sealed bytes to store.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
@@ -62,19 +66,19 @@ impl SealedCell {
         &self.in_flight
     }
 
-    /// What holds the DEK that it names.
+    /// Returns the guard that pins the cell's DEK.
     pub(crate) fn into_in_flight(self) -> InFlight {
         self.in_flight
     }
 
-    /// It has reached the disk.
+    /// Acknowledges that the cell is durable.
     pub fn durable(self) {
         self.in_flight.durable();
     }
 }
 
 impl Keyspace {
-    /// Returns the sealer of its cells.
+    /// Returns the sealer for this keyspace's cells.
     #[must_use]
     pub fn cells(&self) -> Cells {
         Cells { keyspace: self.clone() }
@@ -86,8 +90,11 @@ impl Cells {
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] for a table whose name begins with `nodeseal/`; [`Misuse::TooLarge`] for a
-    /// plaintext over 1 GiB; or as [`Log::seal_batch`](super::Log::seal_batch).
+    /// Fails with:
+    ///
+    /// - [`Misuse::State`] for a table whose name begins with `nodeseal/`.
+    /// - [`Misuse::TooLarge`] for a plaintext over 1 GiB.
+    /// - Any error of [`Log::seal_batch`](super::Log::seal_batch).
     pub fn seal(&self, table: &str, row: &[u8], plaintext: &[u8]) -> Result<SealedCell> {
         not_reserved(table)?;
         self.seal_any(table, row, plaintext)
@@ -97,19 +104,19 @@ impl Cells {
     ///
     /// # Errors
     ///
-    /// As [`Log::open_in_place`](super::Log::open_in_place).
+    /// Fails like [`Log::open_in_place`](super::Log::open_in_place).
     pub fn open(&self, table: &str, row: &[u8], sealed: &[u8]) -> Result<SecretBytes> {
         not_reserved(table)?;
         self.open_any(table, row, sealed)
     }
 
-    /// Re-seals a cell under the active DEK; `None` if it is under it already.
+    /// Re-seals a cell under the active DEK. Returns `None` if it already uses that DEK.
     ///
-    /// A log's state cell needs none of this: it is written anew with every append.
+    /// A log's state cell does not need this: it is rewritten with every append.
     ///
     /// # Errors
     ///
-    /// As [`Cells::open`] and [`Cells::seal`].
+    /// Fails like [`Cells::open`] and [`Cells::seal`].
     pub fn reseal(&self, table: &str, row: &[u8], sealed: &[u8]) -> Result<Option<SealedCell>> {
         not_reserved(table)?;
         if self.shared().is_active(named(CELL, sealed)?) {
@@ -119,11 +126,11 @@ impl Cells {
         self.seal_any(table, row, plaintext.expose()).map(Some)
     }
 
-    /// The DEK that a cell names.
+    /// Returns the id of the DEK that a cell is sealed under.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`], [`Error::Unsupported`].
+    /// Fails with [`Error::Damaged`] or [`Error::Unsupported`] if the bytes are not a cell of this version.
     pub fn dek_of(sealed: &[u8]) -> Result<DekId> {
         named(CELL, sealed)
     }
@@ -132,7 +139,7 @@ impl Cells {
         self.keyspace.shared()
     }
 
-    /// What holds the active DEK for one cell.
+    /// Pins the active DEK for one cell.
     pub(super) fn acquire(&self) -> Result<InFlight> {
         self.shared().acquire(1).map(InFlight)
     }
@@ -181,7 +188,7 @@ impl fmt::Debug for Cells {
 
 fn not_reserved(table: &str) -> Result<()> {
     if table.starts_with(RESERVED) {
-        return Err(Misuse::State("tables that begin with nodeseal/ are the crate's own").into());
+        return Err(Misuse::State("table names that begin with nodeseal/ are reserved").into());
     }
     Ok(())
 }

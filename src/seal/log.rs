@@ -1,3 +1,5 @@
+//! Sealing and opening the records of a log.
+
 use core::fmt;
 
 use super::batch::{Batch, Rising};
@@ -19,6 +21,8 @@ use crate::secret::KEY_LEN;
 ///
 /// Without raft the eras are [`Era::NONE`], and an index must never be used for two records.
 ///
+/// # Examples
+///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 /// use nodeseal::seal::{Era, LogId};
@@ -34,7 +38,7 @@ use crate::secret::KEY_LEN;
 /// batch.push(LogId::new(2, term), |out| out.extend_from_slice(b"second"))?;
 /// let sealed = batch.seal()?;
 /// let mut stored: Vec<Vec<u8>> = sealed.records().map(|record| record.bytes.to_vec()).collect();
-/// sealed.durable(); // once they are
+/// sealed.durable(); // once they are on disk
 ///
 /// assert_eq!(log.open_in_place(LogId::new(2, term), term, &mut stored[1])?, b"second");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -45,7 +49,7 @@ pub struct Log {
 }
 
 impl Keyspace {
-    /// Returns the sealer of its log.
+    /// Returns the sealer for this keyspace's log.
     #[must_use]
     pub fn log(&self) -> Log {
         Log { keyspace: self.clone() }
@@ -53,20 +57,19 @@ impl Keyspace {
 }
 
 impl Log {
-    /// A batch of records that come after the entry `after`; after a purge or a snapshot that is
-    /// the last entry which it covers.
+    /// Starts a batch of records that follow the entry `after`. After a purge or a snapshot, that is the last entry
+    /// covered.
     #[must_use]
     pub fn batch(&self, after: LogId) -> Batch<'_> {
         Batch::new(self, after)
     }
 
-    /// Seals one record in place. Its plaintext stands in `record` after
-    /// [`RECORD_OVERHEAD`](super::RECORD_OVERHEAD) bytes of room; `prev` is the era of the entry
-    /// before.
+    /// Seals one record in place. Its plaintext is stored in `record` after [`RECORD_OVERHEAD`](super::RECORD_OVERHEAD)
+    /// bytes of room; `prev` is the era of the previous entry.
     ///
     /// # Errors
     ///
-    /// As [`Log::seal_batch`].
+    /// Fails like [`Log::seal_batch`].
     pub fn seal_in_place(&self, id: LogId, prev: Era, record: &mut [u8]) -> Result<InFlight> {
         record::check(record)?;
         let pin = self.keyspace.shared().acquire(1)?;
@@ -80,11 +83,15 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Before anything is sealed: [`Misuse::NotIncreasing`](crate::Misuse::NotIncreasing) if the
-    /// indices do not rise, [`Misuse::Buffer`](crate::Misuse::Buffer) if there is no room for a
-    /// header, [`Misuse::TooLarge`](crate::Misuse::TooLarge) for a plaintext over 1 GiB,
-    /// [`Error::Poisoned`](crate::Error::Poisoned), [`Error::Random`](crate::Error::Random); and,
-    /// once in 2²⁰ records, when the key file is written, [`Error::Io`](crate::Error::Io).
+    /// Fails with:
+    ///
+    /// - [`Misuse::NotIncreasing`](crate::Misuse::NotIncreasing) if the indices do not increase.
+    /// - [`Misuse::Buffer`](crate::Misuse::Buffer) if there is no room for a header.
+    /// - [`Misuse::TooLarge`](crate::Misuse::TooLarge) for a plaintext over 1 GiB.
+    /// - [`Error::Poisoned`](crate::Error::Poisoned) or [`Error::Random`](crate::Error::Random).
+    /// - [`Error::Io`](crate::Error::Io) when the key file is written, once in 2²⁰ records.
+    ///
+    /// These errors occur before anything is sealed.
     pub fn seal_batch(&self, after: LogId, records: &mut [(LogId, &mut [u8])]) -> Result<InFlight> {
         let mut rising = Rising::after(after);
         for (id, record) in records.iter_mut() {
@@ -123,15 +130,18 @@ impl Log {
         dek.with_last(of, derive, call)
     }
 
-    /// Opens a record in place and gives its plaintext.
+    /// Opens a record in place and returns its plaintext.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownDek`](crate::Error::UnknownDek) if the keyring does not hold its DEK;
-    /// [`Error::Unauthentic`](crate::Error::Unauthentic) if it was altered, or is of another
-    /// place; [`Error::Damaged`](crate::Error::Damaged) and
-    /// [`Error::Unsupported`](crate::Error::Unsupported) if it is no record of this version.
-    /// `record` is then as it was.
+    /// Fails with:
+    ///
+    /// - [`Error::UnknownDek`](crate::Error::UnknownDek) if the keyring does not hold its DEK.
+    /// - [`Error::Unauthentic`](crate::Error::Unauthentic) if it was altered, or belongs to another location.
+    /// - [`Error::Damaged`](crate::Error::Damaged) and [`Error::Unsupported`](crate::Error::Unsupported) if it is not a
+    ///   record of this version.
+    ///
+    /// On failure, `record` is unchanged.
     pub fn open_in_place<'a>(
         &self,
         id: LogId,
@@ -142,17 +152,16 @@ impl Log {
         self.with_key(&dek, (id.era, prev), |key| record::open(key, id, record))
     }
 
-    /// Opens records in place, each as [`Log::open_in_place`] does; the plaintext then stands after
-    /// [`RECORD_OVERHEAD`](super::RECORD_OVERHEAD) bytes. `after` is the entry that comes before the
-    /// first. Nothing is allocated.
+    /// Opens records in place, each as [`Log::open_in_place`] does; the plaintext is then stored after
+    /// [`RECORD_OVERHEAD`](super::RECORD_OVERHEAD) bytes. `after` is the entry that comes before the first. Nothing is
+    /// allocated.
     ///
-    /// Fastest for records that were sealed together and stand in their order.
+    /// This is fastest for records that were sealed together and are in their original order.
     ///
     /// # Errors
     ///
-    /// The number of the first record that does not open, with its error as in
-    /// [`Log::open_in_place`]. It is then as it was, those before it are open, and those after it may
-    /// be either.
+    /// Returns the position of the first record that does not open, with its error as in [`Log::open_in_place`]. That
+    /// record is then unchanged, those before it are open, and those after it may be either.
     pub fn open_batch(
         &self,
         after: LogId,
@@ -162,19 +171,18 @@ impl Log {
         record::open_all(key, after.era, records)
     }
 
-    /// Re-seals a record in place under the active DEK; `None` if it is under it already.
+    /// Re-seals a record in place under the active DEK. Returns `None` if it already uses that DEK.
     ///
-    /// Write it back only where the record still stands that was read: the engine may have
-    /// replaced it meanwhile.
+    /// Write it back only if the record that was read is still stored: the engine may have replaced it in the meantime.
     ///
     /// # Errors
     ///
-    /// As [`Log::open_in_place`] and [`Log::seal_in_place`]; `record` is then as it was.
+    /// Fails like [`Log::open_in_place`] and [`Log::seal_in_place`]; `record` is then unchanged.
     pub fn reseal(&self, id: LogId, prev: Era, record: &mut [u8]) -> Result<Option<InFlight>> {
         if self.keyspace.shared().is_active(named(RECORD, record)?) {
             return Ok(None);
         }
-        // All that can fail comes before the plaintext stands in the caller's buffer.
+        // Everything that can fail happens before the caller's buffer holds plaintext.
         let pin = self.keyspace.shared().acquire(1)?;
         let head = record::head(pin.dek().id(), random::array()?);
         self.open_in_place(id, prev, record)?;
@@ -182,11 +190,12 @@ impl Log {
         Ok(Some(InFlight(pin)))
     }
 
-    /// The DEK that a record names.
+    /// Returns the id of the DEK that a record is sealed under.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged), [`Error::Unsupported`](crate::Error::Unsupported).
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) or [`Error::Unsupported`](crate::Error::Unsupported) if the
+    /// bytes are not a record of this version.
     pub fn dek_of(record: &[u8]) -> Result<DekId> {
         named(RECORD, record)
     }

@@ -5,11 +5,11 @@ use core::ops::ControlFlow;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-/// How often a thread looks whether its turn has come before it sleeps.
+/// The number of times that a thread checks for its turn before it sleeps.
 const SPINS: u32 = 20;
 
-/// Has `threads` threads, the caller's among them, take jobs with `next` until it gives `false`, do
-/// each with `work`, and end it with `done`.
+/// Has `threads` threads, including the caller's, take jobs with `next` until it returns `false`, do each with `work`,
+/// and end it with `done`.
 ///
 /// A thread has one job at a time, whose memory it uses again. `next` and `done` are called by one
 /// thread at a time, in the order of the jobs. The error that comes first in that order ends
@@ -49,20 +49,20 @@ pub(crate) fn ordered<J: Default, E: Send>(
     turn.error.map_or(Ok(()), Err)
 }
 
-/// Where jobs come from.
+/// The source of jobs.
 struct Source<N> {
     next: N,
     taken: u64,
     over: bool,
 }
 
-/// Takes a job, and says which one it is; also one that failed has its turn.
+/// Takes a job and returns its number. A job that failed also gets its turn.
 fn take<J, E>(
     source: &Mutex<Source<impl FnMut(&mut J) -> Result<bool, E>>>,
     job: &mut J,
 ) -> Option<(u64, Result<(), E>)> {
     let source = &mut *lock(source);
-    // Also if `next` panics, nobody calls it again.
+    // Even if `next` panics, nobody calls it again.
     if core::mem::replace(&mut source.over, true) {
         return None;
     }
@@ -78,7 +78,7 @@ fn take<J, E>(
     Some((source.taken - 1, taken))
 }
 
-/// Whose job may be ended.
+/// Tracks which job may finish next.
 struct Turns<D, E> {
     state: Mutex<Turn<E>>,
     /// Held only by the one whose turn it is.
@@ -148,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    /// What is done with the jobs 0…99 of which `wrong` fails, in `fails`: the jobs that were ended.
+    /// Runs the jobs 0…99, of which `wrong` fails in the stage `fails`. Returns the finished jobs.
     fn run(threads: usize, fails: &str, wrong: u64) -> (Vec<u64>, Result<(), u64>) {
         let mut count = 0..100;
         let mut ended = Vec::new();

@@ -21,7 +21,7 @@ use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
 use crate::secret::{KEY_LEN, SecretKey};
 
-/// How much longer a record is than its plaintext, in bytes.
+/// The number of bytes that a record adds to its plaintext.
 pub const RECORD_OVERHEAD: usize = NAME_LEN + PREFIX_LEN + TAG_LEN;
 
 /// Seals the records of one call, which all have one prefix.
@@ -61,7 +61,7 @@ impl<'a> Sealer<'a> {
     }
 }
 
-/// What stands before the tag: format, DEK and prefix.
+/// The bytes before the tag: format, DEK id and prefix.
 pub(super) type Head = [u8; HEAD_LEN];
 
 const HEAD_LEN: usize = NAME_LEN + PREFIX_LEN;
@@ -75,15 +75,15 @@ pub(super) fn head(dek: DekId, prefix: [u8; PREFIX_LEN]) -> Head {
     head
 }
 
-/// Writes what stands before the tag, and gives the rest.
+/// Writes the head, and returns the rest of the record.
 fn put_head<'r>(head: &Head, record: &'r mut [u8]) -> Result<&'r mut [u8]> {
     let (room, rest) = record.split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
     *room = *head;
     Ok(rest)
 }
 
-/// Seals `record`, whose plaintext stands after [`RECORD_OVERHEAD`] bytes of room. `key` is the log's between
-/// the eras of this record and of the one before.
+/// Seals `record`, whose plaintext is stored after [`RECORD_OVERHEAD`] bytes of room. `key` is the log's between the
+/// eras of this record and of the one before.
 pub(super) fn seal(key: &[u8; KEY_LEN], head: &Head, id: LogId, record: &mut [u8]) -> Result<()> {
     let (tag, body) = put_head(head, record)?.split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
     *tag = secretbox::seal(key, &nonce(head, id), body);
@@ -116,7 +116,7 @@ impl<T> Run<T> {
     }
 }
 
-/// How many records are sealed or opened in one go, at most.
+/// The maximum number of records that are sealed or opened in one call.
 const GROUP: usize = 32;
 
 /// Records under one subkey, to be sealed or opened in one go.
@@ -139,7 +139,7 @@ impl<'r> Group<'r> {
         }
     }
 
-    /// Has `call` work on them, empties the group, and gives them back.
+    /// Has `call` work on them, empties the group, and returns them.
     fn take<T>(&mut self, run: &Run<T>, call: fn(&Subkey, &mut [Message<'r>])) -> &[Message<'r>] {
         let used = core::mem::take(&mut self.used);
         let messages = self.messages.get_mut(..used).unwrap_or_default();
@@ -150,7 +150,7 @@ impl<'r> Group<'r> {
     }
 }
 
-/// Whether `record` can be sealed: has room for its header, and a plaintext that is not too large.
+/// Checks that `record` has room for its header, and that its plaintext is not too large.
 pub(super) fn check(record: &mut [u8]) -> Result<(&mut [u8; RECORD_OVERHEAD], &mut [u8])> {
     let (head, body) = record.split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
     if body.len() > MAX_PLAINTEXT {
@@ -159,8 +159,8 @@ pub(super) fn check(record: &mut [u8]) -> Result<(&mut [u8; RECORD_OVERHEAD], &m
     Ok((head, body))
 }
 
-/// Opens `record` in place and gives its plaintext; one that does not authenticate stays as it is. `key` is as
-/// for [`seal`].
+/// Opens `record` in place and returns its plaintext; one that does not authenticate is unchanged. `key` is as for
+/// [`seal`].
 pub(super) fn open<'a>(
     key: &[u8; KEY_LEN],
     id: LogId,
@@ -213,7 +213,7 @@ pub(super) fn open_all(
     judge(group.take(&run, Subkey::open_many))
 }
 
-/// What stands before the tag of a sealed record, and the rest.
+/// Splits a sealed record into its head and the rest.
 fn parts(record: &mut [u8]) -> Result<(&Head, &mut [u8])> {
     if record.len().saturating_sub(RECORD_OVERHEAD) > MAX_PLAINTEXT {
         return Err(Error::damaged("longer than a record can be"));
@@ -224,13 +224,13 @@ fn parts(record: &mut [u8]) -> Result<(&Head, &mut [u8])> {
     }
 }
 
-/// The nonce's first part.
+/// Returns the nonce's first part.
 fn prefix(head: &Head) -> &[u8; PREFIX_LEN] {
     let [_, _, _, _, _, _, _, _, _, prefix @ ..] = head;
     prefix
 }
 
-/// The nonce's second part.
+/// Returns the nonce's second part.
 fn suffix(id: LogId) -> [u8; SUFFIX_LEN] {
     id.index.to_le_bytes()
 }

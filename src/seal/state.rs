@@ -1,3 +1,5 @@
+//! The state cell, which detects truncation and rollback of a log.
+
 use core::fmt;
 
 use super::cell::{Cells, SealedCell};
@@ -8,16 +10,15 @@ use crate::secret::SecretBytes;
 
 const TABLE: &str = "nodeseal/state";
 const FORMAT: u8 = 1;
-/// Largest vote, in bytes.
+/// The size of the largest vote, in bytes.
 const MAX_VOTE: usize = 4096;
 
-/// Where a log ends and what else must not be put back, sealed as the log's *state cell*.
+/// The end of a log and other state that must not be rolled back, sealed as the log's *state cell*.
 ///
-/// Written anew with every append, truncation, purge and vote, under the same fsync. When the log
-/// is opened it must end at `last`, begin after `purged`, and the key file must not be older: so a
-/// tail that was cut off, or a vote, log, snapshot or key file that was put back alone, is found
-/// out. All of them put back together are not; only a monotonic store elsewhere that keeps
-/// `(epoch, sequence)` finds that.
+/// It is rewritten with every append, truncation, purge and vote, under the same fsync. When the log is opened, it must
+/// end at `last` and begin after `purged`, and the key file must not be older. This detects a truncated tail, and a
+/// vote, log, snapshot or key file that was rolled back on its own. A rollback of all of them together is detected only
+/// by an external monotonic store that keeps `(epoch, sequence)`.
 ///
 /// # Format
 ///
@@ -34,9 +35,9 @@ pub struct State {
     pub committed: LogId,
     /// The last entry that was purged.
     pub purged: LogId,
-    /// The snapshot that the log goes on from.
+    /// The snapshot that the log continues from.
     pub snapshot: Option<StreamId>,
-    /// Grows by one whenever the cell is written.
+    /// A counter that increases by one whenever the cell is written.
     pub sequence: u64,
     /// The vote, in the engine's encoding, at most 4096 bytes.
     pub vote: Vec<u8>,
@@ -47,7 +48,7 @@ impl Cells {
     ///
     /// # Errors
     ///
-    /// [`Misuse::TooLarge`](crate::Misuse::TooLarge) for a vote over 4096 bytes, or as
+    /// Fails with [`Misuse::TooLarge`](crate::Misuse::TooLarge) for a vote over 4096 bytes, or with any error of
     /// [`Cells::seal`].
     pub fn seal_state(&self, state: &State) -> Result<SealedCell> {
         self.seal_state_with(state, &[])
@@ -59,7 +60,7 @@ impl Cells {
         if vote_len > MAX_VOTE {
             return Err(Error::too_large("a vote", vote_len, MAX_VOTE));
         }
-        // The epoch comes after the DEK: to take one may write the key file.
+        // Read the epoch after acquiring the DEK, which may write the key file.
         let in_flight = self.acquire()?;
         let mut plain = SecretBytes::with_capacity(128 + vote_len);
         plain.extend_from_slice(&[FORMAT]);
@@ -84,8 +85,8 @@ impl Cells {
     ///
     /// # Errors
     ///
-    /// [`Error::RolledBack`] if the key file is older than the one with which the cell was
-    /// written ([`Error::UnknownDek`] if it is so old that it does not hold the cell's DEK), or as
+    /// Fails with [`Error::RolledBack`] if the key file is older than the one with which the cell was written
+    /// ([`Error::UnknownDek`] if it is so old that it does not hold the cell's DEK), or with any error of
     /// [`Cells::open`].
     pub fn open_state(&self, sealed: &[u8]) -> Result<State> {
         self.open_state_at(sealed).map(|(state, _)| state)
@@ -117,7 +118,7 @@ impl fmt::Debug for State {
 }
 
 fn decode(plain: &[u8]) -> Result<(State, u64)> {
-    let damaged = || Error::damaged("a state cell of another form");
+    let damaged = || Error::damaged("a state cell is malformed");
     let (format, rest) = plain.split_first().ok_or_else(damaged)?;
     if *format != FORMAT {
         return Err(Error::unsupported("state cell format", format));

@@ -31,31 +31,31 @@ mod writer;
 pub use reader::StreamReader;
 pub use writer::{SealedStream, StreamWriter};
 
-/// Length of a stream's header, in bytes.
+/// The length of a stream's header, in bytes.
 pub const STREAM_HEADER_LEN: usize = 4096;
 /// Plaintext of a chunk that we write, in bytes.
 const CHUNK: u32 = 64 << 10;
 /// Bounds on the chunk size that a header may name, in bytes.
 const CHUNKS: core::ops::RangeInclusive<u32> = 1 << 10..=16 << 20;
-/// How much longer a chunk is than its plaintext, in bytes.
+/// The number of bytes that a chunk adds to its plaintext.
 const CHUNK_OVERHEAD: usize = secretbox::PREFIX_LEN + crate::crypto::TAG_LEN;
 const FIXED: usize = KEY_LEN + 8 + 8 + 8 + 4 + 2;
-/// Largest meta, in bytes.
+/// The size of the largest meta, in bytes.
 const MAX_META: usize = STREAM_HEADER_LEN - NAME_LEN - xchacha::OVERHEAD - FIXED;
 
-/// Names a stream's content, whatever DEK its header is sealed under: 16 bytes derived from the
+/// The id of a stream's content, independent of the DEK that its header is sealed under: 16 bytes derived from the
 /// content key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId([u8; 16]);
 
 impl StreamId {
-    /// The id from its bytes.
+    /// Creates an id from its bytes.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// The id's bytes.
+    /// Returns the id's bytes.
     #[must_use]
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0
@@ -74,19 +74,19 @@ impl fmt::Debug for StreamId {
     }
 }
 
-/// What a stream's header tells.
+/// The information in a stream's header.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamInfo {
-    /// Names the content.
+    /// The id of the content.
     pub id: StreamId,
-    /// The last entry that a snapshot covers; what the writer said.
+    /// The last entry that a snapshot covers, as given by the writer.
     pub at: LogId,
-    /// Length of the plaintext, in bytes.
+    /// The length of the plaintext, in bytes.
     pub len: u64,
-    /// Plaintext of a full chunk, in bytes.
+    /// The plaintext length of a full chunk, in bytes.
     pub chunk_size: u32,
-    /// What the writer added. Not wiped: no place for a secret.
+    /// The writer's metadata. It is not wiped, so it must not hold secrets.
     pub meta: Vec<u8>,
 }
 
@@ -104,6 +104,8 @@ impl fmt::Debug for StreamInfo {
 
 /// Seals and opens a keyspace's streams.
 ///
+/// # Examples
+///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 /// # use std::io::{Cursor, Read, Seek, Write};
@@ -117,7 +119,7 @@ impl fmt::Debug for StreamInfo {
 /// let mut writer = streams.create("snapshot", Cursor::new(Vec::new()))?;
 /// writer.write_all(b"the whole state")?;
 /// let (mut file, sealed) = writer.finish(LogId::new(42, Era::term(3)), b"")?;
-/// sealed.durable(); // once the file is
+/// sealed.durable(); // once the file is on disk
 ///
 /// file.rewind()?;
 /// let mut reader = streams.open("snapshot", file)?;
@@ -134,7 +136,7 @@ pub struct Streams {
 }
 
 impl Keyspace {
-    /// Returns the sealer of its streams.
+    /// Returns the sealer for this keyspace's streams.
     #[must_use]
     pub fn streams(&self) -> Streams {
         Streams { keyspace: self.clone() }
@@ -142,13 +144,13 @@ impl Keyspace {
 }
 
 impl Streams {
-    /// Re-seals a stream's header under the active DEK, in place; `None` if it is under it
-    /// already. The content stays as it is, and so does the key that it is sealed under.
+    /// Re-seals a stream's header under the active DEK, in place. Returns `None` if it already uses that DEK. The
+    /// content is unchanged, and so does the key that it is sealed under.
     ///
     /// # Errors
     ///
-    /// [`Misuse::ExposedStream`] if the header's DEK was exposed and the active one was not; and as
-    /// [`Streams::open`] and [`Log::seal_batch`](super::Log::seal_batch). `header` is then as it was.
+    /// Fails with [`Misuse::ExposedStream`] if the header's DEK was exposed and the active one was not, or with any
+    /// error of [`Streams::open`] or [`Log::seal_batch`](super::Log::seal_batch). `header` is then unchanged.
     ///
     /// # Security
     ///
@@ -167,8 +169,8 @@ impl Streams {
         }
         let opened = self.open_header(name, header)?;
         let pin = self.keyspace.shared().acquire(1)?;
-        // Only now: what exposes the old DEK from here on exposes the pinned one with it, so that the
-        // content key never comes under a DEK that is better kept than it was.
+        // Checked after pinning: from here on, whatever exposes the old DEK also exposes the pinned one, so an exposed
+        // content key never moves under a trusted DEK.
         if self.keyspace.shared().is_exposed(old)?
             && !self.keyspace.shared().is_exposed(pin.dek().id())?
         {
@@ -178,13 +180,15 @@ impl Streams {
         Ok(Some(InFlight(pin)))
     }
 
-    /// Copies the stream that begins at the present position of `input` and ends where it ends to the
-    /// present position of `out`, under a new content key and the active DEK. Each chunk is opened
-    /// before it is copied; one chunk is in memory at a time. The copy has another id, and chunks of
-    /// 64 KiB; the rest of its [`StreamInfo`] is that of the original. `out` must not be a file in
-    /// append mode.
+    /// Copies a stream under a new content key and the active DEK. It is read from the current position of `input` to
+    /// its end, and written at the current position of `out`. Each chunk is opened before it is copied; one chunk is in
+    /// memory at a time. The copy has another id, and chunks of 64 KiB; the rest of its [`StreamInfo`] is that of the
+    /// original. `out` must not be a file in append mode.
     ///
-    /// Returns `out`. The copy is complete in it, but not durable; the old stream may go once it is.
+    /// Returns `out`, in which the copy is complete but not yet durable. The old stream may be removed once the copy is
+    /// durable.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use nodeseal::{Error, Identity, Keyring, Misuse, Protector, Reason, UnlockKey};
@@ -199,7 +203,7 @@ impl Streams {
     /// let mut writer = streams.create("backup", Cursor::new(Vec::new()))?;
     /// writer.write_all(b"the whole state")?;
     /// let (old, sealed) = writer.finish(LogId::START, b"")?;
-    /// sealed.durable(); // once the file is
+    /// sealed.durable(); // once the file is on disk
     /// let mut header: [u8; STREAM_HEADER_LEN] = *old.get_ref().first_chunk().unwrap();
     ///
     /// keyring.rotate_dek(Reason::Leaked)?;
@@ -207,7 +211,7 @@ impl Streams {
     /// assert!(matches!(resealed, Err(Error::Misuse(Misuse::ExposedStream))));
     /// let old = Cursor::new(old.into_inner());
     /// let (new, sealed) = streams.rewrite("backup", old, Cursor::new(Vec::new()))?;
-    /// sealed.durable(); // once the new file is, in the place of the old one
+    /// sealed.durable(); // once the new file has durably replaced the old one
     /// # let mut state = String::new();
     /// # streams.open("backup", Cursor::new(new.into_inner()))?.read_to_string(&mut state)?;
     /// # assert_eq!(state, "the whole state");
@@ -216,13 +220,13 @@ impl Streams {
     ///
     /// # Errors
     ///
-    /// As [`Streams::open`], [`StreamReader::verify`], [`Streams::create`] and
-    /// [`StreamWriter::finish`]. What `out` then has does not open.
+    /// Fails like [`Streams::open`], [`StreamReader::verify`], [`Streams::create`] and [`StreamWriter::finish`]. The
+    /// partial copy in `out` does not open.
     ///
     /// # Security
     ///
-    /// An attacker who had the DEK and can write where the stream is stored may have forged it before
-    /// it is copied: a copy is no better than what was there.
+    /// An attacker who had the DEK and can write where the stream is stored may have forged it before it is copied: a
+    /// copy is no more trustworthy than its original.
     pub fn rewrite<R: Read + Seek, W: Write + Seek>(
         &self,
         name: &str,
@@ -242,22 +246,22 @@ impl Streams {
         writer.finish(info.at, &info.meta)
     }
 
-    /// Reports whether only [`Streams::rewrite`] brings the stream of this header under a DEK that was
-    /// not exposed, and there is one.
+    /// Returns `true` if only [`Streams::rewrite`] brings the stream of this header under a DEK that was not exposed,
+    /// and there is one.
     pub(crate) fn must_rewrite(&self, header: &[u8; STREAM_HEADER_LEN]) -> Result<bool> {
         Ok(self.keyspace.shared().is_exposed_unlike_active(named(STREAM, header)?))
     }
 
-    /// The DEK that a stream's header names.
+    /// Returns the id of the DEK that a stream's header is sealed under.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if the stream is not complete, or is none.
+    /// Fails with [`Error::Damaged`] if the stream is incomplete, or the bytes are not a stream.
     pub fn dek_of(header: &[u8]) -> Result<DekId> {
         named(STREAM, header)
     }
 
-    /// The id of the stream that a header is of.
+    /// Returns the id of the stream that a header is of.
     pub(crate) fn id_of(&self, name: &str, header: &[u8; STREAM_HEADER_LEN]) -> Result<StreamId> {
         self.open_header(name, header).map(|header| header.info.id)
     }
@@ -322,7 +326,7 @@ impl Header {
     }
 
     fn decode(plain: &[u8]) -> Result<Self> {
-        let damaged = || Error::damaged("a stream header of another form");
+        let damaged = || Error::damaged("a stream header is malformed");
         let (key, rest) = plain.split_first_chunk::<KEY_LEN>().ok_or_else(damaged)?;
         let (numbers, rest) = rest.split_first_chunk::<24>().ok_or_else(damaged)?;
         let (chunk_size, rest) = rest.split_first_chunk().ok_or_else(damaged)?;
@@ -357,12 +361,12 @@ fn stream_id(content: &SecretKey) -> StreamId {
     StreamId(id)
 }
 
-/// The second part of the nonce of chunk `index`.
+/// Returns the second part of the nonce of chunk `index`.
 fn chunk_suffix(index: u64, last: bool) -> [u8; secretbox::SUFFIX_LEN] {
     (index << 1 | u64::from(last)).to_le_bytes()
 }
 
-/// How many chunks hold `len` bytes: at least one.
+/// Returns the number of chunks for `len` bytes, which is at least one.
 fn chunks(len: u64, chunk_size: u32) -> u64 {
     len.div_ceil(u64::from(chunk_size)).max(1)
 }

@@ -1,3 +1,5 @@
+//! Shared helpers for the tests of the sealed formats.
+
 use std::sync::Arc;
 
 use super::*;
@@ -20,7 +22,7 @@ mod threads;
 
 use independent::Node;
 
-/// A keyring of `cluster` and `node` with a DEK of its own, and a keyspace.
+/// Returns a keyring of `cluster` and `node` with a DEK of its own, and a keyspace.
 fn keyring_of(cluster: &str, node: &str) -> Keyring {
     let place = Location::on(Arc::new(SimFs::new()), "/keys");
     let protector = Protector::unlock_key(&UnlockKey::generate().unwrap());
@@ -34,7 +36,7 @@ fn keyring() -> Keyring {
     keyring_of("prod", "m1")
 }
 
-/// What the independent reader has to know of a keyring with one keyspace, and by hand only the DEK.
+/// Returns the independent reader's view of a keyring with one keyspace.
 fn node(keyring: &Keyring) -> Node {
     let active = keyring.status().deks[0].id;
     let dek = *keyring.shared().find(active).unwrap().secret().expose();
@@ -48,14 +50,14 @@ fn raft(keyring: &Keyring) -> Keyspace {
     keyring.keyspace("raft").unwrap()
 }
 
-/// A sweep to which everything was shown that there is of the keyspace.
+/// Returns a sweep in which the keyspace is marked as fully shown.
 fn sweep(keyring: &Keyring) -> Sweep {
     let mut sweep = keyring.sweep().unwrap();
     sweep.shown("raft");
     sweep
 }
 
-/// The entry `index` of `term`.
+/// Returns the entry `index` of `term`.
 fn entry(index: u64, term: u64) -> LogId {
     LogId::new(index, Era::term(term))
 }
@@ -68,7 +70,7 @@ fn sealed(log: &Log, id: LogId, prev: u64, plaintext: &[u8]) -> Vec<u8> {
     record
 }
 
-/// The error with which `record` does not open; it must be left as it was.
+/// Returns the error with which `record` does not open; it must be left as it was.
 fn refused(log: &Log, id: LogId, prev: u64, record: &[u8]) -> Error {
     let mut copy = record.to_vec();
     let error = log.open_in_place(id, Era::term(prev), &mut copy).map(drop).unwrap_err();

@@ -1,3 +1,5 @@
+//! Reading and verifying sealed streams.
+
 use core::fmt;
 use core::num::NonZeroUsize;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -11,10 +13,10 @@ use crate::error::{Error, Result};
 use crate::seal::ordered::ordered;
 use crate::secret::SecretBytes;
 
-/// Reads a sealed stream: the plaintext, from any position of it.
+/// A reader for the plaintext of a sealed stream, with random access.
 ///
-/// Every chunk is authenticated before a byte of it is given. Errors that are not `R`'s own come
-/// as [`io::Error`]s that hold an [`Error`].
+/// Every chunk is authenticated before any of it is returned. Errors that are not `R`'s own are returned as
+/// [`io::Error`]s that hold an [`Error`].
 pub struct StreamReader<R> {
     input: R,
     start: u64,
@@ -26,13 +28,17 @@ pub struct StreamReader<R> {
 }
 
 impl Streams {
-    /// Opens the stream that begins at the present position of `input` and ends where it ends.
+    /// Opens the stream that extends from the current position of `input` to its end.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if it was not finished, is cut short or goes on after its end;
-    /// [`Error::UnknownDek`]; [`Error::Unauthentic`] if its header was altered or is of another
-    /// stream, node or cluster; [`Error::Unsupported`]; [`Error::Stream`] if `input` fails.
+    /// Fails with:
+    ///
+    /// - [`Error::Damaged`] if it was not finished, is truncated or has trailing data.
+    /// - [`Error::UnknownDek`].
+    /// - [`Error::Unauthentic`] if its header was altered or belongs to another stream, node or cluster.
+    /// - [`Error::Unsupported`].
+    /// - [`Error::Stream`] if `input` fails.
     pub fn open<R: Read + Seek>(&self, name: &str, mut input: R) -> Result<StreamReader<R>> {
         valid_stream(name)?;
         let start = input.stream_position().map_err(Error::Stream)?;
@@ -46,14 +52,14 @@ impl Streams {
         let header = self.open_header(name, &header)?;
         match (sealed_len(&header.info), end.checked_sub(start)) {
             (Some(told), Some(found)) if told == found => {}
-            _ => return Err(Error::damaged("a stream has not the length that its header tells")),
+            _ => return Err(Error::damaged("a stream's length does not match its header")),
         }
         let chunk = SecretBytes::new();
         Ok(StreamReader { input, start, header, position: 0, chunk, loaded: None })
     }
 }
 
-/// Length of a whole stream, if it can be told.
+/// Returns the sealed length of a stream, or `None` on overflow.
 fn sealed_len(info: &StreamInfo) -> Option<u64> {
     chunks(info.len, info.chunk_size)
         .checked_mul(u64::try_from(CHUNK_OVERHEAD).ok()?)?
@@ -62,35 +68,33 @@ fn sealed_len(info: &StreamInfo) -> Option<u64> {
 }
 
 impl<R: Read + Seek> StreamReader<R> {
-    /// What the header tells.
+    /// Returns the information in the header.
     #[must_use]
     pub const fn info(&self) -> &StreamInfo {
         &self.header.info
     }
 
-    /// Opens every chunk. Install nothing of a snapshot before this has succeeded.
+    /// Authenticates every chunk. Do not install any part of a snapshot before this has succeeded.
     ///
     /// # Errors
     ///
-    /// [`Error::Unauthentic`] if a chunk was altered or moved; [`Error::Stream`] if the input
-    /// fails.
+    /// Fails with [`Error::Unauthentic`] if a chunk was altered or moved, or with [`Error::Stream`] if the input fails.
     pub fn verify(&mut self) -> Result<()> {
         let info = &self.header.info;
         (0..chunks(info.len, info.chunk_size)).try_for_each(|index| self.load(index))
     }
 
-    /// The input.
+    /// Returns the underlying reader.
     #[must_use]
     pub fn into_inner(self) -> R {
         self.input
     }
 
-    /// As [`StreamReader::verify`], on `threads` threads, the caller's among them. A thread holds one
-    /// chunk in memory.
+    /// Like [`StreamReader::verify`], on `threads` threads, including the caller's. A thread holds one chunk in memory.
     ///
     /// # Errors
     ///
-    /// As [`StreamReader::verify`].
+    /// Fails like [`StreamReader::verify`].
     pub fn verify_on(&mut self, threads: NonZeroUsize) -> Result<()>
     where
         R: Send,
@@ -98,15 +102,15 @@ impl<R: Read + Seek> StreamReader<R> {
         self.open_chunks(threads, 0, |_, _| Ok(()))
     }
 
-    /// Writes everything from the present position on to `out`, opened on `threads` threads, the
-    /// caller's among them, and tells how many bytes that was. A thread holds one chunk in memory.
+    /// Writes the plaintext from the current position to `out`, and returns the number of bytes. Chunks are opened on
+    /// `threads` threads, including the caller's. Each thread holds one chunk in memory.
     ///
-    /// What was altered is not written, nor is what stands behind it.
+    /// Neither an altered chunk nor anything after it is written.
     ///
     /// # Errors
     ///
-    /// As [`StreamReader::verify`]; [`Error::Stream`] also if `out` fails. The position is then after
-    /// the last chunk that was written.
+    /// Fails like [`StreamReader::verify`], or with [`Error::Stream`] if `out` fails. The position is then after the
+    /// last chunk that was written.
     pub fn copy_to(&mut self, out: &mut (impl Write + Send), threads: NonZeroUsize) -> Result<u64>
     where
         R: Send,
@@ -155,8 +159,8 @@ impl<R: Read + Seek> StreamReader<R> {
         )
     }
 
-    /// Returns what is left of the chunk at the present position, which is behind it then; nothing at
-    /// the end. All chunks were opened once it has returned nothing.
+    /// Returns the rest of the current chunk and advances past it. An empty slice marks the end, at which all chunks
+    /// were opened.
     pub(crate) fn next_chunk(&mut self) -> Result<&[u8]> {
         let info = &self.header.info;
         // An empty stream has a chunk too, without which it is not authentic.
@@ -212,7 +216,7 @@ fn read_chunk(
     input.read_exact(chunk.expose_mut()).map_err(Error::Stream)
 }
 
-/// Opens a chunk in place; its plaintext then stands after [`CHUNK_OVERHEAD`] bytes.
+/// Opens a chunk in place; its plaintext is then stored after [`CHUNK_OVERHEAD`] bytes.
 fn open_chunk(header: &Header, index: u64, chunk: &mut [u8]) -> Result<()> {
     header.content.check()?;
     let short = || Error::damaged("a chunk of a stream is too short");

@@ -1,3 +1,5 @@
+//! Writing sealed streams.
+
 use core::fmt;
 use core::num::NonZeroUsize;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -14,9 +16,9 @@ use crate::seal::log_id::LogId;
 use crate::seal::ordered::ordered;
 use crate::secret::{SecretBytes, SecretKey};
 
-/// Writes a sealed stream. What is written is plaintext; [`StreamWriter::finish`] ends it.
+/// A writer that seals plaintext into a stream. [`StreamWriter::finish`] completes the stream.
 ///
-/// One that is not finished leaves a stream without a header, which never opens.
+/// An unfinished writer leaves a stream without a header, which never opens.
 pub struct StreamWriter<W> {
     streams: Streams,
     name: String,
@@ -53,26 +55,29 @@ pub struct SealedStream {
 }
 
 impl SealedStream {
-    /// Names the content.
+    /// Returns the id of the content.
     #[must_use]
     pub const fn id(&self) -> StreamId {
         self.id
     }
 
-    /// The file has reached the disk.
+    /// Acknowledges that the file is durable.
     pub fn durable(self) {
         self.in_flight.durable();
     }
 }
 
 impl Streams {
-    /// Begins a stream at the present position of `out`, which must not be a file in append mode:
-    /// the header is written last, and at the front.
+    /// Begins a stream at the current position of `out`, which must not be a file in append mode: the header is written
+    /// last, and at the front.
     ///
     /// # Errors
     ///
-    /// [`Misuse::Name`] for a name that has not the form of those in [`Identity`](crate::Identity);
-    /// [`Error::Random`]; [`Error::Stream`] if `out` fails.
+    /// Fails with:
+    ///
+    /// - [`Misuse::Name`] for a name that breaks the naming rules of [`Identity`](crate::Identity).
+    /// - [`Error::Random`].
+    /// - [`Error::Stream`] if `out` fails.
     pub fn create<W: Write + Seek>(&self, name: &str, mut out: W) -> Result<StreamWriter<W>> {
         valid_stream(name)?;
         let start = out.stream_position().map_err(Error::Stream)?;
@@ -94,16 +99,19 @@ impl Streams {
 }
 
 impl<W: Write + Seek> StreamWriter<W> {
-    /// Ends the stream: seals its last chunk, then writes the header, with what only now is known.
-    /// `at` is the last entry that a snapshot covers, `meta` up to 3985 bytes of the caller's.
+    /// Ends the stream: seals its last chunk, then writes the header, whose contents are only now known. `at` is the
+    /// last entry that a snapshot covers, and `meta` is up to 3985 bytes of caller-defined metadata.
     ///
-    /// Gives `out` back. The stream is complete in it, but not durable.
+    /// Returns `out`, in which the stream is complete but not yet durable.
     ///
     /// # Errors
     ///
-    /// [`Error::Stream`] if `out` fails, [`Error::Poisoned`] if a write failed before;
-    /// [`Misuse::TooLarge`] for the meta; or as
-    /// [`Log::seal_batch`](crate::seal::Log::seal_batch).
+    /// Fails with:
+    ///
+    /// - [`Error::Stream`] if `out` fails.
+    /// - [`Error::Poisoned`] if a write failed before.
+    /// - [`Misuse::TooLarge`] if `meta` is too long.
+    /// - Any error of [`Log::seal_batch`](crate::seal::Log::seal_batch).
     pub fn finish(mut self, at: LogId, meta: &[u8]) -> Result<(W, SealedStream)> {
         if self.failed {
             return Err(Error::Poisoned);
@@ -126,13 +134,12 @@ impl<W: Write + Seek> StreamWriter<W> {
         Ok((out, SealedStream { id, in_flight: InFlight(pin) }))
     }
 
-    /// Writes all that `input` gives, sealed on `threads` threads, the caller's among them; tells how
-    /// many bytes that was. What is made is the same as by [`Write`]. A thread holds one chunk of
-    /// 64 KiB in memory.
+    /// Seals all of `input` on `threads` threads, including the caller's, and returns the number of bytes. The result
+    /// is the same as with [`Write`]. Each thread holds one chunk of 64 KiB in memory.
     ///
     /// # Errors
     ///
-    /// [`Error::Stream`] if `input` or the writer's own output fails, [`Error::Random`],
+    /// Fails with [`Error::Stream`] if `input` or the writer's own output fails, or with [`Error::Random`] or
     /// [`Error::Poisoned`]. The stream cannot be finished then.
     pub fn copy_from(
         &mut self,
@@ -149,8 +156,8 @@ impl<W: Write + Seek> StreamWriter<W> {
         let (before, whole) = (*len, CHUNK_OVERHEAD + chunk_len());
         ordered(
             threads,
-            // One byte more than a chunk is read: only a chunk that more comes after is sealed here,
-            // the last one is sealed as the last.
+            // Read one byte past the chunk: only non-final chunks are sealed here, because the final one is marked as
+            // such.
             |job: &mut Chunk| {
                 job.bytes.resize(whole + 1);
                 let had = held.len();
@@ -202,8 +209,8 @@ impl<W: Write + Seek> StreamWriter<W> {
     }
 
     fn seal_chunk(&mut self, last: bool) -> Result<()> {
-        // Until it is written whole, also if `out` panics: a chunk that is sealed already must not
-        // be taken for plaintext and sealed again.
+        // Set until the chunk is fully written, even if `out` panics: a chunk that is sealed already must not be taken
+        // for plaintext and sealed again.
         self.failed = true;
         seal(&self.content, self.chunk.expose_mut(), self.index, last)?;
         self.out.write_all(self.chunk.expose()).map_err(Error::Stream)?;
@@ -214,7 +221,7 @@ impl<W: Write + Seek> StreamWriter<W> {
     }
 }
 
-/// Seals a chunk, whose plaintext stands after [`CHUNK_OVERHEAD`] bytes of room.
+/// Seals a chunk, whose plaintext is stored after [`CHUNK_OVERHEAD`] bytes of room.
 fn seal(content: &SecretKey, chunk: &mut [u8], index: u64, last: bool) -> Result<()> {
     content.check()?;
     // Drawn here, where the plaintext is at hand.
@@ -228,7 +235,7 @@ fn seal(content: &SecretKey, chunk: &mut [u8], index: u64, last: bool) -> Result
     Ok(())
 }
 
-/// Fills `room` with what `input` has, and tells how much that is.
+/// Fills `room` from `input`, and returns the number of bytes read.
 fn fill(mut room: &mut [u8], input: &mut impl Read) -> io::Result<usize> {
     let len = room.len();
     while !room.is_empty() {

@@ -1,3 +1,5 @@
+//! Tests of sealing and opening batches.
+
 use std::io::Write;
 
 use super::*;
@@ -105,7 +107,7 @@ fn an_entry_that_fails_leaves_the_batch_as_it_was() {
         batch.try_push(entry(2, 1), |out| Ok(out.write_all(b"second")?));
     assert!(pushed.is_ok());
     let sealed = batch.seal().unwrap();
-    // No plaintext stands between the records.
+    // No plaintext remains between the records.
     let records: Vec<u8> = sealed.records().flat_map(|record| record.bytes.to_vec()).collect();
     assert_eq!(sealed.bytes(), records);
     assert_eq!(records.len(), 2 * RECORD_OVERHEAD + 11);
@@ -160,7 +162,7 @@ fn memory_that_comes_late_takes_over_what_was_pushed() {
     }
 }
 
-/// A batch of 70 records of three eras, as they are stored.
+/// Returns a batch of 70 records of three eras, as they are stored.
 fn stored(log: &Log) -> Vec<(LogId, Vec<u8>)> {
     let mut batch = log.batch(LogId::new(9, Era::term(1)));
     for i in 0..70 {

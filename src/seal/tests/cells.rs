@@ -1,3 +1,5 @@
+//! Tests of cells and the state cell.
+
 use std::path::Path;
 
 use super::*;
@@ -113,7 +115,7 @@ fn an_older_state_opens_and_an_older_key_file_does_not() {
     let old_file = disk.read_file(file).unwrap();
     keyring.attach("tls", b"new key").unwrap();
     let newer = raft(&keyring).cells().seal_state(&state()).unwrap().bytes().to_vec();
-    // The older one opens: what must not be put back is found out only by what it names.
+    // The older one opens: what must not be rolled back is found out only by what it names.
     assert_eq!(raft(&keyring).cells().open_state(&older).unwrap(), State::default());
     keyring.rotate_dek(crate::Reason::Requested).unwrap();
     let newest = raft(&keyring).cells().seal_state(&state()).unwrap().bytes().to_vec();

@@ -5,8 +5,8 @@ use std::io::{Cursor, Read};
 use super::independent::Plan;
 use super::*;
 
-/// What an opener of `format` must say to bit `bit` of what it opens, of whose header the first
-/// nine bytes are the format byte and the DEK id.
+/// Returns `true` if `error` is expected when `bit` is flipped in data of `format`, whose first nine bytes are the
+/// format byte and the DEK id.
 fn right(format: u8, bit: usize, error: &Error) -> bool {
     match bit {
         0..8 if (1..=7).contains(&(format ^ 1 << bit)) => {

@@ -25,7 +25,7 @@ const RECORDS: &[(&str, u64, u64, u64, &[u8])] = &[
 ];
 const CELL_PLAIN: &[u8] = b"m1,m2,m3";
 
-/// The value of `name` in the file of golden bytes.
+/// Returns the value of `name` in the file of golden bytes.
 fn golden(name: &str) -> Vec<u8> {
     let lines = GOLDEN.lines().filter(|line| !line.starts_with('#'));
     let mut values = lines.filter_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -19,7 +19,7 @@ pub(crate) struct Node {
     pub(crate) keyspace: [u8; 16],
 }
 
-/// Where a record is stored: index, era, era before.
+/// The location of a record: index, era and previous era.
 #[derive(Clone, Copy)]
 pub(super) struct Spot(pub(super) u64, pub(super) u64, pub(super) u64);
 
@@ -89,19 +89,19 @@ impl Node {
         self.key("nodeseal/v1/stream", 2)
     }
 
-    /// The key of the log.
+    /// Returns the key of the log.
     pub(super) fn log_key(&self) -> [u8; 32] {
         self.key("nodeseal/v1/record", 1)
     }
 
-    /// The key of the log between two eras.
+    /// Returns the key of the log between two eras.
     pub(super) fn record_key(&self, spot: Spot) -> [u8; 32] {
         let Spot(_, era, prev) = spot;
         let eras: [u8; 16] = concat(&[&era.to_le_bytes(), &prev.to_le_bytes()]);
         hsalsa::<U10>(&self.log_key().into(), &eras.into()).into()
     }
 
-    /// What seals and opens `record`, and nothing of another draw.
+    /// Returns the subkey for `record`, which is specific to its random prefix.
     pub(super) fn subkey(&self, spot: Spot, record: &[u8]) -> [u8; 32] {
         let prefix: [u8; 16] = concat(&[&record[9..25]]);
         hsalsa::<U10>(&self.record_key(spot).into(), &prefix.into()).into()
@@ -157,14 +157,14 @@ impl Node {
         self.xchacha_open(self.cell_key(), &Self::cell_aad(table, row), sealed)
     }
 
-    /// The sealed header of a stream whose opened header is `head` and zeros.
+    /// Returns the sealed header of a stream whose opened header is `head` and zeros.
     pub(crate) fn stream_header(&self, name: &str, mut head: Vec<u8>) -> Vec<u8> {
         head.resize(4096 - 49, 0);
         let aad = [&len64(name.as_bytes())[..], name.as_bytes()].concat();
         [self.name(2), self.xchacha_seal(self.stream_key(), &aad, [0xa5; 24], &head)].concat()
     }
 
-    /// A whole stream. Its nonces are not random, so that a stream can be golden.
+    /// Returns a whole stream. Its nonces are not random, so that a stream can be golden.
     pub(crate) fn stream(&self, name: &str, plan: &Plan<'_>) -> Vec<u8> {
         let mut stream = self.stream_header(name, plan.head());
         let mut chunks: Vec<&[u8]> = plan.plain.chunks(plan.chunk_size as usize).collect();
@@ -181,7 +181,7 @@ impl Node {
         stream
     }
 
-    /// What a stream's header holds, and the plaintext.
+    /// Returns the contents of a stream's header, and the plaintext.
     pub(crate) fn open_stream(&self, name: &str, stream: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let (header, mut rest) = stream.split_at_checked(4096)?;
         let aad = [&len64(name.as_bytes())[..], name.as_bytes()].concat();
@@ -208,7 +208,7 @@ impl Node {
 /// A number below 2^130 - 5: its lower 128 bits, and the rest.
 type Number = (u128, u128);
 
-/// The sum of two, modulo 2^130 - 5.
+/// Returns the sum of two, modulo 2^130 - 5.
 fn add(one: Number, other: Number) -> Number {
     let (low, carry) = one.0.overflowing_add(other.0);
     let high = one.1 + other.1 + u128::from(carry);
@@ -234,7 +234,7 @@ fn inverse(one: Number) -> Number {
     })
 }
 
-/// The r and s of Poly1305 for a record.
+/// Returns the r and s of Poly1305 for a record.
 fn poly1305_key(key: &[u8; 32], nonce: [u8; 24]) -> (Number, u128) {
     let mut mac_key = [0; 32];
     XSalsa20::new(key.into(), &nonce.into()).apply_keystream(&mut mac_key);
@@ -242,7 +242,7 @@ fn poly1305_key(key: &[u8; 32], nonce: [u8; 24]) -> (Number, u128) {
     ((r & 0x0fff_fffc_0fff_fffc_0fff_fffc_0fff_ffff, 0), s)
 }
 
-/// What an attacker does who has the DEK.
+/// Forgeries by an attacker who has the DEK.
 impl Node {
     /// Another record under the same tag. The ciphertext takes two blocks of Poly1305 or more.
     pub(crate) fn same_tag(&self, (index, era, prev): (u64, u64, u64), record: &[u8]) -> Vec<u8> {
@@ -267,7 +267,7 @@ impl Node {
         forged
     }
 
-    /// A record of one block under a tag that another DEK made.
+    /// Returns a record of one block under a tag that another DEK made.
     pub(crate) fn record_with_tag(
         &self,
         (index, era, prev): (u64, u64, u64),
@@ -288,12 +288,12 @@ impl Node {
     }
 }
 
-/// What seals and opens one chunk of a stream.
+/// Returns the key of one chunk of a stream.
 pub(super) fn chunk_key(content: &[u8; 32], prefix: &[u8; 16]) -> [u8; 32] {
     hsalsa::<U10>(content.into(), prefix.into()).into()
 }
 
-/// What a stream is made of.
+/// The inputs for building a stream.
 pub(crate) struct Plan<'a> {
     pub(crate) content: [u8; 32],
     pub(crate) index: u64,
@@ -304,7 +304,7 @@ pub(crate) struct Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// The header, opened, up to its zeros.
+    /// Returns the header, opened, up to its zeros.
     pub(crate) fn head(&self) -> Vec<u8> {
         let mut head = self.content.to_vec();
         for number in [self.index, self.era, self.plain.len() as u64] {

@@ -1,4 +1,4 @@
-//! What was moved, replayed or passed for something else.
+//! Tests of sealed data that was moved, replayed or passed off as something else.
 
 use super::independent::{Plan, Spot};
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of the record format and of re-sealing.
+
 use super::independent::Spot;
 use super::*;
 

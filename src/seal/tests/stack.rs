@@ -70,7 +70,7 @@ impl Watched {
     }
 }
 
-/// The location of record number `at`.
+/// Returns the location of record number `at`.
 fn spot(at: usize) -> Spot {
     let prev = at.checked_sub(1).map_or(0, |before| ERAS[before]);
     Spot(at as u64 + 1, ERAS[at], prev)

@@ -1,3 +1,5 @@
+//! Tests of writing, reading and re-sealing streams.
+
 use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 
 use super::independent::Plan;
@@ -18,7 +20,7 @@ fn write(streams: &Streams, name: &str, plain: &[u8]) -> Vec<u8> {
     writer.finish(entry(42, 3), b"meta").unwrap().0.into_inner()
 }
 
-/// What kind of failure it is to open and verify `stream`.
+/// Opens and verifies `stream`.
 fn verdict(streams: &Streams, name: &str, stream: &[u8]) -> Result<()> {
     streams.open(name, Cursor::new(stream))?.verify()
 }
@@ -140,7 +142,7 @@ fn seeking_reads_what_a_slice_would() {
         assert_eq!(reader.seek(to).unwrap(), slice.seek(to).unwrap(), "{to:?}");
         let (mut one, mut other) = ([0; 100], [0; 100]);
         let count = reader.by_ref().take(100).read(&mut one).unwrap();
-        // A reader may stop at a chunk's border, and goes on after it.
+        // A reader may stop at a chunk's border, and continues after it.
         slice.read_exact(&mut other[..count]).unwrap();
         assert_eq!(one, other, "{to:?}");
         assert!(count > 0 || slice.position() >= plain.len() as u64);
@@ -379,7 +381,7 @@ fn a_header_is_not_resealed_if_its_content_key_was_exposed() {
     let keyring = Keyring::create(place, &me, Protector::none(), &[]).unwrap();
     let streams = raft(&keyring).streams();
     let mut header: [u8; HEAD] = write(&streams, "s", b"state")[..HEAD].try_into().unwrap();
-    // In the clear one DEK is as good as another.
+    // In an unlocked key file, one DEK is as good as another.
     keyring.rotate_dek(Reason::Age).unwrap();
     streams.reseal_header("s", &mut header).unwrap().unwrap().durable();
     sweep(&keyring).finish().unwrap();

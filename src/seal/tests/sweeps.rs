@@ -1,4 +1,4 @@
-//! What is on its way to the disk holds its DEK, until it is said to be durable or dropped.
+//! Tests that in-flight data pins its DEK until it is acknowledged as durable or dropped.
 
 use std::io::{Cursor, Write};
 use std::sync::Mutex;

@@ -1,4 +1,4 @@
-//! Several threads make and open the same as one.
+//! Tests that several threads seal and open the same data as one.
 
 use core::num::NonZeroUsize;
 use std::io::{self, Cursor, Read, Write};
