@@ -1,17 +1,19 @@
-//! Raw primitives whose safety is the caller's: a repeated nonce gives both plaintexts away.
+//! Raw primitives that the caller must use safely: a repeated nonce reveals both plaintexts.
 //!
-//! For interoperation, differential tests and benchmarks. The paved path never needs it.
+//! They exist for interoperability, differential tests and benchmarks. Normal use of the crate never needs them.
 
 use crate::crypto::kernel::Kernel;
 use crate::crypto::secretbox;
 use crate::error::Result;
 use crate::secret::SecretKey;
 
-/// Encrypts `data` in place with NaCl's XSalsa20-Poly1305 and gives the tag.
+/// Encrypts `data` in place with NaCl's XSalsa20-Poly1305 and returns the tag.
 ///
 /// # Security
 ///
 /// A nonce must never be used twice with one key.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::hazmat;
@@ -28,11 +30,11 @@ pub fn secretbox_seal(key: &SecretKey, nonce: &[u8; 24], data: &mut [u8]) -> [u8
     secretbox::seal(key.expose(), nonce, data)
 }
 
-/// Decrypts in place what [`secretbox_seal`] made.
+/// Decrypts the output of [`secretbox_seal`] in place.
 ///
 /// # Errors
 ///
-/// [`Error::Unauthentic`](crate::Error::Unauthentic); `data` is then as it was.
+/// Fails with [`Error::Unauthentic`](crate::Error::Unauthentic) if the tag does not match. `data` is then unchanged.
 pub fn secretbox_open(
     key: &SecretKey,
     nonce: &[u8; 24],
@@ -50,23 +52,22 @@ pub fn kernel() -> &'static str {
     Kernel::current().name()
 }
 
-/// Returns the processor, and why [`kernel`] is chosen for it, for people to read.
+/// Returns a human-readable description of the processor, and of why [`kernel`] was chosen for it.
 ///
-/// The choice is made once, from what the processor says of itself, so that each start makes the same.
+/// The choice is made once, from what the processor reports about itself, so it is the same at every start.
 #[must_use]
 pub fn kernel_reason() -> String {
     Kernel::current().reason()
 }
 
-/// The kernels that this machine can run, fastest first.
+/// Returns the kernels that this machine can run, fastest first.
 #[doc(hidden)]
 pub fn kernels() -> impl Iterator<Item = &'static str> {
     Kernel::available().map(Kernel::name)
 }
 
-/// What `call` gives when this thread seals and opens on the kernel `name`, if the machine has it: for
-/// tests, fuzzing and measurements, which must reach all of them. Only in builds with
-/// `--cfg nodeseal_kernel="each"`.
+/// Runs `call` while this thread seals and opens on the kernel `name`, if the machine has it. This is for tests,
+/// fuzzing and measurements, which must reach all of them. Only in builds with `--cfg nodeseal_kernel="each"`.
 #[cfg(any(nodeseal_kernel = "each", nodeseal_ct, nodeseal_fuzzing))]
 #[doc(hidden)]
 pub fn on_kernel<T>(name: &str, call: impl FnOnce() -> T) -> Option<T> {

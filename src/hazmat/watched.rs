@@ -1,4 +1,4 @@
-//! What `ct` needs to look for branches that depend on secrets.
+//! Hooks that `ct` uses to look for secret-dependent branches.
 
 use crate::crypto::secretbox::{Message, Subkey};
 use crate::crypto::{hkdf, hmac, verdict, xchacha};
@@ -6,7 +6,7 @@ use crate::error::Result;
 use crate::keyring;
 use crate::secret::SecretKey;
 
-/// What [`secretbox_batch`] does.
+/// The operation that [`secretbox_batch`] performs.
 #[derive(Debug, Clone, Copy)]
 pub enum Way {
     /// Seals.
@@ -15,13 +15,13 @@ pub enum Way {
     Open,
 }
 
-/// Tells `watch` of each verdict, before anything depends on it.
+/// Registers `watch`, which is called with each comparison result before anything depends on it.
 pub fn on_verdict(watch: fn(&mut bool)) {
     verdict::watch::set(watch);
 }
 
-/// Seals or opens messages, each with its nonce's last 8 bytes and its tag before its text; tells
-/// which ones were right.
+/// Seals or opens messages, each with its nonce's last 8 bytes and its tag before its text. Returns which ones were
+/// authentic.
 pub fn secretbox_batch(
     key: &SecretKey,
     prefix: &[u8; 16],
@@ -39,11 +39,11 @@ pub fn secretbox_batch(
     batch.iter().map(|message| message.right).collect()
 }
 
-/// XChaCha20-Poly1305 in place: 40 bytes for nonce and tag, then the text.
+/// Seals with XChaCha20-Poly1305 in place: 40 bytes for nonce and tag, then the text.
 ///
 /// # Errors
 ///
-/// As `crypto::xchacha` has them.
+/// Returns the errors of `crypto::xchacha`.
 pub fn xchacha_seal(key: &SecretKey, aad: &[u8], message: &mut [u8]) -> Result<()> {
     xchacha::seal(key.expose(), aad, message)
 }
@@ -52,22 +52,22 @@ pub fn xchacha_seal(key: &SecretKey, aad: &[u8], message: &mut [u8]) -> Result<(
 ///
 /// # Errors
 ///
-/// As `crypto::xchacha` has them.
+/// Returns the errors of `crypto::xchacha`.
 pub fn xchacha_open(key: &SecretKey, aad: &[u8], message: &mut [u8]) -> Result<()> {
     xchacha::open(key.expose(), aad, message).map(|_| ())
 }
 
-/// The HMAC-SHA256 of `text`.
+/// Returns the HMAC-SHA256 of `text`.
 pub fn hmac_code(key: &SecretKey, text: &[u8]) -> [u8; 32] {
     hmac::code(key, &[text])
 }
 
-/// Whether `code` is the HMAC-SHA256 of `text`.
+/// Returns `true` if `code` is the HMAC-SHA256 of `text`.
 pub fn hmac_is_code(key: &SecretKey, text: &[u8], code: &[u8]) -> bool {
     hmac::is_code(key, &[text], code)
 }
 
-/// HKDF-SHA256 of `key` and `context`.
+/// Returns the HKDF-SHA256 of `key` and `context`.
 pub fn hkdf_derive(key: &SecretKey, context: &[u8]) -> SecretKey {
     hkdf::derive(key.expose(), "nodeseal/v1/ct", &[context])
 }
@@ -77,7 +77,7 @@ pub fn hkdf_derive(key: &SecretKey, context: &[u8]) -> SecretKey {
 ///
 /// # Errors
 ///
-/// As the opening of a key file has them.
+/// Returns the errors of opening a key file.
 pub fn wrap_unwrap(
     key: &SecretKey,
     file_key: &SecretKey,
