@@ -1,7 +1,7 @@
 //! The errors of the whole crate.
 //!
-//! Wrong key, damaged data and misuse are three different errors. A failed authentication says
-//! nothing more than that it failed.
+//! Wrong key, corrupted data and misuse are three different errors. A failed authentication reveals nothing more than
+//! that it failed.
 
 mod text;
 
@@ -9,63 +9,71 @@ use core::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What every fallible call of this crate returns.
+/// The result type of this crate's fallible calls.
 pub type Result<T, E = Error> = core::result::Result<T, E>;
 
-/// Why a call failed.
+/// The error type of this crate.
 ///
-/// The text is for people and not part of the API; match on the variant, or on [`Error::kind`].
+/// The text is meant for humans and is not part of the API. Match on the variant, or on [`Error::kind`].
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::{Error, ErrorKind, UnlockKey};
+///
+/// let error = UnlockKey::from_text("not a key").unwrap_err();
+/// assert!(matches!(error, Error::KeyText(_)));
+/// assert_eq!(error.kind(), ErrorKind::Key);
+/// ```
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
-    /// The key that was given does not fit. The data was found whole as far as that can be told
-    /// without the key.
+    /// The given key does not match. The data is intact as far as can be checked without the key.
     WrongKey,
     /// The data is sealed under a DEK that the keyring does not hold (id in hexadecimal).
     UnknownDek(String),
-    /// The keyring has no keyspace of this name: the key file is one from before it was registered, or it was
-    /// forgotten.
+    /// The keyring has no keyspace of this name: the key file predates its registration, or the keyspace was forgotten.
     UnknownKeyspace(String),
     /// A key is needed and none was given.
     KeyRequired,
     /// The text is not an unlock key.
     KeyText(KeyTextFault),
-    /// The text is not a recovery key or a share of one, or the shares give no key.
+    /// The text is not a recovery key or a share of one, or the shares yield no key.
     Recovery(RecoveryFault),
-    /// The key fits, the data does not authenticate: it was altered, moved or replaced.
+    /// The key matches, but the data does not authenticate: it was altered, moved or replaced.
     Unauthentic,
-    /// The data is not well formed; says what and where.
+    /// The data is malformed.
     Damaged {
-        /// What is wrong, without any of the data.
+        /// A description of the corruption, without any of the data.
         what: &'static str,
-        /// Where it is.
+        /// The location of the corruption.
         place: Place,
     },
-    /// Authentic, but older than what it stands beside: a copy from the past was put back.
+    /// The data is authentic, but older than related data shows it must be: an earlier copy was restored.
     RolledBack {
-        /// What is too old.
+        /// The item that is too old.
         what: &'static str,
-        /// What it says.
+        /// The value that it has.
         found: u64,
-        /// What it must say at least.
+        /// The minimum value that it must have.
         expected: u64,
     },
-    /// The file, or the log in the directory, is under a DEK that was exposed, and is not known to be as it
-    /// was when that was declared: an attacker who has the DEK may have written it.
+    /// The file, or the log in the directory, is under a DEK that was exposed, and is not known to be unchanged since
+    /// that was declared: an attacker who has the DEK may have written it.
     Exposed(PathBuf),
-    /// Well formed, but from a version or of a kind that this version does not know.
+    /// The data is well formed, but from a version or of a kind that this version does not know.
     Unsupported {
-        /// What is not known.
+        /// The item that is not supported.
         what: &'static str,
-        /// What was found, for example a version number.
+        /// The value that was found, such as a version number.
         found: String,
     },
-    /// A slot of the key file asks for more Argon2id than the caller's ceiling, and no other slot opened.
+    /// A slot of the key file asks for higher Argon2id costs than the caller's ceiling, and no other slot opened.
     /// Nothing was computed for it.
     TooCostly {
-        /// What the slot asks for.
+        /// The costs that the slot asks for.
         asked: String,
-        /// What the caller allows.
+        /// The maximum costs that the caller allows.
         ceiling: String,
     },
     /// The key file is not locked although the caller expects a locked one.
@@ -74,14 +82,14 @@ pub enum Error {
     OtherIdentity {
         /// `cluster`, `node` or `incarnation`.
         what: &'static str,
-        /// What the caller expects.
+        /// The value that the caller expects.
         expected: String,
-        /// What it says itself.
+        /// The value in the file or message.
         found: String,
     },
-    /// A file that must be there is not.
+    /// A required file is missing.
     Missing(PathBuf),
-    /// A file that must not be there is.
+    /// A file already exists.
     Exists(PathBuf),
     /// Another handle, perhaps in another process, holds the lock.
     Busy(PathBuf),
@@ -99,107 +107,107 @@ pub enum Error {
         /// The secret's id.
         secret: String,
     },
-    /// The changes lead on from somewhere else: some are missing, or came twice.
+    /// The assignment does not continue from the current sequence: changes are missing or were already applied.
     Gap {
-        /// The sequence that was reached, if any was.
+        /// The current sequence, if there is one.
         at: Option<u64>,
-        /// The sequence that the changes lead on from.
+        /// The sequence that the changes continue from.
         from: u64,
     },
     /// The assignment is older than the one that the node has: nothing was changed. It comes from a
     /// manager that is behind, or came late.
     Stale {
-        /// Its sequence.
+        /// The sequence of the rejected assignment.
         found: u64,
-        /// The sequence of what the node has.
+        /// The node's current sequence.
         at: u64,
     },
-    /// A sealed assignment is not the one that comes next in its session: some were lost, or it came
-    /// again. Begin a new session.
+    /// A sealed assignment is not the next one in its session: some were lost, or it was repeated. Start a new session.
     OutOfOrder {
-        /// Its number.
+        /// The number that was received.
         found: u64,
-        /// The number that comes next.
+        /// The number that was expected.
         expected: u64,
     },
     /// The entries up to `upto` were purged: a snapshot covers them.
     Compacted {
-        /// Index of the last entry that was purged.
+        /// The index of the last entry that was purged.
         upto: u64,
     },
-    /// The entries from `from` on were replaced or cut off while they were read.
+    /// The entries from `from` on were replaced or truncated while being read.
     Truncated {
-        /// Index of the first entry that was removed.
+        /// The index of the first entry that was removed.
         from: u64,
     },
-    /// The folder is not on a memory-backed file system, and secrets are to stand in it.
+    /// The directory for secrets is not on a memory-backed file system.
     NotInMemory(PathBuf),
-    /// Keys lie in memory that lacks a protection, although all were
-    /// [required](crate::secret::require_protection). Says which ones the system refuses, and why.
+    /// Keys are in memory that lacks a protection, although all were [required](crate::secret::require_protection). The
+    /// text says which ones the system refuses, and why.
     Unprotected(String),
-    /// An earlier write failed; what is on disk is unknown until it is opened anew.
+    /// An earlier write failed. The state on disk is unknown until it is reopened.
     Poisoned,
-    /// The keys were changed, but an open store could not record it. Until its next change, or another
-    /// call that changes keys, an older key file that is put back is not noticed.
+    /// The keys were changed, but an open store could not record it. Until its next change, or another call that
+    /// changes keys, a rollback of the key file goes undetected.
     Unrecorded {
         /// The store's directory.
         store: PathBuf,
-        /// Why it could not.
+        /// The cause of the failure.
         source: Box<Self>,
     },
-    /// The keys were changed, or are to be checked, but an anchor does not answer; says why. Until it was raised, an older
-    /// key file that is put back is not noticed.
+    /// An anchor did not answer after a change of the keys or during a check. The text gives the reason. Until the
+    /// anchor is raised, a rollback of the key file goes undetected.
     Unanchored(String),
     /// The operating system refused a file operation.
     Io {
         /// The operation: `open`, `write`, `sync`, …
         op: &'static str,
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The system's error.
         source: io::Error,
     },
-    /// A reader or writer of the caller's failed.
+    /// A reader or writer supplied by the caller failed.
     Stream(io::Error),
     /// The system's random generator failed.
     Random,
-    /// The memory that is needed is not to be had.
+    /// The required memory could not be allocated.
     OutOfMemory,
-    /// The caller's fault, whatever the data.
+    /// The call is invalid, regardless of the stored data.
     Misuse(Misuse),
 }
 
-/// Where damage was found. What is not known is `None`.
+/// The location of corruption. Unknown parts are `None`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Place {
     /// The file.
     pub file: Option<PathBuf>,
-    /// Offset in the file, in bytes.
+    /// The offset in the file, in bytes.
     pub offset: Option<u64>,
-    /// Index of the log entry.
+    /// The index of the log entry.
     pub index: Option<u64>,
 }
 
-/// What is wrong with an unlock key's text.
+/// The reason why an unlock key's text is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyTextFault {
-    /// It does not begin with `SWMKEY-1-`.
+    /// The text does not begin with `SWMKEY-1-`.
     Prefix,
-    /// It does not stand for exactly 32 bytes.
+    /// The text does not encode exactly 32 bytes.
     Length,
-    /// A character is not of the standard base64 alphabet.
+    /// A character is not in the standard base64 alphabet.
     Alphabet,
-    /// It has `=` padding, or unused bits that are not zero.
+    /// The text has `=` padding, or unused bits that are not zero.
     Padding,
 }
 
-/// The reason why a recovery key's text or its shares are refused. It never reveals whether a particular share is authentic.
+/// The reason why a recovery key's text or its shares are refused. It never reveals whether a particular share is
+/// authentic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecoveryFault {
-    /// The text does not begin with the name of what it should be.
+    /// The text does not begin with the expected prefix.
     Name,
     /// A character is not a hexadecimal digit, white space or a hyphen.
     Digit,
@@ -214,22 +222,22 @@ pub enum RecoveryFault {
         /// The number that is needed.
         needed: usize,
     },
-    /// Not all shares are of one set: they come from different keys, or from two splits of one.
+    /// The shares are from different sets: they come from different keys, or from two splits of one.
     OtherSet,
     /// A share was given twice.
     Twice,
-    /// The shares do not give the key that they were made of: at least one was altered.
+    /// The shares do not reconstruct their key: at least one was altered.
     Altered,
 }
 
-/// What the caller did wrong.
+/// A mistake by the caller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Misuse {
     /// A name or id is empty, too long, begins with neither a letter nor a digit, or has a character
     /// outside `[A-Za-z0-9._-]`.
     Name(&'static str),
-    /// A reference to a secret is not of the right form: its target, owner or mode.
+    /// A reference to a secret has an invalid target, owner or mode.
     Grant(&'static str),
     /// An index does not come after the one before it.
     NotIncreasing {
@@ -240,23 +248,23 @@ pub enum Misuse {
     },
     /// Something is larger than the format allows.
     TooLarge {
-        /// What it is.
+        /// The item that is too large.
         what: &'static str,
-        /// How large it is, in the unit of `limit`.
+        /// Its size, in the unit of `limit`.
         actual: u64,
-        /// The largest that is allowed.
+        /// The maximum size.
         limit: u64,
     },
     /// A parameter is outside its bounds.
     OutOfBounds(&'static str),
-    /// What protects a new slot is too weak.
+    /// The passphrase or the costs of a new slot are too weak.
     TooWeak {
-        /// What it is.
+        /// The item that is too weak.
         what: &'static str,
-        /// The least that is taken.
+        /// The required minimum.
         least: &'static str,
     },
-    /// The buffer has no room for what is to be written into it.
+    /// The buffer is too short for the output.
     Buffer,
     /// The lock record has this file's version but names another key.
     ConflictingLockRecord {
@@ -266,47 +274,46 @@ pub enum Misuse {
     /// Another process opened the handle or made the key, and this one was forked from it: it has none of
     /// its parent's keys, and both would write the same files.
     Forked,
-    /// The key file holds as many DEKs as it can, and what was asked for cannot wait.
+    /// The key file holds the maximum number of DEKs, and the request cannot wait.
     FullOfDeks {
         /// The number that it holds.
         limit: usize,
     },
     /// The file has parts that only a later version may rewrite.
     ReadOnly,
-    /// The call does not fit the state the object is in.
+    /// The call is not valid in the object's current state.
     State(&'static str),
-    /// Sealed data that names the DEK was not yet said to be durable.
+    /// Sealed data that references the DEK was not yet acknowledged as durable.
     InFlight,
     /// The DEK of a stream's header was exposed, and with it the content key, which a new header would
     /// keep: copy the stream with [`Streams::rewrite`](crate::seal::Streams::rewrite).
     ExposedStream,
-    /// The keyspace of this name is open in this process already.
+    /// The keyspace of this name is already open in this process.
     KeyspaceOpen(String),
     /// A store of this name was created earlier.
     KeyspaceRegistered(String),
-    /// There is no room for another keyspace beside these.
+    /// The key file has no room for another keyspace. The list names the existing ones.
     TooManyKeyspaces(Vec<String>),
     /// These keyspaces were not shown to the sweep.
     NotShown(Vec<String>),
-    /// These stores are not open, or are poisoned, while a DEK is to count as exposed.
+    /// A DEK would become exposed while these stores are closed or poisoned.
     Unfenced(Vec<String>),
 }
 
 impl Misuse {
-    /// For `ok_or_else` where entries are sealed: other variants hold text, and one that is made for nothing
-    /// has to be dropped.
+    /// Builds the error lazily on the sealing path: other variants own text, so an unused value would need a drop.
     pub(crate) const fn buffer() -> Self {
         Self::Buffer
     }
 }
 
-/// What kind of failure an [`Error`] is, for exit codes and metrics.
+/// The category of an [`Error`], for exit codes and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
     /// Wrong, unknown or absent key.
     Key,
-    /// Damaged, altered, moved or replaced data.
+    /// Corrupted, altered, moved or replaced data.
     Damaged,
     /// A version or kind that is not known.
     Unsupported,
@@ -314,18 +321,18 @@ pub enum ErrorKind {
     Expectation,
     /// Something is missing.
     Missing,
-    /// Another holds it.
+    /// Another handle holds the lock.
     Busy,
-    /// The handle refuses to go on.
+    /// The handle is unusable after an earlier failure.
     Poisoned,
     /// The system failed.
     Io,
-    /// The caller's fault.
+    /// A mistake by the caller.
     Misuse,
 }
 
 impl Error {
-    /// What kind of failure this is.
+    /// Returns the category of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
@@ -385,7 +392,7 @@ impl Error {
         Self::Misuse(Misuse::TooLarge { what, actual: wide(actual), limit: wide(limit) })
     }
 
-    /// Adds the file to a damage's place; leaves other errors and a known file alone.
+    /// Adds the file to the location of corruption. Leaves other errors and a known file alone.
     pub(crate) fn in_file(mut self, path: &Path) -> Self {
         if let Self::Damaged { place, .. } = &mut self {
             place.file.get_or_insert_with(|| path.to_owned());
@@ -393,7 +400,7 @@ impl Error {
         self
     }
 
-    /// Adds the log entry's index to a damage's place; leaves other errors and a known index alone.
+    /// Adds the log entry's index to the location of corruption. Leaves other errors and a known index alone.
     pub(crate) fn at_index(mut self, index: u64) -> Self {
         if let Self::Damaged { place, .. } = &mut self {
             place.index.get_or_insert(index);
@@ -401,7 +408,7 @@ impl Error {
         self
     }
 
-    /// Adds the offset to a damage's place; leaves other errors and a known offset alone.
+    /// Adds the offset to the location of corruption. Leaves other errors and a known offset alone.
     pub(crate) fn at_offset(mut self, offset: u64) -> Self {
         if let Self::Damaged { place, .. } = &mut self {
             place.offset.get_or_insert(offset);

@@ -1,4 +1,4 @@
-//! What an error says, for people.
+//! Human-readable error messages.
 
 use core::fmt;
 
@@ -11,7 +11,7 @@ impl fmt::Display for Error {
             Self::UnknownDek(id) => write!(f, "sealed under DEK {id}, which is not in the keyring"),
             Self::UnknownKeyspace(name) => write!(
                 f,
-                "the key file has no keyspace {name}: it is one from before {name} was made, or {name} was \
+                "the key file has no keyspace {name}: either the file predates {name}, or {name} was \
                  forgotten"
             ),
             Self::KeyRequired => f.write_str("a key is needed and none was given"),
@@ -24,8 +24,8 @@ impl fmt::Display for Error {
             }
             Self::Exposed(path) => write!(
                 f,
-                "{} may be forged: the DEK that it is under was exposed, and it is not as it was when that \
-                 was declared",
+                "{} may be forged: its DEK was exposed, and it is not known to be unchanged since the \
+                 exposure was declared",
                 path.display()
             ),
             Self::Unsupported { what, found } => write!(f, "unsupported {what}: {found}"),
@@ -41,8 +41,10 @@ impl fmt::Display for Error {
                 write!(f, "it belongs to {what} {found:?}, expected {expected:?}")
             }
             Self::Missing(path) => write!(f, "{} is missing", path.display()),
-            Self::Exists(path) => write!(f, "{} exists already", path.display()),
-            Self::Busy(path) => write!(f, "{} is locked by another", path.display()),
+            Self::Exists(path) => write!(f, "{} already exists", path.display()),
+            Self::Busy(path) => {
+                write!(f, "{} is locked by another process or handle", path.display())
+            }
             Self::NotGranted { task, secret } => {
                 write!(f, "task {task} not authorized to access secret {secret}")
             }
@@ -50,18 +52,21 @@ impl fmt::Display for Error {
                 write!(f, "secret {secret} of task {task} is not on this node")
             }
             Self::Gap { at: Some(at), from } => {
-                write!(f, "changes since {from}, but what there is has the sequence {at}")
+                write!(f, "the changes continue from sequence {from}, but the node is at {at}")
             }
-            Self::Gap { at: None, from } => write!(f, "changes since {from}, but there is nothing"),
+            Self::Gap { at: None, from } => write!(
+                f,
+                "the changes continue from sequence {from}, but the node has no assignment"
+            ),
             Self::Stale { found, at } => {
                 write!(
                     f,
-                    "an assignment of sequence {found}, but what there is has the sequence {at}"
+                    "the assignment is stale: its sequence is {found}, but the node is at {at}"
                 )
             }
             Self::OutOfOrder { found, expected } => write!(
                 f,
-                "sealed assignment {found} came instead of {expected}: begin a new session"
+                "sealed assignment {found} arrived instead of {expected}: start a new session"
             ),
             Self::Compacted { upto } => {
                 write!(f, "the entries up to {upto} were purged: read the snapshot")
@@ -74,7 +79,7 @@ impl fmt::Display for Error {
             }
             Self::NotInMemory(path) => write!(f, "{} is not memory-backed", path.display()),
             Self::Unprotected(report) => write!(f, "keys are not fully protected: {report}"),
-            Self::Poisoned => f.write_str("an earlier write failed: open anew before going on"),
+            Self::Poisoned => f.write_str("an earlier write failed: reopen before continuing"),
             Self::Unrecorded { store, source } => write!(
                 f,
                 "the keys were changed, but the store in {} could not record it: {source}",
@@ -85,7 +90,7 @@ impl fmt::Display for Error {
             Self::Stream(source) => write!(f, "stream: {source}"),
             Self::Random => f.write_str("the system's random generator failed"),
             Self::OutOfMemory => f.write_str("not enough memory"),
-            Self::Misuse(misuse) => write!(f, "misuse: {misuse}"),
+            Self::Misuse(misuse) => misuse.fmt(f),
         }
     }
 }
@@ -109,7 +114,7 @@ impl fmt::Display for KeyTextFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Prefix => "it does not begin with SWMKEY-1-",
-            Self::Length => "it does not stand for 32 bytes",
+            Self::Length => "it does not encode 32 bytes",
             Self::Alphabet => "a character is outside the standard base64 alphabet",
             Self::Padding => "it has padding, or unused bits that are not zero",
         })
@@ -119,16 +124,18 @@ impl fmt::Display for KeyTextFault {
 impl fmt::Display for RecoveryFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Name => "the text begins with another name: it is not of the kind that is needed",
+            Self::Name => {
+                "the text has the wrong prefix: it is not the expected kind of key or share"
+            }
             Self::Digit => "the text has a character that is not a hexadecimal digit",
             Self::Length => "the text has too few or too many digits",
             Self::Misread => "the text's checksum is wrong: compare it with the original",
             Self::TooFew { given, needed } => {
                 return write!(f, "{needed} shares are needed, {given} were given");
             }
-            Self::OtherSet => "the shares are not all of one set: compare their fingerprints",
+            Self::OtherSet => "the shares are from different sets: compare their fingerprints",
             Self::Twice => "a share was given twice",
-            Self::Altered => "the shares do not give their key: one was altered",
+            Self::Altered => "the shares do not reconstruct the key: one was altered",
         })
     }
 }
@@ -138,59 +145,60 @@ impl fmt::Display for Misuse {
         match self {
             Self::Name(what) => write!(
                 f,
-                "the {what} is not 1 to 64 of [A-Za-z0-9._-] that begin with a letter or digit"
+                "the {what} must be 1 to 64 characters of [A-Za-z0-9._-] and begin with a letter or digit"
             ),
             Self::Grant(fault) => f.write_str(fault),
             Self::NotIncreasing { index, after } => {
                 write!(f, "index {index} does not come after {after}")
             }
             Self::TooLarge { what, actual, limit } => {
-                write!(f, "{what} of {actual}, at most {limit}")
+                write!(f, "limit exceeded for {what}: {actual}, at most {limit}")
             }
             Self::OutOfBounds(what) => write!(f, "{what} out of bounds"),
             Self::TooWeak { what, least } => write!(f, "{what} too weak: at least {least}"),
             Self::Buffer => f.write_str("the buffer is too short"),
             Self::ConflictingLockRecord { version } => {
-                write!(f, "another unlock key under the same version {version}")
+                write!(f, "lock record version {version} was already applied with different keys")
             }
             Self::Forked => {
                 f.write_str("opened before this process was forked: open it again in this process")
             }
             Self::FullOfDeks { limit } => write!(
                 f,
-                "the key file holds {limit} DEKs, as many as it can: run Store::rotation, or re-seal \
-                 what is stored and finish a Keyring::sweep, and try again"
+                "the key file holds {limit} DEKs, the maximum: run Store::rotation, or re-seal the stored \
+                 data and finish a Keyring::sweep, then try again"
             ),
             Self::ReadOnly => f.write_str("the key file was written by a later version"),
             Self::State(what) => f.write_str(what),
-            Self::InFlight => f.write_str("sealed data is not yet said to be durable"),
+            Self::InFlight => f.write_str("sealed data is not yet acknowledged as durable"),
             Self::ExposedStream => f.write_str(
                 "the DEK of the stream's header was exposed, and its content key with it: copy the \
                  stream with Streams::rewrite",
             ),
             Self::KeyspaceOpen(name) => {
-                write!(f, "the keyspace {name} is open in this process already")
+                write!(f, "the keyspace {name} is already open in this process")
             }
             Self::KeyspaceRegistered(name) => write!(
                 f,
-                "a store {name} was created earlier: open it, or give up what it holds with \
+                "a store {name} was created earlier: open it, or abandon its data with \
                  Keyring::forget"
             ),
             Self::TooManyKeyspaces(names) => write!(
                 f,
-                "{} keyspaces are as many as fit, forget one with Keyring::forget: {}",
+                "the limit of {} keyspaces is reached, remove one with Keyring::forget: {}",
                 names.len(),
                 Few(names)
             ),
             Self::NotShown(names) => write!(
                 f,
-                "no DEK was dropped, for not all keyspaces were shown: {}; re-seal what they hold and show \
-                 it with Rotation::also, Store::show or Sweep::shown, or forget them with Keyring::forget",
+                "no DEK was dropped because these keyspaces were not shown: {}; re-seal their data and \
+                 show it with Rotation::also, Store::show or Sweep::shown, or forget them with \
+                 Keyring::forget",
                 Few(names)
             ),
             Self::Unfenced(names) => write!(
                 f,
-                "a DEK is to count as exposed while these stores are not open: {}; open them first, name \
+                "cannot mark a DEK as exposed while these stores are not open: {}; open them first, name \
                  them with Keyring::allow_unfenced, or forget those that are gone with Keyring::forget",
                 Few(names)
             ),
@@ -198,10 +206,10 @@ impl fmt::Display for Misuse {
     }
 }
 
-/// How many names an error shows.
+/// The maximum number of names that an error shows.
 const SHOWN: usize = 8;
 
-/// The first of many names, and how many there are beside them.
+/// Displays the first few names, and the number of remaining ones.
 struct Few<'a>(&'a [String]);
 
 impl fmt::Display for Few<'_> {

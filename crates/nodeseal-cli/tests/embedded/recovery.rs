@@ -90,14 +90,14 @@ fn each_mistake_with_a_share_has_an_answer_of_its_own() {
     let [first, second, third] = [1, 2, 3].map(|number| share(&one, number));
     assert!(combine(&[&first, &second]).contains("3 shares are needed, 2 were given"));
     assert!(combine(&[&first, &second, &first]).contains("twice"));
-    assert!(combine(&[&first, &second, &share(&other, 3)]).contains("not all of one set"));
+    assert!(combine(&[&first, &second, &share(&other, 3)]).contains("from different sets"));
     let text = fs::read_to_string(&third).unwrap();
     let digits = text.find("NSSHARE-1-").unwrap() + 10;
     let wrong = if text.as_bytes()[digits] == b'7' { "8" } else { "7" };
     write(third.as_ref(), [&text[..digits], wrong, &text[digits + 1..]].concat().as_bytes());
     let said = combine(&[&first, &second, &third]);
     assert!(said.contains("share-3.txt") && said.contains("checksum"), "{said}");
-    assert!(combine(&[&key]).contains("another name"));
+    assert!(combine(&[&key]).contains("wrong prefix"));
 
     // A share is no argument, and its text is not repeated.
     let text = text[digits - 10..].lines().next().unwrap();
