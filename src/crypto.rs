@@ -1,4 +1,4 @@
-//! The primitives, knowing nothing of what they seal.
+//! Cryptographic primitives, independent of the data that they seal.
 
 pub(crate) mod argon2id;
 pub(crate) mod hkdf;
@@ -16,5 +16,5 @@ pub(crate) mod x25519;
 pub(crate) mod xchacha;
 pub(crate) mod xwing;
 
-/// Length of a Poly1305 tag, in bytes.
+/// The length of a Poly1305 tag, in bytes.
 pub(crate) const TAG_LEN: usize = 16;

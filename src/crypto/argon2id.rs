@@ -9,15 +9,25 @@ use super::stack::wiped;
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretKey;
 
-/// Stack that one derivation may use, in bytes; without optimization it is more.
+/// Stack that one derivation may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if cfg!(debug_assertions) { 128 << 10 } else { 32 << 10 };
 
-/// What one guess at a passphrase costs.
+/// The Argon2id costs of one passphrase guess.
 ///
-/// The default is 64 MiB, 3 passes, 4 lanes. The format has room for 8 MiB to 1 GiB, passes and lanes 1
-/// to 16. A new slot takes at least [`Costs::FLOOR`], and opening pays at most
-/// [`Costs::CEILING`] unless the caller sets another one
-/// ([`LockedKeyring::ceiling`](crate::LockedKeyring::ceiling)).
+/// The default is 64 MiB, 3 passes, 4 lanes. The format allows 8 MiB to 1 GiB, and 1 to 16 passes and lanes. A new slot
+/// requires at least [`Costs::FLOOR`], and opening accepts at most [`Costs::CEILING`] unless the caller sets another
+/// ceiling ([`LockedKeyring::ceiling`](crate::LockedKeyring::ceiling)).
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::Costs;
+///
+/// let costs = Costs::new(128 * 1024, 3, 4)?; // 128 MiB
+/// assert_eq!(costs.passes(), 3);
+/// assert!(Costs::new(1024, 3, 4).is_err());
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Costs {
@@ -27,17 +37,16 @@ pub struct Costs {
 }
 
 impl Costs {
-    /// The least for a new slot: 19 MiB, 2 passes, 1 lane, the smallest of OWASP's rows with two passes.
+    /// The minimum for a new slot: 19 MiB, 2 passes, 1 lane, the smallest of OWASP's recommendations with two passes.
     pub const FLOOR: Self = Self { memory_kib: 19 << 10, passes: 2, lanes: 1 };
-    /// The most that opening a file pays for one slot, unless the caller says otherwise: 256 MiB, 8
-    /// passes, 4 lanes.
+    /// The default maximum for one slot when a file is opened: 256 MiB, 8 passes, 4 lanes.
     pub const CEILING: Self = Self { memory_kib: 256 << 10, passes: 8, lanes: 4 };
 
-    /// Costs in KiB of memory, passes over it, and lanes.
+    /// Creates costs from the memory in KiB, the number of passes and the number of lanes.
     ///
     /// # Errors
     ///
-    /// [`Misuse::OutOfBounds`] for costs outside the accepted range.
+    /// Fails with [`Misuse::OutOfBounds`] for costs outside the accepted range.
     pub fn new(memory_kib: u32, passes: u32, lanes: u32) -> Result<Self> {
         let fits = (8 << 10..=1 << 20).contains(&memory_kib)
             && (1..=16).contains(&passes)
@@ -48,25 +57,25 @@ impl Costs {
         Ok(Self { memory_kib, passes, lanes })
     }
 
-    /// Memory in KiB.
+    /// Returns the memory, in KiB.
     #[must_use]
     pub const fn memory_kib(&self) -> u32 {
         self.memory_kib
     }
 
-    /// Passes over the memory.
+    /// Returns the number of passes over the memory.
     #[must_use]
     pub const fn passes(&self) -> u32 {
         self.passes
     }
 
-    /// Lanes.
+    /// Returns the number of lanes.
     #[must_use]
     pub const fn lanes(&self) -> u32 {
         self.lanes
     }
 
-    /// Reports whether these are at most `most`, in memory, passes and lanes each.
+    /// Returns `true` if these are at most `most`, in memory, passes and lanes each.
     pub(crate) const fn are_within(&self, most: &Self) -> bool {
         self.memory_kib <= most.memory_kib && self.passes <= most.passes && self.lanes <= most.lanes
     }
@@ -85,11 +94,11 @@ impl Default for Costs {
     }
 }
 
-/// A key from a passphrase.
+/// Derives a key from a passphrase.
 ///
 /// # Errors
 ///
-/// [`Error::OutOfMemory`] if the memory that the costs ask for is not to be had.
+/// Fails with [`Error::OutOfMemory`] if the memory that the costs ask for cannot be allocated.
 pub(crate) fn derive(passphrase: &[u8], salt: &[u8; 16], costs: Costs) -> Result<SecretKey> {
     let params = Params::new(costs.memory_kib, costs.passes, costs.lanes, Some(32))
         .map_err(|_| Misuse::OutOfBounds("Argon2id costs"))?;
@@ -106,7 +115,7 @@ pub(crate) fn derive(passphrase: &[u8], salt: &[u8; 16], costs: Costs) -> Result
 struct Memory(Vec<Block>);
 
 impl Memory {
-    /// The costs stand in a file: what they ask for may be refused, and must not abort the process.
+    /// Allocates fallibly: the costs come from a file, and must not be able to abort the process.
     fn new(blocks: usize) -> Result<Self> {
         let mut memory = Vec::new();
         memory.try_reserve_exact(blocks).map_err(|_| Error::OutOfMemory)?;

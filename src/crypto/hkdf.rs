@@ -5,7 +5,7 @@ use sha2::Sha256;
 use super::stack::wiped;
 use crate::secret::{SecretBytes, SecretKey};
 
-/// Stack that one derivation may use, in bytes; without optimization it is more.
+/// Stack that one derivation may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if cfg!(debug_assertions) { 8 << 10 } else { 2 << 10 };
 
 /// Derives a key from `ikm`.
@@ -16,7 +16,7 @@ pub(crate) fn derive(ikm: &[u8], label: &str, context: &[&[u8]]) -> SecretKey {
     SecretKey::init(|out| expand(ikm, label, context, out))
 }
 
-/// As [`derive`], for `out` of at most 32 bytes that need not be secret.
+/// Like [`derive`], for `out` of at most 32 bytes that need not be secret.
 pub(crate) fn expand<const N: usize>(
     ikm: &[u8],
     label: &str,
@@ -34,7 +34,7 @@ fn expand_info(ikm: &[u8], info: &[u8], out: &mut [u8]) -> Result<(), hkdf::Inva
     hkdf::Hkdf::<Sha256>::new(None, ikm).expand(info, out)
 }
 
-/// Wiped, for what a check is made of may be secret.
+/// Builds the info in memory that is wiped, because the context may be secret.
 fn info(label: &str, context: &[&[u8]]) -> SecretBytes {
     debug_assert!(label.starts_with("nodeseal/v1/"));
     let parts = [label.as_bytes()].into_iter().chain(context.iter().copied());
@@ -69,7 +69,7 @@ pub(super) fn extract(salt: &[u8], ikm: &[&[u8]]) -> SecretKey {
 /// HKDF-Expand to one block at the most, as HPKE needs it.
 pub(super) fn expand_prk<const N: usize>(prk: &SecretKey, info: &[&[u8]], out: &mut [u8; N]) {
     const { assert!(1 <= N && N <= 32, "one block of HMAC-SHA256") };
-    // Refused are a key shorter than a block and an output beyond 255 blocks.
+    // Only a key shorter than a block or an output beyond 255 blocks is rejected.
     let expanded = wiped::<STACK, _>(|| {
         hkdf::Hkdf::<Sha256>::from_prk(prk.expose())
             .is_ok_and(|hkdf| hkdf.expand_multi_info(info, out).is_ok())
@@ -77,7 +77,7 @@ pub(super) fn expand_prk<const N: usize>(prk: &SecretKey, info: &[&[u8]], out: &
     debug_assert!(expanded);
 }
 
-/// The length of `part`, as it stands before it in an info or an AAD.
+/// Returns the length prefix of `part` in an info or an AAD.
 pub(crate) fn len64(part: &[u8]) -> [u8; 8] {
     u64::try_from(part.len()).unwrap_or(u64::MAX).to_le_bytes()
 }

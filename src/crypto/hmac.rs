@@ -8,12 +8,12 @@ use super::stack::wiped;
 use super::verdict;
 use crate::secret::SecretKey;
 
-/// Stack that one call may use, in bytes; without optimization it is more.
+/// Stack that one call may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if cfg!(debug_assertions) { 8 << 10 } else { 2 << 10 };
-/// Length of a code, in bytes.
+/// The length of a code, in bytes.
 pub(crate) const CODE_LEN: usize = 32;
 
-/// The code of all parts, one after the other.
+/// Returns the code of all parts, one after the other.
 pub(crate) fn code(key: &SecretKey, parts: &[&[u8]]) -> [u8; CODE_LEN] {
     wiped::<STACK, _>(|| {
         // A key of any length is taken.
@@ -25,7 +25,7 @@ pub(crate) fn code(key: &SecretKey, parts: &[&[u8]]) -> [u8; CODE_LEN] {
     })
 }
 
-/// Whether it is the code, in time that does not depend on where it differs.
+/// Returns `true` if `found` is the code. The comparison takes constant time.
 pub(crate) fn is_code(key: &SecretKey, parts: &[&[u8]], found: &[u8]) -> bool {
     verdict::public(code(key, parts).ct_eq(found).into())
 }
@@ -34,7 +34,7 @@ pub(crate) fn is_code(key: &SecretKey, parts: &[&[u8]], found: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// RFC 4231, test case 1, whose key is filled up with zeros to a block either way.
+    /// RFC 4231, test case 1, whose key is padded with zeros to a block either way.
     #[test]
     fn the_published_vector() {
         let key = SecretKey::init(|key| key[..20].fill(0x0b));

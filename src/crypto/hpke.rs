@@ -1,8 +1,8 @@
 //! HPKE (RFC 9180) in PSK mode: a message that only the holder of a key can open, and that only a
 //! holder of a secret shared beforehand can have sealed.
 //!
-//! The suite is the only one that there is: X-Wing (0x647a, draft-ietf-hpke-pq), HKDF-SHA256,
-//! ChaCha20Poly1305. A sealed message is `ciphertext · tag 16`, as RFC 9180 has it.
+//! There is one suite: X-Wing (0x647a, draft-ietf-hpke-pq), HKDF-SHA256, ChaCha20Poly1305. A sealed message is
+//! `ciphertext · tag 16`, as in RFC 9180.
 
 use chacha20poly1305::aead::{AeadInOut, KeyInit};
 use chacha20poly1305::{ChaCha20Poly1305, Nonce, Tag};
@@ -26,13 +26,13 @@ const PSK: u8 = 1;
 const NONCE_LEN: usize = 12;
 /// The longest message, of which the block counter has 32 bits.
 const LIMIT: u64 = (1 << 38) - 65;
-/// Stack that the AEAD may use, in bytes; without optimization it is more.
+/// Stack that the AEAD may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if cfg!(debug_assertions) { 16 << 10 } else { 4 << 10 };
 
 /// The suite's name in derivations: `"HPKE"` and the three numbers.
 pub(crate) const SUITE: [u8; 10] = suite(KEM);
 
-/// A secret that both sides have already, and the name that tells it from others.
+/// A pre-shared key and its id.
 #[derive(Clone, Copy)]
 pub(crate) struct Psk<'a> {
     pub(crate) key: &'a SecretKey,
@@ -43,7 +43,7 @@ pub(crate) struct Psk<'a> {
 /// Seals messages to one recipient, in order.
 pub(crate) struct Sender(Context);
 
-/// Opens the messages of one [`Sender`], in their order.
+/// Opens the messages of one [`Sender`], in order.
 pub(crate) struct Receiver(Context);
 
 impl Sender {
@@ -51,8 +51,8 @@ impl Sender {
     ///
     /// # Errors
     ///
-    /// [`Error::Random`] if the system's generator fails; [`Error::Damaged`] if nothing can be sealed
-    /// to `recipient`.
+    /// Fails with [`Error::Random`] if the system's generator fails, or with [`Error::Damaged`] if nothing can be
+    /// sealed to `recipient`.
     pub(crate) fn new(
         recipient: &[u8; PUBLIC_LEN],
         psk: Psk<'_>,
@@ -78,11 +78,11 @@ impl Sender {
         self.0.key.check()
     }
 
-    /// Seals `message` but for its last 16 bytes in place, and puts the tag there.
+    /// Seals `message` except for its last 16 bytes in place, and puts the tag there.
     ///
     /// # Errors
     ///
-    /// [`Misuse::TooLarge`] for a message of more than 2^38 - 65 bytes, or [`Misuse::OutOfBounds`] after
+    /// Fails with [`Misuse::TooLarge`] for a message of more than 2^38 - 65 bytes, or [`Misuse::OutOfBounds`] after
     /// 2^64 - 1 messages.
     pub(crate) fn seal(&mut self, aad: &[u8], message: &mut [u8]) -> Result<()> {
         let (body, tag) = split(message)?;
@@ -107,7 +107,7 @@ impl Receiver {
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for a share that no honest sender makes.
+    /// Fails with [`Error::Damaged`] for a share that no honest sender makes.
     pub(crate) fn new(
         key: &SecretKey,
         share: &[u8; SHARE_LEN],
@@ -117,12 +117,12 @@ impl Receiver {
         Ok(Self(Context::new(&xwing::decapsulate(key, share)?, psk, info)))
     }
 
-    /// Opens the next message in place and returns its plaintext. One that does not authenticate
-    /// stays as it is, and is still the next one.
+    /// Opens the next message in place and returns its plaintext. One that does not authenticate is unchanged, and is
+    /// still the next one.
     ///
     /// # Errors
     ///
-    /// [`Error::Unauthentic`], or [`Error::Damaged`] for less than 16 bytes.
+    /// Fails with [`Error::Unauthentic`], or [`Error::Damaged`] for less than 16 bytes.
     pub(crate) fn open<'a>(&mut self, aad: &[u8], message: &'a mut [u8]) -> Result<&'a mut [u8]> {
         let (body, tag) = split(message)?;
         let (nonce, tag) = (self.0.nonce(), Tag::from(*tag));

@@ -12,14 +12,14 @@ pub(crate) fn fill(bytes: &mut [u8]) -> Result<()> {
     SysRng.try_fill_bytes(bytes).map_err(|_| Error::Random)
 }
 
-/// A random array of public bytes: a nonce, a salt.
+/// Returns a random array of public bytes: a nonce, a salt.
 pub(crate) fn array<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     fill(&mut bytes)?;
     Ok(bytes)
 }
 
-/// A random key.
+/// Returns a random key.
 pub(crate) fn key() -> Result<SecretKey> {
     SecretKey::try_init(|bytes| fill(bytes))
 }

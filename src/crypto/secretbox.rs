@@ -1,4 +1,4 @@
-//! XSalsa20-Poly1305, in place: NaCl's `crypto_secretbox` with the tag apart.
+//! XSalsa20-Poly1305, in place: NaCl's `crypto_secretbox` with a detached tag.
 //!
 //! The nonce has 24 bytes: `HSalsa20(key, nonce[..16])` gives a subkey, Salsa20 under the subkey
 //! and `nonce[16..]` the stream. Its first 32 bytes are the Poly1305 key, the message starts with
@@ -14,11 +14,11 @@ pub(crate) use super::kernel::Message;
 use crate::error::{Error, Result};
 use crate::secret::KEY_LEN;
 
-/// Length of the whole nonce, in bytes.
+/// The length of the whole nonce, in bytes.
 pub(crate) const NONCE_LEN: usize = 24;
-/// Length of the nonce's first part, which goes into the subkey, in bytes.
+/// The length of the nonce's first part, which goes into the subkey, in bytes.
 pub(crate) const PREFIX_LEN: usize = 16;
-/// Length of the nonce's second part, which goes into the stream, in bytes.
+/// The length of the nonce's second part, which goes into the stream, in bytes.
 pub(crate) const SUFFIX_LEN: usize = NONCE_LEN - PREFIX_LEN;
 
 /// A key together with the first part of a nonce.
@@ -44,17 +44,17 @@ impl Subkey {
         call(&subkey)
     }
 
-    /// The subkey as a key of its own, for another round of `HSalsa20`.
+    /// Returns the subkey as a key of its own, for another round of `HSalsa20`.
     pub(crate) fn as_key(&self) -> &[u8; KEY_LEN] {
         &self.0
     }
 
-    /// Encrypts `data` and gives its tag.
+    /// Encrypts `data` and returns its tag.
     pub(crate) fn seal(&self, suffix: &[u8; SUFFIX_LEN], data: &mut [u8]) -> [u8; TAG_LEN] {
         Kernel::current().seal(&self.0, suffix, data)
     }
 
-    /// Decrypts `data` if its tag is right, else leaves it as it is.
+    /// Decrypts `data` if its tag is authentic, and otherwise leaves it unchanged.
     pub(crate) fn open(
         &self,
         suffix: &[u8; SUFFIX_LEN],
@@ -64,12 +64,12 @@ impl Subkey {
         authentic(Kernel::current().open(&self.0, suffix, tag, data))
     }
 
-    /// As [`Subkey::seal`], for each of `messages`, whose tags are put before their text.
+    /// Like [`Subkey::seal`], for each of `messages`, whose tags are put before their text.
     pub(crate) fn seal_many(&self, messages: &mut [Message<'_>]) {
         Kernel::current().seal_many(&self.0, messages);
     }
 
-    /// As [`Subkey::open`], for each of `messages`; [`Message::right`] tells which ones opened.
+    /// Like [`Subkey::open`], for each of `messages`; [`Message::right`] tells which ones opened.
     pub(crate) fn open_many(&self, messages: &mut [Message<'_>]) {
         Kernel::current().open_many(&self.0, messages);
     }
@@ -80,13 +80,13 @@ pub(crate) fn derive(key: &[u8; KEY_LEN], prefix: &[u8; PREFIX_LEN], out: &mut [
     Kernel::current().derive(key, prefix, out);
 }
 
-/// Encrypts `data` and gives its tag.
+/// Encrypts `data` and returns its tag.
 pub(crate) fn seal(key: &[u8; KEY_LEN], nonce: &[u8; NONCE_LEN], data: &mut [u8]) -> [u8; TAG_LEN] {
     let (prefix, suffix) = split(nonce);
     Kernel::current().derive_seal(key, &prefix, &suffix, data)
 }
 
-/// Decrypts `data` if its tag is right, else leaves it as it is.
+/// Decrypts `data` if its tag is authentic, and otherwise leaves it unchanged.
 pub(crate) fn open(
     key: &[u8; KEY_LEN],
     nonce: &[u8; NONCE_LEN],

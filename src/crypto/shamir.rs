@@ -6,7 +6,7 @@ use super::random;
 use crate::error::Result;
 use crate::secret::SecretKey;
 
-/// Splits a key into the shares number 1 to `count`, of which any `threshold` give it back.
+/// Splits a key into the shares number 1 to `count`, of which any `threshold` reconstruct it.
 pub(crate) fn split(secret: &SecretKey, threshold: u8, count: u8) -> Result<Vec<SecretKey>> {
     // A polynomial for each byte. Its value at 0 is the secret.
     let above: Vec<_> = (1..threshold).map(|_| random::key()).collect::<Result<_>>()?;
@@ -22,7 +22,7 @@ pub(crate) fn split(secret: &SecretKey, threshold: u8, count: u8) -> Result<Vec<
     Ok((1..=count).map(share).collect())
 }
 
-/// Returns the key that the shares of these numbers, which differ, were made of.
+/// Reconstructs the key from shares with distinct numbers.
 pub(crate) fn combine(shares: &[(u8, &SecretKey)]) -> SecretKey {
     SecretKey::init(|secret| {
         for (number, share) in shares {
@@ -65,7 +65,7 @@ mod tests {
         SecretKey::init(|bytes| bytes.iter_mut().zip(byte..).for_each(|(at, byte)| *at = byte))
     }
 
-    /// The number and the share, as `vsss-rs` writes them.
+    /// Returns the number and the share, as `vsss-rs` writes them.
     fn theirs(number: u8, share: &SecretKey) -> Vec<u8> {
         [&[number], &share.expose()[..]].concat()
     }

@@ -11,13 +11,13 @@ use zeroize::zeroize_stack;
 
 /// Runs `call`, then overwrites `N` bytes of the stack below the caller's frame.
 ///
-/// What `call` returns is the caller's to wipe: secrets are written through a reference instead.
+/// The return value of `call` is not wiped, so write secrets through a reference instead.
 #[inline(always)]
 pub(crate) fn wiped<const N: usize, T>(call: impl FnOnce() -> T) -> T {
     wiped_to(N, call)
 }
 
-/// As [`wiped`], for so many bytes or somewhat more, where the number is known only when it is called.
+/// Like [`wiped`], for a size known only at run time. It may wipe somewhat more.
 #[inline(always)]
 pub(crate) fn wiped_to<T>(bytes: usize, call: impl FnOnce() -> T) -> T {
     let result = apart(call);
@@ -25,8 +25,8 @@ pub(crate) fn wiped_to<T>(bytes: usize, call: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The length of one frame of zeros, in bytes: libc fills longer ones with `rep stos`, which takes as long as some
-/// kibibytes to begin.
+/// The length of one frame of zeros, in bytes: libc fills longer ones with `rep stos`, whose startup costs as much as
+/// filling a few KiB.
 const FRAME: usize = 1536;
 
 /// Overwrites at least so many bytes of the stack below the caller's frame.
@@ -39,7 +39,7 @@ fn overwrite(bytes: usize) {
     }
 }
 
-/// So many frames of zeros, one below the other.
+/// Writes `frames` nested frames of zeros.
 #[inline(never)]
 fn zeros(frames: usize) {
     let mut frame = [0u8; FRAME];

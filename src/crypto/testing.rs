@@ -1,4 +1,4 @@
-//! What the tests of several modules share: files of vectors, and a runner for sealers.
+//! Shared test helpers: files of vectors, and a runner for sealers.
 
 use crate::error::{Error, Result};
 
@@ -6,28 +6,28 @@ use crate::error::{Error, Result};
 pub(crate) struct Case<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Case<'a> {
-    /// The text of a field.
+    /// Returns the text of a field.
     pub(crate) fn text(&self, name: &str) -> &'a str {
         let found = self.0.iter().find(|(field, _)| *field == name);
         found.unwrap_or_else(|| panic!("no field {name} in {:?}", self.0)).1
     }
 
-    /// The bytes of a field that is in hexadecimal.
+    /// Returns the bytes of a field that is in hexadecimal.
     pub(crate) fn bytes(&self, name: &str) -> Vec<u8> {
         hex(self.text(name))
     }
 
-    /// As [`Case::bytes`], of a known length.
+    /// Like [`Case::bytes`], of a known length.
     pub(crate) fn array<const N: usize>(&self, name: &str) -> [u8; N] {
         self.bytes(name).try_into().unwrap()
     }
 
-    /// A decimal number.
+    /// Returns a decimal number.
     pub(crate) fn number(&self, name: &str) -> u32 {
         self.text(name).parse().unwrap()
     }
 
-    /// Whether a field says `yes`; anything but `no` is otherwise a fault of the file.
+    /// Returns `true` for `yes` and `false` for `no`. Panics on any other value.
     pub(crate) fn yes(&self, name: &str) -> bool {
         match self.text(name) {
             "yes" => true,
@@ -37,7 +37,7 @@ impl<'a> Case<'a> {
     }
 }
 
-/// The cases of a file: lines `name = value`, an empty line after each case, `#` for comments.
+/// Returns the cases of a file: lines `name = value`, an empty line after each case, `#` for comments.
 ///
 /// Fails unless there are `expected` of them, so that a file that is cut short is noticed.
 pub(crate) fn cases(file: &str, expected: usize) -> Vec<Case<'_>> {
@@ -70,10 +70,9 @@ pub(crate) fn pattern(len: usize) -> Vec<u8> {
 
 /// Something that seals and opens whole messages.
 pub(crate) trait Sealer {
-    /// How many bytes a sealed message begins with that are judged before its tag; where they are
-    /// altered, any error is right.
+    /// The number of leading bytes that are checked before the tag. Altering them may cause any error.
     const HEAD: usize;
-    /// How much longer a sealed message is than its plaintext, in bytes.
+    /// The number of bytes that sealing adds to a plaintext.
     const OVERHEAD: usize;
 
     /// Seals.
@@ -83,8 +82,8 @@ pub(crate) trait Sealer {
     fn open<'a>(&self, sealed: &'a mut [u8]) -> Result<&'a [u8]>;
 }
 
-/// Proves what holds for every sealer: what it sealed it opens, nothing else opens, and a buffer
-/// that did not open is as it was. `other` differs from `sealer` in its key, place or AAD.
+/// Proves what holds forevery sealer: what it sealed it opens, nothing else opens, and a buffer that did not open is as
+/// it was. `other` differs from `sealer` in its key, place or AAD.
 pub(crate) fn run<S: Sealer>(sealer: &S, other: &S) {
     for len in 0..=300 {
         let plain = pattern(len);
@@ -116,7 +115,7 @@ pub(crate) fn run<S: Sealer>(sealer: &S, other: &S) {
     }
 }
 
-/// The error with which `sealed` is refused; fails if it opens or is changed.
+/// Returns the error with which `sealed` is refused; fails if it opens or is changed.
 fn refused(sealer: &impl Sealer, sealed: &[u8]) -> Error {
     let mut buffer = sealed.to_vec();
     let error = sealer.open(&mut buffer).err();

@@ -1,15 +1,14 @@
-//! Where the verdict on a tag, a code, a commitment or a point becomes public: everybody sees whether
-//! something opens.
+//! Declassifies the result of checking a tag, code, commitment or point: anyone can see whether something opens.
 //!
-//! With `--cfg nodeseal_ct`, whoever looks for branches that depend on secrets is told of it, so that
-//! these are the only ones that may be taken. One verdict does not pass here: that of the crate
-//! `chacha20poly1305`, with HPKE, inside of it (`ct/verdicts.supp`).
+//! With `--cfg nodeseal_ct`, each result is reported to the constant-time checker, so that these are the only
+//! secret-dependent branches allowed. One result bypasses this module: the tag check inside the `chacha20poly1305`
+//! crate, which HPKE uses (`ct/verdicts.supp`).
 
 use subtle::ConstantTimeEq;
 
 use super::TAG_LEN;
 
-/// Whether a tag is the one that was computed. Constant time, until it is known.
+/// Returns `true` if a tag is the one that was computed. Constant time, until it is known.
 #[inline(always)]
 pub(super) fn equal(tag: &[u8; TAG_LEN], computed: [u8; TAG_LEN]) -> bool {
     // As words: bytes would be compared one by one.
@@ -19,8 +18,8 @@ pub(super) fn equal(tag: &[u8; TAG_LEN], computed: [u8; TAG_LEN]) -> bool {
     public(difference.ct_eq(&0).into())
 }
 
-/// Reports whether two texts are equal, in time that depends on their length alone. For long ones: as words, not byte by
-/// byte.
+/// Returns `true` if two texts are equal, in time that depends on their length alone. For long ones: as words, not byte
+/// by byte.
 #[cfg(feature = "cluster")]
 pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
     let ((words, rest), (others, last)) = (one.as_chunks::<8>(), other.as_chunks::<8>());
@@ -30,7 +29,7 @@ pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && public((difference.ct_eq(&0) & rest.ct_eq(last)).into())
 }
 
-/// `right`, which from here on may be branched on.
+/// Declassifies `right`, so that it may be branched on.
 #[inline(always)]
 pub(crate) fn public(right: bool) -> bool {
     #[cfg(nodeseal_ct)]

@@ -7,13 +7,13 @@ use super::verdict;
 use crate::error::{Error, Result};
 use crate::secret::SecretKey;
 
-/// Length of a public key, in bytes.
+/// The length of a public key, in bytes.
 pub(crate) const POINT_LEN: usize = 32;
 
-/// Stack that one call may use, in bytes; without optimization it is more.
+/// Stack that one call may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if cfg!(debug_assertions) { 64 << 10 } else { 8 << 10 };
 
-/// The secret that `scalar` shares with the holder of `point`.
+/// Returns the secret that `scalar` shares with the holder of `point`.
 ///
 /// A point of low order, with which every scalar shares the same secret, is refused.
 pub(crate) fn shared(scalar: &SecretKey, point: &[u8; POINT_LEN]) -> Result<SecretKey> {

@@ -13,12 +13,12 @@ use super::{TAG_LEN, random};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::KEY_LEN;
 
-/// Stack that one call may use, in bytes; without optimization it is more.
+/// Stack that one call may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if cfg!(debug_assertions) { 16 << 10 } else { 4 << 10 };
 /// The longest message: the block counter has 32 bits, and its first value is the authenticator's.
 const LIMIT: u64 = (1 << 38) - 65;
 const NONCE_LEN: usize = 24;
-/// How much longer a sealed message is than its plaintext, in bytes.
+/// The number of bytes that sealing adds to a plaintext.
 pub(crate) const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
 
 /// Seals `message[OVERHEAD..]` in place and puts nonce and tag before it.
@@ -35,10 +35,11 @@ pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Resul
     Ok(())
 }
 
-/// Turns `message`, which is sealed under `before`, into what [`seal`] made of its plaintext under `key`, given the nonce
-/// and the tag that this produced. The new tag vouches for the plaintext, so that the old one is not checked.
+/// Turns `message`, which is sealed under `before`, into what [`seal`] made of its plaintext under `key`, given the
+/// nonce and the tag that this produced. The new tag vouches for the plaintext, so that the old one is not checked.
 ///
-/// Reports whether the tag is authentic. If not, the text is overwritten: no second ciphertext under that nonce leaves.
+/// Returns `true` if the tag is authentic. If not, the text is overwritten: no second ciphertext under that nonce
+/// leaves.
 #[cfg(any(test, feature = "cluster"))]
 pub(crate) fn repeat(
     [before, key]: [&[u8; KEY_LEN]; 2],
@@ -80,7 +81,7 @@ fn encrypt(
     tag_of(Poly64::from_key(&first[0]), aad, body)
 }
 
-/// Opens `message` in place and gives its plaintext; one that does not authenticate stays as it is.
+/// Opens `message` in place and returns its plaintext; one that does not authenticate is unchanged.
 pub(crate) fn open<'a>(
     key: &[u8; KEY_LEN],
     aad: &[u8],
@@ -100,7 +101,7 @@ pub(crate) fn open<'a>(
     if opened { Ok(body) } else { Err(Error::Unauthentic) }
 }
 
-/// Reports whether `message` would open. Nothing is decrypted.
+/// Returns `true` if `message` would open. Nothing is decrypted.
 #[cfg(any(test, feature = "cluster"))]
 pub(crate) fn is_authentic(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> bool {
     let Some((head, body)) = message.split_first_chunk::<OVERHEAD>() else { return false };
@@ -112,7 +113,7 @@ pub(crate) fn is_authentic(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> b
         })
 }
 
-/// The stream from block 1 on, and the authenticator, whose key begins block 0.
+/// Returns the stream from block 1 on, and the authenticator, whose key begins block 0.
 #[inline(always)]
 fn start(key: &[u8; KEY_LEN], nonce: &[u8; NONCE_LEN]) -> (XChaCha20, Poly64) {
     let mut stream = XChaCha20::new(key.into(), nonce.into());
@@ -124,7 +125,7 @@ fn start(key: &[u8; KEY_LEN], nonce: &[u8; NONCE_LEN]) -> (XChaCha20, Poly64) {
     (stream, mac)
 }
 
-/// The tag over `aad` and `sealed`, each filled up with zeros to whole blocks, and their lengths.
+/// Returns the tag over `aad` and `sealed`, each padded with zeros to whole blocks, and their lengths.
 #[inline(always)]
 fn tag_of(mut mac: Poly64, aad: &[u8], sealed: &[u8]) -> [u8; TAG_LEN] {
     mac.update_padded(aad);

@@ -13,19 +13,19 @@ use super::x25519;
 use crate::error::{Error, Result};
 use crate::secret::{KEY_LEN, SecretKey};
 
-/// Length of a public key, in bytes.
+/// The length of a public key, in bytes.
 pub(crate) const PUBLIC_LEN: usize = x_wing::ENCAPSULATION_KEY_SIZE;
-/// Length of what an encapsulation sends, in bytes.
+/// The length of a KEM ciphertext, in bytes.
 pub(crate) const SHARE_LEN: usize = x_wing::CIPHERTEXT_SIZE;
-/// How many random bytes an encapsulation takes.
+/// The number of random bytes that an encapsulation takes.
 pub(crate) const RANDOMNESS_LEN: usize = ENCAPSULATION_RANDOMNESS_SIZE;
 
-/// Stack that one call may use, in bytes; without optimization it is more.
+/// Stack that one call may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if cfg!(debug_assertions) { 128 << 10 } else { 64 << 10 };
 
 /// A public key of X-Wing.
 pub(crate) type Public = Box<[u8; PUBLIC_LEN]>;
-/// What an encapsulation sends.
+/// A KEM ciphertext.
 pub(crate) type Share = Box<[u8; SHARE_LEN]>;
 
 /// Returns the public key of `key`.
@@ -42,8 +42,8 @@ pub(crate) fn public(key: &SecretKey) -> Public {
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] if it is not the encoding of an ML-KEM key and a point of X25519 that is not of
-/// low order.
+/// Fails with [`Error::Damaged`] if it is not the encoding of an ML-KEM key and a point of X25519 that is not of low
+/// order.
 pub(crate) fn check(public: &[u8; PUBLIC_LEN]) -> Result<()> {
     parse(public).map(drop)
 }
@@ -54,7 +54,7 @@ pub(crate) fn check(public: &[u8; PUBLIC_LEN]) -> Result<()> {
 ///
 /// # Errors
 ///
-/// As [`check`].
+/// Fails like [`check`].
 pub(crate) fn encapsulate(
     public: &[u8; PUBLIC_LEN],
     randomness: &[u8; RANDOMNESS_LEN],
@@ -77,7 +77,7 @@ pub(crate) fn encapsulate(
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] if the share's point of X25519 is of low order.
+/// Fails with [`Error::Damaged`] if the share's point of X25519 is of low order.
 pub(crate) fn decapsulate(key: &SecretKey, share: &[u8; SHARE_LEN]) -> Result<SecretKey> {
     SecretKey::try_init(|secret| {
         // An error is made after the wiping: moved out of there, its unused bytes would take along what
@@ -103,7 +103,7 @@ fn parse(public: &[u8; PUBLIC_LEN]) -> Result<EncapsulationKey> {
 }
 
 fn malformed() -> Error {
-    Error::damaged("not a public key of X-Wing")
+    Error::damaged("not an X-Wing public key")
 }
 
 #[cfg(test)]

@@ -1,3 +1,5 @@
+//! Tests of Argon2id against reference vectors, and of the bounds on its costs.
+
 use argon2::{AssociatedData, ParamsBuilder};
 
 use super::*;

@@ -1,3 +1,5 @@
+//! Tests of HKDF and of the encoding of its info.
+
 use hmac::{Hmac, KeyInit, Mac};
 use proptest::prelude::*;
 

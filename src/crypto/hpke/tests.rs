@@ -1,3 +1,5 @@
+//! Tests of HPKE against published vectors and the `hpke` crate.
+
 use hpke::aead::ChaCha20Poly1305 as TheirAead;
 use hpke::kdf::HkdfSha256;
 use hpke::kem::{Kem, XWing};
@@ -22,7 +24,7 @@ fn message(plain: &[u8]) -> Vec<u8> {
     [plain, &[0; TAG_LEN]].concat()
 }
 
-/// The published numbers of the messages in `case`, with what they are sealed.
+/// Returns the published numbers of the messages in `case`, with what they are sealed.
 fn messages<'a>(case: &Case<'a>) -> Vec<(u64, Vec<u8>)> {
     let numbers = case.text("messages").split(' ').map(|n| n.parse().unwrap());
     numbers.map(|n: u64| (n, case.bytes(&format!("sealed_{n}")))).collect()

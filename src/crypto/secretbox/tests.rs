@@ -1,3 +1,5 @@
+//! Tests of XSalsa20-Poly1305 on every kernel.
+
 use salsa20::Salsa20;
 use salsa20::cipher::{KeyIvInit, StreamCipher};
 

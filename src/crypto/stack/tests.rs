@@ -12,30 +12,30 @@ use crate::crypto::testing::pattern;
 use crate::crypto::{argon2id, hkdf, hpke, secretbox, x25519, xchacha, xwing};
 use crate::secret::SecretKey;
 
-/// How much dead stack is searched, in bytes.
+/// The amount of dead stack that is searched, in bytes.
 const DEPTH: usize = 256 << 10;
 /// Stack between the search's own frames and those of the call, in bytes.
 const GAP: usize = 8 << 10;
 
-/// How deep below the call's caller any eight bytes in a row of `secrets` are found.
+/// Returns the depths below the caller at which any eight consecutive bytes of `secrets` are found.
 fn residue(secrets: &[&[u8]], call: impl FnOnce() + Send) -> Vec<usize> {
     depths(&dead_stack(call), secrets)
 }
 
-/// The dead stack that `call` leaves, for secrets that are known only after it.
+/// Returns the dead stack that `call` leaves, for secrets that are known only after it.
 pub(crate) fn dead_stack(call: impl FnOnce() + Send) -> Vec<u8> {
     // A new thread may get the stack of one that ended.
     stack_after(zeroize_stack::<{ DEPTH + GAP }>, call)
 }
 
-/// How deep in `stack` any eight bytes in a row of `secrets` are found.
+/// Returns the depths in `stack` at which any eight consecutive bytes of `secrets` are found.
 pub(crate) fn depths(stack: &[u8], secrets: &[&[u8]]) -> Vec<usize> {
     let windows: HashSet<_> = secrets.iter().flat_map(|secret| secret.windows(8)).collect();
     let found = stack.windows(8).enumerate().filter(|(_, bytes)| windows.contains(*bytes));
     found.map(|(at, _)| (DEPTH - at).saturating_sub(GAP)).collect()
 }
 
-/// What the stack is filled with to see what is written to.
+/// The byte that the stack is filled with, to detect writes.
 const PAINT: u8 = 0xa5;
 
 #[inline(never)]
@@ -43,7 +43,7 @@ fn paint() {
     black_box([PAINT; DEPTH + GAP]);
 }
 
-/// How far below the overwritten stack `call` left something.
+/// Returns how far below the overwritten stack `call` left something.
 fn left_below(call: impl FnOnce() + Send) -> usize {
     let stack = stack_after(paint, call);
     let touched = stack.iter().position(|byte| *byte != PAINT).unwrap();
@@ -51,7 +51,7 @@ fn left_below(call: impl FnOnce() + Send) -> usize {
     wiped.unwrap() - touched
 }
 
-/// The dead stack after `call`, which `prepare` filled before.
+/// Returns the dead stack after `call`, which `prepare` filled before.
 fn stack_after(prepare: fn(), call: impl FnOnce() + Send) -> Vec<u8> {
     let find = || {
         let memory = File::open("/proc/self/mem").unwrap();
@@ -101,7 +101,7 @@ fn a_copy_is_found_unless_it_is_wiped() {
     assert_none(&[key.expose()], || wiped::<1024, _>(|| leave_a_copy(&key)));
 }
 
-/// What lies below the overwritten stack at the most: where the overwriting returns to.
+/// The most that may remain below the overwritten stack: the return address of the overwriting call.
 const RETURN: usize = 16;
 
 #[test]

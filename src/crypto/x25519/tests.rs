@@ -1,3 +1,5 @@
+//! Tests of X25519 against published vectors.
+
 use super::*;
 use crate::crypto::testing::{cases, hex};
 

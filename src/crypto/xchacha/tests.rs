@@ -1,3 +1,5 @@
+//! Tests of XChaCha20-Poly1305.
+
 use super::*;
 use crate::crypto::testing::{Sealer, cases, pattern, run};
 

@@ -1,3 +1,5 @@
+//! Tests of X-Wing against published vectors and dryoc.
+
 use super::*;
 use crate::crypto::testing::cases;
 
