@@ -7,8 +7,8 @@ use crate::error::{Misuse, Result};
 
 /// The process that opened something, by its id.
 ///
-/// Not told apart is a child that has the same id in a process id namespace of its own, or one that got
-/// the id of a parent that has ended.
+/// It cannot distinguish a child with the same id in its own PID namespace, or one that reuses the id of a parent that
+/// has exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Process(u32);
 
