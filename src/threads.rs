@@ -1,7 +1,7 @@
 //! Threads for work that waits for the disk.
 //!
-//! Their number has a bound, however many stores share them. They are started when there is work, and end some
-//! seconds after the last.
+//! Their number is bounded, however many stores share them. They are started when there is work, and exit some seconds
+//! after the last job.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::process::Process;
 
-/// How long a thread waits for work before it ends.
+/// The time that an idle thread waits for work before it exits.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 pub(crate) type Job = Box<dyn FnOnce() + Send>;
@@ -64,8 +64,7 @@ impl Threads {
         Self { name, most, process: Process::current(), shared: Arc::default() }
     }
 
-    /// Has a job done, and returns at once. Where the system gives no thread, and in a forked process, the caller
-    /// does it.
+    /// Queues a job and returns immediately. If no thread can be started, or in a forked process, the caller runs it.
     pub(crate) fn run(&self, job: Job) {
         self.add(job, 0);
     }
@@ -110,7 +109,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does all jobs in the place of the threads, as long as there is none.
+    /// Does all jobs in place of the threads, as long as there is none.
     fn work_alone(&self) {
         loop {
             let mut state = self.state();
@@ -126,7 +125,7 @@ impl Shared {
         loop {
             if let Some(job) = state.jobs.pop_front() {
                 drop(state);
-                // Whoever waits for it finds that it ended.
+                // A caller that waits for the job sees that it has ended.
                 let _ = catch_unwind(AssertUnwindSafe(job));
                 state = self.state();
                 continue;
@@ -156,7 +155,7 @@ mod tests {
     fn all_jobs_are_done_by_as_many_threads_as_there_may_be() {
         let (threads, done) = (Threads::new("test", 3), Arc::new(AtomicUsize::new(0)));
         let (sender, ended) = channel();
-        // Three at once, or this would wait for ever.
+        // Three at once, or this would wait forever.
         let together = Arc::new(Barrier::new(3));
         for n in 0..300 {
             let (done, sender, together) =
