@@ -39,8 +39,10 @@ fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<SecretBytes, D::E
 
 /// Serializes a [`LockRecord`](crate::LockRecord) as its own bytes, for a state that is replicated as a whole.
 ///
-/// The record holds secrets of the managers, so that it is serialized only where a field asks for it. The field may
-/// also be an `Arc`.
+/// The record holds secrets of the managers, so it is serialized only where a field asks for it. The field may also be
+/// an `Arc`.
+///
+/// # Examples
 ///
 /// ```
 /// use std::sync::Arc;
@@ -70,7 +72,7 @@ pub mod lock_record {
     ///
     /// # Errors
     ///
-    /// Those of the serializer.
+    /// Returns the errors of the serializer.
     pub fn serialize<T: Borrow<LockRecord>, S: Serializer>(
         record: &T,
         serializer: S,
@@ -78,11 +80,11 @@ pub mod lock_record {
         serializer.serialize_bytes(record.borrow().encode().expose())
     }
 
-    /// Reads what [`serialize`] wrote.
+    /// Decodes the output of [`serialize`].
     ///
     /// # Errors
     ///
-    /// Those of the deserializer, and of [`LockRecord::decode`].
+    /// Returns the errors of the deserializer and of [`LockRecord::decode`].
     pub fn deserialize<'de, T: From<LockRecord>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<T, D::Error> {
@@ -102,7 +104,7 @@ mod cluster {
 
     macro_rules! as_bytes {
         ($($name:ident $expose:expr;)*) => {$(
-            /// Its own encoding, as bytes.
+            /// Serializes the value as bytes, in its own encoding.
             impl Serialize for $name {
                 fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                     let bytes = self.encode();
@@ -110,7 +112,7 @@ mod cluster {
                 }
             }
 
-            /// From its own encoding, as bytes.
+            /// Deserializes the value from bytes in its own encoding.
             impl<'de> Deserialize<'de> for $name {
                 fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                     let bytes = bytes(deserializer)?;
