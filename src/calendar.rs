@@ -1,4 +1,4 @@
-//! Moments as text: RFC 3339, as Docker prints it.
+//! Timestamps as text: RFC 3339, as Docker prints it.
 
 use core::fmt;
 
@@ -10,8 +10,8 @@ const DAY: i64 = 86_400;
 /// 0001-01-01T00:00:00Z and the first second of the year 10000, which RFC 3339 cannot write.
 const YEARS: core::ops::Range<i64> = -62_135_596_800..253_402_300_800;
 
-/// Writes a moment, seconds since 1970 and nanoseconds on top, without the fraction's trailing
-/// zeros. Moments outside the years 1 to 9999 are written as seconds: RFC 3339 has no form for them.
+/// Writes a timestamp, seconds since 1970 and nanoseconds on top, without the fraction's trailing zeros. Timestamps
+/// outside the years 1 to 9999 are written as seconds: RFC 3339 has no form for them.
 pub(crate) fn write_rfc3339(f: &mut fmt::Formatter<'_>, seconds: i64, nanos: u32) -> fmt::Result {
     if !YEARS.contains(&seconds) {
         return write!(f, "{seconds}s");
@@ -27,8 +27,8 @@ pub(crate) fn write_rfc3339(f: &mut fmt::Formatter<'_>, seconds: i64, nanos: u32
     f.write_str("Z")
 }
 
-/// Reads what [`write_rfc3339`] writes, and any other moment that RFC 3339 allows, but for leap seconds: seconds since 1970 and
-/// nanoseconds on top.
+/// Reads what [`write_rfc3339`] writes, and any other timestamp that RFC 3339 allows, except leap seconds: seconds
+/// since 1970 and nanoseconds on top.
 pub(crate) fn read_rfc3339(text: &str) -> Option<(i64, u32)> {
     let (date, time) = text.split_at_checked(10)?;
     let (clock, rest) = time.strip_prefix(['T', 't', ' '])?.split_at_checked(8)?;
@@ -58,7 +58,7 @@ pub(crate) fn read_rfc3339(text: &str) -> Option<(i64, u32)> {
     exists.then_some((days * DAY + hour * 3600 + minute * 60 + second - offset, nanos))
 }
 
-/// Reads numbers of these many digits.
+/// Parses numbers with the given digit counts.
 fn numbers<const N: usize>(text: &str, between: char, digits: [usize; N]) -> Option<[i64; N]> {
     let mut parts = text.split(between);
     let mut all = [0; N];
