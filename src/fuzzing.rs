@@ -1,19 +1,19 @@
-//! What the fuzz targets reach of what is private. Not part of the API.
+//! Private functions that the fuzz targets call. Not part of the API.
 
 use crate::error::{Place, Result};
 use crate::secret::{SecretBytes, SecretKey};
 use crate::swarm::{Finding, Findings, Objects, Record, Replay};
 
-/// Opens a record of Swarm's.
+/// Opens a Swarm record.
 ///
 /// # Errors
 ///
-/// Those of the record.
+/// Fails if the record cannot be parsed or opened.
 pub fn swarm_record(message: &[u8], key: Option<&SecretKey>) -> Result<SecretBytes> {
     Record::parse(message)?.open(key)
 }
 
-/// The objects of a snapshot's content, changed by requests, and what was found.
+/// Loads a snapshot's objects, applies `requests`, and returns the objects and the findings.
 #[must_use]
 pub fn swarm_objects(snapshot: &[u8], requests: &[&[u8]]) -> (Objects, Vec<Finding>) {
     let (mut objects, mut findings) = (Objects::default(), Findings::default());
