@@ -1,38 +1,45 @@
-//! A durable sealed log for any raft engine or none: entries, votes, metadata and snapshots.
+//! A durable sealed log of entries, votes, metadata and snapshots, for use with any raft engine or
+//! on its own.
 //!
-//! A [`Store`] is a directory. A [`Change`] is what one write adds to it, whole or not at all:
-//! entries, a truncation, a purge, a vote, metadata. Every change ends with the log's state cell, so
-//! that one fsync covers all of it, and opening finds a log that was cut, mixed or put back.
+//! A [`Store`] is a directory. A [`Change`] is one atomic write to it, and can contain entries, a
+//! truncation, a purge, a vote and metadata. Every change ends with the log's state
+//! [cell](crate::glossary#cell), so one fsync covers the whole change, and opening the store
+//! detects a log that was truncated, spliced or rolled back.
 //!
-//! | file | what it is |
+//! | file | contents |
 //! |---|---|
 //! | `<sequence>-<first index>.wal` | segments: frames as in etcd's log, their content sealed |
 //! | `<stream id>.snap` | the snapshot's stream; its header is in the log |
-//! | `store.high-water` | how far the log had come |
-//! | `store.<name>.tmp` | files that are being made |
-//! | `store.lock` | the lock of the process that has it open; never renamed or removed |
+//! | `store.high-water` | the log's [high-water mark](crate::glossary#high-water-mark) |
+//! | `store.<name>.tmp` | files that are being created |
+//! | `store.lock` | the lock of the process that has the store open; never renamed or removed |
 //!
-//! A store is registered in the key file under its name, as a [`Keyspace`]. It opens from
-//! whatever directory it was moved to, and no other store opens in its place.
+//! A store is registered by name in the key file, as a [`Keyspace`]. It can be moved to any
+//! directory, but no other store can be substituted for it.
 //!
-//! Other files in the directory are left alone. `docs/design.md` has the bytes.
+//! Other files in the directory are left alone. `docs/design.md` specifies the format.
 //!
-//! Calls block; none is `async`. [`Store::state`], [`Store::meta`], [`Store::anchor`] and their like
-//! return without waiting for the disk. [`Store::queue`] returns at once, and tells when a change is
-//! durable.
+//! Calls block; none is `async`. [`Store::state`], [`Store::meta`], [`Store::anchor`] and similar
+//! accessors return without waiting for the disk. [`Store::queue`] returns immediately and reports
+//! when a change is durable.
 //!
-//! At most eight threads serve all stores that are open with one [`Keyring`]. They prepare segment files
-//! ([`Options::prepare_ahead`]), write and sync what is queued, and run what [`Store::run`] is given.
+//! At most eight threads serve all stores that are open with one [`Keyring`]. They prepare segment
+//! files ([`Options::prepare_ahead`]), write and sync queued changes, and run the jobs passed to
+//! [`Store::run`].
 //!
 //! # Failures
 //!
-//! - A change that does not fit the disk is an error and changes nothing; the store can be used
-//!   further. Purges, truncations and votes fit a full disk for some time, so that room can be made.
-//! - After any other write or sync that failed, what is on the disk is not known: everything but
-//!   reading returns [`Error::Poisoned`] until the store is opened again. No sync follows on a file
-//!   of which one failed.
-//! - What opening refuses, [`Options::accept`] lets pass by name. [`Options::read_only`] looks
-//!   without changing anything, and [`Store::inspect`] says what is wrong where.
+//! - A change that does not fit on the disk fails without effect, and the store remains usable.
+//!   Purges, truncations and votes keep working on a full disk for a while, so that space can be
+//!   freed.
+//! - After any other failed write or sync, the state of the disk is unknown. Every call except
+//!   reads returns [`Error::Poisoned`] until the store is reopened. A file is not synced again
+//!   after a failed sync.
+//! - If a store fails to open, [`Options::accept`] overrides specific checks.
+//!   [`Options::read_only`] opens a store without changing it, and [`Store::inspect`] reports each
+//!   problem and its location.
+//!
+//! # Examples
 //!
 //! ```
 //! use nodeseal::seal::{Era, LogId};
@@ -136,11 +143,13 @@ use write::Writer;
 
 /// A durable sealed log with its vote, metadata and snapshot.
 ///
-/// Clones are handles on the same store: cheap, `Send + Sync + 'static`. The directory's lock is
-/// released when the last of them is dropped.
+/// Clones are cheap handles to the same store, and are `Send + Sync + 'static`. The directory lock
+/// is released when the last handle is dropped.
 ///
-/// In a process that is forked later every call that would write, or use a [guarded](crate::secret) key, is [`Misuse::Forked`], as for a
-/// [`Keyring`].
+/// In a child forked after the store was opened, every call that would write or use a
+/// [guarded](crate::secret) key fails with [`Misuse::Forked`], as it does for a [`Keyring`].
+///
+/// See the [module documentation](crate::store#examples) for an example.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<Inner>,
@@ -174,16 +183,17 @@ struct Inner {
     stats: Counters,
     /// `None`: open read-only.
     next: Option<Next>,
-    /// Open read-only, and another may write.
+    /// The store is read-only, and another process may be writing.
     beside: bool,
     /// The process that may write.
     process: Process,
-    /// `None`: open read-only, beside a writer or where there are no shared locks.
+    /// `None` if the store is read-only and either a writer has it open or shared locks are
+    /// unsupported.
     _lock: Option<Box<dyn Lock>>,
 }
 
 impl Store {
-    /// Returns where the log begins and ends, the vote, the last entry known to be committed, the
+    /// Returns the bounds of the log, the vote, the last entry known to be committed, and the
     /// snapshot's id. Includes changes that were written but not yet synced.
     #[must_use]
     pub fn state(&self) -> State {
@@ -196,20 +206,20 @@ impl Store {
         &self.inner.keyring
     }
 
-    /// Returns what was saved under a name.
+    /// Returns the metadata saved under `name`.
     #[must_use]
     pub fn meta(&self, name: &str) -> Option<Arc<SecretBytes>> {
         self.inner.view.seen().meta.get(name).map(Arc::clone)
     }
 
-    /// Returns the last entry that the snapshot covers; `None` if there is no snapshot.
+    /// Returns the last entry that the snapshot covers, or `None` if there is no snapshot.
     #[must_use]
     pub fn snapshot_at(&self) -> Option<LogId> {
         let seen = self.inner.view.seen();
         seen.state.snapshot.map(|_| seen.snapshot_at)
     }
 
-    /// Bytes on the disk, of the entries and of the snapshot. Looks at every entry.
+    /// Returns the disk usage of the entries and of the snapshot, in bytes. Visits every entry.
     #[cfg(feature = "cluster")]
     pub(crate) fn sizes(&self) -> Result<(u64, u64)> {
         let Some(id) = self.state().snapshot else { return Ok((self.inner.index().bytes(), 0)) };
@@ -225,17 +235,18 @@ impl Store {
         self.inner.index().id_at(index)
     }
 
-    /// Returns what a caller keeps in a monotonic store elsewhere to find out that everything was put
-    /// back together: the key file's epoch and the sequence of the last change that is durable. For
-    /// [`Options::not_before`].
+    /// Returns the store's [anchor](crate::glossary#anchor): the key file's epoch and the sequence
+    /// number of the last durable change.
+    ///
+    /// Keep it in monotonic storage elsewhere and pass it to [`Options::not_before`] to detect a
+    /// rollback of all files together.
     #[must_use]
     pub fn anchor(&self) -> (u64, u64) {
         (self.inner.keyring.anchor(), self.inner.view.durable())
     }
 
-    /// Returns what was accepted with [`Options::accept`] since a peer's snapshot last replaced the
-    /// log, because the store did not open otherwise. A member of a raft group with any of it must
-    /// not vote.
+    /// Returns the [`Options::accept`] overrides that were needed to open the store since a peer's
+    /// snapshot last replaced the log. A raft member must not vote unless this list is empty.
     #[must_use]
     pub fn accepted(&self) -> Vec<Accept> {
         self.inner.view.seen().accepted.iter().collect()
@@ -247,7 +258,7 @@ impl Store {
         &self.inner.damages
     }
 
-    /// Returns what the store did since it was opened.
+    /// Returns activity counters since the store was opened.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.inner.stats.add().clone()
@@ -275,8 +286,8 @@ impl Inner {
         if self.poisoned.load(Ordering::Acquire) { Err(Error::Poisoned) } else { Ok(()) }
     }
 
-    /// Refuses everything after a write that failed. Its error is none of a full disk any more, after which
-    /// the store could be used further.
+    /// Poisons the store if the write failed. The error no longer reports a full disk, because that
+    /// would imply that the store is still usable.
     fn or_poison<T>(&self, written: Result<T>) -> Result<T> {
         written.map_err(|error| {
             self.poisoned.store(true, Ordering::Release);
@@ -289,7 +300,7 @@ impl Inner {
         })
     }
 
-    /// Refuses in a store that is open read-only, in a forked process, and after a write that failed.
+    /// Fails if the store is read-only or poisoned, or if this is a forked child.
     fn writable(&self) -> Result<()> {
         if self.next.is_none() {
             return Err(Misuse::State("the store is open read-only").into());
@@ -298,7 +309,7 @@ impl Inner {
         self.intact()
     }
 
-    /// A name for a temporary file that nobody else has.
+    /// Returns an unused path for a temporary file.
     fn temp(&self) -> PathBuf {
         let n = self.temps.fetch_add(1, Ordering::Relaxed);
         self.dir.join(names::temp(n))

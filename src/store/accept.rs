@@ -1,32 +1,37 @@
+//! Operator overrides for opening a store that fails its checks.
+
 use core::fmt;
 
-/// What an operator accepts of a store that would not open otherwise, for
-/// [`Options::accept`](super::Options::accept).
+/// A risk that an operator accepts with [`Options::accept`](super::Options::accept) to open a store
+/// that would otherwise be refused.
 ///
-/// What was needed is kept in the store's state and returned by [`Store::accepted`](super::Store::accepted),
-/// until a change says that a peer's snapshot replaced the log
-/// ([`Change::clear_accepted`](super::Change::clear_accepted)).
+/// The overrides that were needed are recorded in the store's state and returned by
+/// [`Store::accepted`](super::Store::accepted), until a change declares that a peer's snapshot
+/// replaced the log ([`Change::clear_accepted`](super::Change::clear_accepted)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Accept {
-    /// The end of the log may have been cut off: the high-water mark is missing or unreadable, or says that
-    /// there was more. A node that goes on could vote twice, or lack entries that it acknowledged.
+    /// The log may have been truncated: the high-water mark is missing, unreadable, or ahead of the
+    /// log. A node that continues could vote twice, or lack entries that it acknowledged.
     HighWater,
-    /// The snapshot's file is missing or does not open, or may be forged, because it could not be read when a
-    /// leak was declared. [`Store::snapshot`](super::Store::snapshot)
-    /// then fails with why; the entries behind it can be read.
+    /// The snapshot's file is missing or does not open, or may be forged because it could not be
+    /// read when a leak was declared. [`Store::snapshot`](super::Store::snapshot) then fails with
+    /// the reason. The entries after the snapshot can still be read.
     Snapshot,
-    /// Entries are missing, corrupted or exchanged. Those that are left are served, unless they may
-    /// have been replaced where it cannot be seen; [`Store::damages`](super::Store::damages) lists
-    /// the rest. That holds against accidents: whoever can write to the disk can bring back entries that
-    /// were replaced, though none that this node did not seal.
+    /// Entries are missing, corrupted or swapped. The remaining entries are served, unless a lost
+    /// part of the log may have replaced them. [`Store::damages`](super::Store::damages) lists the
+    /// rest.
+    ///
+    /// This protects only against accidents. An attacker with write access to the disk can restore
+    /// replaced entries, but cannot add any that this node did not seal.
     Damage,
-    /// Log and high-water mark may be older ones that were put back together: the key file knows of later
-    /// changes. What follows is as for [`Accept::HighWater`].
+    /// The log and its high-water mark may have been rolled back together: the key file records
+    /// later changes. The consequences are the same as for [`Accept::HighWater`].
     Floor,
-    /// The log may be forged: a DEK that it is under was exposed, and it is not as it was when that was
-    /// declared, or the store was not open then ([`Keyring::allow_unfenced`](crate::Keyring::allow_unfenced)).
-    /// What is corrupted can also be what tells the two apart.
+    /// The log may be forged. One of its DEKs was [exposed](crate::glossary#exposed), and either
+    /// the log has been altered since the exposure was declared, or the store was not open at the
+    /// time ([`Keyring::allow_unfenced`](crate::Keyring::allow_unfenced)). Accidental corruption
+    /// can cause the same mismatch.
     Fence,
 }
 
@@ -45,12 +50,12 @@ impl Accept {
     }
 }
 
-/// Several of [`Accept`], as the state cell holds them.
+/// A set of [`Accept`] values, as stored in the state cell.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Accepted(u8);
 
 impl Accepted {
-    /// `None` for bits that no version of this crate knows.
+    /// Returns `None` if unknown bits are set.
     pub(super) fn from_bits(bits: u8) -> Option<Self> {
         let known = Accept::ALL.iter().fold(0, |all, one| all | one.bit());
         (bits & !known == 0).then_some(Self(bits))

@@ -1,10 +1,10 @@
-//! The chain: a running SHA-256 over what a segment's frames begin with.
+//! The chain: a running SHA-256 over the heads of a segment's frames.
 //!
-//! A record is bound to its index, its era and the era before it, which is no name for one content: a
-//! log may write an index again in the same era, and be put back. So the state cell holds the chain of
-//! its segment, and with it the *set* of records. It needs no key: without the DEK nobody makes another
-//! record under the same tag, so a record's tag stands for all of it. Whoever has the DEK can; against
-//! them the chain binds nothing.
+//! A record is bound to its index, its era and the previous era, but these do not identify its
+//! content: a log may rewrite an index in the same era, and may be rolled back. The state cell
+//! therefore stores the chain of its segment, which pins the *set* of records. The chain needs no
+//! key: a second record with the same tag cannot be made without the DEK, so the tag represents the
+//! whole record. The chain does not protect against an attacker who has the DEK.
 
 use core::fmt;
 
@@ -16,10 +16,10 @@ use crate::seal::RECORD_OVERHEAD;
 use crate::wal::Kind;
 
 const LABEL: &[u8] = b"nodeseal/v1/segment";
-/// What is hashed of an entry's frame, in bytes: kind, ids, tag. Less than SHA-256 takes in one block.
+/// The number of bytes hashed per entry frame (kind, ids and tag). Less than one SHA-256 block.
 const ENTRY: usize = 1 + RECORD_HEAD + TAG_LEN;
-/// Stands for kind and ids of an entry that follows the one before in the same era, which most do: an
-/// append costs little more than without the chain.
+/// Replaces the kind and ids of an entry that follows its predecessor in the same era. Most entries
+/// do, so the chain adds little to the cost of an append.
 const NEXT: u8 = 0;
 
 const WAITING: usize = 256;
@@ -27,15 +27,15 @@ const WAITING: usize = 256;
 /// A chain as it is stored.
 pub(super) type Chain = [u8; 32];
 
-/// The chain of a segment up to some frame: `SHA-256("nodeseal/v1/segment" · segment number 8 · heads)`.
-/// An entry's head is `kind 1 · index 8 · era 8 · era of the entry before 8 · its record's tag 16`, or only
-/// `0x00 · tag 16` if it has the next index and the era of the segment's entry before, whose own entry
-/// before had that era too. That of any other frame is `kind 1 · length 8 · data`. States and the CRC
-/// record have none.
+/// The chain of a segment up to some frame:
+/// `SHA-256("nodeseal/v1/segment" · segment number 8 · heads)`. An entry's head is `kind 1 · index
+/// 8 · era 8 · era of the entry before 8 · its record's tag 16`, or only `0x00 · tag 16` if it has
+/// the next index and the era of the segment's previous entry, whose predecessor had that era too.
+/// The head of any other frame is `kind 1 · length 8 · data`. States and the CRC record have none.
 #[derive(Clone)]
 pub(super) struct Heads {
     hash: Sha256,
-    /// What is hashed next: many heads at once cost half as much as each alone.
+    /// Buffered input: hashing heads in batches halves the cost.
     waiting: [u8; WAITING],
     len: usize,
     /// The ids that are left out.
@@ -43,7 +43,7 @@ pub(super) struct Heads {
 }
 
 impl Heads {
-    /// The chain of the segment with the number `number` in its name, before its first frame.
+    /// Starts the chain of segment `number`.
     pub(super) fn new(number: u64) -> Self {
         let hash = Sha256::new().chain_update(LABEL).chain_update(number.to_le_bytes());
         Self { hash, waiting: [0; WAITING], len: 0, next: [0; RECORD_HEAD] }
@@ -102,7 +102,7 @@ impl Heads {
         }
     }
 
-    /// The chain behind the last frame.
+    /// Returns the chain after the last frame.
     pub(super) fn chain(&self) -> Chain {
         self.hash.clone().chain_update(&self.waiting[..self.len]).finalize().into()
     }

@@ -1,3 +1,5 @@
+//! Building a change and validating it against the log.
+
 use core::fmt;
 use core::ops::Range;
 
@@ -15,9 +17,12 @@ const MAX_VOTE: usize = 4000;
 /// Largest sum of all metadata, in bytes.
 pub(super) const MAX_META: usize = 1 << 20;
 
-/// What is to change in a [`Store`](super::Store), all of it or nothing.
+/// An atomic set of modifications to a [`Store`](super::Store).
 ///
-/// Whatever the order of the calls, a truncation comes first, then the entries, then the purge.
+/// Regardless of the order of the calls, the truncation is applied first, then the entries, then
+/// the purge.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::seal::{Era, LogId};
@@ -32,9 +37,9 @@ pub(super) const MAX_META: usize = 1 << 20;
 #[derive(Default)]
 pub struct Change {
     pub(super) truncate: Option<u64>,
-    /// Every entry where it will be in its frame, in plaintext, the room before it zeros.
+    /// The plaintext of each entry at its final position in its frame, preceded by zeros.
     pub(super) buffer: SecretBytes,
-    /// With each entry, where its sealed record will be.
+    /// Each entry's id and the range that its sealed record will occupy.
     pub(super) entries: Vec<(LogId, Range<usize>)>,
     pub(super) purge: Option<LogId>,
     pub(super) restart: Option<LogId>,
@@ -45,26 +50,30 @@ pub struct Change {
 }
 
 impl Change {
-    /// Nothing yet.
+    /// Creates an empty change.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Nothing yet, in memory that another change used.
+    /// Creates an empty change that reuses the buffer of another.
     pub(super) fn reuse(buffer: SecretBytes) -> Self {
         Self { buffer, ..Self::default() }
     }
 
-    /// Adds the entry `id`, whose plaintext `write` appends to what it is given. The first one must
-    /// come right after the log's last entry, every further one right after the one before. A log
+    /// Adds the entry `id`. `write` appends the entry's plaintext to the given buffer.
+    ///
+    /// Entries must be consecutive, and the first must directly follow the log's last entry. A log
     /// that never had an entry and has no snapshot may begin at any index.
     ///
     /// # Errors
     ///
-    /// [`Misuse::NotIncreasing`] if it does not come after the one before; [`Misuse::TooLarge`]
-    /// over 64 MiB; [`Misuse::OutOfBounds`] for [`LogId::START`], which is no entry, and for the index 2⁶⁴−1. The change is
-    /// then as it was.
+    /// On error, the change is left unmodified.
+    ///
+    /// - [`Misuse::NotIncreasing`] if the entry does not follow the previous one.
+    /// - [`Misuse::TooLarge`] if it exceeds 64 MiB.
+    /// - [`Misuse::OutOfBounds`] for [`LogId::START`], which is not an entry, and for the index
+    ///   2⁶⁴−1.
     pub fn push(&mut self, id: LogId, write: impl FnOnce(&mut Plaintext<'_>)) -> Result<()> {
         self.try_push(id, |out| {
             write(out);
@@ -72,11 +81,12 @@ impl Change {
         })
     }
 
-    /// As [`Change::push`], with a `write` that may fail; what it had written is wiped then.
+    /// Like [`Change::push`], but `write` may fail, in which case its output is wiped.
     ///
     /// # Errors
     ///
-    /// As [`Change::push`], and the error of `write`. The change is then as it was, also when `write` panics.
+    /// Fails like [`Change::push`], or with the error from `write`. The change is then left
+    /// unmodified, even if `write` panics.
     pub fn try_push<E: From<Error>>(
         &mut self,
         id: LogId,
@@ -103,7 +113,7 @@ impl Change {
         Ok(())
     }
 
-    /// Reports whether this change and `next`, made as one, do what they do one after the other.
+    /// Returns `true` if merging this change with `next` is equivalent to applying them in order.
     pub(super) fn joins(&self, next: &Self) -> bool {
         let plain = |change: &Self| {
             change.truncate.is_none()
@@ -126,7 +136,7 @@ impl Change {
         plain(self) && plain(next) && follows && fits
     }
 
-    /// Adds `next` if it can be joined; reports whether it was.
+    /// Merges `next` into this change if possible, and returns `true` if it did.
     pub(super) fn join(&mut self, next: &Self) -> bool {
         if !self.joins(next) {
             return false;
@@ -144,7 +154,7 @@ impl Change {
         true
     }
 
-    /// Splits off the entries that come right behind `at`, up to which the change purges.
+    /// Splits off the entries that come right after `at`, up to which the change purges.
     pub(super) fn split_behind(&mut self, at: LogId) -> Option<Self> {
         let (first, _) = self.entries.first()?;
         if self.purge != Some(at) || at.index.checked_add(1) != Some(first.index) {
@@ -156,44 +166,47 @@ impl Change {
         Some(behind)
     }
 
-    /// Bytes of the entries.
+    /// Returns the size of the entries in bytes.
     pub(super) const fn len(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Removes the entries from `index` on. Entries that are known to be committed are not removed:
-    /// the change is refused.
+    /// Removes the entries from `index` on. The store refuses the change if any of them is known to
+    /// be committed.
     pub const fn truncate(&mut self, index: u64) -> &mut Self {
         self.truncate = Some(index);
         self
     }
 
-    /// Removes the entries up to and with `id`. It must be an entry that the snapshot covers, or the
-    /// last one that it covers, also if the log does not hold that one: all entries go then, and the
-    /// log continues after it. In a store without a snapshot, `id` must be an entry that is known to
-    /// be committed. An `id` that was purged already changes nothing.
+    /// Removes the entries up to and including `id`.
+    ///
+    /// `id` must be an entry that the snapshot covers. It may be the snapshot's last entry even if
+    /// the log does not hold that entry: all entries are then removed, and the log continues after
+    /// `id`. In a store without a snapshot, `id` must be known to be committed. An `id` that is
+    /// already purged has no effect.
     pub const fn purge(&mut self, id: LogId) -> &mut Self {
         self.purge = Some(id);
         self
     }
 
-    /// Removes all entries, and lets the log continue after `id`, which must be beyond its end: for a
-    /// snapshot that covers `id` and is kept elsewhere. A store that has a snapshot of its own
-    /// refuses it.
+    /// Removes all entries and continues the log after `id`, which must be beyond its end.
+    ///
+    /// Use this when a snapshot that covers `id` is stored elsewhere. A store that has its own
+    /// snapshot refuses the change.
     pub const fn restart_after(&mut self, id: LogId) -> &mut Self {
         self.restart = Some(id);
         self
     }
 
-    /// Notes the last entry that is known to be committed; it must be an entry of the log. One that
-    /// comes before what is known already changes nothing.
+    /// Records the last entry known to be committed, which must be in the log. An `id` before the
+    /// recorded one has no effect.
     pub const fn committed(&mut self, id: LogId) -> &mut Self {
         self.committed = Some(id);
         self
     }
 
-    /// Notes that nothing of what [`Options::accept`](super::Options::accept) let pass is left: a
-    /// snapshot from a peer has replaced the log.
+    /// Clears the overrides recorded by [`Options::accept`](super::Options::accept), declaring that
+    /// a peer's snapshot has replaced the log.
     pub const fn clear_accepted(&mut self) -> &mut Self {
         self.clear_accepted = true;
         self
@@ -205,22 +218,22 @@ impl Change {
         self
     }
 
-    /// Saves something small under a name, or replaces it; at most 1 MiB in all. It is written
-    /// again with every segment and with every change of another name.
+    /// Saves or replaces a small value under `name`. Metadata is limited to 1 MiB in total. All of
+    /// it is rewritten with every new segment and whenever any value changes.
     pub fn put_meta(&mut self, name: &str, value: &[u8]) -> &mut Self {
         self.meta.push((name.to_owned(), Some(SecretBytes::from(value))));
         self
     }
 
-    /// Removes what was saved under a name.
+    /// Removes the metadata saved under `name`.
     pub fn remove_meta(&mut self, name: &str) -> &mut Self {
         self.meta.push((name.to_owned(), None));
         self
     }
 
-    /// Refuses what does not fit a log in this state; returns the entry that the first new one comes
-    /// after, and the state that follows, without its sequence. `snapshot`: the last entry that the
-    /// snapshot covers, once the change is made.
+    /// Validates the change against `state`. Returns the predecessor of the first new entry, and
+    /// the resulting state without its sequence number. `snapshot` is the last entry that the
+    /// snapshot covers after the change.
     pub(super) fn plan(
         &self,
         state: &State,
@@ -248,7 +261,7 @@ impl Change {
         };
         if let Some(at) = snapshot.filter(|at| at.index > next.committed.index && held(*at, &next))
         {
-            // A snapshot covers nothing else.
+            // A snapshot covers only committed entries.
             next.committed = at;
         }
         let committed = self.committed.filter(|id| id.index > next.committed.index);
@@ -259,13 +272,13 @@ impl Change {
             && (state.purged == LogId::START || id.index > state.purged.index)
         {
             let held = held(id, &next);
-            // One that was made before anything was applied covers nothing, not even entry 0.
+            // A snapshot taken before anything was applied covers nothing, not even entry 0.
             let covered = match snapshot.filter(|at| *at != LogId::START) {
                 Some(at) => (held && id.index <= at.index) || id == at,
                 None => held && id.index <= next.committed.index,
             };
             if !covered {
-                let what = "a purge beyond what the snapshot covers or is known to be committed";
+                let what = "cannot purge past the snapshot, or past the last committed entry";
                 return Err(Misuse::State(what).into());
             }
             next.purged = id;
@@ -276,7 +289,7 @@ impl Change {
         if let Some(id) = self.restart {
             if snapshot.is_some() || id.index <= next.last.index {
                 let what =
-                    "a log that is to continue elsewhere although it, or a snapshot, is there";
+                    "cannot restart the log: it has a snapshot or already reaches that index";
                 return Err(Misuse::State(what).into());
             }
             next.purged = id;
@@ -294,12 +307,12 @@ impl Change {
                 && next.committed.index >= at.index
         });
         if contradicted && next.committed != state.committed {
-            return Err(Misuse::State("a snapshot contradicts what is to be committed").into());
+            return Err(Misuse::State("the entries to commit conflict with the snapshot").into());
         }
         if let Some(id) = committed
             && id.index > next.committed.index
         {
-            return Err(Misuse::State("an entry is committed that is not in the log").into());
+            return Err(Misuse::State("cannot commit an entry that is not in the log").into());
         }
         if let Some(vote) = &self.vote {
             if vote.len() > MAX_VOTE {
@@ -309,7 +322,7 @@ impl Change {
         }
         let sizes = self.meta.iter().map(|(name, value)| {
             if name.len() > 255 {
-                return Err(Error::too_large("a name of metadata", name.len(), 255));
+                return Err(Error::too_large("a metadata name", name.len(), 255));
             }
             Ok(value.as_ref().map_or(0, SecretBytes::len))
         });
@@ -320,19 +333,20 @@ impl Change {
         Ok((after, next))
     }
 
-    /// What the change may use on a full disk: what frees room, or is small, may use the reserve.
+    /// Returns the space that the change may use on a full disk. Changes that are small or free
+    /// space may use the reserve.
     pub(super) const fn use_of_room(&self) -> Use {
         if self.entries.is_empty() && self.meta.is_empty() { Use::Reserve } else { Use::Entries }
     }
 
-    /// Lets the log continue after `id`, without an entry.
+    /// Empties the log and continues it after `id`.
     fn all_go(&self, next: &mut State, id: LogId) -> Result<()> {
         if !self.entries.is_empty() {
-            return Err(Misuse::State("a purge would drop the entries it comes with").into());
+            return Err(Misuse::State("the purge would drop entries of the same change").into());
         }
         if id.index <= next.committed.index {
             return Err(
-                Misuse::State("a snapshot contradicts what is known to be committed").into()
+                Misuse::State("the snapshot conflicts with already committed entries").into()
             );
         }
         next.last = id;
@@ -340,10 +354,10 @@ impl Change {
     }
 }
 
-/// Refuses a hole before the entry `first`. A log that has nothing yet may begin anywhere: what it
-/// continues after then counts as purged.
+/// Refuses a gap before the entry `first`. A new log may begin at any index, and everything before
+/// that counts as purged.
 fn follow(first: u64, next: &mut State, snapshot: Option<LogId>) -> Result<()> {
-    let hole = Misuse::State("the first entry does not follow the last");
+    let hole = Misuse::State("the first new entry does not follow the log's last entry");
     if next.last != LogId::START {
         let follows = next.last.index.checked_add(1) == Some(first);
         return if follows { Ok(()) } else { Err(hole.into()) };
@@ -358,7 +372,7 @@ fn follow(first: u64, next: &mut State, snapshot: Option<LogId>) -> Result<()> {
     Ok(())
 }
 
-/// The entry before `from`, where the log ends after a truncation.
+/// Returns the entry before `from`, where the log ends after a truncation.
 fn before(from: u64, state: &State, index: &Index) -> Result<LogId> {
     let outside = Error::from(Misuse::OutOfBounds("truncation"));
     if from > state.last.index {
@@ -366,7 +380,7 @@ fn before(from: u64, state: &State, index: &Index) -> Result<LogId> {
         return Ok(state.last);
     }
     if state.committed != LogId::START && from <= state.committed.index {
-        return Err(Misuse::State("a truncation of entries that are known to be committed").into());
+        return Err(Misuse::State("cannot truncate entries that are known to be committed").into());
     }
     match from.checked_sub(1) {
         Some(last) if last == state.purged.index && state.purged != LogId::START => {

@@ -1,4 +1,4 @@
-//! Making a store.
+//! Creating a store.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,18 +14,20 @@ use crate::seal::State;
 use crate::wal::Appender;
 
 impl Store {
-    /// Makes an empty store in a directory, which is created where it is missing, and registers its name
-    /// as a [`Keyspace`](crate::Keyspace). One that was cut short can be begun again.
+    /// Creates an empty store and registers its name as a [`Keyspace`](crate::Keyspace). Creates
+    /// the directory if it is missing. An interrupted call can be retried.
     ///
     /// # Errors
     ///
-    /// [`Misuse::KeyspaceRegistered`] if the name is registered, wherever the store of that name is: its
-    /// directory may be on a volume that is not mounted; [`Misuse::KeyspaceOpen`];
-    /// [`Misuse::TooManyKeyspaces`]; [`Error::Exists`] if a log is there, or the high-water mark of one;
-    /// [`Error::Busy`]; [`Misuse::Name`], [`Misuse::OutOfBounds`] for a segment size that is not allowed;
-    /// [`Misuse::State`] with [`Options::read_only`]; [`Error::Unrecorded`] if another store could not
-    /// record that the key file was written, after which this one may be complete and open; [`Error::Io`];
-    /// or like [`Keyring::rotate_dek`].
+    /// - [`Misuse::KeyspaceRegistered`] if the name is already registered, wherever that store is:
+    ///   its directory may be on an unmounted volume.
+    /// - [`Error::Exists`] if the directory contains a log or a high-water mark.
+    /// - [`Misuse::OutOfBounds`] for an invalid segment size.
+    /// - [`Misuse::State`] with [`Options::read_only`].
+    /// - [`Error::Unrecorded`] if another store could not record that the key file was written.
+    ///   This store may still be complete and open.
+    /// - [`Misuse::KeyspaceOpen`], [`Misuse::TooManyKeyspaces`], [`Misuse::Name`], [`Error::Busy`],
+    ///   [`Error::Io`], or any error of [`Keyring::rotate_dek`].
     pub fn create(
         location: impl Into<Location>,
         keyring: &Keyring,
@@ -33,7 +35,7 @@ impl Store {
     ) -> Result<Self> {
         options.check()?;
         if options.read_only {
-            return Err(Misuse::State("a store that is made is written").into());
+            return Err(Misuse::State("cannot create a store with `Options::read_only`").into());
         }
         let claim = keyring.claim(&options.name)?;
         let _opening = keyring.shared().opening(&options.name);
@@ -53,7 +55,7 @@ impl Store {
         let cells = keyspace.cells();
         remove_temps(&*fs, &dir)?;
         let state = State { sequence: 1, ..State::default() };
-        // Before the log: a log without a high-water mark would be one that was tampered with.
+        // Create this first: a log without a high-water mark looks tampered with.
         let high_water = HighWater::create(&*fs, &dir, &cells, state.sequence)?;
         let looked = Looked::empty(state, keyring.shared().epoch());
         // Never written to: the first segment takes its place.
@@ -66,7 +68,7 @@ impl Store {
         let store = Self { inner: Arc::new(inner) };
         store.inner.keyspace.set_made()?;
         store.follow_keys(exposures)?;
-        // Keys that changed meanwhile were not told to it.
+        // The store was not notified of key changes in the meantime.
         if keyring.shared().changes() != changes {
             store.inner.record()?;
         }
@@ -74,7 +76,7 @@ impl Store {
     }
 }
 
-/// Removes the high-water mark of a creation that was cut short, whose id nothing will know any more.
+/// Removes the high-water mark left by an interrupted creation, whose id is about to be forgotten.
 fn remove_unused_high_water(
     fs: &dyn Fs,
     dir: &Path,
@@ -92,7 +94,7 @@ fn remove_unused_high_water(
             fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))
         }
         Err(error @ Error::Io { .. }) => Err(error),
-        // Of a log that cannot be seen here.
+        // It belongs to a log that is not visible here.
         _ => Err(Error::Exists(path)),
     }
 }

@@ -1,4 +1,4 @@
-//! Reading one state of the log, some entries at a time.
+//! Reading a consistent view of the log in batches.
 
 use core::fmt;
 use core::ops::{Bound, ControlFlow, RangeBounds};
@@ -10,11 +10,13 @@ use crate::error::{Error, Result};
 use crate::seal::LogId;
 use crate::secret::SecretBytes;
 
-/// Reads a range of one state of the log, in order: that of the moment at which it was made. What is
-/// appended later is not in it.
+/// A cursor that reads a range of the log in order, as of the cursor's creation. It does not see
+/// later appends.
 ///
-/// It holds nothing back: others append, truncate, purge and rotate meanwhile. Where that takes
-/// entries away which it has still to give, or replaces some that it gave, it says so.
+/// A cursor does not block appends, truncations, purges or rotations. It returns an error if one of
+/// them removes entries that it has yet to read, or replaces entries that it has already read.
+///
+/// # Examples
 ///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey, Store};
@@ -58,21 +60,21 @@ pub struct Cursor {
 /// Entries to be read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
-    /// The next one.
+    /// The index of the next entry.
     pub(super) next: u64,
-    /// The one behind the last.
+    /// One past the last index.
     pub(super) end: u64,
-    /// How many truncations there were when the reading began.
+    /// The truncation count when reading began.
     since: u64,
 }
 
 impl Span {
-    /// Entries of whatever is the log when they are read.
+    /// Creates a span over whatever entries the log holds at the time of the read.
     pub(super) const fn of_any(next: u64, end: u64) -> Self {
         Self { next, end, since: u64::MAX }
     }
 
-    /// Returns up to where entries are still those that they were.
+    /// Returns the index up to which the entries are unchanged.
     pub(super) fn check(&self, index: &Index) -> Result<u64> {
         if self.since == u64::MAX {
             return Ok(self.end);
@@ -89,12 +91,12 @@ impl Span {
 }
 
 impl Store {
-    /// Begins to read the entries of `range` that the log holds now.
+    /// Returns a cursor over the entries in `range` that the log currently holds.
     ///
     /// # Errors
     ///
-    /// [`Error::Compacted`] if the range begins with entries that were purged. One without a start
-    /// begins with the first entry that there is.
+    /// Fails with [`Error::Compacted`] if the range begins with purged entries. A range without a
+    /// start begins at the first available entry.
     pub fn cursor(&self, range: impl RangeBounds<u64>) -> Result<Cursor> {
         let index = self.inner.index();
         let held = index.range();
@@ -121,15 +123,15 @@ impl Store {
 }
 
 impl Cursor {
-    /// Gives at most `entries` in one call of [`Cursor::read`].
+    /// Limits each call to [`Cursor::read`] to `entries` entries.
     #[must_use]
     pub const fn limit_entries(mut self, entries: u64) -> Self {
         self.entries = entries;
         self
     }
 
-    /// Gives entries of at most `bytes` together in one call of [`Cursor::read`], or a single larger
-    /// one.
+    /// Limits each call to [`Cursor::read`] to `bytes` of entries in total. A larger entry is
+    /// returned on its own.
     #[must_use]
     pub const fn limit_bytes(mut self, bytes: u64) -> Self {
         self.bytes = bytes;
@@ -142,19 +144,20 @@ impl Cursor {
         self.span.next
     }
 
-    /// Gives the next entries to `each`, up to the limits, and reports whether more are left. `each`
-    /// may break off after any of them.
+    /// Passes the next entries to `each`, up to the limits, and returns `true` if more remain.
+    /// `each` may stop after any entry.
     ///
-    /// The plaintext is in memory that is wiped; it is gone when `each` returns.
+    /// The plaintext is valid only until `each` returns, and its buffer is wiped after use.
     ///
     /// # Errors
     ///
-    /// The error of `each`. [`Error::Compacted`] if what comes next was purged, [`Error::Truncated`]
-    /// if it was replaced or cut off, or entries that were given were: make another cursor then.
-    /// [`Error::Unauthentic`] for an entry that was altered, is of another location or of another
-    /// node; [`Error::UnknownDek`]; [`Error::Damaged`], with its location, for one that cannot be
-    /// read; [`Error::Io`]. [`Error::Busy`] in a store that is open read-only beside a writer that
-    /// has replaced what was to be read: open it again.
+    /// - [`Error::Compacted`] if the next entry was purged, and [`Error::Truncated`] if it or an
+    ///   entry already read was replaced or truncated. Create a new cursor.
+    /// - [`Error::Unauthentic`] if an entry was altered, or comes from another location or node.
+    /// - [`Error::Damaged`], with the location, if an entry cannot be read.
+    /// - [`Error::Busy`] if the store is read-only and a concurrent writer has replaced the data.
+    ///   Reopen the store.
+    /// - [`Error::UnknownDek`], [`Error::Io`], or the error from `each`.
     pub fn read<E: From<Error>>(
         &mut self,
         mut each: impl FnMut(LogId, &[u8]) -> Result<ControlFlow<()>, E>,
@@ -182,7 +185,8 @@ impl Cursor {
                 }
             }
             match failed {
-                // A rotation was faster: the entries are in another file, under a DEK that is there.
+                // A rotation won the race: the entries are now in another file, under an available
+                // DEK.
                 Some(Error::UnknownDek(_))
                     if inner.index().place(run.place.segment) != Some(run.place) => {}
                 Some(error) => return Err(inner.read_failed(error).into()),

@@ -1,9 +1,10 @@
-//! What is left to believe of a log once a DEK that it is under was exposed.
+//! Authenticating a log after one of its DEKs was exposed.
 //!
-//! The chain binds a log against those who have no DEK. Who has one can make another record under the
-//! same tag, so from then on only a hash over every byte binds what is under it: each file that names an
-//! exposed DEK has one, in the table or behind the snapshot's header, sealed under a DEK that was not
-//! exposed. While no such state exists yet, the key file holds the *fence*: one hash over all of them.
+//! The chain protects a log only from attackers without a DEK. An attacker with the DEK can forge a
+//! record with the same tag, so data under an exposed DEK needs a hash over every byte. Each file
+//! that names an exposed DEK has such a hash, in the table or after the snapshot header, sealed
+//! under an unexposed DEK. Until that state is written, the key file stores the *fence*: one hash
+//! over all the file hashes.
 
 use std::path::Path;
 use std::sync::MutexGuard;
@@ -30,7 +31,7 @@ use crate::secret::SecretBytes;
 pub(super) type FileHash = [u8; 32];
 
 const LABEL: &[u8] = b"nodeseal/v1/fence";
-/// How much is read at once, in bytes.
+/// The number of bytes read at a time.
 const BLOCK: u64 = 1 << 20;
 
 /// Hashes a file, up to `end` if there is one.
@@ -48,7 +49,7 @@ pub(super) fn hash_file(fs: &dyn Fs, path: &Path, end: Option<u64>) -> Result<Fi
     Ok(hash.finalize().into())
 }
 
-/// Hashes a snapshot's file; `None` if it is lost, or an operator takes it for lost.
+/// Hashes a snapshot's file; `None` if it is lost, or an operator accepts it as lost.
 fn look_at_snapshot(fs: &dyn Fs, path: &Path, options: &Options<'_>) -> Result<Option<FileHash>> {
     match hash_file(fs, path, None) {
         Err(Error::Missing(_)) => Ok(None),
@@ -57,9 +58,9 @@ fn look_at_snapshot(fs: &dyn Fs, path: &Path, options: &Options<'_>) -> Result<O
     }
 }
 
-/// Hashes all that counts: `SHA-256("nodeseal/v1/fence" · keyspace 16 · sequence 8 ·
-/// (segment number 8 · file 32)… · snapshot 16 · file 32)`, without the last two if there is no snapshot,
-/// and zeros for a file that is lost.
+/// Computes the fence: `SHA-256("nodeseal/v1/fence" · keyspace 16 · sequence 8 · (segment number 8
+/// · file 32)… · snapshot 16 · file 32)`, without the last two if there is no snapshot, and zeros
+/// for a file that is lost.
 fn fence(
     keyspace: KeyspaceId,
     sequence: u64,
@@ -79,24 +80,25 @@ fn fence(
     Fence { sequence, hash: hash.finalize().into() }
 }
 
-/// The segments that count, with the hashes of their files.
+/// Returns the segments that count, with the hashes of their files.
 fn hashed(index: &Index, last: u32, hash: FileHash) -> Vec<(u64, FileHash)> {
     let before = index.segments.range(..last).filter(|(_, entry)| entry.listed);
     let last = index.segments.get(&last).map(|entry| (entry.number, hash));
     before.filter_map(|(_, entry)| Some((entry.number, entry.file?))).chain(last).collect()
 }
 
-/// What a store held when it was looked at.
+/// The trust status of a store's contents when it was examined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Standing {
     /// Under a DEK that nobody else is known to have.
     Clean,
-    /// As the fence says, or accepted as it is: nothing may be added before a new segment was begun.
+    /// The contents match the fence or were accepted. Nothing may be appended until a new segment
+    /// is started.
     Behind,
 }
 
 impl Found {
-    /// Refuses what an attacker may have written who has a DEK that was exposed.
+    /// Refuses data that an attacker with an exposed DEK may have written.
     pub(super) fn hold_to_fence(
         &mut self,
         (fs, dir): (&dyn Fs, &Path),
@@ -131,7 +133,7 @@ impl Found {
             }
             return Ok(Standing::Behind);
         }
-        // Only the chain says that the hashes are not the attacker's, and that the metadata is not.
+        // Only the chain authenticates the hashes and the metadata.
         let bound = self.heads.chain() == extra.chain;
         let mut standing = Standing::Clean;
         let meta = self.meta.as_ref().map(|(_, sealed)| Cells::dek_of(sealed)).transpose()?;
@@ -157,7 +159,7 @@ impl Found {
         let listed = self.snapshot_file.take().filter(|_| bound);
         if exposed(&Streams::dek_of(&header[..])?) {
             self.snapshot_file = look_at_snapshot(fs, &path, options)?;
-            // That it is lost is found when it is opened.
+            // The loss is detected when the snapshot is opened.
             if self.snapshot_file.is_some() && self.snapshot_file != listed {
                 self.doubt_snapshot(options, needed, &path)?;
                 standing = Standing::Behind;
@@ -166,7 +168,7 @@ impl Found {
         Ok(standing)
     }
 
-    /// Refuses a snapshot that may be forged, or gives it up if an operator takes it for lost.
+    /// Refuses a snapshot that may be forged, or abandons it if an operator accepts it as lost.
     fn doubt_snapshot(
         &mut self,
         options: &Options<'_>,
@@ -191,7 +193,7 @@ fn accept(options: &Options<'_>, needed: &mut Accepted, path: &Path) -> Result<(
     Ok(())
 }
 
-/// A store that is held: everything in it is durable, and nothing is added.
+/// A paused store: all of its contents are durable, and nothing can be added.
 pub(super) struct Held<'a> {
     inner: &'a Inner,
     synced: MutexGuard<'a, Synced>,
@@ -202,7 +204,7 @@ pub(super) struct Held<'a> {
 }
 
 impl Inner {
-    /// Hashes the files that nothing is added to and of which no hash is known.
+    /// Hashes the finished files that have no hash yet.
     pub(super) fn hash_files(&self) -> Result<()> {
         let last = self.writer().segment;
         loop {
@@ -231,11 +233,12 @@ impl Inner {
         Ok(())
     }
 
-    /// Hashes a snapshot's file; `None` if it cannot be read, which must keep no leak from being declared.
+    /// Hashes a snapshot's file; `None` if it cannot be read, which must not prevent a leak from
+    /// being declared.
     fn hash_snapshot(&self, id: StreamId) -> Result<Option<FileHash>> {
         let hashed = hash_file(&*self.fs, &self.snapshot_path(id), None);
         match &hashed {
-            // That says nothing of the file, and passes.
+            // This error is transient and says nothing about the file.
             Err(Error::Io { source, .. }) if fs::is_exhausted(source) => hashed.map(Some),
             _ => Ok(hashed.ok()),
         }
@@ -246,7 +249,7 @@ impl Inner {
         let mut synced = self.synced();
         let mut writer = self.writer();
         self.intact()?;
-        // The change that follows must not fail for want of it.
+        // The next change must not fail for lack of space.
         self.make_room_for_next(&writer)?;
         let done = self.sync_held(&mut synced, &mut writer).and_then(|()| self.sync_dir());
         self.or_poison(done)?;
@@ -283,7 +286,7 @@ impl Held<'_> {
         let inner = self.inner;
         if let Some(id) = self.writer.state.snapshot.filter(|_| self.writer.snapshot_file.is_none())
         {
-            // It may be readable by now. Without a hash it is lost at the next opening.
+            // It may be readable by now. Without a hash it is lost at the next open.
             self.writer.snapshot_file = inner.hash_snapshot(id).unwrap_or_default();
         }
         if let Some(entry) = inner.index_mut().segments.get_mut(&self.writer.segment) {

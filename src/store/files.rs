@@ -1,4 +1,4 @@
-//! Open segments, a few at a time: a log has any number of them, and a process few descriptors.
+//! A cache of open segment files: a log can have more segments than a process has descriptors.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,10 +8,10 @@ use super::index::Place;
 use crate::error::{Error, Result};
 use crate::fs::File;
 
-/// How many segments are held open to be read.
+/// The number of segments kept open for reading.
 const HELD: usize = 16;
 
-/// The segments that were read last, in that order.
+/// The most recently read segments, in order of use.
 #[derive(Debug, Default)]
 pub(super) struct Files(Mutex<Vec<(Place, Arc<dyn File>)>>);
 
@@ -55,7 +55,7 @@ impl Inner {
             return Ok(Some(file));
         }
         let opened = self.fs.open_read(path);
-        // Looked at after the opening: the file that has the name then is the one that is named here.
+        // Check after opening, so that the opened file is known to be the requested version.
         if self.index().place(place.segment) != Some(place) {
             return Ok(None);
         }

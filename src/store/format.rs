@@ -1,4 +1,4 @@
-//! What the store writes into its frames.
+//! The payload formats of the store's frames.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,31 +14,30 @@ use crate::wal::{self, Kind};
 
 /// An entry: `index 8 · era 8 · era of the entry before 8 · sealed record`.
 pub(super) const RECORD: Kind = Kind::Own(16);
-/// The end of a change: `sequence 8 · durable 8 · sealed state cell`. What comes before a whole one
-/// counts, what comes after the last one does not. `durable`: the sequence up to which changes were
-/// known to be durable when it was written.
+/// The end of a change: `sequence 8 · durable 8 · sealed state cell`. Only frames that precede a
+/// complete state frame take effect. `durable` is the sequence up to which changes were known to be
+/// durable when it was written.
 pub(super) const STATE: Kind = Kind::Own(17);
 /// All metadata: `sequence 8 · sealed cell`, the sequence being that of the change it came with.
 pub(super) const META: Kind = Kind::Own(18);
 /// The header of the snapshot's stream 4096, and if its content key was exposed SHA-256 of its file 32.
 pub(super) const SNAPSHOT: Kind = Kind::Own(19);
-/// Which earlier segments count ([`super::table`]).
+/// The list of live earlier segments ([`super::table`]).
 pub(super) const TABLE: Kind = Kind::Own(20);
 
-/// What the record says that every segment begins with, before the id of the store's keyspace.
+/// The start of every segment's opening record, followed by the store's keyspace id.
 pub(super) const MAGIC: &[u8] = b"nodeseal store 1\n";
 pub(super) const RECORD_HEAD: usize = 24;
-/// What stands before an entry's plaintext in its frame, in bytes.
+/// The number of bytes that precede an entry's plaintext in its frame.
 pub(super) const ENTRY_HEAD: usize = wal::HEAD + RECORD_HEAD + RECORD_OVERHEAD;
 
 pub(super) type Meta = BTreeMap<String, Arc<SecretBytes>>;
 
-/// Takes what a segment begins with apart: the keyspace that it belongs to.
+/// Parses a segment's opening record and returns its keyspace.
 pub(super) fn parse_owner(data: &[u8]) -> Result<KeyspaceId> {
     let other = || Error::unsupported("segment", "of another version");
     let id = data.strip_prefix(MAGIC).ok_or_else(other)?;
-    let id =
-        id.try_into().map_err(|_| Error::damaged("a segment that does not say whose it is"))?;
+    let id = id.try_into().map_err(|_| Error::damaged("a segment without a valid keyspace id"))?;
     Ok(KeyspaceId::from_bytes(id))
 }
 
@@ -51,9 +50,9 @@ pub(super) fn record_head(id: LogId, prev: Era) -> [u8; RECORD_HEAD] {
     head
 }
 
-/// Takes an entry's frame apart: its id, the era before, the sealed record.
+/// Parses an entry frame into its id, the previous era and the sealed record.
 pub(super) fn parse_record(data: &[u8]) -> Result<(LogId, Era, &[u8])> {
-    let short = || Error::damaged("too short for an entry");
+    let short = || Error::damaged("the frame is too short for an entry");
     let (index, rest) = number(data).ok_or_else(short)?;
     if index == u64::MAX {
         return Err(Error::damaged("an entry's index is out of range"));
@@ -67,14 +66,14 @@ pub(super) fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
     bytes.split_first_chunk().map(|(number, rest)| (u64::from_le_bytes(*number), rest))
 }
 
-/// What the store keeps in the state cell beside [`State`]'s own: it comes before the vote.
+/// The store's additions to [`State`] in the state cell, stored before the vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Extra {
     /// The last entry that the snapshot covers.
     pub(super) snapshot_at: LogId,
     /// Sequence of the change that last changed the metadata; 0 for none.
     pub(super) meta: u64,
-    /// What an operator accepted when the store was opened.
+    /// The overrides that an operator accepted when the store was opened.
     pub(super) accepted: Accepted,
     /// The chain of the segment that the state is in, before the state.
     pub(super) chain: Chain,
@@ -98,7 +97,7 @@ impl Extra {
 
 /// Takes [`Extra`] off the front of the vote.
 pub(super) fn without_extra(mut state: State) -> Result<(State, Extra)> {
-    let damaged = || Error::damaged("a state cell that is not a store's");
+    let damaged = || Error::damaged("the state cell does not belong to a store");
     let (index, rest) = number(&state.vote).ok_or_else(damaged)?;
     let (era, rest) = number(rest).ok_or_else(damaged)?;
     let (meta, rest) = number(rest).ok_or_else(damaged)?;
@@ -112,7 +111,7 @@ pub(super) fn without_extra(mut state: State) -> Result<(State, Extra)> {
     Ok((state, extra))
 }
 
-/// Every name and value after its length: `name length 1 · name · value length 4 · value`.
+/// Encodes length-prefixed names and values: `name length 1 · name · value length 4 · value`.
 pub(super) fn encode_meta(meta: &Meta) -> Result<SecretBytes> {
     let sum = meta.iter().map(|(name, value)| 5 + name.len() + value.len()).sum();
     let mut plain = SecretBytes::with_capacity(sum);
@@ -128,7 +127,7 @@ pub(super) fn encode_meta(meta: &Meta) -> Result<SecretBytes> {
 }
 
 pub(super) fn decode_meta(plain: &[u8]) -> Result<Meta> {
-    let damaged = || Error::damaged("metadata of another form");
+    let damaged = || Error::damaged("malformed metadata");
     let mut meta = Meta::new();
     let mut rest = plain;
     while let Some((len, after)) = rest.split_first() {
@@ -143,16 +142,16 @@ pub(super) fn decode_meta(plain: &[u8]) -> Result<Meta> {
     Ok(meta)
 }
 
-/// The row of the cell that holds the metadata: an older one does not open as this one.
+/// Returns the row of the cell that holds the metadata: an older one does not open as this one.
 pub(super) const fn meta_row(sequence: u64) -> [u8; 8] {
     sequence.to_le_bytes()
 }
 
 pub(super) type SnapshotHeader = Box<[u8; STREAM_HEADER_LEN]>;
 
-/// Takes a snapshot's frame apart: the header, and the hash of its file if there is one.
+/// Parses a snapshot frame into the header and the optional file hash.
 pub(super) fn parse_snapshot(data: &[u8]) -> Result<Header> {
-    let damaged = || Error::damaged("a snapshot's header");
+    let damaged = || Error::damaged("malformed snapshot header");
     let (header, file) = data.split_first_chunk().ok_or_else(damaged)?;
     let hash = file.first_chunk().copied();
     if file.len() != hash.as_slice().as_flattened().len() {

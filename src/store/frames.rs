@@ -22,7 +22,7 @@ const META_TABLE: &str = "nodeseal/meta";
 /// A snapshot's header, and the hash of its file if its content key was exposed.
 pub(super) type Header = (SnapshotHeader, Option<FileHash>);
 
-/// A change as it will be stored, and what follows from it.
+/// A change in its stored form, with the state that results from it.
 pub(super) struct Sealed {
     pub(super) frames: Frames,
     pub(super) slots: Vec<Slot>,
@@ -39,7 +39,7 @@ pub(super) struct Sealed {
 }
 
 impl Inner {
-    /// Seals all of a change and makes its frames: whatever fails, nothing is written yet.
+    /// Seals a change and builds its frames. Writes nothing, so a failure has no effect.
     pub(super) fn seal(
         &self,
         writer: &Writer,
@@ -133,7 +133,7 @@ pub(super) fn put(
     frames.put(kind, parts)
 }
 
-/// Adds a snapshot's header, and behind it the hash of its file if there is one.
+/// Adds a snapshot's header, and after it the hash of its file if there is one.
 pub(super) fn put_header(
     frames: &mut Frames,
     heads: &mut Heads,
@@ -149,7 +149,7 @@ pub(super) fn open_meta(cells: &Cells, sequence: u64, sealed: &[u8]) -> Result<M
 }
 
 impl Writer {
-    /// Where a frame will be that begins `start` bytes behind the end.
+    /// Returns the slot of a frame that begins `start` bytes past the current end.
     fn slot(&self, id: LogId, start: usize, len: usize) -> Result<Slot> {
         let too_large = || Error::from(Misuse::OutOfBounds("a segment"));
         let start = u64::try_from(start).map_err(|_| too_large())?;

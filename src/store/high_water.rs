@@ -1,12 +1,13 @@
-//! The high-water mark: how far the log had come, in a file of its own.
+//! The high-water mark: a separate file that records how far the log has advanced.
 //!
-//! A log that is cut at the end of a change ends where a state cell says. The high-water mark tells that
-//! more was there. It is written after a change is durable and not synced itself, so it costs no
-//! fsync and is never ahead of the log; a power cut may leave it some seconds behind.
+//! A log truncated at a change boundary still ends with a valid state cell, so only the high-water
+//! mark reveals the loss. The mark is written after a change is durable and is not synced itself.
+//! It therefore costs no fsync and is never ahead of the log, but it may lag by a few seconds after
+//! a power cut.
 //!
-//! `store.high-water`: two places of 512 bytes, written in turn, so that one is whole whatever becomes
-//! of the other. In each a cell of 57 bytes in the table `nodeseal/high-water`, its row empty,
-//! holding the sequence; the greater one counts.
+//! `store.high-water` has two 512-byte sectors that are written alternately, so one is always
+//! intact. Each holds the sequence number in a 57-byte cell (table `nodeseal/high-water`, empty
+//! row). The greater number wins.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const FILE: &str = "store.high-water";
 
 /// Length of a cell with a sequence, in bytes.
 const CELL: usize = 57;
-/// What a disk writes whole or not at all, in bytes.
+/// The size of an atomic disk write, in bytes.
 const PLACE: usize = 512;
 
 pub(super) struct HighWater {
@@ -35,7 +36,7 @@ impl HighWater {
         dir.join(FILE)
     }
 
-    /// Writes the file anew, durably.
+    /// Writes a new file and makes it durable.
     pub(super) fn create(fs: &dyn Fs, dir: &Path, cells: &Cells, sequence: u64) -> Result<Self> {
         let path = Self::path(dir);
         let cell = cells.seal_any(TABLE, &[], &sequence.to_le_bytes())?;
@@ -52,8 +53,8 @@ impl HighWater {
         Arc::clone(&self.file)
     }
 
-    /// Makes the file that was found durable, with `sequence` in both places. Needs no room on the
-    /// disk. Where there is none, or a part of one, it is made again.
+    /// Makes the existing file durable, with `sequence` in both sectors. This needs no free space.
+    /// A missing or incomplete file is recreated.
     pub(super) fn settle_found(
         fs: &dyn Fs,
         dir: &Path,
@@ -67,7 +68,7 @@ impl HighWater {
             _ => return Self::create(fs, dir, cells, sequence),
         };
         let [one, two] = Self::sealed(fs, dir)?.map(|cell| open(cells, &cell));
-        // The one that counts so far stays until the other is there.
+        // Keep the current cell until the other one is written.
         let second = match (one, two) {
             (Ok(one), Ok(two)) => two < one,
             (one, _) => one.is_ok(),
@@ -86,7 +87,7 @@ impl HighWater {
     ///
     /// # Errors
     ///
-    /// [`Error::Exposed`] if it is under none of them.
+    /// Fails with [`Error::Exposed`] if it is under none of them.
     pub(super) fn read_under(
         fs: &dyn Fs,
         dir: &Path,
@@ -108,7 +109,7 @@ impl HighWater {
         }
     }
 
-    /// The two cells as they are stored.
+    /// Returns the two cells as they are stored.
     pub(super) fn sealed(fs: &dyn Fs, dir: &Path) -> Result<[Vec<u8>; 2]> {
         let bytes = fs::read(fs, &Self::path(dir), 2 * PLACE)?;
         let cell =
@@ -124,7 +125,7 @@ impl HighWater {
         written.map_err(|e| Error::io("write", &self.path, e))
     }
 
-    /// Writes both places, one after the other, and makes each durable.
+    /// Writes both sectors, one after the other, and makes each durable.
     pub(super) fn settle(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
         for _ in 0..2 {
             self.write(cells, sequence)?;
@@ -138,5 +139,5 @@ impl HighWater {
 pub(super) fn open(cells: &Cells, cell: &[u8]) -> Result<u64> {
     let plain = cells.open_any(TABLE, &[], cell)?;
     let sequence = plain.expose().try_into().map(u64::from_le_bytes);
-    sequence.map_err(|_| Error::damaged("a high-water mark of another form"))
+    sequence.map_err(|_| Error::damaged("malformed high-water mark"))
 }

@@ -1,4 +1,4 @@
-//! Where each entry is stored: 24 bytes an entry.
+//! The in-memory index of entry locations, at 24 bytes per entry.
 
 use core::ops::Range;
 use std::collections::{BTreeMap, VecDeque};
@@ -10,10 +10,10 @@ use super::table::Part;
 use crate::key::DekId;
 use crate::seal::{Era, LogId};
 
-/// Slots are allocated so many at a time: a vector that doubles would take twice the memory.
+/// The number of slots per allocation. A doubling vector would use twice the memory.
 const CHUNK: usize = 1024;
 
-/// Where an entry's frame is. Frames begin at multiples of 8.
+/// The location of an entry's frame. Frames begin at multiples of 8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) era: u64,
@@ -30,11 +30,12 @@ impl Slot {
     }
 }
 
-/// A segment, by its number in the index. One that is re-sealed is another file under the same name.
+/// One version of a segment, by its number in the index. Re-sealing replaces the file but keeps its
+/// name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) segment: u32,
-    /// How often its file was replaced.
+    /// The number of times its file was replaced.
     pub(super) version: u32,
 }
 
@@ -42,10 +43,10 @@ pub(super) struct Place {
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) path: PathBuf,
-    /// Its number in its name.
+    /// The number in its file name.
     pub(super) number: u64,
     pub(super) version: u32,
-    /// How many entries of the log are stored in it, lost ones among them.
+    /// The number of log entries stored in it, including lost ones.
     pub(super) live: u64,
     /// The length of their frames.
     pub(super) live_bytes: u64,
@@ -60,7 +61,7 @@ pub(super) struct Segment {
     pub(super) chains: Vec<Chain>,
     /// The hash of its file, if it is known, and is what this process read or wrote.
     pub(super) file: Option<FileHash>,
-    /// A rotation wrote it anew.
+    /// A rotation rewrote it.
     pub(super) copied: bool,
 }
 
@@ -88,12 +89,12 @@ impl Segment {
         }
     }
 
-    /// Reports whether a power cut leaves the file that is there, and not one whose place it took.
+    /// Returns `true` if a power cut cannot bring back a file that the current one replaced.
     pub(super) const fn is_settled(&self) -> bool {
         self.chains.len() < 2
     }
 
-    /// What the table says of it.
+    /// Returns the segment's row in the table.
     pub(super) fn part(&self) -> Part {
         let copied = self.copied && self.is_settled();
         Part { number: self.number, chains: self.chains.clone(), file: self.file, copied }
@@ -111,12 +112,12 @@ pub(super) struct Index {
     truncations: Truncations,
 }
 
-/// What was cut off the log's end, so that a reader finds out that it was cut off under it.
+/// A history of truncations, which lets a reader detect a concurrent one.
 #[derive(Debug, Default)]
 struct Truncations {
     count: u64,
-    /// Of truncations, which number it was and the first entry that it removed. Those that a later
-    /// one went below are left out, so both rise.
+    /// Each truncation's serial number and first removed index. A truncation is dropped when a
+    /// later one cuts deeper, so both values increase.
     lowest: Vec<(u64, u64)>,
 }
 
@@ -127,7 +128,7 @@ impl Truncations {
         self.lowest.push((self.count, from));
     }
 
-    /// Joins those that removed entries before `first` only, of which no reader asks which.
+    /// Merges the truncations below `first`, which no reader needs to tell apart.
     fn drop_before(&mut self, first: u64) {
         let below = self.lowest.iter().take_while(|(_, from)| *from < first).count();
         self.lowest.drain(..below.saturating_sub(1));
@@ -139,24 +140,24 @@ impl Truncations {
 }
 
 impl Index {
-    /// The segment's file as it is now.
+    /// Returns the segment's file as it is now.
     pub(super) fn place(&self, segment: u32) -> Option<Place> {
         let version = self.segments.get(&segment)?.version;
         Some(Place { segment, version })
     }
 
-    /// How many truncations there were.
+    /// Returns the number of truncations so far.
     pub(super) const fn truncations(&self) -> u64 {
         self.truncations.count
     }
 
-    /// The first entry that was removed from the end since there were `count` truncations.
+    /// Returns the first entry that was removed from the end since there were `count` truncations.
     pub(super) fn truncated_since(&self, count: u64) -> Option<u64> {
         self.truncations.since(count)
     }
 
-    /// The segments before `last` that hold nothing of the log any more. A damaged one may have held
-    /// what is lost, as long as entries before it are in the log.
+    /// Returns the segments before `last` that hold nothing of the log anymore. A damaged one may
+    /// have held what is lost, as long as entries before it are in the log.
     pub(super) fn dead(&self, last: u32) -> Vec<u32> {
         if self.segments.len() < 2 {
             return Vec::new();
@@ -168,7 +169,7 @@ impl Index {
             .collect()
     }
 
-    /// The segments before `last` that count, and are to be listed.
+    /// Returns the segments before `last` that count, and are to be listed.
     pub(super) fn listed(&self, last: u32) -> Vec<Part> {
         let dead = self.dead(last);
         let listed = self.segments.range(..last);
@@ -176,25 +177,25 @@ impl Index {
         listed.map(|(_, entry)| entry.part()).collect()
     }
 
-    /// The segments before `last` that hold nothing of the log any more and are listed all the same.
+    /// Returns the segments before `last` that are still listed but hold no live entries.
     pub(super) fn dead_but_listed(&self, last: u32) -> Vec<u32> {
         let listed = |id: &u32| self.segments.get(id).is_some_and(|entry| entry.listed);
         self.dead(last).into_iter().filter(listed).collect()
     }
 
-    /// Notes that the table does not list `segments` any more.
+    /// Records that the table does not list `segments` anymore.
     pub(super) fn unlist(&mut self, segments: &[u32]) {
         for id in segments {
             self.segments.entry(*id).and_modify(|entry| entry.listed = false);
         }
     }
 
-    /// The indices that there are.
+    /// Returns the range of indices in the log.
     pub(super) fn range(&self) -> Range<u64> {
         self.first..self.first + self.slots.len()
     }
 
-    /// Bytes that the entries take on the disk.
+    /// Returns the disk usage of the entries in bytes.
     #[cfg(feature = "cluster")]
     pub(super) fn bytes(&self) -> u64 {
         self.segments.values().map(|segment| segment.live_bytes).sum()
@@ -204,7 +205,8 @@ impl Index {
         self.slots.get(index.checked_sub(self.first)?)
     }
 
-    /// The first entry that is stored in `segment` or in a later one: entries are stored in order.
+    /// Returns the first entry that is stored in `segment` or in a later one: entries are stored in
+    /// order.
     pub(super) fn first_in(&self, segment: u32) -> u64 {
         let Range { mut start, mut end } = self.range();
         while start < end {
@@ -217,7 +219,7 @@ impl Index {
         start
     }
 
-    /// The first entry from `index` on that is not lost.
+    /// Returns the first entry from `index` on that is not lost.
     pub(super) fn skip_lost(&self, mut index: u64) -> u64 {
         while self.get(index).is_some_and(|slot| slot.len == 0) {
             index += 1;
@@ -229,7 +231,7 @@ impl Index {
         self.get(index).map(|slot| LogId::new(index, Era::term(slot.era)))
     }
 
-    /// Reports whether the log holds the entry `id`, or lost what it held at its index.
+    /// Returns `true` if the log holds the entry `id`, or lost what it held at its index.
     pub(super) fn holds(&self, id: LogId) -> bool {
         self.get(id.index).is_some_and(|slot| slot.len == 0 || slot.era == id.era.get())
     }
@@ -242,7 +244,7 @@ impl Index {
         (self.first, self.slots) = (first, slots);
     }
 
-    /// Adds entries of one segment behind the last; the first one of all may have any index.
+    /// Adds entries of one segment after the last; the first one of all may have any index.
     pub(super) fn extend(&mut self, first: u64, slots: &[Slot]) {
         if self.slots.len() == 0 {
             self.first = first;
@@ -276,7 +278,7 @@ impl Index {
         }
     }
 
-    /// Replaces where an entry is in its segment.
+    /// Updates an entry's location within its segment.
     pub(super) fn replace(&mut self, index: u64, slot: Slot) {
         if let Some(place) = index.checked_sub(self.first).and_then(|n| self.slots.get_mut(n)) {
             debug_assert!(same_segment(place, &slot), "an entry stays in its segment");
@@ -308,11 +310,11 @@ const fn same_segment(one: &Slot, other: &Slot) -> bool {
     one.segment == other.segment
 }
 
-/// Slots one after the other.
+/// A sequence of slots.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     chunks: VecDeque<Vec<Slot>>,
-    /// How many of the first chunk were removed.
+    /// The number of slots removed from the first chunk.
     gone: usize,
     len: u64,
 }
@@ -326,7 +328,7 @@ impl Slots {
         self.chunks.back()?.last().copied()
     }
 
-    /// Adds `more` behind.
+    /// Appends `more`.
     pub(super) fn append(&mut self, more: Self) {
         let mut gone = more.gone;
         for slot in more.chunks.into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! What is in a store's directory, file by file and frame by frame, whatever its condition.
+//! Inspection of every file and frame in a store's directory, even a corrupted one.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::keyring::{Keyring, Keyspace, Location};
 use crate::seal::{Cells, Log, LogId, StreamId, Streams};
 use crate::wal::{self, Check, Kind as Frame, SegmentReader, Step, Tail};
 
-/// What a file in a store's directory is.
+/// The kind of a file in a store's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Kind {
@@ -25,76 +25,77 @@ pub enum Kind {
     Segment,
     /// A snapshot.
     Snapshot,
-    /// How far the log had come.
+    /// The high-water mark.
     HighWater,
-    /// The lock, or a file that was being made.
+    /// The lock file or an unfinished temporary file.
     Temporary,
-    /// Not the store's.
+    /// A file that does not belong to the store.
     Foreign,
 }
 
-/// What a file or frame turned out to be.
+/// The result of checking a file or frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// It opens.
+    /// It opens successfully.
     Good,
-    /// It is well formed; without the keys more cannot be said.
+    /// It is well formed, but cannot be checked further without the keys.
     Unopened,
-    /// It is left over: a snapshot that the log does not name, a file that was being made.
+    /// It is a leftover: an unreferenced snapshot or an unfinished temporary file.
     Unused,
-    /// A write that did not finish, at the end of the log.
+    /// An incomplete write at the end of the log.
     Torn(&'static str),
-    /// It is not as it was written; says what is wrong.
+    /// It differs from what was written. The text describes the problem.
     Corrupted(&'static str),
-    /// It is well formed and does not authenticate: it was altered, moved, or is another node's.
+    /// It is well formed but fails authentication: it was altered or moved, or belongs to another
+    /// node.
     Unauthentic,
     /// It is sealed under a DEK that the keyring does not hold (id in hexadecimal).
     UnknownDek(String),
-    /// It should be there and is not.
+    /// It is expected but missing.
     Missing,
 }
 
-/// A frame of a segment, or one of the two places of the high-water mark.
+/// A report on one frame of a segment, or on one of the two copies of the high-water mark.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct FrameReport<'a> {
-    /// The file.
+    /// The path of the file.
     pub path: &'a Path,
-    /// Where in it, in bytes.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// The entry that it says it is, if it is one.
+    /// The id that the frame claims, if it is an entry.
     pub entry: Option<LogId>,
-    /// What it is found to be.
+    /// The result of the check.
     pub verdict: Verdict,
 }
 
-/// A file in a store's directory.
+/// A report on one file in a store's directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FileReport {
-    /// The file.
+    /// The path of the file.
     pub path: PathBuf,
-    /// What it is.
+    /// The kind of file.
     pub kind: Kind,
-    /// The worst that was found in it.
+    /// The worst result for any part of the file.
     pub verdict: Verdict,
-    /// How many frames were found.
+    /// The number of frames found.
     pub frames: u64,
 }
 
-/// What [`Store::inspect`] found.
+/// The findings of [`Store::inspect`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// The files, in the order of their names, and those that are missing.
+    /// The files in name order, and any missing files.
     pub files: Vec<FileReport>,
-    /// Why [`Store::open`] would refuse the store with these options; `None` if it would open, or
-    /// without the keys.
+    /// The error that [`Store::open`] would return with these options. `None` if the store would
+    /// open, or if no keys were given.
     pub refusal: Option<Error>,
 }
 
-/// What frames are opened with.
+/// The keys used to open frames.
 struct Keys {
     keyspace: Keyspace,
     log: Log,
@@ -103,14 +104,16 @@ struct Keys {
 }
 
 impl Store {
-    /// Looks at every file and frame in a store's directory, in whatever condition, and reports each
-    /// frame to `each`. With the keys everything that is sealed is opened; without them only its
-    /// form is judged. Takes no lock and writes nothing, also beside a process that has it open.
+    /// Checks every file and frame in a store's directory, whatever its condition, and reports each
+    /// frame to `each`.
+    ///
+    /// With keys, all sealed data is opened. Without them, only its structure is checked. This
+    /// takes no lock and writes nothing, so it also works while another process has the store open.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`] if there is no such directory; [`Error::Io`];
-    /// [`Misuse::Name`](crate::Misuse::Name). What is wrong with the store is no error.
+    /// Fails with [`Error::Missing`] if the directory does not exist, or with [`Error::Io`] or
+    /// [`Misuse::Name`](crate::Misuse::Name). Problems in the store are findings, not errors.
     pub fn inspect(
         location: impl Into<Location>,
         keyring: Option<&Keyring>,
@@ -211,10 +214,10 @@ impl Looking<'_> {
                     Tail::Torn(what) => (offset, None, Verdict::Torn(what)),
                     Tail::Damaged(what) => (offset, None, Verdict::Corrupted(what)),
                     Tail::Garbage { at, .. } if last => {
-                        (at, None, Verdict::Torn("bytes behind the last frame"))
+                        (at, None, Verdict::Torn("bytes after the last frame"))
                     }
                     Tail::Garbage { at, .. } => {
-                        (at, None, Verdict::Corrupted("bytes behind the last frame"))
+                        (at, None, Verdict::Corrupted("bytes after the last frame"))
                     }
                 },
             };
@@ -237,9 +240,10 @@ impl Looking<'_> {
         }
     }
 
-    /// The entry that a frame says it is, and whether it opens; `None`: there are no keys.
+    /// Returns the entry id that a frame claims and the result of opening it, which is `None`
+    /// without keys.
     fn frame(&mut self, kind: Frame, data: &[u8]) -> (Option<LogId>, Option<Result<()>>) {
-        let short = || Error::damaged("too short for its kind");
+        let short = || Error::damaged("the frame is too short");
         let mut entry = None;
         let mut open = || match kind {
             RECORD => {

@@ -1,5 +1,5 @@
-//! Checks that an open file still has its name: what is synced in a directory that was removed or
-//! moved away is not found again.
+//! Checks that an open file still has its name: data synced in a directory that was removed or
+//! moved away would be lost.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 use crate::fs::{ChangeTime, Dir, FileId, Fs};
 
-/// Longer than a tick of any file system's clock. Two changes within a tick may have one time.
+/// Longer than a tick of any file system's clock. Two changes within a tick may share a timestamp.
 const TICK: Duration = Duration::from_millis(20);
 
 /// Looks a name up only if it may have changed.
@@ -20,7 +20,7 @@ pub(super) struct Named {
     seen: Option<Seen>,
 }
 
-/// When the directory had changed last, as it was seen first at `since`.
+/// The directory's last change time, first observed at `since`.
 struct Seen {
     file: FileId,
     changed: ChangeTime,
@@ -64,7 +64,7 @@ impl Named {
 }
 
 impl Seen {
-    /// Reports whether a change after the last lookup has a later time.
+    /// Returns `true` if a change after the last lookup has a later time.
     fn is_settled(&self) -> bool {
         self.looked_up.duration_since(self.since) >= TICK
     }

@@ -1,4 +1,4 @@
-//! Which files in the directory are surely the store's own.
+//! The names of the files that belong to the store.
 
 use std::path::{Path, PathBuf};
 
@@ -6,13 +6,13 @@ use crate::error::Result;
 use crate::fs::Fs;
 use crate::wal::{self, Segment, SegmentName};
 
-/// What every temporary name begins with.
+/// The prefix of every temporary name.
 const PREFIX: &str = "store.";
 
-/// The name of the copy of the last segment that an opening makes.
+/// The name of the copy of the last segment that is made when the store opens.
 pub(super) const SETTLING_COPY: &str = "store.settle.tmp";
 
-/// The number behind every temporary name that is taken in the directory.
+/// Returns a number greater than that of any temporary file in the directory.
 pub(super) fn first_free(fs: &dyn Fs, dir: &Path) -> Result<u64> {
     let number = |path: &PathBuf| {
         let name = path.file_name()?.to_str()?.strip_prefix(PREFIX)?.strip_suffix(".tmp")?;
@@ -21,12 +21,12 @@ pub(super) fn first_free(fs: &dyn Fs, dir: &Path) -> Result<u64> {
     Ok(wal::list(fs, dir)?.1.iter().filter_map(number).max().unwrap_or(0))
 }
 
-/// The `n`th temporary name.
+/// Returns the `n`th temporary name.
 pub(super) fn temp(n: u64) -> String {
     format!("{PREFIX}{n}.tmp")
 }
 
-/// Reports whether a file has a name under which a store makes files.
+/// Returns `true` if `path` is one of the store's temporary names.
 pub(super) fn is_temp(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let middle = name.strip_prefix(PREFIX).and_then(|rest| rest.strip_suffix(".tmp"));
@@ -36,27 +36,27 @@ pub(super) fn is_temp(path: &Path) -> bool {
     })
 }
 
-/// What is added to a segment's name while its name is made durable.
+/// The suffix that a segment has while its name is made durable.
 const SETTLING: &str = ".settle";
 
-/// The name that a segment has for a moment while its own is made durable.
+/// Returns the name that a segment has for a moment while its own is made durable.
 pub(super) fn settling(segment: &Path) -> PathBuf {
     let mut name = segment.as_os_str().to_owned();
     name.push(SETTLING);
     PathBuf::from(name)
 }
 
-/// The name that a segment has once it is settled.
+/// Returns the name that a segment has once it is settled.
 pub(super) fn settled(segment: &Path) -> Option<PathBuf> {
     let name = segment.file_name()?.to_str()?.strip_suffix(SETTLING)?;
     SegmentName::parse(name).map(|_| segment.with_file_name(name))
 }
 
-/// The segments in the directory in their order, also one that an opening was interrupted at.
+/// Lists the segments in order, including one left under its interim name by an interrupted open.
 ///
 /// # Errors
 ///
-/// [`Error::Missing`](crate::Error::Missing) if there is no such directory.
+/// Fails with [`Error::Missing`](crate::Error::Missing) if there is no such directory.
 pub(super) fn segments(fs: &dyn Fs, dir: &Path) -> Result<Vec<Segment>> {
     let (mut segments, others) = wal::list(fs, dir)?;
     for path in others {
@@ -71,7 +71,7 @@ pub(super) fn segments(fs: &dyn Fs, dir: &Path) -> Result<Vec<Segment>> {
     Ok(segments)
 }
 
-/// Reports whether a file has a snapshot's name: 32 hexadecimal digits and `.snap`.
+/// Returns `true` if a file has a snapshot's name: 32 hexadecimal digits and `.snap`.
 pub(super) fn is_snapshot(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     let id = name.strip_suffix(".snap").unwrap_or_default();

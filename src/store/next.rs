@@ -1,8 +1,9 @@
-//! The next segment's file: made, filled with zeros and synced before it is needed, so that the
-//! append at a segment's end does not wait for the disk to find room.
+//! Preallocation of the next segment. Its file is created, zero-filled and synced in advance, so
+//! the append that rolls a segment does not wait for block allocation.
 //!
-//! A thread does so once the segment in use is half full. If it is late, the append makes the file itself. On a disk that gets full the file goes: what is appended now needs
-//! its room more.
+//! A background thread starts once the current segment is half full. If it is late, the append
+//! creates the file itself. When the disk fills up, the file is removed to make space for current
+//! appends.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use crate::seal::STREAM_HEADER_LEN;
 use crate::threads::Threads;
 use crate::wal::RESERVE;
 
-/// How much is written between two looks at whether the store was closed, in bytes.
+/// The number of bytes written between checks for a closed store.
 const PIECE: u64 = 1 << 20;
 /// The file's temporary name.
 const FILE: &str = "store.next.tmp";
@@ -38,7 +39,7 @@ pub(super) struct Next {
     process: Process,
 }
 
-/// Where the thread and the writer meet.
+/// The state shared by the background thread and the writer.
 struct Place {
     fs: Arc<dyn Fs>,
     temp: PathBuf,
@@ -50,7 +51,7 @@ struct Place {
 #[derive(Debug, Default)]
 struct Shared {
     state: State,
-    /// The thread is at the file.
+    /// The thread is working on the file.
     busy: bool,
 }
 
@@ -60,20 +61,21 @@ enum State {
     Unwanted,
     Wanted,
     Ready(Prepared),
-    /// There was no room: not tried again before the segment in use has ended.
+    /// The disk was full. There is no retry until the current segment is rolled.
     Refused,
     Closed,
 }
 
 impl Next {
-    /// For segments of `size` bytes in `dir`, made ahead or not.
+    /// Creates the state for segments of `size` bytes in `dir`. `ahead` enables background
+    /// preparation.
     pub(super) fn new(fs: Arc<dyn Fs>, dir: &Path, size: u64, ahead: bool) -> Self {
         let (shared, changed) = (Mutex::default(), Condvar::new());
         let place = Arc::new(Place { fs, temp: dir.join(FILE), size, shared, changed });
         Self { place, ahead, process: Process::current() }
     }
 
-    /// Has a file made, if none is there and a thread can make it.
+    /// Requests a file, if there is none and a thread can create it.
     pub(super) fn want(&self, threads: &Threads) {
         let mut shared = self.place.shared();
         if self.ahead && matches!(shared.state, State::Unwanted) {
@@ -84,7 +86,7 @@ impl Next {
         }
     }
 
-    /// The file, if it is ready.
+    /// Returns the file, if it is ready.
     pub(super) fn take(&self) -> Option<Prepared> {
         let mut shared = self.place.shared();
         match core::mem::take(&mut shared.state) {
@@ -97,7 +99,8 @@ impl Next {
         }
     }
 
-    /// Gives the room of the file back, also of one that is being made; `false`: there was none.
+    /// Frees the file's space, even if it is still being created. Returns `false` if there was no
+    /// file.
     pub(super) fn give_back(&self) -> bool {
         let mut shared = self.place.shared();
         match core::mem::replace(&mut shared.state, State::Refused) {
@@ -114,7 +117,7 @@ impl Next {
             }
         }
         drop(shared);
-        // If it fails, the append finds as little room as before.
+        // If it fails, the append finds as little space as before.
         let _ = self.place.fs.remove(&self.place.temp);
         true
     }
@@ -123,7 +126,7 @@ impl Next {
     ///
     /// # Errors
     ///
-    /// What the system says; nothing is left then.
+    /// Returns any I/O error, and leaves no file behind.
     pub(super) fn ready(&self, least: u64) -> Result<()> {
         let mut shared = self.place.shared();
         while shared.busy {
@@ -167,7 +170,7 @@ impl Inner {
         self.next.as_ref()?.take()
     }
 
-    /// As [`Next::give_back`].
+    /// Like [`Next::give_back`].
     pub(super) fn give_back(&self) -> bool {
         self.next.as_ref().is_some_and(Next::give_back)
     }
@@ -181,15 +184,15 @@ impl Place {
     /// Makes the file, if it is still wanted.
     fn serve(&self) {
         let mut shared = self.shared();
-        // Another that was asked for earlier may be at it.
+        // An earlier job may still be working on it.
         if shared.busy || !matches!(shared.state, State::Wanted) {
             return;
         }
         shared.busy = true;
         drop(shared);
-        // What keeps it from being made, the append that needs the file will meet and report.
+        // The append that needs the file will hit the same error and report it.
         let wanted = || matches!(self.shared().state, State::Wanted);
-        // A panic of the file system's is not to keep the store from closing.
+        // A panic in the file system must not keep the store from closing.
         let made = catch_unwind(AssertUnwindSafe(|| self.make(self.size, wanted)));
         let made = made.unwrap_or(Err(Error::Poisoned));
         shared = self.shared();
@@ -205,7 +208,7 @@ impl Place {
     fn make(&self, size: u64, wanted: impl Fn() -> bool) -> Result<Prepared> {
         let filled = self.fill(size, wanted);
         if filled.is_err() {
-            // Gives a full disk its room back.
+            // Free the space in case the disk is full.
             let _ = self.fs.remove(&self.temp);
         }
         filled
@@ -219,7 +222,7 @@ impl Place {
         let mut allocated = 0;
         while allocated < size {
             if !wanted() {
-                return Err(Misuse::State("a file that nobody wants any more").into());
+                return Err(Misuse::State("the prepared segment is no longer needed").into());
             }
             allocated = size.min(allocated + PIECE);
             file.allocate(allocated).map_err(|e| Error::io("allocate", temp, e))?;
@@ -242,7 +245,7 @@ impl Drop for Next {
             shared = self.place.changed.wait(shared).unwrap_or_else(PoisonError::into_inner);
         }
         drop(shared);
-        // If this fails, the next opening removes it.
+        // If this fails, the next open removes it.
         if !matches!(before, State::Unwanted | State::Refused) {
             let _ = self.place.fs.remove(&self.place.temp);
         }

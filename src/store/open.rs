@@ -30,16 +30,16 @@ use crate::seal::{Cells, LogId, State, StreamId};
 use crate::secret::SecretBytes;
 use crate::wal::{self, Appender, RESERVE};
 
-/// A store's directory, looked at and found to be whole, or accepted as it is.
+/// A store directory that was examined and is either intact or accepted as it is.
 pub(super) struct Looked {
     pub(super) found: Found,
     state: State,
     extra: Extra,
     meta: Meta,
-    /// The sequence continues behind what is known to have been there, and no state says so yet.
+    /// The sequence number was raised past the highest known one, and no state records that yet.
     raised: bool,
     standing: Standing,
-    /// What had to be accepted.
+    /// The overrides that were needed.
     needed: Accepted,
     /// The epoch of the key file that the state was sealed with.
     epoch: u64,
@@ -50,20 +50,22 @@ type Verify<'a> = Option<Box<dyn FnMut(Progress) + Send + 'a>>;
 impl Store {
     /// Opens the store in a directory.
     ///
-    /// The log must end where its state cell says and must be without a gap, and neither it nor the
-    /// key file may be older than what is known. What was written and never became durable is cut
-    /// off; what is there is made durable before anything relies on it, so the last segment is
-    /// written again: to a copy, or in place where there is no room for one.
+    /// The log must have no gaps and must end where its state cell says. Neither the log nor the
+    /// key file may be older than its last known version. Writes that never became durable are
+    /// truncated. The rest is made durable before anything relies on it, by rewriting the last
+    /// segment: to a copy, or in place if there is no space for one.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`] if there is no log, or its high-water mark or snapshot is gone;
-    /// [`Error::UnknownKeyspace`] if there is one, but its name is not registered; [`Error::Busy`];
-    /// [`Misuse::KeyspaceOpen`](crate::Misuse::KeyspaceOpen); [`Error::UnknownDek`] if these are
-    /// not its keys; [`Error::RolledBack`] if the log, the key file, the metadata or the snapshot
-    /// is an older one; [`Error::Damaged`], with its location, also if a segment belongs to another
-    /// keyspace; [`Error::Unauthentic`]; [`Error::Unsupported`]; [`Error::Io`].
-    /// [`Options::accept`] has what an operator may let pass.
+    /// - [`Error::Missing`] if there is no log, or its high-water mark or snapshot is missing.
+    /// - [`Error::UnknownKeyspace`] if the log exists but its name is not registered.
+    /// - [`Error::UnknownDek`] if the keyring does not hold the store's keys.
+    /// - [`Error::RolledBack`] if the log, key file, metadata or snapshot was rolled back.
+    /// - [`Error::Damaged`], with the location, for corruption or a segment from another keyspace.
+    /// - [`Error::Busy`], [`Misuse::KeyspaceOpen`](crate::Misuse::KeyspaceOpen),
+    ///   [`Error::Unauthentic`], [`Error::Unsupported`] or [`Error::Io`].
+    ///
+    /// See [`Options::accept`] for the checks that an operator can override.
     pub fn open(
         location: impl Into<Location>,
         keyring: &Keyring,
@@ -80,7 +82,7 @@ impl Store {
         let keyspace = claim.open().map_err(|e| missing_or(e, &*fs, &dir))?;
         let (changes, exposures) = (keyring.shared().changes(), keyring.shared().exposures());
         let mut looked = look(&*fs, &dir, &keyspace, &options, false)?;
-        // The creation may have ended before it could say so.
+        // Creation may have been interrupted before it recorded its completion.
         keyspace.set_made()?;
         // Before anything is sealed, which may reserve uses in the key file.
         let behind = looked.epoch < keyring.shared().epoch();
@@ -110,20 +112,22 @@ impl Store {
         }
         let store = Self::opened(inner, verify, &options)?;
         if store.inner.keyspace.fence().is_some() {
-            // Opening needs no room: the next write of the key file leaves the fence out.
+            // Opening needs no space: the next write of the key file leaves the fence out.
             unless_full(keyring.shared().pass_fence(store.inner.keyspace.id()))?;
         }
         store.follow_keys(exposures)?;
-        // Keys that changed meanwhile were not told to it. What was accepted is in a state already.
+        // The store was not notified of key changes in the meantime. The overrides are already
+        // recorded in a state.
         let behind = behind && store.state().sequence == sequence;
         if behind || keyring.shared().changes() != changes {
-            // Nor does this: the next change records it then.
+            // This must not require free space either: the next change will record it.
             unless_full(store.inner.record())?;
         }
         Ok(store)
     }
 
-    /// Has every change of the keys recorded in the log. There had been `exposures` when it was looked at.
+    /// Subscribes the log to key changes. `exposures` is the exposure count from when the store was
+    /// examined.
     pub(super) fn follow_keys(&self, exposures: u64) -> Result<()> {
         let (inner, keys) = (&self.inner, self.inner.keyring.shared());
         let store: Arc<dyn Follower> = Arc::clone(inner) as _;
@@ -132,11 +136,11 @@ impl Store {
             durable: inner.view.durable_elsewhere(),
             store: Arc::downgrade(&store),
         })?;
-        // What it held was not hashed then.
+        // The store's contents were not hashed for that exposure.
         if keys.exposures() == exposures { Ok(()) } else { inner.hold()?.begin_again() }
     }
 
-    /// Looks at the snapshot, opens every entry if that is wanted, and keeps what was accepted.
+    /// Checks the snapshot, verifies every entry if requested, and records the overrides.
     pub(super) fn opened(inner: Inner, verify: Verify<'_>, options: &Options<'_>) -> Result<Self> {
         let mut store = Self { inner: Arc::new(inner) };
         let mut needed = store.inner.view.seen().accepted;
@@ -162,7 +166,7 @@ impl Store {
 }
 
 impl Looked {
-    /// Nothing yet but a first state.
+    /// Describes a new store that has only its initial state.
     pub(super) fn empty(state: State, epoch: u64) -> Self {
         Self {
             found: Found::default(),
@@ -176,13 +180,13 @@ impl Looked {
         }
     }
 
-    /// The snapshot that the state names, and its header, if the log has it.
+    /// Returns the snapshot that the state names, and its header, if the log has it.
     pub(super) fn snapshot(&self) -> Option<(StreamId, Option<SnapshotHeader>)> {
         self.state.snapshot.map(|id| (id, self.found.snapshot.clone()))
     }
 }
 
-/// Reads a store's directory, and holds it to its state cell. Changes nothing.
+/// Reads a store's directory and checks it against its state cell. Changes nothing.
 pub(super) fn look(
     fs: &dyn Fs,
     dir: &Path,
@@ -198,7 +202,7 @@ pub(super) fn look(
         Err(Error::Exposed(_)) if fence.is_some() => fence.map_or(0, |fence| fence.sequence),
         Err(Error::Exposed(_)) if options.accept.has(Accept::Fence) => {
             needed.add(Accept::Fence);
-            // Not what it says: the attacker's number would be the store's from then on.
+            // Ignore its value, or the store would adopt the attacker's number.
             0
         }
         Err(error) if is_lost(&error) && names::segments(fs, dir)?.is_empty() => {
@@ -208,7 +212,7 @@ pub(super) fn look(
             });
         }
         Err(error) if is_lost(&error) => {
-            // That it is another store's says more than that its high-water mark does not open.
+            // A foreign store is a more useful error than a high-water mark that does not open.
             for segment in names::segments(fs, dir)? {
                 replay::hold_to_keyspace(fs, &segment.path, keyspace.id())?;
             }
@@ -267,7 +271,7 @@ pub(super) fn look(
     if raised {
         let torn = found.torn.take();
         found.damages.extend(torn);
-        // What only grows does so behind a rescue, too.
+        // Monotonic values must stay monotonic after a rescue.
         state.sequence = reached;
     }
     let covered = extra.snapshot_at.index;
@@ -276,12 +280,12 @@ pub(super) fn look(
         return Err(Error::RolledBack { what: "snapshot", found: covered, expected });
     }
     if state.committed.index > state.last.index {
-        return Err(Error::damaged("the log ends before what is committed").in_file(dir));
+        return Err(Error::damaged("the log ends before its commit index").in_file(dir));
     }
     Ok(Looked { found, state, extra, meta, raised, standing, needed, epoch: sealed_at })
 }
 
-/// Lets pass that there was no room.
+/// Ignores a disk-full error.
 fn unless_full(done: Result<()>) -> Result<()> {
     let full = |error: &Error| matches!(error, Error::Io { source, .. } if fs::is_full(source));
     match done {
@@ -291,7 +295,7 @@ fn unless_full(done: Result<()>) -> Result<()> {
     }
 }
 
-/// Whether an error says that something is not there as it was, and not that the system failed.
+/// Returns `true` if the error indicates missing or altered data rather than a system failure.
 const fn is_lost(error: &Error) -> bool {
     matches!(
         error,
@@ -324,12 +328,12 @@ impl Found {
         let (state, epoch) = cells.open_state_at(&self.state)?;
         let (state, extra) = format::without_extra(state)?;
         if state.sequence != self.sequence {
-            return Err(Error::damaged("a state cell under another sequence"));
+            return Err(Error::damaged("the state cell has the wrong sequence number"));
         }
         Ok((state, extra, epoch))
     }
 
-    /// Refuses a log that ends before its end.
+    /// Refuses a log that ends too early.
     fn hold_to(
         &mut self,
         state: &State,
@@ -358,11 +362,11 @@ impl Found {
         Ok(())
     }
 
-    /// Notes that the last segment holds other records than its state cell says.
+    /// Records corruption if the last segment's records do not match its state cell.
     fn hold_to_chain(&mut self, extra: &Extra) {
         if self.damages.is_empty() && self.heads.chain() != extra.chain {
             let path = self.last_path().unwrap_or_default();
-            self.damages.push(Damage::in_file("other records than were written", &path));
+            self.damages.push(Damage::in_file("the records differ from those written", &path));
         }
     }
 
@@ -463,7 +467,7 @@ impl Inner {
         segments.iter().try_for_each(|path| fs::remove_if_there(&*self.fs, path))
     }
 
-    /// Writes to the log what was accepted, if that is more than it says already.
+    /// Records any new overrides in the log.
     fn keep_accepted(&self, needed: Accepted) -> Result<()> {
         let unsaved = {
             let mut writer = self.writer();
@@ -485,7 +489,7 @@ pub(super) fn lock(fs: &dyn Fs, dir: &Path) -> Result<Box<dyn Lock>> {
     fs.try_lock(&path).map_err(|e| Error::io("lock", &path, e))?.ok_or(Error::Busy(path))
 }
 
-/// The error of a name that is not registered, unless there is no log either.
+/// Returns the error of a name that is not registered, unless there is no log either.
 pub(super) fn missing_or(error: Error, fs: &dyn Fs, dir: &Path) -> Error {
     match names::segments(fs, dir) {
         Ok(segments) if segments.is_empty() => Error::Missing(dir.to_owned()),

@@ -1,3 +1,5 @@
+//! Options for creating and opening a store.
+
 use core::fmt;
 use core::num::NonZeroUsize;
 use core::ops::RangeInclusive;
@@ -7,20 +9,39 @@ use crate::error::{Misuse, Result};
 use crate::key::valid_name;
 
 const SEGMENT: u64 = 16 << 20;
-/// Lengths of segments that are allowed, in bytes.
+/// The valid segment sizes, in bytes.
 const SEGMENTS: RangeInclusive<u64> = 512..=1 << 30;
 
-/// How far the opening of a store has come.
+/// The progress of verification while a store opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
-    /// Entries that were opened.
+    /// The number of entries verified so far.
     pub entries: u64,
-    /// Entries there are.
+    /// The total number of entries.
     pub of: u64,
 }
 
-/// How a [`Store`](super::Store) is created or opened.
+/// Options for creating or opening a [`Store`](super::Store).
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{Identity, Keyring, Protector, Store};
+/// use nodeseal::store::Options;
+///
+/// # let dir = tempfile::tempdir()?;
+/// # let me = Identity::new("prod", "m1")?;
+/// # let keyring = Keyring::create(dir.path().join("keys"), &me, Protector::none(), &[])?;
+/// let path = dir.path().join("raft");
+/// let store = Store::create(&path, &keyring, Options::new("raft").segment_size(1 << 20))?;
+/// let anchor = store.anchor();
+/// drop(store);
+///
+/// let store = Store::open(&path, &keyring, Options::new("raft").not_before(anchor))?;
+/// assert!(store.accepted().is_empty());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Options<'a> {
     pub(super) name: String,
     pub(super) segment_size: u64,
@@ -33,7 +54,8 @@ pub struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// For the store whose keyspace is `name`, of the form of the names in [`Identity`](crate::Identity).
+    /// Returns the default options for the store whose [keyspace](crate::glossary#keyspace) is
+    /// `name`. The name follows the same rules as the names in an [`Identity`](crate::Identity).
     #[must_use]
     pub fn new(name: &str) -> Self {
         let name = name.to_owned();
@@ -49,44 +71,46 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Length at which a segment is ended, in bytes: 512 bytes to 1 GiB, 16 MiB unless said otherwise.
-    /// Purges and rotations go segment by segment.
+    /// Sets the size in bytes at which a segment is rolled, from 512 bytes to 1 GiB. The default is
+    /// 16 MiB. Purges and rotations work one segment at a time.
     #[must_use]
     pub const fn segment_size(mut self, bytes: u64) -> Self {
         self.segment_size = bytes;
         self
     }
 
-    /// Whether a thread makes the next segment's file before the one in use is full, so that no append
-    /// waits for it; it does unless said otherwise. Without it the store does nothing but in its callers' calls, and
-    /// what they queue.
+    /// Sets whether a background thread prepares the next segment file before the current one is
+    /// full, so that appends do not wait for it. Enabled by default. When it is disabled, the store
+    /// does work only during calls and for what callers queue.
     #[must_use]
     pub const fn prepare_ahead(mut self, prepare: bool) -> Self {
         self.prepare_ahead = prepare;
         self
     }
 
-    /// Opens what could not be opened otherwise, for an operator who accepts what that means. May be
-    /// called several times; what is not needed has no effect. [`Store::accepted`](super::Store::accepted)
-    /// returns what was needed.
+    /// Overrides a check that would keep the store from opening, for an operator who accepts the
+    /// risk. May be called several times. An override that is not needed has no effect, and
+    /// [`Store::accepted`](super::Store::accepted) returns those that were needed.
     ///
-    /// Opening so removes nothing, and may be done again: what was left out before is left out then,
-    /// unless the files have been put back meanwhile.
+    /// Opening a store this way removes nothing and can be repeated. The same data is skipped each
+    /// time, unless the files have been restored in between.
     #[must_use]
     pub const fn accept(mut self, what: Accept) -> Self {
         self.accept.add(what);
         self
     }
 
-    /// Opens the store without creating, writing or syncing anything, also on a full disk or a mount
-    /// that is read-only: every call that would write is an error.
+    /// Opens the store without creating, writing or syncing anything, which works even on a full
+    /// disk or a read-only mount. Every call that would write fails.
     ///
-    /// A shared lock is taken where the file system has such locks, so that no writer opens it
-    /// meanwhile. Beside a writer that has it open, the store is read as it was durable at one moment;
-    /// [`Error::Busy`](crate::Error::Busy) if three attempts met changes of files, or later, when
-    /// something is to be read that the writer has replaced or sealed under a newer DEK: open keyring
-    /// and store again then. A write at the end that did not finish is left out, and stays on the
-    /// disk. Without a shared lock, only what is known to be durable is read.
+    /// If the file system supports it, a shared lock keeps writers out. Without that lock, only
+    /// data known to be durable is read. An incomplete write at the end of the log is skipped and
+    /// left on disk.
+    ///
+    /// If a writer already has the store open, the reader sees its durable state at one point in
+    /// time. Opening fails with [`Error::Busy`](crate::Error::Busy) if files change during each of
+    /// three attempts. A later read fails the same way if the writer has replaced the data or
+    /// sealed it under a newer DEK. In either case, reopen the keyring and the store.
     #[must_use]
     pub const fn read_only(mut self) -> Self {
         self.read_only = true;
@@ -100,17 +124,20 @@ impl<'a> Options<'a> {
         self
     }
 
-    /// Opens every entry, and the snapshot, at the start, and reports to `progress` now and then.
-    /// Without this an entry that does not open is found when it is read. With [`Accept::Damage`] it
-    /// is among [`Store::damages`](super::Store::damages), and found again when it is read.
+    /// Verifies every entry and the snapshot when the store opens, and calls `progress`
+    /// periodically.
+    ///
+    /// Without this option, a bad entry is detected only when it is read. With [`Accept::Damage`],
+    /// a bad entry is listed in [`Store::damages`](super::Store::damages) and still fails when it
+    /// is read.
     #[must_use]
     pub fn verify(mut self, progress: impl FnMut(Progress) + Send + 'a) -> Self {
         self.verify = Some(Box::new(progress));
         self
     }
 
-    /// How many threads open the entries of [`Options::verify`], the caller's among them; one unless
-    /// said otherwise. The threads have exited when `open` returns.
+    /// Sets the number of threads that [`Options::verify`] uses, including the caller's. The
+    /// default is one. The threads have exited when `open` returns.
     #[must_use]
     pub const fn threads(mut self, threads: NonZeroUsize) -> Self {
         self.threads = threads;

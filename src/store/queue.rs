@@ -1,4 +1,5 @@
-//! Group commit: changes that come while others are written or synced are written together, and share a sync.
+//! Group commit: changes that arrive while others are written or synced are written together, and
+//! share a sync.
 //!
 //! One thread seals and writes what is queued while another waits for the sync of what was written before. Both
 //! are shared by all stores that are open with the same keys.
@@ -17,11 +18,12 @@ use crate::error::{Error, Misuse, Result};
 use crate::process::Process;
 use crate::threads::Pools;
 
-/// How many bytes of entries are written at once, if each change has fewer.
+/// The maximum number of entry bytes in one write, unless a single change is larger.
 const GROUP: usize = 1 << 20;
 
-/// What waits for a thread. Each thing has its own handle on the store: a thread has none while it tells
-/// somebody that a change is durable, who may then close the store and open it again.
+/// Work that is waiting for a thread. Each item has its own handle to the store. A thread holds no
+/// handle while it reports a change as durable, because the caller may then close and reopen the
+/// store.
 pub(super) struct Queue {
     changes: Lane<(Store, Made, Ticket)>,
     written: Lane<(Pending, Ticket)>,
@@ -35,12 +37,12 @@ enum Made {
 
 type Make = Box<dyn FnOnce(&Store) -> Result<Change> + Send>;
 
-/// Things to be done one after the other, by one thread at a time.
+/// A queue of items that are processed in order, by one thread at a time.
 struct Lane<T>(Mutex<Waiting<T>>);
 
 struct Waiting<T> {
     things: Vec<T>,
-    /// A thread is at it, or will be.
+    /// A thread is serving the lane or is scheduled to.
     served: bool,
 }
 
@@ -53,7 +55,7 @@ impl<T> Lane<T> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds something; reports whether a thread is needed.
+    /// Adds an item and returns `true` if a thread is needed.
     fn add(&self, thing: T) -> bool {
         let mut waiting = self.waiting();
         waiting.things.push(thing);
@@ -64,7 +66,7 @@ impl<T> Lane<T> {
         core::mem::take(&mut self.waiting().things)
     }
 
-    /// Reports whether there is more to do. If not, the next thing that is added needs a thread.
+    /// Returns `true` if there is more to do. If not, the next thing that is added needs a thread.
     fn goes_on(&self) -> bool {
         let mut waiting = self.waiting();
         waiting.served = !waiting.things.is_empty();
@@ -73,15 +75,19 @@ impl<T> Lane<T> {
 }
 
 impl Store {
-    /// Queues a change, and returns at once. Changes are written in the order in which they are queued; those
-    /// that come while the disk is busy are written together and share one fsync.
+    /// Queues a change and returns immediately. Changes are written in the order in which they are
+    /// queued. Those that arrive while the disk is busy are written together and share one fsync.
     ///
-    /// The result tells when the change can be read, and when it is durable. If it is dropped, the change is made
-    /// all the same, and is durable with the next one that somebody waits for.
+    /// The result reports when the change is readable and when it is durable. If the result is
+    /// dropped, the change is still applied, and becomes durable with the next change that a caller
+    /// waits for.
     ///
     /// Everything that is queued stays in memory until it is written.
     ///
-    /// A single caller that waits for each change is faster with [`Store::apply`], which needs no other thread.
+    /// A single caller that waits for each change is faster with [`Store::apply`], which needs no
+    /// other thread.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use nodeseal::seal::{Era, LogId};
@@ -102,17 +108,17 @@ impl Store {
     /// assert_eq!(store.state().last.index, 3);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[must_use = "the change is not durable before this says so"]
+    #[must_use = "the change is not known to be durable until this completes"]
     pub fn queue(&self, change: Change) -> Queued {
         self.add(Made::Already(change))
     }
 
-    /// Like [`Store::queue`], for a change that depends on what the store holds by then: `make` is called when
-    /// everything that was queued before can be read.
+    /// Like [`Store::queue`], for a change that depends on the store's contents. `make` is called
+    /// once all previously queued changes are readable.
     ///
-    /// An error or a panic of `make` is the change's; what is queued behind it is made. `make` must not wait for
-    /// another change that is queued.
-    #[must_use = "the change is not durable before this says so"]
+    /// An error or panic in `make` fails only this change, and later changes are still applied.
+    /// `make` must not wait for another queued change.
+    #[must_use = "the change is not known to be durable until this completes"]
     pub fn queue_with(
         &self,
         make: impl FnOnce(&Self) -> Result<Change> + Send + 'static,
@@ -120,12 +126,12 @@ impl Store {
         self.add(Made::Then(Box::new(make)))
     }
 
-    /// Runs `job` on a thread that may wait for the disk, as those of an async runtime should not: one of four,
-    /// which all stores share that are open with the same keys.
+    /// Runs `job` on a thread that, unlike an async runtime's workers, may block on the disk. All
+    /// stores that are open with the same keys share four such threads.
     ///
-    /// The job gets a handle on the store, which keeps it open: drop that before telling somebody that it is done
-    /// who may open the store again. In a forked process, and where the system gives no thread, the job runs in this
-    /// call.
+    /// The job receives a handle that keeps the store open. Drop it before signaling completion to
+    /// code that may reopen the store. In a forked child, or if no thread can be spawned, the job
+    /// runs on the calling thread.
     pub fn run(&self, job: impl FnOnce(Self) + Send + 'static) {
         let store = self.clone();
         self.inner.queue.pools.jobs.run(Box::new(move || job(store)));
@@ -135,7 +141,7 @@ impl Store {
         let progress = Arc::new(Progress::new(self.inner.process));
         let (queued, ticket) = (Queued(Arc::clone(&progress)), Ticket(progress));
         if let Err(error) = self.inner.writable() {
-            // In a forked process no thread would come.
+            // A forked child has no worker threads.
             ticket.end(Err(error));
         } else if self.inner.queue.changes.add((self.clone(), made, ticket)) {
             let queue = Arc::clone(&self.inner.queue);
@@ -150,9 +156,9 @@ impl Queue {
         Self { changes: Lane::new(), written: Lane::new(), pools }
     }
 
-    /// Writes what is queued by now. What comes meanwhile has its turn after other stores.
+    /// Writes the changes queued so far. Later ones wait until other stores have had a turn.
     fn write(self: Arc<Self>) {
-        // A panic of the file system's ends the changes that it met, and no others.
+        // A panic in the file system fails only the changes that it affects.
         let _ = catch_unwind(AssertUnwindSafe(|| self.write_all(self.changes.take())));
         if self.changes.goes_on() {
             let pools = Arc::clone(&self.pools);
@@ -190,7 +196,7 @@ impl Queue {
     ) {
         let (all, mut why) = match joined.map(|joined| store.try_write(joined)) {
             Some(Ok(pending)) => (Some(pending), None),
-            // Nothing more will be written: the first one is told why.
+            // Nothing more will be written. The first change receives the cause.
             Some(Err(error)) if store.inner.intact().is_err() => (None, Some(error)),
             _ => (None, None),
         };
@@ -217,7 +223,7 @@ impl Queue {
         }
     }
 
-    /// Makes durable what is written by now, and tells so.
+    /// Syncs everything written so far and notifies the waiters.
     fn sync(self: Arc<Self>) {
         let _ = catch_unwind(AssertUnwindSafe(|| sync_all(self.written.take())));
         if self.written.goes_on() {
@@ -228,7 +234,7 @@ impl Queue {
 }
 
 fn sync_all(written: Vec<(Pending, Ticket)>) {
-    // The sync of the last one covers the others. One that nobody waits for can do without.
+    // The sync of the last one covers the others. A change without a waiter needs no sync.
     let (awaited, _) =
         written.into_iter().partition::<Vec<_>, _>(|(_, ticket)| ticket.0.lock().awaited());
     let backwards = awaited.into_iter().rev();
@@ -258,8 +264,9 @@ fn join(
     Some(all)
 }
 
-/// A change that was queued with [`Store::queue`]. As a future it gives what [`Queued::wait`] returns.
-#[must_use = "the change is not durable before this says so"]
+/// A change queued with [`Store::queue`]. As a future, it resolves to the result of
+/// [`Queued::wait`].
+#[must_use = "the change is not known to be durable until this completes"]
 pub struct Queued(Arc<Progress>);
 
 /// The writer's end of a [`Queued`].
@@ -268,18 +275,18 @@ struct Ticket(Arc<Progress>);
 struct Progress {
     told: Mutex<Told>,
     changed: Condvar,
-    /// The process whose threads tell.
+    /// The process whose threads report progress.
     process: Process,
 }
 
 #[derive(Default)]
 struct Told {
     written: bool,
-    /// Why it was not.
+    /// The reason the change was not written.
     failed: Option<String>,
     done: Option<Result<()>>,
     then: Option<Then>,
-    /// Nothing more will be told.
+    /// No further updates will arrive.
     over: bool,
     /// The [`Queued`] is gone.
     dropped: bool,
@@ -293,7 +300,7 @@ impl Queued {
     ///
     /// # Errors
     ///
-    /// Like [`Store::apply`].
+    /// Fails like [`Store::apply`].
     pub fn wait(self) -> Result<()> {
         self.0.process.check()?;
         let mut told = self.0.lock();
@@ -305,14 +312,16 @@ impl Queued {
         }
     }
 
-    /// Tells when the change can be read, which is before it is durable.
+    /// Returns a future that resolves when the change is readable, which is before it is durable.
     #[must_use]
     pub fn written(&self) -> Written {
         Written(Arc::clone(&self.0))
     }
 
-    /// Calls `then` once the change is durable, or has failed: on a thread of the store's, or at once if that is
-    /// known already. Other changes wait for it, so it must not wait for one of them.
+    /// Calls `then` once the change is durable or has failed.
+    ///
+    /// The callback runs on one of the store's threads, or immediately if the result is already
+    /// known. It blocks other changes, so it must not wait for one.
     pub fn then(self, then: impl FnOnce(Result<()>) + Send + 'static) {
         if let Err(forked) = self.0.process.check() {
             return then(Err(forked));
@@ -343,18 +352,18 @@ impl Future for Queued {
 
 impl Drop for Queued {
     fn drop(&mut self) {
-        // Without waiting: in a forked child a thread of the parent's may hold the lock for good. A sync too many
-        // does no harm.
+        // Do not block: in a forked child, a parent thread may hold the lock forever. An extra sync
+        // is harmless.
         if let Ok(mut told) = self.0.told.try_lock() {
             told.dropped = true;
         }
     }
 }
 
-/// Tells when a change that was queued can be read; from [`Queued::written`].
+/// A future that resolves when a queued change is readable. Created by [`Queued::written`].
 ///
-/// If it is not written, the future gives an [`Error::Stream`] with the text of the error that the [`Queued`]
-/// gives.
+/// If the change is not written, the future resolves to an [`Error::Stream`] with the text of the
+/// error that the [`Queued`] returns.
 #[derive(Debug)]
 pub struct Written(Arc<Progress>);
 
@@ -394,7 +403,7 @@ impl Told {
         }
     }
 
-    /// Reports whether somebody wants to know when the change is durable.
+    /// Returns `true` if somebody wants to know when the change is durable.
     const fn awaited(&self) -> bool {
         !self.dropped || self.then.is_some()
     }
@@ -414,11 +423,12 @@ impl Progress {
         tell(&mut told);
         let (wakers, done) = (core::mem::take(&mut told.wakers), told.done.is_some());
         drop(told);
-        // Who waits here waits for the end: to be woken twice would cost him as much as the change.
+        // Blocking waiters need only the final result. A second wakeup would cost as much as the
+        // change.
         if done {
             self.changed.notify_all();
         }
-        // A panic of the caller's is not to keep others from being told.
+        // A panic in a callback must not keep other waiters from being notified.
         for waker in wakers {
             let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
         }
@@ -449,7 +459,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        // Where a panic lost the change.
+        // Covers a change that was lost to a panic.
         if !self.0.lock().over {
             self.0.end(Err(Error::Poisoned));
         }

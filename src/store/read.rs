@@ -1,4 +1,4 @@
-//! Reading: several entries with one read, each opened where it stands in memory.
+//! Reading entries in batches, with one read per batch, and opening them in place.
 
 use core::ops::{ControlFlow, RangeBounds};
 use std::io;
@@ -15,7 +15,7 @@ use crate::seal::{Era, LogId, RECORD_OVERHEAD};
 use crate::secret::SecretBytes;
 use crate::wal;
 
-/// How much is read at once, in bytes, unless one entry is longer.
+/// The read size in bytes, unless a single entry is larger.
 pub(super) const BLOCK: u64 = 256 << 10;
 
 /// Entries that follow each other and are stored one after the other in one file.
@@ -36,21 +36,22 @@ pub(super) struct Records<'a> {
     /// The entry before the first: its era alone counts.
     pub(super) after: LogId,
     pub(super) records: Vec<(LogId, &'a mut [u8])>,
-    /// What keeps the records behind from being taken.
+    /// The error that kept the remaining records from being parsed.
     pub(super) failed: Option<Error>,
 }
 
 impl Store {
-    /// Gives the entries of `range` that the log holds to `each`, in order: all of them as they are
-    /// when it begins. Others may read and write meanwhile.
+    /// Passes the log's entries in `range` to `each`, in order, as of the start of the call. Other
+    /// threads may read and write concurrently.
     ///
-    /// The plaintext is in memory that is wiped; it is gone when `each` returns. [`Store::cursor`]
-    /// has limits, and can be read on.
+    /// The plaintext is valid only until `each` returns, and its buffer is wiped after use. Use
+    /// [`Store::cursor`] to read in limited batches.
     ///
     /// # Errors
     ///
-    /// [`Error::Compacted`] if the range begins with entries that were purged (one without a start
-    /// begins with the first entry that there is); and as [`Cursor::read`](super::Cursor::read).
+    /// Fails with [`Error::Compacted`] if the range begins with purged entries. A range without a
+    /// start begins at the first available entry. Otherwise fails like
+    /// [`Cursor::read`](super::Cursor::read).
     pub fn read<E: From<Error>>(
         &self,
         range: impl RangeBounds<u64>,
@@ -60,11 +61,11 @@ impl Store {
         cursor.read(|id, plain| each(id, plain).map(ControlFlow::Continue)).map(drop)
     }
 
-    /// Returns one entry; `None` if the log does not hold it.
+    /// Returns one entry, or `None` if the log does not hold it.
     ///
     /// # Errors
     ///
-    /// As [`Cursor::read`](super::Cursor::read).
+    /// Fails like [`Cursor::read`](super::Cursor::read).
     pub fn entry(&self, index: u64) -> Result<Option<(LogId, SecretBytes)>> {
         if self.id_at(index).is_none() {
             return Ok(None);
@@ -82,7 +83,8 @@ impl Store {
 }
 
 impl Inner {
-    /// The next entries of `span` that can be read at once: `limit` bytes, or a single longer one.
+    /// Returns the next entries of `span` that can be read at once: `limit` bytes, or a single
+    /// longer one.
     pub(super) fn run(&self, span: &Span, limit: u64) -> Result<Option<Run>> {
         loop {
             let planned = self.planned(span, limit)?;
@@ -126,8 +128,8 @@ impl Inner {
         read_exact(&**file, &run.path, run.start, block.expose_mut())
     }
 
-    /// Counts a failure to read. Beside a writer it may only mean that what was read is not the
-    /// log's any more.
+    /// Counts a failed read. With a concurrent writer, it may only mean that the data is no longer
+    /// part of the log.
     pub(super) fn read_failed(&self, error: Error) -> Error {
         self.stats.failed(&error);
         match error {
@@ -140,7 +142,8 @@ impl Inner {
         }
     }
 
-    /// Opens what [`Inner::load`] read; with those that opened, what became of the next one.
+    /// Opens the records that [`Inner::load`] read. Returns those that opened, and the result for
+    /// the next one.
     pub(super) fn open_run<'a>(
         &self,
         run: &Run,
@@ -165,7 +168,7 @@ impl Run {
     fn begin(index: &Index, id: LogId, slot: Slot) -> Option<Self> {
         let prev = match id.index.checked_sub(1).and_then(|before| index.get(before)) {
             None => Some(index.purged.era),
-            // It is lost: what the entry itself names must do.
+            // The previous entry is lost, so use the era that this entry names.
             Some(before) if before.len == 0 => None,
             Some(before) => Some(Era::term(before.era)),
         };
@@ -180,7 +183,7 @@ impl Run {
         })
     }
 
-    /// Adds an entry if it is stored behind the ones there are, and within `limit` bytes.
+    /// Adds an entry if it is stored after the current ones and within `limit` bytes.
     fn add(&mut self, id: LogId, slot: Slot, limit: u64) -> bool {
         let same = self
             .entries
@@ -196,7 +199,7 @@ impl Run {
         true
     }
 
-    /// Takes the frames apart that are in `block`, up to the first that is not as it was written.
+    /// Parses the frames in `block`, stopping at the first corrupted one.
     pub(super) fn records<'a>(&self, block: &'a mut [u8]) -> Records<'a> {
         let mut found = Records::default();
         let (mut rest, mut at) = (block, self.start);
@@ -226,7 +229,7 @@ impl Run {
         Ok(())
     }
 
-    /// Takes the frame of entry `id` from the front: the era it names as that before, its record.
+    /// Splits off the frame of entry `id` and returns its previous era and its record.
     fn take<'a>(rest: &mut &'a mut [u8], id: LogId, slot: Slot) -> Result<(Era, &'a mut [u8])> {
         let len = usize::try_from(slot.len).map_err(|_| other())?;
         let (frame, behind) = core::mem::take(rest).split_at_mut_checked(len).ok_or_else(other)?;
@@ -240,7 +243,7 @@ impl Run {
         Ok((prev, data.get_mut(format::RECORD_HEAD..).ok_or_else(other)?))
     }
 
-    /// The error, with the place of the entry `id`.
+    /// Adds the location of entry `id` to the error.
     pub(super) fn placed(&self, error: Error, id: LogId) -> Error {
         let slot = self.entries.iter().find(|(other, _)| *other == id);
         let offset = slot.map_or(self.start, |(_, slot)| slot.offset());
@@ -249,7 +252,7 @@ impl Run {
 }
 
 fn other() -> Error {
-    Error::damaged("another entry than the one that was written")
+    Error::damaged("the entry is not the one that was written")
 }
 
 /// Fills `out` from `offset`.

@@ -13,12 +13,12 @@ use crate::fs::{Fs, Lock};
 use crate::keyring::{Keyring, Keyspace};
 use crate::wal::Appender;
 
-/// How often a store that another changes is read until it stays the same meanwhile.
+/// The number of attempts to get a stable view of a store that is being written.
 const ATTEMPTS: usize = 3;
 
-/// Who else may have the store open.
+/// The other processes that may have the store open.
 enum Others {
-    /// None that writes.
+    /// Only readers.
     Shared(Box<dyn Lock>),
     /// A writer.
     Writer,
@@ -35,7 +35,7 @@ pub(super) fn open(
     let keyspace = keyspace.map_err(|e| missing_or(e, &*fs, &dir))?;
     let others = others(&*fs, &dir.join("store.lock"))?;
     let beside = matches!(others, Others::Writer);
-    // One that holds no lock that is seen here may write, too.
+    // There may also be a writer whose lock is not visible here.
     let alone = matches!(others, Others::Shared(_));
     let mut attempt = 1;
     let (looked, out) = loop {
@@ -59,7 +59,7 @@ pub(super) fn open(
     Store::opened(inner, verify, &options)
 }
 
-/// Reads the directory, and finds that its files are still the same.
+/// Reads the directory and checks that its files are still the same.
 fn attempt_to_look(
     fs: &dyn Fs,
     dir: &Path,
@@ -82,7 +82,7 @@ fn attempt_to_look(
     Ok((looked, out))
 }
 
-/// Whether an error may come of what a writer does meanwhile.
+/// Returns `true` if a concurrent writer could have caused the error.
 const fn may_pass(error: &Error) -> bool {
     matches!(
         error,

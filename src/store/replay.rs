@@ -1,16 +1,18 @@
-//! Reads a log's directory: which entries there are, where they are stored, and where the log ends.
+//! Log replay: finds the entries in a directory, their locations, and the end of the log.
 //!
-//! A change counts once its state frame is whole. In the last segment, what comes after the last
-//! change that is whole was never acknowledged, unless something says that it was durable: a later
-//! state frame, or the high-water mark.
+//! A change takes effect once its state frame is complete. In the last segment, data after the last
+//! complete change was never acknowledged, unless a later state frame or the high-water mark shows
+//! that it was durable.
 //!
 //! # Corruption
 //!
-//! What is lost may have been a truncation, and entries that replaced others. So what is stored before
-//! a gap counts only if something says so: the entry behind the gap, by the era that it names as that
-//! of the entry before it (a leader's entries of one era never differ from each other), or a state
-//! before the gap, by what was committed, or the gap itself, by its length: whoever replaced an entry
-//! wrote all that follow it anew.
+//! A lost range may have contained a truncation and replacement entries. An entry stored before a
+//! gap is therefore valid only if one of these vouches for it:
+//!
+//! - The entry after the gap, by the previous era that it names: a leader never writes conflicting
+//!   entries within one era.
+//! - A state before the gap, by its commit index.
+//! - The length of the gap: replacing an entry requires rewriting all entries after it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -36,9 +38,9 @@ use change::Change;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Damage {
-    /// What is wrong.
+    /// A description of the corruption.
     pub what: &'static str,
-    /// Where.
+    /// The location of the corruption.
     pub place: Place,
 }
 
@@ -49,30 +51,30 @@ impl Damage {
     }
 }
 
-/// No entry takes less in a segment, in bytes: as many may be lost to corruption as there was room for,
-/// and a larger gap is another mistake.
+/// The minimum size of a stored entry, in bytes. It bounds how many entries a corrupted range can
+/// have held. A larger gap has another cause.
 const LEAST: u64 = 64;
-/// How many entries a segment that is gone may have held, and all of them together.
+/// The maximum number of entries attributed to one missing segment, and to all of them together.
 const GONE: u64 = 1 << 18;
 const ALL_GONE: u64 = 1 << 22;
 
-/// How a log is read.
+/// The parameters of a replay.
 pub(super) struct Reading<'a> {
-    /// Whose the segments must be.
+    /// The keyspace that the segments must belong to.
     pub(super) keyspace: KeyspaceId,
     /// The sequence up to which changes are known to be durable.
     pub(super) reached: u64,
     /// Gaps are left in the log.
     pub(super) accept: bool,
-    /// Another may write: what is not known to be durable does not count.
+    /// Another process may be writing, so only data known to be durable counts.
     pub(super) beside: bool,
-    /// Index behind what was committed, as a sealed state cell has it; 0 if it cannot be opened.
+    /// Index after what was committed, as a sealed state cell has it; 0 if it cannot be opened.
     pub(super) committed: &'a dyn Fn(&[u8]) -> u64,
-    /// Reports whether a sealed entry is the one that it says it is.
+    /// Returns `true` if a sealed entry is the one that it says it is.
     pub(super) authentic: &'a dyn Fn(LogId, Era, &[u8]) -> bool,
 }
 
-/// What is stored in a directory.
+/// The contents of a log directory.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) index: Index,
@@ -81,16 +83,16 @@ pub(super) struct Found {
     runs: Vec<Run>,
     /// Entries that do not name the era of the one before them.
     breaks: BTreeMap<u64, Break>,
-    /// The last state in the segment of the last entry, if gaps are left in the log: no segment that is
-    /// gone comes before it and behind that entry.
+    /// The last state in the segment of the last entry, if gaps are left in the log: no segment
+    /// that is gone comes before it and after that entry.
     entered: Vec<u8>,
     /// Number of entries that may still be lost, and of those in segments that are gone.
     room: u64,
     gone: u64,
-    /// Something is lost behind the last entry: index behind those that were committed before, and how many
-    /// entries it may have been.
+    /// Set if data is lost after the last entry: the index after the entries committed before the
+    /// loss, and the maximum number of lost entries.
     gap: Option<(u64, u64)>,
-    /// Behind the last entry a whole segment may be missing.
+    /// After the last entry a whole segment may be missing.
     missed: bool,
     /// The last change: its sequence and its sealed state.
     pub(super) sequence: u64,
@@ -109,13 +111,13 @@ pub(super) struct Found {
     pub(super) chain: u32,
     /// The chain of the last segment, up to that end.
     pub(super) heads: Heads,
-    /// Behind that end there are zeros alone.
+    /// Only zeros follow that end.
     pub(super) clean: bool,
-    /// Where the last segment stops being whole, if it does.
+    /// The start of the last segment's torn tail, if any.
     pub(super) torn: Option<Damage>,
-    /// Segments that do not count any more.
+    /// Segments that do not count anymore.
     pub(super) leftovers: Vec<PathBuf>,
-    /// Corruption amid what is whole.
+    /// Corruption between intact changes.
     pub(super) damages: Vec<Damage>,
 }
 
@@ -124,7 +126,7 @@ pub(super) struct Found {
 struct Break {
     /// The era that it names.
     prev: Era,
-    /// Index behind what was committed before it, if gaps are left in the log.
+    /// Index after what was committed before it, if gaps are left in the log.
     committed: u64,
 }
 
@@ -141,7 +143,7 @@ impl Run {
         self.first + self.slots.len()
     }
 
-    /// The last entry; `left`: the last one that is not lost.
+    /// Returns the last entry; `left`: the last one that is not lost.
     fn last(&self, left: bool) -> Option<Slot> {
         let slots = (0..self.slots.len()).rev().filter_map(|n| self.slots.get(n));
         slots.into_iter().find(|slot| !left || slot.len != 0)
@@ -154,8 +156,8 @@ impl Run {
     }
 }
 
-/// The segment that entries count for which are lost between two others: the first that is corrupted, so
-/// that it stays as long as they are the log's.
+/// Returns the segment to which entries lost between two others are attributed. It is the first
+/// corrupted one, so that it is kept while they are part of the log.
 fn lost_in(index: &Index, before: u32, behind: u32) -> u32 {
     let mut between = index.segments.range(before..=behind.max(before));
     between.find(|(_, segment)| segment.damaged).map_or(behind, |(id, _)| *id)
@@ -171,15 +173,16 @@ pub(super) fn hold_to_keyspace(fs: &dyn Fs, segment: &Path, keyspace: KeyspaceId
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] for a segment of another keyspace, whatever is accepted: nothing in it opens;
-/// [`Error::Unsupported`] for what another version wrote; what the system says.
+/// Fails with [`Error::Damaged`] for a segment from another keyspace regardless of overrides,
+/// because nothing in it opens. Also fails with [`Error::Unsupported`] for another format version,
+/// or with an I/O error.
 pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<Found> {
     let mut segments = names::segments(fs, dir)?;
     let mut found = Found::default();
     let Some(last) = segments.pop() else { return Ok(found) };
     let id = |n| u32::try_from(n).map_err(|_| Error::damaged("too many segments").in_file(dir));
     let last_id = id(segments.len())?;
-    // Which segments count is in the last one.
+    // The last segment lists the live ones.
     let last_read = found.read(fs, &last, (last_id, true), reading)?;
     let table = last_read.table(reading);
     if table.is_none() && !reading.accept {
@@ -189,14 +192,14 @@ pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<F
         let number = segment.name.sequence;
         let listed = table.as_ref().map(|table| table.get(number));
         if listed == Some(None) {
-            // One of another keyspace must not be removed as one of this.
+            // A segment from another keyspace must not be removed as a leftover.
             hold_to_keyspace(fs, &segment.path, reading.keyspace)?;
             found.leftovers.push(segment.path);
             continue;
         }
         let listed = listed.flatten();
         if number == found.named {
-            found.damages.push(Damage::in_file("a second segment of one number", &segment.path));
+            found.damages.push(Damage::in_file("a duplicate segment number", &segment.path));
             continue;
         }
         found.miss(table.as_ref(), number, dir, reading);
@@ -207,7 +210,7 @@ pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<F
         let mut entry = Segment::new(segment.path, number);
         (entry.listed, entry.damaged) = (true, other);
         entry.chains = listed.map_or_else(|| vec![read.chain], |part| part.chains.clone());
-        // The one of the file that is there is the first.
+        // The chain of the existing file goes first.
         let first = entry.chains.iter().position(|chain| *chain == read.chain);
         entry.chains.swap(0, first.unwrap_or(0));
         if let Some(part) = listed {
@@ -220,11 +223,11 @@ pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<F
             read.is_copied();
         }
         if other && whole {
-            found.damages.push(Damage::in_file("another segment than was written", &entry.path));
+            found.damages.push(Damage::in_file("the segment is not the one written", &entry.path));
         }
         found.index.segments.insert(id, entry);
         found.named = number;
-        // A segment that others follow was whole when they were begun.
+        // A segment was complete before its successor was started.
         read.changes.into_iter().for_each(|change| found.take(id, change, reading));
     }
     let number = last.name.sequence;
@@ -236,7 +239,7 @@ pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<F
 }
 
 impl Found {
-    /// The file of the last segment.
+    /// Returns the file of the last segment.
     pub(super) fn last_path(&self) -> Option<PathBuf> {
         self.index.segments.get(&self.last).map(|segment| segment.path.clone())
     }
@@ -271,7 +274,7 @@ impl Found {
         }
     }
 
-    /// Takes the changes of the last segment, up to where nothing says that more was durable.
+    /// Applies the last segment's changes, up to the end of the log.
     fn end_of_log(&mut self, segment: u32, read: change::Segment, reading: &Reading<'_>) {
         let count = read.counted(self.sequence, reading);
         let mut changes = read.changes.into_iter();
@@ -319,7 +322,7 @@ impl Found {
         gaps.for_each(|lost| gap(self, lost.room));
         let last = self.runs.last().and_then(|run| run.slots.last());
         let same = last.is_some_and(|last| last.segment == segment);
-        // What is committed behind something that is lost says nothing of what comes before that.
+        // A commit index recorded after a gap says nothing about the entries before the gap.
         let sure = same && self.gap.is_none() && self.breaks.is_empty();
         if reading.accept && sure && !change.state.is_empty() {
             self.entered.clone_from(&change.state);
@@ -342,7 +345,7 @@ impl Found {
         }
         self.breaks.split_off(&self.runs.last().map_or(0, Run::end));
         let explained = self.vouch(LogId::new(id.index, prev));
-        // Also where entries are missing in between.
+        // Even if entries are missing in between.
         let before = self.runs.last().filter(|_| !explained);
         let before = before.and_then(|run| Some((run.end(), run.last(self.missed)?)));
         self.missed = false;
@@ -365,10 +368,10 @@ impl Found {
         contradicted
     }
 
-    /// Behind a gap something stands at `next.index` and names `next.era` as that of the entry before it.
-    /// What was stored before the gap counts if it is of that era, or was committed, or if there was no
-    /// room in the gap for all entries from there on. Reports whether `next.era` can be that of an entry
-    /// in the gap.
+    /// Checks the entries before a gap against the entry after it, which is at `next.index` and
+    /// names `next.era` as its previous era. An earlier entry is kept if it is from that era, if it
+    /// was committed, or if the gap is too small to hold it and all its successors. Returns `true`
+    /// if `next.era` can be the era of an entry in the gap.
     fn vouch(&mut self, next: LogId) -> bool {
         let Some((committed, room)) = self.gap.take() else { return false };
         let Some(run) = self.runs.last() else { return false };
@@ -400,8 +403,7 @@ impl Found {
         self.damages.push(Damage { what: "entries that may have been replaced", place });
     }
 
-    /// The state is behind everything, and names the era of the last entry: as an entry behind that
-    /// one would.
+    /// Treats the final state as one more entry: it comes last and names the last entry's era.
     fn end_with(&mut self, last: LogId, committed: &dyn Fn(&[u8]) -> u64) {
         if let Some(run) = self.runs.last_mut() {
             run.slots.truncate(last.index.saturating_add(1).saturating_sub(run.first));
@@ -415,8 +417,8 @@ impl Found {
         }
     }
 
-    /// Takes the entries for lost that something contradicts which was stored later: the entries
-    /// that replaced them were in a segment that is gone, which no frame tells.
+    /// Marks entries as lost if later data contradicts them. Their replacements were in a missing
+    /// segment, which no frame reveals.
     fn lose_contradicted(&mut self, start: u64, last: LogId) {
         let Some(run) = self.runs.last_mut() else { return };
         let breaks = self.breaks.split_off(&start.saturating_add(1));
@@ -431,11 +433,11 @@ impl Found {
         lost.into_iter().for_each(|from| self.may_be_replaced(from));
     }
 
-    /// Leaves the entries that `state` says there are; with `accept`, lost ones among them.
+    /// Keeps the entries that `state` declares. With `accept`, some of them may be lost.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if they are not all there, or do not follow each other.
+    /// Fails with [`Error::Damaged`] if they are not all there, or do not follow each other.
     pub(super) fn settle_on(&mut self, state: &State, reading: &Reading<'_>) -> Result<()> {
         let accept = reading.accept;
         let (last, purged) = (state.last, state.purged);
@@ -466,8 +468,8 @@ impl Found {
         let lost = |index: u64| self.index.get(index).is_some_and(|slot| slot.len == 0);
         let prev = match (self.breaks.get(&start), self.index.get(purged.index)) {
             _ if lost(start) => purged.era,
-            // What was purged need not be what is stored: the log went on after an entry that it did
-            // not hold.
+            // The purge point need not match a stored entry: the log may have continued after an
+            // entry that it did not hold.
             (Some(found), _) => found.prev,
             (None, Some(slot)) if first < start && slot.len != 0 => Era::term(slot.era),
             (None, Some(_)) if first < start => purged.era,
@@ -538,7 +540,8 @@ impl Found {
 mod tests {
     use super::*;
 
-    /// Else a record that names a far index would make it allocate for all that might be between.
+    /// Otherwise a record that names a far index would make it allocate for all that might be
+    /// between.
     #[test]
     fn no_more_is_taken_for_lost_than_there_was_room_for() {
         let place = Place { file: None, offset: None, index: None };

@@ -1,4 +1,4 @@
-//! Segments: begun and ended.
+//! Rolling segments.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::fs;
 use crate::seal::{InFlight, Streams};
 use crate::wal::{Appender, Frames, Kind, SegmentName, Use};
 
-/// A new segment that is whole and durable, but for its name.
+/// A new segment whose contents are complete and durable, but whose name is not yet.
 struct Begun {
     out: Appender,
     heads: Heads,
@@ -28,13 +28,13 @@ struct Begun {
 }
 
 impl Inner {
-    /// Ends the last segment if it is full, or if `change` must leave it. Where there is no room for another one, a
-    /// change that needs little goes into a full one.
+    /// Rolls the last segment if it is full or if `change` needs a new one. If there is no space
+    /// for a new segment, a small change goes into the full one.
     pub(super) fn roll_before(&self, change: &Change) -> Result<()> {
         let mut synced = self.synced();
         let mut writer = self.writer();
         self.intact()?;
-        // Another may have done so.
+        // Another thread may have rolled it already.
         if self.leaves_damage(&writer, change) {
             return self.roll(&mut synced, &mut writer);
         }
@@ -51,15 +51,15 @@ impl Inner {
         }
     }
 
-    /// Reports whether `change` ends what was accepted while the last segment is corrupted. It then needs a new one: the
-    /// last segment is never removed, and the next opening would refuse it.
+    /// Returns `true` if `change` clears the overrides while the last segment is corrupted. It then
+    /// needs a new one: the last segment is never removed, and the next open would refuse it.
     pub(super) fn leaves_damage(&self, writer: &Writer, change: &Change) -> bool {
         change.clear_accepted
             && self.index().segments.get(&writer.segment).is_some_and(|last| last.damaged)
     }
 
-    /// Ends the last segment and begins the next, which holds all that is not entries: nothing but
-    /// entries is read from the segments before it.
+    /// Closes the last segment and starts the next. The new segment repeats everything except
+    /// entries, so only entries are read from earlier ones.
     ///
     /// If it fails without poisoning the store, the last segment is still in use.
     pub(super) fn roll(&self, synced: &mut Synced, writer: &mut Writer) -> Result<()> {
@@ -86,14 +86,15 @@ impl Inner {
         self.name_segment(writer, (segment, named), begun)
     }
 
-    /// Makes a new segment of a first state.
+    /// Creates the first segment from the initial state.
     pub(super) fn first_segment(&self, writer: &mut Writer) -> Result<()> {
         let path = self.dir.join(SegmentName { sequence: 1, first_index: 1 }.to_string());
         let begun = self.begin_segment(writer, (path, 1), &[])?;
         self.name_segment(writer, (writer.segment, 1), begun)
     }
 
-    /// Fills a new segment with all that is not entries and makes it durable under a temporary name.
+    /// Fills a new segment with everything except entries and makes it durable under a temporary
+    /// name.
     fn begin_segment(
         &self,
         writer: &Writer,
@@ -138,14 +139,14 @@ impl Inner {
         };
         let written = self.fill(&mut out, &frames, &temp);
         if let Err(error) = written {
-            // If this fails too, the next opening removes it.
+            // If this fails too, the next open removes it.
             let _ = self.fs.remove(&temp);
             return Err(error);
         }
         Ok(Begun { out, heads, temp, header, in_flight })
     }
 
-    /// Writes and syncs what a segment begins with. Whatever fails, that file alone is lost.
+    /// Writes and syncs a segment's initial frames. A failure affects only that file.
     fn fill(&self, out: &mut Appender, frames: &Frames, temp: &Path) -> Result<()> {
         use crate::wal::Unwritten::{Full, Unknown};
         let mut written = out.append(frames, self.segment_size, Use::Entries);

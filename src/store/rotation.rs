@@ -1,9 +1,9 @@
-//! Everything that names a retiring DEK is written anew under the active one, piece by piece, while
-//! the log is in use; then everything is counted, and the DEK goes. The snapshot comes first if the
-//! DEK was exposed.
+//! DEK rotation. Everything that names a retiring DEK is incrementally re-sealed under the active
+//! one while the log is in use. A sweep then checks the whole store, and the DEK is dropped. If the
+//! DEK was exposed, the snapshot is handled first.
 //!
-//! What is on the disk and in the key file says how far it has come: one who crashed begins again
-//! and finds less to do.
+//! Progress is derived from the disk and the key file, so a rotation restarted after a crash skips
+//! completed work.
 
 use core::fmt;
 use core::ops::ControlFlow;
@@ -25,59 +25,63 @@ pub(super) use count::Count;
 use reseal::Reseal;
 use rewrite::Rewrite;
 
-/// How much a step reads or writes, in bytes, unless it is said otherwise.
+/// The default number of bytes that a step reads or writes.
 const BUDGET: u64 = 256 << 10;
-/// How much [`Rotation::run`] reads or writes in a second, in bytes, unless it is said otherwise.
+/// The default rate of [`Rotation::run`], in bytes per second.
 const RATE: u64 = 16 << 20;
-/// How long [`Rotation::run`] waits for what is on its way.
+/// The time that [`Rotation::run`] waits for in-flight data.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What a step of a [`Rotation`] did.
+/// The outcome of one step of a [`Rotation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// Wrote entries anew.
+    /// The step re-sealed entries.
     Resealed {
-        /// How many.
+        /// The number of entries re-sealed.
         entries: u64,
-        /// Entries in segments that are still to be written anew.
+        /// The number of entries in segments that still need rewriting.
         left: u64,
     },
-    /// Copied a piece of the snapshot under a new content key, or read it back, because the DEK that
-    /// its header is under was exposed.
+    /// The step copied part of the snapshot under a new content key, or read the copy back, because
+    /// the DEK of the snapshot's header was exposed.
     Rewritten {
-        /// How many bytes.
+        /// The number of bytes processed.
         bytes: u64,
         /// Bytes that are still to be copied or read back.
         left: u64,
     },
-    /// Counted what a piece of the store names.
+    /// The step counted the DEK references in part of the store.
     Counted,
-    /// Something that is sealed under a DEK that is to go is on its way to the disk, here or in the
-    /// caller's hands. Try again.
+    /// Data sealed under a retiring DEK is not yet durable, either in this store or in the caller's
+    /// own storage. Try again.
     Waiting,
-    /// The DEKs that nothing named have gone from the key file. What is wanted next follows.
+    /// Unreferenced DEKs were dropped from the key file. Any pending work follows.
     Dropped,
     /// Only the active DEK is left.
     Done,
 }
 
-/// Brings a store under the keyring's active DEK, and drops the others.
+/// An incremental job that re-seals a store under the keyring's active DEK and drops the other
+/// DEKs.
 ///
-/// A step reads or writes a bounded number of bytes ([`Rotation::budget`]) and makes them durable.
-/// Appends go on meanwhile: they wait for no step, but for the renaming of a file where a segment
-/// is whole, and once for the end of the segment in use. One that is dropped may be begun again;
-/// what it loses is the segment that it was at, or the copy of the snapshot.
+/// Each step reads or writes a bounded number of bytes ([`Rotation::budget`]) and makes them
+/// durable. Appends continue in the meantime. They wait only while a finished segment is renamed,
+/// and once while the current segment is rolled. A dropped rotation can be restarted, and loses
+/// only its progress on the current segment or snapshot copy.
 ///
 /// # Snapshots
 ///
-/// Of a snapshot whose header is under a DEK that was not exposed, the header alone is sealed
-/// again. If the DEK was exposed, so was the content key in the header, which is all that
-/// authenticates the snapshot: it is copied under a new one, which takes as much room again until
-/// the old file goes. Those who are reading the old file can continue. Until it is copied, or
-/// another snapshot is installed in its place, the DEK stays, and the keys are
-/// [`Protection::Locking`](crate::key::Protection::Locking). One that is lost or does not open
-/// cannot be copied: the rotation fails until another is installed.
+/// If the DEK of the snapshot's header was not exposed, only the header is re-sealed. If it was
+/// exposed, so was the content key in the header, which alone authenticates the snapshot. The
+/// snapshot is then copied under a new content key, which doubles its disk usage until the old file
+/// is removed. Readers of the old file can continue.
+///
+/// Until the snapshot is copied or replaced, the DEK is kept and the keys remain
+/// [`Protection::Locking`](crate::key::Protection::Locking). A snapshot that is lost or does not
+/// open cannot be copied, so the rotation fails until another one is installed.
+///
+/// # Examples
 ///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey, Store, store::Options};
@@ -108,7 +112,7 @@ pub struct Rotation {
     also: Option<Also>,
 }
 
-/// What is under way.
+/// The work in progress.
 enum Work {
     Nothing,
     Rewrite(Box<Rewrite>),
@@ -119,8 +123,8 @@ enum Work {
 type Also = Box<dyn FnMut(&mut Sweep) -> Result<()> + Send>;
 
 impl Store {
-    /// Begins, or goes on with, the rotation that [`Keyring::rotate_dek`] or a changed unlock key
-    /// asked for.
+    /// Starts or resumes the rotation requested by [`Keyring::rotate_dek`] or by a change of the
+    /// unlock key.
     ///
     /// [`Keyring::rotate_dek`]: crate::Keyring::rotate_dek
     #[must_use]
@@ -129,12 +133,13 @@ impl Store {
         Rotation { store, budget: BUDGET, rate: RATE, work: Work::Nothing, also: None }
     }
 
-    /// Shows everything that the store holds to a sweep of its keyring, at once, and says that its keyspace
-    /// was shown. A store that is open read-only does not say so: what another writes it has not seen.
+    /// Shows the store's entire contents to a [sweep](crate::glossary#sweep) of its keyring in one
+    /// call, and marks its keyspace as shown. A read-only store does not mark it, because it cannot
+    /// see what another process writes.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] where something cannot be read; [`Error::Io`].
+    /// Fails with [`Error::Damaged`] if some data cannot be read, or with [`Error::Io`].
     pub fn show(&self, sweep: &mut Sweep) -> Result<()> {
         self.inner.settle_high_water()?;
         let mut count = Count::new(&self.inner);
@@ -146,38 +151,40 @@ impl Store {
 }
 
 impl Rotation {
-    /// How many bytes a step reads or writes; a single longer entry, or 64 KiB of a snapshot, is written
-    /// all the same. 256 KiB unless it is said otherwise.
+    /// Sets the number of bytes that a step reads or writes. The default is 256 KiB. A single
+    /// entry, or 64 KiB of a snapshot, is written even if it exceeds the budget.
     #[must_use]
     pub const fn budget(mut self, bytes: u64) -> Self {
         self.budget = bytes;
         self
     }
 
-    /// How many bytes [`Rotation::run`] reads or writes in a second; 16 MiB unless it is said
-    /// otherwise. Appends that come meanwhile share the disk with it: `BENCHMARKS.md` has what that
-    /// costs them. `u64::MAX` is as fast as it goes.
+    /// Sets the number of bytes per second that [`Rotation::run`] reads or writes. The default is
+    /// 16 MiB, and `u64::MAX` removes the limit. Concurrent appends share the disk with the
+    /// rotation: see `BENCHMARKS.md` for the cost.
     #[must_use]
     pub const fn rate(mut self, bytes: u64) -> Self {
         self.rate = bytes;
         self
     }
 
-    /// Shows what else is sealed under the keyring. No DEK is dropped before every registered keyspace was
-    /// shown: other stores with [`Store::show`], what is stored elsewhere with [`Sweep::see`] and
-    /// [`Sweep::shown`]. Called before each drop; all of it has to be under the active DEK by then.
+    /// Registers a callback that shows the sweep all other data sealed under the keyring.
+    ///
+    /// No DEK is dropped until every registered keyspace has been shown. Use [`Store::show`] for
+    /// other stores, and [`Sweep::see`] and [`Sweep::shown`] for data stored elsewhere. The
+    /// callback runs before each drop, and all of that data must be under the active DEK by then.
     #[must_use]
     pub fn also(mut self, see: impl FnMut(&mut Sweep) -> Result<()> + Send + 'static) -> Self {
         self.also = Some(Box::new(see));
         self
     }
 
-    /// Does step after step, at [`Rotation::rate`], and tells each to `progress`, which may break off.
-    /// Whether only the active DEK is left.
+    /// Runs steps at [`Rotation::rate`] and reports each to `progress`, which may stop the run.
+    /// Returns `true` if only the active DEK is left.
     ///
     /// # Errors
     ///
-    /// As [`Rotation::step`].
+    /// Fails like [`Rotation::step`].
     pub fn run(&mut self, mut progress: impl FnMut(Step) -> ControlFlow<()>) -> Result<bool> {
         let pause = pause(self.budget, self.rate);
         loop {
@@ -196,14 +203,16 @@ impl Rotation {
         }
     }
 
-    /// Does the next piece of work.
+    /// Performs the next step.
     ///
     /// # Errors
     ///
-    /// As [`Store::read`], [`Store::snapshot`] and [`Store::apply`]; [`Misuse::NotShown`], once the store is
-    /// under the active DEK, if the keyring has other keyspaces that [`Rotation::also`] did not show;
-    /// [`Error::Damaged`] where damage keeps the proof from being complete. What was not yet replaced is
-    /// as it was.
+    /// Data that has not been replaced yet is unaffected by an error.
+    ///
+    /// - [`Misuse::NotShown`] if the store is under the active DEK, but the keyring has other
+    ///   keyspaces that [`Rotation::also`] did not show.
+    /// - [`Error::Damaged`] if corruption keeps the sweep from completing.
+    /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
     pub fn step(&mut self) -> Result<Step> {
         let work = core::mem::replace(&mut self.work, Work::Nothing);
         self.next(work).inspect_err(|e| self.store.inner.stats.failed(e))
@@ -284,7 +293,7 @@ impl Rotation {
     }
 }
 
-/// How long `bytes` take at `rate` bytes a second.
+/// Returns the time that `bytes` take at `rate` bytes per second.
 pub(super) fn pause(bytes: u64, rate: u64) -> Duration {
     let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(rate.max(1));
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
@@ -296,14 +305,14 @@ impl Inner {
         deks.iter().filter(|dek| !dek.active).map(|dek| dek.id).collect()
     }
 
-    /// Says that everything of the store was shown.
+    /// Marks the store's keyspace as shown.
     fn shown_to(&self, sweep: &mut Sweep) {
         if self.next.is_some() {
             sweep.shown_keyspace(self.keyspace.id());
         }
     }
 
-    /// Ends the last segment if it names a DEK that is to go.
+    /// Rolls the last segment if it names a retiring DEK.
     fn leave_last_segment(&self, retiring: &BTreeSet<DekId>) -> Result<()> {
         let mut synced = self.synced();
         let mut writer = self.writer();
@@ -316,7 +325,7 @@ impl Inner {
         if named { self.roll(&mut synced, &mut writer) } else { Ok(()) }
     }
 
-    /// Removes segments that hold no entry any more.
+    /// Removes segments that hold no entry anymore.
     fn drop_dead(&self) -> Result<()> {
         let (dead, sequence) = {
             let mut writer = self.writer();
@@ -330,8 +339,8 @@ impl Inner {
         self.remove_segments(&dead)
     }
 
-    /// The first segment that names a DEK that is to go, or of which it is not known that it does
-    /// not after a power cut; and the entries in all of those, and their bytes.
+    /// Returns the first segment that names a retiring DEK, or might after a power cut, with the
+    /// number and size of the entries in all such segments.
     fn to_reseal(&self, retiring: &BTreeSet<DekId>) -> (Option<u32>, u64, u64) {
         let last = self.writer().segment;
         let index = self.index();
@@ -344,7 +353,7 @@ impl Inner {
         })
     }
 
-    /// Writes the high-water mark anew, durably, and with it everything that is on its way.
+    /// Rewrites the high-water mark and makes it and all in-flight data durable.
     fn settle_high_water(&self) -> Result<()> {
         if self.next.is_some() {
             self.process.check()?;

@@ -1,12 +1,14 @@
-//! Makes the last segment that an opening found durable.
+//! Making the last segment durable when a store opens.
 //!
-//! Its bytes, and its name, may not be: a process that was killed may have left them so, and after a
-//! failed fsync another one proves nothing. So it is copied, and the copy takes its name. Where there
-//! is no room for a copy, every byte is written again in place, and the name is given again. That is
-//! the second choice: where a write to a new block had failed, ext4 goes on taking the block for
-//! unwritten, so that what is written there again reads as zeros after the next mount. The segments
-//! before it were durable before it was begun; those that a rotation replaced are not relied on until
-//! they are replaced again.
+//! A killed process may have left the segment's bytes and name unsynced, and after a failed fsync a
+//! second one proves nothing. The segment is therefore copied, and the copy takes its name.
+//!
+//! If there is no space for a copy, every byte is rewritten in place and the file is renamed away
+//! and back. This is only a fallback: after a failed write to a new block, ext4 still treats the
+//! block as unwritten, so data rewritten there reads as zeros after the next mount.
+//!
+//! Earlier segments were durable before the last one was started. Those that a rotation replaced
+//! are not relied on until they are replaced again.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use crate::fs::{self, File, Fs};
 use crate::secret::SecretBytes;
 use crate::wal::Appender;
 
-/// How much is written at once, in bytes.
+/// The number of bytes written at a time.
 const BLOCK: u64 = 1 << 20;
 
 /// Settles the last segment, and returns it to be appended to. With `keep`, what is behind the log's
@@ -53,8 +55,8 @@ pub(super) fn settle(fs: &dyn Fs, dir: &Path, found: &mut Found, keep: bool) -> 
     Ok(Appender::new(file, path, (found.end, allocated), found.chain))
 }
 
-/// Copies again each segment that a rotation put in another's place without knowing that it was durable:
-/// after a power cut the other one could be back. Where there is no room, that waits for a rotation.
+/// Copies each re-sealed segment whose rename is not known to be durable, because a power cut could
+/// bring the old file back. Without free space, this is left to a rotation.
 pub(super) fn settle_replaced(fs: &dyn Fs, dir: &Path, found: &mut Found) -> Result<()> {
     for segment in found.index.segments.values_mut() {
         if segment.is_settled() || segment.damaged {
@@ -75,7 +77,7 @@ fn copy_again(fs: &dyn Fs, dir: &Path, path: &Path) -> Result<()> {
     let temp = dir.join(names::SETTLING_COPY);
     fs::remove_if_there(fs, &temp)?;
     if let Err(error) = fs::copy(fs, path, &temp) {
-        // Gives a full disk its room back.
+        // Free the space in case the disk is full.
         let _ = fs.remove(&temp);
         return Err(error);
     }
@@ -83,8 +85,8 @@ fn copy_again(fs: &dyn Fs, dir: &Path, path: &Path) -> Result<()> {
     fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))
 }
 
-/// Copies what counts to a new file, which gets the segment's name. `None` if there is no room for it: then nothing
-/// has changed.
+/// Replaces the segment with a copy of its valid part. Returns `None`, and changes nothing, if
+/// there is no space.
 fn copy(
     fs: &dyn Fs,
     dir: &Path,
@@ -104,7 +106,7 @@ fn copy(
     let copy = match renamed() {
         Ok(copy) => copy,
         Err(error) => {
-            // Gives a full disk its room back.
+            // Free the space in case the disk is full.
             let _ = fs.remove(&temp);
             let full = matches!(&error, Error::Io { source, .. } if fs::is_full(source));
             return if full { Ok(None) } else { Err(error) };
@@ -129,7 +131,7 @@ fn fill(file: &dyn File, path: &Path, copy: &dyn File, temp: &Path, end: u64) ->
     copy.sync().map_err(|e| Error::io("sync", temp, e))
 }
 
-/// Writes what counts again as it is, and zeros over what does not.
+/// Rewrites the valid part in place and zeros the rest.
 fn write_again(file: &dyn File, path: &Path, found: &Found, len: u64) -> Result<()> {
     let mut block = SecretBytes::new();
     let mut at = 0;
@@ -149,15 +151,14 @@ fn write_again(file: &dyn File, path: &Path, found: &Found, len: u64) -> Result<
     Ok(())
 }
 
-/// Gives a segment its name again, by way of another one. A crash in between leaves it under that
-/// one, where it is found.
+/// Renames a segment away and back. After a crash in between, it is found under the interim name.
 fn name_again(fs: &dyn Fs, path: PathBuf) -> Result<PathBuf> {
     let (settling, path) = match names::settled(&path) {
         Some(name) => (path, name),
         None => {
             let settling = names::settling(&path);
             match fs.rename(&path, &settling) {
-                // There is no room for the other name.
+                // There is no space for the other name.
                 Err(e) if fs::is_full(&e) => return Ok(path),
                 renamed => renamed.map_err(|e| Error::io("rename", &path, e))?,
             }
@@ -168,7 +169,7 @@ fn name_again(fs: &dyn Fs, path: PathBuf) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Copies a segment beside itself, unless there is such a copy already. None takes the place of another.
+/// Saves a copy next to the segment, unless such a copy exists. Never overwrites an earlier copy.
 fn keep_broken(fs: &dyn Fs, dir: &Path, path: &Path) -> Result<()> {
     let name = |n: u64| {
         let mut name = path.as_os_str().to_owned();
@@ -189,7 +190,7 @@ fn keep_broken(fs: &dyn Fs, dir: &Path, path: &Path) -> Result<()> {
     let temp = dir.join(names::SETTLING_COPY);
     fs::remove_if_there(fs, &temp)?;
     if let Err(error) = fs::copy(fs, path, &temp) {
-        // Gives a full disk its room back.
+        // Free the space in case the disk is full.
         let _ = fs.remove(&temp);
         return Err(error);
     }
@@ -218,7 +219,7 @@ fn same_bytes(fs: &dyn Fs, path: &Path, other: &dyn File, other_path: &Path) -> 
         two.resize(count);
         read_exact(&*file, path, at, one.expose_mut())?;
         read_exact(other, other_path, at, two.expose_mut())?;
-        // What is in a segment is sealed.
+        // A segment's contents are sealed.
         if one.expose() != two.expose() {
             return Ok(false);
         }

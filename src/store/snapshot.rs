@@ -1,8 +1,8 @@
 //! Snapshots: a sealed stream in a file, whose header is in the log.
 //!
-//! So a snapshot takes effect, is replaced and is sealed under another DEK by a change of the log,
-//! whole or not at all; the file itself is written once. In the place of the header it has a mark that
-//! tells whose it is: what a crash left behind is removed, another's file is not.
+//! Installing, replacing or re-sealing a snapshot is therefore an atomic change to the log, and the
+//! file itself is written only once. In place of the header, the file has a marker that names its
+//! store, so crash leftovers can be removed without touching another store's files.
 
 use core::fmt;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -25,13 +25,37 @@ use crate::wal;
 
 /// The name of the streams of snapshots.
 pub(super) const STREAM: &str = "snapshot";
-/// Length of a header, as files count.
+/// The length of a header, as a file offset.
 const HEADER: u64 = 4096;
 const _: () = assert!(STREAM_HEADER_LEN == 4096);
 
-/// Writes a new snapshot, the node's own or one that it receives. What is written is plaintext.
+/// A writer for a new snapshot, either built locally or received from a peer. It takes plaintext.
 ///
-/// One that is dropped leaves nothing behind.
+/// Dropping the writer removes its file.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{Identity, Keyring, Protector, Store};
+/// use std::io::Write;
+///
+/// use nodeseal::seal::{Era, LogId};
+/// use nodeseal::store::{Change, Options};
+///
+/// # let dir = tempfile::tempdir()?;
+/// # let me = Identity::new("prod", "m1")?;
+/// # let keyring = Keyring::create(dir.path().join("keys"), &me, Protector::none(), &[])?;
+/// let store = Store::create(dir.path().join("raft"), &keyring, Options::new("raft"))?;
+/// let last = LogId::new(7, Era::term(1));
+/// let mut writer = store.write_snapshot()?;
+/// writer.write_all(b"the state")?;
+///
+/// let mut change = Change::new();
+/// change.purge(last);
+/// store.install(writer.finish(last, b"")?, change)?;
+/// assert_eq!(store.snapshot_at(), Some(last));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct SnapshotWriter {
     stream: Option<StreamWriter<SnapshotFile>>,
     file: Arc<dyn File>,
@@ -40,7 +64,7 @@ pub struct SnapshotWriter {
 
 /// A snapshot that was written, read back and made durable, but not installed.
 ///
-/// One that is dropped leaves nothing behind.
+/// Dropping it removes its file.
 #[must_use = "install it"]
 pub struct Snapshot {
     info: StreamInfo,
@@ -49,10 +73,10 @@ pub struct Snapshot {
     temp: Temp,
 }
 
-/// Reads the snapshot: the plaintext, from any position of it.
+/// A seekable reader of a snapshot's plaintext.
 pub type SnapshotReader = StreamReader<SnapshotFile>;
 
-/// The file of a snapshot, its header coming from elsewhere.
+/// A snapshot file whose header is stored elsewhere.
 pub struct SnapshotFile {
     file: Arc<dyn File>,
     header: SnapshotHeader,
@@ -61,7 +85,7 @@ pub struct SnapshotFile {
     process: Process,
 }
 
-/// A file that goes if nobody keeps it.
+/// A file that is removed on drop unless it is kept.
 struct Temp {
     store: Store,
     path: PathBuf,
@@ -69,11 +93,12 @@ struct Temp {
 }
 
 impl Store {
-    /// Begins a snapshot. What it covers is said only in [`SnapshotWriter::finish`].
+    /// Starts writing a snapshot. The last entry that it covers is passed later, to
+    /// [`SnapshotWriter::finish`].
     ///
     /// # Errors
     ///
-    /// [`Error::Io`], [`Error::Random`], [`Error::Poisoned`].
+    /// Fails with [`Error::Io`], [`Error::Random`] or [`Error::Poisoned`].
     pub fn write_snapshot(&self) -> Result<SnapshotWriter> {
         self.inner.writable()?;
         let path = self.inner.temp();
@@ -85,27 +110,29 @@ impl Store {
         Ok(SnapshotWriter { stream, file, temp })
     }
 
-    /// Makes a snapshot the store's, in place of the one before, together with `change`: for one
-    /// that was received that is a purge up to what it covers, and the entries behind it if there are any
-    /// already. Durable when it returns, with one sync of the log.
+    /// Replaces the store's snapshot and applies `change` with it. Both are durable on return,
+    /// after one sync of the log.
     ///
-    /// Entries behind a snapshot that replaces the whole log are the only ones that a crash, or a full disk, can
-    /// leave out: the snapshot is installed then.
+    /// For a received snapshot, `change` purges up to the last entry that it covers, and appends
+    /// any entries that already follow it.
+    ///
+    /// If the snapshot replaces the whole log, a crash or a full disk can leave it installed
+    /// without the entries that follow it. No other partial result is possible.
     ///
     /// # Errors
     ///
-    /// [`Misuse::NotIncreasing`] for a snapshot that covers less than the one before, or less than
-    /// was purged: nothing was changed then. [`Misuse::State`] for a snapshot of another store; and as
-    /// [`Store::apply`].
+    /// Fails with [`Misuse::NotIncreasing`], and changes nothing, if the snapshot covers less than
+    /// the previous one or less than was purged. Fails with [`Misuse::State`] if it belongs to
+    /// another store. Otherwise fails like [`Store::apply`].
     pub fn install(&self, snapshot: Snapshot, change: Change) -> Result<()> {
         if !Arc::ptr_eq(&self.inner, &snapshot.temp.store.inner) {
-            return Err(Misuse::State("a snapshot of another store").into());
+            return Err(Misuse::State("the snapshot belongs to another store").into());
         }
         let installed = self.put_in_place(snapshot, change, None);
         installed.inspect_err(|e| self.inner.stats.failed(e))
     }
 
-    /// As [`Store::install`]; a copy takes the place of the snapshot that it is of, and of no other.
+    /// Like [`Store::install`], but a copy replaces only the snapshot that it was made from.
     pub(super) fn put_in_place(
         &self,
         mut snapshot: Snapshot,
@@ -125,7 +152,7 @@ impl Store {
         let behind = if replaced { change.split_behind(at) } else { None };
         let installed = Installed { id, at, header: snapshot.header.clone(), copy_of };
         let written = inner.write(change, Some(installed));
-        // Also if the write fails the log may name it.
+        // The log may reference the file even if the write fails.
         snapshot.temp.keep = written.is_ok() || inner.intact().is_err();
         let written = written?;
         let behind = behind.map_or(Ok(written), |entries| inner.write(entries, None));
@@ -138,13 +165,14 @@ impl Store {
         behind.map(drop)
     }
 
-    /// Returns the snapshot that is installed; `None` if there is none. It can be read on when it is
-    /// replaced.
+    /// Returns a reader for the installed snapshot, or `None` if there is none. The reader stays
+    /// valid if the snapshot is replaced.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`], [`Error::Damaged`], [`Error::Unauthentic`], [`Error::UnknownDek`],
-    /// [`Error::Io`]; [`Error::Busy`] as for [`Cursor::read`](super::Cursor::read).
+    /// Fails with [`Error::Missing`], [`Error::Damaged`], [`Error::Unauthentic`],
+    /// [`Error::UnknownDek`] or [`Error::Io`], or with [`Error::Busy`] as described for
+    /// [`Cursor::read`](super::Cursor::read).
     pub fn snapshot(&self) -> Result<Option<SnapshotReader>> {
         self.inner.snapshot().map_err(|error| self.inner.read_failed(error))
     }
@@ -158,12 +186,13 @@ impl Store {
 }
 
 impl SnapshotWriter {
-    /// Ends the snapshot, reads it back, and makes its file durable. `at` is the last entry that it
-    /// covers, `meta` up to 3985 bytes of the caller's.
+    /// Finishes the snapshot, reads it back, and makes its file durable. `at` is the last entry
+    /// that it covers, and `meta` is up to 3985 bytes of caller-defined data.
     ///
     /// # Errors
     ///
-    /// As [`StreamWriter::finish`]; [`Error::Unauthentic`] if it does not read back; [`Error::Io`].
+    /// Fails like [`StreamWriter::finish`], with [`Error::Unauthentic`] if the snapshot does not
+    /// read back, or with [`Error::Io`].
     pub fn finish(self, at: LogId, meta: &[u8]) -> Result<Snapshot> {
         let (snapshot, mut reader) = self.end(at, meta)?;
         reader.verify()?;
@@ -174,7 +203,7 @@ impl SnapshotWriter {
     pub(super) fn end(mut self, at: LogId, meta: &[u8]) -> Result<(Snapshot, SnapshotReader)> {
         let inner = Arc::clone(&self.temp.store.inner);
         inner.process.check()?;
-        let stream = self.stream.take().ok_or(Misuse::State("a snapshot that has ended"))?;
+        let stream = self.stream.take().ok_or(Misuse::State("the snapshot is finished"))?;
         let (file, sealed) = stream.finish(at, meta)?;
         let SnapshotFile { file, header, .. } = file;
         let mark = mark(&inner.name);
@@ -187,7 +216,7 @@ impl SnapshotWriter {
 
     /// Adds plaintext.
     pub(super) fn put(&mut self, bytes: &[u8]) -> Result<()> {
-        let ended = Misuse::State("a snapshot that has ended");
+        let ended = Misuse::State("the snapshot is finished");
         self.stream.as_mut().ok_or(ended)?.put(bytes).map_err(|error| match error {
             Error::Stream(source) => Error::io("write", &self.temp.path, source),
             other => other,
@@ -204,22 +233,22 @@ impl SnapshotWriter {
     }
 
     fn stream(&mut self) -> io::Result<&mut StreamWriter<SnapshotFile>> {
-        self.stream.as_mut().ok_or_else(|| io::Error::other("a snapshot that has ended"))
+        self.stream.as_mut().ok_or_else(|| io::Error::other("the snapshot is finished"))
     }
 }
 
 impl Snapshot {
-    /// What its header tells.
+    /// Returns the information in the snapshot's header.
     #[must_use]
     pub const fn info(&self) -> &StreamInfo {
         &self.info
     }
 
-    /// Reads it, before it is installed.
+    /// Opens the snapshot for reading before it is installed.
     ///
     /// # Errors
     ///
-    /// As [`Store::snapshot`].
+    /// Fails like [`Store::snapshot`].
     pub fn reader(&self) -> Result<SnapshotReader> {
         let inner = &self.temp.store.inner;
         let path = &self.temp.path;
@@ -245,7 +274,7 @@ impl Inner {
             let opened = self.open_installed(id, at, SnapshotHeader::clone(&header));
             let same = |now: &Arc<SnapshotHeader>| Arc::ptr_eq(now, &header);
             match opened {
-                // Replaced or sealed again meanwhile, the old file or DEK is gone.
+                // Replaced or re-sealed meanwhile, the old file or DEK is gone.
                 Err(Error::Missing(_) | Error::UnknownDek(_))
                     if !self.view.seen().header.as_ref().is_some_and(same) => {}
                 opened => return opened.map(Some),
@@ -269,7 +298,7 @@ impl Inner {
         }
         if found.at != at {
             // The state may be under a better DEK than the header.
-            return Err(Error::damaged("a snapshot that covers something else").in_file(&path));
+            return Err(Error::damaged("the snapshot does not match the log").in_file(&path));
         }
         Ok(reader)
     }
@@ -302,12 +331,12 @@ pub(super) fn open_stream(
     streams.open(STREAM, SnapshotFile::new(file, header))
 }
 
-/// What a snapshot's file of the log `name` begins with.
+/// Returns the marker that begins each snapshot file of the log `name`.
 fn mark(name: &str) -> Vec<u8> {
     format!("nodeseal snapshot 1\n{name}\n").into_bytes()
 }
 
-/// Reports whether a file is a snapshot of the log `name`.
+/// Returns `true` if a file is a snapshot of the log `name`.
 pub(super) fn is_marked(fs: &dyn Fs, path: &Path, name: &str) -> Result<bool> {
     let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
     let expected = mark(name);
@@ -324,7 +353,7 @@ impl SnapshotFile {
         Self { file, header, position: 0, process: Process::current() }
     }
 
-    /// Where in the header the position is.
+    /// Returns the position if it is within the header.
     fn in_header(&self) -> Option<usize> {
         usize::try_from(self.position).ok().filter(|at| *at < STREAM_HEADER_LEN)
     }
@@ -413,7 +442,7 @@ impl Drop for Temp {
     fn drop(&mut self) {
         // In a forked child the file is the parent's.
         if !self.keep && self.store.inner.process.is_current() {
-            // If this fails, the next opening removes it.
+            // If this fails, the next open removes it.
             let _ = self.store.inner.fs.remove(&self.path);
         }
     }

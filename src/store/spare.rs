@@ -1,11 +1,11 @@
-//! Memory of changes, to use again.
+//! A pool of reusable buffers for changes.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::secret::SecretBytes;
 use crate::wal::Frames;
 
-/// How many changes' memory is kept, and how large it may be, in bytes.
+/// The number of pooled buffers, and their maximum size in bytes.
 const KEPT: usize = 4;
 const KEPT_SIZE: usize = 4 << 20;
 

@@ -1,3 +1,5 @@
+//! A store's activity counters.
+
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -5,45 +7,46 @@ use crate::error::{Error, ErrorKind};
 use crate::key::DekId;
 use crate::seal::Log;
 
-/// What a store did since it was opened.
+/// A store's activity counters since it was opened.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Stats {
-    /// For each DEK, what was sealed and opened under it.
+    /// The counters for each DEK.
     pub deks: BTreeMap<DekId, DekStats>,
-    /// How often the log was made durable.
+    /// The number of times the log was synced.
     pub fsyncs: u64,
-    /// How many changes were written.
+    /// The number of changes written.
     pub changes: u64,
-    /// Segments that a rotation wrote anew.
+    /// The number of segments that rotations rewrote.
     pub segments_resealed: u64,
-    /// Bytes of records that a rotation sealed again.
+    /// Bytes of records that a rotation re-sealed.
     pub bytes_resealed: u64,
     /// Snapshots that a rotation copied under a new content key, because the old one was exposed.
     pub snapshots_rewritten: u64,
-    /// Entries in segments that a rotation has still to write anew, as of its last step.
+    /// The number of entries in segments that a rotation still has to rewrite, as of its last step.
     pub entries_to_reseal: u64,
-    /// The bytes that these entries take on the disk.
+    /// The disk usage of those entries, in bytes.
     pub bytes_to_reseal: u64,
     /// Failed calls by kind.
     pub failures: BTreeMap<ErrorKind, u64>,
 }
 
-/// What was done under one DEK, by a rotation too. Bytes are those of the sealed records.
+/// The counters for one DEK, including the work of rotations. Sizes are those of the sealed
+/// records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct DekStats {
     /// Records sealed.
     pub records_sealed: u64,
-    /// Their bytes.
+    /// Bytes sealed.
     pub bytes_sealed: u64,
     /// Records opened.
     pub records_opened: u64,
-    /// Their bytes.
+    /// Bytes opened.
     pub bytes_opened: u64,
 }
 
-/// The counters behind [`Stats`], taken once a batch.
+/// The counters for [`Stats`], locked once per batch.
 #[derive(Debug, Default)]
 pub(super) struct Counters(Mutex<Stats>);
 

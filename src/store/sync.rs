@@ -1,9 +1,8 @@
-//! One sync at a time: what a failed one leaves is noted under the lock that orders the next one.
+//! Serialized syncs: a failure is recorded under the same lock that admits the next sync.
 //!
-//! On Linux the bytes that a sync could not write count as written afterwards, and of two syncs at
-//! once only one may be told of the failure. So everything that syncs a segment holds
-//! [`Inner::synced`], everything that syncs the directory [`Inner::names`], and whoever gets a lock
-//! looks for an earlier failure before anything else.
+//! On Linux, pages that a sync failed to write are marked clean, and only one of two concurrent
+//! syncs may see the error. Every segment sync therefore holds [`Inner::synced`], every directory
+//! sync holds [`Inner::names`], and each first checks for an earlier failure.
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError};
@@ -19,7 +18,7 @@ use crate::fs::{self, File, FileId};
 use crate::keyring::{Follower, Quiet};
 use crate::seal::{InFlight, StreamId};
 
-/// What has been made durable.
+/// The state guarded by the sync lock.
 pub(super) struct Synced {
     pub(super) sequence: u64,
     /// `None` in a store that is open read-only.
@@ -31,7 +30,7 @@ pub(super) struct Synced {
     pub(super) replaced: Vec<StreamId>,
 }
 
-/// What holds nothing any more in a state that is durable.
+/// Files that a durable state no longer needs.
 #[derive(Default)]
 pub(super) struct Freed {
     segments: Vec<u32>,
@@ -56,17 +55,17 @@ impl Follower for Inner {
 }
 
 impl Inner {
-    /// Makes everything up to `sequence` durable, and what else is written already.
+    /// Makes everything up to `sequence` durable, and anything else already written.
     pub(super) fn sync(&self, sequence: u64) -> Result<()> {
         let freed = self.sync_up_to(sequence, true)?;
-        // The change is durable. What could not be removed is removed at the next opening.
+        // The change is durable. What could not be removed is removed at the next open.
         if let Err(error) = self.remove(freed) {
             self.stats.failed(&error);
         }
         Ok(())
     }
 
-    /// As [`Inner::sync`], but leaves files that hold nothing any more.
+    /// Like [`Inner::sync`], but leaves files that hold nothing anymore.
     pub(super) fn sync_keeping(&self, sequence: u64) -> Result<()> {
         self.sync_up_to(sequence, false).map(drop)
     }
@@ -86,7 +85,8 @@ impl Inner {
     fn sync_all(&self, synced: &mut Synced, free: bool) -> Result<Freed> {
         let (file, id, path, sequence, freed) = {
             let mut writer = self.writer();
-            // Here: a change that comes during the fsync, which does not cover it, may free more.
+            // Collect these now: a change that arrives during the fsync is not covered by it, and
+            // may free more.
             let segments = if free { self.unlist_dead(&mut writer)? } else { Vec::new() };
             synced.in_flight.append(&mut writer.in_flight);
             let file = Arc::clone(writer.out.file());
@@ -96,7 +96,7 @@ impl Inner {
             let freed = Freed { segments, snapshots };
             (file, id, path, writer.state.sequence, freed)
         };
-        // The writer may go on meanwhile, up to the end of the segment.
+        // The writer may continue meanwhile, up to the end of the segment.
         self.sync_segment(synced, (&*file, id, &path), sequence)?;
         Ok(freed)
     }
@@ -122,7 +122,7 @@ impl Inner {
         self.note_durable(synced, sequence)
     }
 
-    /// Notes that everything up to `sequence` is durable, also in the high-water mark.
+    /// Records that everything up to `sequence` is durable, also in the high-water mark.
     pub(super) fn note_durable(&self, synced: &mut Synced, sequence: u64) -> Result<()> {
         synced.sequence = sequence;
         self.view.set_durable(sequence);
@@ -132,8 +132,8 @@ impl Inner {
         }
     }
 
-    /// Writes to the table that segments do not count which hold nothing any more; returns all that are
-    /// not listed, to be removed once that is durable. Where there is no room for it, they stay.
+    /// Unlists empty segments in the table. Returns all unlisted segments, to be removed once that
+    /// is durable. Without free space, they stay listed.
     pub(super) fn unlist_dead(&self, writer: &mut Writer) -> Result<Vec<u32>> {
         let (mut unlisted, mut listed, mut parts) = (Vec::new(), Vec::new(), Vec::<Part>::new());
         {
@@ -170,7 +170,7 @@ impl Inner {
         self.or_poison(synced)
     }
 
-    /// Removes the files of what holds nothing any more.
+    /// Removes the files that are no longer needed.
     fn remove(&self, freed: Freed) -> Result<()> {
         let removed = freed
             .snapshots

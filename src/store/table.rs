@@ -1,7 +1,7 @@
-//! The table: which segments before the last one count, and their chains.
+//! The segment table: the live segments before the last one, and their chains.
 //!
-//! A segment begins with all of it, and what changes later is added. It is not sealed: its frames are in
-//! the chain of the segment that they are in, which the state cell holds.
+//! A segment begins with the full table, and updates are appended. The table is not sealed: its
+//! frames are in the chain of the segment that they are in, which the state cell holds.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use super::chain::Chain;
 use super::fence::FileHash;
 use crate::error::{Error, Misuse, Result};
 
-/// What the table says of a segment.
+/// A segment's row in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Part {
-    /// Its number in its name.
+    /// The number in its file name.
     pub(super) number: u64,
-    /// The chains of which its file has one: several while one file takes another's place, none if it does
-    /// not count any more.
+    /// The valid chains for its file: several during a replacement, and none once the segment is
+    /// unlisted.
     pub(super) chains: Vec<Chain>,
     /// The hash of its file, if a DEK that its entries name was exposed.
     pub(super) file: Option<FileHash>,
-    /// A rotation wrote it anew: it has each entry once, in order, and none that was replaced.
+    /// A rotation rewrote it, so it has each entry once, in order, and no replaced entries.
     pub(super) copied: bool,
 }
 
@@ -27,14 +27,14 @@ const HASHED: u8 = 1;
 const COPIED: u8 = 2;
 
 impl Part {
-    /// Says that a segment does not count any more.
+    /// Returns a row that unlists a segment.
     pub(super) const fn gone(number: u64) -> Self {
         Self { number, chains: Vec::new(), file: None, copied: false }
     }
 }
 
-/// For each segment `number 8 · count 1 · chain 32 × count · flags 1 · file 32`, the last one only with
-/// the flag 1. The flag 2 says that a rotation wrote it anew.
+/// Encodes each segment as `number 8 · count 1 · chain 32 × count · flags 1 · file 32`, the last
+/// one only with the flag 1. The flag 2 says that a rotation rewrote it.
 pub(super) fn encode(parts: &[Part]) -> Result<Vec<u8>> {
     let mut out = Vec::new();
     for Part { number, chains, file, copied } in parts {
@@ -49,7 +49,7 @@ pub(super) fn encode(parts: &[Part]) -> Result<Vec<u8>> {
 }
 
 pub(super) fn decode(mut data: &[u8]) -> Result<Vec<Part>> {
-    let damaged = || Error::damaged("a table of another form");
+    let damaged = || Error::damaged("malformed segment table");
     let hashes = |data: &mut &[u8], count: u8| {
         let (hashes, rest) = data.split_at_checked(32 * usize::from(count))?;
         *data = rest;
@@ -88,12 +88,12 @@ impl Table {
         }
     }
 
-    /// What a segment's file may be; `None` if it does not count.
+    /// Returns a segment's row, or `None` if it is not listed.
     pub(super) fn get(&self, number: u64) -> Option<&Part> {
         self.0.get(&number)
     }
 
-    /// How many segments count whose numbers are between these two.
+    /// Returns the number of listed segments between these two numbers.
     pub(super) fn between(&self, before: u64, behind: u64) -> u64 {
         let count = self.0.keys().filter(|number| before < **number && **number < behind).count();
         u64::try_from(count).unwrap_or(u64::MAX)

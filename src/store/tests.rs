@@ -1,3 +1,5 @@
+//! Shared helpers for the store's tests.
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -81,7 +83,7 @@ fn id(index: u64, term: u64) -> LogId {
     LogId::new(index, Era::term(term))
 }
 
-/// What entry `index` of `term` holds; lengths differ.
+/// Returns the payload of entry `index` in `term`. Lengths vary.
 fn payload(index: u64, term: u64) -> Vec<u8> {
     let mut bytes = format!("entry {index} of {term} ").into_bytes();
     bytes.resize(bytes.len() + usize::try_from(index * 37 % 300).unwrap(), b'.');

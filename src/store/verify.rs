@@ -1,4 +1,4 @@
-//! Everything opened once, at the start.
+//! Verification of every entry when a store opens.
 
 use core::num::NonZeroUsize;
 use core::ops::Range;
@@ -12,20 +12,20 @@ use crate::error::{Error, ErrorKind, Place, Result};
 use crate::seal::ordered;
 use crate::secret::SecretBytes;
 
-/// How many entries one thread opens in one go.
+/// The number of entries in one job.
 const ENTRIES: u64 = 4096;
 
-/// What one thread opens in one go.
+/// A batch of entries for one thread.
 #[derive(Default)]
 struct Job {
     range: Range<u64>,
     block: SecretBytes,
-    /// What did not open.
+    /// The entries that failed to open.
     lost: Vec<Damage>,
 }
 
 impl Store {
-    /// Opens every entry; with `skip`, gives those that do not open.
+    /// Opens every entry; with `skip`, returns those that do not open.
     pub(super) fn verify(
         &self,
         mut progress: Box<dyn FnMut(Progress) + Send + '_>,

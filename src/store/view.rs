@@ -1,5 +1,5 @@
-//! What callers see of a store without waiting for the disk: the writer holds its lock while a
-//! segment ends, this one never.
+//! The state that callers can read without waiting for the disk. Unlike the writer's lock, its lock
+//! is never held while a segment is rolled.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -11,7 +11,7 @@ use crate::seal::{LogId, State};
 
 pub(super) struct View {
     seen: Mutex<Seen>,
-    /// Up to which sequence changes are durable: the keyring reads it too.
+    /// The sequence up to which changes are durable: the keyring reads it too.
     durable: Arc<AtomicU64>,
 }
 
@@ -50,7 +50,8 @@ impl View {
         Arc::downgrade(&self.durable)
     }
 
-    /// Shows what the writer knows: its metadata and the snapshot's header only where they changed.
+    /// Publishes the writer's state, including the metadata and snapshot header only if they
+    /// changed.
     pub(super) fn show(&self, writer: &Writer, meta: bool, header: bool) {
         let mut seen = self.seen();
         seen.state.clone_from(&writer.state);

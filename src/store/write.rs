@@ -1,4 +1,5 @@
-//! Changes: planned, written in one write, made durable by an fsync that others may share.
+//! The write path: a change is validated, written in one call, and made durable by a possibly
+//! shared fsync.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::seal::{Era, InFlight, LogId, SealedCell, State, StreamId};
 use crate::secret::SecretBytes;
 use crate::wal::{Appender, Frames, Unwritten, Use};
 
-/// What the writer knows.
+/// The writer's state.
 pub(super) struct Writer {
     pub(super) out: Appender,
     /// The last segment: its number in the index, and in its name.
@@ -31,22 +32,22 @@ pub(super) struct Writer {
     pub(super) snapshot_file: Option<FileHash>,
     /// Holds the DEKs of what is written and not yet durable.
     pub(super) in_flight: Vec<InFlight>,
-    /// Snapshots whose files go once what replaced them is durable.
+    /// Snapshots whose files are removed once their replacement is durable.
     pub(super) replaced: Vec<StreamId>,
-    /// The log does not say yet what was accepted when it was opened.
+    /// The overrides accepted at open are not yet recorded in the log.
     pub(super) unsaved: bool,
 }
 
-/// A snapshot on its way in.
+/// A snapshot that is being installed.
 pub(super) struct Installed {
     pub(super) id: StreamId,
     pub(super) at: LogId,
     pub(super) header: SnapshotHeader,
-    /// It is a copy of this one, and takes no other's place.
+    /// The original, if this is a copy. A copy may replace only its original.
     pub(super) copy_of: Option<StreamId>,
 }
 
-/// A change that is written and can be read, but is not durable.
+/// A change that is written and readable, but not yet durable.
 #[derive(Debug)]
 #[must_use = "wait until it is durable before it is acknowledged"]
 pub struct Pending {
@@ -55,59 +56,62 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Waits until the change is durable. Several that wait share one fsync.
+    /// Waits until the change is durable. Concurrent waiters share one fsync.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] if the fsync failed, [`Error::Poisoned`] if an earlier write did. Whether the
-    /// change will be there when the store is opened anew is unknown then.
+    /// Fails with [`Error::Io`] if the fsync failed, or with [`Error::Poisoned`] if an earlier
+    /// write did. The change may or may not be present when the store is reopened.
     pub fn wait(self) -> Result<()> {
         self.store.inner.process.check()?;
         self.wait_here()
     }
 
-    /// Another handle on the same change.
+    /// Another handle to the same change.
     pub(super) fn again(&self) -> Self {
         Self { store: self.store.clone(), sequence: self.sequence }
     }
 
-    /// As [`Pending::wait`], in the process that wrote the change.
+    /// Like [`Pending::wait`], in the process that wrote the change.
     pub(super) fn wait_here(self) -> Result<()> {
         self.store.inner.sync(self.sequence).inspect_err(|e| self.store.inner.stats.failed(e))
     }
 }
 
 impl Store {
-    /// Returns a change with nothing in it, like [`Change::new`], in memory that an earlier one used:
-    /// for appends one after the other.
+    /// Returns an empty change, like [`Change::new`], but reuses the buffer of an earlier one. Use
+    /// it for repeated appends.
     #[must_use]
     pub fn change(&self) -> Change {
         Change::reuse(self.inner.spare.take())
     }
 
-    /// Makes a change, and returns once it is durable: one write, one fsync, which it may share
-    /// with others.
+    /// Applies a change and returns once it is durable. This takes one write and one fsync, which
+    /// concurrent changes may share.
     ///
     /// # Errors
     ///
-    /// [`Misuse`] if it does not fit the log, or the store is open read-only. [`Error::Io`] with a
-    /// [`StorageFull`](std::io::ErrorKind::StorageFull) if there is no room. In both cases nothing was
-    /// changed, and the store can be used further; changes that purge, truncate or vote may still
-    /// fit a full disk. [`Error::Io`], [`Error::Poisoned`]: as [`Pending::wait`].
+    /// Fails with [`Misuse`] if the change is invalid for this log or the store is read-only, and
+    /// with [`Error::Io`] of kind [`StorageFull`](std::io::ErrorKind::StorageFull) if the disk is
+    /// full. In both cases nothing changes and the store remains usable. Purges, truncations and
+    /// votes may still succeed on a full disk.
+    ///
+    /// For [`Error::Poisoned`] and other cases of [`Error::Io`], see [`Pending::wait`].
     pub fn apply(&self, change: Change) -> Result<()> {
         self.write(change)?.wait_here()
     }
 
-    /// Writes a change and returns before it is durable. What it adds can be read at once.
+    /// Writes a change without waiting for it to become durable. Its contents are readable
+    /// immediately.
     ///
     /// # Errors
     ///
-    /// As [`Store::apply`].
+    /// Fails like [`Store::apply`].
     pub fn write(&self, change: Change) -> Result<Pending> {
         self.try_write(change).inspect_err(|e| self.inner.stats.failed(e))
     }
 
-    /// Like [`Store::write`], for a caller who has another way if it fails.
+    /// Like [`Store::write`], for a caller that has a fallback if it fails.
     pub(super) fn try_write(&self, change: Change) -> Result<Pending> {
         let sequence = self.inner.write(change, None)?;
         Ok(Pending { store: self.clone(), sequence })
@@ -171,7 +175,7 @@ impl Inner {
         Ok(writer.state.sequence)
     }
 
-    /// Refuses what does not fit the log as it is now.
+    /// Validates a change against the current log.
     fn plan(
         &self,
         writer: &Writer,
@@ -181,14 +185,14 @@ impl Inner {
         let state = &writer.state;
         let copied = installed.and_then(|installed| installed.copy_of);
         if copied.is_some() && copied != state.snapshot {
-            return Err(Misuse::State("a copy of a snapshot that was replaced").into());
+            return Err(Misuse::State("the snapshot was replaced while being copied").into());
         }
         let current = state.snapshot.map(|_| writer.extra.snapshot_at);
         // A copy covers what is covered already.
         let Some(at) = installed.filter(|_| copied.is_none()).map(|installed| installed.at) else {
             return change.plan(state, current, &self.index());
         };
-        // What a snapshot covers only grows, and what was purged is in no other place.
+        // A snapshot's coverage must not shrink: purged entries exist nowhere else.
         let purged = (state.purged != LogId::START).then_some(state.purged);
         for known in current.into_iter().chain(purged) {
             // A purge point that no snapshot gave has no era.
@@ -202,7 +206,7 @@ impl Inner {
         if at.index <= state.committed.index && index.id_at(at.index).is_some() && !index.holds(at)
         {
             return Err(
-                Misuse::State("a snapshot contradicts what is known to be committed").into()
+                Misuse::State("the snapshot conflicts with already committed entries").into()
             );
         }
         change.plan(state, Some(at), &index)
@@ -216,7 +220,7 @@ impl Inner {
         Ok((header, hash.transpose()?))
     }
 
-    /// Appends, if need be in the room that was meant for the next segment.
+    /// Appends frames, reclaiming the next segment's space if necessary.
     fn append(&self, out: &mut Appender, frames: &Frames, for_what: Use) -> Result<()> {
         let written = match out.append(frames, self.segment_size, for_what) {
             Err(Unwritten::Full(_)) if self.give_back() => {
@@ -231,7 +235,7 @@ impl Inner {
         }
     }
 
-    /// A change that was written is what readers and the next change see.
+    /// Makes a written change visible to readers and to the next change.
     fn take_effect(&self, writer: &mut Writer, change: &Change, sealed: Sealed) {
         let mut index = self.index_mut();
         if let Some(from) = change.truncate {
@@ -287,7 +291,7 @@ impl Inner {
     }
 }
 
-/// The metadata after `change`, if it changes it.
+/// Returns the metadata after `change`, if it changes it.
 fn changed_meta(meta: &Meta, change: &mut Change) -> Result<Option<Meta>> {
     if change.meta.is_empty() {
         return Ok(None);

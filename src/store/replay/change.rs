@@ -20,14 +20,14 @@ use crate::wal::{Check, Kind, Record, SegmentReader, Step, Tail};
 pub(super) struct Change {
     pub(super) records: Vec<(LogId, Era, Slot)>,
     pub(super) deks: Vec<DekId>,
-    /// Those that its entries name.
+    /// The DEKs that its entries name.
     pub(super) under: Vec<DekId>,
     pub(super) meta: Option<(u64, Vec<u8>)>,
     pub(super) snapshot: Option<Header>,
-    /// What it adds to the table.
+    /// Its additions to the table.
     pub(super) table: Option<Vec<Part>>,
     pub(super) sequence: u64,
-    /// Up to which sequence changes were durable when this one was written.
+    /// The sequence up to which changes were durable when this one was written.
     pub(super) durable: u64,
     /// Empty if no state ends the change.
     pub(super) state: Vec<u8>,
@@ -40,11 +40,11 @@ pub(super) struct Change {
     pub(super) gaps: Vec<Gap>,
 }
 
-/// Something that is lost.
+/// A range of lost data.
 pub(super) struct Gap {
-    /// Before which of the records; their count for what is behind the last.
+    /// The position of the record after the gap, or the number of records if the gap is at the end.
     pub(super) before: usize,
-    /// How many entries may have been there that replaced others.
+    /// The maximum number of replacement entries that the gap may have held.
     pub(super) room: u64,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Gap {
 pub(super) struct Segment {
     /// The last one has no state if none is behind it.
     pub(super) changes: Vec<Change>,
-    /// Behind the last frame there are zeros alone.
+    /// Only zeros follow the last frame.
     pub(super) clean: bool,
     /// The chain of all of it.
     pub(super) chain: Chain,
@@ -91,7 +91,7 @@ pub(super) fn read(
                 if !owned && record.kind != Kind::Crc {
                     owned = true;
                     if record.kind != Kind::Metadata {
-                        note(&mut change, record.offset, "a segment that does not say whose it is");
+                        note(&mut change, record.offset, "a segment without a valid keyspace id");
                     }
                 }
                 if record.check != Check::Good || record.odd_word {
@@ -128,7 +128,7 @@ pub(super) fn read(
                     lose(&mut change, offset, None, what);
                 }
                 Tail::Garbage { at, .. } => {
-                    lose(&mut change, at, None, "bytes behind the last frame");
+                    lose(&mut change, at, None, "bytes after the last frame");
                 }
             },
         }
@@ -138,20 +138,22 @@ pub(super) fn read(
 }
 
 impl Segment {
-    /// Notes that it is not the one that was written: it may have been longer.
+    /// Records that this is not the segment that was written, which may have been longer.
     pub(super) fn is_other(&mut self) {
         if let Some(last) = self.changes.last_mut() {
             last.gaps.push(Gap { before: last.records.len(), room: u64::MAX });
         }
     }
 
-    /// Notes that a rotation wrote it anew: what is lost in it replaced nothing that comes before it there.
+    /// Records that a rotation rewrote the segment, so its lost data cannot have replaced its
+    /// earlier entries.
     pub(super) fn is_copied(&mut self) {
         let gaps = self.changes.iter_mut().flat_map(|change| &mut change.gaps);
         gaps.filter(|gap| gap.before != 0).for_each(|gap| gap.room = 0);
     }
 
-    /// How many of the last segment's changes count, if `sequence` is that of the one before them.
+    /// Returns the number of valid changes in the last segment. `sequence` belongs to the change
+    /// before them.
     pub(super) fn counted(&self, mut sequence: u64, reading: &Reading<'_>) -> usize {
         let durable = self.changes.iter().map(|change| change.durable);
         let durable = durable.fold(reading.reached, u64::max);
@@ -164,7 +166,8 @@ impl Segment {
         self.changes.iter().take_while(counts).count()
     }
 
-    /// The table as of the last change that counts; `None` if the segment does not begin with it.
+    /// Returns the table as of the last change that counts, or `None` if the segment does not begin
+    /// with it.
     pub(super) fn table(&self, reading: &Reading<'_>) -> Option<Table> {
         let first = self.changes.first().filter(|change| change.damage.is_none())?;
         first.table.as_ref()?;
@@ -188,7 +191,7 @@ pub(super) fn hold_to_keyspace(file: &dyn File, path: &Path, keyspace: KeyspaceI
     Ok(())
 }
 
-/// Refuses the frame that says whose a segment is if that is another keyspace.
+/// Refuses an owner frame that names another keyspace.
 fn hold(record: Record, reader: &SegmentReader<'_>, keyspace: KeyspaceId) -> Result<()> {
     match format::parse_owner(reader.data()) {
         Ok(owner)
@@ -203,7 +206,7 @@ fn hold(record: Record, reader: &SegmentReader<'_>, keyspace: KeyspaceId) -> Res
 }
 
 impl Change {
-    /// Adds a frame; reports whether it ends the change.
+    /// Adds a frame, and returns `true` if it ends the change.
     fn take(
         &mut self,
         record: Record,
@@ -212,7 +215,7 @@ impl Change {
         reading: &Reading<'_>,
     ) -> Result<bool> {
         let data = reader.data();
-        let short = || Error::damaged("too short for its kind");
+        let short = || Error::damaged("the frame is too short");
         match record.kind {
             Kind::Crc => {}
             Kind::Metadata => drop(format::parse_owner(data)?),
@@ -223,7 +226,7 @@ impl Change {
                 if !self.under.contains(&dek) {
                     self.under.push(dek);
                 }
-                // Behind what is lost no CRC says that it is whole, and it is to vouch for others.
+                // After a gap, no CRC verifies this entry, yet it must vouch for others.
                 let unverified = reading.accept && record.check == Check::Unverified;
                 if unverified && !(reading.authentic)(id, prev, sealed) {
                     return Err(Error::damaged("an altered frame"));

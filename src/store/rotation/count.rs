@@ -1,4 +1,4 @@
-//! What a store names, counted frame by frame on the disk.
+//! Counting a store's DEK references on disk, frame by frame.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,19 +14,20 @@ use crate::wal::{Record, SegmentReader, Step, Tail};
 /// A segment that is counted: its number, its file and name.
 type Counted = (u32, Arc<dyn File>, PathBuf);
 
-/// How far a count has come.
+/// The progress of a count.
 pub(in crate::store) struct Count {
     /// The segment that is looked at, or is next.
     segment: u32,
-    /// Where in it, and the chain there.
+    /// The offset in that segment, and the chain at that offset.
     offset: u64,
     chain: u32,
     /// The last segment when the count began, and its end. What is appended later is under the DEK
     /// that was active by then, or a later one.
     last: u32,
     end: u64,
-    /// The snapshot's header when the count began, until it is found in the last segment. That segment
-    /// may go before: then the header is in the next one, perhaps under the same, exposed DEK.
+    /// The snapshot's header when the count began, until it is found in the last segment. That
+    /// segment may be removed first: then the header is in the next one, perhaps under the same,
+    /// exposed DEK.
     header: Option<SnapshotHeader>,
 }
 
@@ -68,7 +69,7 @@ impl Count {
                     | Step::Damage { offset, .. }
                     | Step::ChainBroken { offset },
                 ) => {
-                    let what = "a segment of which not everything can be read";
+                    let what = "part of the segment is unreadable";
                     return Err(Error::damaged(what).in_file(&path).at_offset(offset));
                 }
             }
@@ -76,12 +77,12 @@ impl Count {
         if open && reader.position() >= self.end {
             return Ok(self.go_to(id.saturating_add(1)));
         }
-        let lost = || Error::damaged("a chain of CRCs that was lost").in_file(&path);
+        let lost = || Error::damaged("a broken chain of CRCs").in_file(&path);
         (self.offset, self.chain) = (reader.position(), reader.chain().ok_or_else(lost)?);
         Ok(true)
     }
 
-    /// The segment to look at, of those that there were when the count began.
+    /// Returns the segment to look at, of those that there were when the count began.
     fn at(&self, inner: &Inner) -> Result<Option<Counted>> {
         let mut from = self.segment;
         while from <= self.last {
@@ -111,7 +112,7 @@ impl Count {
         true
     }
 
-    /// Shows what is in no segment.
+    /// Shows the data stored outside segments.
     pub(in crate::store) fn finish(self, inner: &Inner, sweep: &mut Sweep) -> Result<()> {
         self.header.iter().try_for_each(|header| sweep.see(&header[..]))?;
         let cells = HighWater::sealed(&*inner.fs, &inner.dir)?;
@@ -128,5 +129,5 @@ fn see(reader: &SegmentReader<'_>, record: Record, sweep: &mut Sweep) -> Result<
         SNAPSHOT => Some(data),
         _ => return Ok(()),
     };
-    sweep.see(sealed.ok_or_else(|| Error::damaged("too short for its kind"))?)
+    sweep.see(sealed.ok_or_else(|| Error::damaged("the frame is too short"))?)
 }

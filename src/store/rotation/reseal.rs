@@ -1,4 +1,4 @@
-//! One segment, written anew piece by piece and put in the old one's place.
+//! Incremental re-sealing and replacement of one segment.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::store::read::Records;
 use crate::store::{Inner, Store};
 use crate::wal::{Appender, Frames, Kind, Unwritten, Use};
 
-/// A segment that is being written anew: its entries, under the active DEK, and nothing else.
+/// A segment that is being rewritten. The copy contains only its entries, under the active DEK.
 ///
-/// Until it is put in its place nothing depends on it. One that is dropped before leaves nothing
-/// behind, and the segment is begun again.
+/// Nothing depends on the copy until it replaces the original. Dropping it earlier removes it, and
+/// the segment is started over.
 pub(super) struct Reseal {
     store: Store,
     old: Place,
@@ -34,7 +34,7 @@ pub(super) struct Reseal {
     moved_bytes: u64,
     in_flight: Vec<InFlight>,
     deks: Vec<DekId>,
-    /// Bytes of records that were sealed again.
+    /// Bytes of records that were re-sealed.
     bytes: u64,
     block: SecretBytes,
 }
@@ -47,7 +47,7 @@ struct Moved {
 }
 
 impl Reseal {
-    /// Begins with `segment`; `None` if it has gone.
+    /// Starts re-sealing `segment`. Returns `None` if it was removed.
     pub(super) fn begin(store: &Store, segment: u32) -> Result<Option<Self>> {
         let inner = &store.inner;
         let (old, number, next) = {
@@ -55,9 +55,10 @@ impl Reseal {
             let entry = index.segments.get(&segment).filter(|entry| !entry.going);
             let (Some(entry), Some(old)) = (entry, index.place(segment)) else { return Ok(None) };
             if entry.damaged {
-                // In the copy nothing would tell what is lost.
-                return Err(Error::damaged("a segment that is corrupted is not written again")
-                    .in_file(&entry.path));
+                // The copy would hide the loss.
+                return Err(
+                    Error::damaged("a corrupted segment cannot be re-sealed").in_file(&entry.path)
+                );
             }
             (old, entry.number, index.first_in(segment))
         };
@@ -92,7 +93,7 @@ impl Reseal {
     }
 
     /// Writes the next entries, `budget` bytes of them or a single longer one, and makes them
-    /// durable. Gives how many there were, 0 after the last.
+    /// durable. Returns their number, or 0 after the last.
     pub(super) fn go_on(&mut self, budget: u64) -> Result<u64> {
         let inner = Arc::clone(&self.store.inner);
         self.next = inner.index().skip_lost(self.next);
@@ -148,20 +149,20 @@ impl Reseal {
             (prev, self.next) = (id.era, id.index.saturating_add(1));
         }
         append(&mut self.out, &frames)?;
-        // Now, so that no later fsync has more to do than this.
+        // Sync now, to bound the work of any later fsync.
         self.out.file().sync_data().map_err(|e| Error::io("sync", &self.temp, e))?;
         Ok(u64::try_from(records.len()).unwrap_or(u64::MAX))
     }
 
-    /// Puts the new file in the old one's place, unless the segment went meanwhile.
+    /// Replaces the old file with the new one, unless the segment has been removed.
     pub(super) fn put_in_place(mut self) -> Result<()> {
         let inner = Arc::clone(&self.store.inner);
         self.out.close()?;
-        // What was left out must be gone in a state that is durable.
+        // The removal of the omitted entries must be durable first.
         let announced = self.announce(&inner)?;
         announced.map(|sequence| inner.sync(sequence)).transpose()?;
         if let Some(replaced) = self.rename(&inner)? {
-            // Until this returned either of the two files may be there, which are both whole.
+            // Until this returns, a crash may leave either file. Both are complete.
             inner.sync_dir()?;
             withdraw_old(&inner, &replaced)?;
         }
@@ -172,15 +173,14 @@ impl Reseal {
         Ok(())
     }
 
-    /// Reports whether the DEK of the copy was exposed since it was begun. Nothing but a hash over the old file
-    /// tells that one from a forgery, and the copy has none.
+    /// Returns `true` if the DEK of the copy was exposed since it was begun. Nothing but a hash
+    /// over the old file tells that one from a forgery, and the copy has none.
     fn is_exposed(&self) -> bool {
         let keys = self.store.inner.keyring.shared();
         self.deks.iter().any(|dek| keys.is_exposed_unlike_active(*dek))
     }
 
-    /// Writes to the table that the segment's file may be either of the two; `None` if there is no place
-    /// for the copy any more.
+    /// Records in the table that either file is valid. Returns `None` if the copy is obsolete.
     fn announce(&self, inner: &Inner) -> Result<Option<u64>> {
         let mut writer = inner.writer();
         inner.intact()?;
@@ -200,14 +200,15 @@ impl Reseal {
         Ok(Some(sequence))
     }
 
-    /// Returns where the copy is then, and what it replaced; `None` if there is no place for it any more.
+    /// Returns the copy's new location and what it replaced, or `None` if the copy is obsolete.
     fn rename(&mut self, inner: &Inner) -> Result<Option<Replaced>> {
         // A purge must not remove the file in between.
         let _writer = inner.writer();
         inner.intact()?;
-        // Nor may a key file that could not be written, and has a hash over the old one.
+        // A key file whose write failed may hold a hash of the old file.
         inner.keyring.shared().intact()?;
-        // Held over the rename: who opens the file by its name must know which of the two it is.
+        // Held over the rename: a reader that opens the file by its name must know which of the two
+        // it is.
         let mut index = inner.index_mut();
         let segment = self.old.segment;
         let placed = index.place(segment) == Some(self.old) && !self.is_exposed();
@@ -242,12 +243,12 @@ impl Reseal {
 /// A copy that took a segment's place.
 struct Replaced {
     place: Place,
-    /// The chains of the files that it could have been before.
+    /// The chains of the files that it may have replaced.
     chains: Vec<Chain>,
 }
 
-/// Writes to the table that the files before do not count any more. Another rotation may have announced a copy of the one
-/// that is there now.
+/// Writes to the table that the files before do not count anymore. Another rotation may have
+/// announced a copy of the one that is there now.
 fn withdraw_old(inner: &Inner, Replaced { place, chains }: &Replaced) -> Result<()> {
     let mut writer = inner.writer();
     let part = match inner.index_mut().segments.get_mut(&place.segment) {
@@ -274,7 +275,7 @@ impl Drop for Reseal {
     fn drop(&mut self) {
         // In a forked child the file is the parent's.
         if !self.placed && self.store.inner.process.is_current() {
-            // If this fails, the next opening removes it.
+            // If this fails, the next open removes it.
             let _ = self.store.inner.fs.remove(&self.temp);
         }
     }

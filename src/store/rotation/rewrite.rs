@@ -1,7 +1,7 @@
 //! The snapshot, copied piece by piece under a new content key.
 //!
 //! An attacker who had the DEK that its header is under knows its content key, which alone
-//! authenticates the chunks. To seal the header again would leave them that.
+//! authenticates the chunks. Re-sealing only the header would not revoke that key.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use crate::store::{Inner, Store};
 
 /// A snapshot that is being copied, then read back.
 ///
-/// Until the copy is installed nothing depends on it. One that is dropped before leaves nothing
-/// behind, and the copy is begun again.
+/// Nothing depends on the copy until it is installed. Dropping it earlier removes it, and copying
+/// starts over.
 pub(super) struct Rewrite {
     store: Store,
     old: StreamId,
-    /// What is read: the old snapshot, then its copy.
+    /// Reads the old snapshot first, then its copy.
     reader: SnapshotReader,
     path: PathBuf,
     stage: Stage,
@@ -54,7 +54,7 @@ impl Rewrite {
         self.left
     }
 
-    /// Reports whether nothing is left but to install the copy, or to drop it.
+    /// Returns `true` if nothing is left but to install the copy, or to drop it.
     pub(super) const fn is_read_back(&self) -> bool {
         matches!(self.stage, Stage::ReadBack(_) | Stage::Moot)
     }
@@ -107,7 +107,7 @@ impl Rewrite {
         let Stage::ReadBack(snapshot) = self.stage else { return Ok(()) };
         let inner: Arc<Inner> = Arc::clone(&self.store.inner);
         match self.store.put_in_place(snapshot, Change::new(), Some(self.old)) {
-            // Refused for that: what was installed has a content key of its own.
+            // Another snapshot was installed, and it has its own content key.
             Err(Error::Misuse(_)) if !is_current(&inner, self.old) => Ok(()),
             placed => {
                 placed?;

@@ -1,4 +1,4 @@
-//! What a writer on the disk can do to a store that is closed, CRCs included.
+//! Attacks on a closed store by an attacker who can write to the disk and fix up CRCs.
 
 use super::super::format::{META, RECORD, RECORD_HEAD, SNAPSHOT, STATE};
 use super::*;
@@ -62,8 +62,8 @@ fn attacked(attack: impl FnOnce(&mut Vec<Frame>)) -> Error {
     attacked_disk(attack).1
 }
 
-/// The chain is wrong after every attack on an entry; returns why the entry `index` is not served where
-/// an operator accepts that.
+/// Returns the chain is wrong after every attack on an entry; returns why the entry `index` is not
+/// served where an operator accepts that.
 fn attacked_entry(index: u64, attack: impl FnOnce(&mut Vec<Frame>)) -> Error {
     let (disk, error) = attacked_disk(attack);
     assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
@@ -283,7 +283,7 @@ fn an_older_snapshot_with_its_own_header_is_known_to_be_older() {
     forge(&disk, &path, &frames);
     let error = opened(&disk).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
-    // Also where an operator accepts the wrong chain.
+    // Even if an operator accepts the wrong chain.
     let keyring = open_keyring(&disk).unwrap();
     let error = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap_err();
     let older = Error::RolledBack { what: "snapshot", found: 3, expected: 5 };
@@ -312,7 +312,7 @@ fn rows_of_another_node_are_refused() {
     frames[row] = foreign;
     forge(&disk, &path, &frames);
     assert_eq!(opened(&disk).unwrap_err().kind(), ErrorKind::Damaged);
-    // Also where an operator accepts the wrong chain.
+    // Even if an operator accepts the wrong chain.
     let keyring = open_keyring(&disk).unwrap();
     let store = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap();
     assert!(matches!(store.entry(1), Err(Error::UnknownDek(_))));

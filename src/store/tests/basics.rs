@@ -1,3 +1,5 @@
+//! Tests of appends, truncations, purges, snapshots and restarts.
+
 use std::thread;
 
 use super::*;
@@ -115,7 +117,7 @@ fn a_purge_drops_whole_segments() {
 
 #[test]
 fn an_entry_that_fails_leaves_the_change_as_it_was() {
-    // Behind the last one the next frame would stand where frames may begin.
+    // After the last one the next frame would be where frames may begin.
     for len in [17, 25] {
         let (disk, keyring, store) = fresh();
         let mut change = entries(1..=1, 1);
@@ -361,7 +363,7 @@ fn it_works_on_the_real_file_system() {
     assert_eq!(read_snapshot(&store).unwrap().unwrap().1, b"state");
 }
 
-/// What a leader sends to a follower that is far behind.
+/// A leader sends this to a follower that is far behind.
 #[test]
 fn a_snapshot_brings_the_entries_behind_it() {
     let mut found = std::collections::BTreeSet::new();
@@ -403,7 +405,8 @@ fn a_snapshot_brings_the_entries_behind_it() {
     assert_eq!(found.into_iter().collect::<Vec<_>>(), [5, 20, 23]);
 }
 
-/// The log begins right behind it already: nothing is replaced, and all of the change is made at once.
+/// The log begins right after it already: nothing is replaced, and all of the change is made at
+/// once.
 #[test]
 fn a_snapshot_that_comes_again_takes_no_entry_away() {
     for cut in 0.. {

@@ -5,7 +5,7 @@ use super::rescue::{accepting, frames, left, names, none_gone, overwrite};
 use super::*;
 use crate::fs::Fs;
 
-/// Entries 1 to 6 of term 1 in the first segments, 4 to 9 of term 2 in place of the last ones behind
+/// Entries 1 to 6 of term 1 in the first segments, 4 to 9 of term 2 in place of the last ones after
 /// them, each change in a segment of its own; what was committed comes before the truncation.
 fn one_change_each(committed: u64) -> (SimFs, Vec<PathBuf>) {
     let disk = SimFs::new();
@@ -31,7 +31,7 @@ fn one_change_each(committed: u64) -> (SimFs, Vec<PathBuf>) {
     (disk, segments)
 }
 
-/// The segments in which entries of `term` with these indices are stored.
+/// Returns the segments in which entries of `term` with these indices are stored.
 fn holding(disk: &SimFs, segments: &[PathBuf], wanted: &[LogId]) -> Vec<PathBuf> {
     let holds = |path: &&PathBuf| {
         let file = disk.open_read(path).unwrap();
@@ -49,7 +49,7 @@ fn holding(disk: &SimFs, segments: &[PathBuf], wanted: &[LogId]) -> Vec<PathBuf>
     segments.iter().filter(holds).cloned().collect()
 }
 
-/// What `accept` gives, twice the same.
+/// Returns the entries that survive with `accept`, and checks that a second open agrees.
 fn rescued(disk: &SimFs) -> Vec<LogId> {
     assert!(reopen(disk).is_err(), "it is not whole");
     let before = names(disk);
@@ -66,7 +66,7 @@ fn rescued(disk: &SimFs) -> Vec<LogId> {
 }
 
 /// No frame tells that a segment is gone. What was stored before it was replaced, which the entry
-/// behind it shows: it names the term of another one as that of the entry before it.
+/// after it shows: it names the term of another one as that of the entry before it.
 #[test]
 fn a_segment_that_is_gone_may_have_replaced_what_comes_before_it() {
     for committed in [1, 2] {
@@ -138,7 +138,7 @@ fn a_frame_whose_kind_was_altered_is_lost_and_no_more() {
     }
 }
 
-/// Behind a gap the CRC chain begins again with a frame that nothing has checked. This one says, by
+/// After a gap the CRC chain begins again with a frame that nothing has checked. This one says, by
 /// one flipped bit, that what was replaced is the log's.
 #[test]
 fn an_entry_that_is_not_authentic_vouches_for_nothing() {
@@ -166,8 +166,8 @@ impl Draw {
     }
 }
 
-/// A log with a past: terms that replaced what others had written, in segments of a few entries, some of them
-/// written anew. Returns its entries.
+/// A log with a past: terms that replaced what others had written, in segments of a few entries,
+/// some of them re-sealed. Returns its entries.
 fn history(draw: &mut Draw) -> (SimFs, Vec<LogId>) {
     let disk = SimFs::new();
     let keyring = new_keyring(&disk);
@@ -208,7 +208,7 @@ fn history(draw: &mut Draw) -> (SimFs, Vec<LogId>) {
     (disk.after_kill(), log)
 }
 
-/// What a disk does to a file.
+/// Corrupts a file as a failing disk would.
 fn damage(draw: &mut Draw, disk: &SimFs) -> String {
     let segments = segments(disk);
     let path = &segments[usize::try_from(draw.below(segments.len().try_into().unwrap())).unwrap()];

@@ -1,7 +1,8 @@
 //! The power cut, or an error, at each operation of everything a store does.
 //!
-//! What comes up holds all that was acknowledged, and of what was not, all or nothing; and what one
-//! opening showed, the next shows too, whatever the disk made of what was not durable.
+//! The recovered store holds every acknowledged change, and every other change entirely or not at
+//! all. Anything visible after one open is visible after the next, whatever happens to unsynced
+//! data.
 
 use super::*;
 use crate::fs::Loss;
@@ -106,7 +107,7 @@ fn start() -> SimFs {
     disk.after_kill()
 }
 
-/// Opens what came up; it must be one of `allowed`, and go on, and stay what it was.
+/// Opens what came up; it must be one of `allowed`, and continue, and stay what it was.
 fn comes_up(disk: &SimFs, allowed: &[&View], what: &str) {
     let (keyring, store) = reopen(disk).unwrap_or_else(|e| panic!("{what}: {e}"));
     let seen = view(&store);

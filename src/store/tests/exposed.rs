@@ -59,7 +59,7 @@ fn put_header(disk: &SimFs, header: Vec<u8>) {
     forge(disk, &path, &frames);
 }
 
-/// What the attacker took away.
+/// The data that the attacker stole.
 struct Thief {
     node: Node,
     content: [u8; 32],
@@ -90,7 +90,7 @@ impl Thief {
         Self { node, content, header, path: path.clone() }
     }
 
-    /// The snapshot's file with another content, under the content key that they know.
+    /// Returns the snapshot's file with another content, under the content key that they know.
     fn forged(&self) -> Vec<u8> {
         let (content, plain) = (self.content, FORGED);
         let plan = Plan { content, index: 6, era: 1, chunk_size: 64 << 10, meta: b"meta", plain };
@@ -153,7 +153,7 @@ fn a_snapshot_is_not_forged_after_its_dek_leaked() {
 
 #[test]
 fn a_snapshot_is_not_forged_with_a_dek_of_the_time_before_the_lock() {
-    // Sealed again in the clear, or not.
+    // With and without re-sealing while the key file is unlocked.
     for rotations in 0..2 {
         let (disk, keyring, store) = node(Protector::none());
         let thief = Thief::steal(&disk, &keyring);
@@ -170,8 +170,8 @@ fn a_snapshot_is_not_forged_with_a_dek_of_the_time_before_the_lock() {
     }
 }
 
-/// What leaked is of an earlier DEK, which went before the leak was known: its content key had come
-/// under the next one, which therefore counts as exposed too.
+/// The leaked DEK was dropped before the leak was known. The content key had moved under the next
+/// DEK, which therefore also counts as exposed.
 #[test]
 fn a_snapshot_is_not_forged_with_a_dek_that_went_before_the_leak_was_known() {
     let (disk, keyring, store) = node(Protector::unlock_key(&key(1)));
@@ -188,7 +188,7 @@ fn a_snapshot_is_not_forged_with_a_dek_that_went_before_the_leak_was_known() {
     thief.fails(&disk, &[2], "a DEK of before");
 }
 
-/// The defender crashes anywhere, starts again and goes on.
+/// The defender crashes anywhere, starts again and continues.
 #[test]
 fn no_crash_of_the_defender_leaves_a_snapshot_that_can_be_forged() {
     let (disk, keyring, store) = node(Protector::unlock_key(&key(1)));
@@ -250,7 +250,7 @@ fn a_header_does_not_say_that_the_snapshot_covers_something_else() {
         let keyring = unlocked(&disk, &[1]);
         let opened = Store::open(place(&disk), &keyring, options().verify(|_| {}));
         assert!(matches!(opened, Err(Error::Damaged { .. })), "{index}: the chain is another");
-        // Also where an operator accepts that, and that the header may be forged.
+        // Even if an operator accepts that, and that the header may be forged.
         let options = options().accept(Accept::Damage).accept(Accept::Fence).verify(|_| {});
         let opened = Store::open(place(&disk), &keyring, options);
         let refused = matches!(opened, Err(Error::Damaged { .. }));

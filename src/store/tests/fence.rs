@@ -1,5 +1,5 @@
-//! What is under an exposed DEK counts only as it was, byte for byte: an attacker who has the DEK makes
-//! another record under the same tag, which no chain of tags can tell.
+//! Tests that data under an exposed DEK is accepted only if it is unchanged, byte for byte. An
+//! attacker with the DEK can forge a record with the same tag, which the chain cannot detect.
 
 use super::super::fence::hash_file;
 use super::super::format::{RECORD, TABLE};
@@ -10,7 +10,7 @@ use super::*;
 use crate::key::{DekId, RotateDek};
 use crate::seal::tests::independent::Node;
 
-/// The node's DEK in the hands of an attacker.
+/// Returns the node's DEK in the hands of an attacker.
 pub(super) fn leaked(keyring: &Keyring, dek: DekId) -> Node {
     let dek = *keyring.shared().find(dek).unwrap().secret().expose();
     let keyspace = keyring.status().keyspaces[0].id.to_bytes();
@@ -85,7 +85,7 @@ fn a_record_under_the_same_tag_is_found_once_the_dek_was_exposed() {
         refused += 1;
         let error = opens(&forged, &[]).map(drop).unwrap_err();
         assert!(matches!(&error, Error::Exposed(path) if *path == segment), "{error}");
-        // An operator may have nothing else: then it says so, and goes on behind it.
+        // An operator may have nothing else: then it says so, and continues after it.
         let (keyring, store) = opens(&forged, &[Accept::Fence]).unwrap();
         assert_eq!(store.accepted(), [Accept::Fence]);
         drop((store, keyring));
@@ -102,7 +102,7 @@ fn a_rotation_ends_what_a_leak_began() {
     store.install(take_snapshot(&store, id(4, 1), b"state"), Change::new()).unwrap();
     keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
-    // Amid the rotation, too, it opens, and goes on.
+    // Amid the rotation, too, it opens, and continues.
     let (mut keyring, mut store) = reopen(&disk).unwrap();
     for n in 21..30 {
         store.apply(entries([n], 1)).unwrap();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::*;
 use crate::fs::{File, FileId, Fs, Lock};
 
-/// What a test does when a file or directory is about to be synced.
+/// A callback that runs before a file or directory is synced.
 type Hook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
 /// Passes everything on to a [`SimFs`].
@@ -20,7 +20,7 @@ pub(super) struct Gate {
 
 struct Shared {
     hook: Hook,
-    /// How many syncs of each file run now, and the most that ever did.
+    /// The current and peak number of concurrent syncs for each file.
     running: Mutex<BTreeMap<FileId, (usize, usize)>>,
 }
 
@@ -37,7 +37,7 @@ impl Gate {
         Location::on(Arc::new(self.clone()), "/raft")
     }
 
-    /// The most syncs of one file that ever ran at once.
+    /// Returns the most syncs of one file that ever ran at once.
     pub(super) fn most_at_once(&self) -> usize {
         let running = self.shared.running.lock().unwrap();
         running.values().map(|(_, most)| *most).max().unwrap_or(0)
@@ -127,7 +127,7 @@ impl File for GatedFile {
     }
 }
 
-/// A door that is shut until somebody opens it, and tells when one stands before it.
+/// A barrier that blocks until it is opened, and reports when a thread is waiting.
 #[derive(Default)]
 pub(super) struct Door {
     state: Mutex<(bool, bool)>,

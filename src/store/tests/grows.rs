@@ -64,7 +64,7 @@ fn of_snapshots_that_come_at_once_the_newest_stays() {
     }
 }
 
-/// What an earlier version could write is refused when it is found.
+/// An earlier version could write such a log.
 #[test]
 fn a_log_that_was_purged_beyond_its_snapshot_is_refused() {
     let (disk, keyring, store) = fresh();
@@ -178,7 +178,7 @@ fn no_log_is_made_over_the_high_water_of_another() {
     drop(keyring);
 }
 
-/// What is somebody else's stays, whatever it is called.
+/// Foreign files are kept, whatever their names.
 #[test]
 fn files_of_others_stay() {
     let disk = SimFs::new();

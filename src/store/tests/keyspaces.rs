@@ -200,7 +200,7 @@ fn two_stores_whose_directories_were_exchanged_say_so() {
     }
 }
 
-/// What no table lists is removed as left over, unless it is another store's.
+/// An unlisted segment is removed as a leftover, unless it belongs to another store.
 #[test]
 fn a_segment_of_another_store_is_not_removed_as_left_over() {
     let (disk, keyring, store) = fresh();

@@ -1,5 +1,5 @@
-//! A log is one history. Whoever has the disk and older copies of it, and no key, makes no other of them:
-//! every row of theirs is authentic, at its own index, in its own era, after the same era.
+//! Tests that an attacker with the disk and older copies of it, but no key, cannot splice a new
+//! history, even though every row is authentic and has the right index, era and previous era.
 
 use super::super::format::{self, RECORD};
 use super::attacks::{Frame, forge, frames_of, last_segment, of_kind};
@@ -17,7 +17,7 @@ fn write(store: &Store, first: u64, texts: &[&str]) {
     store.apply(change).unwrap();
 }
 
-/// The whole log as it is read.
+/// Returns the whole log as it is read.
 fn history(disk: &SimFs) -> Result<Vec<String>> {
     let keyring = open_keyring(disk)?;
     let store = Store::open(place(disk), &keyring, options().verify(|_| {}))?;
@@ -263,7 +263,7 @@ fn a_segment_of_before_a_rotation_is_not_put_back() {
     }
 }
 
-/// What an operator accepts stays so until it was replaced: nothing makes it good in silence.
+/// Accepted corruption is reported until the data is replaced. Nothing clears it silently.
 #[test]
 fn an_exchanged_segment_that_was_accepted_is_not_whole_later() {
     let [a, b] = branches();

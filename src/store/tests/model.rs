@@ -59,7 +59,7 @@ impl Model {
         model
     }
 
-    /// What `op` makes of it, and the change that does so, with the snapshot that it installs.
+    /// Returns the model after `op`, the corresponding change, and the snapshot that it installs.
     fn after(&self, op: &Op, term: u64) -> (Self, Change, Option<(LogId, Vec<u8>)>) {
         let (mut next, mut change) = (self.clone(), Change::new());
         let first = self.purged.index + 1;

@@ -1,4 +1,4 @@
-//! Changes that are queued: joined, in their order, and each told of its own end.
+//! Tests that queued changes are merged in order and that each gets its own result.
 
 use std::pin::pin;
 use std::sync::mpsc::channel;
@@ -201,7 +201,7 @@ fn what_nobody_waits_for_causes_no_sync() {
     );
 }
 
-/// Whoever is told that a change is durable may close the store and open it again at once.
+/// Once a change is reported as durable, the caller may close and reopen the store immediately.
 #[test]
 fn no_thread_keeps_a_store_open_whose_changes_are_durable() {
     let (disk, keyring, mut store) = fresh();
@@ -213,7 +213,7 @@ fn no_thread_keeps_a_store_open_whose_changes_are_durable() {
     }
 }
 
-/// Each panics where a thread of the store's would have to go on.
+/// Each panics where a thread of the store's would have to continue.
 #[test]
 fn a_panic_of_the_callers_keeps_no_other_from_being_told() {
     struct Panics;
@@ -240,7 +240,7 @@ fn a_panic_of_the_callers_keeps_no_other_from_being_told() {
     block_on(also.1).unwrap();
 }
 
-/// The threads go on with what is queued, and let the store go after that.
+/// The threads continue with what is queued, and let the store go after that.
 #[test]
 fn what_is_queued_is_written_after_the_last_handle() {
     let (disk, keyring, store) = fresh();

@@ -1,4 +1,4 @@
-//! What an operator accepts, and what is then believed; looking without touching.
+//! Tests of operator overrides and read-only access.
 
 use super::*;
 use crate::fs::Fs;
@@ -29,7 +29,7 @@ pub(super) fn accepting(disk: &SimFs, what: &[Accept]) -> Result<(Keyring, Store
     open_with(disk, what.iter().fold(options(), |options, one| options.accept(*one)))
 }
 
-/// What is left of each entry, by asking for one after the other.
+/// Returns the surviving entries, reading them one at a time.
 pub(super) fn left(store: &Store) -> Vec<LogId> {
     let state = store.state();
     let of = |index| match store.entry(index) {
@@ -46,8 +46,8 @@ pub(super) fn left(store: &Store) -> Vec<LogId> {
     (state.purged.index + 1..=state.last.index).filter_map(of).collect()
 }
 
-/// Entries 1 to 16 of term 1, then 14 to 17 of term 2 in place of the last ones, all in one segment;
-/// what is committed along the way is told.
+/// Entries 1 to 16 of term 1, then 14 to 17 of term 2 in place of the last ones, all in one
+/// segment. `committed` lists the commits along the way.
 fn replaced(committed: &[(u64, u64)]) -> SimFs {
     let disk = SimFs::new();
     let keyring = new_keyring(&disk);
@@ -73,7 +73,7 @@ fn replaced(committed: &[(u64, u64)]) -> SimFs {
     disk.after_kill()
 }
 
-/// Where each frame of an entry begins in the only segment, in the order of the file.
+/// Returns the offset of each entry frame in the only segment, in file order.
 pub(super) fn frames(disk: &SimFs) -> (PathBuf, Vec<(u64, u64)>) {
     let path = segments(disk).pop().unwrap();
     let file = disk.open_read(&path).unwrap();
@@ -158,9 +158,9 @@ fn whatever_is_lost_nothing_is_given_that_is_not_the_logs() {
     assert!(opened > 100, "{opened} of them opened, {all_of_it} with all entries");
 }
 
-/// A log of several segments, two of them lost: the head, one amid, each with everything in it.
-/// Also where no entry behind it has the era of those before it: each is of its own, as behind a process that
-/// starts for every one. What a rotation wrote anew has no states that say what was committed.
+/// A log of several segments, two of them lost: the head, one during, each with everything in it.
+/// Even if no entry after it has the era of those before it: each is of its own, as after a process
+/// that starts for every one. A re-sealed segment has no states that say what was committed.
 #[test]
 fn one_lost_entry_takes_no_other_with_it() {
     for rotated in [false, true] {
@@ -250,7 +250,7 @@ fn segments_that_are_lost_whole_stay_where_they_are() {
     }
 }
 
-/// What a crash left stays as well, and is in nobody's way.
+/// Crash leftovers are kept too, and do not interfere.
 #[test]
 fn a_rescue_leaves_temporary_files_and_makes_its_own() {
     let (disk, keyring, store) = fresh();

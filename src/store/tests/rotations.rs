@@ -1,6 +1,8 @@
+//! Tests of DEK rotation in a store.
+
 use super::*;
 
-/// How often the files of a store name a DEK, read without the store.
+/// Counts the references to a DEK in a store's files, without opening the store.
 fn named(disk: &SimFs, dek: crate::key::DekId) -> usize {
     let paths = disk.paths().into_iter().filter(|path| path.starts_with("/raft"));
     let bytes = dek.to_bytes();

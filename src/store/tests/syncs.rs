@@ -206,7 +206,7 @@ fn only_segment(raft: &Path) -> PathBuf {
     names.find(|path| path.extension().is_some_and(|end| end == "wal")).unwrap()
 }
 
-/// What was written into a segment before it ended is durable when the next one is.
+/// A rolled segment's contents are durable once the next segment is.
 #[test]
 fn what_is_pending_when_a_segment_ends_is_durable_with_it() {
     let (disk, keyring, store) = fresh();

@@ -1,4 +1,4 @@
-//! What cannot be read, or is not there yet, when a leak is declared.
+//! Tests of data that is unreadable or not yet present when a leak is declared.
 
 use super::fence::{leaked, opens, replace_first, store};
 use super::gate::{Door, Gate, returns};
@@ -69,7 +69,8 @@ fn a_snapshot_that_is_back_once_a_leak_is_declared_is_believed() {
     assert_eq!(read_snapshot(&store).unwrap(), Some((id(4, 1), b"state".to_vec())));
 }
 
-/// The process ends amid the declaration. Only the snapshot is lost then, and no forged log comes in with it.
+/// The process ends during the declaration. Only the snapshot is lost then, and no forged log comes
+/// in with it.
 #[test]
 fn a_snapshot_that_was_not_hashed_is_given_up_alone() {
     let mut doubted = 0;
