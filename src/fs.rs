@@ -1,16 +1,17 @@
-//! The one seam for files.
+//! The file system abstraction.
 //!
-//! Everything that this crate writes to a disk passes [`Fs`]: the real one ([`RealFs`]) or one in
-//! memory that loses power and fails on demand ([`SimFs`]), with which an author can test his own
-//! recovery too.
+//! Every disk write in this crate goes through [`Fs`]. [`RealFs`] is the real file system.
+//! [`SimFs`] is an in-memory one that loses power and fails on demand, which embedders can also use
+//! to test their own recovery.
 //!
-//! # What is durable
+//! # Durability
 //!
-//! Bytes are durable once [`File::sync`] returned, names once [`Fs::sync_dir`] of their folder
-//! did. Neither implies the other. A sync that failed leaves what is durable unknown for good: on
-//! Linux the bytes that could not be written count as written afterwards, so that a repeated sync
-//! succeeds without them. What a process finds when it starts may not be durable either: one that
-//! was killed may have left it so.
+//! A file's bytes are durable once [`File::sync`] returns, and its name once [`Fs::sync_dir`]
+//! returns for its directory. Neither implies the other.
+//!
+//! After a failed sync, durability stays unknown: Linux marks the unwritten pages clean, so a
+//! second sync succeeds without them. Data that a process finds at startup may not be durable
+//! either, because a killed process may have left it unsynced.
 
 use core::fmt;
 use std::ffi::OsString;
@@ -33,7 +34,7 @@ pub(crate) use position::Positioned;
 pub use real::RealFs;
 pub use sim::{Fault, Loss, SimFs};
 
-/// How much is copied at once, in bytes.
+/// The number of bytes copied at a time.
 const COPIED: usize = 64 << 10;
 
 /// A file system.
@@ -41,78 +42,80 @@ const COPIED: usize = 64 << 10;
 /// Paths are used as they are given. Every method but [`create_dir_all`](Self::create_dir_all)
 /// maps to one operation of the operating system, whose error it returns. Calls block.
 pub trait Fs: fmt::Debug + Send + Sync {
-    /// Creates a file that must not exist, readable and writable by its owner alone (0600), and
-    /// opens it to read and write. A symbolic link of that name is not followed.
+    /// Creates a file that must not exist, readable and writable by its owner only (0600), and
+    /// opens it for reading and writing. A symbolic link of that name is not followed.
     ///
     /// # Errors
     ///
-    /// `AlreadyExists` if the name is taken, or what the system says.
+    /// Fails with `AlreadyExists` if the name is taken, or any other I/O error.
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>>;
 
-    /// Opens a file to read it.
+    /// Opens a file for reading.
     ///
     /// # Errors
     ///
-    /// `NotFound`, `IsADirectory`, or what the system says.
+    /// Fails with `NotFound`, `IsADirectory`, or any other I/O error.
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>>;
 
-    /// Opens a file to read and write it.
+    /// Opens a file for reading and writing.
     ///
     /// # Errors
     ///
-    /// `NotFound`, `IsADirectory`, or what the system says.
+    /// Fails with `NotFound`, `IsADirectory`, or any other I/O error.
     fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>>;
 
-    /// Renames a file or folder within its folder, atomically replacing what has the new name (a
-    /// folder replaces only an empty folder). One [`sync_dir`](Self::sync_dir) makes it durable.
+    /// Renames a file or directory within its directory, atomically replacing the target (a
+    /// directory replaces only an empty directory). One [`sync_dir`](Self::sync_dir) makes it
+    /// durable.
     ///
     /// # Errors
     ///
-    /// `CrossesDevices` if the paths do not name the same folder, since the rename would not be
-    /// durable as one; or what the system says.
+    /// Fails with `CrossesDevices` if the paths do not share a directory, since the rename would
+    /// not be durable atomically, or any other I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
     ///
-    /// `NotFound`, or what the system says.
+    /// Fails with `NotFound` or any other I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes the names in a folder durable.
+    /// Makes the names in a directory durable.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Creates a folder that must not exist, open to its owner alone (0700).
+    /// Creates a directory that must not exist, open to its owner only (0700).
     ///
     /// # Errors
     ///
-    /// `AlreadyExists` if the name is taken, `NotFound` if the folder above is missing, or what
-    /// the system says.
+    /// Fails with `AlreadyExists` if the name is taken, `NotFound` if the directory above is
+    /// missing, or any other I/O error.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Removes an empty folder.
+    /// Removes an empty directory.
     ///
     /// # Errors
     ///
-    /// `NotFound`, `DirectoryNotEmpty`, `NotADirectory`, `Unsupported` where it is not provided, or
-    /// what the system says.
+    /// Fails with `NotFound`, `DirectoryNotEmpty`, `NotADirectory`, `Unsupported` where it is not
+    /// provided, or any other I/O error.
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         let _ = dir;
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Creates a directory (0700) and those missing above it, and makes their names durable. One that
-    /// exists is left as it is; its name is made durable too, because a process may have been killed
-    /// between its creation and that, unless the directory above may not be read.
+    /// Creates a directory (0700) and any missing parents, and makes their names durable.
+    ///
+    /// An existing directory is left unchanged. Its name is still synced, unless its parent is
+    /// unreadable, because a process may have been killed between creating and syncing it.
     ///
     /// # Errors
     ///
-    /// What the system says. A directory whose name could not be made durable is removed again, since
-    /// after a failed sync a second one would succeed without it.
+    /// Returns any I/O error. A directory whose name could not be made durable is removed again,
+    /// since after a failed sync a second one would succeed without it.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         let above = folder(dir);
         let sync_found = |found: &Path| match found.parent().map(|_| self.sync_dir(folder(found))) {
@@ -126,7 +129,7 @@ pub trait Fs: fmt::Debug + Send + Sync {
                 self.create_dir(dir)?;
             }
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
-                // Fails if what is there is not a folder.
+                // Fails if what is there is not a directory.
                 self.list(dir)?;
                 return sync_found(dir);
             }
@@ -138,82 +141,90 @@ pub trait Fs: fmt::Debug + Send + Sync {
         })
     }
 
-    /// The names of the plain files in a folder, sorted; neither folders nor symbolic links.
+    /// Returns the sorted names of the regular files in a directory, excluding directories and
+    /// symbolic links.
     ///
     /// # Errors
     ///
-    /// `NotFound`, `NotADirectory`, or what the system says.
+    /// Fails with `NotFound`, `NotADirectory`, or any other I/O error.
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>>;
 
-    /// Takes the exclusive lock on a lock file, creating it (0600) where it is missing. `None`:
-    /// another holds it, in this process or in another. Dropping the guard releases it, and leaves
-    /// the file; the file must never be renamed or removed, or two could hold the lock.
+    /// Takes the exclusive lock on a lock file, creating the file (0600) if it is missing. Returns
+    /// `None` if the lock is already held, by this process or another.
+    ///
+    /// Dropping the guard releases the lock and leaves the file. Never rename or remove the file,
+    /// or the lock could have two holders.
     ///
     /// # Errors
     ///
-    /// `InvalidInput` if the name is not a plain file's (a symbolic link is not followed), or what
-    /// the system says.
+    /// Fails with `InvalidInput` if the path is not a regular file (a symbolic link is not
+    /// followed), or any other I/O error.
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>>;
 
-    /// Takes a shared lock on a lock file that exists, opened only to read: it conflicts with that of
-    /// [`try_lock`](Self::try_lock) and with nothing else. `None`: another holds the exclusive lock.
-    /// Nothing is created or written.
+    /// Takes a shared lock on an existing lock file, which it opens read-only. The lock conflicts
+    /// only with [`try_lock`](Self::try_lock). Returns `None` if the exclusive lock is held.
+    /// Creates and writes nothing.
     ///
     /// # Errors
     ///
-    /// `NotFound`, `Unsupported` where the file system has no such locks, or what the system says.
+    /// Fails with `NotFound`, `Unsupported` where the file system has no such locks, or any other
+    /// I/O error.
     fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         let _ = path;
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Returns the id of the file that has this name now; `None` where files have no ids. With
+    /// Returns the id of the file that has this name now, or `None` if files have no ids. With
     /// [`File::id`] it shows whether an open file still has its name.
     ///
     /// # Errors
     ///
-    /// `NotFound`, or what the system says.
+    /// Fails with `NotFound` or any other I/O error.
     fn id_of(&self, path: &Path) -> io::Result<Option<FileId>> {
         let _ = path;
         Ok(None)
     }
 
-    /// Returns the user and the group that a file or folder belongs to; `None` where they have none. A link is not
-    /// followed.
+    /// Returns the user and group that own a file or directory, or `None` if the file system has no
+    /// owners. Does not follow symbolic links.
     ///
     /// # Errors
     ///
-    /// `NotFound`, or what the system says.
+    /// Fails with `NotFound` or any other I/O error.
     fn owner_of(&self, path: &Path) -> io::Result<Option<(u32, u32)>> {
         let _ = path;
         Ok(None)
     }
 
-    /// Opens a directory, to ask it later whether a name in it may have changed. `None` where
-    /// directories cannot tell.
+    /// Opens a directory so that it can be polled for name changes. Returns `None` if the file
+    /// system does not support this.
     ///
     /// # Errors
     ///
-    /// `NotFound`, `NotADirectory`, or what the system says.
+    /// Fails with `NotFound`, `NotADirectory`, or any other I/O error.
     fn open_dir(&self, dir: &Path) -> io::Result<Option<Box<dyn Dir>>> {
         let _ = dir;
         Ok(None)
     }
 
-    /// Takes the exclusive lock on a file that is there, as etcd takes it on the segments of its log:
-    /// of the open file (`F_OFD_SETLK`), over its whole length. It does not conflict with the lock
-    /// of [`try_lock`](Self::try_lock). `None`: another holds it. Dropping the guard releases it.
+    /// Takes an exclusive open file description lock (`F_OFD_SETLK`) on the whole of an existing
+    /// file, as etcd does for its log segments.
+    ///
+    /// The lock does not conflict with [`try_lock`](Self::try_lock). Returns `None` if it is
+    /// already held. Dropping the guard releases it.
     ///
     /// # Errors
     ///
-    /// `NotFound`, `Unsupported` where the file system has no such locks, or what the system says.
+    /// Fails with `NotFound`, `Unsupported` where the file system has no such locks, or any other
+    /// I/O error.
     fn try_lock_open(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         let _ = path;
         Err(io::ErrorKind::Unsupported.into())
     }
 }
 
-/// Tells two files that exist at the same time apart: on a system its device and inode number.
+/// An id that distinguishes files that exist at the same time. On a real file system, it is the
+/// device and inode number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileId {
     device: u64,
@@ -221,7 +232,7 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// The file `number` of `device`.
+    /// Creates the id of file `number` on `device`.
     #[must_use]
     pub const fn new(device: u64, number: u64) -> Self {
         Self { device, number }
@@ -230,16 +241,17 @@ impl FileId {
 
 /// An open directory.
 pub trait Dir: fmt::Debug + Send + Sync {
-    /// Returns when a name in the directory, or its own name, last changed: in the ticks of the file
-    /// system's clock, so that two changes shortly after one another may have the same time.
+    /// Returns the time at which a name in the directory, or its own name, last changed. The
+    /// resolution is one tick of the file system's clock, so two changes in quick succession may
+    /// have the same time.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     fn changed(&self) -> io::Result<Option<ChangeTime>>;
 }
 
-/// When a directory last changed, by its file system's clock.
+/// The time of a directory's last change, by its file system's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChangeTime {
     seconds: i64,
@@ -247,7 +259,7 @@ pub struct ChangeTime {
 }
 
 impl ChangeTime {
-    /// Seconds since 1970, and nanoseconds beyond them.
+    /// Creates a time from seconds and nanoseconds since the Unix epoch.
     #[must_use]
     pub const fn new(seconds: i64, nanoseconds: i64) -> Self {
         Self { seconds, nanoseconds }
@@ -256,78 +268,79 @@ impl ChangeTime {
 
 /// An open file.
 pub trait File: fmt::Debug + Send + Sync {
-    /// Returns the file's id; `None` where files have no ids.
+    /// Returns the file's id, or `None` if files have no ids.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     fn id(&self) -> io::Result<Option<FileId>> {
         Ok(None)
     }
 
-    /// Length in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether the file has no bytes.
+    /// Returns `true` if the file is empty.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
-    /// Reads at most `buf.len()` bytes from `offset`, and returns how many; 0 at the end.
+    /// Reads at most `buf.len()` bytes from `offset`, and returns the number read, or 0 at the end
+    /// of the file.
     ///
     /// # Errors
     ///
-    /// `Interrupted`, after which it may be tried again, or what the system says.
+    /// Fails with `Interrupted`, after which the call may be retried, or any other I/O error.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Writes all of `buf` at `offset`, growing the file where needed; a gap reads as zeros.
     ///
     /// # Errors
     ///
-    /// What the system says; how much was written is unknown then.
+    /// Returns any I/O error. The number of bytes written is then unknown.
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Sets the length in bytes: cuts the rest off, or adds zeros.
+    /// Sets the length in bytes, truncating the file or extending it with zeros.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
-    /// Makes the file at least `len` bytes long, and sees to it that a later write up to there needs
-    /// no more room on the disk. What is added reads as zeros.
+    /// Extends the file to at least `len` bytes and reserves the disk space for later writes in
+    /// that range. The added bytes read as zeros.
     ///
     /// # Errors
     ///
-    /// What the system says; how long the file is then is unknown.
+    /// Returns any I/O error. The file's length is then unknown.
     fn allocate(&self, len: u64) -> io::Result<()> {
         if self.len()? < len { self.set_len(len) } else { Ok(()) }
     }
 
-    /// As [`sync`](Self::sync), without facts that are not needed to read the bytes again, as the
-    /// time of the last write.
+    /// Like [`sync`](Self::sync), but skips metadata that is not needed to read the data, such as
+    /// the modification time.
     ///
     /// # Errors
     ///
-    /// As [`sync`](Self::sync).
+    /// Fails like [`sync`](Self::sync).
     fn sync_data(&self) -> io::Result<()> {
         self.sync()
     }
 
-    /// Gives the file the owner of `other`, and its mode too if that is a file. What another user's process
-    /// reads can so be replaced by root.
+    /// Copies the owner of `other` to this file, and also the mode if `other` is a file. This lets
+    /// root replace a file that another user's process reads.
     ///
     /// # Errors
     ///
-    /// `NotFound`, or what the system says.
+    /// Fails with `NotFound` or any other I/O error.
     fn take_after(&self, other: &Path) -> io::Result<()> {
         let _ = other;
         Ok(())
@@ -337,20 +350,20 @@ pub trait File: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// What the system says. What is durable is then unknown, also after a later success.
+    /// Returns any I/O error. Durability is then unknown, even if a later sync succeeds.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Holds a lock until it is dropped.
+/// A guard that holds a lock until it is dropped.
 pub trait Lock: fmt::Debug + Send + Sync {}
 
-/// Reports whether a write failed because it did not fit, and so may fit once there is room.
+/// Returns `true` if a write failed because it did not fit, and so may fit once there is space.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
-/// Reports whether a call did nothing for want of descriptors or memory, and may succeed later.
+/// Returns `true` if a call did nothing for lack of descriptors or memory, and may succeed later.
 pub(crate) fn is_exhausted(error: &io::Error) -> bool {
     // `ENFILE` and `EMFILE` on every unix system.
     matches!(error.raw_os_error(), Some(23 | 24)) || error.kind() == io::ErrorKind::OutOfMemory
@@ -358,7 +371,7 @@ pub(crate) fn is_exhausted(error: &io::Error) -> bool {
 
 /// Reads a whole file of at most `limit` bytes. Allocates no more than the file's length.
 ///
-/// What was read is wiped if the call fails, for the file may hold a key in the clear.
+/// The buffer is wiped on failure, because the file may hold an unencrypted key.
 pub(crate) fn read(fs: &dyn Fs, path: &Path, limit: usize) -> Result<Vec<u8>> {
     let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
     let len = file.len().map_err(|e| Error::io("stat", path, e))?;
@@ -386,32 +399,32 @@ pub(crate) fn read(fs: &dyn Fs, path: &Path, limit: usize) -> Result<Vec<u8>> {
     Ok(core::mem::take(&mut *bytes))
 }
 
-/// Replaces a file, so that after a crash either the old or the new one is there, whole; once it
-/// returned, the new one.
+/// Replaces a file atomically. A crash leaves either the complete old file or the complete new one,
+/// and the new one once this returns.
 ///
-/// Writes a temporary file beside it, syncs it, renames it over, syncs the folder. The temporary
-/// file has a fixed name, so the caller must hold the lock that guards `path`; one left behind by
-/// a crash is removed first.
+/// Writes a temporary file beside it, syncs it, renames it over, syncs the directory. The temporary
+/// file has a fixed name, so the caller must hold the lock that guards `path`; one left behind by a
+/// crash is removed first.
 ///
 /// # Errors
 ///
-/// [`Error::Missing`] or [`Error::Io`]. Which of the two files is there is then unknown, whatever
-/// a reader sees now; a later call that succeeds settles it.
+/// Fails with [`Error::Missing`] or [`Error::Io`]. Which of the two files is there is then unknown,
+/// whatever a reader sees now; a later call that succeeds settles it.
 pub(crate) fn replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<()> {
     try_replace(fs, path, bytes)
         .map_err(|(Unreplaced::Kept(error) | Unreplaced::Unknown(error))| error)
 }
 
-/// Why a file was not replaced.
+/// The reason a file was not replaced.
 #[derive(Debug)]
 pub(crate) enum Unreplaced {
-    /// There was no room or no descriptor for the new one; the old one is as it was.
+    /// There was no space or no descriptor for the new one; the old one is as it was.
     Kept(Error),
-    /// Which of the two files is there is unknown.
+    /// Either the old or the new file may be in place.
     Unknown(Error),
 }
 
-/// As [`replace`], but says whether the old file is surely as it was.
+/// Like [`replace`], but reports whether the old file is known to be unchanged.
 pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), Unreplaced> {
     let temp = temp_name(path);
     remove_stale(fs, path).map_err(Unreplaced::Unknown)?;
@@ -428,7 +441,7 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
         || (*op == "create" && is_exhausted(e)));
     let renamed = written.and_then(|()| fs.rename(&temp, path).map_err(|e| ("rename", e)));
     if let Err((op, e)) = renamed {
-        // Gives a full disk its room back. If this fails too, the next call removes it.
+        // Free the space in case the disk is full. If this fails too, the next call removes it.
         let _ = fs.remove(&temp);
         let error = Error::io(op, &temp, e);
         return Err(if kept { Unreplaced::Kept(error) } else { Unreplaced::Unknown(error) });
@@ -437,19 +450,19 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
     fs.sync_dir(dir).map_err(|e| Unreplaced::Unknown(Error::io("sync", dir, e)))
 }
 
-/// Creates a file that must not exist, with the owner of its folder.
+/// Creates a file that must not exist, with the owner of its directory.
 pub(crate) fn create_in_folder(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
     let file = fs.create_new(path).map_err(|e| Error::io("create", path, e))?;
     if let Err(error) = file.take_after(folder(path)) {
-        // If this fails too, the next call of whoever made it removes it.
+        // If this fails too, the caller removes the file on its next attempt.
         let _ = fs.remove(path);
         return Err(Error::io("chown", path, error));
     }
     Ok(file)
 }
 
-/// Copies a file to a name that must not exist, durably but for the name. Blocks of zeros are not
-/// written, so that a segment's preallocated end takes no room.
+/// Copies a file to a name that must not exist, and syncs the contents but not the name. Blocks of
+/// zeros are not written, so that a segment's preallocated end takes no space.
 pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<()> {
     let source = fs.open_read(from).map_err(|e| Error::io("open", from, e))?;
     let len = source.len().map_err(|e| Error::io("stat", from, e))?;
@@ -486,7 +499,7 @@ pub(crate) fn remove_if_there(fs: &dyn Fs, path: &Path) -> Result<()> {
     }
 }
 
-/// The folder that holds `path`.
+/// Returns the directory that holds `path`.
 pub(crate) fn folder(path: &Path) -> &Path {
     match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,

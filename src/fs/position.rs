@@ -1,4 +1,4 @@
-//! A file with a position, for what reads and writes streams.
+//! A file with a cursor, for stream readers and writers.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 

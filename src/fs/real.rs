@@ -1,3 +1,5 @@
+//! The operating system's file system.
+
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, OpenOptions, Permissions, TryLockError};
 use std::io;
@@ -9,12 +11,25 @@ use std::path::Path;
 use super::{ChangeTime, Dir, File, FileId, Fs, Lock, folder};
 
 #[cfg(not(unix))]
-compile_error!("nodeseal needs a unix system: elsewhere folders cannot be synced");
+compile_error!("nodeseal requires a Unix system: other platforms cannot sync directories");
 
-/// The operating system's.
+/// The operating system's file system.
 ///
-/// The lock is `flock(2)`'s, but for [`Fs::try_lock_open`], which works on Linux with the feature
-/// `swarm`. A forked child shares it until it ends or execs.
+/// Locks use `flock(2)`, except for [`Fs::try_lock_open`], which requires Linux and the `swarm`
+/// feature. A forked child shares a lock until it exits or calls exec.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::fs::{Fs, RealFs};
+///
+/// let dir = tempfile::tempdir()?;
+/// let file = RealFs.create_new(&dir.path().join("greeting"))?;
+/// file.write_all_at(b"hello", 0)?;
+/// file.sync()?; // makes the contents durable
+/// RealFs.sync_dir(dir.path())?; // makes the name durable
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Default, Clone, Copy)]
 #[non_exhaustive]
 pub struct RealFs;
@@ -138,8 +153,8 @@ fn ofd_lock(file: &fs::File, held: bool) -> nix::Result<()> {
     fcntl(file, FcntlArg::F_OFD_SETLK(&whole)).map(drop)
 }
 
-/// Released as it is dropped, although a child that another thread has just forked still shares the
-/// open file, until it execs; but not by such a child.
+/// A lock that is released on drop, even if a newly forked child still shares the open file.
+/// Dropping it in the child does not release it.
 #[cfg(all(feature = "swarm", target_os = "linux"))]
 #[derive(Debug)]
 struct OfdLock {
@@ -167,7 +182,8 @@ fn create_new(path: &Path) -> io::Result<fs::File> {
 
 fn open(path: &Path, options: &OpenOptions) -> io::Result<Box<dyn File>> {
     let named = fs::metadata(path)?;
-    // A folder can be opened to read, and would fail only later; a pipe waits for whoever writes into it.
+    // A directory would open for reading and fail only later, and a pipe would block until it has a
+    // writer.
     if named.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
     }
@@ -255,8 +271,8 @@ impl File for RealFile {
         Ok(())
     }
 
-    /// Writes zeros: a file that only became longer would still have to be given its blocks, one
-    /// change of the file system's own journal a write.
+    /// Writes zeros. Merely extending the file would leave block allocation to later writes, at one
+    /// journal update each.
     fn allocate(&self, len: u64) -> io::Result<()> {
         static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
         let mut at = self.len()?;
@@ -325,7 +341,7 @@ mod tests {
         drop(held);
         assert!(RealFs.try_lock_open(&path).unwrap().is_some());
 
-        // As a child has it that was forked and has not got to exec yet.
+        // Simulates a forked child that has not called exec yet.
         let owner = std::process::id();
         let open = || OpenOptions::new().read(true).write(true).open(&path).unwrap();
         let lock = |file| OfdLock { file, owner };

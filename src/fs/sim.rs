@@ -1,3 +1,5 @@
+//! A simulated disk with fault injection and power cuts.
+
 use core::fmt;
 use std::ffi::OsString;
 use std::io;
@@ -23,38 +25,41 @@ use handle::{SimFile, SimLock};
 use journal::Journal;
 use names::NameChange;
 
-/// A disk in memory that fails and loses power on demand, to test recovery with.
+/// An in-memory disk that fails and loses power on demand, for testing recovery.
 ///
-/// A clone is another handle on the same disk. Paths begin at its root, with or without a leading
-/// `/`; there are no symbolic links and no permissions. The same calls always give the same.
+/// A clone is another handle to the same disk. Paths begin at its root, with or without a leading
+/// `/`; there are no symbolic links and no permissions. The same calls always produce the same
+/// results.
 ///
-/// # What survives
+/// # Durability
 ///
-/// A disk keeps what programs see apart from what is durable. [`File::sync`] makes a file's bytes
-/// and length durable, and [`Fs::sync_dir`] the names in a folder; nothing else makes anything
-/// durable. [`after_power_cut`](Self::after_power_cut) gives the disk that comes up again. What
-/// became of all that was not durable is drawn for each file and folder on its own, so that a
-/// name may survive without the bytes that were written first, and the other way round. A sector
-/// of 512 bytes survives whole or not at all, and so does a rename: a durable name is never lost
-/// to one. [`after_kill`](Self::after_kill) gives the same disk to the next process instead.
+/// The disk tracks visible and durable state separately. [`File::sync`] makes a file's bytes and
+/// length durable, and [`Fs::sync_dir`] the names in a directory. Nothing else makes anything
+/// durable.
+///
+/// [`after_power_cut`](Self::after_power_cut) returns the disk as it is after a reboot. The fate of
+/// unsynced data is chosen independently for each file and directory, so a name may survive without
+/// the bytes written before it, and vice versa. Renames and writes of one 512-byte sector are
+/// atomic, so a rename never loses a durable name. [`after_kill`](Self::after_kill) instead hands
+/// the same disk to the next process.
 ///
 /// # Faults
 ///
-/// Operations are counted from 0: each call of a method of [`Fs`] or [`File`], where
-/// [`Fs::create_dir_all`] is the calls that it makes, and dropping is none. A write that fails, or
-/// that the power cut comes amid, may have been done in part. After a sync that failed, what
-/// should have become durable is lost or not, and a later sync that succeeds does not change
-/// that, as on Linux. Any other operation that fails did nothing.
+/// Operations are numbered from 0. Each call to a method of [`Fs`] or [`File`] is one operation,
+/// except that [`Fs::create_dir_all`] counts as the calls that it makes. Drops do not count.
+///
+/// A write that fails or is interrupted by a power cut may be partial. After a failed sync, the
+/// affected data may or may not be lost, and as on Linux a later successful sync does not change
+/// that. Any other failed operation has no effect.
 ///
 /// # Security
 ///
-/// Made for tests: the memory is not wiped.
+/// This type is meant for tests and does not wipe its memory.
 ///
 /// # Examples
 ///
-/// A counter that must never go back. Whichever operation fails, in whichever way, and
-/// whatever the disk makes of what it was not told to sync, the counter is the old or the new one;
-/// once `save` returned, the new one.
+/// This counter must never decrease. Whichever operation fails, and whatever happens to unsynced
+/// data, it has either the old or the new value. Once `save` succeeds, it has the new one.
 ///
 /// ```
 /// use std::io;
@@ -93,7 +98,7 @@ use names::NameChange;
 ///     for (_, disk) in disk.power_cuts(0..16) {
 ///         let counter = load(&disk)?;
 ///         assert!(counter == 2 || (counter == 1 && saved.is_err()));
-///         save(&disk, 3)?; // and it goes on from there
+///         save(&disk, 3)?; // saving still works
 ///     }
 /// }
 /// # Ok::<(), io::Error>(())
@@ -103,56 +108,57 @@ pub struct SimFs {
     disk: Arc<Mutex<Disk>>,
 }
 
-/// What a power cut makes of all that was not durable.
+/// The effect of a power cut on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {
-    /// It is gone.
+    /// All of it is lost.
     Dropped,
-    /// It is there: the system wrote it back in time.
+    /// All of it survives: the system wrote it back in time.
     Kept,
-    /// Of each file the first writes survive, up to some sector of 512 bytes; of each folder the
-    /// first changes of names. The seed draws how many.
+    /// A prefix survives: each file's first writes, up to a 512-byte sector boundary, and each
+    /// directory's first name changes. The seed determines how many.
     Torn,
-    /// Each sector, each length and each change of a name survives or not. The seed tosses.
+    /// Each sector, length and name change survives or is lost independently, as determined by the
+    /// seed.
     Reordered,
 }
 
 impl Loss {
-    /// Every kind of loss, to loop over.
+    /// Every kind of loss.
     pub const ALL: &'static [Self] = &[Self::Dropped, Self::Kept, Self::Torn, Self::Reordered];
 }
 
 impl SimFs {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// How many operations there were.
+    /// Returns the number of operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.disk().operations
     }
 
-    /// Lets one operation fail with an error of this kind: 0 the next one, 1 the one after it, and
-    /// so on. Those after it work again. May be called for several.
+    /// Makes operation `n` fail with an error of this kind, where 0 is the next operation. Later
+    /// operations are unaffected. May be called several times.
     ///
-    /// `StorageFull` stands for a full disk (`ENOSPC`), `Other` for a broken one (`EIO`).
+    /// `StorageFull` simulates a full disk (`ENOSPC`), and `Other` a broken one (`EIO`).
     pub fn fail_at(&self, n: u64, kind: io::ErrorKind) {
         let mut disk = self.disk();
         let at = disk.operations.saturating_add(n);
         disk.failures.insert(at, Failure { error: kind.into(), ..Fault::Broken.failure() });
     }
 
-    /// Cuts the power amid an operation: 0 the next one, 1 the one after it, and so on. It and all
-    /// later ones fail.
+    /// Cuts the power during operation `n`, where 0 is the next operation. It and all later
+    /// operations fail.
     pub fn cut_at(&self, n: u64) {
         self.inject(n, Fault::CrashAmid);
     }
 
-    /// Lets an operation meet a fault: 0 the next one, 1 the one after it, and so on.
+    /// Injects a fault into operation `n`, where 0 is the next operation.
     pub fn inject(&self, n: u64, fault: Fault) {
         let mut disk = self.disk();
         let at = disk.operations.saturating_add(n);
@@ -162,20 +168,21 @@ impl SimFs {
         }
     }
 
-    /// The disk as it comes up after a power cut now, or where [`cut_at`](Self::cut_at) cut it.
+    /// Returns the disk as it would be after a power cut, either now or at the point set by
+    /// [`cut_at`](Self::cut_at).
     ///
-    /// It is a new disk: without locks and faults, its operations counted from 0. This one stays
-    /// as it is. The seed matters for [`Loss::Torn`] and [`Loss::Reordered`].
+    /// The result is a new disk with no locks or faults and an operation count of 0. This disk is
+    /// unchanged. The seed matters for [`Loss::Torn`] and [`Loss::Reordered`].
     #[must_use]
     pub fn after_power_cut(&self, loss: Loss, seed: u64) -> Self {
         let survivor = self.disk().survivor(loss, seed);
         Self { disk: Arc::new(Mutex::new(survivor)) }
     }
 
-    /// The disks that may come up after a power cut: of every kind of [`Loss`], with each of the seeds.
+    /// Returns the disks that a power cut may leave, for every kind of [`Loss`] and every seed.
     ///
-    /// Each comes with a name for messages, and once: where little was not durable, most are the same.
-    /// The first is [`Loss::Kept`].
+    /// Each disk comes with a label for messages. Duplicates, which are common when little is
+    /// unsynced, are omitted. The first disk is for [`Loss::Kept`].
     pub fn power_cuts<Seeds: IntoIterator<Item = u64>>(
         &self,
         seeds: Seeds,
@@ -198,19 +205,20 @@ impl SimFs {
         found.into_iter().map(|(name, disk)| (name, Self { disk: Arc::new(Mutex::new(disk)) }))
     }
 
-    /// The disk as the next process finds it when this one was killed while the system went on.
+    /// Returns the disk as the next process would find it if this process were killed and the
+    /// system kept running.
     ///
-    /// Everything is there, and what was not durable is so no more than before: a process that
-    /// relies on what it finds must sync it first. As with
-    /// [`after_power_cut`](Self::after_power_cut) it is a new disk.
+    /// All data is visible, but unsynced data is still not durable: a process must sync what it
+    /// finds before relying on it. As with [`after_power_cut`](Self::after_power_cut), the result
+    /// is a new disk.
     #[must_use]
     pub fn after_kill(&self) -> Self {
         let next = self.disk().after_kill();
         Self { disk: Arc::new(Mutex::new(next)) }
     }
 
-    /// A file's bytes as programs see them; `None` if there is no such file. Neither counts nor
-    /// fails.
+    /// Returns a file's visible contents, or `None` if it does not exist. This does not count as an
+    /// operation and never fails.
     #[must_use]
     pub fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
         let disk = self.disk();
@@ -220,17 +228,18 @@ impl SimFs {
         Some(bytes)
     }
 
-    /// Puts a file on the disk, or other bytes in one that is there, durable at once like the
-    /// folders above it that it creates. Neither counts nor fails on demand.
+    /// Creates or overwrites a file, and creates any missing parent directories. All of it is
+    /// durable immediately. This does not count as an operation and ignores injected faults.
     ///
     /// # Errors
     ///
-    /// `IsADirectory` or `NotADirectory`, if the path does not allow it.
+    /// Fails with `IsADirectory` or `NotADirectory`, if the path does not allow it.
     pub fn write_file(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         self.disk().put(path, bytes)
     }
 
-    /// All files, sorted, each with its path from the root (`/`). Neither counts nor fails.
+    /// Returns the sorted absolute paths of all files. This does not count as an operation and
+    /// never fails.
     #[must_use]
     pub fn paths(&self) -> Vec<PathBuf> {
         let disk = self.disk();
@@ -238,8 +247,7 @@ impl SimFs {
         named.map(|(path, _)| path).collect()
     }
 
-    /// Lets something happen once, between the next sync of a file and its caller's going on: what
-    /// another thread might do then.
+    /// Runs `call` once, just before the next file sync returns, to simulate another thread.
     #[cfg(test)]
     pub(crate) fn after_sync(&self, call: impl FnOnce() + Send + 'static) {
         self.disk().after_sync = Some(Box::new(call));
@@ -377,7 +385,7 @@ impl Fs for SimFs {
     }
 }
 
-/// Counts only: what is on the disk may be secret.
+/// Shows only counts, because the contents may be secret.
 impl fmt::Debug for SimFs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let files = self.paths().len();

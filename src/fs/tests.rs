@@ -1,3 +1,5 @@
+//! Tests of the file helpers.
+
 use super::*;
 
 mod agreement;
@@ -116,7 +118,7 @@ fn what_is_replaced_keeps_its_owner_and_mode() {
         (found.uid(), found.gid(), found.permissions().mode() & 0o777)
     };
     replace(&RealFs, &path, b"new").unwrap();
-    assert_eq!(owner(&path), (1234, 1235, 0o600), "as the folder, and secret");
+    assert_eq!(owner(&path), (1234, 1235, 0o600), "like the directory, and private");
     chown(&path, Some(77), Some(78)).unwrap();
     std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).unwrap();
     replace(&RealFs, &path, b"newer").unwrap();

@@ -1,8 +1,10 @@
+//! The sparse contents of a simulated file.
+
 use std::collections::BTreeMap;
 
 use super::journal::State;
 
-/// What a disk writes whole or not at all, in bytes.
+/// The size of an atomic disk write, in bytes.
 const SECTOR: usize = 512;
 const SECTOR_U64: u64 = 512;
 
@@ -104,7 +106,7 @@ impl State for Content {
     }
 }
 
-/// The sector that holds `offset`, and where in it.
+/// Returns the sector that holds `offset`, and where in it.
 fn place(offset: u64) -> (u64, usize) {
     let start = usize::try_from(offset % SECTOR_U64).unwrap_or_default();
     (offset / SECTOR_U64, start)

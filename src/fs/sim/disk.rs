@@ -1,3 +1,5 @@
+//! The state of a simulated disk: files, directories, locks and scheduled faults.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -29,14 +31,14 @@ impl Node {
 }
 
 pub(super) struct Disk {
-    /// Also what has no name any more: it may be open.
+    /// Includes unlinked files, which may still be open.
     nodes: BTreeMap<Inode, Node>,
-    /// Locked files: how many share the lock, 0 for one that has it alone.
+    /// Locked files, each with its number of shared holders, or 0 for an exclusive lock.
     locked: BTreeMap<Inode, usize>,
     pub(super) operations: u64,
     pub(super) failures: BTreeMap<u64, Failure>,
     pub(super) cut: Option<(u64, Fault)>,
-    /// What happens once, right after a file was synced.
+    /// A callback that runs once, right after a file is synced.
     #[cfg(test)]
     pub(super) after_sync: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -67,7 +69,7 @@ impl Disk {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Takes a lock, to share it or alone; `false`: another holds one that conflicts.
+    /// Takes a shared or exclusive lock. Returns `false` on a conflict.
     pub(super) fn lock(&mut self, inode: Inode, share: bool) -> bool {
         match self.locked.get_mut(&inode) {
             Some(holders) if share && *holders > 0 => *holders += 1,
@@ -84,7 +86,7 @@ impl Disk {
         }
     }
 
-    /// How much of a write that fails now was done, in bytes.
+    /// Returns the number of bytes that a failing write completes.
     pub(super) fn part(&self, len: usize) -> usize {
         let part = Prng::new(self.operations).up_to(wide(len));
         usize::try_from(part).map_or(len, |part| part.min(len))
@@ -100,7 +102,7 @@ impl Disk {
         })
     }
 
-    /// The folder that holds `path`, and the name in it.
+    /// Returns the directory that holds `path`, and the name in it.
     pub(super) fn find_name(&self, path: &Path) -> io::Result<(Inode, OsString)> {
         let mut names = clean(path);
         let name = names.pop().ok_or(io::ErrorKind::ResourceBusy)?;
@@ -117,14 +119,14 @@ impl Disk {
             found => return found.and(Err(io::ErrorKind::AlreadyExists.into())),
         }
         let (folder, name) = self.find_name(path)?;
-        // Before the node is there, for this may fail.
+        // This may fail, so do it before adding the node.
         self.folder(folder)?;
         let inode = self.insert(node);
         self.folder_mut(folder)?.make(NameChange::Add { name, inode });
         Ok(inode)
     }
 
-    /// Within one folder.
+    /// Within one directory.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.find(from)?;
         let (folder, from) = self.find_name(from)?;
@@ -190,7 +192,7 @@ impl Disk {
         }
     }
 
-    /// Puts a file there that is durable at once, and folders above it where they are missing.
+    /// Puts a file there that is durable at once, and directories above it where they are missing.
     pub(super) fn put(&mut self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut names = clean(path);
         let file = Node::file(bytes);
@@ -204,7 +206,7 @@ impl Disk {
         }
         match self.get(folder, &name)? {
             Some(inode) if self.is_folder(inode) => Err(io::ErrorKind::IsADirectory.into()),
-            // What has the name open sees the new bytes.
+            // Open handles see the new bytes.
             Some(inode) => {
                 self.nodes.insert(inode, file);
                 self.folder_mut(folder)?.make_durable(NameChange::Add { name, inode });
@@ -220,7 +222,7 @@ impl Disk {
         Ok(inode)
     }
 
-    /// All that has a name, with its path.
+    /// Returns every linked node with its path.
     pub(super) fn walk(&self) -> Vec<(PathBuf, Inode)> {
         let mut found = vec![(PathBuf::from("/"), ROOT)];
         let mut next = 0;
@@ -234,7 +236,7 @@ impl Disk {
         found
     }
 
-    /// The disk as it comes up after a power cut.
+    /// Returns the disk as it comes up after a power cut.
     pub(super) fn survivor(&self, loss: Loss, seed: u64) -> Self {
         let mut prng = Prng::new(seed);
         let nodes = self.nodes.iter().map(|(inode, node)| {
@@ -247,7 +249,7 @@ impl Disk {
         Self { nodes: nodes.collect(), ..Self::default() }.without_nameless()
     }
 
-    /// Reports whether programs see the same on both.
+    /// Returns `true` if programs see the same on both.
     pub(super) fn shows_the_same(&self, other: &Self) -> bool {
         let same = |(one, other): (&Node, &Node)| match (one, other) {
             (Node::File(one), Node::File(other)) => one.live() == other.live(),
@@ -258,7 +260,7 @@ impl Disk {
             && self.nodes.values().zip(other.nodes.values()).all(same)
     }
 
-    /// The disk as the next process finds it when this one was killed.
+    /// Returns the disk as the next process finds it when this one was killed.
     pub(super) fn after_kill(&self) -> Self {
         Self { nodes: self.nodes.clone(), ..Self::default() }
     }
@@ -270,7 +272,7 @@ impl Disk {
     }
 }
 
-/// The names on the way from the root.
+/// Returns the names on the way from the root.
 fn clean(path: &Path) -> Vec<OsString> {
     let mut names = Vec::new();
     for component in path.components() {

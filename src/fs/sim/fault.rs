@@ -2,21 +2,21 @@
 
 use std::io;
 
-/// A fault that [`SimFs::inject`](super::SimFs::inject) lets one operation meet.
+/// A fault that [`SimFs::inject`](super::SimFs::inject) injects into one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
     /// The machine stops before the operation, and after the previous one. All later ones fail.
     Crash,
-    /// Like [`Fault::Crash`], but a write is done in part.
+    /// Like [`Fault::Crash`], but after a partial write.
     CrashAmid,
-    /// `ENOSPC`: nothing is written. What a sync had to write may be lost.
+    /// `ENOSPC`: nothing is written. Data that a sync should have written may be lost.
     Full,
     /// `EDQUOT`, like [`Fault::Full`].
     Quota,
-    /// `ENOSPC` after a part of a write.
+    /// `ENOSPC` after a partial write.
     ShortWrite,
-    /// `EIO` after a part of a write. What a sync had to write may be lost.
+    /// `EIO` after a partial write. Data that a sync should have written may be lost.
     Broken,
     /// `EINTR`: the operation did nothing.
     Interrupted,
@@ -34,7 +34,7 @@ pub(super) struct Failure {
 }
 
 impl Fault {
-    /// Every fault, to loop over.
+    /// Every fault.
     pub const ALL: &'static [Self] = &[
         Self::Crash,
         Self::CrashAmid,
@@ -46,7 +46,7 @@ impl Fault {
         Self::NoDescriptors,
     ];
 
-    /// Returns each of `operations` with each fault.
+    /// Returns every combination of one of `operations` and a fault.
     pub fn at_each(operations: impl IntoIterator<Item = u64>) -> impl Iterator<Item = (u64, Self)> {
         operations.into_iter().flat_map(|n| Self::ALL.iter().map(move |fault| (n, *fault)))
     }

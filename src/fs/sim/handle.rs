@@ -1,3 +1,5 @@
+//! Open files and locks on a simulated disk.
+
 use core::fmt;
 use std::io;
 

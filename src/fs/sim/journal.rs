@@ -1,18 +1,20 @@
+//! Tracking which simulated changes are durable.
+
 use super::Loss;
 use super::prng::Prng;
 
-/// What a file or a folder holds.
+/// The contents of a file or directory.
 pub(super) trait State: Clone + Default {
     type Change: Clone;
 
-    /// How often [`apply`](Self::apply) asks at most.
+    /// Returns the maximum number of times that [`apply`](Self::apply) calls `keep`.
     fn units(change: &Self::Change) -> u64;
 
-    /// Makes a change, as far as `keep` says so for each unit that a disk writes at once.
+    /// Applies each atomic unit of a change for which `keep` returns `true`.
     fn apply(&mut self, change: &Self::Change, keep: &mut dyn FnMut() -> bool);
 }
 
-/// What became of a change that was made to the live state.
+/// The durability of a change to the live state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mark {
     /// The next sync makes it durable.
@@ -80,7 +82,7 @@ impl<S: State> Journal<S> {
         }
     }
 
-    /// What is there after a power cut.
+    /// Returns the state that survives a power cut.
     pub(super) fn survivor(&self, loss: Loss, prng: &mut Prng) -> S {
         let unsynced = self.log.iter().filter(|(_, mark)| *mark != Mark::Durable);
         let units = unsynced.map(|(change, _)| S::units(change)).sum();

@@ -1,12 +1,14 @@
+//! The entries of a simulated directory.
+
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
 use super::journal::State;
 
-/// Number of a file or folder on the disk.
+/// Number of a file or directory on the disk.
 pub(super) type Inode = u64;
 
-/// The names in a folder.
+/// The names in a directory.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Names(BTreeMap<OsString, Inode>);
 
@@ -38,7 +40,7 @@ impl State for Names {
         1
     }
 
-    /// Also a rename is one unit: it takes place as a whole.
+    /// Treats even a rename as one atomic unit.
     fn apply(&mut self, change: &NameChange, keep: &mut dyn FnMut() -> bool) {
         if !keep() {
             return;
@@ -51,7 +53,8 @@ impl State for Names {
                 self.0.remove(name);
             }
             NameChange::Rename { from, to, inode } => {
-                // What came to have the name before may be lost, and another still be there.
+                // An earlier change to this name may be lost, so it may still refer to another
+                // node.
                 if self.get(from) == Some(*inode) {
                     self.0.remove(from);
                 }

@@ -1,3 +1,5 @@
+//! The simulation's deterministic random number generator.
+
 /// SplitMix64: the same seed draws the same numbers everywhere.
 #[derive(Debug)]
 pub(super) struct Prng(u64);

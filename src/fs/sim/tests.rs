@@ -1,3 +1,5 @@
+//! Tests of the simulated disk's durability and faults.
+
 use std::collections::BTreeSet;
 
 use super::*;
@@ -161,7 +163,7 @@ fn after_a_failed_sync_a_later_one_does_not_help() {
     assert_eq!(after(&disk, Loss::Dropped, 0), b"");
     assert_eq!(after(&disk, Loss::Kept, 0), b"first");
     assert!(outcomes(&disk, Loss::Torn).contains(b"first".as_slice()));
-    // What is written anew is durable by the next sync, and not undone by what came before.
+    // New writes become durable with the next sync, and earlier ones do not undo them.
     file.write_all_at(b"later", 0).unwrap();
     file.sync().unwrap();
     for loss in Loss::ALL {

@@ -1,14 +1,14 @@
-//! What holds for the real file system holds for the simulated one.
+//! Tests that the simulated file system behaves like the real one.
 
 use super::*;
 
-/// Runs a test in an empty folder of each.
+/// Runs a test in an empty directory of each.
 fn on_both(test: impl Fn(&dyn Fs, &Path)) {
     let dir = tempfile::tempdir().unwrap();
     test(&RealFs, dir.path());
     let disk = SimFs::new();
-    disk.create_dir_all(Path::new("/some/folder")).unwrap();
-    test(&disk, Path::new("/some/folder"));
+    disk.create_dir_all(Path::new("/some/dir")).unwrap();
+    test(&disk, Path::new("/some/dir"));
 }
 
 fn fails<T>(result: io::Result<T>, kind: io::ErrorKind) {
@@ -199,7 +199,7 @@ fn one_holds_the_lock() {
 fn a_replaced_file_has_the_new_bytes() {
     on_both(|fs, dir| {
         let path = dir.join("keys");
-        // What a crash left behind does not stand in the way, even if it is longer.
+        // A file left by a crash does not interfere, even if it is longer.
         create(fs, &dir.join("keys.tmp"), &[7; 5000]);
         replace(fs, &path, b"first").unwrap();
         assert_eq!(fs.list(dir).unwrap(), ["keys"]);

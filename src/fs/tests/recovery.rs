@@ -21,7 +21,7 @@ fn disk(old: Option<&[u8]>) -> SimFs {
     disk
 }
 
-/// Whether the file is the old or the new one in every outcome; the first where it is not.
+/// Checks that every outcome leaves the old or the new file, and reports the first that does not.
 fn check(replace: Replace, old: Option<Vec<u8>>) -> core::result::Result<(), String> {
     let path = Path::new(PATH);
     let calm = disk(old.as_deref());
@@ -47,7 +47,7 @@ fn check(replace: Replace, old: Option<Vec<u8>>) -> core::result::Result<(), Str
             for seed in 0..SEEDS {
                 let up = disk.after_power_cut(*loss, seed);
                 judge(&up, &format!("{loss:?} {seed}"))?;
-                // It goes on from there, whatever lies about.
+                // It recovers regardless of leftover files.
                 replace(&up, path, &bytes(3)).map_err(|e| e.to_string())?;
                 if up.paths() != [path] || up.read_file(path) != Some(bytes(3)) {
                     return Err(format!("{fault:?} at {n}, {loss:?} {seed}: not replaced again"));
@@ -72,7 +72,7 @@ fn check(replace: Replace, old: Option<Vec<u8>>) -> core::result::Result<(), Str
 #[test]
 fn a_replaced_file_is_the_old_or_the_new_one_whole() {
     check(replace, Some(bytes(1))).unwrap();
-    // Also where the new one is the shorter one, or empty.
+    // Even if the new one is the shorter one, or empty.
     check(replace, Some(bytes(9))).unwrap();
     check(replace, Some(Vec::new())).unwrap();
 }
@@ -111,10 +111,10 @@ fn careless(fs: &dyn Fs, path: &Path, bytes: &[u8], skip: &str) -> Result<()> {
     step("write", &mut || file.write_all_at(bytes, 0))?;
     step("sync", &mut || file.sync())?;
     step("rename", &mut || fs.rename(&temp, path))?;
-    step("sync the folder", &mut || fs.sync_dir(folder(path)))
+    step("sync the directory", &mut || fs.sync_dir(folder(path)))
 }
 
-/// Where `check` found the first fault of a careless way.
+/// Returns the first failure that `check` finds in a careless implementation.
 fn caught(replace: Replace) -> String {
     check(replace, Some(bytes(1))).expect_err("the simulation does not catch it")
 }
@@ -132,7 +132,7 @@ fn a_missing_sync_of_the_file_is_caught() {
 
 #[test]
 fn a_missing_sync_of_the_folder_is_caught() {
-    let fault = caught(|fs, path, bytes| careless(fs, path, bytes, "sync the folder"));
+    let fault = caught(|fs, path, bytes| careless(fs, path, bytes, "sync the directory"));
     assert!(fault.ends_with("Ok(()), Dropped 0: found Some(2000)"), "{fault}");
 }
 
@@ -187,7 +187,7 @@ fn created_folders_are_durable_also_after_a_crash_amid() {
             }
         }
     }
-    // A killed process syncs no more, and the next one finds the folder there.
+    // A killed process syncs no more, and the next one finds the directory there.
     for n in 0..calm.operations() {
         let disk = SimFs::new();
         disk.cut_at(n);
@@ -217,7 +217,7 @@ fn a_directory_whose_name_may_be_lost_is_created_again() {
     }
 }
 
-/// Nobody's folder to read, as `/` may be in a container.
+/// Nobody's directory to read, as `/` may be in a container.
 #[test]
 fn only_what_is_there_already_may_be_in_a_folder_that_cannot_be_synced() {
     let disk = SimFs::new();
