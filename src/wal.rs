@@ -2,7 +2,7 @@
 //!
 //! # Format
 //!
-//! A log is a folder of segments named by sequence number and first index. A segment is a run of
+//! A log is a directory of segments named by sequence number and first index. A segment is a run of
 //! frames, then zeros up to its preallocated size. A frame starts at a multiple of 8:
 //!
 //! ```text
@@ -17,10 +17,10 @@
 //! states the value that the chain has there. In our own logs every segment begins at zero, so that
 //! one can be replaced without the next.
 //!
-//! # Damage
+//! # Corruption
 //!
-//! Nothing that stands on the disk stops the reading. What cannot be read is reported with its
-//! place, and reading goes on at the next frame whose successor continues the chain.
+//! Corruption never stops the reader. It reports each unreadable range with its location, and
+//! resumes at the next frame whose successor continues the chain.
 
 mod append;
 mod block;

@@ -1,3 +1,5 @@
+//! Appending frames to a segment, with preallocation and a reserve for full disks.
+
 use core::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,15 +9,16 @@ use super::frames::Frames;
 use crate::error::{Error, Result};
 use crate::fs::{File, FileId, is_full};
 
-/// How far ahead of its end a segment is preallocated, in bytes: an append within it changes no
-/// file length and needs no blocks. As far as it is long, so that a thousand small logs fit a disk.
+/// The bounds on preallocation past a segment's end, in bytes. An append within that space changes
+/// no file length and allocates no blocks. The amount follows the segment's length, so that a
+/// thousand small logs fit on a disk.
 const AHEAD: RangeInclusive<u64> = 256 << 10..=1 << 20;
-/// From which length on an append does not preallocate itself, in bytes: to write everything twice
-/// in one go would cost more than a file that grows.
+/// The size in bytes from which an append is not preallocated: writing everything twice would cost
+/// more than growing the file.
 const LARGE: u64 = 256 << 10;
 
-/// How much room behind its end a segment keeps for what frees room, in bytes: some changes that
-/// purge, truncate or vote fit on a full disk.
+/// The bytes reserved past a segment's end, so that a few purges, truncations and votes fit on a
+/// full disk.
 pub(crate) const RESERVE: u64 = 16 << 10;
 
 /// Writes frames at the end of one segment.
@@ -24,31 +27,31 @@ pub(crate) struct Appender {
     file: Arc<dyn File>,
     path: Arc<Path>,
     end: u64,
-    /// Up to where the file has its room on the disk, zeros behind `end`.
+    /// The allocated length of the file. The bytes after `end` are zeros.
     allocated: u64,
     chain: u32,
-    /// Asked for once.
+    /// Cached, so that it is queried only once.
     id: Option<FileId>,
 }
 
-/// Why frames were not appended.
+/// The reason frames were not appended.
 #[derive(Debug)]
 pub(crate) enum Unwritten {
     /// They did not fit; the segment is as it was.
     Full(Error),
-    /// Something else failed: what is stored behind [`Appender::end`] is unknown, and nothing more
+    /// Something else failed: what is stored after [`Appender::end`] is unknown, and nothing more
     /// may be appended.
     Unknown(Error),
 }
 
-/// What frames are for, if the disk is full.
+/// The purpose of frames, which decides the space that they may use on a full disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
     /// They leave the reserve alone.
     Entries,
     /// They may use the reserve.
     Reserve,
-    /// They make a copy, to which nothing is added later: it needs no room ahead.
+    /// They make a copy, to which nothing is added later: it needs no space ahead.
     Copy,
 }
 
@@ -65,12 +68,12 @@ impl Appender {
         Self { file, path: path.into(), end, allocated, chain, id }
     }
 
-    /// The file's id, where files have one.
+    /// Returns the file's id, where files have one.
     pub(crate) const fn id(&self) -> Option<FileId> {
         self.id
     }
 
-    /// Offset behind the last frame.
+    /// Returns the offset after the last frame.
     pub(crate) const fn end(&self) -> u64 {
         self.end
     }
@@ -157,11 +160,11 @@ impl Appender {
         }
     }
 
-    /// Cuts off what was preallocated and makes everything durable: nothing is appended any more.
+    /// Cuts off what was preallocated and makes everything durable: nothing is appended anymore.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn close(&mut self) -> Result<()> {
         self.file.set_len(self.end).map_err(|e| Error::io("truncate", &self.path, e))?;
         self.allocated = self.end;
@@ -175,7 +178,7 @@ mod tests {
     use super::*;
     use crate::fs::{Fs, SimFs};
 
-    /// The kinds and data of a segment's records, and what its end is.
+    /// Returns the kinds and data of a segment's records, and what its end is.
     fn read(disk: &SimFs, chain: u32) -> (Vec<(Kind, Vec<u8>)>, Tail) {
         let path = Path::new("/seg");
         let file = disk.open_read(path).unwrap();

@@ -1,3 +1,5 @@
+//! Buffered reads of a segment file.
+
 use std::io;
 use std::path::Path;
 
@@ -5,8 +7,8 @@ use crate::error::{Error, Result};
 use crate::fs::File;
 use crate::secret::SecretBytes;
 
-/// How much is read at once, in bytes. Little under a fuzzer, whose inputs are small: reads cross
-/// the end of a block then, too.
+/// The read size in bytes. It is small under a fuzzer, so that small inputs also cross block
+/// boundaries.
 const BLOCK: usize = if cfg!(nodeseal_fuzzing) { 512 } else { 64 * 1024 };
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
@@ -25,13 +27,13 @@ pub(crate) struct BlockFile<'a> {
 impl<'a> BlockFile<'a> {
     /// # Errors
     ///
-    /// What the system says when asked for the length.
+    /// Returns an error if the length cannot be read.
     pub(crate) fn new(file: &'a dyn File, path: &'a Path) -> Result<Self> {
         let len = file.len().map_err(|e| Error::io("stat", path, e))?;
         Ok(Self { file, path, len, start: 0, block: SecretBytes::with_capacity(BLOCK) })
     }
 
-    /// The file's length when it was opened, in bytes.
+    /// Returns the file's length when it was opened, in bytes.
     pub(crate) const fn len(&self) -> u64 {
         self.len
     }
@@ -40,7 +42,7 @@ impl<'a> BlockFile<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says; [`Error::Damaged`] when the file became shorter.
+    /// Fails with [`Error::Damaged`] if the file has shrunk, or with an I/O error.
     pub(crate) fn read(&mut self, mut offset: u64, out: &mut [u8]) -> Result<()> {
         let mut rest = out;
         while !rest.is_empty() {
@@ -60,7 +62,7 @@ impl<'a> BlockFile<'a> {
         Ok(())
     }
 
-    /// The offset of the first byte at or after `offset` that is not zero.
+    /// Returns the offset of the first byte at or after `offset` that is not zero.
     pub(crate) fn find_nonzero(&mut self, mut offset: u64) -> Result<Option<u64>> {
         while offset < self.len {
             let held = self.held(offset)?;

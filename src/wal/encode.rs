@@ -1,11 +1,11 @@
-//! The protobuf wire format, writing.
+//! An encoder for the protobuf wire format.
 
 use super::block::wide;
 use super::proto::Value;
 use crate::secret::SecretBytes;
 
-/// A message that is being written, its fields in the order of the calls. Wiped in the end: what is
-/// sealed afterwards stands here in plaintext.
+/// A message under construction, with fields in call order. It is wiped on drop, because it holds
+/// plaintext that is sealed later.
 #[derive(Debug, Default)]
 pub(crate) struct Message(SecretBytes);
 
@@ -14,24 +14,24 @@ impl Message {
         Self::default()
     }
 
-    /// With room for `capacity` bytes.
+    /// Creates a message with space for `capacity` bytes.
     pub(crate) fn with_capacity(capacity: usize) -> Self {
         Self(SecretBytes::with_capacity(capacity))
     }
 
-    /// An integer, also if it is zero.
+    /// Writes an integer, even if it is zero.
     pub(crate) fn uint(&mut self, field: u32, value: u64) {
         self.varint(u64::from(field) << 3);
         self.varint(value);
     }
 
-    /// Bytes, text or an embedded message, also if it is empty.
+    /// Writes bytes, text or an embedded message, even if it is empty.
     pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) {
         self.head(field, value.len());
         self.0.extend_from_slice(value);
     }
 
-    /// A field as it was read.
+    /// Writes a field as it was read.
     pub(crate) fn value(&mut self, field: u64, value: Value<'_>) {
         match value {
             Value::Varint(value) => {
@@ -53,25 +53,25 @@ impl Message {
         }
     }
 
-    /// The start of a field of `len` bytes, which the next calls write.
+    /// Starts a field of `len` bytes, which the next calls write.
     pub(crate) fn head(&mut self, field: u32, len: usize) {
         self.value_head(field.into(), len);
     }
 
-    /// As [`Message::head`], of a field as it was read.
+    /// Like [`Message::head`], of a field as it was read.
     pub(crate) fn value_head(&mut self, field: u64, len: usize) {
         self.varint(field << 3 | 2);
         self.varint(wide(len));
     }
 
-    /// As many bytes of one value.
+    /// Writes `len` copies of `byte`.
     pub(crate) fn fill(&mut self, byte: u8, len: usize) {
         let start = self.0.len();
         self.0.resize(start + len);
         self.0.expose_mut().get_mut(start..).unwrap_or_default().fill(byte);
     }
 
-    /// Bytes as they are.
+    /// Writes bytes verbatim.
     pub(crate) fn raw(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
@@ -97,18 +97,18 @@ impl Message {
         self.0
     }
 
-    /// The bytes of a message that holds no secret.
+    /// Returns the bytes of a message that holds no secret.
     pub(crate) fn into_public(self) -> Vec<u8> {
         self.0.into_vec()
     }
 }
 
-/// How many bytes a field of `len` bytes takes, tag and length included.
+/// Returns the encoded size of a field of `len` bytes, including tag and length.
 pub(crate) fn field_len(field: u32, len: usize) -> usize {
     varint_len(u64::from(field) << 3 | 2) + varint_len(wide(len)) + len
 }
 
-/// How many bytes a field takes as it was read, but with `len` bytes where it has bytes.
+/// Returns the encoded size of a parsed field, assuming `len` bytes if it is length-delimited.
 pub(crate) fn value_len(field: u64, value: Value<'_>, len: usize) -> usize {
     varint_len(field << 3)
         + match value {
@@ -119,7 +119,7 @@ pub(crate) fn value_len(field: u64, value: Value<'_>, len: usize) -> usize {
         }
 }
 
-/// How many bytes an integer takes.
+/// Returns the encoded size of an integer.
 fn varint_len(value: u64) -> usize {
     let bits = 64 - (value | 1).leading_zeros();
     usize::try_from(bits.div_ceil(7)).unwrap_or(10)

@@ -16,16 +16,15 @@ use crate::fs::{self, File, Fs, Lock};
 #[allow(unused_imports, reason = "for whole logs: what is salvaged or imported")]
 pub(crate) use writer::Writer;
 
-/// The size that a segment is given when it is made, in bytes; when it is reached, the next one is
-/// begun.
+/// The size in bytes to which a segment is preallocated, and at which it is rolled.
 pub(crate) const SEGMENT_SIZE: u64 = 64_000_000;
-/// How many bytes of frames are collected before they are written.
+/// The number of frame bytes buffered before a write.
 const BUFFER: usize = 128 << 10;
 
 /// A segment that is being written, under a temporary name until [`Draft::publish`].
 ///
-/// What is under its temporary name is ignored and overwritten by etcd, so that a crash leaves no
-/// half of a segment.
+/// etcd ignores and overwrites files with the temporary name, so a crash never leaves a partial
+/// segment.
 pub(crate) struct Draft<'a> {
     fs: &'a dyn Fs,
     dir: PathBuf,
@@ -39,7 +38,7 @@ struct Segment {
     path: PathBuf,
     file: Box<dyn File>,
     frames: Frames,
-    /// Offset behind the frames that were written.
+    /// Offset after the frames that were written.
     written: u64,
 }
 
@@ -50,7 +49,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn begin(
         fs: &'a dyn Fs,
         dir: &Path,
@@ -76,22 +75,21 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says, and [`Misuse::TooLarge`](crate::Misuse::TooLarge).
+    /// Returns any I/O error, or [`Misuse::TooLarge`](crate::Misuse::TooLarge).
     pub(crate) fn put(&mut self, kind: Kind, parts: &[&[u8]]) -> Result<()> {
         self.out.put(kind, parts)
     }
 
-    /// The CRC behind its frames.
+    /// Returns the CRC after its frames.
     pub(crate) const fn chain(&self) -> u32 {
         self.out.frames.chain()
     }
 
-    /// Takes the lock that whoever opens the log must have; it stays with the segment under its
-    /// name.
+    /// Takes the lock that a process needs to open the log. The lock survives the rename.
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`], and what the system says.
+    /// Fails with [`Error::Busy`], or any other I/O error.
     pub(crate) fn lock(&self) -> Result<Box<dyn Lock>> {
         let lock =
             self.fs.try_lock_open(&self.temp).map_err(|e| Error::io("lock", &self.temp, e))?;
@@ -102,7 +100,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn sync(&mut self) -> Result<()> {
         self.out.flush()?;
         self.out.file.sync().map_err(|e| Error::io("sync", &self.temp, e))
@@ -112,7 +110,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if it does not, and what the system says.
+    /// Fails with [`Error::Damaged`] if it does not, or any other I/O error.
     pub(crate) fn read_back(&self) -> Result<()> {
         let file = self.fs.open_read(&self.temp).map_err(|e| Error::io("open", &self.temp, e))?;
         let mut reader = SegmentReader::new(&*file, &self.temp, true, None)?;
@@ -127,7 +125,7 @@ impl<'a> Draft<'a> {
         if sound && reader.chain() == Some(self.chain()) {
             return Ok(());
         }
-        let what = "a segment that was just written and cannot be read again";
+        let what = "the segment that was just written cannot be read back";
         Err(Error::damaged(what).in_file(&self.temp))
     }
 
@@ -135,7 +133,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn publish(self) -> Result<PathBuf> {
         self.named().map(|segment| segment.path)
     }
@@ -172,12 +170,12 @@ impl Segment {
     }
 }
 
-/// Cuts a segment off behind its last frame, which ends at `end`: zeros that were preallocated, or a
+/// Cuts a segment off after its last frame, which ends at `end`: zeros that were preallocated, or a
 /// write that did not finish.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Returns any I/O error.
 pub(crate) fn cut_off(file: &dyn File, path: &Path, end: u64) -> Result<()> {
     file.set_len(end).map_err(|e| Error::io("truncate", path, e))?;
     file.sync().map_err(|e| Error::io("sync", path, e))

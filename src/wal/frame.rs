@@ -1,3 +1,5 @@
+//! Decoding a single frame.
+
 use core::ops::Range;
 
 use super::block::{BlockFile, wide};
@@ -9,12 +11,12 @@ use crate::secret::SecretBytes;
 pub(crate) const WORD: u64 = 8;
 /// The longest record that is read, in bytes. Swarm's requests end at 1.5 MiB.
 pub(super) const MAX_RECORD: u64 = 128 * 1024 * 1024;
-/// More than stands in front of a record's data, in bytes.
+/// An upper bound on the bytes that precede a record's data.
 const MAX_HEAD: usize = 24;
-/// What a disk writes at once, in bytes: a torn frame has a sector that stayed zero.
+/// The size of an atomic disk write, in bytes. A torn frame has a sector that stayed zero.
 const SECTOR: u64 = 512;
 
-/// What a record is.
+/// The type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Metadata,
@@ -41,7 +43,7 @@ impl Kind {
         }
     }
 
-    /// The number that stands in a record.
+    /// Returns the number that is stored in a record.
     pub(crate) const fn number(self) -> u64 {
         match self {
             Self::Metadata => 1,
@@ -55,21 +57,21 @@ impl Kind {
     }
 }
 
-/// A frame as it stands, its CRC not yet looked at.
+/// A stored frame whose CRC has not been checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frame {
     pub(crate) kind: Kind,
     /// The CRC that the record states.
     pub(crate) crc: u32,
-    /// Where the record's data is in the buffer; `None` when it has none.
+    /// The range of the record's data in the buffer, or `None` if it has none.
     pub(crate) data: Option<Range<usize>>,
-    /// Offset behind the padding.
+    /// Offset after the padding.
     pub(crate) end: u64,
     /// The length word's top byte is not what the length demands.
     pub(crate) odd_word: bool,
 }
 
-/// What stands at an offset.
+/// The contents at an offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Raw {
     /// A zero word or the end of the file.
@@ -82,11 +84,11 @@ pub(crate) enum Raw {
     Frame(Frame),
 }
 
-/// Reads what stands at `offset` into `body`.
+/// Reads what is stored at `offset` into `body`.
 ///
 /// # Errors
 ///
-/// What the system says. Damage is not an error here.
+/// Returns any I/O error. Corruption is not an error here.
 pub(crate) fn read_raw(
     file: &mut BlockFile<'_>,
     offset: u64,
@@ -124,7 +126,7 @@ pub(crate) fn read_raw(
 ///
 /// # Errors
 ///
-/// As for [`read_raw`].
+/// Fails like [`read_raw`].
 pub(crate) fn read_stated(
     file: &mut BlockFile<'_>,
     offset: u64,
@@ -179,7 +181,7 @@ fn read_sized(
     })
 }
 
-/// Reports whether a frame of `len` bytes can begin with `head`, which may be cut off.
+/// Returns `true` if a frame of `len` bytes can begin with `head`, which may be cut off.
 fn begins(head: &[u8], len: u64) -> bool {
     let fits = |stated: u64| stated.checked_next_multiple_of(8) == Some(len);
     stated(head).is_ok_and(|stated| stated.is_none_or(fits))
@@ -195,13 +197,13 @@ fn stated(head: &[u8]) -> Result<Option<u64>> {
         .iter()
         .any(|(tag, due)| tag.is_some_and(|tag| tag != *due))
     {
-        return Err(Error::damaged("no record begins so"));
+        return Err(Error::damaged("invalid record header"));
     }
     let behind = wide(head.len() - fields.left());
     Ok(size.map(|size| behind.saturating_add(size)))
 }
 
-/// What a length word says.
+/// A decoded length word.
 pub(super) struct Size {
     record: u64,
     padding: u64,
@@ -209,7 +211,7 @@ pub(super) struct Size {
 }
 
 impl Size {
-    /// The padding follows from the length; whether the word says the same is only noted.
+    /// Returns the padding follows from the length; whether the word says the same is only noted.
     const fn of(word: u64) -> Self {
         let record = word & ((1 << 56) - 1);
         let padding = record.wrapping_neg() % 8;
@@ -221,7 +223,7 @@ impl Size {
         self.record + self.padding
     }
 
-    /// The word for a record of `len` bytes, and the padding behind it.
+    /// Returns the word for a record of `len` bytes, and the padding after it.
     pub(super) const fn for_record(len: u64) -> (u64, u64) {
         let padding = len.wrapping_neg() % 8;
         let top = if padding == 0 { 0 } else { 0x80 | padding };
@@ -229,7 +231,8 @@ impl Size {
     }
 }
 
-/// Whether a frame can start with this word: cheap, so that a scan passes quickly over what is not.
+/// Returns `true` if a frame can start with this word. The check is cheap, so a scan skips other
+/// data quickly.
 pub(crate) const fn plausible(word: u64, rest: u64) -> bool {
     let size = Size::of(word);
     // Type and CRC take four bytes at least.
@@ -247,7 +250,7 @@ pub(super) fn parse(record: &[u8]) -> Result<(Kind, u32, Option<Range<usize>>)> 
             }
             (3, value) => {
                 let bytes = value.bytes()?;
-                // Where a part of a slice stands in it, by addresses.
+                // Derive the subslice's range from its address.
                 let from = bytes.as_ptr().addr().saturating_sub(record.as_ptr().addr());
                 data = Some(from..from.saturating_add(bytes.len()));
             }
@@ -260,10 +263,10 @@ pub(super) fn parse(record: &[u8]) -> Result<(Kind, u32, Option<Range<usize>>)> 
     }
 }
 
-/// Reports whether a frame looks as if the disk had not finished it: it begins as one of its length, and a whole sector
-/// of it is zero.
+/// Returns `true` if a frame looks as if the disk had not finished it: it begins as one of its
+/// length, and a whole sector of it is zero.
 ///
-/// `body` is all behind the length word, padding included; `offset` is the frame's.
+/// `body` is all after the length word, padding included; `offset` is the frame's.
 pub(crate) fn torn(offset: u64, body: &[u8]) -> bool {
     let mut at = offset.saturating_add(WORD);
     let mut rest = body;

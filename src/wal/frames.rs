@@ -1,4 +1,4 @@
-//! Frames on their way to a segment.
+//! Encoding frames for a segment.
 
 use core::ops::Range;
 
@@ -6,14 +6,14 @@ use super::block::wide;
 use super::frame::{Kind, MAX_RECORD, Size, parse};
 use crate::error::{Error, Misuse, Result};
 
-/// Room for a frame's head where its data stands before its length and CRC are known, in bytes:
-/// length word, type, and then CRC and length as integers of fixed length.
+/// The bytes reserved for a frame's head when the data is placed before its length and CRC are
+/// known: the length word, the type, and the CRC and length as fixed-width integers.
 pub(crate) const HEAD: usize = WORD_LEN + 2 + 2 * (1 + PADDED);
 const WORD_LEN: usize = 8;
 /// Length of an integer of fixed length, in bytes: room for 32 bits.
 const PADDED: usize = 5;
 
-/// Frames as they will stand in a segment, one after the other.
+/// A buffer of consecutive frames in their stored form.
 #[derive(Debug)]
 pub(crate) struct Frames {
     bytes: Vec<u8>,
@@ -21,31 +21,32 @@ pub(crate) struct Frames {
 }
 
 impl Frames {
-    /// None yet; the chain has the value `chain` where they begin.
+    /// Creates an empty buffer that continues from `chain`.
     pub(crate) const fn new(chain: u32) -> Self {
         Self { bytes: Vec::new(), chain }
     }
 
-    /// As [`Frames::new`], in memory that was used before.
+    /// Like [`Frames::new`], in memory that was used before.
     #[cfg(feature = "swarm")]
     pub(crate) fn reuse(mut bytes: Vec<u8>, chain: u32) -> Self {
         bytes.clear();
         Self { bytes, chain }
     }
 
-    /// Takes over bytes in which the data of frames stands already, for [`Frames::put_around`].
+    /// Takes over a buffer that already contains the frames' data, for [`Frames::put_around`].
     pub(crate) const fn over(bytes: Vec<u8>, chain: u32) -> Self {
         Self { bytes, chain }
     }
 
-    /// Makes a frame of data whose end stands among these bytes already, at `rest`: writes `start`
-    /// before it, and before that the frame's head, which needs [`HEAD`] bytes of room. Gives where
-    /// the frame stands. It must begin at a multiple of 8, and zeros must follow up to the next one;
-    /// frames are made in their order, before others are put behind them.
+    /// Builds a frame around data whose tail is already in the buffer at `rest`, and returns the
+    /// frame's range. Writes `start` before `rest`, and the [`HEAD`] bytes of the head before that.
+    ///
+    /// The frame must begin at a multiple of 8 and be followed by zeros up to the next multiple.
+    /// Frames must be built in order, before any others are appended.
     ///
     /// # Errors
     ///
-    /// As [`Frames::put`]; [`Misuse::Buffer`] if there is no room.
+    /// Fails like [`Frames::put`], or with [`Misuse::Buffer`] if there is no space.
     pub(crate) fn put_around(
         &mut self,
         kind: Kind,
@@ -72,11 +73,11 @@ impl Frames {
         self.put_record(Kind::Crc, None).map(drop)
     }
 
-    /// Adds a record whose data is `parts`, joined; gives where its frame stands among these bytes.
+    /// Adds a record whose data is the concatenation of `parts`, and returns its frame's range.
     ///
     /// # Errors
     ///
-    /// [`Misuse::TooLarge`] for a record that no reader would take.
+    /// Fails with [`Misuse::TooLarge`] for a record that no reader would take.
     pub(crate) fn put(&mut self, kind: Kind, parts: &[&[u8]]) -> Result<Range<usize>> {
         for part in parts {
             self.chain = crc32c::crc32c_append(self.chain, part);
@@ -105,7 +106,7 @@ impl Frames {
         Ok(start..self.bytes.len())
     }
 
-    /// The bytes.
+    /// Returns the bytes.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -114,13 +115,13 @@ impl Frames {
         self.bytes
     }
 
-    /// The chain's value behind them.
+    /// Returns the chain's value after them.
     pub(crate) const fn chain(&self) -> u32 {
         self.chain
     }
 }
 
-/// The length of a record that a reader takes.
+/// Returns the length of a record that a reader takes.
 fn checked(len: usize) -> Result<u64> {
     let (actual, limit) = (wide(len), MAX_RECORD);
     if actual > limit {
@@ -129,7 +130,7 @@ fn checked(len: usize) -> Result<u64> {
     Ok(actual)
 }
 
-/// The head of a frame whose data has `len` bytes.
+/// Returns the head of a frame whose data has `len` bytes.
 fn head_of(kind: Kind, crc: u32, len: usize) -> Result<[u8; HEAD]> {
     let (word, _) = Size::for_record(checked(HEAD - WORD_LEN + len)?);
     let [w0, w1, w2, w3, w4, w5, w6, w7] = word.to_le_bytes();
@@ -179,12 +180,12 @@ impl Varints {
     }
 }
 
-/// Takes the frame that begins `bytes` apart: its kind, and where its data stands in them. Its CRC
-/// is not looked at.
+/// Parses the frame at the start of `bytes` into its kind and the range of its data. Does not check
+/// the CRC.
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] if no frame of exactly this length stands there.
+/// Fails with [`Error::Damaged`] if no frame of exactly this length is stored there.
 pub(crate) fn take_frame(bytes: &[u8]) -> Result<(Kind, Range<usize>)> {
     let damaged = || Error::damaged("no frame where one was written");
     let (word, rest) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;

@@ -1,3 +1,5 @@
+//! Parsing and listing segment file names.
+
 use core::fmt;
 use std::path::{Path, PathBuf};
 
@@ -37,18 +39,19 @@ pub(crate) fn pair(text: &str) -> Option<(u64, u64)> {
     Some((number(left)?, number(right)?))
 }
 
-/// A segment in a folder.
+/// A segment in a directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
     pub(crate) name: SegmentName,
     pub(crate) path: PathBuf,
 }
 
-/// The segments of a folder in the order of their sequence, and the names of its other files.
+/// Returns the segments of a directory in the order of their sequence, and the names of its other
+/// files.
 ///
 /// # Errors
 ///
-/// [`Error::Missing`] when there is no such folder.
+/// Fails with [`Error::Missing`] when there is no such directory.
 pub(crate) fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Segment>, Vec<PathBuf>)> {
     let mut segments = Vec::new();
     let mut others = Vec::new();

@@ -15,7 +15,7 @@ pub(crate) enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// The value as an integer.
+    /// Returns the value as an integer.
     pub(crate) fn uint(self) -> Result<u64> {
         match self {
             Self::Varint(v) | Self::Fixed64(v) => Ok(v),
@@ -24,7 +24,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The value as bytes or an embedded message.
+    /// Returns the value as bytes or an embedded message.
     pub(crate) fn bytes(self) -> Result<&'a [u8]> {
         match self {
             Self::Bytes(bytes) => Ok(bytes),
@@ -32,7 +32,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The value as text.
+    /// Returns the value as text.
     #[cfg(feature = "swarm")]
     pub(crate) fn text(self) -> Result<&'a str> {
         core::str::from_utf8(self.bytes()?)
@@ -40,7 +40,7 @@ impl<'a> Value<'a> {
     }
 }
 
-/// The fields of a message in the order in which they stand: number and value.
+/// An iterator over a message's field numbers and values, in stored order.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Fields<'a>(&'a [u8]);
 
@@ -58,12 +58,12 @@ impl<'a> Fields<'a> {
         Ok(taken)
     }
 
-    /// How many bytes are left.
+    /// Returns the number of bytes left.
     pub(crate) const fn left(&self) -> usize {
         self.0.len()
     }
 
-    /// The next integer, be it a tag or a value.
+    /// Returns the next integer, be it a tag or a value.
     pub(crate) fn varint(&mut self) -> Result<u64> {
         let mut value = 0;
         for (n, byte) in self.0.iter().enumerate().take(10) {
@@ -108,7 +108,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Where `part`, a field's value, stands in the message that it was read from.
+/// Returns the range of `part`, a field's value, within its message.
 #[cfg(feature = "swarm")]
 pub(crate) fn place_of(part: &[u8], message: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(message.as_ptr().addr())?;
@@ -119,7 +119,7 @@ pub(crate) fn place_of(part: &[u8], message: &[u8]) -> Option<Range<usize>> {
 impl<'a> Iterator for Fields<'a> {
     type Item = Result<(u64, Value<'a>)>;
 
-    /// Gives the next field; after an error, nothing.
+    /// Returns the next field, or `None` after an error.
     fn next(&mut self) -> Option<Self::Item> {
         if self.0.is_empty() {
             return None;

@@ -1,3 +1,5 @@
+//! A segment reader that checks CRCs and resumes after corruption.
+
 use std::path::Path;
 
 use super::block::{BlockFile, wide};
@@ -6,7 +8,7 @@ use crate::error::Result;
 use crate::fs::File;
 use crate::secret::SecretBytes;
 
-/// What a record's CRC says about it.
+/// The result of checking a record's CRC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
     /// It continues the chain.
@@ -31,15 +33,15 @@ pub(crate) struct Record {
     pub(crate) odd_word: bool,
 }
 
-/// What comes next in a segment.
+/// The next item in a segment.
 #[derive(Debug)]
 pub(crate) enum Step {
     Record(Record),
-    /// The chain does not go on from the segment before: another one belongs between them.
+    /// The chain does not continue from the segment before: another one belongs between them.
     ChainBroken {
         offset: u64,
     },
-    /// Bytes from `offset` to `end` that cannot be read as frames, with frames behind them.
+    /// Bytes from `offset` to `end` that cannot be read as frames, with frames after them.
     Damage {
         offset: u64,
         #[cfg_attr(not(feature = "swarm"), allow(dead_code, reason = "what Docker would do"))]
@@ -49,14 +51,14 @@ pub(crate) enum Step {
         #[cfg_attr(not(feature = "swarm"), allow(dead_code, reason = "what Docker would do"))]
         cuttable: bool,
     },
-    /// No further frames, and what stands there instead.
+    /// The end of the frames, and what follows them.
     End {
         offset: u64,
         tail: Tail,
     },
 }
 
-/// What stands behind a segment's last frame.
+/// The contents after a segment's last frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tail {
     /// Nothing, or zeros.
@@ -68,7 +70,7 @@ pub(crate) enum Tail {
     /// The log ends, but from `at` on not all bytes are zero.
     Garbage {
         at: u64,
-        /// What stands there has the form of a frame, but nothing vouches for it.
+        /// The bytes look like a frame, but nothing vouches for it.
         frame: bool,
     },
 }
@@ -83,14 +85,14 @@ pub(crate) struct SegmentReader<'a> {
     chain: Option<u32>,
     body: SecretBytes,
     data: core::ops::Range<usize>,
-    /// How many more bytes may be looked at that turn out to be no frame. Keeps the work linear in
-    /// the file's length, however many frames claim to be long.
+    /// The number of bytes that may still be spent on false frame candidates. Keeps the work linear
+    /// in the file's length, however many frames claim to be long.
     budget: u64,
     ended: bool,
 }
 
 impl Check {
-    /// Whether the record's data is what was written.
+    /// Returns `true` if the record's data is intact.
     #[cfg(any(feature = "swarm", test))]
     pub(crate) const fn is_sound(self) -> bool {
         matches!(self, Self::Good | Self::FieldAltered)
@@ -103,7 +105,7 @@ impl<'a> SegmentReader<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn new(
         file: &'a dyn File,
         path: &'a Path,
@@ -124,38 +126,38 @@ impl<'a> SegmentReader<'a> {
         })
     }
 
-    /// Goes on at `offset`, where a frame ended with the chain at `chain`.
+    /// Continues at `offset`, where a frame ended with the chain at `chain`.
     pub(crate) fn from(mut self, offset: u64, chain: Option<u32>) -> Self {
         (self.offset, self.chain) = (offset, chain);
         self
     }
 
-    /// The data of the record that the last step gave; empty where it has none.
+    /// Returns the data of the record that the last step gave; empty where it has none.
     pub(crate) fn data(&self) -> &[u8] {
         self.body.expose().get(self.data.clone()).unwrap_or_default()
     }
 
-    /// The chain's value behind what was read.
+    /// Returns the chain's value after what was read.
     pub(crate) const fn chain(&self) -> Option<u32> {
         self.chain
     }
 
-    /// Offset behind what was read.
+    /// Returns the offset after what was read.
     pub(crate) const fn position(&self) -> u64 {
         self.offset
     }
 
-    /// The file's length, in bytes.
+    /// Returns the file's length, in bytes.
     #[cfg(feature = "swarm")]
     pub(crate) const fn len(&self) -> u64 {
         self.file.len()
     }
 
-    /// What comes next; after [`Step::End`], `None`.
+    /// Returns the next item, or `None` after [`Step::End`].
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn next(&mut self) -> Result<Option<Step>> {
         if self.ended {
             return Ok(None);
@@ -178,7 +180,7 @@ impl<'a> SegmentReader<'a> {
 
     fn crc_record(&mut self, offset: u64, frame: &Frame) -> Result<Option<Step>> {
         self.offset = frame.end;
-        // A chain at zero takes any value on: that is how the first segment that is left begins.
+        // A zero chain adopts any value, which is how the oldest remaining segment begins.
         let broken = self.chain.is_some_and(|chain| chain != 0 && chain != frame.crc);
         self.chain = Some(frame.crc);
         if broken {
@@ -222,7 +224,7 @@ impl<'a> SegmentReader<'a> {
         Ok(Step::Record(Record { offset, kind: frame.kind, check, odd_word: frame.odd_word }))
     }
 
-    /// From which value the record at `offset` continues the chain.
+    /// Determines the value from which the record at `offset` continues the chain.
     fn continued_from(&mut self, offset: u64, computed: u32, stated: u32) -> Result<Continued> {
         let mut body = SecretBytes::new();
         let raw = read_raw(&mut self.file, offset, &mut body)?;
@@ -257,7 +259,7 @@ impl<'a> SegmentReader<'a> {
         Ok(Some(Record { offset, kind: frame.kind, check: Check::Good, odd_word: true }))
     }
 
-    /// Goes on where frames are found again, or ends.
+    /// Continues where frames are found again, or ends.
     fn unreadable(&mut self, offset: u64, what: &'static str, cuttable: bool) -> Result<Step> {
         // Each of the two reads counts, or forged records would take more than linear time.
         self.budget = self.budget.saturating_sub(wide(self.body.len()));
@@ -273,7 +275,7 @@ impl<'a> SegmentReader<'a> {
             return Ok(Step::Damage { offset, end, what, cuttable });
         }
         self.ended = true;
-        // Behind a torn write, which is cut off, the log goes on where it began.
+        // After a torn write, which is cut off, the log continues where it began.
         self.chain = self.chain.filter(|_| cuttable);
         let tail = if cuttable { Tail::Torn(what) } else { Tail::Damaged(what) };
         Ok(Step::End { offset, tail })
@@ -302,7 +304,7 @@ impl<'a> SegmentReader<'a> {
         self.chain = None;
     }
 
-    /// The next frame at or after `from` whose successor continues the chain from its CRC.
+    /// Returns the next frame at or after `from` whose successor continues the chain from its CRC.
     fn scan(&mut self, from: u64) -> Result<Option<u64>> {
         let mut body = SecretBytes::new();
         let mut at = from;
@@ -328,7 +330,8 @@ impl<'a> SegmentReader<'a> {
         Ok(None)
     }
 
-    /// Whether a frame stands at `offset` and its successor continues the chain from its CRC.
+    /// Returns `true` if a frame begins at `offset` and its successor continues the chain from its
+    /// CRC.
     fn vouched_for(&mut self, offset: u64, body: &mut SecretBytes) -> Result<bool> {
         let first = read_raw(&mut self.file, offset, body)?;
         self.budget = self.budget.saturating_sub(wide(body.len()));

@@ -1,3 +1,5 @@
+//! Writing a complete etcd log.
+
 use core::fmt;
 use std::path::{Path, PathBuf};
 
@@ -11,7 +13,7 @@ use crate::fs::{self, Fs};
 /// Writes a log from its beginning: one segment after the other, each as large as etcd's.
 ///
 /// Entries, states and snapshot points are etcd's, encoded, and whatever they seal is sealed. The
-/// folder has its name only after [`Writer::finish`].
+/// directory gets its final name only after [`Writer::finish`].
 pub(crate) struct Writer<'a> {
     fs: &'a dyn Fs,
     dir: PathBuf,
@@ -25,13 +27,13 @@ pub(crate) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Begins the log that will stand in `dir`, which must not exist. It is made as `<dir>.tmp`; one
-    /// that a crash left there is removed. `metadata` is the node's; `size` is
-    /// [`SEGMENT_SIZE`], but for tests.
+    /// Begins the log that will be stored in `dir`, which must not exist. It is made as
+    /// `<dir>.tmp`; one that a crash left there is removed. `metadata` is the node's; `size` is
+    /// [`SEGMENT_SIZE`], except in tests.
     ///
     /// # Errors
     ///
-    /// [`Error::Exists`] if there is such a folder, and what the system says.
+    /// Fails with [`Error::Exists`] if there is such a directory, or any other I/O error.
     pub(crate) fn create(fs: &'a dyn Fs, dir: &Path, metadata: &[u8], size: u64) -> Result<Self> {
         if fs.list(dir).is_ok() {
             return Err(Error::Exists(dir.to_owned()));
@@ -45,7 +47,7 @@ impl<'a> Writer<'a> {
         }
         let first = SegmentName { sequence: 0, first_index: 0 };
         let mut draft = Draft::begin(fs, &temp, first, 0, metadata, size)?;
-        // A snapshot of nothing, index and term zero: so begins every log of etcd's.
+        // Every etcd log begins with an empty snapshot at index and term zero.
         draft.put(Kind::Snapshot, &[&[8, 0, 16, 0]])?;
         draft.sync()?;
         let out = draft.named()?;
@@ -57,7 +59,7 @@ impl<'a> Writer<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn entry(&mut self, index: u64, entry: &[u8]) -> Result<()> {
         self.last_index = index;
         self.put(Kind::Entry, entry)
@@ -67,7 +69,7 @@ impl<'a> Writer<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn state(&mut self, state: &[u8]) -> Result<()> {
         self.state = Some(state.to_vec());
         self.put(Kind::State, state)
@@ -77,7 +79,7 @@ impl<'a> Writer<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn snapshot(&mut self, index: u64, point: &[u8]) -> Result<()> {
         self.last_index = self.last_index.max(index);
         self.put(Kind::Snapshot, point)
@@ -88,7 +90,7 @@ impl<'a> Writer<'a> {
         if self.end() >= self.size { self.cut() } else { Ok(()) }
     }
 
-    /// Offset behind all frames, also those that are not written yet.
+    /// Returns the offset after all frames, also those that are not written yet.
     fn end(&self) -> u64 {
         self.out.written.saturating_add(wide(self.out.frames.bytes().len()))
     }
@@ -116,11 +118,11 @@ impl<'a> Writer<'a> {
         cut_off(&*self.out.file, &self.out.path, self.out.written)
     }
 
-    /// Makes everything durable and gives the folder its name.
+    /// Makes everything durable and gives the directory its name.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Returns any I/O error.
     pub(crate) fn finish(mut self) -> Result<()> {
         self.out.flush()?;
         self.out.file.sync().map_err(|e| Error::io("sync", &self.out.path, e))?;
@@ -130,7 +132,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Removes the files of a folder that a crash left behind.
+/// Removes the files of a directory that a crash left behind.
 fn clear(fs: &dyn Fs, dir: &Path) -> Result<()> {
     for name in fs.list(dir).map_err(|e| Error::io("list", dir, e))? {
         fs::remove_if_there(fs, &dir.join(name))?;

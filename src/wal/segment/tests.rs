@@ -1,3 +1,5 @@
+//! Tests of the segment reader on intact, corrupted and forged input.
+
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -42,7 +44,7 @@ impl File for Bytes {
     }
 }
 
-/// What was read: the data of the records that are sound, where they stand, and how it ended.
+/// The result of a read: the intact records' data, their offsets, and how the segment ended.
 struct Outcome {
     sound: Vec<(u64, Vec<u8>)>,
     damages: Vec<(u64, u64)>,
@@ -82,7 +84,7 @@ fn read_file(file: &Bytes, last: bool) -> Outcome {
     }
 }
 
-/// A segment of these records, and where each stands.
+/// Returns a segment of these records, and their offsets.
 fn segment(records: &[Vec<u8>]) -> (Vec<u8>, Vec<u64>) {
     let (mut out, mut chain, mut offsets) = (Vec::new(), 0, Vec::new());
     let mut put = |kind: u8, crc: u32, data: Option<&[u8]>| {
@@ -136,7 +138,7 @@ proptest! {
         prop_assert_eq!(outcome.sound, whole(&records, &offsets));
     }
 
-    /// Damage costs the record that it is in, the one behind it at most, and no other.
+    /// Damage costs the record that it is in, the one after it at most, and no other.
     #[test]
     fn one_altered_byte_costs_two_records_at_most(
         records in records(),
@@ -236,7 +238,7 @@ fn the_chain_goes_on_from_segment_to_segment() {
 }
 
 /// Pairs of frames that vouch for each other, each followed by one that is as long as it can be and
-/// has a wrong CRC: reading goes on behind each.
+/// has a wrong CRC: reading continues after each.
 #[test]
 fn forged_resumptions_take_linear_time() {
     let len = 2 << 20;
@@ -281,7 +283,7 @@ fn a_forged_segment_takes_linear_time() {
     assert!(file.1.load(Ordering::Relaxed) < 20 * wide(len));
 }
 
-/// The first 21 bytes of an entry with `len` bytes of data.
+/// Returns the first 21 bytes of an entry with `len` bytes of data.
 fn head(crc: u32, len: usize) -> Vec<u8> {
     let low = |n: u32| u8::try_from(n & 0x7f).unwrap() | 0x80;
     let size = u32::try_from(len).unwrap();
@@ -296,7 +298,7 @@ fn head(crc: u32, len: usize) -> Vec<u8> {
 
 /// Short frames with a wrong CRC, each before a frame that is as long as it can be. In the short
 /// one lies a pair that vouches for each other, and the second of the pair ends in the long one:
-/// reading goes on there, and the long one was read for nothing.
+/// reading continues there, and the long one was read for nothing.
 #[test]
 fn forged_successors_take_linear_time() {
     let len = 512 << 10;
