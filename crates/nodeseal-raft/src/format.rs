@@ -1,7 +1,8 @@
 //! The encoding of everything that a raft engine keeps in a store.
 //!
-//! It belongs to no engine: an adapter converts its engine's types to these and back. A directory that
-//! was written through one engine, or one version of it, therefore opens through another.
+//! The encoding is engine-independent: an adapter converts its engine's types to these and back. A
+//! directory that was written through one engine, or one version of it, therefore opens through
+//! another.
 //!
 //! # Bytes
 //!
@@ -20,7 +21,7 @@
 //! Three values are stored on their own. They begin with the version of the format, `01`, and nothing
 //! follows them:
 //!
-//! | value | is stored in | bytes behind the version |
+//! | value | is stored in | bytes after the version |
 //! |---|---|---|
 //! | [`Entry`] | an entry of the log, which has the index | leader: [`LeaderId`]; payload: `00`, `01` and D, or `02` and a [`Membership`] |
 //! | [`HardState`] | the store's vote | vote: option\<[`Vote`]>; committed, purged: option\<[`LogId`]> |
@@ -71,8 +72,8 @@ pub struct Vote<N> {
 
 /// The state that a node keeps beside its entries.
 ///
-/// It has the whole ids, of which the store knows only the [`Era`]. The store takes at most 4000 bytes of it,
-/// three ids of nodes included.
+/// It holds full leader ids, whereas the store knows only their [`Era`]. Its encoding, including
+/// three node ids, is limited to 4000 bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState<N> {
     /// The last vote.
@@ -124,7 +125,7 @@ pub enum Payload<N, M, D> {
     Blank,
     /// The application's data.
     Normal(D),
-    /// A change of the members.
+    /// A membership change.
     Membership(Membership<N, M>),
 }
 
@@ -164,7 +165,7 @@ impl<N: Serialize> LogId<N> {
     ///
     /// # Errors
     ///
-    /// Like [`LeaderId::era`].
+    /// Fails like [`LeaderId::era`].
     pub fn sealed(&self) -> Result<SealedId, FormatError> {
         Ok(SealedId::new(self.index, self.leader.era()?))
     }

@@ -6,8 +6,8 @@
 //! state machine: the secrets of a cluster. An adapter converts its engine's types to those of
 //! [`format`](mod@format), and implements the engine's traits.
 //!
-//! Nothing here waits for the disk on the caller's thread: six threads of this package do. The futures
-//! need no particular async runtime.
+//! Nothing here waits for the disk on the caller's thread: the store's threads do. The futures need
+//! no particular async runtime.
 
 pub mod format;
 mod log;
@@ -29,17 +29,18 @@ use std::io;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Bounds a node's data and the application's data. Every type that meets the bounds implements it.
+/// The bounds on a node's data and the application's data. Every type that meets the bounds
+/// implements it.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}
 
-/// Bounds a node's id. Every type that meets the bounds implements it.
+/// The bounds on a node's id. Every type that meets the bounds implements it.
 pub trait NodeId: Data + Clone + Ord {}
 
 impl<T: Data + Clone + Ord> NodeId for T {}
 
-/// An error of what passes through the store.
+/// Wraps an error so that it can pass through the store.
 fn stream(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> nodeseal::Error {
     nodeseal::Error::Stream(io::Error::other(error))
 }

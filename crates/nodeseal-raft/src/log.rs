@@ -1,3 +1,5 @@
+//! The raft log and vote, backed by a store.
+
 mod write;
 
 use core::fmt;
@@ -13,11 +15,13 @@ use crate::format::{Entry, LogId};
 use crate::threads::Threads;
 use crate::{Data, NodeId, Settings, Snapshots, io_error, read, state};
 
-/// The log and the vote of a raft engine in a [`Store`]. Clones are handles on the same one.
+/// The log and the vote of a raft engine in a [`Store`]. Clones are handles to the same instance.
 ///
-/// Calls do not wait for the disk on the caller's thread. The threads that do end when the last handle is
-/// dropped, those of [`Log::snapshots`] included, after what was sent to them; the store's lock is free
-/// after that.
+/// Calls never block the caller's thread on the disk. The I/O threads finish their pending work and
+/// exit when the last handle is dropped, including those from [`Log::snapshots`]. Only then is the
+/// store's lock released.
+///
+/// # Examples
 ///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, Store, store::Options};
@@ -41,7 +45,7 @@ use crate::{Data, NodeId, Settings, Snapshots, io_error, read, state};
 pub struct Log<N> {
     pub(crate) threads: Threads,
     settings: Settings,
-    /// Up to where the engine purged the log, also what still waits for a snapshot.
+    /// The engine's purge point, including a purge that is still waiting for a snapshot.
     purged: Arc<Mutex<Option<LogId<N>>>>,
     /// A vote was saved since the store was opened.
     pub(crate) voted: Arc<AtomicBool>,
@@ -57,7 +61,7 @@ pub struct Ends<N> {
 }
 
 impl<N: NodeId> Log<N> {
-    /// Takes a store that only this engine uses, and whose snapshots are [`Log::snapshots`]: without them
+    /// Wraps a store that only this engine uses. Snapshots must go through [`Log::snapshots`], or
     /// nothing is ever purged.
     ///
     /// # Errors
@@ -69,11 +73,11 @@ impl<N: NodeId> Log<N> {
         Self::with(store, Settings::new())
     }
 
-    /// Like [`Log::new`], with other settings.
+    /// Like [`Log::new`], with custom settings.
     ///
     /// # Errors
     ///
-    /// Like [`Log::new`].
+    /// Fails like [`Log::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
         let accepted = store.accepted();
         if !accepted.is_empty() {
@@ -87,13 +91,13 @@ impl<N: NodeId> Log<N> {
         Ok(Self { threads: Threads::new(store), settings, purged, voted: Arc::default() })
     }
 
-    /// Returns the state machine's snapshots, in the store of this log.
+    /// Returns the state machine's snapshots, in this log's store.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.threads.clone())
     }
 
-    /// Returns the entries of `range` that the log holds, all out of one state of it.
+    /// Returns the entries of `range` that the log holds, from one consistent view.
     ///
     /// # Errors
     ///
@@ -123,7 +127,7 @@ impl<N: NodeId> Log<N> {
     ///
     /// # Errors
     ///
-    /// Like [`Log::read`].
+    /// Fails like [`Log::read`].
     pub async fn read_for_follower<M: Data, D: Data>(
         &self,
         start: u64,
@@ -153,7 +157,7 @@ impl<N: NodeId> Log<N> {
     ///
     /// # Errors
     ///
-    /// Like [`Log::read`].
+    /// Fails like [`Log::read`].
     pub async fn ends(&self) -> io::Result<Ends<N>> {
         let purged = self.purged();
         let next = purged.as_ref().map_or(0, |id| id.index.saturating_add(1));

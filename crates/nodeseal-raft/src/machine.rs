@@ -1,7 +1,8 @@
 //! The cluster of `nodeseal` as the state machine of a raft engine.
 //!
-//! An adapter implements its engine's trait with a [`Machine`], and proposes what [`AsyncReplica::due`] returns. An
-//! application with a state machine of its own beside the cluster uses [`AsyncReplica`] in it.
+//! An adapter implements its engine's trait with a [`Machine`], and proposes what
+//! [`AsyncReplica::due`] returns. An application with its own state machine embeds an
+//! [`AsyncReplica`] in it.
 
 mod command;
 mod dispatch;
@@ -23,13 +24,14 @@ pub use restore::restore;
 use crate::format::{Entry, Membership, Payload, SnapshotMeta};
 use crate::{Data, Log, NodeId, Snapshot, Snapshots, Transfer};
 
-/// Begins a new audit file on a node that is stopped, in the place of one that is corrupted, missing, or ahead of the log:
-/// as after [`accept_loss`](crate::accept_loss). `by` names the requester, for the first line. Returns the name under which the
-/// old file is kept, if there was one. The call waits for the disk.
+/// Starts a new audit file on a stopped node, replacing one that is corrupted, missing, or ahead of
+/// the log, for example after [`accept_loss`](crate::accept_loss). `by` names the requester, for
+/// the first line. Returns the name under which the old file is kept, if there was one. The call
+/// waits for the disk.
 ///
 /// # Errors
 ///
-/// Like [`Replica::with_new_audit`] and [`Store::apply`]. Call it again after one.
+/// Fails like [`Replica::with_new_audit`] and [`Store::apply`]. Retry after an error.
 pub fn restart_audit(
     store: &Store,
     audit: impl Into<PathBuf>,
@@ -42,8 +44,8 @@ pub fn restart_audit(
     Ok(aside)
 }
 
-/// The cluster's state, with what an engine asks of a state machine: the entry that was applied last, the last
-/// membership, and snapshots in the store of the log.
+/// The cluster's state, with what an engine asks of a state machine: the entry that was applied
+/// last, the last membership, and snapshots in the log's store.
 #[derive(Debug)]
 pub struct Machine<N, M> {
     replica: AsyncReplica,
@@ -51,7 +53,7 @@ pub struct Machine<N, M> {
     covers: SnapshotMeta<N, M>,
 }
 
-/// Builds a snapshot of the state at one moment, while the state machine continues.
+/// A builder for a point-in-time snapshot. The state machine keeps running during the build.
 #[derive(Debug)]
 pub struct SnapshotBuilder<N, M> {
     replica: AsyncReplica,
@@ -61,12 +63,13 @@ pub struct SnapshotBuilder<N, M> {
 }
 
 impl<N: NodeId, M: Data + Clone> Machine<N, M> {
-    /// Begins with the snapshot in the store of `log`, or with an empty state. `audit` is the path of the node's audit
-    /// file. The engine then applies the entries behind that again; none of their events is recorded twice.
+    /// Starts from the snapshot in the store of `log`, or with an empty state. `audit` is the path
+    /// of the node's audit file. The engine then applies the entries after that again; none of
+    /// their events is recorded twice.
     ///
     /// # Errors
     ///
-    /// Like [`AsyncReplica::open`] and [`AsyncReplica::install`].
+    /// Fails like [`AsyncReplica::open`] and [`AsyncReplica::install`].
     pub async fn start(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         let membership = Membership { configs: Vec::new(), nodes: Default::default() };
         let covers =
@@ -79,29 +82,30 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         Ok(machine)
     }
 
-    /// Returns the cluster's replica, which can be used beside the engine.
+    /// Returns the cluster's replica, which can be used concurrently with the engine.
     #[must_use]
     pub const fn replica(&self) -> &AsyncReplica {
         &self.replica
     }
 
-    /// Returns the snapshots in the store of the log.
+    /// Returns the snapshots in the log's store.
     #[must_use]
     pub const fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
-    /// Returns the last entry that was applied and the last membership, as a snapshot of this moment has them.
+    /// Returns the last entry that was applied and the last membership, as a snapshot taken now
+    /// would record them.
     #[must_use]
     pub const fn covers(&self) -> &SnapshotMeta<N, M> {
         &self.covers
     }
 
-    /// Applies committed entries in their order, see [`AsyncReplica::apply`].
+    /// Applies committed entries in order. See [`AsyncReplica::apply`].
     ///
     /// # Errors
     ///
-    /// Like [`AsyncReplica::apply`]. The engine must stop then.
+    /// Fails like [`AsyncReplica::apply`]. The engine must then stop.
     pub async fn apply(
         &mut self,
         entries: impl IntoIterator<Item = Entry<N, M, ClusterCommand>>,
@@ -127,7 +131,7 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         Ok(outcomes)
     }
 
-    /// Takes the state as it is now, to build a snapshot of it.
+    /// Captures the current state for building a snapshot.
     #[must_use]
     pub fn snapshot_builder(&self) -> SnapshotBuilder<N, M> {
         SnapshotBuilder {
@@ -138,17 +142,17 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         }
     }
 
-    /// Installs a received snapshot, and takes up its state.
+    /// Installs a received snapshot and loads its state.
     ///
     /// # Errors
     ///
-    /// Like [`Snapshots::install`] and [`AsyncReplica::install`].
+    /// Fails like [`Snapshots::install`] and [`AsyncReplica::install`].
     pub async fn install(&mut self, meta: &SnapshotMeta<N, M>, data: Transfer) -> io::Result<()> {
         let installed = self.snapshots.install(meta, data).await?;
         self.load(installed).await
     }
 
-    /// Takes up the state of a snapshot, unless more than that was applied already.
+    /// Loads the state of a snapshot, unless more than that was applied already.
     async fn load(&mut self, snapshot: Snapshot<N, M>) -> io::Result<()> {
         let Snapshot { mut meta, data } = snapshot;
         let index = |meta: &SnapshotMeta<N, M>| meta.last.as_ref().map(|last| last.index);
@@ -169,11 +173,12 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
 }
 
 impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
-    /// Builds the snapshot, and notes how far the audit file has come. Returns the snapshot that the store then holds.
+    /// Builds the snapshot, and records the audit file's position. Returns the snapshot that the
+    /// store then holds.
     ///
     /// # Errors
     ///
-    /// Like [`Snapshots::build`].
+    /// Fails like [`Snapshots::build`].
     pub async fn build(self) -> io::Result<Snapshot<N, M>> {
         let Self { replica, snapshots, covers, state } = self;
         replica.note_audit().await?;

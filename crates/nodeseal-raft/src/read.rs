@@ -1,4 +1,4 @@
-//! Reading entries out of a log that changes meanwhile.
+//! Reading entries from a log that changes concurrently.
 
 use std::num::NonZeroUsize;
 use std::ops::ControlFlow;
@@ -18,9 +18,9 @@ pub(crate) fn entries<E>(
 ) -> Result<Vec<E>, Error> {
     loop {
         match once(store, from, end, limit, decode) {
-            // What comes behind is still there.
+            // The later entries still exist.
             Err(Error::Compacted { upto }) => from = from.max(upto.saturating_add(1)),
-            // Others are there by now.
+            // The entries have been replaced.
             Err(Error::Truncated { .. }) => {}
             read => return read,
         }

@@ -21,11 +21,11 @@ use crate::{Data, NodeId, Snapshots, Transfer, state};
 /// More terms than a leader can be behind.
 const AHEAD: u64 = 1_000_000;
 
-/// Decides which leader and which snapshot make a node a member again whose store was opened with
+/// The rules that decide which leader and snapshot can readmit a node whose store was opened with
 /// [`Options::accept`](nodeseal::store::Options::accept).
 ///
-/// An adapter answers the leader's messages with it instead of the engine, and requests for votes with an
-/// error:
+/// An adapter answers the leader's messages with this type instead of the engine, and rejects vote
+/// requests with an error:
 ///
 /// - Every message goes through [`Rejoin::check_term`] first.
 /// - The node has no entries to confirm: the leader must find that it has to send a snapshot.
@@ -39,11 +39,11 @@ pub struct Rejoin {
 }
 
 impl Rejoin {
-    /// Takes the store of a node with ids of type N.
+    /// Wraps the store of a node whose ids have type `N`.
     ///
     /// # Errors
     ///
-    /// Returns an error if the system starts no thread, or if the store holds a vote of another format.
+    /// Returns an error if the store holds a vote of another format.
     pub fn new<N: NodeId>(store: Store) -> io::Result<Self> {
         let vote = state::of::<N>(&store)?.vote;
         let voted = vote.map_or(0, |vote| vote.leader.term);
@@ -61,13 +61,14 @@ impl Rejoin {
         if term > raised { Ok(()) } else { Err(raised) }
     }
 
-    /// Reports whether a snapshot up to `last` covers everything that the node may have acknowledged.
+    /// Returns `true` if a snapshot up to `last` covers everything that the node may have
+    /// acknowledged.
     #[must_use]
     pub fn takes<N>(&self, last: &LogId<N>) -> bool {
         self.raised.get().is_some_and(|raised| last.leader.term > *raised)
     }
 
-    /// Begins to receive a snapshot.
+    /// Starts receiving a snapshot.
     ///
     /// # Errors
     ///
@@ -82,7 +83,7 @@ impl Rejoin {
     ///
     /// # Errors
     ///
-    /// Returns an error for a snapshot that is not one that [`Rejoin::takes`], and the errors of
+    /// Returns an error if [`Rejoin::takes`] rejects the snapshot. Otherwise fails like
     /// [`Snapshots::install`].
     pub async fn replace_log<N: NodeId, M: Data>(
         &self,
@@ -106,7 +107,7 @@ impl Rejoin {
 
 /// Lets a node vote again although it may have forgotten votes and entries.
 ///
-/// For the only voter of a cluster, and for a cluster in which the other nodes do not form a majority. What
+/// Use this for a cluster's only voter, or when the other nodes do not form a majority. Anything
 /// the node has forgotten may then be lost for the whole cluster, even if it was acknowledged.
 ///
 /// Restart the other nodes first: one of them may still lead with a vote that this node has forgotten. The
@@ -114,7 +115,7 @@ impl Rejoin {
 ///
 /// # Errors
 ///
-/// Like [`Store::apply`].
+/// Fails like [`Store::apply`].
 pub fn accept_loss(store: &Store) -> Result<(), nodeseal::Error> {
     let mut change = Change::new();
     change.clear_accepted();

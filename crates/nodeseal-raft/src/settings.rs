@@ -1,9 +1,11 @@
+//! The settings of a log.
+
 use std::num::NonZeroUsize;
 
 /// 1 MiB: a few hundred ordinary entries.
 const READ_LIMIT: NonZeroUsize = NonZeroUsize::new(1 << 20).unwrap();
 
-/// Configures a [`Log`](crate::Log).
+/// The settings of a [`Log`](crate::Log).
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub(crate) read_limit: NonZeroUsize,
@@ -11,21 +13,21 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the defaults: reads limited to 1 MiB, and snapshots in the store of the log.
+    /// Returns the defaults: reads limited to 1 MiB, and snapshots in the log's store.
     #[must_use]
     pub const fn new() -> Self {
         Self { read_limit: READ_LIMIT, snapshots_here: true }
     }
 
-    /// Limits the entries that one message to a follower gets, in bytes; 1 MiB by default. A longer
-    /// entry is sent alone.
+    /// Limits the total size of the entries in one message to a follower, in bytes. The default is
+    /// 1 MiB. A larger entry is sent on its own.
     #[must_use]
     pub const fn read_limit(mut self, bytes: NonZeroUsize) -> Self {
         self.read_limit = bytes;
         self
     }
 
-    /// Serves a state machine that keeps its snapshots, or its state, elsewhere than in
+    /// Declares that the state machine keeps its snapshots, or its state, outside the
     /// [`Snapshots`](crate::Snapshots) of this store.
     ///
     /// Purges take effect at once. If the engine purges the log up to a received snapshot before the state

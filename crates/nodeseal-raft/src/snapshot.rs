@@ -21,11 +21,13 @@ use crate::{Data, NodeId, io_error, stream};
 use incoming::Incoming;
 use reader::Found;
 
-/// Keeps a state machine's snapshot in the store of its log; from
+/// Storage for a state machine's snapshot in the log's store. Created by
 /// [`Log::snapshots`](crate::Log::snapshots).
 ///
-/// A snapshot is replaced only by one that covers as much or more, whichever is done first: an engine may
-/// build one beside the installation of another.
+/// A snapshot is replaced only by one that covers at least as much, regardless of which finishes
+/// first: an engine may build one while it installs another.
+///
+/// # Examples
 ///
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, Store, store::Options};
@@ -82,7 +84,7 @@ impl Snapshots {
         Self { threads }
     }
 
-    /// Begins to receive a snapshot.
+    /// Starts receiving a snapshot.
     ///
     /// # Errors
     ///
@@ -117,12 +119,13 @@ impl Snapshots {
         self.snapshot(built.await?.map_err(io_error)?)
     }
 
-    /// Installs a received snapshot, durable when it returns. Returns the snapshot that the store then
-    /// holds, which the state machine must load: a newer one if there was one already.
+    /// Installs a received snapshot and returns once that is durable. Returns the snapshot that the
+    /// store then holds, which the state machine must load: a newer one if there was one already.
     ///
     /// # Errors
     ///
-    /// Returns an error if the snapshot was not received completely. Otherwise like [`Snapshots::build`].
+    /// Returns an error if the snapshot was not received completely. Otherwise fails like
+    /// [`Snapshots::build`].
     pub async fn install<N: NodeId, M: Data>(
         &self,
         meta: &SnapshotMeta<N, M>,
@@ -207,7 +210,7 @@ fn install(
             return reader::open(snapshot.reader()?);
         }
         match store.install(snapshot, Change::new()) {
-            // The other came meanwhile.
+            // Another snapshot was installed in the meantime.
             Err(Error::Misuse(_)) if newer() => {}
             installed => installed?,
         }

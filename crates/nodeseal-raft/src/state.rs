@@ -1,4 +1,4 @@
-//! The state that is kept beside entries. The store has it as its vote.
+//! The hard state, which is saved as the store's vote.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -28,7 +28,7 @@ pub(crate) fn edit<N: NodeId>(
 }
 
 impl<N: NodeId> Log<N> {
-    /// Saves the vote; durable when it returns.
+    /// Saves the vote and returns once that is durable.
     ///
     /// # Errors
     ///
@@ -41,13 +41,13 @@ impl<N: NodeId> Log<N> {
 
     /// Returns the vote.
     ///
-    /// One from before a restart is returned as one that no quorum has granted yet. With the vote of a
-    /// leader, an engine would let the node lead on in its term without an election, and answer reads as of
-    /// the last entry that it remembers to be committed: others may have been acknowledged.
+    /// A vote from before a restart is returned as not yet granted by a quorum. Otherwise an engine
+    /// would let a former leader resume its term without an election, and serve reads from its last
+    /// saved commit index, although later entries may have been acknowledged.
     ///
     /// # Errors
     ///
-    /// `InvalidData` for a vote of another format.
+    /// Fails with `InvalidData` for a vote of another format.
     pub fn vote(&self) -> io::Result<Option<Vote<N>>> {
         let voted = self.voted.load(Ordering::Acquire);
         let vote = of(self.threads.store())?.vote;
@@ -76,7 +76,7 @@ impl<N: NodeId> Log<N> {
     ///
     /// # Errors
     ///
-    /// Like [`Log::vote`].
+    /// Fails like [`Log::vote`].
     pub fn committed(&self) -> io::Result<Option<LogId<N>>> {
         Ok(of(self.threads.store())?.committed)
     }

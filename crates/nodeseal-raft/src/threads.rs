@@ -61,7 +61,7 @@ impl Threads {
         Self { shared: Arc::new(Shared { writer: Writer::new(store.clone()), store, gone: None }) }
     }
 
-    /// The store, for calls that do not wait for the disk.
+    /// Returns the store, for calls that do not wait for the disk.
     pub(crate) fn store(&self) -> &Store {
         &self.shared.store
     }
@@ -73,7 +73,7 @@ impl Threads {
         job: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let (sender, receiver) = oneshot::channel();
-        // A result that nobody waits for any more is dropped here, on the thread of the job.
+        // A result that nobody waits for anymore is dropped here, on the thread of the job.
         self.shared.store.run(move |store| {
             let done = job(&store);
             drop(store);

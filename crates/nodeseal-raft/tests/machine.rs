@@ -31,7 +31,7 @@ struct Node {
 }
 
 impl Node {
-    /// Starts on a disk, and applies the log behind the snapshot.
+    /// Starts on a disk, and applies the log after the snapshot.
     async fn start(disk: &SimFs) -> Self {
         let (_, store) = open_in(Arc::new(disk.clone()), Path::new("/"), 4096);
         let log = Log::new(store).unwrap();
@@ -89,7 +89,7 @@ impl Node {
     }
 }
 
-/// The indices of the entries whose secrets were created, as the audit file has them.
+/// Returns the indices of the entries whose secrets were created, as the audit file has them.
 fn created(disk: &SimFs) -> Vec<u64> {
     let text = String::from_utf8(disk.read_file(Path::new(AUDIT)).unwrap()).unwrap();
     let lines = text.lines().filter(|line| line.contains(r#""action":"secret.create""#));
@@ -187,7 +187,7 @@ async fn an_empty_store_takes_up_a_backup_whole_or_not_at_all() {
         let restored = restore(&store, leader(), members(), &state);
         let disk = disk.after_power_cut(Loss::Dropped, cut);
         if restored.is_err() {
-            // It may have been written all the same.
+            // It may still have been written.
             let again = restore(&open(&disk), leader(), members(), &state);
             assert!(matches!(again, Ok(()) | Err(Error::Misuse(_))), "cut {cut}: {again:?}");
         }

@@ -40,7 +40,7 @@ fn with(disk: &SimFs, settings: Settings) -> (Log<u64>, Store) {
     (Log::with(store.clone(), settings).unwrap(), store)
 }
 
-/// The id of an entry of node 1.
+/// Returns the id of an entry of node 1.
 fn id(term: u64, index: u64) -> LogId<u64> {
     LogId { leader: LeaderId { term, node: Some(1) }, index }
 }
@@ -49,7 +49,7 @@ fn entry(index: u64) -> Entry {
     Entry { id: id(1, index), payload: Payload::Blank }
 }
 
-/// The metadata of a snapshot that covers the entries up to `index`.
+/// Returns the metadata of a snapshot that covers the entries up to `index`.
 fn meta(index: u64) -> Meta {
     let membership = Membership { configs: Vec::new(), nodes: BTreeMap::new() };
     Meta { last: Some(id(1, index)), membership_at: None, membership, id: index.to_string() }
@@ -75,7 +75,7 @@ async fn content(data: Transfer) -> Vec<u8> {
     read.await.unwrap()
 }
 
-/// Which entries a snapshot covers, and its content.
+/// Returns a snapshot's last index and its content.
 async fn told(snapshot: Snapshot) -> (u64, Vec<u8>) {
     (snapshot.meta.last.unwrap().index, content(snapshot.data).await)
 }

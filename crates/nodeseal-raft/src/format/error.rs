@@ -1,18 +1,20 @@
+//! Encoding and decoding errors.
+
 use core::fmt;
 use std::io;
 
-/// The error of a stored value that cannot be encoded or decoded. It holds none of the value.
+/// An error from encoding or decoding a stored value. It contains no part of the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FormatError {
-    /// The value is of a version of the format that this version does not read.
+    /// The value has an unsupported format version.
     Version {
         /// The kind of the value.
         what: &'static str,
         /// The version that it states.
         found: u8,
     },
-    /// The bytes are no such value: they are corrupted, or the application's types have changed.
+    /// The bytes do not decode: they are corrupted, or the application's types have changed.
     Corrupted {
         /// The kind of the value.
         what: &'static str,
@@ -32,7 +34,7 @@ pub enum FormatError {
         what: &'static str,
         /// Its length in bytes.
         len: usize,
-        /// The longest that is taken.
+        /// The maximum length in bytes.
         max: usize,
     },
 }
@@ -51,14 +53,14 @@ impl fmt::Display for FormatError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Version { what, found } => {
-                write!(f, "{what} is of format {found}, which this version does not read")
+                write!(f, "{what} has format {found}, which this version cannot read")
             }
             Self::Corrupted { what, why } => {
-                write!(f, "{what} is corrupted, or of another type than the application's: {why}")
+                write!(f, "{what} is corrupted or does not match the application's types: {why}")
             }
             Self::NotEncoded { what, why } => write!(f, "{what} cannot be encoded: {why}"),
             Self::TooLarge { what, len, max } => {
-                write!(f, "{what} takes {len} bytes, and may take at most {max}")
+                write!(f, "{what} is {len} bytes long, but at most {max} are allowed")
             }
         }
     }

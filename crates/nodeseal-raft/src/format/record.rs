@@ -9,7 +9,7 @@ use super::{Entry, FormatError, HardState, LeaderId, LogId, Payload, SnapshotMet
 
 /// First byte of every value that is stored on its own.
 const VERSION: u8 = 1;
-/// Largest metadata of a snapshot, in bytes: a membership of 200 nodes may take 80 KiB for each.
+/// The maximum size of a snapshot's metadata, in bytes. This allows 80 KiB per node for 200 nodes.
 pub const MAX_SNAPSHOT_META: usize = 16 << 20;
 
 const ENTRY: &str = "an entry";
@@ -17,7 +17,7 @@ const STATE: &str = "the vote";
 const META: &str = "a snapshot's metadata";
 
 impl<N, M, D> Entry<N, M, D> {
-    /// Writes the entry's bytes, which do not have its index.
+    /// Encodes the entry without its index.
     ///
     /// # Errors
     ///
@@ -31,11 +31,12 @@ impl<N, M, D> Entry<N, M, D> {
         encode(ENTRY, &(&self.id.leader, &self.payload), out)
     }
 
-    /// Reads the bytes of the entry `index`.
+    /// Decodes the entry at `index`.
     ///
     /// # Errors
     ///
-    /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for other bytes.
+    /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for
+    /// invalid bytes.
     pub fn decode(index: u64, bytes: &[u8]) -> Result<Self, FormatError>
     where
         N: Ord + DeserializeOwned,
@@ -48,11 +49,11 @@ impl<N, M, D> Entry<N, M, D> {
 }
 
 impl<N: DeserializeOwned> LogId<N> {
-    /// Reads the id alone out of the bytes of the entry `index`.
+    /// Decodes only the id of the entry at `index`.
     ///
     /// # Errors
     ///
-    /// Like [`Entry::decode`].
+    /// Fails like [`Entry::decode`].
     pub fn of_entry(index: u64, bytes: &[u8]) -> Result<Self, FormatError> {
         let (leader, _): (LeaderId<N>, _) = begin(ENTRY, bytes)?;
         Ok(Self { leader, index })
@@ -71,11 +72,12 @@ impl<N: Serialize + DeserializeOwned> HardState<N> {
         Ok(bytes)
     }
 
-    /// Reads the stored bytes. A new store has none, which is the default.
+    /// Decodes the stored bytes. Empty input, as in a new store, yields the default.
     ///
     /// # Errors
     ///
-    /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for other bytes.
+    /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for
+    /// invalid bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         if bytes.is_empty() { Ok(Self::default()) } else { decode(STATE, bytes) }
     }
@@ -105,7 +107,8 @@ where
     ///
     /// # Errors
     ///
-    /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for other bytes.
+    /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for
+    /// invalid bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         decode(META, bytes)
     }
@@ -130,7 +133,7 @@ fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, Fo
     }
 }
 
-/// Reads the first value behind the version; returns it with what follows.
+/// Reads the first value after the version; returns it with what follows.
 fn begin<'a, T: Deserialize<'a>>(
     what: &'static str,
     bytes: &'a [u8],

@@ -1,4 +1,4 @@
-//! Changes of the entries.
+//! Appending, truncating and purging entries.
 
 use std::io;
 use std::sync::PoisonError;
@@ -13,13 +13,13 @@ use crate::threads::{Done, Job, Make};
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
-    /// Appends entries. They can be read when this returns; `durable` is called after an fsync, or with the
-    /// error; concurrent appends share one.
+    /// Appends entries, which are readable when this returns. Calls `durable` with the result after
+    /// an fsync, which concurrent appends share.
     ///
     /// # Errors
     ///
-    /// Returns an error if the store fails, if the entries would leave a hole behind the last one, or if an entry
-    /// cannot be encoded (`InvalidData`). Nothing was appended then.
+    /// Returns an error if the store fails, if the entries would leave a hole after the last one,
+    /// or if an entry cannot be encoded (`InvalidData`). In that case nothing is appended.
     pub async fn append<M: Data, D: Data>(
         &self,
         entries: impl IntoIterator<Item = Entry<N, M, D>>,
@@ -31,7 +31,7 @@ impl<N: NodeId> Log<N> {
         self.threads.write(Job { make, extends: true, done: Some(done) }).await
     }
 
-    /// Removes the entries from `from` on; durable when it returns.
+    /// Removes the entries from `from` on and returns once that is durable.
     ///
     /// # Errors
     ///
@@ -42,10 +42,11 @@ impl<N: NodeId> Log<N> {
         self.threads.write_durably(Box::new(|_| Ok(change)), true).await
     }
 
-    /// Removes the entries up to and with `id`, which a snapshot covers.
+    /// Removes the entries up to and including `id`, which a snapshot covers.
     ///
-    /// Does not wait for a snapshot: a purge that comes before the snapshot that covers it is noted, and
-    /// done once that is installed. Until then the entries are hidden; after a crash they are there.
+    /// Does not wait for a snapshot. A purge that arrives before the covering snapshot is deferred
+    /// until that snapshot is installed. Until then the entries are hidden, but they reappear after
+    /// a crash.
     ///
     /// # Errors
     ///

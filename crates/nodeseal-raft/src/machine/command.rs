@@ -14,8 +14,8 @@ use crate::io_error;
 
 /// A command of the cluster, for the engine's type of application data. Clones share their memory.
 ///
-/// `serde` writes the bytes of [`Command::encode`] as they are: a node stores and sends also what only a later
-/// version understands. `Debug` shows their number.
+/// `serde` writes the bytes of [`Command::encode`] verbatim, so a node can store and send commands
+/// that only a later version understands. `Debug` shows only the length.
 ///
 /// The default has no bytes and changes nothing. An engine that has applied it has applied everything that was
 /// acknowledged before it was proposed.
@@ -23,11 +23,12 @@ use crate::io_error;
 pub struct ClusterCommand(Arc<SecretBytes>);
 
 impl ClusterCommand {
-    /// Returns the command that asks for `request` now. `by` names the requester, for the audit files.
+    /// Creates a command for `request` at the current time. `by` names the requester, for the audit
+    /// files.
     ///
     /// # Errors
     ///
-    /// Like [`Command::check`]: it would be refused when every node has it in its log.
+    /// Fails like [`Command::check`], before an invalid command reaches every node's log.
     pub fn new(by: &str, request: Request) -> Result<Self, Refusal> {
         let command = Command::new(Time::now(), by, request);
         command.check()?;

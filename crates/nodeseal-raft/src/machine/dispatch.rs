@@ -44,7 +44,7 @@ impl Asking {
             }
             let sent = replica.dispatch_all(asked.iter().map(|one| (&one.node, &one.progress)));
             for (one, sent) in asked.into_iter().zip(sent) {
-                // An assignment that nobody waits for any more is dropped.
+                // An assignment that nobody waits for anymore is dropped.
                 drop(one.answer.send(sent));
             }
         }

@@ -1,3 +1,5 @@
+//! An async interface to the cluster's replica.
+
 use core::fmt;
 use std::io;
 use std::ops::ControlFlow;
@@ -19,13 +21,13 @@ use crate::{Log, NodeId, io_error};
 /// The time after which re-sealing lets others use its thread.
 const TURN: Duration = Duration::from_millis(200);
 
-/// The cluster's [`Replica`] on a node, beside the [`Log`] that its commands come from. Clones are handles on the same
-/// one.
+/// The cluster's [`Replica`] on a node, paired with the [`Log`] that its commands come from. Clones
+/// are handles to the same instance.
 ///
-/// Everything that may wait for the disk runs on threads of this package.
+/// Everything that may wait for the disk runs on the store's threads.
 ///
-/// [`Machine`](super::Machine) is a whole state machine over it. A state machine that has more than the cluster uses it
-/// directly:
+/// [`Machine`](super::Machine) is a complete state machine built on it. A state machine that also
+/// holds application state uses it directly:
 ///
 /// 1. It opens the replica, and gives [`AsyncReplica::install`] the cluster's part of the snapshot that the store has.
 /// 2. It passes each command to [`AsyncReplica::apply`], in the order and with the indices of the log.
@@ -41,12 +43,12 @@ pub struct AsyncReplica {
 }
 
 impl AsyncReplica {
-    /// Opens the replica of the node whose log this is, with an empty state. `audit` is the path of its audit file, which
-    /// is made at the first start.
+    /// Opens the replica of the node whose log this is, with an empty state. `audit` is the path of
+    /// its audit file, which is created on first start.
     ///
     /// # Errors
     ///
-    /// Like [`Replica::with_engine`].
+    /// Fails like [`Replica::with_engine`].
     pub async fn open<N: NodeId>(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         let (threads, audit) = (log.threads.clone(), audit.into());
         let opened = threads.run(move |store| {
@@ -59,7 +61,7 @@ impl AsyncReplica {
         Ok(Self { threads, replica, turns: Turns::default(), asking: Asking::default() })
     }
 
-    /// Returns the cluster's state as it is now on this node, at once.
+    /// Returns this node's current cluster state without waiting.
     #[must_use]
     pub fn view(&self) -> Cluster {
         self.replica.view()
@@ -91,7 +93,7 @@ impl AsyncReplica {
     ///
     /// # Errors
     ///
-    /// Returns an error if a thread panics. [`NotDispatched`] is the answer that there is nothing to send.
+    /// Returns an error if a thread panics. [`NotDispatched`] means that there is nothing to send.
     pub async fn dispatch(
         &self,
         node: grant::NodeId,
@@ -120,7 +122,7 @@ impl AsyncReplica {
     ///
     /// # Errors
     ///
-    /// Like [`Replica::apply`]. The engine must stop then.
+    /// Fails like [`Replica::apply`]. The engine must then stop.
     pub async fn apply(
         &self,
         entries: Vec<(u64, ClusterCommand)>,
@@ -143,7 +145,7 @@ impl AsyncReplica {
     ///
     /// # Errors
     ///
-    /// Like [`Replica::install`].
+    /// Fails like [`Replica::install`].
     pub async fn install(&self, state: SecretBytes) -> io::Result<()> {
         let installed = self.run_now(move |replica| {
             let installed = replica.install(state.expose());
@@ -153,34 +155,36 @@ impl AsyncReplica {
         installed.await?.map_err(io_error)
     }
 
-    /// Returns the next request that this manager has to propose by itself, see [`Replica::due`].
+    /// Returns the next request that this manager has to propose by itself. See [`Replica::due`].
     ///
     /// # Errors
     ///
-    /// Like [`Replica::due`].
+    /// Fails like [`Replica::due`].
     pub async fn due(&self, leads: bool) -> io::Result<(Option<Request>, Vec<Unopened>)> {
         self.run_now(move |replica| replica.due(leads)).await?.map_err(io_error)
     }
 
-    /// Returns the request that follows `last`, see [`Replica::due_after`].
+    /// Returns the request that follows `last`. See [`Replica::due_after`].
     ///
     /// # Errors
     ///
-    /// Like [`Replica::due_after`].
+    /// Fails like [`Replica::due_after`].
     pub async fn due_after(&self, last: &Request) -> io::Result<Option<Request>> {
         let last = last.clone();
         self.run_now(move |replica| replica.due_after(&last)).await?.map_err(io_error)
     }
 
-    /// Does what is due on this node itself: the key file follows the cluster's lock record, an exposed key of the audit
-    /// file is replaced, the log is sealed again under the active DEK, and the old DEKs are dropped.
+    /// Runs this node's local maintenance: the key file follows the cluster's lock record, an
+    /// exposed key of the audit file is replaced, the log is re-sealed under the active DEK, and
+    /// the old DEKs are dropped.
     ///
     /// # Errors
     ///
-    /// Like [`Replica::follow_lock`] and [`Rotation::run`](nodeseal::store::Rotation::run). What was done stays done.
+    /// Fails like [`Replica::follow_lock`] and [`Rotation::run`](nodeseal::store::Rotation::run).
+    /// Completed steps are not undone.
     pub async fn maintain(&self) -> io::Result<()> {
         match self.run_now(Replica::follow_lock).await? {
-            // There is room once the old ones are dropped.
+            // There is space once the old ones are dropped.
             Err(Error::Misuse(Misuse::FullOfDeks { .. })) => {
                 self.reseal().await?;
                 self.run_now(Replica::follow_lock).await?.map_err(io_error)?;
@@ -213,8 +217,8 @@ impl AsyncReplica {
         }
     }
 
-    /// Notes in the store how far the audit file has come, so that an older one is refused. The note is durable with the
-    /// next change that waits for the disk.
+    /// Records the audit file's position in the store, so that an older one is refused. The record
+    /// becomes durable with the next change that waits for the disk.
     ///
     /// # Errors
     ///

@@ -1,3 +1,5 @@
+//! Restoring a backup into an empty store.
+
 use std::io::Write;
 
 use nodeseal::cluster::{Cluster, Command};
@@ -22,8 +24,8 @@ use crate::{Data, NodeId, snapshot, stream};
 ///
 /// # Errors
 ///
-/// [`Misuse::State`] if the store is not empty. Otherwise like [`Store::install`]: the store is empty
-/// then, or has all of the state.
+/// Fails with [`Misuse::State`] if the store is not empty. Otherwise fails like [`Store::install`]:
+/// the store is then either empty or fully restored.
 pub fn restore<N: NodeId, M: Data>(
     store: &Store,
     leader: LeaderId<N>,
@@ -31,7 +33,7 @@ pub fn restore<N: NodeId, M: Data>(
     state: &Cluster,
 ) -> Result<(), Error> {
     if store.state().last != SealedId::START || store.snapshot_at().is_some() {
-        return Err(Misuse::State("only an empty store takes up a backup").into());
+        return Err(Misuse::State("a backup can be restored only to an empty store").into());
     }
     let (request, index) = (state.next_incarnation()?, state.applied() + 1);
     let mut state = state.clone();

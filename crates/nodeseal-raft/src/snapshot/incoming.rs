@@ -1,10 +1,10 @@
 //! A snapshot that is received, in pieces.
 //!
-//! A leader sends the piece again whose reply it did not get, at the same offset, and begins again at 0
-//! after a longer failure; a network that repeats messages delivers old pieces late. Nothing that
-//! was written can be read back, so the hash of each piece is kept, 24 bytes, and a piece that comes
-//! again must be the same. If it is not, a snapshot of the same id has other bytes (a state machine
-//! may write the same state in another order): all must come again, from 0.
+//! A leader resends an unacknowledged piece at the same offset, and restarts at 0 after a longer
+//! failure. The network may also deliver late duplicates. Written data cannot be read back, so each
+//! piece's hash is kept (24 bytes) and a repeated piece must match it. A mismatch means that two
+//! snapshots share an id but differ, as when a state machine writes the same state in another
+//! order. The transfer must then restart at 0.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
@@ -17,9 +17,9 @@ pub(super) struct Incoming {
     writer: Option<SnapshotWriter>,
     hashing: RandomState,
     pieces: Vec<Piece>,
-    /// How much was written.
+    /// The number of bytes written.
     len: u64,
-    /// Why it must begin again.
+    /// The reason the transfer must restart.
     failed: Option<String>,
 }
 
@@ -92,7 +92,7 @@ impl Incoming {
         if end == self.len { Ok(()) } else { Err(invalid("the snapshot is incomplete")) }
     }
 
-    /// The writer, and how much was written.
+    /// Returns the writer, and how much was written.
     pub(super) fn into_writer(self, store: &Store) -> Result<(SnapshotWriter, u64), Error> {
         let writer = self.writer.map_or_else(|| store.write_snapshot(), Ok);
         Ok((writer?, self.len))

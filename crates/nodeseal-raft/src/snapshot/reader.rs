@@ -1,3 +1,5 @@
+//! Reading an installed snapshot and its metadata.
+
 use core::fmt;
 use std::io::{self, Read, Seek, SeekFrom};
 
@@ -10,11 +12,10 @@ use crate::stream;
 /// bytes, little-endian.
 const FORM: u8 = 1;
 
-/// Reads an installed snapshot: the plaintext that the state machine wrote, from any position of
-/// it.
+/// A seekable reader of the plaintext that the state machine wrote to an installed snapshot.
 pub struct SnapshotReader {
     stream: nodeseal::store::SnapshotReader,
-    /// Length of the state machine's part; the metadata comes behind it.
+    /// Length of the state machine's part; the metadata comes after it.
     len: u64,
     position: u64,
 }
@@ -50,7 +51,7 @@ pub(super) fn open(mut stream: nodeseal::store::SnapshotReader) -> Result<Found,
 }
 
 fn stream_of_another_form() -> Error {
-    stream("the snapshot is of another format than this version of nodeseal-raft reads")
+    stream("this version of nodeseal-raft cannot read the snapshot's format")
 }
 
 impl SnapshotReader {
@@ -60,7 +61,7 @@ impl SnapshotReader {
         self.len
     }
 
-    /// Reports whether the state machine wrote nothing.
+    /// Returns `true` if the state machine wrote nothing.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0

@@ -1,3 +1,5 @@
+//! A value that can be lent to an I/O thread.
+
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -7,7 +9,7 @@ use nodeseal::Store;
 
 use crate::threads::Threads;
 
-/// Something that is here, or away with a thread that uses the threads.
+/// A value that is either available or lent to an I/O thread.
 pub(super) enum Slot<T> {
     Here(Box<T>),
     Away(oneshot::Receiver<Box<T>>),
@@ -63,7 +65,7 @@ impl<T: Send + 'static> Slot<T> {
     pub(super) fn dispose(&mut self, threads: &Threads) {
         match core::mem::replace(self, Self::Gone) {
             Self::Here(thing) => threads.dispose(thing),
-            // One that still comes back finds nobody, and is dropped where it is.
+            // A value that is still lent out finds no receiver, and is dropped on its thread.
             Self::Away(mut back) => {
                 back.close();
                 if let Ok(Some(thing)) = back.try_recv() {

@@ -1,3 +1,5 @@
+//! The state of an incoming or outgoing snapshot.
+
 mod stream;
 
 use core::fmt;
@@ -17,14 +19,14 @@ use crate::threads::{Coming, Threads, panicked};
 /// Length of one read of an installed snapshot, in bytes.
 const BLOCK: usize = 256 << 10;
 
-/// A snapshot on its way in, or one to be read. The plaintext is stored in no file.
+/// An incoming or readable snapshot. Its plaintext is never written to a file.
 ///
-/// One that is being received is written from its beginning to its end. The same bytes may be
-/// written again, piece by piece; at offset 0 it may begin again with others. The call after a
-/// failed write reports the error, until the snapshot begins again.
+/// An incoming snapshot is written sequentially. A piece may be repeated with the same bytes, and
+/// the transfer may restart at offset 0 with different ones. After a failed write, subsequent calls
+/// report the error until the transfer restarts.
 ///
-/// [`Transfer::receive`] and [`Transfer::read`] serve a network of the application's own. The `poll_`
-/// methods are what an adapter needs for the traits of an async runtime.
+/// Use [`Transfer::receive`] and [`Transfer::read`] with a custom transport. The `poll_` methods
+/// let an adapter implement an async runtime's I/O traits.
 pub struct Transfer {
     threads: Threads,
     at: u64,
@@ -70,7 +72,8 @@ impl Transfer {
     ///
     /// # Errors
     ///
-    /// That of `read`; `PermissionDenied` for a snapshot that is being received.
+    /// Returns the error from `read`, or `PermissionDenied` if the snapshot is still being
+    /// received.
     pub async fn load<T: Send + 'static>(
         self,
         read: impl FnOnce(&mut SnapshotReader) -> io::Result<T> + Send + 'static,
@@ -102,7 +105,7 @@ impl Transfer {
         .ok_or_else(panicked)
     }
 
-    /// Waits for the last piece, and looks whether it is the last.
+    /// Waits for the pending piece and checks that the snapshot ends with it.
     fn poll_whole(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(match &mut self.kind {
             Kind::Receiving { incoming, .. } => match ready!(incoming.poll(context)) {

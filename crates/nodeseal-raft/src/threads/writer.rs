@@ -18,7 +18,7 @@ use crate::io_error;
 
 /// Called once a change is durable, or was not written.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
-/// Gets what tells when the change can be read, once the change is queued.
+/// Receives the readability future once the change is queued.
 type Queued = oneshot::Sender<io::Result<Written>>;
 
 /// Queues an engine's changes in its store.
@@ -27,7 +27,7 @@ pub(super) struct Writer {
     hold: Arc<Mutex<Hold>>,
 }
 
-/// A snapshot on its way in: a purge that waits may still be covered by it.
+/// An incoming snapshot, which may still cover a deferred purge.
 pub(crate) struct Coming {
     store: Store,
     hold: Arc<Mutex<Hold>>,
@@ -36,10 +36,10 @@ pub(crate) struct Coming {
 /// Changes that wait for a snapshot.
 #[derive(Default)]
 struct Hold {
-    /// Snapshots on their way in.
+    /// The number of incoming snapshots.
     coming: usize,
     purge: Option<(LogId, Make)>,
-    /// Why the snapshot that it waits for does not come.
+    /// The reason the awaited snapshot will not arrive.
     lost: Option<String>,
     /// Changes that wait for that purge.
     held: VecDeque<(Job, Queued)>,
@@ -110,15 +110,15 @@ impl Drop for Coming {
 }
 
 impl Hold {
-    /// The log ends before the purge that waits, so that nothing can be appended yet. An engine waits for one
-    /// change to be written before it makes the next.
+    /// Returns the log ends before the purge that waits, so that nothing can be appended yet. An
+    /// engine waits for one change to be written before it makes the next.
     fn must_wait(&self, store: &Store, job: &Job) -> bool {
         let apart = |(to, _): &(LogId, Make)| store.id_at(to.index) != Some(*to);
         !self.held.is_empty() || (job.extends && self.purge.as_ref().is_some_and(apart))
     }
 
-    /// Does the purge that waits, if a snapshot covers it now. The changes that wait for it continue, or
-    /// fail if no snapshot can come any more.
+    /// Does the purge that waits, if a snapshot covers it now. The changes that wait for it
+    /// continue, or fail if no snapshot can come anymore.
     fn settle(&mut self, store: &Store) {
         if let Some((_, make)) = self.purge.take_if(|(to, _)| covered(store, *to)) {
             // Nobody waits for it. If it fails, what it was to make room for fails too.
@@ -164,7 +164,7 @@ async fn written(told: oneshot::Receiver<io::Result<Written>>) -> io::Result<()>
     told.await.map_err(|_| super::panicked())??.await.map_err(io_error)
 }
 
-/// Returns something to call when a change is durable, and what waits for that call.
+/// Returns a durability callback and the receiver that it completes.
 pub(super) fn report() -> (Done, oneshot::Receiver<io::Result<()>>) {
     let (durable, receiver) = oneshot::channel();
     (Box::new(|result| drop(durable.send(result))), receiver)
@@ -174,7 +174,7 @@ pub(super) async fn told(receiver: oneshot::Receiver<io::Result<()>>) -> io::Res
     receiver.await.map_err(|_| super::panicked())?
 }
 
-/// Reports whether the store's snapshot covers the entry.
+/// Returns `true` if the store's snapshot covers the entry.
 fn covered(store: &Store, to: LogId) -> bool {
     store.snapshot_at().is_some_and(|at| at.index >= to.index)
 }

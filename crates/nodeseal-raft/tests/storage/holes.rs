@@ -56,7 +56,7 @@ async fn a_purge_waits_for_the_snapshot_that_openraft_has_not_installed_yet() {
     assert_eq!(indices(&of_crashed), (0..=50).collect::<Vec<_>>());
     assert_eq!(found.ends().await.unwrap().last, Some(id(1, 50)));
 
-    // An entry behind the snapshot waits for it.
+    // An entry after the snapshot waits for it.
     let appending = log.clone();
     let waiting = tokio::spawn(async move { append(&appending, [entry(101)]).await });
     for _ in 0..20 {

@@ -1,4 +1,4 @@
-//! Reading and writing a snapshot on its way.
+//! Reading and writing a snapshot in transit.
 
 use std::future::poll_fn;
 use std::io::{self, SeekFrom};
@@ -12,13 +12,14 @@ use super::{BLOCK, Kind, Transfer};
 use crate::threads::panicked;
 
 impl Transfer {
-    /// Takes the piece of a snapshot that begins at `at`. A caller that gives up leaves no half piece behind.
+    /// Receives the piece of a snapshot at offset `at`. Canceling the call never leaves a partial
+    /// piece.
     ///
     /// # Errors
     ///
-    /// Returns an error for a piece after a missing one, for one that came before with other bytes, and for a
-    /// write that failed, which may have been that of the piece before. Unless a piece is only missing, all
-    /// must then come again, from 0.
+    /// Returns an error if an earlier piece is missing, if a repeated piece has different bytes, or
+    /// if a write failed, possibly that of the previous piece. Except for a missing piece, the
+    /// transfer must then restart at 0.
     pub async fn receive(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         poll_fn(|context| {
             ready!(self.poll_settled(context));
@@ -29,7 +30,8 @@ impl Transfer {
         .map(drop)
     }
 
-    /// Reads the next bytes of an installed snapshot into `out`; returns how many, 0 at the end.
+    /// Reads the next bytes of an installed snapshot into `out`. Returns the number read, or 0 at
+    /// the end.
     ///
     /// # Errors
     ///
@@ -42,7 +44,7 @@ impl Transfer {
     ///
     /// # Errors
     ///
-    /// Like [`Transfer::read`].
+    /// Fails like [`Transfer::read`].
     pub fn poll_read(
         &mut self,
         context: &mut Context<'_>,
@@ -80,12 +82,12 @@ impl Transfer {
 
     /// Writes at the current position, for an `AsyncWrite`.
     ///
-    /// Takes all of `bytes`, or waits and takes nothing: a caller that gives up in between, as a
-    /// server whose client has hung up, leaves no half piece behind.
+    /// Accepts either all of `bytes` or, while pending, none. A canceled call, as when a server's
+    /// client disconnects, never leaves a partial piece.
     ///
     /// # Errors
     ///
-    /// Like [`Transfer::receive`]; `PermissionDenied` for an installed snapshot.
+    /// Fails like [`Transfer::receive`], or with `PermissionDenied` for an installed snapshot.
     pub fn poll_write(
         &mut self,
         context: &mut Context<'_>,
@@ -112,7 +114,7 @@ impl Transfer {
     ///
     /// # Errors
     ///
-    /// Like [`Transfer::receive`].
+    /// Fails like [`Transfer::receive`].
     pub fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let at = self.at;
         match &mut self.kind {
@@ -128,16 +130,16 @@ impl Transfer {
     ///
     /// # Errors
     ///
-    /// Like [`Transfer::receive`], and for a snapshot that ends before what was written.
+    /// Fails like [`Transfer::receive`], and for a snapshot that ends before what was written.
     pub fn poll_shutdown(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll_whole(context)
     }
 
-    /// Changes the position. One that no piece may have is refused when the piece comes.
+    /// Sets the position. An invalid offset for a piece is refused only when the piece arrives.
     ///
     /// # Errors
     ///
-    /// `InvalidInput` for a position before the beginning.
+    /// Fails with `InvalidInput` for a position before the beginning.
     pub fn seek(&mut self, to: SeekFrom) -> io::Result<()> {
         let len = match &mut self.kind {
             Kind::Receiving { incoming, .. } => {
@@ -149,8 +151,8 @@ impl Transfer {
         Ok(())
     }
 
-    /// Waits for the thread that works on the last piece, and returns the position. The next write reports a
-    /// failure, unless it is a new beginning.
+    /// Waits for the thread that works on the last piece, and returns the position. The next write
+    /// reports a failure, unless it restarts the transfer.
     pub fn poll_settled(&mut self, context: &mut Context<'_>) -> Poll<u64> {
         if let Kind::Receiving { incoming, .. } = &mut self.kind {
             let _ = ready!(incoming.poll(context));
