@@ -1,23 +1,24 @@
 //! The secrets of a cluster on openraft 0.9, and openraft's storage on nodeseal's [`Store`](nodeseal::Store).
 //!
-//! A [`Manager`] is all of it: an application adds the network. Its parts also serve applications with more to
-//! replicate: [`LogStore`], [`StateMachine`], and [`AsyncReplica`] for a state machine of the application's own
-//! ([`LogStore::replica`]).
+//! [`Manager`] provides everything except the network. Applications that replicate more than
+//! secrets can use its parts: [`LogStore`], [`StateMachine`], and [`AsyncReplica`] for a custom
+//! state machine ([`LogStore::replica`]).
 //!
-//! [`LogStore`] is openraft's log and vote. Its entries can be read when `append` returns; they are
-//! acknowledged as durable after an fsync; concurrent appends share one. Votes go the same
-//! way, in the same order. [`Snapshots`] keeps the snapshot of a state machine, which is the
-//! application's: it is written and read as a stream, in constant memory.
+//! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
+//! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the
+//! same queue, in order. [`Snapshots`] stores the snapshot of the application's state machine, and
+//! streams it in constant memory.
 //!
 //! A node whose store lost part of its log may have forgotten votes and entries. [`LogStore`] refuses
 //! such a store until [`Rejoin`] has replaced the log with a snapshot from the leader.
 //!
-//! This package converts openraft's types; [`nodeseal_raft`] does the rest, on threads of its own:
-//! nothing waits for the disk on a thread of the async runtime. What is stored is encoded by
+//! This package converts openraft's types; [`nodeseal_raft`] does the rest, on the store's threads:
+//! nothing waits for the disk on a thread of the async runtime. Stored data is encoded by
 //! [`nodeseal_raft::format`], whatever the version of openraft.
 //!
-//! An entry is bound to the whole id of its leader. By default openraft's has a term *and* a node:
-//! several can lead in one term. [`era`] returns the number of it that the seal takes.
+//! An entry is bound to its leader's full id. By default, that is a term *and* a node, because
+//! openraft allows several leaders in one term. [`era`] derives the number that the seal uses from
+//! that id.
 
 mod convert;
 mod entry;

@@ -1,3 +1,5 @@
+//! The raft log and vote, backed by a store.
+
 use core::fmt::{self, Debug};
 use std::io;
 use std::ops::RangeBounds;
@@ -15,49 +17,49 @@ use crate::convert::{log_id, to_log_id, to_vote, vote};
 use crate::entry::{EntryData, Stored, loaded, stored};
 use crate::snapshot::Snapshots;
 
-/// openraft's log and vote in a [`Store`]. Clones are handles on the same one.
+/// openraft's log and vote in a [`Store`]. Clones are handles to the same instance.
 ///
-/// The threads that use the disk end when the last handle is dropped, after what was sent to them;
-/// the store's lock is free after that.
+/// The I/O threads finish their pending work and exit when the last handle is dropped. Only then is
+/// the store's lock released.
 pub struct LogStore<C: RaftTypeConfig> {
     reader: LogReader<C>,
 }
 
-/// Reads entries; any number of them, at the same time.
+/// A reader of log entries. Any number of readers can run concurrently.
 pub struct LogReader<C: RaftTypeConfig> {
     log: Log<C::NodeId>,
 }
 
 impl<C: RaftTypeConfig> LogStore<C> {
-    /// Takes a store that only openraft uses, and whose snapshots are [`LogStore::snapshots`]: without
-    /// them nothing is ever purged.
+    /// Wraps a store that only openraft uses. Snapshots must go through [`LogStore::snapshots`], or
+    /// nothing is ever purged.
     ///
     /// # Errors
     ///
-    /// Returns an error if the system starts no thread, if the store holds another engine's vote, or if
-    /// [`Store::accepted`] is not empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has
-    /// replaced its log.
+    /// Returns an error if the store holds another engine's vote or if [`Store::accepted`] is not
+    /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log.
     pub fn new(store: Store) -> io::Result<Self> {
         Self::with(store, Settings::new())
     }
 
-    /// Like [`LogStore::new`], with other settings.
+    /// Like [`LogStore::new`], with custom settings.
     ///
     /// # Errors
     ///
-    /// Like [`LogStore::new`].
+    /// Fails like [`LogStore::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
         Ok(Self { reader: LogReader { log: Log::with(store, settings)? } })
     }
 
-    /// Returns the state machine's snapshots, in the store of this log.
+    /// Returns the state machine's snapshots, in this log's store.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.reader.log.snapshots())
     }
 
-    /// Opens the cluster's replica for a state machine that has more than the cluster. `audit` is the path of the node's
-    /// audit file. [`StateMachine`](crate::StateMachine) is for the cluster alone.
+    /// Opens the cluster's replica for a state machine that also holds application state. `audit`
+    /// is the path of the node's audit file. [`StateMachine`](crate::StateMachine) is for the
+    /// cluster alone.
     ///
     /// [`AsyncReplica`] lists what the state machine has to do. Its `apply` can be:
     ///
@@ -116,7 +118,7 @@ impl<C: RaftTypeConfig> LogStore<C> {
     ///
     /// # Errors
     ///
-    /// Like [`AsyncReplica::open`].
+    /// Fails like [`AsyncReplica::open`].
     pub async fn replica(&self, audit: impl Into<PathBuf>) -> io::Result<AsyncReplica> {
         AsyncReplica::open(&self.reader.log, audit).await
     }
@@ -193,7 +195,8 @@ where
         Ok(saved.map_err(|e| StorageIOError::write_vote(&e))?)
     }
 
-    /// Returns a vote from before a restart as one that no quorum has granted yet, see [`Log::vote`].
+    /// Returns a vote from before a restart as one that no quorum has granted yet. See
+    /// [`Log::vote`].
     async fn read_vote(&mut self) -> Result<Option<Vote<C::NodeId>>, StorageError<C::NodeId>> {
         let vote = self.reader.log.vote().and_then(|vote| vote.map(to_vote).transpose());
         Ok(vote.map_err(|e| StorageIOError::read_vote(&e))?)
@@ -234,7 +237,7 @@ where
         Ok(truncated.map_err(|e| StorageIOError::write_logs(&e))?)
     }
 
-    /// Does not wait for the snapshot that openraft has not installed yet, see [`Log::purge`].
+    /// Does not wait for the snapshot that openraft has not installed yet. See [`Log::purge`].
     async fn purge(&mut self, to: LogId<C::NodeId>) -> Result<(), StorageError<C::NodeId>> {
         let purged = self.reader.log.purge(log_id(&to)).await;
         Ok(purged.map_err(|e| StorageIOError::write_logs(&e))?)

@@ -1,3 +1,5 @@
+//! The cluster's secrets as an openraft state machine.
+
 use core::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -14,33 +16,33 @@ use crate::entry::{EntryData, stored};
 use crate::snapshot::{SnapshotData, snapshot};
 use crate::{LogStore, Snapshots};
 
-/// The secrets of a cluster as openraft's state machine, for types with `D = `[`ClusterCommand`], `R =
-/// `[`ClusterOutcome`] and `SnapshotData = `[`SnapshotData`]; all others are free. Its snapshots are in the store of the
-/// log.
+/// The secrets of a cluster as openraft's state machine, for types with `D = `[`ClusterCommand`],
+/// `R = `[`ClusterOutcome`] and `SnapshotData = `[`SnapshotData`]; the other types are
+/// unconstrained. Its snapshots are in the log's store.
 ///
-/// [`Manager::start`](crate::Manager::start) makes one.
+/// [`Manager::start`](crate::Manager::start) creates one.
 pub struct StateMachine<C: RaftTypeConfig> {
     machine: Machine<C::NodeId, C::Node>,
 }
 
-/// Builds a snapshot of the state at one moment.
+/// A builder for a point-in-time snapshot of the state.
 pub struct SnapshotBuilder<C: RaftTypeConfig> {
     /// `None` once it is built.
     builder: Option<nodeseal_raft::machine::SnapshotBuilder<C::NodeId, C::Node>>,
 }
 
 impl<C: RaftTypeConfig> StateMachine<C> {
-    /// Begins with the snapshot in the store of `log`, or with an empty state. `audit` is the path of the node's audit
-    /// file, which is made at the first start.
+    /// Starts from the snapshot in the store of `log`, or with an empty state. `audit` is the path
+    /// of the node's audit file, which is created on first start.
     ///
     /// # Errors
     ///
-    /// Like [`Machine::start`].
+    /// Fails like [`Machine::start`].
     pub async fn start(log: &LogStore<C>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         Ok(Self { machine: Machine::start(log.shared(), audit).await? })
     }
 
-    /// Returns the cluster's replica, which can be used beside openraft.
+    /// Returns the cluster's replica, which can be used concurrently with openraft.
     #[must_use]
     pub const fn replica(&self) -> &AsyncReplica {
         self.machine.replica()

@@ -1,3 +1,5 @@
+//! A cluster manager on openraft: proposals, forwarding and maintenance.
+
 use core::fmt;
 use core::future::Future;
 use std::io;
@@ -26,21 +28,22 @@ mod types;
 pub use error::ManagerError;
 pub use types::ClusterTypes;
 
-/// The time after which a node that knows no leader looks again.
+/// The retry interval while no leader is known.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Requests that are proposed at a time when payloads are sealed again.
+/// Requests that are proposed at a time when payloads are re-sealed.
 const AT_ONCE: usize = 4;
-/// Refusals in a row that other managers can be the reason of.
+/// The number of consecutive refusals that races with other managers can explain.
 const OVERTAKEN: usize = 8;
 
-/// Sends commands to the leader: the part of a network that openraft does not ask for.
+/// A transport that forwards commands to the leader, which openraft's network traits do not cover.
 ///
 /// Commands contain payload keys. Send them, like openraft's messages, over mutually authenticated, encrypted
 /// connections, and accept calls from current managers only.
 pub trait Forward<C: RaftTypeConfig>: Send + Sync {
     /// Sends `command` to the node `leader`, whose server passes it to [`write_as_leader`], and returns the reply.
     ///
-    /// `None` says that the command was surely not written, as when the node cannot be reached: it is sent again.
+    /// Return `None` only if the command was definitely not written, for example because the node
+    /// is unreachable. It is then sent again.
     ///
     /// # Errors
     ///
@@ -53,15 +56,16 @@ pub trait Forward<C: RaftTypeConfig>: Send + Sync {
     ) -> impl Future<Output = io::Result<Option<ClusterOutcome>>> + Send;
 }
 
-/// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state machine. Clones are handles
-/// on the same one.
+/// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
+/// machine. Clones are handles to the same instance.
 ///
-/// Every call can be made on every manager. What changes the state goes to the leader, and has reached this node when the
-/// call returns.
+/// Every call can be made on every manager. Changes are forwarded to the leader, and have been
+/// applied on this node when the call returns.
 ///
-/// Always give [`Manager::propose`], [`Manager::sync`] and [`Manager::maintain`] a timeout of your runtime. They wait
-/// forever if no leader is elected, if this node was removed from the cluster, or if a snapshot replaced an entry whose
-/// outcome they wait for. After a timeout, the command may still have been applied, or be applied later.
+/// Always wrap [`Manager::propose`], [`Manager::sync`] and [`Manager::maintain`] in your runtime's
+/// timeout. They wait forever if no leader is elected, if this node was removed from the cluster,
+/// or if a snapshot replaced an entry whose outcome they wait for. After a timeout, the command may
+/// still have been applied, or be applied later.
 pub struct Manager<C: RaftTypeConfig, F> {
     raft: Raft<C>,
     replica: AsyncReplica,
@@ -75,13 +79,15 @@ where
     C::Entry: EntryData<C>,
     F: RaftNetworkFactory<C> + Forward<C> + Clone,
 {
-    /// Starts the node `id` on its store. `audit` is the path of its audit file, which is made at the first start.
+    /// Starts the node `id` on its store. `audit` is the path of its audit file, which is created
+    /// on first start.
     ///
-    /// The store is for openraft alone. If [`Store::accepted`] is not empty, run [`Rejoin`](crate::Rejoin) first.
+    /// Only openraft may use the store. If [`Store::accepted`] is not empty, run
+    /// [`Rejoin`](crate::Rejoin) first.
     ///
     /// # Errors
     ///
-    /// Like [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`].
+    /// Fails like [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`].
     pub async fn start(
         id: C::NodeId,
         config: Arc<Config>,
@@ -98,7 +104,8 @@ where
 }
 
 impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
-    /// Takes openraft with a state machine of the application's own, and the replica in it: from [`LogStore::replica`].
+    /// Creates a manager from an openraft instance with a custom state machine, and that state
+    /// machine's replica from [`LogStore::replica`].
     #[must_use]
     pub const fn new(raft: Raft<C>, replica: AsyncReplica, network: F) -> Self {
         Self { raft, replica, network }
@@ -110,19 +117,19 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         &self.raft
     }
 
-    /// Returns the cluster's state as it is now on this node, at once. It may lack what was acknowledged lately, see
-    /// [`Manager::sync`].
+    /// Returns this node's current cluster state without waiting. It may lack recently acknowledged
+    /// changes: see [`Manager::sync`].
     #[must_use]
     pub fn view(&self) -> Cluster {
         self.replica.view()
     }
 
-    /// Returns what a node is to be sent after what it shows of its `progress`, see [`Replica::dispatch`]. Many nodes can
-    /// ask at the same time.
+    /// Returns the assignment to send to a node that reports `progress`. See [`Replica::dispatch`].
+    /// Many nodes can ask concurrently.
     ///
     /// # Errors
     ///
-    /// Like [`AsyncReplica::dispatch`].
+    /// Fails like [`AsyncReplica::dispatch`].
     pub async fn dispatch(
         &self,
         node: NodeId,
@@ -147,8 +154,9 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     ///
     /// # Errors
     ///
-    /// [`ManagerError::Refused`] if the cluster refuses it, which changes nothing. After any other error, and after a
-    /// timeout, which every call needs, the change may have been applied.
+    /// Fails with [`ManagerError::Refused`] if the cluster refuses it, which changes nothing. After
+    /// any other error, and after a timeout, which every call needs, the change may have been
+    /// applied.
     pub async fn propose(&self, by: &str, request: Request) -> Result<Outcome, ManagerError> {
         self.ask(by, request, Again::Never).await
     }
@@ -166,7 +174,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     ///
     /// # Errors
     ///
-    /// [`ManagerError::Failed`] if openraft has stopped, or the leader is lost meanwhile.
+    /// Fails with [`ManagerError::Failed`] if openraft has stopped, or the leader is lost
+    /// meanwhile.
     pub async fn sync(&self) -> Result<(), ManagerError> {
         self.write(ClusterCommand::default(), Again::IfUnknown).await.map(drop)
     }
@@ -176,16 +185,17 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     ///
     /// - The node joins the cluster, and reports its keys.
     /// - A new cluster gets its first payload key, and the lock record of the key file.
-    /// - The key file follows the cluster's lock record. The log is sealed again under the active DEK, and the old ones
-    ///   are dropped.
+    /// - The key file follows the cluster's lock record. The log is re-sealed under the active DEK,
+    ///   and the old ones are dropped.
     /// - The leader replaces an exposed payload key once all managers are locked.
     /// - The leader seals all payloads again under the current payload key. Those that do not open are returned.
     ///
     /// # Errors
     ///
-    /// Like [`AsyncReplica::maintain`] and [`Manager::propose`]. What was done stays done.
+    /// Fails like [`AsyncReplica::maintain`] and [`Manager::propose`]. Completed steps are not
+    /// undone.
     pub async fn maintain(&self) -> Result<Vec<Unopened>, ManagerError> {
-        // Without a leader too. What fails is tried again below.
+        // This works without a leader. Failures are retried below.
         let _ = self.replica.maintain().await;
         // A node that is behind does not know that it has joined, nor the newest lock record.
         self.sync().await?;
@@ -262,8 +272,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         Ok(outcome)
     }
 
-    /// Stops openraft, and notes how far the audit file has come. The locks of the store, the key file and the audit
-    /// file are free soon after the last handle is dropped.
+    /// Stops openraft, and records the audit file's position. The locks of the store, the key file
+    /// and the audit file are released soon after the last handle is dropped.
     ///
     /// # Errors
     ///
@@ -275,14 +285,17 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     }
 }
 
-/// Writes a command that a manager [forwarded](Forward::forward). Returns `None` if this node does not lead.
+/// Writes a command that a manager [forwarded](Forward::forward). Returns `None` if this node is
+/// not the leader.
 ///
-/// Pass on only commands from current managers, which came over a mutually authenticated, encrypted connection.
+/// Accept only commands from current managers, received over a mutually authenticated, encrypted
+/// connection.
 ///
 /// # Errors
 ///
-/// Returns an error if this version of nodeseal cannot apply the command, which is then not written. Also returns one if
-/// openraft has stopped, or no longer led before the command was committed: it may have been written.
+/// Returns an error if this version of nodeseal cannot apply the command, which is then not
+/// written. Also returns one if openraft has stopped, or lost leadership before the command was
+/// committed: it may have been written.
 pub async fn write_as_leader<C: ClusterTypes>(
     raft: &Raft<C>,
     command: ClusterCommand,
@@ -295,17 +308,17 @@ pub async fn write_as_leader<C: ClusterTypes>(
     }
 }
 
-/// Says when a command is written again.
+/// The policy for retrying a write.
 #[derive(Clone, Copy, PartialEq)]
 enum Again {
     Never,
-    /// Also if it may have been written.
+    /// Even if it may have been written.
     IfUnknown,
 }
 
 enum Written<C: RaftTypeConfig> {
     Here(ClusterOutcome),
-    /// This node does not lead; the one that does, if it is known.
+    /// This node is not the leader; the one that does, if it is known.
     Not(Option<(C::NodeId, C::Node)>),
     Unknown,
 }
@@ -319,8 +332,8 @@ async fn write<C: ClusterTypes>(raft: &Raft<C>, command: ClusterCommand) -> io::
             outcome.map(Written::Here)
         }
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
-            // openraft says so too of an entry that it wrote as the leader and removed later. Another node may still
-            // have that entry.
+            // openraft also returns this for an entry that it wrote as the leader and removed
+            // later. Another node may still have that entry.
             let never_led = !before.1 && led(raft).await? == before;
             let leader = to.leader_id.zip(to.leader_node);
             Ok(if never_led { Written::Not(leader) } else { Written::Unknown })
@@ -329,7 +342,8 @@ async fn write<C: ClusterTypes>(raft: &Raft<C>, command: ClusterCommand) -> io::
     }
 }
 
-/// Returns for whom this node voted last, and whether it leads itself. openraft's metrics lag behind that.
+/// Returns for whom this node voted last, and whether it leads itself. openraft's metrics lag after
+/// that.
 async fn led<C: RaftTypeConfig>(raft: &Raft<C>) -> io::Result<(LeaderId<C::NodeId>, bool)> {
     let vote = raft.with_raft_state(|state| convert::vote(state.vote_ref())).await;
     let Vote { leader, committed } = vote.map_err(io::Error::other)?;

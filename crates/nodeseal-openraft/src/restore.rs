@@ -1,3 +1,5 @@
+//! Restoring a backup into an empty store.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use nodeseal::cluster::Cluster;
@@ -14,7 +16,7 @@ use crate::convert;
 ///
 /// # Errors
 ///
-/// Like [`nodeseal_raft::machine::restore`].
+/// Fails like [`nodeseal_raft::machine::restore`].
 pub fn restore<C: RaftTypeConfig>(
     store: &Store,
     id: C::NodeId,

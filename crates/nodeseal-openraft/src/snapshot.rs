@@ -1,3 +1,5 @@
+//! Snapshot storage for an openraft state machine.
+
 use std::io::{self, Write};
 
 use openraft::storage::Snapshot;
@@ -9,11 +11,11 @@ pub use data::SnapshotData;
 
 use crate::convert;
 
-/// Keeps a state machine's snapshot in the store of its log; from
+/// Storage for a state machine's snapshot in the log's store. Created by
 /// [`LogStore::snapshots`](crate::LogStore::snapshots).
 ///
-/// A snapshot is replaced only by one that covers as much or more, whichever is done first: openraft
-/// builds one beside the installation of another.
+/// A snapshot is replaced only by one that covers at least as much, regardless of which finishes
+/// first: openraft can build one while it installs another.
 #[derive(Debug, Clone)]
 pub struct Snapshots {
     stored: nodeseal_raft::Snapshots,
@@ -24,7 +26,7 @@ impl Snapshots {
         Self { stored }
     }
 
-    /// Begins to receive a snapshot, for `begin_receiving_snapshot`.
+    /// Starts receiving a snapshot, for `begin_receiving_snapshot`.
     ///
     /// # Errors
     ///
@@ -51,8 +53,8 @@ impl Snapshots {
         Ok(built.map_err(|e| StorageIOError::write_snapshot(None, &e))?)
     }
 
-    /// Installs a received snapshot, durable when it returns. Returns the snapshot that the store then
-    /// holds, for `install_snapshot` to load: a newer one if there was one already.
+    /// Installs a received snapshot and returns once that is durable. Returns the snapshot that the
+    /// store then holds, for `install_snapshot` to load: a newer one if there was one already.
     ///
     /// # Errors
     ///

@@ -107,7 +107,7 @@ fn protection(manager: &Manager) -> impl Future<Output = Protection> {
     async move { manager.run(|replica| replica.keyring().status().protection).await.unwrap() }
 }
 
-/// The payload that a manager sends to a new worker.
+/// Returns the payload that a manager sends to a new worker.
 async fn sent(manager: &Manager, worker: &NodeId) -> Vec<u8> {
     manager.sync().await.unwrap();
     let worker = worker.clone();
@@ -120,7 +120,7 @@ async fn sent(manager: &Manager, worker: &NodeId) -> Vec<u8> {
     assignment.changes.iter().find_map(payload).unwrap()
 }
 
-/// The indices of the entries by which secrets were created, as an audit file has them.
+/// Returns the indices of the entries by which secrets were created, as an audit file has them.
 fn created(disk: &SimFs) -> Vec<String> {
     let text = String::from_utf8(disk.read_file(Path::new(AUDIT)).unwrap()).unwrap();
     let lines = text.lines().filter(|line| line.contains(r#""action":"secret.create""#));
@@ -179,7 +179,8 @@ async fn managers_keep_the_same_secrets_while_keys_change_and_one_is_down() {
     assert!(view.payload_keys().iter().all(|key| key.version > 1 && !key.exposed));
     assert_eq!(view.unlock_key_task(), Some(UnlockKeyTask::Change));
 
-    // The third one loses its power, and misses another unlock key and the entries that a snapshot replaced.
+    // The third one loses power, and misses another unlock key and the entries that a snapshot
+    // replaced.
     network.leave(3);
     let disk = disks[2].after_power_cut(Loss::Dropped, 1);
     managers.remove(2).stop().await.ok();

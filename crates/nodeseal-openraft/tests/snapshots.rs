@@ -37,7 +37,7 @@ async fn content(data: SnapshotData) -> Vec<u8> {
     read.await.unwrap()
 }
 
-/// Which entries a snapshot covers, and its content.
+/// Returns a snapshot's last index and its content.
 async fn told(snapshot: Snapshot<Types>) -> (u64, Vec<u8>) {
     (snapshot.meta.last_log_id.unwrap().index, content(*snapshot.snapshot).await)
 }

@@ -1,15 +1,17 @@
+//! The manager's error type.
+
 use core::fmt;
 use std::io;
 
 use nodeseal::cluster::Refusal;
 
-/// The reason why a [`Manager`](crate::Manager) did not do what it was asked to.
+/// An error from a [`Manager`](crate::Manager).
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ManagerError {
-    /// The cluster refused it. Nothing was changed.
+    /// The cluster refused the request. Nothing was changed.
     Refused(Refusal),
-    /// The node, the network or openraft failed. It may have happened all the same.
+    /// The node, the network or openraft failed. The operation may still have taken effect.
     Failed(io::Error),
 }
 

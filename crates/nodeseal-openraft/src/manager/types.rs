@@ -1,3 +1,5 @@
+//! The manager's bounds on openraft's type configuration.
+
 use core::error::Error;
 use core::future::Future;
 
@@ -16,13 +18,13 @@ type Written<C> = Result<
     >,
 >;
 
-/// The types of openraft with which a [`Manager`](crate::Manager) works.
+/// An openraft type configuration that works with a [`Manager`](crate::Manager).
 ///
-/// Every configuration implements it
+/// It is implemented for every configuration that meets two conditions:
 ///
-/// - whose `D` is made from a [`ClusterCommand`], and whose `R` may hold a [`ClusterOutcome`]: both are these types
-///   themselves, unless the application has more to replicate;
-/// - whose responder gives the reply to the caller, as openraft's own one does.
+/// - `D` can be built from a [`ClusterCommand`], and `R` can hold a [`ClusterOutcome`]. They are
+///   exactly these types unless the application replicates more.
+/// - The responder returns the reply to the caller, as openraft's own does.
 pub trait ClusterTypes:
     RaftTypeConfig<D: From<ClusterCommand>, R: Into<Option<ClusterOutcome>>>
 {

@@ -1,3 +1,5 @@
+//! The snapshot stream that openraft reads and writes.
+
 use std::io::{self, SeekFrom};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -5,12 +7,12 @@ use std::task::{Context, Poll, ready};
 use nodeseal_raft::{SnapshotReader, Transfer};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
-/// A snapshot on its way in, or one to be read, for `RaftTypeConfig::SnapshotData`. The plaintext is
-/// stored in no file.
+/// An incoming or readable snapshot, for `RaftTypeConfig::SnapshotData`. Its plaintext is never
+/// written to a file.
 ///
-/// One that is being received is written from its beginning to its end. The same bytes may be
-/// written again, piece by piece; at offset 0 it may begin again with others. The call after a
-/// failed write reports the error, until the snapshot begins again.
+/// An incoming snapshot is written sequentially. A piece may be repeated with the same bytes, and
+/// the transfer may restart at offset 0 with different ones. After a failed write, subsequent calls
+/// report the error until the transfer restarts.
 #[derive(Debug)]
 pub struct SnapshotData {
     transfer: Transfer,
@@ -29,7 +31,8 @@ impl SnapshotData {
     ///
     /// # Errors
     ///
-    /// That of `read`; `PermissionDenied` for a snapshot that is being received.
+    /// Returns the error from `read`, or `PermissionDenied` if the snapshot is still being
+    /// received.
     pub async fn load<T: Send + 'static>(
         self,
         read: impl FnOnce(&mut SnapshotReader) -> io::Result<T> + Send + 'static,

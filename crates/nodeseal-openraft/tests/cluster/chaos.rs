@@ -1,5 +1,6 @@
 //! Everything at once, as a seed draws it: lost, delayed and repeated messages, partitions, nodes
-//! that lose their power or the end of their log, snapshots that are built or installed slowly, changes of the membership, rotations of a node's DEK.
+//! that lose power or the end of their log, snapshots that are built or installed slowly, changes
+//! of the membership, rotations of a node's DEK.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -150,7 +151,7 @@ impl Chaos {
         self.nodes.insert(id, back.expect("a node is no member again"));
     }
 
-    /// All nodes at once lose their power, and most of them the same.
+    /// All nodes at once lose power, and most of them the same.
     async fn power_cut(&mut self, same: Loss) {
         let mut off = Vec::new();
         for (_, node) in std::mem::take(&mut self.nodes) {

@@ -1,5 +1,5 @@
-//! What becomes of a follower to whom a snapshot comes: late, in pieces that are lost, beside one of
-//! its own, and during a crash.
+//! Tests of a follower that receives a snapshot late, with lost pieces, while building its own, or
+//! during a crash.
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@ use nodeseal_testkit::Random;
 
 const PIECE: usize = 1000;
 
-/// What openraft's receiver does with pieces: it seeks only if the offset is not where it is.
+/// A model of openraft's receiver, which seeks only if a piece is not at the current offset.
 struct Receiver {
     data: SnapshotData,
     offset: u64,

@@ -36,7 +36,8 @@ fn find(disk: &SimFs, what: &str) -> PathBuf {
     paths.find(|path| path.starts_with("/raft") && path.to_str().unwrap().contains(what)).unwrap()
 }
 
-/// The disk of a node with a snapshot up to entry 20 and entries up to 50, of which this is lost.
+/// Returns the disk of a node with a snapshot up to entry 20 and entries up to 50, of which this is
+/// lost.
 async fn lost(what: Accept) -> SimFs {
     let disk = SimFs::new();
     let (mut log, store) = on(&disk);

@@ -34,7 +34,7 @@ fn nodes() -> BTreeMap<u64, BasicNode> {
     (1..=4).map(|id| (id, BasicNode::new(format!("node{id}:1")))).collect()
 }
 
-/// The same entries, as openraft has them and as they are stored.
+/// Returns the same entries, as openraft has them and as they are stored.
 fn entries() -> (Vec<Entry<Types>>, Vec<Stored>) {
     let members = Membership::new(configs(), nodes());
     let stored_members = format::Membership { configs: configs(), nodes: nodes() };

@@ -1,4 +1,4 @@
-//! A state machine: the values that were applied, in their order, in memory and in the snapshot.
+//! A state machine: the values that were applied, in order, in memory and in the snapshot.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,7 +31,7 @@ struct State {
     order: Vec<Value>,
 }
 
-/// Where a test can make the state machine wait.
+/// A point at which a test can pause the state machine.
 #[derive(Clone)]
 pub struct Gate {
     shut: Arc<watch::Sender<bool>>,
@@ -60,7 +60,7 @@ impl Gate {
         self.shut.send_replace(shut);
     }
 
-    /// How many wait, or have passed and are not done.
+    /// Returns the number of callers that are waiting, or have passed and not finished.
     pub fn within(&self) -> usize {
         *self.within.borrow()
     }
@@ -90,7 +90,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Returns the values that were applied, in their order.
+    /// Returns the values that were applied, in order.
     pub fn order(&self) -> Vec<Value> {
         self.state().order.clone()
     }

@@ -1,4 +1,4 @@
-//! What the tests share: a store on any disk, a state machine, a network, nodes.
+//! Shared test helpers: a store on any disk, a state machine, a network, nodes.
 #![allow(dead_code, reason = "no test needs all of it")]
 
 pub mod machine;
@@ -14,7 +14,7 @@ use openraft::{
 
 use machine::Types;
 
-/// The id of an entry of node 1 in term 1.
+/// Returns the id of an entry of node 1 in term 1.
 pub fn log_id(index: u64) -> LogId<u64> {
     LogId::new(CommittedLeaderId::new(1, 1), index)
 }
@@ -23,7 +23,7 @@ pub fn entry(index: u64) -> Entry<Types> {
     Entry { log_id: log_id(index), payload: EntryPayload::Blank }
 }
 
-/// The metadata of a snapshot that covers the entries up to `index`.
+/// Returns the metadata of a snapshot that covers the entries up to `index`.
 pub fn snapshot_meta(index: u64) -> SnapshotMeta<u64, BasicNode> {
     SnapshotMeta {
         last_log_id: Some(log_id(index)),

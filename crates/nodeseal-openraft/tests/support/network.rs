@@ -29,7 +29,7 @@ pub struct Faults {
     pub delayed: u64,
 }
 
-/// What becomes of a message.
+/// The fate of a message.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Fate {
     pub delay: Option<Duration>,
@@ -63,14 +63,14 @@ struct State {
     rejoining: BTreeMap<u64, Arc<Rejoin<Types>>>,
     /// Number of times that a node has left: nobody hears what still runs of it then.
     left: BTreeMap<u64, u64>,
-    /// Which side a node is on: those of another side do not hear it.
+    /// Each node's side of a partition. Nodes on different sides cannot communicate.
     sides: BTreeMap<u64, u64>,
     faults: Faults,
     random: Random,
     rule: Option<Rule>,
     /// The pieces of snapshots that were sent: to whom, and the offset.
     pieces: Vec<(u64, u64)>,
-    /// How many messages with entries were sent to a node.
+    /// The number of messages with entries sent to each node.
     appends: BTreeMap<u64, u64>,
 }
 
@@ -122,7 +122,7 @@ impl Network {
         self.state().rejoining.insert(id, rejoin);
     }
 
-    /// The nodes that are up.
+    /// Returns the nodes that are up.
     pub fn up(&self) -> BTreeMap<u64, Peer> {
         self.state().nodes.clone()
     }
@@ -154,13 +154,13 @@ impl Network {
         self.state().rule = Some(Box::new(rule));
     }
 
-    /// The offsets of the pieces that were sent to a node.
+    /// Returns the offsets of the pieces that were sent to a node.
     pub fn pieces(&self, to: u64) -> Vec<u64> {
         let state = self.state();
         state.pieces.iter().filter(|(at, _)| *at == to).map(|(_, offset)| *offset).collect()
     }
 
-    /// How many messages with entries were sent to a node.
+    /// Returns the number of messages with entries sent to a node.
     pub fn appends(&self, to: u64) -> u64 {
         self.state().appends.get(&to).copied().unwrap_or_default()
     }
@@ -191,7 +191,7 @@ impl Network {
 }
 
 impl Link {
-    /// The receiver, if it is up and both hear each other.
+    /// Returns the receiver, if it is up and both hear each other.
     fn peer(&self) -> Option<Server> {
         let Port { network, from, left } = &self.port;
         let state = network.state();

@@ -105,13 +105,13 @@ impl Node {
         Self { id, raft, machine, store, keyring, disk }
     }
 
-    /// Lets the node lose its power now, and starts it again on what the disk kept.
+    /// Lets the node lose power now, and starts it again on what the disk kept.
     pub async fn crash(self, network: &Network, loss: Loss, seed: u64, config: Config) -> Self {
         self.power_off(network, loss, seed).start(network, config).await
     }
 
-    /// Lets the node lose its power now. What still runs of it is cut off, and writes to a disk that
-    /// is no more.
+    /// Lets the node lose power now. What still runs of it is cut off, and writes to a disk that is
+    /// no more.
     pub fn power_off(self, network: &Network, loss: Loss, seed: u64) -> Off {
         network.leave(self.id);
         let disk = self.disk.after_power_cut(loss, seed);
