@@ -1,4 +1,5 @@
-//! openraft's types as nodeseal-raft stores them, and back. Nothing of openraft's own encoding is stored.
+//! Conversions between openraft's types and nodeseal-raft's stored types. openraft's own encoding
+//! is never stored.
 
 use std::io;
 

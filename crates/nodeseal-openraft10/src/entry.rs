@@ -1,3 +1,5 @@
+//! Conversions between openraft's entries and stored entries.
+
 use std::io;
 
 use nodeseal_raft::format;
@@ -15,12 +17,12 @@ pub(crate) type Stored<C> = format::Entry<
     <C as RaftTypeConfig>::D,
 >;
 
-/// An entry whose application data can be taken out, to be stored.
+/// An entry whose application data can be extracted for storage.
 ///
-/// openraft's own [`Entry`] has it. An application with another type of entries implements it for that. Of
-/// an entry, its id and its membership or data are stored, and nothing else.
+/// openraft's own [`Entry`] implements this trait. Implement it for a custom entry type. Only an
+/// entry's id and its membership or data are stored.
 pub trait EntryData: RaftEntry {
-    /// Returns the application's data; `None` for an entry without any.
+    /// Returns the application's data, or `None` for an entry without any.
     fn into_data(self) -> Option<<Self::Payload as RaftPayload>::D>;
 }
 

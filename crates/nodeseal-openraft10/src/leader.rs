@@ -1,15 +1,17 @@
+//! Splitting and rebuilding openraft's leader ids.
+
 use openraft::NodeId;
 use openraft::vote::{RaftLeaderId, RaftTerm, leader_id_adv, leader_id_std};
 
-/// A leader's id whose committed form, which entries have, can be taken apart and put together.
+/// A leader id whose committed form, used in entries, can be split into parts and rebuilt.
 ///
-/// Both of openraft's implement it. An application with another one implements it for that.
+/// Both of openraft's leader ids implement this trait. Implement it for a custom one.
 pub trait LeaderParts: RaftLeaderId {
     /// Returns the term and, if the committed form has it, the node.
     fn parts(committed: &Self::Committed) -> (Self::Term, Option<&Self::NodeId>);
 
-    /// Returns the committed form with these parts; `None` if it has a node and none is given, or the other way
-    /// round.
+    /// Returns the committed form with these parts, or `None` if it has a node and none is given,
+    /// or the other way round.
     fn committed(term: Self::Term, node: Option<Self::NodeId>) -> Option<Self::Committed>;
 }
 

@@ -1,17 +1,17 @@
 //! openraft 0.10's storage on nodeseal's [`Store`](nodeseal::Store).
 //!
-//! [`LogStore`] is openraft's log and vote. Its entries can be read when `append` returns; they are
-//! acknowledged as durable after an fsync; concurrent appends share one. Votes go the same
-//! way, in the same order. [`Snapshots`] keeps the snapshot of a state machine, which is the
-//! application's: it is written and read as a stream, in constant memory.
+//! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
+//! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the
+//! same queue, in order. [`Snapshots`] stores the snapshot of the application's state machine, and
+//! streams it in constant memory.
 //!
 //! A node whose store lost part of its log may have forgotten votes and entries. [`LogStore`] refuses
 //! such a store until [`Rejoin`] has replaced the log with a snapshot from the leader.
 //!
-//! This package converts openraft's types; [`nodeseal_raft`] does the rest, on threads of its own:
-//! nothing waits for the disk on a thread of the async runtime, which may be any. What is stored is
-//! encoded by [`nodeseal_raft::format`], so that a directory that was written through openraft 0.9 opens
-//! here, and the other way round.
+//! This package converts openraft's types; [`nodeseal_raft`] does the rest, on the store's threads:
+//! nothing waits for the disk on a thread of the async runtime, and any runtime works. Stored data
+//! is encoded by [`nodeseal_raft::format`], so that a directory that was written through openraft
+//! 0.9 opens here, and the other way round.
 
 mod convert;
 mod entry;

@@ -1,3 +1,5 @@
+//! The raft log and vote, backed by a store.
+
 use core::fmt::{self, Debug};
 use std::io;
 use std::ops::RangeBounds;
@@ -12,42 +14,41 @@ use crate::convert::{log_id, to_log_id, to_vote, vote};
 use crate::entry::{Stored, loaded, stored};
 use crate::{Snapshots, Types};
 
-/// openraft's log and vote in a [`Store`]. Clones are handles on the same one.
+/// openraft's log and vote in a [`Store`]. Clones are handles to the same instance.
 ///
-/// The threads that use the disk end when the last handle is dropped, after what was sent to them;
-/// the store's lock is free after that.
+/// The I/O threads finish their pending work and exit when the last handle is dropped. Only then is
+/// the store's lock released.
 pub struct LogStore<C: RaftTypeConfig> {
     reader: LogReader<C>,
 }
 
-/// Reads entries and the vote; any number of them, at the same time.
+/// A reader of log entries and the vote. Any number of readers can run concurrently.
 pub struct LogReader<C: RaftTypeConfig> {
     log: Log<C::NodeId>,
 }
 
 impl<C: Types> LogStore<C> {
-    /// Takes a store that only openraft uses, and whose snapshots are [`LogStore::snapshots`]: without
-    /// them nothing is ever purged.
+    /// Wraps a store that only openraft uses. Snapshots must go through [`LogStore::snapshots`], or
+    /// nothing is ever purged.
     ///
     /// # Errors
     ///
-    /// Returns an error if the system starts no thread, if the store holds another engine's vote, or if
-    /// [`Store::accepted`] is not empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has
-    /// replaced its log.
+    /// Returns an error if the store holds another engine's vote or if [`Store::accepted`] is not
+    /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log.
     pub fn new(store: Store) -> io::Result<Self> {
         Self::with(store, Settings::new())
     }
 
-    /// Like [`LogStore::new`], with other settings.
+    /// Like [`LogStore::new`], with custom settings.
     ///
     /// # Errors
     ///
-    /// Like [`LogStore::new`].
+    /// Fails like [`LogStore::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
         Ok(Self { reader: LogReader { log: Log::with(store, settings)? } })
     }
 
-    /// Returns the state machine's snapshots, in the store of this log.
+    /// Returns the state machine's snapshots, in this log's store.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots<C> {
         Snapshots::new(self.reader.log.snapshots())
@@ -66,7 +67,8 @@ impl<C: Types> RaftLogReader<C> for LogReader<C> {
         load::<C>(self.log.read(range).await)
     }
 
-    /// Returns a vote from before a restart as one that no quorum has granted yet, see [`Log::vote`].
+    /// Returns a vote from before a restart as one that no quorum has granted yet. See
+    /// [`Log::vote`].
     async fn read_vote(&mut self) -> io::Result<Option<C::Vote>> {
         self.log.vote()?.map(to_vote::<C>).transpose()
     }
@@ -120,7 +122,7 @@ impl<C: Types> RaftLogStorage<C> for LogStore<C> {
         self.reader.log.truncate(last.map_or(0, |last| last.index.saturating_add(1))).await
     }
 
-    /// Does not wait for the snapshot that openraft has not installed yet, see [`Log::purge`].
+    /// Does not wait for the snapshot that openraft has not installed yet. See [`Log::purge`].
     async fn purge(&mut self, to: LogIdOf<C>) -> io::Result<()> {
         self.reader.log.purge(log_id::<C>(&to)?).await
     }

@@ -1,3 +1,5 @@
+//! Readmitting a node that may have lost votes or entries.
+
 use core::fmt;
 use std::io;
 use std::time::Duration;
@@ -14,10 +16,10 @@ use openraft::{ErrorSubject, ErrorVerb, RaftTypeConfig, StorageError};
 
 use crate::{Types, convert};
 
-/// The time after which a leader gets an error: it tries again at once.
+/// The delay before returning an error to a leader, which retries immediately.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Makes a node a member again whose store was opened with
+/// A handler that readmits a node whose store was opened with
 /// [`Options::accept`](nodeseal::store::Options::accept).
 ///
 /// Such a node may have forgotten votes and entries. [`LogStore::new`](crate::LogStore::new) refuses
@@ -39,13 +41,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// ```
 ///
 /// The other nodes must form a majority: they elect a new leader when this one appears. They also
-/// must have a snapshot that is newer than that election, and have purged entries. openraft does both
-/// as its configuration says, or at once on the leader's `trigger().snapshot()` and
-/// `trigger().purge_log(u64::MAX)`. Without such a majority, see
+/// must have a snapshot that is newer than that election, and have purged entries. openraft does
+/// both as its configuration says, or at once on the leader's `trigger().snapshot()` and
+/// `trigger().purge_log(u64::MAX)`. Without such a majority. See
 /// [`accept_loss`](crate::accept_loss).
 ///
-/// The state machine must keep its snapshots in [`Snapshots`](crate::Snapshots) of this store. A node with another one
-/// must join the cluster with a new store and a new id.
+/// The state machine must keep its snapshots in [`Snapshots`](crate::Snapshots) of this store.
+/// Otherwise the node must join the cluster with a new store and a new id.
 pub struct Rejoin<C: RaftTypeConfig> {
     id: C::NodeId,
     rejoin: nodeseal_raft::Rejoin,
@@ -53,28 +55,29 @@ pub struct Rejoin<C: RaftTypeConfig> {
 }
 
 impl<C: Types> Rejoin<C> {
-    /// Takes the store of the node `id`.
+    /// Creates the handler for node `id` and its store.
     ///
     /// # Errors
     ///
-    /// Like [`LogStore::new`](crate::LogStore::new).
+    /// Fails like [`LogStore::new`](crate::LogStore::new).
     pub fn new(id: C::NodeId, store: Store) -> io::Result<Self> {
         let (done, _) = C::watch_channel(store.accepted().is_empty());
         Ok(Self { id, rejoin: nodeseal_raft::Rejoin::new::<C::NodeId>(store)?, done })
     }
 
-    /// Waits until a snapshot has replaced the log. [`LogStore::new`](crate::LogStore::new) then takes
-    /// the store, and the server must pass all messages to `Raft`.
+    /// Waits until a snapshot has replaced the log. [`LogStore::new`](crate::LogStore::new) then
+    /// accepts the store, and the server must pass all messages to `Raft`.
     pub async fn done(&self) {
         // It cannot fail: the sender is a field.
         let _ = self.done.subscribe().wait_until(|done| *done).await;
     }
 
-    /// Answers the leader instead of `Raft::append_entries`, and takes no entries.
+    /// Answers the leader in place of `Raft::append_entries`, and accepts no entries.
     ///
     /// # Errors
     ///
-    /// `Fatal::Stopped` if the leader has purged no entries yet, and once the log is replaced.
+    /// Fails with `Fatal::Stopped` if the leader has purged no entries yet, and once the log is
+    /// replaced.
     pub async fn append_entries(
         &self,
         request: AppendEntriesRequest<C>,
@@ -92,7 +95,7 @@ impl<C: Types> Rejoin<C> {
         }
     }
 
-    /// Begins to receive a snapshot, as [`Snapshots::begin`](crate::Snapshots::begin).
+    /// Starts receiving a snapshot, like [`Snapshots::begin`](crate::Snapshots::begin).
     ///
     /// # Errors
     ///
@@ -101,8 +104,8 @@ impl<C: Types> Rejoin<C> {
         self.rejoin.begin().await
     }
 
-    /// Takes a snapshot instead of `Raft::install_full_snapshot`. One change of the store replaces the log and
-    /// clears [`Store::accepted`].
+    /// Receives a snapshot in place of `Raft::install_full_snapshot`. One change of the store
+    /// replaces the log and clears [`Store::accepted`].
     ///
     /// # Errors
     ///

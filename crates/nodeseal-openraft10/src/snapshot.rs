@@ -1,3 +1,5 @@
+//! Snapshot storage for an openraft state machine.
+
 use core::fmt;
 use core::marker::PhantomData;
 use std::io::{self, Write};
@@ -8,11 +10,11 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 
 use crate::{Types, convert};
 
-/// Keeps a state machine's snapshot in the store of its log; from
+/// Storage for a state machine's snapshot in the log's store. Created by
 /// [`LogStore::snapshots`](crate::LogStore::snapshots).
 ///
-/// A snapshot is replaced only by one that covers as much or more, whichever is done first: openraft
-/// builds one beside the installation of another.
+/// A snapshot is replaced only by one that covers at least as much, regardless of which finishes
+/// first: openraft can build one while it installs another.
 pub struct Snapshots<C> {
     stored: nodeseal_raft::Snapshots,
     types: PhantomData<fn() -> C>,
@@ -23,8 +25,8 @@ impl<C: Types> Snapshots<C> {
         Self { stored, types: PhantomData }
     }
 
-    /// Begins to receive a snapshot: the server of the network passes the pieces to
-    /// [`Transfer::receive`], and the whole to `Raft::install_full_snapshot`.
+    /// Starts receiving a snapshot: the node's server passes the pieces to [`Transfer::receive`],
+    /// and the completed transfer to `Raft::install_full_snapshot`.
     ///
     /// # Errors
     ///
@@ -48,8 +50,8 @@ impl<C: Types> Snapshots<C> {
         snapshot::<C>(self.stored.build(&convert::meta::<C>(meta)?, write).await?)
     }
 
-    /// Installs a received snapshot, durable when it returns. Returns the snapshot that the store then
-    /// holds, for `install_snapshot` to load: a newer one if there was one already.
+    /// Installs a received snapshot and returns once that is durable. Returns the snapshot that the
+    /// store then holds, for `install_snapshot` to load: a newer one if there was one already.
     ///
     /// # Errors
     ///

@@ -1,12 +1,15 @@
+//! The adapter's bounds on openraft's type configuration.
+
 use nodeseal_raft::{Data, NodeId};
 use openraft::RaftTypeConfig;
 
 use crate::{EntryData, LeaderParts};
 
-/// Bounds the types of an application. Every `RaftTypeConfig` that meets the bounds implements it.
+/// The bounds on an application's types. Every `RaftTypeConfig` that meets the bounds implements
+/// it.
 ///
-/// Ids of nodes, their data and the application's data are stored as their `serde` implementation writes them.
-/// For a directory that openraft 0.9 wrote, these must be the same as they were.
+/// Node ids, node data and the application's data are stored as their `serde` implementation writes
+/// them. For a directory that openraft 0.9 wrote, these must stay unchanged.
 pub trait Types:
     RaftTypeConfig<
         NodeId: NodeId,

@@ -47,7 +47,7 @@ async fn leader(nodes: &[Node]) -> usize {
 /// Writes values with these numbers, and waits until they are applied on the leader.
 async fn write(nodes: &[Node], range: std::ops::Range<u64>) {
     for n in range {
-        // Whoever leads by then.
+        // The leader may have changed.
         while nodes[leader(nodes).await].raft.client_write(value(n)).await.is_err() {}
     }
 }
@@ -56,7 +56,7 @@ fn value(n: u64) -> Value {
     Value(format!("value {n}"))
 }
 
-/// Reports whether a node applied the values with these numbers.
+/// Returns `true` if a node applied the values with these numbers.
 fn holds(node: &Node, range: std::ops::Range<u64>) -> bool {
     let order = node.machine.order();
     range.map(value).all(|value| order.contains(&value))

@@ -1,5 +1,5 @@
-//! Everything at once, as a seed draws it: lost, delayed and repeated messages, partitions, nodes that lose
-//! their power, alone and together.
+//! Everything at once, as a seed draws it: lost, delayed and repeated messages, partitions, nodes
+//! that lose power, alone and together.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,7 +60,7 @@ impl Chaos {
         self.pause().await;
     }
 
-    /// Lets nodes lose their power at once, and starts them again.
+    /// Lets nodes lose power at once, and starts them again.
     async fn power_cut(&mut self, ids: &[u64]) {
         let mut off = Vec::new();
         for id in ids {

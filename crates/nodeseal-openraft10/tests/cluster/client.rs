@@ -1,4 +1,4 @@
-//! Clients: each writes values of its own, and reads, through whomever it takes for the leader.
+//! Clients that write unique values and read through the node that they believe is the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,6 @@
-//! A log as openraft's suite wants it: it purges more than there ever was, without a snapshot, and appends
-//! behind that. A raft node never does, and the adapter refuses it as any hole. Here a snapshot comes first.
+//! A log as openraft's suite wants it: it purges more than there ever was, without a snapshot, and
+//! appends after that. A raft node never does, and the adapter refuses it as any hole. Here a
+//! snapshot comes first.
 
 use std::io;
 

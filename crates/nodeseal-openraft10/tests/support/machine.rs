@@ -1,4 +1,4 @@
-//! A state machine: the values that were applied, in their order, in memory and in the snapshot.
+//! A state machine: the values that were applied, in order, in memory and in the snapshot.
 
 use std::fmt;
 use std::io;
@@ -67,7 +67,7 @@ impl<C: App> Machine<C> {
         Ok(machine)
     }
 
-    /// Returns the values that were applied, in their order.
+    /// Returns the values that were applied, in order.
     pub fn order(&self) -> Vec<Value> {
         self.state().order.clone()
     }

@@ -45,7 +45,7 @@ struct State {
     nodes: BTreeMap<u64, Server>,
     /// Number of times that a node has left: nobody hears what still runs of it then.
     left: BTreeMap<u64, u64>,
-    /// Which side a node is on: those of another side do not hear it.
+    /// Each node's side of a partition. Nodes on different sides cannot communicate.
     sides: BTreeMap<u64, u64>,
     faults: Faults,
     random: Random,
@@ -93,7 +93,7 @@ impl Network {
         *state.left.entry(id).or_default() += 1;
     }
 
-    /// The members that are up.
+    /// Returns the members that are up.
     pub fn up(&self) -> BTreeMap<u64, (Raft, Machine<Several>)> {
         let state = self.state();
         let member = |(id, server): (&u64, &Server)| match server {
@@ -171,7 +171,7 @@ fn down() -> Unreachable<Several> {
 }
 
 impl Link {
-    /// The receiver, if it is up and both hear each other.
+    /// Returns the receiver, if it is up and both hear each other.
     fn peer(&self) -> Result<Server, Unreachable<Several>> {
         let Port { network, from, left } = &self.port;
         let state = network.state();

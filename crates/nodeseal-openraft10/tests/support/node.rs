@@ -88,8 +88,8 @@ impl Node {
         Self { id, raft, machine, store, keyring, disk }
     }
 
-    /// Lets the node lose its power now. What still runs of it is cut off, and writes to a disk that
-    /// is no more.
+    /// Lets the node lose power now. What still runs of it is cut off, and writes to a disk that is
+    /// no more.
     pub fn power_off(self, network: &Network, loss: Loss, seed: u64) -> Off {
         network.leave(self.id);
         let disk = self.disk.after_power_cut(loss, seed);
@@ -134,7 +134,7 @@ impl Node {
 impl Off {
     pub async fn start(self, network: &Network) -> Node {
         let id = self.node.id;
-        // It is cut off already; a node that starts anew joins after it.
+        // It is cut off already; a node that restarts joins after it.
         self.node.stop(network).await;
         Node::on(self.disk, network, id).await
     }
