@@ -1,4 +1,4 @@
-//! A disk on which something happens before each operation.
+//! A simulated disk that runs a hook before each operation.
 
 use std::ffi::OsString;
 use std::io;
@@ -22,7 +22,7 @@ pub enum Operation {
 
 type Before = Arc<dyn Fn(Operation) + Send + Sync>;
 
-/// A simulated disk that calls something before each operation.
+/// A simulated disk that runs a hook before each operation.
 #[derive(Clone)]
 pub struct Hooked {
     /// The disk itself.
@@ -36,7 +36,7 @@ struct HookedFile {
 }
 
 impl Hooked {
-    /// Returns an empty disk; `before` may take its time, or do something to the disk.
+    /// Creates an empty disk. `before` may block or modify the disk.
     pub fn new(before: impl Fn(Operation) + Send + Sync + 'static) -> Self {
         Self { disk: SimFs::new(), before: Arc::new(before) }
     }

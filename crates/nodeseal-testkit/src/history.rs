@@ -1,5 +1,5 @@
-//! The state machines say the order of the values. It remains to compare it with what each client was told, and
-//! with the order of what came one after the other in time.
+//! A linearizability checker. It compares the order in which the state machines applied values with
+//! each client's replies and with the real-time order of the operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -10,14 +10,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 enum Operation<V> {
     /// A value, and its position if it was acknowledged.
     Write(V, Option<u64>),
-    /// How many values there were, and what they were.
+    /// The number of values read, and their digest.
     Read(u64, u64),
 }
 
 #[derive(Debug, Clone)]
 struct Event<V> {
     invoked: u64,
-    /// When it was answered; one that was not may take effect at any time.
+    /// The time of the reply. An unanswered operation may take effect at any time.
     returned: Option<u64>,
     operation: Operation<V>,
 }
@@ -28,26 +28,26 @@ struct Events<V> {
     all: Vec<Event<V>>,
 }
 
-/// What clients did and saw, with the time at which they did it. [`History::check`] tells whether one order
-/// explains it: whether it is linearizable.
+/// A timed history of client operations and their results. [`History::check`] checks that it is
+/// linearizable.
 ///
-/// The state is a list. Each write appends a value that no other has, and learns its position; a read sees a
+/// The state is a list. Each write appends a unique value and learns its position; a read sees a
 /// prefix.
 #[derive(Debug)]
 pub struct History<V>(Mutex<Events<V>>);
 
-/// How much there was of what.
+/// The number of operations of each kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counts {
     /// Writes that were acknowledged.
     pub acknowledged: usize,
-    /// Writes that were not, and may have taken effect all the same.
+    /// Writes that were not acknowledged, but may still have taken effect.
     pub unanswered: usize,
     /// Reads that were answered.
     pub reads: usize,
 }
 
-/// Names a prefix of a list.
+/// Hashes a prefix of the list.
 fn digest(order: &[impl Hash]) -> u64 {
     let mut hasher = DefaultHasher::new();
     order.hash(&mut hasher);
@@ -65,19 +65,20 @@ impl<V: Clone + Debug + Hash + Ord> History<V> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins an operation: a point in time.
+    /// Starts an operation and returns its invocation time.
     pub fn begin(&self) -> u64 {
         let mut events = self.events();
         events.clock += 1;
         events.clock
     }
 
-    /// A write that was acknowledged at a position, counted from 1, or not answered.
+    /// Records a write with its acknowledged position, counted from 1, or `None` if it got no
+    /// reply.
     pub fn wrote(&self, invoked: u64, value: V, position: Option<u64>) {
         self.end(invoked, position.is_some(), Operation::Write(value, position));
     }
 
-    /// A read that saw these values.
+    /// Records a read that saw these values.
     pub fn read(&self, invoked: u64, order: &[V]) {
         self.end(invoked, true, Operation::Read(order.len() as u64, digest(order)));
     }
@@ -89,7 +90,7 @@ impl<V: Clone + Debug + Hash + Ord> History<V> {
         events.all.push(Event { invoked, returned, operation });
     }
 
-    /// Returns how much there was of what.
+    /// Returns the number of operations of each kind.
     #[must_use]
     pub fn counts(&self) -> Counts {
         let events = self.events();
@@ -103,11 +104,11 @@ impl<V: Clone + Debug + Hash + Ord> History<V> {
         }
     }
 
-    /// Compares what was seen with the order in which the values were applied.
+    /// Compares the history with the order in which the values were applied.
     ///
     /// # Errors
     ///
-    /// What does not fit.
+    /// Returns a description of the violation.
     pub fn check(&self, order: &[V]) -> Result<(), String> {
         let events = self.events();
         let places: BTreeMap<&V, u64> = order.iter().zip(1..).collect();
@@ -128,7 +129,7 @@ impl<V: Clone + Debug + Hash + Ord> History<V> {
             let (reached, is_write) = match &event.operation {
                 Operation::Write(value, told) => match (places.get(value), told) {
                     (Some(place), Some(told)) if place != told => {
-                        return Err(format!("{value:?} is at {place}, and {told} was told"));
+                        return Err(format!("{value:?} is at {place}, but {told} was reported"));
                     }
                     (None, Some(_)) => return Err(format!("{value:?} was acknowledged, and lost")),
                     (None, None) => continue,
@@ -192,7 +193,7 @@ fn the_check_finds_what_is_wrong() {
         assert!(found.contains(text), "{found}");
     };
     let other = [value(1), value(3), value(2)];
-    fails("and 2 was told", history(&|h| h.wrote(h.begin(), value(2), Some(2))), &other);
+    fails("but 2 was reported", history(&|h| h.wrote(h.begin(), value(2), Some(2))), &other);
     fails("lost", history(&|h| h.wrote(h.begin(), value(4), Some(4))), &order);
     fails("twice", history(&|_| {}), &[value(1), value(1)]);
     fails("nobody wrote", history(&|_| {}), &[value(9)]);

@@ -1,5 +1,5 @@
-//! What the tests of several packages share: a history of clients with its check, random numbers from a
-//! seed, and the store of a node on any disk.
+//! Test utilities shared by several packages: a linearizability checker, seeded random numbers, and
+//! a node's store on any disk.
 #![allow(
     clippy::unwrap_used,
     clippy::missing_panics_doc,

@@ -1,9 +1,11 @@
-/// Numbers from a seed, the same for the same seed: SplitMix64.
+//! Seeded random numbers.
+
+/// A deterministic random number generator (SplitMix64).
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// Begins with a seed.
+    /// Creates a generator from a seed.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
@@ -22,21 +24,21 @@ impl Random {
     ///
     /// # Panics
     ///
-    /// If `n` is 0.
+    /// Panics if `n` is 0.
     pub const fn below(&mut self, n: u64) -> u64 {
         self.next() % n
     }
 
-    /// Returns true `n` times in a hundred.
+    /// Returns `true` with a probability of `n` percent.
     pub const fn percent(&mut self, n: u64) -> bool {
         self.below(100) < n
     }
 
-    /// Returns one of them.
+    /// Returns a random element of the slice.
     ///
     /// # Panics
     ///
-    /// If there is none.
+    /// Panics if the slice is empty.
     pub fn choose<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         &of[usize::try_from(self.below(of.len() as u64)).unwrap()]
     }
