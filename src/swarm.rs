@@ -1,8 +1,10 @@
-//! Docker Swarm's formats: the key file, the raft log and the snapshots of a manager.
+//! Docker Swarm's formats: a manager's key file, raft log and snapshots.
 //!
-//! [`Directory`] opens a manager's directory: it gives the secrets, services and other objects, and what is wrong with
-//! them; it tells what can be known without the unlock key; and it changes a stopped manager: its unlock key, its DEK,
-//! its membership. Everything that writes is a [`Plan`] first.
+//! [`Directory`] opens a manager's directory. It reads the secrets, services and other objects, and reports any
+//! problems with them. Without the unlock key it still reports everything that is not sealed. It can also change a
+//! stopped manager's unlock key, DEK and membership. Every operation that writes returns a [`Plan`] first.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! use nodeseal::UnlockKey;

@@ -183,7 +183,7 @@ fn snapshots_and_keys_have_their_statuses() {
     let found = doctor(&capture);
     let judged = file(&found, &certificate);
     assert_eq!(judged.status, Status::Corrupted);
-    for part in ["of the key", "of node", "of cluster"] {
+    for part in ["does not match the key", "belongs to node", "belongs to cluster"] {
         assert!(judged.text.as_ref().unwrap().contains(part), "{judged:?}");
     }
     fs::remove_file(&certificate).unwrap();

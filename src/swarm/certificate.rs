@@ -1,7 +1,7 @@
-//! The node's certificate, as far as it must fit key, log, cluster and time.
+//! Checks of the node's certificate against the key, the log, the cluster and the clock.
 //!
-//! It holds the public key, the node's id and the cluster's id as they are, and they are long and random
-//! enough to be looked for among its bytes.
+//! The certificate contains the public key, the node id and the cluster id verbatim. They are long and random enough to
+//! be found by a byte search.
 
 mod ca;
 mod judge;
@@ -23,10 +23,10 @@ pub(crate) use ca::Ca;
 pub(crate) use judge::{REJOIN, check};
 use x509::{Certificate, Manager};
 
-/// The longest certificate that is read, in bytes.
+/// The maximum certificate size, in bytes.
 pub(crate) const MAX_CERTIFICATE: usize = 1 << 20;
 const MISSING: &str = "the certificate is missing";
-/// So long before it is made a certificate begins to hold: clocks differ.
+/// The time by which a new certificate is backdated, to allow for clock skew.
 const BACKDATED: Duration = Duration::from_secs(3600);
 
 /// Reports files without which dockerd must not be started (moby 20.10 to 28.5): it deletes a directory that has no
@@ -34,7 +34,7 @@ const BACKDATED: Duration = Duration::from_secs(3600);
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn check_place(
     fs: &dyn Fs,
     folder: &Folder,
@@ -45,17 +45,17 @@ pub(crate) fn check_place(
     for (path, harm, remedy) in [
         (
             folder.certificate(),
-            "delete the whole folder, for the node's certificate is missing",
+            "delete the whole directory, because the node's certificate is missing",
             "`renew-certificate`",
         ),
         (
             folder.root_certificate(),
-            "create another CA and a foreign node, for the CA's certificate is missing",
+            "create another CA and a foreign node, because the CA's certificate is missing",
             "`repair`",
         ),
         (
             folder.key_file(),
-            "create another key and could not read the log, for the key file is missing",
+            "create another key and be unable to read the log, because the key file is missing",
             "put it back",
         ),
     ] {
@@ -73,11 +73,11 @@ fn is_there(fs: &dyn Fs, folder: &Folder) -> Result<bool> {
         .is_some_and(|names| names.iter().any(|name| name == "swarm-node.crt")))
 }
 
-/// Finds the certificate that a crash kept from taking its place; `None` where one is there.
+/// Finds a certificate that a crash left under its temporary name. Returns `None` if one is already in place.
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] where there is none of the node's key: dockerd would delete the folder.
+/// Returns [`Error::Damaged`] if no certificate matches the node's key: dockerd would delete the directory.
 pub(crate) fn misplaced(
     fs: &dyn Fs,
     folder: &Folder,
@@ -89,23 +89,24 @@ pub(crate) fn misplaced(
     let held = of_key(fs, folder, Some(tls_key))?;
     let held = held.ok_or_else(|| {
         let what =
-            "the node has no certificate (`renew-certificate`), and dockerd would delete the whole folder at its start";
+            "the node has no certificate (`renew-certificate`), and dockerd would delete the \
+             whole directory at startup";
         Error::damaged(what).in_file(&folder.certificate())
     })?;
     Ok(Some(held.path))
 }
 
-/// Puts it there.
+/// Renames `from` to the path of the node's certificate, durably.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn put_in_place(fs: &dyn Fs, folder: &Folder, from: &Path) -> Result<()> {
     fs.rename(from, &folder.certificate()).map_err(|e| Error::io("rename", from, e))?;
     fs.sync_dir(&folder.certificates).map_err(|e| Error::io("sync", &folder.certificates, e))
 }
 
-/// Reports whether a certificate is not that of the cluster's CA. While that is replaced there are two.
+/// Returns `true` if `der` is not the cluster's CA certificate. During a CA rotation there are two, so any is accepted.
 fn is_other_root(der: &[u8], cluster: &ClusterFacts) -> bool {
     let known = Block::parse(cluster.root_ca_certificate.as_bytes());
     !cluster.root_ca_rotates && known.is_ok_and(|known| known.body.expose() != der)
@@ -115,7 +116,7 @@ fn is_other_root(der: &[u8], cluster: &ClusterFacts) -> bool {
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn unfit_root(
     fs: &dyn Fs,
     folder: &Folder,
@@ -126,14 +127,16 @@ pub(crate) fn unfit_root(
     Ok((!fits && !cluster.root_ca_certificate.is_empty()).then_some(path))
 }
 
-/// Signs a certificate for the node's key with the cluster's own CA, whose certificate is `root`, for as long as the
-/// cluster's certificates hold and from an hour before `now`, as Swarm does. Returns it in PEM, and until when it
-/// holds.
+/// Issues a certificate for the node's key from the cluster's own CA, whose certificate is `root`.
+///
+/// As in Swarm, it has the cluster's certificate lifetime and is valid from an hour before `now`. Returns it in PEM,
+/// with its expiry time.
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] where `root` is no certificate; [`Error::Unsupported`] where the CA's key is not in the cluster
-/// object, or not that of `root`, or a key is of another kind than Swarm's own.
+/// - [`Error::Damaged`] if `root` is not a certificate.
+/// - [`Error::Unsupported`] if the CA's key is not in the cluster object or does not match `root`, or if a key is not
+///   of the type that Swarm uses.
 pub(crate) fn issue(
     ca: &Ca,
     root: &[u8],
@@ -158,17 +161,17 @@ pub(crate) fn issue(
     Ok((text, Time::from_seconds(now.seconds().saturating_add(ca.expiry.as_secs()))))
 }
 
-/// Reports whether the node is a worker by its certificate.
+/// Returns `true` if the node is a worker by its certificate.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn is_workers(fs: &dyn Fs, folder: &Folder) -> Result<bool> {
     let held = of_key(fs, folder, None)?;
     Ok(held.is_some_and(|held| held.is_workers()))
 }
 
-/// A certificate, as it stands in a file.
+/// A certificate read from a file.
 pub(crate) struct Held {
     path: PathBuf,
     pub(crate) text: Vec<u8>,
@@ -180,7 +183,7 @@ impl Held {
         Certificate::parse(&self.der).is_ok_and(|it| it.is_workers())
     }
 
-    /// Reports whether dockerd starts with it, as far as date and signature tell.
+    /// Returns `true` if the expiry date and the signature allow dockerd to start with this certificate.
     pub(crate) fn is_fit(&self, ca: Option<&Ca>, now: Time) -> bool {
         Certificate::parse(&self.der).is_ok_and(|it| {
             Duration::from_secs(now.seconds()) < it.not_after.unix_duration()
@@ -189,19 +192,19 @@ impl Held {
     }
 }
 
-/// Reports whether a CA, whose certificate is in PEM, signed a certificate, as far as that can be judged.
+/// Returns `true` if the CA whose PEM certificate is `root` signed `der`, or if that cannot be checked.
 fn is_signed_by(der: &[u8], root: &[u8]) -> bool {
     let Ok(root) = Block::parse(root) else { return true };
     let parsed = (Certificate::parse(root.body.expose()), Certificate::parse(der));
     !matches!(parsed, (Ok(root), Ok(it)) if !root.has_signed(&it))
 }
 
-/// The certificate of a TLS key: the node's, or the one beside it that a crash kept from taking its
-/// place, where Swarm puts it at its start. Without the key, the first that is one.
+/// Returns the certificate that matches a TLS key: the node's, or one that a crash left under its temporary name, which
+/// Swarm moves into place at startup. Without a key, returns the first that parses.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn of_key(
     fs: &dyn Fs,
     folder: &Folder,
@@ -219,16 +222,16 @@ pub(crate) fn of_key(
     Ok(None)
 }
 
-/// The CA's certificate in DER; `None` where there is none.
+/// Returns the CA's certificate in DER, or `None` if there is none.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn root(fs: &dyn Fs, folder: &Folder) -> Result<Option<Vec<u8>>> {
     Ok(read(fs, &folder.root_certificate())?.ok())
 }
 
-/// The certificate's DER, or what is wrong with the file.
+/// Returns the certificate's DER, or what is wrong with the file.
 fn read(fs: &dyn Fs, path: &Path) -> Result<Result<Vec<u8>, &'static str>> {
     let text = match fs::read(fs, path, MAX_CERTIFICATE) {
         Ok(text) => text,
@@ -242,7 +245,7 @@ fn read(fs: &dyn Fs, path: &Path) -> Result<Result<Vec<u8>, &'static str>> {
     })
 }
 
-/// Whether a certificate holds these bytes.
+/// Returns `true` if the certificate contains `bytes`.
 pub(crate) fn contains(der: &[u8], bytes: &[u8]) -> bool {
     der.windows(bytes.len().max(1)).any(|window| window == bytes)
 }

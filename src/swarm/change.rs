@@ -1,21 +1,21 @@
-//! Changes of a stopped manager's folder: other keys, another membership.
+//! Changes to the keys or the membership of a stopped manager.
 //!
-//! The key file is driven by the same machine as the native one. A change reads everything, writes
-//! a snapshot of the whole state and a segment that goes on from it, sealed under the new DEK, and
-//! removes what stood there, so that nothing is left under a DEK that is given up.
+//! The key file is driven by the same state machine as the native one. A change reads everything, writes a snapshot of
+//! the whole state and a segment that continues from it, both sealed under the new DEK, and removes the old files.
+//! Nothing remains sealed under a retired DEK.
 //!
 //! # Order
 //!
-//! 1. The new snapshot and segment, durable, under temporary names that Swarm ignores.
-//! 2. The key file, with the DEK so far as current and the new one as pending, wrapped for the new
-//!    unlock key if there is one. Up to here a failure leaves the folder as it was.
-//! 3. The segment gets its name, then the snapshot; the old ones are removed.
-//! 4. The key file with the new DEK alone.
+//! 1. Write and sync the new snapshot and segment under temporary names, which Swarm ignores.
+//! 2. Write the key file with the old DEK as current and the new one as pending, wrapped with the new unlock key if
+//!    there is one. A failure up to this point leaves the directory unchanged.
+//! 3. Rename the segment into place, then the snapshot, and remove the old ones.
+//! 4. Write the key file with only the new DEK.
 //!
-//! Wherever it stops, the folder opens: before 2 with the old unlock key, after it with the new one,
-//! for us and for dockerd, which takes a pending DEK for a rotation of its own. A second run
-//! finishes: between 2 and 3 the cluster's object has the old unlock key still, which dockerd would put
-//! back at its next change.
+//! The directory opens after an interruption at any point: with the old unlock key before step 2, and with the new one
+//! after it. This also holds for dockerd, which treats a pending DEK as a rotation of its own. A second run finishes
+//! the change. That matters between steps 2 and 3, when the cluster object still has the old unlock key, which dockerd
+//! would restore at its next change.
 
 mod keys;
 mod report;
@@ -47,76 +47,89 @@ use crate::swarm::start;
 use crate::swarm::state::{is_old_key, read_key_file};
 use crate::wal::etcd::SEGMENT_SIZE;
 
-/// A change of a manager's folder.
+/// A change to a manager's directory.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub enum Change<'a> {
-    /// Finishes a rotation of the DEK that was found half done, by dockerd or by an earlier run, gives
-    /// the cluster the unlock key of a change that was interrupted, and rotates a DEK that is marked as
-    /// one that stood in the clear. Nothing else, but that a `kek-version` beyond the log is mended, here
-    /// and by a new DEK, where the key is the cluster's.
+    /// Finishes interrupted key changes.
+    ///
+    /// - Completes a DEK rotation that dockerd or an earlier run left unfinished.
+    /// - Stores the unlock key of an interrupted change in the cluster object.
+    /// - Rotates a DEK that is marked as having been stored unencrypted.
+    /// - Corrects a `kek-version` beyond the end of the log, if the unlock key is the cluster's. [`Change::RotateDek`]
+    ///   does this too.
     FinishRotation,
-    /// Mends what keeps dockerd from starting although nothing is lost: a write at the log's end that did not finish,
-    /// which dockerd 25 and later do not always repair, a snapshot that a crash kept from its place, `docker-state.json`
-    /// or `state.json` that are missing, empty or torn, and a certificate that is missing, has expired or is of another
-    /// CA. What is half done is finished as by [`Change::FinishRotation`], and what a crash left half-written is removed.
+    /// Repairs faults that keep dockerd from starting although no data is lost.
+    ///
+    /// These are:
+    ///
+    /// - a torn write at the end of the log, which dockerd 25 and later do not always repair
+    /// - a snapshot that is missing because of a crash
+    /// - a missing, empty or torn `docker-state.json` or `state.json`
+    /// - a certificate that is missing, has expired or was issued by another CA
+    ///
+    /// It also finishes interrupted changes, like [`Change::FinishRotation`], and removes files that a crash left
+    /// half-written.
     Repair,
-    /// A new DEK. Also for one of several managers: nothing changes but this node's own files.
+    /// Rotates the DEK. This also works on one of several managers, because only this node's own files change.
     RotateDek,
-    /// Another unlock key. In a cluster of several managers it can only be the one that the cluster
-    /// has already, as this node's own store knows it: what one manager writes into its log on its own
-    /// is not the cluster's.
+    /// Replaces the unlock key.
+    ///
+    /// In a cluster with several managers, the new key must be the one that the cluster already has according to this
+    /// node's store: an entry that one manager writes to its own log does not bind the cluster.
     RotateUnlockKey {
-        /// The key.
+        /// The new unlock key.
         new: &'a UnlockKey,
-        /// Whether the DEK changes too. Unless it does, the old unlock key and an old copy of the
-        /// key file go on opening what the node seals.
+        /// Controls whether the DEK is rotated too. If it is not, the old unlock key and an old copy of the key file
+        /// can still open everything that the node seals.
         rekey: Rekey,
     },
-    /// Locks a manager that was not locked, with a new DEK: the one so far stood in the clear.
+    /// Locks an unlocked manager and rotates the DEK, because the previous one was stored unencrypted.
     Lock {
-        /// The key.
+        /// The new unlock key.
         new: &'a UnlockKey,
     },
-    /// Autolock off, with a new DEK: the one of the locked time is not put into the clear.
+    /// Turns autolock off and rotates the DEK, so that the DEK used while locked is never stored unencrypted.
     AutolockOff,
-    /// Cuts the membership down to this node, so that dockerd starts alone from it. For a cluster
-    /// that lost its quorum for good; the other managers must never come back.
+    /// Reduces the membership to this node, so that dockerd starts as the only manager.
+    ///
+    /// Use this when a cluster has permanently lost its quorum. The other managers must never come back.
     ForceNewCluster {
-        /// The node's new address, `IP:port`, if it has another one: who joins is sent to the address that the
-        /// cluster knows. Then a sole manager is changed too.
+        /// The node's new address (`IP:port`), if it has changed. Joining nodes are sent to the address that the
+        /// cluster has on record. With an address, the change also applies to a single manager.
         address: Option<SocketAddr>,
     },
 }
 
-/// A certificate that is not in its place yet.
+/// A certificate that is not installed yet.
 enum Certificate {
-    /// One that a crash left there.
+    /// A certificate that a crash left under this temporary name.
     Beside(PathBuf),
     Signed(SecretBytes),
 }
 
-/// The folder of a stopped manager, held for a change: no dockerd opens its log, which has etcd's own locks.
+/// A stopped manager's directory, held for a change. Etcd's own locks keep dockerd from opening the log.
 pub(crate) struct Manager {
     fs: Arc<dyn Fs>,
     folder: Folder,
     state: KeyState,
     locks: Vec<Box<dyn Lock>>,
-    /// The log and snapshots as a plan read them. They are locked since, so that nothing has changed.
+    /// The log and snapshots as read during planning. They have been locked since, so they are unchanged.
     reading: Option<Reading>,
     segment_size: u64,
 }
 
 impl Manager {
-    /// Takes the folder in `dir`, which holds `certificates` and `raft`. The key is not looked at
-    /// when the key file is not locked. Nothing is changed.
+    /// Opens and locks `dir`, which contains `certificates` and `raft`, without changing it. The key is ignored if the
+    /// key file is not locked.
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`] while a dockerd runs on it. [`Error::KeyRequired`] and [`Error::WrongKey`] are
-    /// of the unlock key. [`Error::Missing`] when there is no key file or no log. [`Error::Damaged`]
-    /// when the key file is, or has no DEK. [`Error::Io`] is what
-    /// the system says, on systems other than Linux that there are no such locks.
+    /// - [`Error::Busy`] if dockerd is running.
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - [`Error::Missing`] if there is no key file or no log.
+    /// - [`Error::Damaged`] if the key file is corrupted or has no DEK.
+    /// - [`Error::Io`] if an I/O operation fails, and on systems other than Linux, which lack these locks.
     pub(crate) fn open(fs: Arc<dyn Fs>, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let folder = Folder::new(dir);
         let locks = folder.lock(&*fs)?;
@@ -130,15 +143,15 @@ impl Manager {
         Ok(Self { fs, folder, state, locks, reading: None, segment_size: SEGMENT_SIZE })
     }
 
-    /// What [`Manager::apply`] would do. Changes nothing.
+    /// Returns the report that [`Manager::apply`] would return, without changing anything.
     ///
     /// # Errors
     ///
-    /// As for [`Manager::apply`].
+    /// Fails like [`Manager::apply`].
     pub(crate) fn plan(&mut self, change: Change<'_>) -> Result<Report> {
         let mut reading = self.read()?;
         let certificate = self.certificate(change, &reading)?;
-        // What is found half done is finished before the machine is asked for more.
+        // Finish any interrupted rotation before giving the state machine a new event.
         let (mut next, mut finished) = (self.state.duplicate(), None);
         while next.is_rotating() {
             next = next.without_retiring()?;
@@ -172,19 +185,19 @@ impl Manager {
         Ok(report)
     }
 
-    /// Makes a change. It is done and durable when this returns; if it fails, the folder is as it
-    /// was, or opens with the new unlock key, and a second run or [`Change::FinishRotation`] finishes.
+    /// Applies a change durably, after finishing any rotation that dockerd left unfinished. Calls `progress` at each
+    /// stage.
     ///
-    /// What a running dockerd did not finish is finished first. `progress` is called as the work
-    /// goes on.
+    /// After a failure the directory is either unchanged or opens with the new unlock key. A second run or
+    /// [`Change::FinishRotation`] finishes the change.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if something in log or snapshots would be lost, or the node has no certificate: nothing is
-    /// changed then.
-    /// [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, as locking what
-    /// is locked, or is not one that a member of a larger cluster can make on its own. [`Error::Io`]
-    /// is what the system says.
+    /// - [`Error::Damaged`] if data in the log or snapshots would be lost, or the node has no certificate. Nothing is
+    ///   changed in that case.
+    /// - [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, such as locking a locked
+    ///   manager, or if one of several managers cannot make it alone.
+    /// - [`Error::Io`] if an I/O operation fails.
     pub(crate) fn apply(
         mut self,
         change: Change<'_>,
@@ -212,7 +225,7 @@ impl Manager {
         }
         let (mut start_files, mut leftovers) = (Vec::new(), Vec::new());
         if matches!(change, Change::Repair) {
-            // All of them: what follows may remove some itself.
+            // List them first: the following steps may remove some.
             leftovers = clean::half_written(&*self.fs, &self.folder)?;
             start_files = start::mend(&*self.fs, self.folder.path(), &reading.me().address)?;
             if let Some(path) = self.unfit_root(&reading)? {
@@ -242,7 +255,7 @@ impl Manager {
         } else if let Some(index) = finished {
             report.snapshot_index = index;
         }
-        // Last: until the log has it, the node's address is the one so far.
+        // This comes last: the node keeps its old address until the log has the new one.
         if let Change::ForceNewCluster { address: Some(address) } = change {
             start::move_to(&*self.fs, self.folder.path(), address)?;
         }
@@ -258,7 +271,7 @@ impl Manager {
         Ok(report)
     }
 
-    /// Signs the node's certificate anew, and writes nothing. See [`Directory::renew_certificate`].
+    /// Signs a new certificate for the node without writing it. See [`Directory::renew_certificate`].
     ///
     /// [`Directory::renew_certificate`]: crate::swarm::Directory::renew_certificate
     pub(crate) fn renewal(self, now: Time) -> Result<Renewal> {
@@ -274,7 +287,7 @@ impl Manager {
 
     fn sign(&self, reading: &Reading, now: Time) -> Result<(SecretBytes, Time)> {
         let ca = Ca::of(reading.image.cluster()?.expose())?;
-        // The file's, which may be one that nodes are given while the CA is replaced.
+        // Prefer the file, which may hold the certificate that nodes are given during a CA rotation.
         let root = match self.unfit_root(reading)? {
             Some(_) => ca.certificate.clone(),
             None => fs::read(&*self.fs, &self.folder.root_certificate(), MAX_CERTIFICATE)?,
@@ -283,8 +296,8 @@ impl Manager {
         certificate::issue(&ca, &root, &tls_key, &reading.member.node_id, now)
     }
 
-    /// Returns the certificate that a change puts in its place, if the node's is not there. What is to start gets a new
-    /// one, also in the place of one that has expired.
+    /// Returns the certificate to install if the node's is missing. `Repair` and `ForceNewCluster` issue a new one,
+    /// which also replaces an expired one.
     fn certificate(&self, change: Change<'_>, reading: &Reading) -> Result<Option<Certificate>> {
         let tls_key = self.state.node_keys().tls_key;
         if matches!(change, Change::ForceNewCluster { .. } | Change::Repair) {
@@ -303,7 +316,7 @@ impl Manager {
         Ok(beside.map(Certificate::Beside))
     }
 
-    /// Reports what is wrong beside log and snapshots and stays so after the change.
+    /// Reports problems outside the log and snapshots that the change does not resolve.
     fn remarks(
         &self,
         change: Change<'_>,
@@ -339,7 +352,7 @@ impl Manager {
         Reading::of(&*self.fs, &self.folder, &self.state.node_keys())
     }
 
-    /// One turn: everything is sealed under `next`'s active DEK, and the retiring one goes.
+    /// Seals everything under the active DEK of `next` and drops the retiring DEK.
     fn rewrite(
         &mut self,
         edit: Edit<'_>,
@@ -358,7 +371,7 @@ impl Manager {
         };
         let prepared = reading.prepare(&*fs, &self.folder, &with, progress)?;
         progress(Progress::KeyFile);
-        // Also if nothing in it changes: what was found may not be durable.
+        // Write it even if unchanged: the existing file may not be durable.
         if let Err(error) = next.write(&*fs, &path) {
             prepared.discard();
             return Err(error);
@@ -375,7 +388,7 @@ impl Manager {
     }
 }
 
-/// A certificate that is signed, and not in its place yet.
+/// A certificate that is signed but not installed yet.
 pub(crate) struct Renewal {
     manager: Manager,
     text: SecretBytes,

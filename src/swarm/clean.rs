@@ -13,36 +13,26 @@ use crate::swarm::inspect::{Inspection, inspect};
 use crate::swarm::log::Entry;
 use crate::wal::{Kind, Record, SegmentReader, Step};
 
-/// How much is overwritten at once, in bytes.
+/// The number of bytes overwritten at a time.
 const BLOCK: usize = 64 << 10;
 
-/// A file that was left behind.
+/// A file left behind by a crash, a repair or an upgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Leftover {
-    /// The file.
+    /// The path of the file.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::doctor::path_text"))]
     pub path: PathBuf,
     /// Length, in bytes.
     pub size: u64,
-    /// Why it is not removed; `None`: it is.
+    /// The reason why the file is kept, or `None` if it is removed.
     pub kept: Option<&'static str>,
 }
 
-/// The files in `dir` that crashes, repairs and upgrades left behind. Nothing is changed.
+/// Lists the files in `dir` that crashes, repairs and upgrades left behind, without changing anything.
 ///
-/// | file | removed |
-/// |---|---|
-/// | `.tmp-*`, `*.tmp` | always: a file that a crash left half-written |
-/// | `*.broken` | if the state is whole and has all its entries: else it may hold what is missing |
-/// | all in `wal-v3`, `snap-v3`, `wal`, `snap` | if the state is whole: else it may not have been taken over |
-/// | `.swarm-node.crt`, `.swarm-node.key` | never: Swarm may need them at its start |
-///
-/// # Errors
-///
-/// [`Error::KeyRequired`] and [`Error::WrongKey`]: without the keys it is not known whether the
-/// state is whole. [`Error::Missing`], [`Error::Damaged`] for the key file, [`Error::Io`].
+/// See [`Directory::clean`](super::Directory::clean) for the rules and errors.
 pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Vec<Leftover>> {
     let (folder, found) = (Folder::new(dir), inspect(fs, dir, key)?);
     if let Some(error) = found.key_error {
@@ -51,7 +41,7 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
     // Without a log that is in use, what was left behind may be the log.
     let whole = !found.raft.segments.is_empty() && !found.findings.iter().any(Finding::is_damage);
     let may_be_missed =
-        (!whole).then_some("the state is not whole, and this may be what is missing");
+        (!whole).then_some("the state is incomplete, and this file may hold the missing data");
     let mut left = Vec::new();
     for finding in &found.findings {
         let Some(path) = &finding.location.file else { continue };
@@ -69,12 +59,12 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
                         kept => kept,
                     }
                 } else {
-                    Some("Swarm may need it at its start")
+                    Some("Swarm may need it at startup")
                 }
             }
             _ => continue,
         };
-        // A folder, or a file.
+        // A directory, or a file.
         let files = match names(fs, path) {
             Ok(names) => {
                 names.unwrap_or_default().into_iter().map(|name| path.join(name)).collect()
@@ -90,7 +80,7 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
     Ok(left)
 }
 
-/// Reports whether a segment that was set aside has entries that are neither in the log nor in the snapshot.
+/// Returns `true` if a segment that was set aside has entries that are neither in the log nor in the snapshot.
 fn has_more(fs: &dyn Fs, log: &Path, aside: &Path, found: &Inspection) -> Result<bool> {
     if fs::folder(aside) != log {
         return Ok(false);
@@ -104,7 +94,7 @@ fn has_more(fs: &dyn Fs, log: &Path, aside: &Path, found: &Inspection) -> Result
     Ok(entries(fs, aside)?.iter().any(|entry| entry.0 > base && !known.contains(entry)))
 }
 
-/// Index and term of each entry that can be read in a segment.
+/// Returns the index and term of each entry that can be read in a segment.
 fn entries(fs: &dyn Fs, path: &Path) -> Result<Vec<(u64, u64)>> {
     let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
     let mut reader = SegmentReader::new(&*file, path, true, None)?;
@@ -119,20 +109,9 @@ fn entries(fs: &dyn Fs, path: &Path) -> Result<Vec<(u64, u64)>> {
     Ok(entries)
 }
 
-/// Removes what [`leftovers`] says is removed, and returns all of it. Folders stay, empty.
+/// Zeroes and unlinks the files that [`leftovers`] marks for removal, and returns the full list.
 ///
-/// A file's bytes are overwritten with zeros before it is unlinked, where they are not zeros.
-///
-/// # Security
-///
-/// Overwriting is a best effort. File systems that copy on write, snapshots, journals, backups and
-/// a disk's own spare blocks may keep what was there: what stood in the clear is to be counted as
-/// exposed, and changed.
-///
-/// # Errors
-///
-/// As for [`leftovers`]; [`Error::Busy`] while a daemon uses the folder. After a failure some files
-/// are removed and the others are whole, but for one that may be overwritten in part.
+/// See [`Directory::clean`](super::Directory::clean) for the errors and the limits of overwriting.
 pub(crate) fn clean(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Vec<Leftover>> {
     let _locks = Folder::new(dir).lock(fs)?;
     let left = leftovers(fs, dir, key)?;
@@ -142,11 +121,11 @@ pub(crate) fn clean(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<
     Ok(left)
 }
 
-/// The files that a crash left half-written.
+/// Returns the files that a crash left half-written.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn half_written(fs: &dyn Fs, folder: &Folder) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for dir in [folder.certificates.clone(), folder.log(), folder.snapshots()] {
@@ -165,7 +144,7 @@ fn is_half_written(name: &OsStr) -> bool {
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn wipe(fs: &dyn Fs, path: &Path) -> Result<()> {
     overwrite(fs, path)?;
     fs::remove_if_there(fs, path)?;
@@ -176,7 +155,7 @@ pub(crate) fn wipe(fs: &dyn Fs, path: &Path) -> Result<()> {
 /// Writes zeros over all that is not zero, without filling the holes of a sparse file.
 fn overwrite(fs: &dyn Fs, path: &Path) -> Result<()> {
     let file = match fs.open_write(path).map_err(|e| Error::io("open", path, e)) {
-        // It went with what was replaced.
+        // Already removed with the replaced files.
         Err(Error::Missing(_)) => return Ok(()),
         opened => opened?,
     };

@@ -6,11 +6,11 @@ use super::finding::{FindingKind, Findings, at};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 
-/// How dockerd uses the directory.
+/// The state of dockerd with respect to the directory.
 pub(crate) enum Daemon {
     Stopped,
-    /// It has not opened the directory: it waits for the unlock key, or could not start the node. With a database that it
-    /// has locked.
+    /// dockerd has not opened the directory: it is waiting for the unlock key or could not start the node. Holds the
+    /// path of a database that it has locked.
     Waiting(PathBuf),
     Running,
 }
@@ -20,7 +20,7 @@ impl Daemon {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Fails on an I/O error.
     pub(crate) fn of(fs: &dyn Fs, dir: &Path) -> Result<Self> {
         if is_held(fs, &dir.join("worker/tasks.db"))? {
             return Ok(Self::Running);
@@ -62,16 +62,16 @@ fn is_held(fs: &dyn Fs, path: &Path) -> Result<bool> {
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn check(fs: &dyn Fs, dir: &Path, findings: &mut Findings) -> Result<()> {
     let text = match Daemon::of(fs, dir)? {
         Daemon::Stopped => return Ok(()),
         Daemon::Waiting(_) => {
-            "dockerd is running and has not opened the directory: it waits for `docker swarm unlock`, or could not \
-             start the node. Stop it before a change"
+            "dockerd is running and has not opened the directory: it is waiting for `docker swarm \
+             unlock`, or could not start the node; stop it before making a change"
         }
         Daemon::Running => {
-            "dockerd is running, and its current write may look torn. Stop it before a change"
+            "dockerd is running, and its current write may look torn; stop it before making a change"
         }
     };
     findings.note(FindingKind::DaemonRuns, at(dir, None, None), text);

@@ -1,4 +1,4 @@
-//! DER, writing: the few forms that a private key is made of.
+//! Encoding of the few DER types that make up a private key.
 
 use crate::secret::SecretBytes;
 
@@ -6,7 +6,7 @@ pub(crate) const INTEGER: u8 = 0x02;
 pub(crate) const OCTET_STRING: u8 = 0x04;
 pub(crate) const SEQUENCE: u8 = 0x30;
 
-/// A value of `parts`, joined, with its tag and its length. The result holds keys, so it is wiped.
+/// Returns a value of `parts`, joined, with its tag and its length. The result holds keys, so it is wiped.
 pub(crate) fn tlv(tag: u8, parts: &[&[u8]]) -> SecretBytes {
     let len: usize = parts.iter().map(|part| part.len()).sum();
     let mut out = SecretBytes::with_capacity(len + 2 + size_of::<usize>());

@@ -1,3 +1,5 @@
+//! The entry point for reading and changing a manager's directory.
+
 use core::fmt;
 use core::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -25,10 +27,14 @@ use crate::swarm::salvage::{Salvage, SalvageReport, Source};
 use crate::swarm::state::State;
 use crate::swarm::table::{self, Table};
 
-/// A manager's directory: the one that holds `certificates` and `raft`, for Docker `/var/lib/docker/swarm`.
+/// A Swarm manager's state directory.
 ///
-/// What only reads may be called while dockerd runs, unless it says otherwise. What writes returns a [`Plan`], and
-/// needs dockerd to be stopped.
+/// This is the directory that contains `certificates` and `raft`, which for Docker is `/var/lib/docker/swarm`.
+///
+/// Read-only methods may be called while dockerd is running, unless documented otherwise. Methods that write return a
+/// [`Plan`] and require dockerd to be stopped.
+///
+/// # Examples
 ///
 /// ```no_run
 /// use nodeseal::swarm::{Change, Directory};
@@ -41,10 +47,10 @@ use crate::swarm::table::{self, Table};
 /// }
 ///
 /// let new = UnlockKey::generate()?;
-/// // Kept in a safe place first: from some moment on nothing else opens the directory.
+/// // Store the new key safely first: partway through the change, the old one stops working.
 /// println!("{}", &*new.to_text());
 /// let plan = directory.change(Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek })?;
-/// println!("{} files are replaced", plan.report().replaced.len());
+/// println!("{} files will be replaced", plan.report().replaced.len());
 /// plan.apply()?;
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
@@ -55,13 +61,15 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Opens a directory with the unlock key, which is not looked at where the key file is not locked. Reads nothing
-    /// but what it is.
+    /// Opens a manager's directory, checking only its layout.
+    ///
+    /// The unlock key is ignored if the key file is not locked.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`] for a directory with neither `certificates` nor `raft`;
-    /// [`Misuse::State`](crate::Misuse::State) for the one above or below it; [`Error::Io`].
+    /// - [`Error::Missing`] if the directory contains neither `certificates` nor `raft`.
+    /// - [`Misuse::State`](crate::Misuse::State) if it is the parent or a subdirectory of a manager's directory.
+    /// - [`Error::Io`] if an I/O operation fails.
     pub fn open(location: impl Into<Location>, key: Option<&UnlockKey>) -> Result<Self> {
         let (fs, path) = location.into().into_parts();
         let holds = |dir: &str| Ok::<_, Error>(names(&*fs, &path.join(dir))?.is_some());
@@ -70,7 +78,8 @@ impl Directory {
                 Misuse::State("this is Docker's own directory: the manager's is `swarm` in it")
                     .into()
             } else if holds("../certificates")? {
-                Misuse::State("this is a part of a manager's directory: give the one above").into()
+                Misuse::State("this is a subdirectory of a manager's directory: use its parent")
+                    .into()
             } else {
                 Error::Missing(path.join("certificates"))
             });
@@ -80,78 +89,89 @@ impl Directory {
         Ok(Self { fs, path, key })
     }
 
-    /// Finds out all that can be known. Without the unlock key of a locked directory that is everything but the
-    /// entries' content.
+    /// Reports everything that can be determined about the directory.
+    ///
+    /// For a locked directory without its unlock key, that is everything except the contents of the entries.
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`] where there is neither key file nor log; [`Error::Io`]. A wrong key and corruption are no
-    /// errors here: see [`Inspection::key_error`] and [`Inspection::findings`].
+    /// - [`Error::Missing`] if there is neither a key file nor a log.
+    /// - [`Error::Io`] if an I/O operation fails.
+    ///
+    /// A wrong key and corruption are not errors here: see [`Inspection::key_error`] and [`Inspection::findings`].
     pub fn inspect(&self) -> Result<Inspection> {
         inspect::inspect(&*self.fs, &self.path, self.key())
     }
 
-    /// Judges every file and every record. Without the unlock key of a locked directory what is sealed is
+    /// Reports the status of every file and every record.
+    ///
+    /// For a locked directory without its unlock key, sealed data is reported as
     /// [`Status::Sealed`](super::Status::Sealed).
     ///
     /// # Errors
     ///
-    /// As for [`Directory::inspect`].
+    /// Fails like [`Directory::inspect`].
     pub fn diagnose(&self) -> Result<Diagnosis> {
         doctor::doctor(&*self.fs, &self.path, self.key())
     }
 
-    /// Reads the cluster's objects, payloads included, and what is wrong with them.
+    /// Reads the cluster's objects, including payloads, and reports any problems with them.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`] and [`Error::WrongKey`] are of the unlock key; whether it is right, the key file decides, so
-    /// that everything after it is corruption and not a wrong key. [`Error::Damaged`] where the key file is corrupted or
-    /// has no DEK; [`Error::Missing`] where there is no key file, or neither log nor snapshot;
-    /// [`Misuse::State`](crate::Misuse::State) for a worker's directory, or a log of an older format; [`Error::Io`].
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong. The key file alone
+    ///   decides this, so any later failure to open a record is corruption.
+    /// - [`Error::Damaged`] if the key file is corrupted or has no DEK.
+    /// - [`Error::Missing`] if there is no key file, or neither a log nor a snapshot.
+    /// - [`Misuse::State`](crate::Misuse::State) for a worker's directory or a log in an older format.
+    /// - [`Error::Io`] if an I/O operation fails.
     pub fn state(&self) -> Result<State> {
         self.has_store()?;
         State::read(&*self.fs, &self.path, self.key())
     }
 
-    /// Reads all objects of one kind, with every field that Swarm gives them.
+    /// Reads all objects of one kind, with every field that Swarm stores.
     ///
     /// # Errors
     ///
-    /// As for [`Directory::state`].
+    /// Fails like [`Directory::state`].
     pub fn table(&self, kind: ObjectKind) -> Result<Table> {
         self.has_store()?;
         table::read(&*self.fs, &self.path, self.key(), kind)
     }
 
-    /// Returns a config's payload, by its name or id, and what was found: if something is lost, the config may be.
+    /// Returns the payload of the config with the given name or id, and the findings.
+    ///
+    /// If a finding reports a loss, the config may be among the lost data.
     ///
     /// # Errors
     ///
-    /// As for [`Directory::state`].
+    /// Fails like [`Directory::state`].
     pub fn config(&self, name: &str) -> Result<(Option<SecretBytes>, Vec<Finding>)> {
         self.has_store()?;
         table::config(&*self.fs, &self.path, self.key(), name)
     }
 
-    /// Lists the log's entries with these indices, in the order in which they stand, and what each changes.
+    /// Lists the log entries with the given indices, in on-disk order, with the changes that each one makes.
     ///
     /// # Errors
     ///
-    /// As for [`Directory::state`].
+    /// Fails like [`Directory::state`].
     pub fn log(&self, indices: RangeInclusive<u64>) -> Result<Listing> {
         self.has_store()?;
         listing::read(&*self.fs, &self.path, self.key(), indices)
     }
 
-    /// Makes an integrity manifest of a manager that is stopped.
+    /// Creates an integrity manifest of a stopped manager.
+    ///
+    /// # Examples
     ///
     /// ```no_run
     /// use nodeseal::swarm::{Directory, Manifest};
     ///
     /// let directory = Directory::open("/var/lib/docker/swarm", None)?;
     /// let kept = directory.manifest()?.to_text();
-    /// // Later, from where it was kept:
+    /// // Later, after loading the stored text:
     /// let manifest = Manifest::parse(kept.as_bytes())?;
     /// for fault in directory.verify(&manifest)?.faults() {
     ///     eprintln!("{fault}");
@@ -161,106 +181,130 @@ impl Directory {
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`], [`Error::WrongKey`]; [`Error::Damaged`] with the first place that is corrupted;
-    /// [`Error::Busy`] while a dockerd runs; [`Error::Missing`] and [`Error::Io`].
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - [`Error::Damaged`], with the first corrupted location, if the directory is corrupted.
+    /// - [`Error::Busy`] if dockerd is running.
+    /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
     pub fn manifest(&self) -> Result<Manifest> {
         self.has_store()?;
         manifest::create_manifest(&*self.fs, &self.path, self.key())
     }
 
-    /// Compares a manager that is stopped with an integrity manifest.
+    /// Verifies a stopped manager against an integrity manifest.
     ///
-    /// A daemon that ran in between has written more behind the records of the manifest, and may have removed segments
-    /// that a snapshot covers. That is told and is no fault; what is still there must be as it was.
+    /// If dockerd has run since the manifest was created, it has appended records and may have removed segments that a
+    /// snapshot covers. This is reported but is not a fault. The remaining records must be unchanged. The manifest does
+    /// not cover later records: among those, only copies of sealed records are detected.
     ///
     /// # Errors
     ///
-    /// [`Error::WrongKey`] if the directory has none of the keys that the manifest was made under, or the unlock key is
-    /// wrong; [`Error::KeyRequired`]; [`Error::Unauthentic`] if the manifest was altered; [`Error::Damaged`] if the key
-    /// file is corrupted; [`Error::Busy`] while a dockerd runs; [`Error::Missing`] and [`Error::Io`].
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - [`Error::WrongKey`] also if the directory has none of the keys that the manifest was created with.
+    /// - [`Error::Unauthentic`] if the manifest was altered.
+    /// - [`Error::Damaged`] if the key file is corrupted.
+    /// - [`Error::Busy`] if dockerd is running.
+    /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
     pub fn verify(&self, manifest: &Manifest) -> Result<Verification> {
         self.has_store()?;
         manifest::verify(&*self.fs, &self.path, self.key(), manifest)
     }
 
-    /// Changes keys or membership, or repairs. What a running dockerd, or an earlier run, did not finish is finished
-    /// first.
+    /// Plans a key change, a membership change or a repair.
     ///
-    /// If applying it fails, the directory is as it was, or opens with the new unlock key, and a second run or
-    /// [`Change::FinishRotation`] finishes.
+    /// Any change that dockerd or an earlier run left unfinished is finished first. If applying the plan fails, the
+    /// directory is either unchanged or opens with the new unlock key. A second run or [`Change::FinishRotation`]
+    /// finishes the change.
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`] while a dockerd runs; [`Error::KeyRequired`] and [`Error::WrongKey`]; [`Error::Missing`] where
-    /// there is no key file or no log; [`Error::Damaged`] if something in log or snapshots would be lost, or the node
-    /// has no certificate; [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, as locking
-    /// what is locked, or is not one that a member of a larger cluster can make on its own; [`Error::Io`].
+    /// - [`Error::Busy`] if dockerd is running.
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - [`Error::Missing`] if there is no key file or no log.
+    /// - [`Error::Damaged`] if data in the log or snapshots would be lost, or the node has no certificate.
+    /// - [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, such as locking a locked
+    ///   manager, or if one of several managers cannot make it alone.
+    /// - [`Error::Io`] if an I/O operation fails.
     pub fn change<'a>(&self, change: Change<'a>) -> Result<Plan<'a, Report>> {
         let mut manager = self.manager()?;
         let report = manager.plan(change)?;
         Ok(Plan::new(report, move |progress| manager.apply(change, progress)))
     }
 
-    /// Signs the node's certificate anew with the cluster's own CA, whose key is in the store. It holds for as long as
-    /// the cluster's certificates do, from an hour before `now`. The report is until when.
+    /// Plans a renewal of the node's certificate by the cluster's own CA, whose key is in the store.
     ///
-    /// A manager whose certificate has expired does not start, and nothing of Docker's renews it then. There need not be
-    /// one: it says what those say that Swarm makes.
+    /// The new certificate has the cluster's certificate lifetime and is valid from an hour before `now`. The plan's
+    /// report is its expiry time.
+    ///
+    /// A manager with an expired certificate does not start, and Docker then has no way to renew it. The old
+    /// certificate need not exist: the new one has the same fields as those that Swarm issues.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if the store cannot be read; [`Error::Unsupported`] if the CA is an external one, which must
-    /// sign it then, or if its root is being rotated; otherwise as for [`Directory::change`].
+    /// - [`Error::Damaged`] if the store cannot be read.
+    /// - [`Error::Unsupported`] if the CA is external, in which case that CA must sign the certificate, or if the CA's
+    ///   key does not match `swarm-root-ca.crt`, as can happen during a root rotation.
+    /// - The errors of [`Directory::change`].
     pub fn renew_certificate(&self, now: Time) -> Result<Plan<'static, Time>> {
         let renewal = self.manager()?.renewal(now)?;
         Ok(Plan::new(renewal.until(), move |_| renewal.write()))
     }
 
-    /// Removes what crashes, repairs and upgrades left behind; folders stay, empty.
+    /// Plans the removal of files left behind by crashes, repairs and upgrades.
     ///
     /// | file | removed |
     /// |---|---|
     /// | `.tmp-*`, `*.tmp` | always: a file that a crash left half-written |
-    /// | `*.broken` | if the state is whole and has all its entries: else it may hold what is missing |
-    /// | all in `wal-v3`, `snap-v3`, `wal`, `snap` | if the state is whole: else it may not have been taken over |
-    /// | `.swarm-node.crt`, `.swarm-node.key` | never: Swarm may need them at its start |
+    /// | `*.broken` | if the state is complete and has all its entries: otherwise it may hold what is missing |
+    /// | all in `wal-v3`, `snap-v3`, `wal`, `snap` | if the state is complete: otherwise it may not be migrated yet |
+    /// | `.swarm-node.crt`, `.swarm-node.key` | never: Swarm may need them at startup |
     ///
-    /// A file's bytes are overwritten with zeros before it is unlinked.
+    /// Each file is overwritten with zeros before it is unlinked. Emptied directories are kept.
     ///
     /// # Security
     ///
-    /// Overwriting is a best effort. File systems that copy on write, snapshots, journals, backups and a disk's own
-    /// spare blocks may keep what was there: what stood in the clear is to be counted as exposed, and changed.
+    /// Overwriting is best effort. Copy-on-write file systems, snapshots, journals, backups and a disk's spare blocks
+    /// may retain the old contents. Treat any secret that was stored unencrypted as exposed, and change it.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`] and [`Error::WrongKey`]: without the keys it is not known whether the state is whole.
-    /// [`Error::Missing`], [`Error::Damaged`] for the key file, [`Error::Io`]; when it is applied [`Error::Busy`] while
-    /// a dockerd runs. After a failure some files are removed and the others are whole, but for one that may be
-    /// overwritten in part.
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong. The keys are needed to
+    ///   determine whether the state is complete.
+    /// - [`Error::Damaged`] if the key file is corrupted.
+    /// - [`Error::Busy`] if dockerd is running when the plan is applied.
+    /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
+    ///
+    /// After a failure, some files have been removed and the rest are intact, except for one that may be partly
+    /// overwritten.
     pub fn clean(&self) -> Result<Plan<'_, Vec<Leftover>>> {
         let left = clean::leftovers(&*self.fs, &self.path, self.key())?;
         Ok(Plan::new(left, |_| clean::clean(&*self.fs, &self.path, self.key())))
     }
 
-    /// Saves all that still opens into a new directory `to`, from which dockerd starts whatever is missing in the
-    /// middle. `to` must not exist or be empty, and has its name only once all of it is durable.
+    /// Plans a salvage of everything that can still be opened into the new directory `to`.
     ///
-    /// It holds a snapshot of the whole state and a log that goes on from it. The objects keep their bytes. The
-    /// snapshot is sealed under a new DEK, the key file locked with the same unlock key, the certificates and the rest
-    /// are copied; a certificate that is missing or has expired is signed anew, if the store has the CA's key. The raft
-    /// index is beyond all that was ever seen, so that no version is given twice. Where the key file cannot be used, has no
-    /// DEK, or has one that opens less, one that a crash left beside it is taken.
+    /// dockerd starts from the result even if entries are missing from the middle of the log. `to` must be empty or not
+    /// exist, and appears under that name only once all of it is durable.
     ///
-    /// What the log lacks is taken from `others`, directories of the same cluster's managers or older copies of this one;
-    /// what it has is not replaced. One that is of no use or of another cluster is left out, as is what one got after a
-    /// force-new-cluster had parted the two: the report tells. Where a log's end is damaged, entries count as lost until so
-    /// many other managers' logs are there that every majority has one among them.
+    /// - It contains a snapshot of the whole state and a log that continues from it. Objects are kept byte for byte.
+    /// - The snapshot is sealed under a new DEK, and the key file is locked with the same unlock key.
+    /// - Certificates and other files are copied. A missing or expired certificate is reissued if the store has the
+    ///   CA's key.
+    /// - The raft index is beyond every index seen, so no version is assigned twice.
+    /// - A key file left behind by a crash is used if the regular one is unusable, has no DEK, or opens less data.
+    ///
+    /// Gaps in the log are filled from `others`, which are directories of the same cluster's managers or older copies
+    /// of this one. Existing entries are never replaced. Directories that are unusable or belong to another cluster are
+    /// skipped, as are entries written after a force-new-cluster made two histories diverge. The report lists these. If
+    /// the end of a log is corrupted, entries count as lost unless the other managers' logs include one from every
+    /// majority.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`], [`Error::WrongKey`]; [`Error::Damaged`] if no key file can be used, or nothing opens;
-    /// [`Error::Busy`] while a dockerd runs; [`Error::Exists`], [`Error::Missing`] and [`Error::Io`].
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - [`Error::Damaged`] if no key file is usable or nothing can be opened.
+    /// - [`Error::Busy`] if dockerd is running.
+    /// - [`Error::Exists`] if `to` exists and is not an empty directory.
+    /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
     pub fn salvage(
         &self,
         to: impl AsRef<Path>,
@@ -272,25 +316,36 @@ impl Directory {
         Ok(Plan::new(salvage.report().clone(), move |_| salvage.write(&*self.fs, &to)))
     }
 
-    /// Copies a manager that is stopped to `to` without payloads and keys. `to` must not exist or be empty.
+    /// Plans a copy of a stopped manager, without payloads and keys, in `to`, which must be empty or not exist.
     ///
-    /// The copy is a directory that this crate reads as any other: unlocked, sealed under a throw-away DEK that stands
-    /// in its key file. Log, indices, terms, snapshots, names, labels, versions, times, references and states are as
-    /// they were, so that findings and lists are the same. Payloads of secrets and configs, unlock keys, network keys,
-    /// the CA's key and join tokens are zeros of the same length; the TLS key is another. Of services and tasks only
-    /// image, user, references and states stay: no environment, commands, mounts, labels of containers. Fields that
-    /// this version does not know are left out. What does not open becomes random bytes, and corrupted places of the
-    /// log are left out; what was found before stands in the copy's `redacted.txt`.
+    /// This crate reads the copy like any other directory. It is unlocked, and sealed under a throwaway DEK that is
+    /// stored in its key file.
+    ///
+    /// - The log, indices, terms, snapshots, names, labels, versions, times, references and states are preserved, so
+    ///   findings and listings are the same.
+    /// - Secret and config payloads, unlock keys, network keys, the CA's key and join tokens become zeros of the same
+    ///   length. The TLS key is replaced.
+    /// - Services and tasks keep only their image, user, references and states. Environment, commands, mounts and
+    ///   container labels are dropped.
+    /// - Fields that this version does not know are dropped, unless they are numbers.
+    /// - Entries that cannot be opened become random bytes. Such snapshots, and corrupted ranges of the log, are
+    ///   omitted.
+    /// - The findings about the original are written to `redacted.txt` in the copy.
     ///
     /// # Security
     ///
-    /// Names and labels of objects, host names and addresses stay. `worker/tasks.db`, which holds the environment of
-    /// tasks, is not copied.
+    /// Object names and labels, host names and addresses are preserved. `worker/tasks.db`, which holds the environment
+    /// of tasks, is not copied.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`], [`Error::WrongKey`], [`Error::Damaged`] for the key file; [`Error::Exists`];
-    /// [`Error::Busy`] while a dockerd runs; [`Error::Missing`] and [`Error::Io`]. Nothing is at `to` then.
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - [`Error::Damaged`] if the key file is corrupted.
+    /// - [`Error::Exists`] if `to` exists and is not an empty directory.
+    /// - [`Error::Busy`] if dockerd is running.
+    /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
+    ///
+    /// After an error, nothing is left at `to`.
     pub fn redact(&self, to: impl AsRef<Path>) -> Result<Plan<'_, Redacted>> {
         let to = to.as_ref().to_owned();
         self.has_store()?;
@@ -298,17 +353,21 @@ impl Directory {
         Ok(Plan::new(report, move |_| redact::redact(&*self.fs, &self.path, &to, self.key())))
     }
 
-    /// Makes a native keyring and store of a manager that is stopped, in `to`, which must not exist or be empty.
+    /// Plans an export of a stopped manager as a native keyring and store in `to`, which must be empty or not exist.
     ///
-    /// Entries and snapshot are carried over byte for byte, so that nothing in them is lost, known to this version or
-    /// not; [`Directory::import`] gives them back. They are locked with the same unlock key, or with none.
-    /// `docs/design.md` has the form.
+    /// The entries and the snapshot are copied byte for byte, so even fields unknown to this version are preserved.
+    /// [`Directory::import`] converts them back. The result is locked with the same unlock key, if there is one.
+    /// `docs/design.md` describes the layout.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`], [`Error::WrongKey`]; [`Error::Damaged`] if something is lost: salvage it first.
-    /// [`Error::Exists`]; [`Error::Busy`] while a dockerd runs; [`Error::Missing`] and [`Error::Io`]. Nothing is at
-    /// `to` then.
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - [`Error::Damaged`] if part of the state is lost. Salvage the directory first.
+    /// - [`Error::Exists`] if `to` exists and is not an empty directory.
+    /// - [`Error::Busy`] if dockerd is running.
+    /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
+    ///
+    /// After an error, nothing is left at `to`.
     pub fn export(&self, to: impl AsRef<Path>) -> Result<Plan<'_, Migrated>> {
         let to = to.as_ref().to_owned();
         self.has_store()?;
@@ -316,16 +375,21 @@ impl Directory {
         Ok(Plan::new(report, move |_| migrate::export(&self.fs, &self.path, &to, self.key())))
     }
 
-    /// Makes a manager's directory, from which dockerd starts, of what [`Directory::export`] made, in `to`, which must
-    /// not exist or be empty. `from` is opened read-only.
+    /// Plans a conversion of the output of [`Directory::export`] into a manager's directory that dockerd can start
+    /// from.
     ///
-    /// Snapshot and entries are sealed under a new DEK, and the key file is locked with the same unlock key, or with
-    /// none.
+    /// `from` is opened read-only, and `to` must be empty or not exist. The snapshot and the entries are sealed under a
+    /// new DEK. The key file is locked with the same unlock key, if there is one.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`], [`Error::WrongKey`]; those of opening a keyring and a store; [`Error::Damaged`] if what
-    /// they hold was not made by [`Directory::export`]; [`Error::Exists`] and [`Error::Io`]. Nothing is at `to` then.
+    /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
+    /// - Any error from opening a keyring or a store.
+    /// - [`Error::Damaged`] if their contents were not written by [`Directory::export`].
+    /// - [`Error::Exists`] if `to` exists and is not an empty directory.
+    /// - [`Error::Io`] if an I/O operation fails.
+    ///
+    /// After an error, nothing is left at `to`.
     pub fn import<'a>(
         from: impl Into<Location>,
         to: impl AsRef<Path>,
@@ -336,9 +400,7 @@ impl Directory {
         Ok(Plan::new(report, move |_| migrate::import(&fs, &from, &to, key)))
     }
 
-    /// # Errors
-    ///
-    /// [`Misuse::State`] for a directory that has none which is read here.
+    /// Fails with [`Misuse::State`] if the directory has no store that this crate can read.
     fn has_store(&self) -> Result<()> {
         match Folder::new(&self.path).kind(&*self.fs)?.without_store() {
             Some(why) => Err(Misuse::State(why).into()),

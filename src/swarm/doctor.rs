@@ -1,4 +1,4 @@
-//! The status of every file and every record of a manager's folder.
+//! The status of every file and every record of a manager's directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -13,19 +13,18 @@ use crate::swarm::log::{Entry, Seen, Unopened, Visit};
 use crate::swarm::state::Watch;
 use crate::wal::Kind;
 
-/// What [`Directory::diagnose`](super::Directory::diagnose) found. Public facts only.
+/// The result of [`Directory::diagnose`](super::Directory::diagnose). It contains no secrets.
 #[derive(Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Diagnosis {
-    /// What [`Directory::inspect`](super::Directory::inspect) finds; its findings say what is lost.
+    /// The result of [`Directory::inspect`](super::Directory::inspect), whose findings report any losses.
     pub inspection: Inspection,
-    /// The files: key file and certificates, the log's segments in their order, the snapshots, what
-    /// else lies there, and what is missing.
+    /// The key file and certificates, the log segments in order, the snapshots, and then other or missing files.
     pub files: Vec<FileReport>,
 }
 
-/// What a file is.
+/// The kind of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
@@ -38,7 +37,7 @@ pub enum FileKind {
     Segment,
     /// A snapshot.
     Snapshot,
-    /// Anything else, folders of older formats included.
+    /// Anything else, including directories in older formats.
     Other,
 }
 
@@ -47,85 +46,79 @@ pub enum FileKind {
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Status {
-    /// As it was written, and opened where it is sealed.
+    /// Unaltered, and opened successfully if sealed.
     Good,
-    /// A later entry or a snapshot stands in its place. It may still be sealed under a retired key.
+    /// Superseded by a later entry or a snapshot. It may still be sealed under a retired key.
     Replaced,
-    /// As it was written as far as its checksum tells; no key was there to open it.
+    /// Unaltered according to its checksum, but no key was available to open it.
     Sealed,
-    /// A crash, a repair or an upgrade left it behind.
+    /// Left behind by a crash, a repair or an upgrade.
     Leftover,
-    /// It belongs to another place, node or cluster, or to no Swarm at all.
+    /// It belongs to another location, node or cluster, or not to Swarm at all.
     Foreign,
-    /// A certificate that does not hold at this time.
+    /// A certificate that has expired or is not yet valid.
     Expired,
     /// It ends too early.
     Truncated,
-    /// It does not follow what stands before it.
+    /// It does not continue from the preceding data.
     OutOfChain,
-    /// Its checksum is right and the key does not open it: it is sealed under another one, or was
-    /// altered by somebody who made the checksum fit.
+    /// Its checksum matches but the key does not open it. It was sealed under another key, or was altered and its
+    /// checksum recomputed.
     WrongKey,
     /// Altered or not readable.
     Corrupted,
-    /// It should be there and is not.
+    /// Expected but not present.
     Missing,
 }
 
-/// What was found about a file.
+/// The diagnosis of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct FileReport {
-    /// The file or folder.
+    /// The path of the file or directory.
     #[cfg_attr(feature = "serde", serde(serialize_with = "path_text"))]
     pub path: PathBuf,
-    /// What it is.
+    /// The kind of file.
     pub kind: FileKind,
-    /// The worst that holds for it or one of its records.
+    /// The worst status of the file or any of its records.
     pub status: Status,
-    /// Why, for people; nothing where the records say it.
+    /// A human-readable explanation, unless the records carry it.
     pub text: Option<String>,
-    /// Of a segment: what stands in it, in its order.
+    /// The records in order, if the file is a segment.
     pub records: Vec<RecordReport>,
 }
 
-/// What was found about a record of the log.
+/// The diagnosis of a log record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct RecordReport {
-    /// Where it begins in its file, in bytes.
+    /// The record's offset in its file, in bytes.
     pub offset: u64,
-    /// What it is: `metadata`, `entry`, `state`, `crc`, `snapshot`, `unknown`, or `bytes` that
-    /// cannot be read as a record.
+    /// The record type: `metadata`, `entry`, `state`, `crc`, `snapshot`, `unknown`, or `bytes` for data that cannot be
+    /// parsed as a record.
     pub kind: &'static str,
-    /// Index of an entry, as it says itself.
+    /// The index that the entry claims, if the record is an entry.
     pub index: Option<u64>,
-    /// Term of an entry, as it says itself.
+    /// The term that the entry claims, if the record is an entry.
     pub term: Option<u64>,
-    /// Its status.
+    /// The status.
     pub status: Status,
-    /// Why, for people.
+    /// A human-readable explanation.
     pub text: Option<String>,
 }
 
 impl Diagnosis {
-    /// Whether nothing is wrong. What is left over or sealed without a key is not wrong.
+    /// Returns `true` if nothing is wrong. Leftovers, and sealed data for which no key was given, are not faults.
     #[must_use]
     pub fn is_well(&self) -> bool {
         self.files.iter().all(|file| file.status < Status::Foreign)
     }
 }
 
-/// Judges every file and every record in `dir`, the folder that holds `certificates` and `raft`.
-///
-/// Without the unlock key of a locked folder what is sealed is [`Status::Sealed`]: checksums and
-/// order are judged all the same. Nothing is changed.
-///
-/// # Errors
-///
-/// As for `inspect`: a wrong key and damage are no errors here.
+/// Implements [`Directory::diagnose`](super::Directory::diagnose). Checksums and order are checked even without the
+/// unlock key.
 pub(crate) fn doctor(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Diagnosis> {
     let mut records = Records::default();
     let inspection = inspect_watched(fs, dir, key, &mut records)?;
@@ -176,10 +169,10 @@ impl Watch for Records {
         };
         let (status, text) = match (visit.opened, visit.counts) {
             (None, _) if !visit.entry.sound => (Status::Corrupted, None),
-            _ if !visit.entry.live => (Status::Replaced, Some("a later entry stands in its place")),
+            _ if !visit.entry.live => (Status::Replaced, Some("superseded by a later entry")),
             (Some(Err(Unopened::NoKeyOpens)), false) => (
                 Status::Replaced,
-                Some("the snapshot stands in its place; it is sealed under a retired key"),
+                Some("superseded by the snapshot, and sealed under a retired key"),
             ),
             (None, _) => (Status::Sealed, None),
             (Some(_), _) => (Status::Good, None),
@@ -217,7 +210,7 @@ impl Files {
         let opened = found.objects.is_some();
         for snapshot in &found.raft.snapshots {
             let path = at.snapshots().join(&snapshot.name);
-            // Of several, one is opened.
+            // Only one snapshot is opened.
             let status = match (snapshot.used, opened) {
                 (true, _) => Status::Good,
                 (false, true) => Status::Replaced,
@@ -266,7 +259,7 @@ impl Files {
             file.records = records.into_values().collect();
             let statuses: BTreeSet<Status> =
                 file.records.iter().map(|record| record.status).collect();
-            // That some of its entries were replaced says nothing of a segment.
+            // Superseded entries do not affect a segment's status.
             let worst = statuses.into_iter().rfind(|status| *status != Status::Replaced);
             file.status = file.status.max(worst.unwrap_or(Status::Good));
         }
@@ -284,10 +277,10 @@ fn add_text(text: &mut Option<String>, more: &str) {
     }
 }
 
-/// What a finding makes of the place that it is about; `None`: nothing.
+/// Returns the status that a finding implies for its location, if any.
 const fn status(finding: &Finding) -> Option<Status> {
     Some(match finding.kind {
-        // What is strange in a key file that opens.
+        // Anomalies in a key file that still opens.
         FindingKind::KeyFile | FindingKind::KekVersionAhead
             if !matches!(finding.severity, Severity::Error) =>
         {
@@ -340,7 +333,7 @@ const fn status(finding: &Finding) -> Option<Status> {
         | FindingKind::SnapshotMissing
         | FindingKind::LogMissing
         | FindingKind::MissingSinceManifest => Status::Missing,
-        // Said of the entries themselves, and of the snapshot that could not be used.
+        // Already reported on the entries themselves, or on the unusable snapshot.
         FindingKind::RetiredKey | FindingKind::SnapshotFallback | FindingKind::Omitted => {
             return None;
         }

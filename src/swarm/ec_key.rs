@@ -1,7 +1,7 @@
-//! The outline of an EC private key in DER: enough to tell one from any other bytes.
+//! The DER structure of an EC private key, in enough detail to distinguish one from other bytes.
 //!
-//! The numbers in it are not looked at: whether the public point is the private scalar's, and
-//! whether both are the certificate's, is for whoever reads the certificate.
+//! The numbers are not validated. Matching the public point to the private scalar, and both to the certificate, is left
+//! to the code that reads the certificate.
 
 use pkcs5::der::asn1::{BitStringRef, ObjectIdentifier, OctetStringRef};
 use pkcs5::der::{Decode, Encode, Reader, Result, SliceReader, Tag, TagMode, TagNumber};
@@ -21,12 +21,12 @@ const CURVES: [(ObjectIdentifier, usize); 3] = [
 
 /// Tag of the point in an `ECPrivateKey`.
 const POINT: u8 = 0xa1;
-/// More than the largest of a key's public parts takes, the point of P-521, in bytes.
+/// An upper bound on the size of a key's largest public part, a P-521 point, in bytes.
 const MAX_PUBLIC: usize = 160;
 /// First byte of a point that is not compressed.
 const UNCOMPRESSED: u8 = 4;
 
-/// Whether `der` is a PKCS#8 `PrivateKeyInfo` with an EC key in it, to the last byte.
+/// Returns `true` if `der` is a PKCS#8 `PrivateKeyInfo` with an EC key in it, to the last byte.
 ///
 /// ```text
 /// SEQUENCE { 0, SEQUENCE { ecPublicKey, curve }, OCTET STRING { ECPrivateKey } }
@@ -35,7 +35,7 @@ pub(crate) fn is_pkcs8(der: &[u8]) -> bool {
     pkcs8(der).is_ok()
 }
 
-/// Whether `der` is a SEC 1 `ECPrivateKey` that names its curve, to the last byte.
+/// Returns `true` if `der` is a SEC 1 `ECPrivateKey` that names its curve, to the last byte.
 ///
 /// ```text
 /// SEQUENCE { 1, OCTET STRING scalar, [0] curve, [1] BIT STRING point }
@@ -46,12 +46,12 @@ pub(crate) fn is_sec1(der: &[u8]) -> bool {
     sec1(der, None).is_ok()
 }
 
-/// Where the private number of a PKCS#8 key stands in it.
+/// Returns the byte range of the private scalar in a PKCS#8 key.
 pub(crate) fn scalar(der: &[u8]) -> Option<core::ops::Range<usize>> {
     if !is_pkcs8(der) {
         return None;
     }
-    // The only octet string that begins right behind `ECPrivateKey`'s version.
+    // The only octet string that begins right after `ECPrivateKey`'s version.
     let version = [INTEGER, 1, 1, OCTET_STRING];
     let at = der.windows(version.len()).position(|window| window == version)?;
     let len = usize::from(*der.get(at + version.len())?);
@@ -59,17 +59,16 @@ pub(crate) fn scalar(der: &[u8]) -> Option<core::ops::Range<usize>> {
     CURVES.iter().any(|(_, known)| *known == len).then(|| start..start + len)
 }
 
-/// The public point in a key of either form, uncompressed, if it is there.
+/// Returns the public point in a key of either form, uncompressed, if it is there.
 pub(crate) fn point(der: &[u8]) -> Option<&[u8]> {
     pkcs8(der).or_else(|_| sec1(der, None)).ok().flatten()
 }
 
-/// The key as PKCS#8: as it is, or, if it is SEC 1, the same key with its curve moved into the outer
-/// form, as Docker converts it.
+/// Returns the key as PKCS#8. A SEC 1 key is converted as Docker does, by moving its curve to the outer structure.
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] if it is neither.
+/// Fails with [`Error::Damaged`] if it is neither.
 pub(crate) fn to_pkcs8(key: &SecretBytes) -> crate::error::Result<SecretBytes> {
     let der = key.expose();
     if is_pkcs8(der) {

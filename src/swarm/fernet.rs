@@ -8,8 +8,7 @@
 //! 25+n 32  HMAC-SHA256 over all before it
 //! ```
 //!
-//! All of it stands in URL-safe base64 with padding. The key is 16 bytes for the HMAC, then 16
-//! for AES.
+//! The token is encoded as URL-safe base64 with padding. The key is 16 bytes for the HMAC, then 16 for AES.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -32,13 +31,13 @@ const BLOCK_LEN: usize = 16;
 const MAC_LEN: usize = 32;
 const SIGNING_KEY_LEN: usize = 16;
 
-/// The plaintext of `token`, whose time is ignored, as Docker does.
+/// Returns the plaintext of `token`, whose time is ignored, as Docker does.
 ///
 /// Stricter than Docker in one point: Docker accepts a token that is followed by junk.
 ///
 /// # Errors
 ///
-/// [`Error::Unauthentic`] if the MAC is wrong, [`Error::Damaged`] if it is no token,
+/// Fails with [`Error::Unauthentic`] if the MAC is wrong, [`Error::Damaged`] if it is not a token,
 /// [`Error::Unsupported`] if it is authentic and of another version.
 pub(crate) fn open(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
     let mut buffer = SecretBytes::new();
@@ -62,7 +61,7 @@ pub(crate) fn open(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
     let malformed = || Error::damaged("an authentic fernet token with malformed padding");
     let decryptor =
         Decryptor::<Aes128>::new_from_slices(encryption, iv).map_err(|_| malformed())?;
-    // Where it stands: what is sealed may be a whole store.
+    // Decrypt in place: the plaintext may be a whole store.
     let len = ciphertext.len();
     let start = VERSION_AND_TIME_LEN + IV_LEN;
     let text = buffer.expose_mut().get_mut(start..start + len).unwrap_or_default();
@@ -72,18 +71,18 @@ pub(crate) fn open(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
     Ok(buffer)
 }
 
-/// A token of `plaintext`, with an IV of its own and the time of now.
+/// Seals `plaintext` into a token with a fresh IV and the current time.
 ///
 /// # Errors
 ///
-/// [`Error::Random`], [`Error::OutOfMemory`].
+/// Fails with [`Error::Random`], [`Error::OutOfMemory`].
 pub(crate) fn seal(key: &SecretKey, plaintext: SecretBytes) -> Result<SecretBytes> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let sealed = seal_with(key, now, &random::array()?, plaintext);
     sealed.ok_or(Error::OutOfMemory)
 }
 
-/// The plaintext is encrypted where it stands; `None` if no memory has room for the token.
+/// Encrypts the plaintext in place. Returns `None` if the token would not fit in memory.
 fn seal_with(
     key: &SecretKey,
     time: u64,

@@ -1,24 +1,26 @@
+//! Findings about a manager's state: their kinds, severities and losses.
+
 use core::fmt;
 
 use crate::error::Place;
 
-/// More findings than this are counted, not kept: a forged file must not fill the memory.
+/// Findings beyond this limit are only counted, so that a forged file cannot exhaust memory.
 const MAX_KEPT: usize = 4096;
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Severity {
-    /// Worth knowing, nothing is wrong.
+    /// Information only: nothing is wrong.
     Note,
-    /// Nothing is lost, something should be done.
+    /// Nothing is lost, but action is recommended.
     Warning,
-    /// Damage.
+    /// Corruption, or a fault that keeps dockerd from starting.
     Error,
 }
 
-/// What a finding is about.
+/// The kind of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
@@ -31,135 +33,134 @@ pub enum FindingKind {
     NoStore,
     /// The key file cannot be used.
     KeyFile,
-    /// The key file is not locked: the DEK stands in the clear.
+    /// The key file is not locked, so the DEK is stored unencrypted.
     NotLocked,
-    /// A rotation of the DEK has begun and is not finished.
+    /// A DEK rotation was started but not finished.
     RotationUnfinished,
     /// A temporary file with key material was left behind by a crash.
     StaleKeyFile,
-    /// A directory of an older format is still there, with its plaintext.
+    /// A directory in an older, unencrypted format still exists.
     LegacyDirectory,
     /// A file was left behind by a crash or a repair.
     Leftover,
-    /// A file is there that Swarm does not put there.
+    /// A file was not created by Swarm.
     UnknownFile,
     /// A snapshot is corrupted.
     SnapshotCorrupted,
-    /// A snapshot is whole as far as its CRC tells, but no key opens it.
+    /// A snapshot's CRC matches, but no key opens it.
     SnapshotUnopened,
-    /// A snapshot's name is not that of its content.
+    /// A snapshot's name does not match its contents.
     SnapshotName,
     /// A snapshot could not be used, and an older one or none was used in its place.
     SnapshotFallback,
-    /// The log names a snapshot that is not there.
+    /// The log refers to a snapshot that is missing.
     SnapshotMissing,
-    /// A snapshot is there that the log does not know.
+    /// A snapshot is not recorded in the log.
     SnapshotUnknown,
     /// There is no log.
     LogMissing,
-    /// Segments are missing between two that are there.
+    /// Segments are missing from the middle of the log.
     SegmentGap,
     /// A segment does not continue the one before it.
     ChainBroken,
-    /// Bytes in a segment that cannot be read.
+    /// A segment contains unreadable bytes.
     FrameCorrupted,
     /// A record's data was altered.
     RecordCorrupted,
     /// A record's CRC, or bits of its length word, were altered; the record itself was not.
     ChecksumCorrupted,
-    /// A record is not well formed although its CRC is right.
+    /// A record is malformed although its CRC matches.
     RecordMalformed,
     /// The log ends in a write that did not finish.
     TornTail,
-    /// Something stands behind the end of a segment.
+    /// There is data after the end of a segment.
     Garbage,
     /// Entries are missing.
     IndexGap,
     /// The node knew of more entries than the log holds.
     LogBehind,
-    /// A committed entry was overwritten, or terms go back: no raft log is written so.
+    /// A committed entry was overwritten or a term decreases, which raft never does.
     RaftViolated,
-    /// Segments disagree about the node they are of.
+    /// Segments disagree about which node they belong to.
     MetadataDiffers,
     /// No key opens an entry.
     EntryUnopened,
     /// An entry is not sealed although the log's entries are.
     EntryPlaintext,
-    /// An entry's content is not a sealed record, or of an unknown algorithm.
+    /// An entry's content is not a sealed record, or uses an unknown algorithm.
     EntryNotARecord,
-    /// Two entries have the same sealed content, which Swarm accepts and nobody writes.
+    /// Two entries have the same sealed content, which Swarm accepts but never writes.
     RecordCopied,
-    /// The key file's `kek-version` is beyond the log's end: it was altered, or the log cut; or, as a
-    /// warning, the node is one of several managers and lags behind.
+    /// The key file's `kek-version` is beyond the end of the log: it was altered, or the log was truncated. This is
+    /// only a warning if the node is one of several managers and may be lagging.
     KekVersionAhead,
-    /// A sole manager's key file has another unlock key than the cluster, as of a later version: a change
-    /// was interrupted, or `kek-version` altered.
+    /// A single manager's key file has a different unlock key from the cluster's, with a later version. A change was
+    /// interrupted, or `kek-version` was altered.
     UnlockKeyAhead,
-    /// The key file has an older unlock key than the cluster, or none where the cluster has one: the node's
-    /// certificates were put back, or it lags behind.
+    /// The key file has an older unlock key than the cluster, or none although the cluster has one. The node's
+    /// certificates were restored from a copy, or the node is lagging.
     UnlockKeyBehind,
-    /// A record or snapshot is not the one in the integrity manifest.
+    /// A record or snapshot does not match the integrity manifest.
     AlteredSinceManifest,
-    /// Records or a snapshot of the integrity manifest are not where they were.
+    /// Records or a snapshot listed in the integrity manifest are missing from their location.
     MissingSinceManifest,
-    /// Something is among what the integrity manifest lists, and not in it.
+    /// Records or a snapshot were inserted among those that the integrity manifest lists.
     InsertedSinceManifest,
-    /// A fact of the key file is not as the integrity manifest has it.
+    /// The key file's metadata does not match the integrity manifest.
     KeyFileChangedSinceManifest,
-    /// A certificate is missing or damaged, or is not of this key, node or cluster.
+    /// A certificate is missing or corrupted, or does not match this key, node or cluster.
     Certificate,
-    /// The node's certificate has expired, does not hold yet, or expires soon.
+    /// A certificate has expired, is not yet valid, or expires soon.
     CertificateDates,
     /// `docker-state.json` or `state.json` is not what dockerd needs to start.
     StartFile,
-    /// Files do not belong to the user as which dockerd runs.
+    /// Files are not owned by the user that dockerd runs as.
     Owner,
     /// Entries under a retired key are still on the disk.
     RetiredKey,
-    /// Entries that are not known to be committed.
+    /// Some entries are not known to be committed.
     Uncommitted,
-    /// What was sealed is no request or snapshot of Swarm's, or an object in it is not.
+    /// The plaintext is not a valid Swarm request or snapshot, or contains a malformed object.
     ContentCorrupted,
-    /// A change does not fit the objects: one that exists is created, or one that does not is
-    /// updated or removed.
+    /// A change creates an object that already exists, or updates or removes one that does not.
     ChangeConflict,
-    /// There were more findings than are kept.
+    /// Further findings were omitted because there were too many.
     Omitted,
 }
 
-/// What is lost by what was found.
+/// The data that a finding reports as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Loss {
-    /// The log entries from `first` to `last`, both included; without `last`, all that followed.
+    /// The log entries from `first` to `last`, inclusive.
     Entries {
-        /// Index of the first.
+        /// The index of the first lost entry.
         first: u64,
-        /// Index of the last.
+        /// The index of the last lost entry, or `None` if all later entries are lost.
         last: Option<u64>,
     },
     /// An object or change within an entry or snapshot that was otherwise read.
     Content,
-    /// It cannot be told.
+    /// The extent of the loss cannot be determined.
     Unknown,
 }
 
-/// Something about a state that its owner should know.
+/// An observation about a manager's state that the operator should know of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Finding {
-    /// How much it matters.
+    /// The severity.
     pub severity: Severity,
-    /// What it is about.
+    /// The kind of finding.
     pub kind: FindingKind,
-    /// Where it was found.
+    /// The location that the finding refers to.
     #[cfg_attr(feature = "serde", serde(serialize_with = "location"))]
     pub location: Place,
-    /// What it is, for people. Not part of the API.
+    /// A human-readable description. Its wording is not part of the API.
     pub text: String,
-    /// What is lost; `None`: nothing.
+    /// The lost data, or `None` if nothing is lost.
     pub loss: Option<Loss>,
 }
 
@@ -180,16 +181,16 @@ impl fmt::Display for Finding {
                 write!(f, "; lost: entries {first} to {last}")
             }
             Some(Loss::Entries { first, last: None }) => {
-                write!(f, "; lost: whatever came from entry {first} on")
+                write!(f, "; lost: any entries from {first} onward")
             }
             Some(Loss::Content) => f.write_str("; lost: that change or object"),
-            Some(Loss::Unknown) => f.write_str("; what is lost cannot be told"),
+            Some(Loss::Unknown) => f.write_str("; the extent of the loss is unknown"),
         }
     }
 }
 
 impl Finding {
-    /// Reports whether this is corruption, and not an expired certificate or a wrong owner.
+    /// Returns `true` if this is corruption, and not an expired certificate or a wrong owner.
     pub(crate) fn is_damage(&self) -> bool {
         let unfit = matches!(self.kind, FindingKind::CertificateDates | FindingKind::Owner);
         self.severity == Severity::Error && !unfit
@@ -223,7 +224,7 @@ impl Findings {
         self.push(Severity::Error, kind, place, text.into(), loss)
     }
 
-    /// Changes what an earlier finding says to be lost.
+    /// Updates the loss of an earlier finding.
     pub(crate) fn set_loss(&mut self, finding: Option<usize>, loss: Option<Loss>) {
         match finding.and_then(|number| self.kept.get_mut(number)) {
             Some(finding) => finding.loss = loss,
@@ -231,24 +232,24 @@ impl Findings {
         }
     }
 
-    /// Whether anything of this kind is listed.
+    /// Returns `true` if anything of this kind is listed.
     pub(crate) fn has(&self, kind: FindingKind) -> bool {
         self.kept.iter().any(|finding| finding.kind == kind)
     }
 
-    /// Reports whether anything is lost.
+    /// Returns `true` if anything is lost.
     pub(crate) fn has_loss(&self) -> bool {
         self.omitted_loss || self.kept.iter().any(|finding| finding.loss.is_some())
     }
 
-    /// Adds others that were collected apart.
+    /// Adds findings that were collected separately.
     pub(crate) fn extend(&mut self, others: Vec<Finding>) {
         for Finding { severity, kind, location, text, loss } in others {
             self.push(severity, kind, location, text, loss);
         }
     }
 
-    /// All findings in the order in which they were made.
+    /// Returns all findings in the order in which they were made.
     pub(crate) fn finish(mut self) -> Vec<Finding> {
         if self.omitted > 0 {
             self.kept.push(Finding {
@@ -280,7 +281,7 @@ impl Findings {
     }
 }
 
-/// A place in a file.
+/// Returns a location in a file.
 pub(crate) fn at(file: &std::path::Path, offset: Option<u64>, index: Option<u64>) -> Place {
     Place { file: Some(file.to_owned()), offset, index }
 }

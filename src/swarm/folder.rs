@@ -1,4 +1,4 @@
-//! What lies in a manager's folder beside its state: the traces of crashes, repairs and upgrades.
+//! The layout of a manager's directory, its locks, and the leftovers of crashes, repairs and upgrades.
 
 use std::io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use crate::swarm::daemon::Daemon;
 use crate::swarm::finding::{FindingKind, Findings, at};
 use crate::wal;
 
-/// The folders of older formats, whose content is not sealed.
+/// The directories of older formats, whose content is not sealed.
 const LEGACY: [&str; 4] = ["wal-v3", "snap-v3", "wal", "snap"];
-/// Folders in which a conversion was being made.
+/// Directories in which a conversion was being made.
 const UNFINISHED: [&str; 2] = ["wal-v3-encrypted.tmp", "snap-v3-encrypted.tmp"];
 
 /// The kind of a directory.
@@ -25,7 +25,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Returns why it has no store that can be read here; `None` if it should have one.
+    /// Returns why it has no store that can be read here, or `None` if it should have one.
     pub(crate) const fn without_store(self) -> Option<&'static str> {
         match self {
             Self::Manager => None,
@@ -39,11 +39,11 @@ impl Kind {
     }
 }
 
-/// The parts of a manager's folder.
+/// The parts of a manager's directory.
 pub(crate) struct Folder {
     pub(crate) certificates: PathBuf,
     pub(crate) raft: PathBuf,
-    /// Whether snapshots are read, too, that Swarm set aside as damaged.
+    /// `true` if snapshots that Swarm set aside as corrupted are read too.
     pub(crate) set_aside: bool,
 }
 
@@ -53,7 +53,7 @@ impl Folder {
         Self { certificates, raft, set_aside: false }
     }
 
-    /// The folder itself.
+    /// Returns the directory itself.
     pub(crate) fn path(&self) -> &Path {
         fs::folder(&self.raft)
     }
@@ -82,7 +82,7 @@ impl Folder {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Fails on an I/O error.
     pub(crate) fn kind(&self, fs: &dyn Fs) -> Result<Kind> {
         for sealed in [self.log(), self.snapshots()] {
             if names(fs, &sealed)?.is_some() {
@@ -97,11 +97,11 @@ impl Folder {
         Ok(if certificate::is_workers(fs, self)? { Kind::Worker } else { Kind::Manager })
     }
 
-    /// The locks on all segments, which a running dockerd holds; none where there is no log.
+    /// Takes the locks on all segments, which a running dockerd holds. Returns no locks if there is no log.
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`], and what the system says.
+    /// Fails with [`Error::Busy`], or an I/O error.
     pub(crate) fn lock(&self, fs: &dyn Fs) -> Result<Vec<Box<dyn Lock>>> {
         let segments = match wal::list(fs, &self.log()) {
             Ok((segments, _)) => segments,
@@ -113,19 +113,18 @@ impl Folder {
             lock.ok_or_else(|| Error::Busy(path.clone()))
         };
         let locks = segments.iter().map(|segment| take(&segment.path)).collect();
-        // One that waits for the unlock key has not locked the log yet.
+        // A dockerd that is waiting for the unlock key has not locked the log yet.
         match Daemon::of(fs, self.path())? {
             Daemon::Waiting(path) => Err(Error::Busy(path)),
             Daemon::Running | Daemon::Stopped => locks,
         }
     }
 
-    /// As [`Folder::lock`], for one that is only read: where nothing may be written no dockerd runs,
-    /// and nothing is locked.
+    /// Locks like [`Folder::lock`], for reading. No dockerd runs on an unwritable directory, so that is not locked.
     ///
     /// # Errors
     ///
-    /// As for [`Folder::lock`].
+    /// Fails like [`Folder::lock`].
     pub(crate) fn lock_to_read(&self, fs: &dyn Fs) -> Result<Vec<Box<dyn Lock>>> {
         match self.lock(fs) {
             Err(Error::Io { source, .. })
@@ -137,7 +136,7 @@ impl Folder {
         }
     }
 
-    /// Reports what lies about in the folders other than those of log and snapshots.
+    /// Reports stray files outside the log and snapshot directories.
     pub(crate) fn look_around(&self, fs: &dyn Fs, findings: &mut Findings) -> Result<()> {
         for name in names(fs, &self.certificates)?.unwrap_or_default() {
             let path = self.certificates.join(&name);
@@ -146,7 +145,7 @@ impl Folder {
                 || name == ".swarm-node.key"
                 || name == "swarm-node.key.tmp"
             {
-                let text = "a key file that a crash left behind; nothing removes it";
+                let text = "a key file that a crash left behind; Swarm never removes it";
                 findings.warn(FindingKind::StaleKeyFile, at(&path, None, None), text);
             } else if name.starts_with('.') {
                 let text = "a certificate that a crash left behind";
@@ -156,15 +155,15 @@ impl Folder {
         for name in LEGACY {
             let path = self.raft.join(name);
             if names(fs, &path)?.is_some_and(|names| !names.is_empty()) {
-                let text = "a folder of an older format, with its content in plaintext; nothing \
-                            removes it";
+                let text = "a directory in an older format, with its content in plaintext; Swarm \
+                            never removes it";
                 findings.warn(FindingKind::LegacyDirectory, at(&path, None, None), text);
             }
         }
         for name in UNFINISHED {
             let path = self.raft.join(name);
             if names(fs, &path)?.is_some() {
-                let text = "a folder that was being made from an older format";
+                let text = "a directory left by an unfinished conversion from an older format";
                 findings.note(FindingKind::Leftover, at(&path, None, None), text);
             }
         }
@@ -172,25 +171,25 @@ impl Folder {
     }
 }
 
-/// Reports the files in a folder of log or snapshots that are neither.
+/// Reports stray files in the log or snapshot directory.
 pub(crate) fn report_others(others: &[PathBuf], findings: &mut Findings) {
     for path in others {
         let place = at(path, None, None);
         let name = path.file_name().map(|name| name.to_string_lossy()).unwrap_or_default();
         if name.ends_with(".broken") {
-            let text = "a corrupted file that was set aside with all that was in it; nothing \
+            let text = "a corrupted file that was set aside with all its contents; Swarm never \
                         removes it";
             findings.warn(FindingKind::Leftover, place, text);
         } else if name.ends_with(".tmp") {
             let text = "a temporary file of a manager that did not stop cleanly";
             findings.note(FindingKind::Leftover, place, text);
         } else {
-            findings.warn(FindingKind::UnknownFile, place, "a file that Swarm does not put there");
+            findings.warn(FindingKind::UnknownFile, place, "a file that Swarm did not create");
         }
     }
 }
 
-/// The names in a folder; `None` when there is no such folder.
+/// Returns the names in a directory, or `None` if there is no such directory.
 pub(crate) fn names(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<std::ffi::OsString>>> {
     match fs.list(dir).map_err(|e| Error::io("list", dir, e)) {
         Ok(names) => Ok(Some(names)),

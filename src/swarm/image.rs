@@ -1,4 +1,4 @@
-//! A whole store with every object's bytes as they were found, to write it again.
+//! A complete store that keeps every object's original bytes, so that it can be rewritten.
 
 mod repair;
 
@@ -11,11 +11,11 @@ use crate::swarm::objects::{Cluster, ObjectKind, id};
 use crate::swarm::replay::Replay;
 use crate::wal::encode::{Message, field_len};
 
-/// A cluster's store. Objects are kept as they stand in the log and in snapshots, so that nothing
-/// is lost that this version does not know; what it cannot keep is a finding with a loss.
+/// A cluster's store. Objects keep their encoded form, so fields unknown to this version survive. Anything that cannot
+/// be kept is reported as a loss.
 #[derive(Debug, Default)]
 pub(crate) struct Image {
-    /// By the field number in a snapshot's store, then by id: the order of Swarm's own.
+    /// Keyed by field number in a snapshot's store, then by id, which is Swarm's own order.
     tables: BTreeMap<u32, BTreeMap<String, SecretBytes>>,
     pub(crate) members: BTreeMap<u64, RaftMember>,
     /// Members that were removed and may not come back.
@@ -25,11 +25,11 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// The cluster's object, as it stands there.
+    /// Returns the encoded cluster object.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if there is not exactly one.
+    /// Fails with [`Error::Damaged`] if there is not exactly one.
     pub(crate) fn cluster(&self) -> Result<&SecretBytes> {
         let table = self.table(ObjectKind::Cluster).into_iter().flatten();
         let mut objects = table.map(|(_, object)| object);
@@ -40,16 +40,16 @@ impl Image {
         }
     }
 
-    /// The cluster's object, read.
+    /// Returns the parsed cluster object.
     ///
     /// # Errors
     ///
-    /// As for [`Image::cluster`], and if it cannot be read.
+    /// Fails like [`Image::cluster`], or if the object is malformed.
     pub(crate) fn parsed_cluster(&self) -> Result<Cluster> {
         Cluster::parse(self.cluster()?.expose())
     }
 
-    /// How many objects there are of each kind of which there are any.
+    /// Returns the number of objects of each kind, omitting kinds that have none.
     pub(crate) fn counts(&self) -> BTreeMap<ObjectKind, usize> {
         let tables = self.tables.iter().filter(|(_, table)| !table.is_empty());
         tables
@@ -57,7 +57,7 @@ impl Image {
             .collect()
     }
 
-    /// The objects of one kind, as they stand there.
+    /// Returns the encoded objects of one kind.
     pub(crate) fn objects(
         &self,
         kind: ObjectKind,
@@ -69,8 +69,8 @@ impl Image {
         self.tables.get(&kind.store_field()?)
     }
 
-    /// The content of a snapshot of it. Frees the objects while they are written, so that the
-    /// memory holds the store little more than once.
+    /// Encodes the store as snapshot content. Frees each object once written, to keep little more than one copy in
+    /// memory.
     pub(crate) fn into_snapshot(self) -> SecretBytes {
         let membership = self.membership();
         let sizes = self.tables.iter().flat_map(|(field, table)| {

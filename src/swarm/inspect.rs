@@ -1,4 +1,4 @@
-//! What a manager's folder tells, with or without the unlock key.
+//! Inspection of a manager's directory, with or without the unlock key.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,27 +18,26 @@ use crate::swarm::state::{
 };
 use crate::swarm::{daemon, owner, start};
 
-/// What [`Directory::inspect`](super::Directory::inspect) found. Public facts only.
+/// The result of [`Directory::inspect`](super::Directory::inspect). It contains no secrets.
 #[derive(Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Inspection {
-    /// What the key file tells; `None` when it cannot be read.
+    /// The key file's metadata, or `None` if the file cannot be read.
     pub key: Option<KeyFacts>,
-    /// Why the keys could not be used, [`Error::KeyRequired`] included; `None` when they could, and
-    /// log and snapshots were opened.
+    /// The reason why the keys could not be used, including [`Error::KeyRequired`]. `None` if they could, and the log
+    /// and snapshots were opened.
     #[cfg_attr(feature = "serde", serde(serialize_with = "error_text"))]
     pub key_error: Option<Error>,
-    /// What log and snapshots are like. Empty for a worker.
+    /// Metadata of the log and snapshots. Empty for a worker.
     pub raft: RaftFacts,
-    /// How many objects there are of each kind; `None` without keys.
+    /// The number of objects of each kind, or `None` without keys.
     pub objects: Option<BTreeMap<ObjectKind, usize>>,
-    /// What was found, in the order in which it was. Without keys, damage that only they show is
-    /// not among it.
+    /// The findings, in order of discovery. Some corruption can only be detected with the keys.
     pub findings: Vec<Finding>,
 }
 
-/// What a key file tells without a key.
+/// The metadata that can be read from a key file without a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -46,15 +45,15 @@ pub struct KeyFacts {
     /// The form of the TLS key.
     #[cfg_attr(feature = "serde", serde(serialize_with = "form_text"))]
     pub form: KeyForm,
-    /// The unlock key is needed.
+    /// `true` if the unlock key is required.
     pub locked: bool,
-    /// Version of the unlock key, as the file says without proof.
+    /// The version of the unlock key according to the file. It is not authenticated.
     pub kek_version: Option<u64>,
-    /// There is a DEK.
+    /// `true` if the file has a current DEK.
     pub has_dek: bool,
-    /// There is a second DEK, to which a rotation leads.
+    /// `true` if the file has a second DEK, the target of a rotation.
     pub has_pending_dek: bool,
-    /// The DEK is to be rotated.
+    /// `true` if the DEK is marked for rotation.
     pub needs_rotation: bool,
 }
 
@@ -71,21 +70,13 @@ impl KeyFacts {
     }
 }
 
-/// Finds out all that can be known of the folder that holds `certificates` and `raft`.
-///
-/// Without the unlock key of a locked folder that is everything but the entries' content: sealed
-/// logs show their sizes, positions and algorithms. Nothing is changed.
-///
-/// # Errors
-///
-/// [`Error::Missing`] when the folder has neither key file nor log. [`Error::Io`] is what the
-/// system says. A wrong key and damage are no errors here: see [`Inspection::key_error`] and
-/// [`Inspection::findings`].
+/// Implements [`Directory::inspect`](super::Directory::inspect). Even a sealed log reveals sizes, positions and
+/// algorithms.
 pub(crate) fn inspect(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Inspection> {
     inspect_watched(fs, dir, key, &mut Unwatched)
 }
 
-/// As [`inspect`], with somebody who looks on.
+/// Runs [`inspect`] with an observer.
 pub(crate) fn inspect_watched(
     fs: &dyn Fs,
     dir: &Path,
@@ -134,7 +125,7 @@ pub(crate) fn inspect_watched(
             }
             RaftFacts::default()
         }
-        // The key file is what is missed first.
+        // Report the missing key file first.
         (Err(Error::Missing(_)), None) => return Err(keys.err().unwrap_or(Error::Missing(path))),
         (other, _) => other?.into_facts(),
     };
@@ -171,11 +162,11 @@ fn report(file: &KeyFile, path: &Path, findings: &mut Findings) {
         findings.warn(FindingKind::KeyFile, place.clone(), finding.to_string());
     }
     if !file.locked() {
-        let text = "the key file is not locked: whoever reads it reads the whole state";
+        let text = "the key file is not locked: anyone who can read it can read the whole state";
         findings.warn(FindingKind::NotLocked, place.clone(), text);
     }
     if file.needs_rotation() || file.dek(DekSlot::Pending) != DekHeader::Absent {
-        let text = "a rotation of the DEK has begun and is not finished";
+        let text = "a DEK rotation was started but not finished";
         findings.warn(FindingKind::RotationUnfinished, place, text);
     }
 }

@@ -1,4 +1,4 @@
-//! `swarm-node.key`: a node's TLS key, and in the headers of a manager's file its DEKs.
+//! `swarm-node.key`, which holds a node's TLS key and, for a manager, the DEKs in its headers.
 
 mod facts;
 mod unlock;
@@ -24,30 +24,32 @@ const NEEDS_ROTATION: &str = "raft-dek-needs-rotation";
 const PROC_TYPE: &str = "Proc-Type";
 const DEK_INFO: &str = "DEK-Info";
 
-/// A node's key file, `certificates/swarm-node.key`, parsed and not yet unlocked.
+/// A node's key file, `certificates/swarm-node.key`, parsed but not yet unlocked.
 ///
-/// What it tells without a key is public, and not protected by anything: whoever can write the
-/// file can change `kek-version` or the mark that a rotation is due, or drop a DEK.
+/// The metadata that is readable without a key is public and not authenticated. Anyone who can write the file can
+/// change `kek-version` or the rotation mark, or remove a DEK.
 ///
 /// # Format
 ///
-/// One PEM block. The body is the TLS key in one of four forms, [`KeyForm`]; the unlock key's 32
-/// bytes are its password. The headers are
+/// The file is one PEM block. The body is the TLS key in one of the four forms of [`KeyForm`], with the unlock key's 32
+/// bytes as its password. The headers are:
 ///
 /// | header | value |
 /// |---|---|
 /// | `kek-version` | decimal, the version of the unlock key |
 /// | `raft-dek` | base64 of a record that holds the current DEK |
-/// | `raft-dek-pending` | the same of the next DEK, during a rotation |
+/// | `raft-dek-pending` | the same for the next DEK, during a rotation |
 /// | `raft-dek-needs-rotation` | present if a rotation is due |
 ///
-/// A record is sealed with the unlock key, or plain in a file that is not locked.
+/// A record is sealed with the unlock key, or unencrypted if the file is not locked.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::swarm::{KeyFile, NodeKeys};
 /// use nodeseal::{Error, UnlockKey};
 ///
-/// /// The keys of a manager that is known to be autolocked.
+/// /// Returns the keys of a manager that is known to be autolocked.
 /// fn keys(text: &[u8], key: &UnlockKey) -> Result<NodeKeys, Error> {
 ///     let file = KeyFile::parse(text)?;
 ///     for finding in file.findings() {
@@ -79,15 +81,14 @@ enum DekValue {
 }
 
 impl KeyFile {
-    /// Reads the file as far as that needs no key.
+    /// Parses the parts of the file that need no key.
     ///
-    /// Headers that are wrong are no error here: [`KeyFile::findings`] names them, and
-    /// [`KeyFile::unlock`] refuses them.
+    /// Invalid headers are not an error here: [`KeyFile::findings`] reports them, and [`KeyFile::unlock`] rejects them.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if there is no PEM block, as in an empty file, or its body is no private
-    /// key of a known form.
+    /// Returns [`Error::Damaged`] if there is no PEM block, as in an empty file, or its body is not a private key in a
+    /// known form.
     pub fn parse(text: &[u8]) -> Result<Self> {
         let block = Block::parse(text)?;
         let form = form(&block)?;
@@ -105,18 +106,18 @@ impl KeyFile {
         Ok(file)
     }
 
-    /// The form of the TLS key, told by its content; the PEM label is not trusted.
+    /// Returns the form of the TLS key, determined from its content. The PEM label is not trusted.
     #[must_use]
     pub fn form(&self) -> KeyForm {
         self.form
     }
 
-    /// Whether the unlock key is needed: the TLS key is encrypted or a DEK is sealed.
+    /// Returns `true` if the unlock key is required, because the TLS key is encrypted or a DEK is sealed.
     ///
     /// # Security
     ///
-    /// A file that is not locked opens with any key and with none. Who expects a locked one must
-    /// ask here first, else a file put in its place passes, and with it a stranger's DEK.
+    /// A file that is not locked opens with any key or with none. A caller that expects a locked file must check this
+    /// first. Otherwise it accepts a substituted file, and with it an attacker's DEK.
     #[must_use]
     pub fn locked(&self) -> bool {
         self.form.is_encrypted()
@@ -124,27 +125,25 @@ impl KeyFile {
             || self.pending.header().is_sealed()
     }
 
-    /// The unlock key's version as the file has it; nothing if it is missing or no number, which
-    /// Docker ignores.
+    /// Returns the version of the unlock key, or `None` if the header is missing or not a number, which Docker ignores.
     #[must_use]
     pub fn kek_version(&self) -> Option<u64> {
         self.kek_version
     }
 
-    /// What a DEK header holds.
+    /// Returns the state of a DEK header.
     #[must_use]
     pub fn dek(&self, slot: DekSlot) -> DekHeader {
         self.value(slot).header()
     }
 
-    /// Whether the file says that the DEK must be rotated. Docker also ends a rotation that a
-    /// pending DEK shows to be under way.
+    /// Returns `true` if the DEK is marked for rotation. Docker also finishes a rotation if there is a pending DEK.
     #[must_use]
     pub fn needs_rotation(&self) -> bool {
         self.needs_rotation
     }
 
-    /// What its DEKs are wrapped with; a file in the clear does not tell.
+    /// Returns the cipher that wraps the DEKs. An unlocked file does not reveal it.
     pub(crate) fn cipher(&self) -> Cipher {
         let fernet = DekHeader::Record(Algorithm::Fernet);
         match [DekSlot::Current, DekSlot::Pending].iter().any(|slot| self.dek(*slot) == fernet) {
@@ -153,18 +152,19 @@ impl KeyFile {
         }
     }
 
-    /// What is strange in the file, in a fixed order; a file that Docker wrote for a manager has
-    /// nothing of it, a worker's only [`Finding::NoDek`].
+    /// Returns the anomalies in the file, in a fixed order.
+    ///
+    /// A file that Docker wrote for a manager has none, and a worker's has only [`Finding::NoDek`].
     #[must_use]
     pub fn findings(&self) -> &[Finding] {
         &self.findings
     }
 
-    /// The names of headers that mean nothing here; Docker drops them when it next locks the file.
+    /// Returns the names of unknown headers. Docker drops them the next time it locks the file.
     ///
     /// # Security
     ///
-    /// In a damaged file a part of the key may stand here: not for a log.
+    /// Do not log the names: in a corrupted file they may contain part of the key.
     pub fn unknown_headers(&self) -> impl Iterator<Item = &[u8]> {
         let rfc1423 = self.form == KeyForm::EncryptedSec1;
         let known = move |name: &[u8]| {
@@ -246,8 +246,7 @@ impl DekValue {
     }
 }
 
-/// What the body is. A header `DEK-Info` says that it is encrypted as in RFC 1423, except where the
-/// body itself tells another form.
+/// Determines the form of the body. A `DEK-Info` header means RFC 1423 encryption, unless the body has another form.
 fn form(block: &Block) -> Result<KeyForm> {
     let body = block.body.expose();
     let dek_info = block.header(DEK_INFO).is_some();
@@ -258,16 +257,16 @@ fn form(block: &Block) -> Result<KeyForm> {
     };
     match clear {
         Some(_) if dek_info => {
-            Err(Error::damaged("a private key in the clear that is said to be encrypted"))
+            Err(Error::damaged("the private key is marked as encrypted but is not"))
         }
         Some(form) => Ok(form),
         None if pkcs8::Encrypted::parse(body).is_some() => Ok(KeyForm::EncryptedPkcs8),
         None if dek_info => Ok(KeyForm::EncryptedSec1),
-        None => Err(Error::damaged("the PEM block's body is no private key of a known form")),
+        None => Err(Error::damaged("the PEM block's body is not a private key in a known form")),
     }
 }
 
-/// A number as Go's `ParseUint` takes it: digits only.
+/// Parses a number like Go's `ParseUint`: digits only.
 fn decimal(text: &[u8]) -> Option<u64> {
     let text = core::str::from_utf8(text).ok()?;
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?

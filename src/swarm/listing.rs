@@ -19,25 +19,26 @@ use crate::swarm::table;
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct LoggedEntry {
-    /// Its index.
+    /// The index.
     pub index: u64,
-    /// Its term.
+    /// The term.
     pub term: u64,
-    /// Neither a later entry nor the snapshot stands in its place.
+    /// `true` if the entry is not superseded by a later entry or the snapshot.
     pub counts: bool,
-    /// What it changes, such as `create secret db_password (id)`; nothing for a new leader's. Names and ids, no content.
+    /// The entry's changes, such as `create secret db_password (id)`, with names and ids but no contents. Empty for a
+    /// new leader's first entry.
     pub changes: Vec<String>,
-    /// It could be opened and read.
+    /// `true` if the entry could be opened and parsed.
     pub readable: bool,
 }
 
-/// What [`Directory::log`](super::Directory::log) gives.
+/// The result of [`Directory::log`](super::Directory::log).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listing {
-    /// The entries, in the order in which they stand.
+    /// The entries, in on-disk order.
     pub entries: Vec<LoggedEntry>,
-    /// What was found in the whole log, what is lost of it among it.
+    /// The findings for the whole log, including any losses.
     pub findings: Vec<Finding>,
 }
 

@@ -1,8 +1,7 @@
 //! The raft log of a manager: segments whose entries carry sealed records.
 //!
-//! Read in two passes, so that memory holds one entry at a time and not the log's plaintext: the
-//! first, without any key, checks frames and chain and finds which entries count; the second opens
-//! each entry once.
+//! The log is read in two passes, so that only one entry's plaintext is in memory at a time. The first needs no key: it
+//! checks the frames and the CRC chain, and finds the entries that are in effect. The second opens each entry once.
 
 mod message;
 mod open;

@@ -1,9 +1,9 @@
-//! Integrity manifests of a manager's folder, and their verification.
+//! Integrity manifests of a manager's directory, and their verification.
 //!
-//! Swarm binds a sealed record to no place: a log whose entries were exchanged, dropped or put back
-//! from an older copy is accepted, as long as its checksums fit. A [`Manifest`] is a keyed
-//! digest over everything that gives a record its place. It is made while the daemon is stopped and
-//! kept elsewhere; [`verify`] later says what of it still stands.
+//! Swarm does not bind a sealed record to its position: a log whose entries were swapped, dropped or restored from an
+//! older copy is accepted, as long as its checksums match. A [`Manifest`] is a keyed digest over everything that
+//! determines a record's position. It is created while the daemon is stopped and kept elsewhere. [`verify`] later
+//! reports which parts still match.
 
 mod compare;
 mod see;
@@ -23,15 +23,28 @@ use crate::swarm::finding::Finding;
 use crate::swarm::folder::Folder;
 use crate::swarm::inspect::Inspection;
 
-/// Length of a record's digest, in bytes: SHA-256, cut.
+/// Length of a record's digest, a truncated SHA-256, in bytes.
 const DIGEST: usize = 16;
 
-/// What a manager's folder held when it was stopped: every record of its log in order, its
-/// snapshots, the facts of its key file. No secret is in it.
+/// An integrity manifest of a stopped manager's directory.
+///
+/// It covers every log record in order, the snapshots and the key file's metadata, and contains no secrets.
+///
+/// # Examples
+///
+/// ```no_run
+/// use nodeseal::swarm::{Directory, Manifest};
+///
+/// let directory = Directory::open("/var/lib/docker/swarm", None)?;
+/// let text = directory.manifest()?.to_text();
+/// let manifest = Manifest::parse(text.as_bytes())?;
+/// assert!(directory.verify(&manifest)?.is_intact());
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
 ///
 /// # Format
 ///
-/// Text, ASCII, lines that end in LF, fields parted by one blank, one canonical form.
+/// A manifest is ASCII text with one canonical form. Lines end in LF, and fields are separated by one space.
 ///
 /// ```text
 /// nodeseal-swarm-manifest 1
@@ -44,27 +57,28 @@ const DIGEST: usize = 16;
 /// tag dek|unlock <key id> <tag>                    one to three
 /// ```
 ///
-/// A record's digest is the first 16 bytes of SHA-256 over its type (one byte) and data, which has
-/// term, index and the sealed content with its tag in it; a snapshot's over its file. A tag is
-/// HKDF-SHA256 of the key with the label `nodeseal/v1/swarm-manifest`, the word `dek` or `unlock` and
-/// SHA-256 over all lines before the first `tag`; a key's id the first 8 bytes with the label
-/// `nodeseal/v1/swarm-manifest-id` and that word. Numbers are decimal, bytes hexadecimal.
+/// - A record's digest is the first 16 bytes of SHA-256 over its type (one byte) and its data, which includes the term,
+///   the index and the sealed content with its tag. A snapshot's digest is computed over its file.
+/// - A tag is HKDF-SHA256 of the key with the label `nodeseal/v1/swarm-manifest`, the word `dek` or `unlock`, and
+///   SHA-256 over all lines before the first `tag`.
+/// - A key id is the first 8 bytes derived with the label `nodeseal/v1/swarm-manifest-id` and the same word.
+/// - Numbers are decimal, and bytes are hexadecimal.
 ///
 /// # Security
 ///
-/// There is a tag for each key that the folder has: current DEK, pending DEK, unlock key. So a
-/// manifest outlives a change of the unlock key, which in Swarm keeps the DEK, and a change of the
-/// DEK that keeps the unlock key; after a change of both, or once records were sealed anew, a
-/// new one is needed. Whoever has one of the keys can make manifests; of a folder that is not
-/// locked, that is everybody who can read it. A manifest that lies in the folder is put back
-/// together with it: keep it elsewhere.
+/// There is one tag for each key that the directory has: the current DEK, the pending DEK and the unlock key. A
+/// manifest therefore survives a change of the unlock key, which in Swarm keeps the DEK, or a change of the DEK that
+/// keeps the unlock key. A new manifest is needed after both have changed, or after records were re-sealed.
+///
+/// Anyone who has one of the keys can create manifests. If the directory is not locked, that is anyone who can read it.
+/// Store the manifest elsewhere: inside the directory it would be rolled back with everything else.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     body: Body,
     tags: Vec<Tag>,
 }
 
-/// All of a manifest but its tags.
+/// A manifest without its tags.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Body {
     node: String,
@@ -83,7 +97,7 @@ struct SegmentDigest {
 }
 
 impl SegmentDigest {
-    /// Index of the last entry.
+    /// Returns the index of the last entry.
     fn last_index(&self) -> Option<u64> {
         self.records.iter().rev().find_map(RecordDigest::index)
     }
@@ -104,35 +118,35 @@ enum RecordKind {
     SnapshotPoint,
 }
 
-/// What [`Directory::verify`](super::Directory::verify) found.
+/// The result of [`Directory::verify`](super::Directory::verify).
 #[derive(Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Verification {
-    /// How many records the manifest has.
+    /// The number of records in the manifest.
     pub manifest_records: u64,
-    /// How many of them are where they were, unaltered.
+    /// The number of those records that are unaltered and in their original location.
     pub unchanged: u64,
-    /// How many went with segments that a snapshot covers, as Swarm removes them.
+    /// The number of those records in segments that Swarm removed because a snapshot covers them.
     pub compacted: u64,
-    /// How many records came after those of the manifest: the daemon ran since.
+    /// The number of records appended since, which means that dockerd has run.
     pub added: u64,
     /// Index of the last entry in the manifest.
     pub manifest_last_index: Option<u64>,
-    /// What contradicts the manifest, and what changed as it may while the daemon runs.
+    /// Mismatches with the manifest, and changes that a running dockerd may have made.
     pub findings: Vec<Finding>,
-    /// What the folder is like apart from the manifest. Its findings count too.
+    /// The inspection of the directory, independent of the manifest. Its findings can be faults too.
     pub inspection: Inspection,
 }
 
 impl Verification {
-    /// Whether nothing contradicts the manifest and nothing is damaged.
+    /// Returns `true` if the directory matches the manifest and nothing is corrupted.
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.faults().next().is_none()
     }
 
-    /// What contradicts the manifest, and what is damaged.
+    /// Returns the findings that report corruption or a mismatch with the manifest.
     pub fn faults(&self) -> impl Iterator<Item = &Finding> {
         let all = self.findings.iter().chain(&self.inspection.findings);
         all.filter(|finding| finding.is_damage())
@@ -140,13 +154,13 @@ impl Verification {
 }
 
 impl Manifest {
-    /// Index of the last entry in the manifest.
+    /// Returns the index of the last entry in the manifest.
     #[must_use]
     pub fn last_index(&self) -> Option<u64> {
         self.body.last_index()
     }
 
-    /// How many records the manifest has.
+    /// Returns the number of records in the manifest.
     #[must_use]
     pub fn records(&self) -> u64 {
         let count: usize = self.body.segments.iter().map(|segment| segment.records.len()).sum();
@@ -161,7 +175,7 @@ impl Body {
 }
 
 impl RecordDigest {
-    /// The index of an entry.
+    /// Returns the index of an entry.
     const fn index(&self) -> Option<u64> {
         match self.kind {
             RecordKind::Entry { index, .. } => Some(index),
@@ -170,13 +184,7 @@ impl RecordDigest {
     }
 }
 
-/// Makes a manifest of `dir`, the folder of a manager that is stopped.
-///
-/// # Errors
-///
-/// [`Error::KeyRequired`], [`Error::WrongKey`]; [`Error::Damaged`] with the first place that is
-/// damaged: a folder that is not whole gets no manifest. [`Error::Busy`] while a dockerd runs on the
-/// folder; [`Error::Missing`] and [`Error::Io`].
+/// Implements [`Directory::manifest`](super::Directory::manifest). A corrupted directory gets no manifest.
 pub(crate) fn create_manifest(
     fs: &dyn Fs,
     dir: &Path,
@@ -185,11 +193,11 @@ pub(crate) fn create_manifest(
     let _locks = Folder::new(dir).lock_to_read(fs)?;
     let seen = See::folder(fs, dir, key)?;
     if let Some(fault) = seen.inspection.findings.iter().find(|finding| finding.is_damage()) {
-        let what = "the folder is not whole, which must be settled before a manifest is made";
+        let what = "the directory is not intact: repair or salvage it before creating a manifest";
         return Err(Error::Damaged { what, place: fault.location.clone() });
     }
     let body = seen.body()?;
-    // They stand as they are in the text.
+    // Names are written to the text unescaped.
     valid_name("node", &body.node)?;
     for (name, _) in &body.snapshots {
         valid_name("snapshot", name)?;
@@ -198,18 +206,7 @@ pub(crate) fn create_manifest(
     Ok(Manifest { body, tags })
 }
 
-/// Compares `dir`, the folder of a manager that is stopped, with a manifest.
-///
-/// A daemon that ran in between has written more behind the records of the manifest, and may have
-/// removed segments that a snapshot covers. That is told and is no fault; what is still there must be
-/// as it was. What came later is not in the manifest: of it only copies of sealed records show.
-///
-/// # Errors
-///
-/// [`Error::WrongKey`] if the folder has none of the keys that the manifest was made under, or
-/// the unlock key is wrong; [`Error::KeyRequired`]; [`Error::Unauthentic`] if the manifest was
-/// altered; [`Error::Damaged`] if the key file is. [`Error::Busy`] while a dockerd runs on the
-/// folder; [`Error::Missing`] and [`Error::Io`].
+/// Implements [`Directory::verify`](super::Directory::verify).
 pub(crate) fn verify(
     fs: &dyn Fs,
     dir: &Path,

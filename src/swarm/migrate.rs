@@ -1,8 +1,8 @@
-//! A manager's folder as a native keyring and store, and back.
+//! Conversion between a manager's directory and a native keyring and store.
 //!
 //! # Native form
 //!
-//! | in the native folder | what it holds |
+//! | in the native directory | what it holds |
 //! |---|---|
 //! | `node.keys` | the key file, locked with the same unlock key under the same version; identity: the cluster's and the node's Swarm ids; attachments `tls-key` (DER), `swarm-node.crt`, `swarm-root-ca.crt` |
 //! | `raft/`, log `raft` | the store |
@@ -29,23 +29,23 @@ const CERTIFICATES: [&str; 2] = ["swarm-node.crt", "swarm-root-ca.crt"];
 const MEMBER: &str = "swarm.member";
 const CIPHER: &str = "swarm.cipher";
 const FERNET: &[u8] = b"fernet";
-/// The files of Docker's own beside the state, and their names in the store.
+/// Docker's own state files, and their names in the store.
 const FILES: [(&str, &str); 2] =
     [("docker-state.json", "swarm.docker-state.json"), ("state.json", "swarm.state.json")];
 
-/// What was carried over.
+/// The summary of an export or import.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Migrated {
-    /// How many objects the state has, of each kind of which there are any.
+    /// The number of objects of each kind, omitting kinds that have none.
     pub objects: BTreeMap<ObjectKind, usize>,
     /// Index of the last entry that the snapshot covers, if there is a snapshot.
     pub snapshot: Option<u64>,
-    /// How many entries stand behind it.
+    /// The number of entries after the snapshot.
     pub entries: u64,
     /// Index of the last entry.
     pub last_index: u64,
-    /// Whether it is locked with an unlock key.
+    /// `true` if the result is locked with an unlock key.
     pub locked: bool,
 }

@@ -1,4 +1,4 @@
-//! A manager's folder that is made anew: beside its name, and given it once all of it is durable.
+//! Builds a new directory under a temporary name and renames it into place once all of it is durable.
 
 use std::ffi::OsString;
 use std::io;
@@ -13,11 +13,11 @@ use crate::swarm::record::{self, Sealer};
 use crate::swarm::snapshot;
 use crate::wal::etcd::{SEGMENT_SIZE, Writer};
 
-/// What is in a manager's folder, the outer ones first.
+/// The subdirectories of a manager's directory, parents first.
 const MANAGER: &[&str] = &["", "certificates", "raft", "raft/snap-v3-encrypted", "worker"];
-/// What is in one of a native keyring and store.
+/// The subdirectories of a native keyring and store.
 const NATIVE: &[&str] = &["", "raft"];
-/// All that a crash may leave, the inner ones first.
+/// All subdirectories that a crash may leave, children first.
 const ALL: [&str; 7] = [
     "certificates",
     "raft/wal-v3-encrypted",
@@ -28,10 +28,10 @@ const ALL: [&str; 7] = [
     "",
 ];
 
-/// Size of a log's segments, in bytes: etcd's own, but in tests.
+/// The size of log segments, in bytes: etcd's own, except in tests.
 pub(crate) const SIZE: u64 = if cfg!(test) { 64 << 10 } else { SEGMENT_SIZE };
 
-/// A folder that does not have its name yet. One that is dropped is removed.
+/// A directory under its temporary name. Dropping it removes it.
 pub(crate) struct NewFolder<'a> {
     fs: &'a dyn Fs,
     to: PathBuf,
@@ -41,21 +41,21 @@ pub(crate) struct NewFolder<'a> {
 }
 
 impl<'a> NewFolder<'a> {
-    /// Begins the manager's folder that will be `to`, which must not exist or be empty. What a crash
-    /// left of an earlier one is removed.
+    /// Starts a manager's directory that will become `to`, which must be empty or not exist. Removes the remains of an
+    /// earlier attempt.
     ///
     /// # Errors
     ///
-    /// [`Error::Exists`], and what the system says.
+    /// Fails with [`Error::Exists`], or an I/O error.
     pub(crate) fn begin(fs: &'a dyn Fs, to: &Path) -> Result<Self> {
         Self::with(fs, to, MANAGER)
     }
 
-    /// As [`NewFolder::begin`], for a native keyring and store.
+    /// Starts a directory like [`NewFolder::begin`], for a native keyring and store.
     ///
     /// # Errors
     ///
-    /// As for [`NewFolder::begin`].
+    /// Fails like [`NewFolder::begin`].
     pub(crate) fn begin_native(fs: &'a dyn Fs, to: &Path) -> Result<Self> {
         Self::with(fs, to, NATIVE)
     }
@@ -76,7 +76,7 @@ impl<'a> NewFolder<'a> {
         Ok(new)
     }
 
-    /// Where it stands until then.
+    /// Returns the temporary path.
     pub(crate) fn path(&self) -> &Path {
         &self.temp
     }
@@ -85,11 +85,11 @@ impl<'a> NewFolder<'a> {
         Folder::new(&self.temp)
     }
 
-    /// Writes a file, `name` being relative to the folder.
+    /// Writes a file, `name` being relative to the directory.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Fails on an I/O error.
     pub(crate) fn file(&self, name: impl AsRef<Path>, bytes: &[u8]) -> Result<()> {
         let path = self.temp.join(name);
         let file = self.fs.create_new(&path).map_err(|e| Error::io("create", &path, e))?;
@@ -97,21 +97,21 @@ impl<'a> NewFolder<'a> {
         file.sync().map_err(|e| Error::io("sync", &path, e))
     }
 
-    /// Copies a file, `name` being relative to the folder.
+    /// Copies a file, `name` being relative to the directory.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Fails on an I/O error.
     pub(crate) fn copy(&self, name: impl AsRef<Path>, from: &Path) -> Result<()> {
         fs::copy(self.fs, from, &self.temp.join(name))
     }
 
-    /// Writes a snapshot, and a log that goes on from it: for a sole manager with an entry with which
-    /// it can begin, as a [change](crate::swarm::Change) leaves it, else with none.
+    /// Writes a snapshot and a log that continues from it. A single manager's log gets one empty entry, as after a
+    /// [change](crate::swarm::Change).
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Fails on an I/O error.
     pub(crate) fn state(
         &self,
         metadata: &[u8],
@@ -140,7 +140,7 @@ impl<'a> NewFolder<'a> {
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Fails on an I/O error.
     pub(crate) fn snapshot(
         &self,
         point: &SnapshotPoint,
@@ -152,11 +152,11 @@ impl<'a> NewFolder<'a> {
         draft.publish(self.fs).map(drop)
     }
 
-    /// Makes all of it durable and gives it its name.
+    /// Syncs the directory and renames it into place.
     ///
     /// # Errors
     ///
-    /// [`Error::Exists`] if there is a folder of that name by now, and what the system says.
+    /// Fails with [`Error::Exists`] if there is a directory of that name by now, or an I/O error.
     pub(crate) fn finish(mut self) -> Result<()> {
         for dir in self.folders.iter().rev() {
             let dir = self.temp.join(dir);
@@ -184,11 +184,11 @@ impl Drop for NewFolder<'_> {
     }
 }
 
-/// Refuses a name at which something stands; an empty folder may be replaced.
+/// Checks that `to` does not exist or is an empty directory.
 ///
 /// # Errors
 ///
-/// [`Error::Exists`], and what the system says.
+/// Fails with [`Error::Exists`], or an I/O error.
 pub(crate) fn check_free(fs: &dyn Fs, to: &Path) -> Result<()> {
     let taken = match fs.list(to) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => false,
@@ -202,7 +202,7 @@ pub(crate) fn check_free(fs: &dyn Fs, to: &Path) -> Result<()> {
     if taken { Err(Error::Exists(to.to_owned())) } else { Ok(()) }
 }
 
-/// Removes what was made so far.
+/// Removes a partly built directory.
 fn remove(fs: &dyn Fs, temp: &Path) -> Result<()> {
     for dir in ALL {
         let dir = temp.join(dir);

@@ -1,7 +1,7 @@
-//! The objects of a cluster, as far as keys and secrets are concerned.
+//! The parts of a cluster's objects that concern keys and secrets.
 //!
-//! What is public and what is secret are apart: a payload stands in [`Secret::payload`] and an
-//! unlock key in [`ClusterUnlockKey::key`], and no other type here has a field for either.
+//! Public and secret data are kept apart. Payloads are stored in [`Secret::payload`] and unlock keys in
+//! [`ClusterUnlockKey::key`]. No other type here has a field for either.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub use time::Timestamp;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ObjectKind {
-    /// A machine of the cluster.
+    /// A machine in the cluster.
     Node,
     /// A service.
     Service,
@@ -55,7 +55,7 @@ pub enum ObjectKind {
 }
 
 impl ObjectKind {
-    /// By the field number in an action of the log.
+    /// Returns the kind for a field number in a log action.
     pub(crate) const fn in_action(field: u64) -> Self {
         match field {
             2 => Self::Node,
@@ -72,7 +72,7 @@ impl ObjectKind {
         }
     }
 
-    /// By the field number in the store of a snapshot.
+    /// Returns the kind for a field number in a snapshot's store.
     pub(crate) const fn in_store(field: u64) -> Self {
         match field {
             1 => Self::Node,
@@ -89,7 +89,7 @@ impl ObjectKind {
         }
     }
 
-    /// The field number in the store of a snapshot; `None` for a kind that is not known.
+    /// Returns the field number in the store of a snapshot; `None` for a kind that is not known.
     pub(crate) const fn store_field(self) -> Option<u32> {
         Some(match self {
             Self::Node => 1,
@@ -132,16 +132,16 @@ impl serde::Serialize for ObjectKind {
     }
 }
 
-/// What every object carries.
+/// The metadata common to all objects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Meta {
-    /// Grows with every change of the object: the raft index at which it began.
+    /// The raft index at which the object's last change began. It increases with every change.
     pub version: u64,
-    /// When it was created.
+    /// The creation time.
     pub created: Option<Timestamp>,
-    /// When it was last changed.
+    /// The time of the last change.
     pub updated: Option<Timestamp>,
 }
 
@@ -196,7 +196,7 @@ pub(crate) fn map_entry(message: &[u8]) -> Result<(String, String)> {
     Ok((key.to_owned(), text.to_owned()))
 }
 
-/// The id of an object of any kind: field 1 of all of them.
+/// Returns the id of an object of any kind: field 1 of all of them.
 pub(crate) fn id(message: &[u8]) -> Result<String> {
     let mut id = "";
     for field in Fields::of(message) {
@@ -207,7 +207,7 @@ pub(crate) fn id(message: &[u8]) -> Result<String> {
     Ok(id.to_owned())
 }
 
-/// The last value of an integer field, 0 where there is none.
+/// Returns the last value of an integer field, 0 if there is none.
 pub(crate) fn last_uint(message: &[u8], number: u64) -> Result<u64> {
     let mut found = 0;
     for field in Fields::of(message) {
@@ -219,7 +219,7 @@ pub(crate) fn last_uint(message: &[u8], number: u64) -> Result<u64> {
     Ok(found)
 }
 
-/// The last value of a field of bytes, empty where there is none.
+/// Returns the last value of a field of bytes, empty if there is none.
 pub(crate) fn last_bytes(message: &[u8], number: u64) -> Result<&[u8]> {
     let mut found = &[][..];
     for field in Fields::of(message) {

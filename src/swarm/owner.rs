@@ -14,7 +14,7 @@ use crate::swarm::folder::{Folder, names};
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn check(fs: &dyn Fs, dir: &Path, findings: &mut Findings) -> Result<()> {
     let owner = |path: &Path| match fs.owner_of(path).map_err(|e| Error::io("stat", path, e)) {
         // Removed in between, or never there.
@@ -34,7 +34,8 @@ pub(crate) fn check(fs: &dyn Fs, dir: &Path, findings: &mut Findings) -> Result<
     }
     if others > 0 {
         let text = format!(
-            "{others} files and directories do not belong to the user as which dockerd runs: chown -R {user}:{group} {}",
+            "{others} files and directories do not belong to the user that dockerd runs as: chown \
+             -R {user}:{group} {}",
             dir.display()
         );
         findings.error(FindingKind::Owner, at(dir, None, None), text, None);

@@ -1,11 +1,11 @@
-//! PEM as Go reads and writes it: with headers, lenient about what stands around the block.
+//! PEM as Go reads and writes it: with headers, and tolerating text around the block.
 
 use base64ct::{Base64, Encoding};
 
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 
-/// Largest text that is looked at, in bytes. A key file of Swarm's has some 600.
+/// The maximum input size, in bytes. A Swarm key file has about 600.
 const LIMIT: usize = 1 << 20;
 
 const BEGIN: &[u8] = b"-----BEGIN ";
@@ -13,44 +13,44 @@ const LINE_AND_BEGIN: &[u8] = b"\n-----BEGIN ";
 const END: &[u8] = b"-----END ";
 const DASHES: &[u8] = b"-----";
 const PROC_TYPE: &[u8] = b"Proc-Type";
-/// How many characters of base64 a line has.
+/// The number of base64 characters per line.
 const LINE: usize = 64;
 
-/// A PEM block. Header values may be keys in the clear, and a damaged body line with a colon in it
-/// is taken for a header: so names and values are kept as secrets.
+/// A PEM block. Header names and values are treated as secrets: a value may be an unencrypted key, and a corrupted body
+/// line that contains a colon is parsed as a header.
 pub(crate) struct Block {
-    /// What stands after `BEGIN`.
+    /// The text after `BEGIN`.
     pub(crate) label: Vec<u8>,
     /// Name and value, by ascending name, each name once.
     pub(crate) headers: Vec<(SecretBytes, SecretBytes)>,
     pub(crate) body: SecretBytes,
-    /// Whether a header stood there more than once; the last one counts.
+    /// `true` if a header appeared more than once. The last one is used.
     pub(crate) repeated: bool,
-    /// Whether anything but the block stands in the text, white space after it aside.
+    /// `true` if the text contains anything besides the block and trailing whitespace.
     pub(crate) surrounded: bool,
 }
 
 impl Block {
-    /// The first block of `text` that is well formed.
+    /// Returns the first block of `text` that is well formed.
     ///
     /// The rules are those of Go's `encoding/pem`:
     ///
-    /// - `-----BEGIN ` at the start of a line, the label, `-----`; what stands before is skipped.
-    /// - Lines with a colon that follow are headers, split at the first colon, both sides trimmed.
-    ///   The first line without a colon ends them; it need not be empty.
+    /// - `-----BEGIN ` at the start of a line, the label, `-----`; preceding text is skipped.
+    /// - Lines with a colon that follow are headers, split at the first colon, both sides trimmed. The first line
+    ///   without a colon ends them; it need not be empty.
     /// - `-----END `, the same label and `-----` must end the body, blanks aside.
     /// - In the base64, blanks and line ends are ignored. Lines may end in CR LF.
-    /// - A block that is not so is skipped, and the search goes on after its headers.
+    /// - Any other block is skipped, and the search continues after its headers.
     ///
-    /// In one point it is stricter: base64 whose unused bits are not zero is no base64. Each byte
-    /// is looked at a fixed number of times, however many blocks begin.
+    /// Unlike Go, it rejects base64 whose unused bits are not zero. Each byte is looked at a fixed number of times,
+    /// however many blocks begin.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if there is no such block, or the text is larger than 1 MiB.
+    /// Fails with [`Error::Damaged`] if there is no such block, or the text is larger than 1 MiB.
     pub(crate) fn parse(text: &[u8]) -> Result<Self> {
         if text.len() > LIMIT {
-            return Err(Error::damaged("larger than any PEM file of a key"));
+            return Err(Error::damaged("the PEM file is too large"));
         }
         let none = || Error::damaged("no PEM block");
         let mut rest = text;
@@ -76,8 +76,8 @@ impl Block {
         }
     }
 
-    /// The text, as Go writes it: `Proc-Type` first among the headers, the others by their names, an
-    /// empty line behind them; base64 in lines of 64 characters.
+    /// Returns the text, as Go writes it: `Proc-Type` first among the headers, the others by their names, an empty line
+    /// after them; base64 in lines of 64 characters.
     pub(crate) fn encode(&self) -> SecretBytes {
         let first = |(name, _): &&(SecretBytes, SecretBytes)| name.expose() == PROC_TYPE;
         let mut rest: Vec<_> = self.headers.iter().filter(|header| !first(header)).collect();
@@ -98,7 +98,7 @@ impl Block {
         text
     }
 
-    /// The value of a header.
+    /// Returns the value of a header.
     pub(crate) fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers
             .iter()
@@ -109,7 +109,7 @@ impl Block {
 
 type Headers = Vec<(SecretBytes, SecretBytes)>;
 
-/// What follows the next `-----BEGIN ` that starts a line. `text` starts a line itself.
+/// Returns the text after the next `-----BEGIN ` that starts a line. `text` must itself start a line.
 fn after_begin(text: &[u8]) -> Option<&[u8]> {
     text.strip_prefix(BEGIN).or_else(|| {
         let at = find(text, LINE_AND_BEGIN)?;
@@ -121,7 +121,7 @@ fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
     text.windows(wanted.len()).position(|window| window == wanted)
 }
 
-/// The first line without its end and without blanks at its end, and what follows it.
+/// Returns the first line without its end and without blanks at its end, and what follows it.
 fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
     let (mut line, rest) = match text.iter().position(|&byte| byte == b'\n') {
         Some(at) => (text.get(..at).unwrap_or_default(), text.get(at + 1..).unwrap_or_default()),
@@ -136,7 +136,7 @@ fn split_line(text: &[u8]) -> (&[u8], &[u8]) {
     (line, rest)
 }
 
-/// The headers and what follows them, or nothing if the text ends in them.
+/// Returns the headers and what follows them, or nothing if the text ends in them.
 fn split_headers(mut text: &[u8]) -> Option<(Headers, &[u8])> {
     let mut headers = Vec::new();
     loop {
@@ -168,7 +168,7 @@ fn sorted(mut headers: Headers) -> (Headers, bool) {
     (headers, repeated)
 }
 
-/// The base64 up to the END line, which must carry `label`, and what follows that line.
+/// Returns the base64 up to the END line, which must carry `label`, and what follows that line.
 fn split_body<'a>(text: &'a [u8], label: &[u8], bare: bool) -> Option<(&'a [u8], &'a [u8])> {
     // Without headers the END line may follow at once. The body is only base64 and white space,
     // so it is enough to look up to the first dash: each byte is passed once.
@@ -194,7 +194,7 @@ fn decode(text: &[u8]) -> Option<SecretBytes> {
     base64(packed.expose())
 }
 
-/// Base64 with padding.
+/// Encodes base64 with padding.
 pub(crate) fn to_base64(bytes: &[u8]) -> SecretBytes {
     let mut text = SecretBytes::new();
     text.resize(bytes.len().div_ceil(3) * 4);

@@ -13,16 +13,16 @@ use crate::crypto::random;
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 
-/// The most PBKDF2 iterations that are done: some seconds. Docker writes 2048. A fuzzer would find
-/// nothing but the slow ones.
+/// The maximum number of PBKDF2 iterations, which takes a few seconds. Docker uses 2048. The limit is lower for
+/// fuzzing, which would otherwise find only slow inputs.
 const MAX_ITERATIONS: u32 = if cfg!(nodeseal_fuzzing) { 10_000 } else { 10_000_000 };
-/// How many iterations Docker does.
+/// The number of iterations that Docker uses.
 const ITERATIONS: u32 = 2048;
 const SALT_LEN: usize = 8;
-/// More than the algorithm and its parameters take, in bytes.
+/// An upper bound on the encoded algorithm and its parameters, in bytes.
 const MAX_ALGORITHM: usize = 128;
 const BLOCK_LEN: usize = 16;
-/// More than the derivation and the decryption use, in bytes.
+/// An upper bound on the stack used by derivation and decryption, in bytes.
 const STACK_LEN: usize = 8 << 10;
 
 /// An `EncryptedPrivateKeyInfo`, parsed and not yet opened.
@@ -46,8 +46,7 @@ pub(crate) struct Encrypted<'a> {
 }
 
 impl<'a> Encrypted<'a> {
-    /// Reads the outer form; nothing if it is another one. The algorithm is judged when the key is
-    /// opened.
+    /// Parses the outer structure, or returns `None` if it does not match. The algorithm is checked on decryption.
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
         let parse = || {
             let mut reader = SliceReader::new(der)?;
@@ -62,18 +61,19 @@ impl<'a> Encrypted<'a> {
         parse().ok()
     }
 
-    /// Decrypts the key. That it is what was encrypted is not known: by chance one wrong password
-    /// in 256 passes here.
+    /// Decrypts the key. The result is not authenticated: one wrong password in 256 passes by chance.
     ///
     /// # Errors
     ///
-    /// [`Error::Unauthentic`] if the padding is wrong, [`Error::Unsupported`] for anything but
-    /// PBES2 with PBKDF2 and AES-256-CBC, or more than 10 million iterations; [`Error::Damaged`]
-    /// if parameters or ciphertext are malformed.
+    /// Fails with [`Error::Unauthentic`] if the padding is wrong, [`Error::Unsupported`] for anything but PBES2 with
+    /// PBKDF2 and AES-256-CBC, or more than 10 million iterations; [`Error::Damaged`] if parameters or ciphertext are
+    /// malformed.
     pub(crate) fn decrypt(&self, password: &[u8]) -> Result<SecretBytes> {
         let parameters = self.parameters()?;
         if self.ciphertext.is_empty() || !self.ciphertext.len().is_multiple_of(BLOCK_LEN) {
-            return Err(Error::damaged("an encrypted private key that is not whole blocks"));
+            return Err(Error::damaged(
+                "the encrypted private key is not a whole number of blocks",
+            ));
         }
         let mut plaintext = SecretBytes::from(self.ciphertext);
         let len = decrypt_in_place(&parameters, password, plaintext.expose_mut());
@@ -114,7 +114,7 @@ impl<'a> Encrypted<'a> {
 ///
 /// # Errors
 ///
-/// [`Error::Random`].
+/// Fails with [`Error::Random`].
 pub(crate) fn encrypt(key: &SecretBytes, password: &[u8]) -> Result<SecretBytes> {
     encrypt_with(key, password, random::array()?, random::array()?)
 }
@@ -146,7 +146,7 @@ fn encrypt_with(
     Ok(tlv(SEQUENCE, &[algorithm, ciphertext.expose()]))
 }
 
-/// The encrypted key again, with its own salt and IV.
+/// Re-encrypts a key with its original salt and IV.
 #[cfg(test)]
 pub(crate) fn again(der: &[u8], password: &[u8]) -> SecretBytes {
     let encrypted = Encrypted::parse(der).unwrap();
@@ -169,7 +169,7 @@ fn encrypt_in_place(
     parameters.encrypt_in_place(password, data, len).map(drop).map_err(|_| malformed())
 }
 
-/// Gives the plaintext's length. Not inlined, so that what it leaves on the stack lies below.
+/// Returns the plaintext's length. Not inlined, so that its stack frame lies below the caller's and can be wiped.
 #[inline(never)]
 fn decrypt_in_place(parameters: &Parameters, password: &[u8], data: &mut [u8]) -> Result<usize> {
     match parameters.decrypt_in_place(password, data) {
@@ -254,7 +254,7 @@ mod tests {
         for len in [0, 1, 15, 17, 33] {
             let der = der(parameters(1, Pbkdf2Prf::HmacWithSha1), &vec![0; len]);
             let fault = what(decrypt(&der, b"kek"));
-            assert_eq!(fault, "an encrypted private key that is not whole blocks", "{len}");
+            assert_eq!(fault, "the encrypted private key is not a whole number of blocks", "{len}");
         }
     }
 

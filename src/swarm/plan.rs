@@ -1,3 +1,5 @@
+//! Write operations that can be reviewed before they are applied.
+
 use core::fmt;
 
 use crate::error::Result;
@@ -5,9 +7,22 @@ use crate::swarm::change::Progress;
 
 type Apply<'a, T> = Box<dyn FnOnce(&mut dyn FnMut(Progress)) -> Result<T> + 'a>;
 
-/// Something that writes, worked out and not done yet. Dropped, it changes nothing.
+/// A write operation that has been prepared but not yet applied.
 ///
-/// While there is a plan for a manager's directory no dockerd opens its log.
+/// Dropping a plan changes nothing. A plan for a change, a certificate renewal or a salvage keeps dockerd from opening
+/// the manager's log for as long as it exists. Cleaning, redaction and export lock the log when applied.
+///
+/// # Examples
+///
+/// ```no_run
+/// use nodeseal::swarm::{Change, Directory};
+///
+/// let directory = Directory::open("/var/lib/docker/swarm", None)?;
+/// let plan = directory.change(Change::RotateDek)?;
+/// println!("{} files will be replaced", plan.report().replaced.len());
+/// assert!(plan.apply()?.new_dek);
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
 #[must_use = "a plan does nothing until it is applied"]
 pub struct Plan<'a, T> {
     report: T,
@@ -22,25 +37,25 @@ impl<'a, T> Plan<'a, T> {
         Self { report, apply: Box::new(apply) }
     }
 
-    /// What will be done.
+    /// Returns a report of the planned effects.
     pub const fn report(&self) -> &T {
         &self.report
     }
 
-    /// Does it, and returns what was done. It is durable then.
+    /// Applies the plan and returns a report of its effects, which are durable on return.
     ///
     /// # Errors
     ///
-    /// Those of the method that made the plan.
+    /// Fails with the errors of the method that created the plan.
     pub fn apply(self) -> Result<T> {
         self.apply_with(&mut |_| {})
     }
 
-    /// As [`Plan::apply`]. A [`Change`](super::Change) calls `progress` as it goes on.
+    /// Applies the plan like [`Plan::apply`]. A [`Change`](super::Change) calls `progress` at each stage.
     ///
     /// # Errors
     ///
-    /// As for [`Plan::apply`].
+    /// Fails like [`Plan::apply`].
     pub fn apply_with(self, progress: &mut dyn FnMut(Progress)) -> Result<T> {
         (self.apply)(progress)
     }

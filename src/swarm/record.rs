@@ -1,4 +1,4 @@
-//! `MaybeEncryptedRecord`, the message in which everything that Swarm seals stands.
+//! `MaybeEncryptedRecord`, the message that wraps everything Swarm seals.
 
 use core::ops::Range;
 
@@ -10,17 +10,17 @@ use crate::secret::{SecretBytes, SecretKey};
 use crate::wal::encode::Message;
 use crate::wal::proto::{Fields, place_of};
 
-/// How a record of Swarm's is sealed.
+/// The algorithm that a Swarm record is sealed with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Algorithm {
-    /// Not sealed: the plaintext stands in the record.
+    /// Not sealed: the record contains the plaintext.
     None,
-    /// NaCl secretbox, XSalsa20-Poly1305: what Docker writes.
+    /// NaCl secretbox (XSalsa20-Poly1305), Docker's default.
     SecretBox,
-    /// A fernet token, AES-128-CBC and HMAC-SHA256: what Docker writes in FIPS mode.
+    /// A fernet token (AES-128-CBC and HMAC-SHA256), which Docker uses in FIPS mode.
     Fernet,
-    /// A number that is not known, as it stands in the record.
+    /// An unknown algorithm, by its number in the record.
     Other(u64),
 }
 
@@ -34,8 +34,8 @@ pub enum Algorithm {
 /// | data | 2 | bytes | secretbox: tag (16 bytes), then ciphertext |
 /// | nonce | 3 | bytes | secretbox: 24 bytes; fernet ignores it |
 ///
-/// A field that is absent is zero or empty, of one that is repeated the last counts, others are
-/// skipped. Nothing binds a record to its place, and nothing names its key.
+/// An absent field is zero or empty, the last of a repeated field wins, and unknown fields are skipped. Nothing binds a
+/// record to its position, and nothing names its key.
 #[derive(Clone, Copy)]
 pub(crate) struct Record<'a> {
     pub(crate) algorithm: Algorithm,
@@ -48,7 +48,7 @@ impl<'a> Record<'a> {
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if it is none.
+    /// Fails with [`Error::Damaged`] if it is malformed.
     pub(crate) fn parse(message: &'a [u8]) -> Result<Self> {
         let mut record = Self { algorithm: Algorithm::None, data: &[], nonce: &[] };
         for field in Fields::of(message) {
@@ -63,17 +63,17 @@ impl<'a> Record<'a> {
         Ok(record)
     }
 
-    /// The plaintext. With no key only a record that is not sealed is taken, with a key only one
-    /// that is: a plaintext where a key is in force would be a way around the key.
+    /// Returns the plaintext. Without a key it accepts only unsealed records, and with a key only sealed ones:
+    /// accepting plaintext would bypass the key.
     ///
-    /// Docker pads or cuts keys of other lengths than 32 bytes; that is not followed.
+    /// Unlike Docker, it does not pad or truncate keys that are not 32 bytes long.
     ///
     /// # Errors
     ///
-    /// [`Error::Unauthentic`] if the key does not open the record, be it the key's fault or the
-    /// record's; [`Error::KeyRequired`] if it is sealed and there is no key; [`Error::Damaged`]
-    /// if it cannot be opened by any key, or is plain and there is one; [`Error::Unsupported`]
-    /// for an unknown algorithm.
+    /// - [`Error::Unauthentic`] if the key is wrong or the record was altered.
+    /// - [`Error::KeyRequired`] if the record is sealed and there is no key.
+    /// - [`Error::Damaged`] if no key could open it, or it is plaintext although there is a key.
+    /// - [`Error::Unsupported`] for an unknown algorithm.
     pub(crate) fn open(&self, key: Option<&SecretKey>) -> Result<SecretBytes> {
         match (self.algorithm, key) {
             (Algorithm::Other(number), _) => Err(Error::unsupported("record algorithm", number)),
@@ -87,7 +87,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The tag of a secretbox: no two that were sealed apart have the same.
+    /// Returns the tag of a secretbox, which differs between separately sealed records.
     pub(crate) fn tag(&self) -> Option<[u8; TAG_LEN]> {
         match self.algorithm {
             Algorithm::SecretBox => self.data.first_chunk().copied(),
@@ -115,12 +115,12 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Opens the record that stands at `at` in `buffer` where it stands, so that the memory holds it
-/// once: `buffer` is the plaintext then. Else it is as it was.
+/// Opens the record at `at` in place, to avoid a copy. `buffer` holds the plaintext on success and is unchanged on
+/// failure.
 ///
 /// # Errors
 ///
-/// As for [`Record::open`].
+/// Fails like [`Record::open`].
 pub(crate) fn open_in_place(
     buffer: &mut SecretBytes,
     at: &Range<usize>,
@@ -143,12 +143,12 @@ pub(crate) fn open_in_place(
     Ok(())
 }
 
-/// In which of its two ways a node seals what it writes.
+/// The cipher that a node seals with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Cipher {
     #[default]
     SecretBox,
-    /// In FIPS mode. Every manager reads it, one in FIPS mode nothing else.
+    /// Used in FIPS mode. Every manager can read it, and a manager in FIPS mode reads nothing else.
     Fernet,
 }
 
@@ -159,19 +159,18 @@ pub(crate) struct Sealer<'a> {
     pub(crate) key: &'a SecretKey,
 }
 
-/// A record as Docker writes it: sealed with a nonce of its own, or, without a key, with the
-/// plaintext in it.
+/// Returns a record as Docker writes it: sealed with a nonce of its own, or, without a key, with the plaintext in it.
 ///
-/// In a secretbox the plaintext is sealed where it stands, so that the memory holds it once.
+/// In a secretbox the plaintext is sealed in place, to avoid a copy.
 ///
 /// # Errors
 ///
-/// [`Error::Random`].
+/// Fails with [`Error::Random`].
 pub(crate) fn seal(with: Option<Sealer<'_>>, plaintext: SecretBytes) -> Result<SecretBytes> {
     Sealed::new(with, plaintext).map(|sealed| sealed.joined())
 }
 
-/// A record in its three parts, for one that is too long to be copied.
+/// A record in three parts, so that a large body need not be copied.
 pub(crate) struct Sealed {
     pub(crate) head: SecretBytes,
     /// Ciphertext, or plaintext in a record that is not sealed.
@@ -229,7 +228,7 @@ impl Sealed {
     }
 }
 
-/// The record again that `message` is, sealed with its own nonce.
+/// Re-seals the record `message` with its original nonce.
 #[cfg(test)]
 pub(crate) fn again(message: &[u8], key: Option<&SecretKey>) -> SecretBytes {
     let record = Record::parse(message).unwrap();
@@ -308,7 +307,7 @@ mod tests {
                 assert_ne!(one.expose(), other.expose());
                 assert_eq!(open(one.expose(), Some(&key(1))).unwrap(), plaintext);
                 assert!(matches!(open(one.expose(), Some(&key(2))), Err(Error::Unauthentic)));
-                // In place too, wherever it stands, and left as it is where it does not open.
+                // It also opens in place at any offset, and the buffer is unchanged on failure.
                 let at = 3..3 + one.len();
                 let mut buffer = SecretBytes::from(&[b"...", one.expose(), b".."].concat()[..]);
                 let before = buffer.expose().to_vec();

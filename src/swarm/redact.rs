@@ -1,4 +1,4 @@
-//! A copy of a manager's folder for others to look at.
+//! A redacted copy of a manager's directory, for sharing.
 
 mod fields;
 
@@ -23,48 +23,28 @@ use crate::swarm::state::read_key_file;
 use crate::wal::etcd::Draft;
 use crate::wal::{self, Kind, Segment, SegmentReader, Step};
 
-/// The file that says what was found before it was redacted.
+/// The file that lists the findings about the original.
 const NOTES: &str = "redacted.txt";
 /// The longest of the other files that are copied, in bytes.
 const MAX_FILE: usize = 1 << 20;
 
-/// What [`Directory::redact`](super::Directory::redact) did.
+/// The result of [`Directory::redact`](super::Directory::redact).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Redacted {
-    /// How many entries and snapshots were opened, redacted and sealed again.
+    /// The number of entries and snapshots that were opened, redacted and re-sealed.
     pub redacted: u64,
-    /// How many could not be opened or read: what was sealed in them is random bytes in the copy.
+    /// The number of entries and snapshots that could not be opened or parsed. In the copy, such entries contain random
+    /// bytes and such snapshots are omitted.
     pub replaced: u64,
-    /// How many damaged places of the log were left out.
+    /// The number of corrupted ranges of the log that were omitted.
     pub left_out: u64,
-    /// What was found in the folder itself; it also stands in the copy's `redacted.txt`.
+    /// The findings about the original directory. They are also written to `redacted.txt` in the copy.
     pub findings: Vec<Finding>,
 }
 
-/// Copies `dir`, the folder of a manager that is stopped, to `to` without payloads and keys. `to`
-/// must not exist or be an empty folder. `dir` is not changed.
-///
-/// The copy is a folder that this crate reads as any other: unlocked, sealed under a throw-away DEK
-/// that stands in its key file. Log, indices, terms, snapshots, names, labels, versions, times,
-/// references and states are as they were, so that findings and lists are the same. Payloads of
-/// secrets and configs, unlock keys, network keys, the CA's key and join tokens are zeros of the
-/// same length; the TLS key is another. Of services and tasks only image, user, references and
-/// states stay: no environment, commands, mounts, labels of containers. Fields that this version
-/// does not know are left out. What does not open becomes random bytes, and damaged places of the
-/// log are left out; what was found before stands in the copy's `redacted.txt`.
-///
-/// # Security
-///
-/// Names and labels of objects, host names and addresses stay. `worker/tasks.db`, which holds the
-/// environment of tasks, is not copied.
-///
-/// # Errors
-///
-/// [`Error::KeyRequired`], [`Error::WrongKey`], [`Error::Damaged`] for the key file;
-/// [`Error::Exists`]; [`Error::Busy`] while a dockerd runs on the folder; [`Error::Missing`] and
-/// [`Error::Io`]. Nothing is at `to` then.
+/// Implements [`Directory::redact`](super::Directory::redact). `dir` is not changed.
 pub(crate) fn redact(
     fs: &dyn Fs,
     dir: &Path,
@@ -78,11 +58,11 @@ pub(crate) fn redact(
     Ok(report)
 }
 
-/// What [`redact`] would do. Nothing is written.
+/// Returns the report that [`redact`] would return, without writing anything.
 ///
 /// # Errors
 ///
-/// As for [`redact`].
+/// Fails like [`redact`].
 pub(crate) fn plan_redact(
     fs: &dyn Fs,
     dir: &Path,
@@ -94,7 +74,7 @@ pub(crate) fn plan_redact(
     copy(fs, dir, key, None)
 }
 
-/// Copies to `new`, or nowhere.
+/// Copies to `new`, or does a dry run if it is `None`.
 fn copy(
     fs: &dyn Fs,
     dir: &Path,
@@ -134,7 +114,7 @@ fn copy(
 
 struct Copy<'a> {
     fs: &'a dyn Fs,
-    /// `None`: it is only counted what would be written.
+    /// `None` in a dry run, which only counts.
     new: Option<&'a NewFolder<'a>>,
     keys: Keys<'a>,
     dek: &'a SecretKey,
@@ -143,9 +123,10 @@ struct Copy<'a> {
 
 impl Copy<'_> {
     fn key_file(&self, kek_version: Option<u64>, tls_key: &SecretBytes) -> Result<()> {
-        // Another scalar, the public point as it was: it is in the certificate.
+        // Replace the scalar but keep the public point, which is in the certificate.
         let mut other = ec_key::to_pkcs8(tls_key)?;
-        let scalar = ec_key::scalar(other.expose()).ok_or_else(|| Error::damaged("the TLS key"))?;
+        let scalar = ec_key::scalar(other.expose())
+            .ok_or_else(|| Error::damaged("the TLS key is malformed"))?;
         if let Some(scalar) = other.expose_mut().get_mut(scalar) {
             scalar.fill(0);
         }
@@ -160,7 +141,7 @@ impl Copy<'_> {
         self.file(Path::new("certificates/swarm-node.key"), contents.encode(None)?.expose())
     }
 
-    /// Whatever the folder was sealed with.
+    /// Returns a secretbox sealer, regardless of the original's cipher.
     fn sealer(&self) -> Sealer<'_> {
         Sealer { cipher: Cipher::SecretBox, key: self.dek }
     }
@@ -169,7 +150,7 @@ impl Copy<'_> {
         self.new.map_or(Ok(()), |new| new.file(name, content))
     }
 
-    /// Certificates, addresses, and what was found.
+    /// Writes the certificates, the address files and the findings.
     fn files(&self, dir: &Path, folder: &Folder, tls_key: &SecretBytes) -> Result<()> {
         let held = certificate::of_key(self.fs, folder, Some(tls_key))?;
         let certificates =
@@ -187,7 +168,7 @@ impl Copy<'_> {
                 Err(error) => return Err(error),
             }
         }
-        let mut notes = String::from("Found in the folder before it was redacted:\n");
+        let mut notes = String::from("Found in the directory before it was redacted:\n");
         for finding in &self.report.findings {
             notes.push_str(&finding.to_string());
             notes.push('\n');
@@ -210,12 +191,12 @@ impl Copy<'_> {
         self.new.map_or(Ok(()), |new| new.snapshot(&point, self.sealer(), redacted))
     }
 
-    /// Copies a segment's records into the folder `log`; gives the chain behind them.
+    /// Copies a segment's records into the directory `log` and returns the CRC after them.
     fn segment(&mut self, segment: &Segment, log: Option<&Path>, chain: u32) -> Result<u32> {
         let path = segment.path.as_path();
         let file = self.fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
         let mut reader = SegmentReader::new(&*file, path, true, None)?;
-        // Nothing before the metadata; then the segment, or none where none is to be written.
+        // `None` before the metadata record, then the draft, or `Some(None)` in a dry run.
         let mut draft: Option<Option<Draft<'_>>> = None;
         while let Some(step) = reader.next()? {
             let record = match step {
@@ -233,7 +214,7 @@ impl Copy<'_> {
                     let begin = |log| Draft::begin(self.fs, log, segment.name, chain, data, 0);
                     draft = Some(log.map(begin).transpose()?);
                 }
-                // What stands before the metadata belongs to no segment of Swarm's.
+                // Swarm's segments have no records before the metadata.
                 (_, None) => self.report.left_out += 1,
                 (Kind::Entry, Some(draft)) => match Entry::parse(data) {
                     Ok(entry) => {
@@ -258,7 +239,7 @@ impl Copy<'_> {
         Ok(chain)
     }
 
-    /// An entry's content, redacted and sealed again.
+    /// Returns an entry's content, redacted and sealed again.
     fn entry(&mut self, entry: &Entry<'_>) -> Result<SecretBytes> {
         let schema = match entry.kind {
             EntryKind::Normal => Some(fields::REQUEST),

@@ -1,4 +1,4 @@
-//! A cluster's objects, from a snapshot and the entries behind it.
+//! A cluster objects, from a snapshot and the entries after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,9 +9,9 @@ use crate::swarm::log::{EntryRecord, MembershipChange, RaftMember};
 use crate::swarm::objects::{Cluster, Node, ObjectKind, Secret, Service, Task, id};
 use crate::wal::proto::Fields;
 
-/// The objects of a cluster by their ids.
+/// The objects of a cluster, by id.
 ///
-/// Of kinds that have nothing to do with keys and secrets only the ids are kept.
+/// For kinds that do not concern keys or secrets, only the ids are kept.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Objects {
@@ -23,7 +23,7 @@ pub struct Objects {
     pub tasks: BTreeMap<String, Task>,
     /// The nodes.
     pub nodes: BTreeMap<String, Node>,
-    /// The cluster, unlock keys included. There is one.
+    /// The cluster object, including its unlock keys. A complete state has exactly one.
     pub clusters: BTreeMap<String, Cluster>,
     /// Ids of all other objects.
     pub others: BTreeMap<ObjectKind, BTreeSet<String>>,
@@ -31,7 +31,7 @@ pub struct Objects {
     pub members: BTreeMap<u64, RaftMember>,
 }
 
-/// What an action does with its object.
+/// The operation that an action performs on its object.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Action {
     Create,
@@ -51,7 +51,7 @@ impl Action {
 }
 
 impl Objects {
-    /// How many objects there are of each kind of which there are any.
+    /// Returns the number of objects of each kind, omitting kinds that have none.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<ObjectKind, usize> {
         let mut counts = BTreeMap::from([
@@ -67,12 +67,12 @@ impl Objects {
     }
 }
 
-/// Takes a state up: the content of a snapshot, then the entries behind it.
+/// A consumer of a state: first the content of a snapshot, then the entries after it.
 pub(crate) trait Replay {
-    /// Puts an object in its place; whether there was one of that id.
+    /// Inserts or replaces an object. Returns `true` if its id already existed.
     fn put(&mut self, kind: ObjectKind, object: &[u8]) -> Result<bool>;
 
-    /// Removes an object; whether there was one.
+    /// Removes an object. Returns `true` if it existed.
     fn remove(&mut self, kind: ObjectKind, id: &str) -> bool;
 
     /// Adds a member of the raft group, or changes it.
@@ -81,18 +81,18 @@ pub(crate) trait Replay {
     /// Removes a member of the raft group, which does not come back under this id.
     fn remove_member(&mut self, raft_id: u64);
 
-    /// Whether `raft_id` is the only member, so that what it has written is committed.
+    /// Returns `true` if `raft_id` is the only member, so that what it has written is committed.
     fn is_sole_member(&self, raft_id: u64) -> bool;
 
-    /// Whether what is not known must not be passed over.
+    /// Returns `true` if unknown fields must not be skipped.
     fn needs_all(&self) -> bool {
         false
     }
 
-    /// An entry that is not known to be committed, and is not applied.
+    /// Receives an entry that is not applied because it is not known to be committed.
     fn left_out(&mut self, _entry: &EntryRecord, _content: &SecretBytes) {}
 
-    /// Takes over the content of a snapshot. An object that cannot be read is a finding.
+    /// Loads the content of a snapshot. An unreadable object is reported as a finding.
     fn load(&mut self, content: &[u8], place: &Place, findings: &mut Findings) {
         if let Err(error) = try_load(self, content, place, findings) {
             content_damaged(findings, place, "the snapshot", &error);
@@ -188,9 +188,9 @@ fn act<R: Replay + ?Sized>(
     };
     if existed == (action == Action::Create) {
         let text = match action {
-            Action::Create => "an object is created that was there",
-            Action::Update => "an object is updated that was not there",
-            Action::Remove => "an object is removed that was not there",
+            Action::Create => "a change creates an object that already exists",
+            Action::Update => "a change updates an object that does not exist",
+            Action::Remove => "a change removes an object that does not exist",
         };
         findings.warn(FindingKind::ChangeConflict, place.clone(), format!("{text}: {kind}"));
     }
@@ -248,8 +248,7 @@ impl Replay for Objects {
     }
 }
 
-/// Keeps nothing but who the members are: for who has read the objects already, or hands them on as
-/// they are.
+/// A replay that tracks only the members, for callers that have already read the objects or pass them on unparsed.
 #[derive(Debug, Default)]
 pub(crate) struct Passing {
     members: BTreeSet<u64>,
@@ -257,13 +256,13 @@ pub(crate) struct Passing {
 }
 
 impl Passing {
-    /// Reports whether this is a member of the raft group, or `None` if it was never one.
+    /// Returns whether `raft_id` is still a member, or `None` if it never was one.
     pub(crate) fn is_member(&self, raft_id: u64) -> Option<bool> {
         let known = self.members.contains(&raft_id) || self.removed.contains(&raft_id);
         known.then(|| self.members.contains(&raft_id))
     }
 
-    /// Reports whether one of the two removed a member that the other has.
+    /// Returns `true` if one of the two removed a member that the other has.
     pub(crate) fn is_parted_from(&self, other: &Self) -> bool {
         !self.removed.is_disjoint(&other.members) || !other.removed.is_disjoint(&self.members)
     }
@@ -310,7 +309,7 @@ fn content_damaged(findings: &mut Findings, place: &Place, what: &str, error: &E
 mod tests {
     use super::*;
 
-    /// A field of bytes.
+    /// Returns a field of bytes.
     fn f(number: u8, bytes: &[u8]) -> Vec<u8> {
         [&[number << 3 | 2, u8::try_from(bytes.len()).unwrap()], bytes].concat()
     }

@@ -35,7 +35,7 @@ enum Cipher {
     Aes256,
 }
 
-/// What the header `DEK-Info` says.
+/// The parsed `DEK-Info` header.
 pub(crate) struct DekInfo {
     cipher: Cipher,
     iv: [u8; MAX_IV_LEN],
@@ -46,7 +46,7 @@ impl DekInfo {
     ///
     /// # Errors
     ///
-    /// [`Error::Unsupported`] for another cipher, [`Error::Damaged`] if the IV is not one.
+    /// Fails with [`Error::Unsupported`] for another cipher, [`Error::Damaged`] if the IV is not one.
     pub(crate) fn parse(value: &[u8]) -> Result<Self> {
         let malformed = || Error::damaged("a malformed DEK-Info header");
         let value = core::str::from_utf8(value).map_err(|_| malformed())?;
@@ -72,13 +72,12 @@ impl DekInfo {
         Ok(Self { cipher, iv })
     }
 
-    /// Decrypts `body`. That it is what was encrypted is not known: by chance one wrong password
-    /// in 256 passes here.
+    /// Decrypts the key. The result is not authenticated: one wrong password in 256 passes by chance.
     ///
     /// # Errors
     ///
-    /// [`Error::Unauthentic`] if the padding is wrong, [`Error::Damaged`] if `body` is not a
-    /// positive number of blocks.
+    /// Fails with [`Error::Unauthentic`] if the padding is wrong, [`Error::Damaged`] if `body` is not a positive number
+    /// of blocks.
     pub(crate) fn decrypt(&self, body: &[u8], password: &[u8]) -> Result<SecretBytes> {
         match self.cipher {
             Cipher::Des => self.decrypt_with::<Des>(body, password),
@@ -94,7 +93,8 @@ impl DekInfo {
         C: BlockCipherDecrypt + KeyInit,
     {
         let block = self.cipher.block_len();
-        let malformed = || Error::damaged("an encrypted private key that is not whole blocks");
+        let malformed =
+            || Error::damaged("the encrypted private key is not a whole number of blocks");
         if body.is_empty() || !body.len().is_multiple_of(block) {
             return Err(malformed());
         }
@@ -187,7 +187,7 @@ mod tests {
         let info = DekInfo::parse(AES).unwrap();
         for len in [0, 1, 15, 17, 31] {
             let fault = what(info.decrypt(&vec![0; len], b"x"));
-            assert_eq!(fault, "an encrypted private key that is not whole blocks", "{len}");
+            assert_eq!(fault, "the encrypted private key is not a whole number of blocks", "{len}");
         }
         assert!(matches!(info.decrypt(&[0; 32], b"x"), Err(Error::Unauthentic)));
     }

@@ -1,4 +1,4 @@
-//! Saving what still opens into a new folder.
+//! Salvage of everything that can still be opened into a new directory.
 
 mod files;
 mod merge;
@@ -27,7 +27,7 @@ use crate::swarm::objects::{ObjectKind, with_unlock_key};
 use crate::swarm::record::{Cipher, Sealer};
 use crate::swarm::state::{Gathered, PLAUSIBLE_LAG};
 
-/// A manager's folder, with its unlock key.
+/// A manager's directory, with its unlock key.
 pub(crate) struct Source<'a> {
     pub(crate) fs: &'a dyn Fs,
     pub(crate) dir: &'a Path,
@@ -40,7 +40,7 @@ impl Source<'_> {
     }
 }
 
-/// The greatest index and term that anything tells of.
+/// The highest index and term seen anywhere.
 #[derive(Clone, Copy)]
 struct Reach {
     index: u64,
@@ -66,7 +66,7 @@ impl Reach {
     }
 }
 
-/// All that still opens of a manager's folder, ready to be written into a new one.
+/// The recoverable contents of a manager's directory, ready to be written to a new one.
 #[derive(Debug)]
 pub(crate) struct Salvage {
     report: SalvageReport,
@@ -80,45 +80,38 @@ pub(crate) struct Salvage {
     hard_state: HardState,
     dir: PathBuf,
     files: Files,
-    /// On the old folder's log, until the new one is written.
+    /// The locks on the old log, held until the new directory is written.
     locks: Vec<Box<dyn Lock>>,
 }
 
-/// What is saved and what is lost.
+/// A report of the data that a salvage recovers and the data that is lost.
 #[derive(Debug, Clone)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct SalvageReport {
-    /// How many objects are saved, of each kind of which there are any.
+    /// The number of recovered objects of each kind, omitting kinds that have none.
     pub objects: BTreeMap<ObjectKind, usize>,
-    /// Raft index that the new folder begins with.
+    /// Raft index that the new directory begins with.
     pub index: u64,
-    /// What was found in the folder. [`Finding::loss`] says what is lost.
+    /// The findings about the original directory. [`Finding::loss`] describes any lost data.
     pub findings: Vec<Finding>,
-    /// What is made otherwise than it was, and what follows from what is lost, for people.
+    /// Human-readable notes on differences from the original and on the consequences of any loss.
     pub notes: Vec<String>,
-    /// Whether dockerd can start from the new folder: not without a certificate that fits the key.
+    /// `true` if dockerd can start from the new directory, which requires a certificate that matches the key.
     pub startable: bool,
 }
 
 impl SalvageReport {
-    /// The findings that say that something is lost.
+    /// Returns the findings that report a loss.
     pub fn losses(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| finding.loss.is_some())
     }
 }
 
 impl Salvage {
-    /// Reads what still opens in a folder, and what it lacks from `others`. None is changed.
+    /// Reads everything that still opens in `own` and fills gaps from `others`, without changing any of them.
     ///
-    /// Where the key file cannot be used, has no DEK, or has one that opens less, one that a crash left
-    /// beside it is taken, if it is whole and opens more.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::KeyRequired`], [`Error::WrongKey`]; [`Error::Damaged`] if no key file can be used, or
-    /// nothing opens; [`Error::Busy`] while a dockerd runs on the folder. [`Error::Missing`] and
-    /// [`Error::Io`].
+    /// See [`Directory::salvage`](super::Directory::salvage) for the choice of key file and the errors.
     pub(crate) fn read(own: &Source<'_>, others: &[Source<'_>]) -> Result<Self> {
         let Source { fs, dir, key } = *own;
         let folder = Folder::new(dir);
@@ -135,7 +128,7 @@ impl Salvage {
             opening;
         if image.is_empty() {
             return Err(Error::damaged(
-                "nothing opens that could be saved: the log is empty, or the key file is not its own",
+                "nothing can be salvaged: the log is empty, or the key file does not belong to it",
             )
             .in_file(dir));
         }
@@ -147,7 +140,7 @@ impl Salvage {
         let kek_version = salvage.kek_version(kek_version, known);
         salvage.cluster(&mut image, kek, kek_version)?;
         for gone in image.drop_namesakes() {
-            notes.push(format!("left out is {gone}"));
+            notes.push(format!("left out {gone}"));
         }
         let ca = image.cluster().and_then(|cluster| Ca::of(cluster.expose())).ok();
         let (files, startable) =
@@ -182,18 +175,17 @@ impl Salvage {
         })
     }
 
-    /// What is saved and what is lost.
+    /// Returns the report of recovered and lost data.
     #[must_use]
     pub(crate) const fn report(&self) -> &SalvageReport {
         &self.report
     }
 
-    /// Writes it to `to`, which must not exist or be an empty folder. It has its name only once all
-    /// of it is durable.
+    /// Writes the salvage to `to`, which must be empty or not exist, and appears only once all of it is durable.
     ///
     /// # Errors
     ///
-    /// [`Error::Exists`], [`Error::Io`], [`Error::Random`]: nothing is at `to` then.
+    /// Fails with [`Error::Exists`], [`Error::Io`] or [`Error::Random`], leaving nothing at `to`.
     pub(crate) fn write(self, fs: &dyn Fs, to: &Path) -> Result<SalvageReport> {
         let new = NewFolder::begin(fs, to)?;
         self.files.write(&self.dir, &new)?;
@@ -217,7 +209,7 @@ impl Salvage {
     }
 }
 
-/// What the new folder is put together from.
+/// The inputs from which the new directory is assembled.
 struct Parts<'a> {
     fs: &'a dyn Fs,
     folder: &'a Folder,
@@ -230,7 +222,7 @@ impl Parts<'_> {
         self.notes.push(text.into());
     }
 
-    /// Who the node is: by its log, else by the store and its certificate.
+    /// Identifies the node from its log, or else from the store and its certificate.
     fn member(&mut self, image: &Image, keys: &NodeKeys) -> Result<RaftMember> {
         if let Some(member) = &self.found.log.member {
             return Ok(member.clone());
@@ -243,9 +235,9 @@ impl Parts<'_> {
             None => image.members.values().next().filter(|_| image.members.len() == 1),
         };
         let Some(member) = member else {
-            return Err(Error::damaged("nothing says which member of the cluster the node was"));
+            return Err(Error::damaged("cannot determine which cluster member the node was"));
         };
-        self.note(format!("without a log, the node is taken for member {}", member.node_id));
+        self.note(format!("without a log, the node is assumed to be member {}", member.node_id));
         Ok(member.clone())
     }
 
@@ -253,22 +245,22 @@ impl Parts<'_> {
         if !image.members.contains_key(&member.raft_id) {
             let others = image.members.len();
             self.note(format!(
-                "the store that is left does not know this node as a member: it is entered as one \
-                 beside {others} others"
+                "the salvaged store does not list this node as a member: it is added alongside \
+                 {others} others"
             ));
             image.members.insert(member.raft_id, member.clone());
         }
         if image.members.len() > 1 {
             self.note(format!(
-                "the cluster has {} managers. If others are alive, do not use the new folder: remove \
-                 this manager and let it join anew. If they are gone for good, `force-new-cluster` the \
-                 new folder before dockerd starts from it",
+                "the cluster has {} managers. If others are alive, do not use the new directory: \
+                 remove this manager and let it join again. If they are gone for good, \
+                 `force-new-cluster` the new directory before dockerd starts from it",
                 image.members.len()
             ));
         }
     }
 
-    /// The unlock key's version, which nothing protects.
+    /// Returns the unlock key's version, which nothing protects.
     fn kek_version(&mut self, version: u64, known: u64) -> u64 {
         if version <= known.saturating_add(PLAUSIBLE_LAG) {
             return version;
@@ -280,7 +272,7 @@ impl Parts<'_> {
         known
     }
 
-    /// The cluster's object must not name an older unlock key than the key file is locked with.
+    /// Ensures that the cluster object does not have an older unlock key than the key file.
     fn cluster(
         &mut self,
         image: &mut Image,
@@ -289,23 +281,23 @@ impl Parts<'_> {
     ) -> Result<()> {
         let Ok(cluster) = image.parsed_cluster() else {
             self.note(
-                "the cluster's object is lost, and with it the CA's private key: dockerd makes a \
-                 new object, and autolock is off then; no certificate can be issued or renewed: \
-                 move the secrets to a new cluster",
+                "the cluster object is lost, and with it the CA's private key: dockerd creates a \
+                 new object with autolock off; no certificate can be issued or renewed: move the \
+                 secrets to a new cluster",
             );
             return Ok(());
         };
         let same = cluster.unlock_key().zip(kek).is_some_and(|(store, file)| store.ct_eq(file));
         if let Some(kek) = kek.filter(|_| !same && cluster.facts.meta.version <= kek_version) {
             self.note(
-                "the entry that set the unlock key is lost: the store is told the key that the key \
-                 file is locked with",
+                "the entry that set the unlock key is lost: the store is updated with the key \
+                 that the key file is locked with",
             );
             let object = with_unlock_key(image.cluster()?.expose(), kek_version, Some(kek))?;
             image.set_cluster(object)?;
         } else if !same && kek.is_some() {
             self.note(
-                "the new folder is locked with an older unlock key than the cluster's: \
+                "the new directory is locked with an older unlock key than the cluster's: \
                  `rotate-unlock-key` before dockerd starts",
             );
         }

@@ -2,9 +2,9 @@
 //!
 //! # Format
 //!
-//! `<term>-<index>.snap`, 16 hexadecimal digits each; the reverse of the order in a segment's name.
-//! The file is protobuf: 1 CRC-32C over field 2; 2 a raft snapshot: 1 the sealed record of the
-//! whole store, 2 metadata {1 members, 2 index, 3 term}, in the clear.
+//! `<term>-<index>.snap`, 16 hexadecimal digits each; the reverse of the order in a segment's name. The file is
+//! protobuf: 1 CRC-32C over field 2; 2 a raft snapshot: 1 the sealed record of the whole store, 2 metadata {1 members,
+//! 2 index, 3 term}, unencrypted.
 
 mod form;
 mod write;
@@ -24,9 +24,9 @@ use crate::wal::proto::{Fields, Value};
 
 pub(crate) use write::Draft;
 
-/// The longest snapshot that is read, in bytes.
+/// The maximum snapshot size, in bytes.
 const MAX_SNAPSHOT: usize = 1 << 30;
-/// How much is digested at once, in bytes.
+/// The number of bytes digested at a time.
 const BLOCK: usize = 64 << 10;
 
 /// A snapshot file.
@@ -38,14 +38,14 @@ pub struct SnapshotFacts {
     pub name: String,
     /// Length of the file, in bytes.
     pub size: u64,
-    /// Term of the last entry that is in it, by its content; `None` when it is damaged.
+    /// The term of the last entry covered, according to the contents, or `None` if the file is corrupted.
     pub term: Option<u64>,
-    /// Index of the last entry that is in it, by its content; `None` when it is damaged.
+    /// The index of the last entry covered, according to the contents, or `None` if the file is corrupted.
     pub index: Option<u64>,
-    /// How it is sealed, as its record states in the clear: `none`, `secretbox`, `fernet`,
-    /// `unknown`, or `corrupted` where there is no record; `None` when it is damaged.
+    /// The unencrypted algorithm field of the record: `none`, `secretbox`, `fernet`, `unknown`, or `corrupted` if there
+    /// is no valid record. `None` if the file is corrupted.
     pub algorithm: Option<&'static str>,
-    /// Whether it was opened and its objects are those that the log was applied to.
+    /// `true` if this snapshot was opened and the log was applied on top of it.
     pub used: bool,
 }
 
@@ -54,25 +54,24 @@ pub struct SnapshotFacts {
 pub(crate) struct Loaded {
     pub(crate) point: SnapshotPoint,
     pub(crate) path: PathBuf,
-    /// What was sealed.
+    /// The plaintext.
     pub(crate) content: SecretBytes,
 }
 
-/// What was found in the folder of snapshots.
+/// The result of scanning the snapshot directory.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotScan {
     /// The newest first.
     pub(crate) files: Vec<SnapshotFacts>,
-    /// Term and index of those that are whole as far as their CRC tells.
+    /// The term and index of each snapshot whose CRC matches.
     pub(crate) whole: Vec<SnapshotPoint>,
     pub(crate) loaded: Option<Loaded>,
-    /// Files of the folder that are no snapshots.
+    /// Files in the directory that are not snapshots.
     pub(crate) others: Vec<PathBuf>,
 }
 
 impl SnapshotScan {
-    /// Index of the newest entry that is in the snapshot that is used; without keys, in the newest
-    /// that is whole.
+    /// Returns the last index covered by the snapshot in use or, without keys, by the newest intact one.
     pub(crate) fn base(&self, with_keys: bool) -> u64 {
         match &self.loaded {
             Some(loaded) => loaded.point.index,
@@ -81,7 +80,7 @@ impl SnapshotScan {
         }
     }
 
-    /// Uses what is sealed in a damaged file.
+    /// Uses what is sealed in a corrupted file.
     fn take(
         &mut self,
         fs: &dyn Fs,
@@ -106,8 +105,7 @@ impl SnapshotScan {
         Ok(())
     }
 
-    /// The greatest index that any snapshot's name or content speaks of; the names of `but` do not
-    /// count, unless the snapshot is whole.
+    /// Returns the highest index in any snapshot's name or contents. Those in `but` count only if they are intact.
     pub(crate) fn reach(&self, but: &[SnapshotPoint]) -> u64 {
         let names = self.files.iter().filter_map(|file| name_of(&file.name));
         let known = |at: &(u64, u64)| !but.iter().any(|point| (point.term, point.index) == *at);
@@ -116,12 +114,12 @@ impl SnapshotScan {
     }
 }
 
-/// Reads the snapshots in `dir`, and opens the newest that can be opened. With `set_aside` those
-/// that Swarm set aside as damaged are looked at too, if what is sealed in them is whole.
+/// Reads the snapshots in `dir` and opens the newest that can be opened. With `set_aside`, also considers those that
+/// Swarm set aside as corrupted, if their sealed content is intact.
 ///
 /// # Errors
 ///
-/// [`Error::Missing`] when there is no such folder, and what the system says. Damage is a finding.
+/// Fails with [`Error::Missing`] when there is no such directory, or an I/O error. Corruption is reported as a finding.
 pub(crate) fn scan(
     fs: &dyn Fs,
     dir: &Path,
@@ -140,7 +138,7 @@ pub(crate) fn scan(
             None => scan.others.push(dir.join(&file)),
         }
     }
-    // The order of Swarm: by name, which is by term and index; first what it would use.
+    // Swarm's order of preference: by name, and thus by term and index.
     names.sort_unstable_by(|a, b| (stem(b), a.len()).cmp(&(stem(a), b.len())));
     let mut passed_over = None;
     for name in names {
@@ -149,8 +147,8 @@ pub(crate) fn scan(
             let keys = keys.filter(|_| scan.loaded.is_none());
             match keys.map(|keys| rescue(fs, &path, stem(&name), keys)).transpose()?.flatten() {
                 Some((content, point)) => {
-                    let text = "Swarm set the snapshot's file aside as corrupted, but what is \
-                                sealed in it is whole and used";
+                    let text = "Swarm set the snapshot's file aside as corrupted, but its sealed \
+                                content is intact and is used";
                     scan.take(fs, name, path, (content, point), text, findings)?;
                 }
                 None => scan.others.push(path),
@@ -183,8 +181,8 @@ pub(crate) fn scan(
                     && let Some((content, point)) = rescue(fs, &path, &facts.name, keys)?
                 {
                     let text = format!(
-                        "the snapshot's file is corrupted ({what}), but what is sealed in it is \
-                         whole and used; Swarm would set it aside"
+                        "the snapshot's file is corrupted ({what}), but its sealed content is \
+                         intact and is used; Swarm would set it aside"
                     );
                     scan.take(fs, facts.name, path, (content, point), &text, findings)?;
                     continue;
@@ -206,7 +204,7 @@ pub(crate) fn scan(
                 loaded.point.index
             ),
             None => "this snapshot cannot be used, and there is no older one: the state starts \
-                     from nothing but the log"
+                     from the log alone"
                 .to_owned(),
         };
         findings.error(FindingKind::SnapshotFallback, at(&path, None, None), text, None);
@@ -214,11 +212,11 @@ pub(crate) fn scan(
     Ok(scan)
 }
 
-/// The start of SHA-256 over a file.
+/// Returns the truncated SHA-256 of a file.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn digest(fs: &dyn Fs, path: &Path) -> Result<[u8; 16]> {
     let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
     let mut file = BlockFile::new(&*file, path)?;
@@ -252,8 +250,8 @@ fn read(
     Ok((file, point))
 }
 
-/// What is sealed in a file whose CRC or frame is damaged, if it opens: then it is as it was written.
-/// Its place is the name's, unless its own says the same and who votes.
+/// Opens the sealed content of a file whose CRC or framing is corrupted. If it opens, it is authentic. The term and
+/// index come from the name, and the voters from the metadata if that agrees.
 fn rescue(
     fs: &dyn Fs,
     path: &Path,
@@ -270,7 +268,7 @@ fn rescue(
         return Ok(None);
     };
     let (mut content, mut point) = (None, None);
-    // As far as it can be taken apart.
+    // Parse as far as possible.
     for field in Fields::of(file.expose()).map_while(Result::ok) {
         let (2, Value::Bytes(raft)) = field else { continue };
         for field in Fields::of(raft).map_while(Result::ok) {
@@ -286,11 +284,11 @@ fn rescue(
     Ok(content.map(|(content, _)| (content, point)))
 }
 
-/// The content of a snapshot's file and where it stands; `None` if it is damaged or does not open.
+/// Returns a snapshot's content and point, or `None` if the file is corrupted or does not open.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn open_file(
     fs: &dyn Fs,
     path: &Path,
@@ -311,7 +309,7 @@ pub(crate) fn open_file(
     }
 }
 
-/// What is sealed in a file whose CRC was right; it is opened where it stands.
+/// Opens, in place, the sealed content of a file whose CRC matched.
 fn open(file: SecretBytes, keys: Keys<'_>) -> Result<SecretBytes, Unopened> {
     let sealed = sealed_at(file.expose()).map_err(|_| Unopened::NotARecord)?;
     keys.open_in_place(file, &sealed)
@@ -320,7 +318,7 @@ fn open(file: SecretBytes, keys: Keys<'_>) -> Result<SecretBytes, Unopened> {
 fn unopened(reason: Unopened, path: &Path, index: u64, findings: &mut Findings) {
     let text = match reason {
         Unopened::NoKeyOpens => {
-            "no key of the key file opens the snapshot, although its CRC is right: it was altered \
+            "no key in the key file opens the snapshot, although its CRC matches: it was altered \
              on purpose, or sealed under another key"
         }
         Unopened::Plaintext => "the snapshot is not sealed, which no manager writes",
@@ -333,7 +331,10 @@ fn unopened(reason: Unopened, path: &Path, index: u64, findings: &mut Findings) 
 
 fn check_name(name: &str, point: &SnapshotPoint, path: &Path, findings: &mut Findings) {
     if name_of(name) != Some((point.term, point.index)) {
-        let text = format!("its content is of term {} and index {}", point.term, point.index);
+        let text = format!(
+            "the name does not match the content, which has term {} and index {}",
+            point.term, point.index
+        );
         let place = Place { index: Some(point.index), ..at(path, None, None) };
         findings.warn(FindingKind::SnapshotName, place, text);
     }

@@ -1,6 +1,6 @@
-//! The two JSON files of a folder, which dockerd reads at its start before it looks at keys and log.
+//! The two JSON files that dockerd reads at startup, before the keys and the log.
 //!
-//! | file | what it is | where it is missing | where it is no JSON |
+//! | file | what it is | if it is missing | if it is not JSON |
 //! |---|---|---|---|
 //! | `docker-state.json` | moby's: the node's addresses | dockerd starts without the swarm | dockerd does not start |
 //! | `state.json` | swarmkit's: the managers it knew | no harm | dockerd does not start |
@@ -22,20 +22,20 @@ pub(crate) const MANAGERS: &str = "state.json";
 /// The longest of them that is read, in bytes.
 const MAX_LEN: usize = 1 << 20;
 
-/// What a file is like.
+/// The condition of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Found {
     Good,
     Missing,
-    /// Empty, cut off, or of another form.
+    /// Empty, truncated or malformed.
     Corrupted,
 }
 
-/// Looks at one of the two.
+/// Checks one of the two files.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn look(fs: &dyn Fs, dir: &Path, name: &str) -> Result<Found> {
     let bytes = match fs::read(fs, &dir.join(name), MAX_LEN) {
         Err(Error::Missing(_)) => return Ok(Found::Missing),
@@ -54,11 +54,11 @@ pub(crate) fn look(fs: &dyn Fs, dir: &Path, name: &str) -> Result<Found> {
     Ok(if fits { Found::Good } else { Found::Corrupted })
 }
 
-/// Returns those of the two with which dockerd does not start, or not with the swarm.
+/// Returns the files that keep dockerd from starting, or from starting with the swarm.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn unfit(fs: &dyn Fs, dir: &Path) -> Result<Vec<PathBuf>> {
     let mut unfit = Vec::new();
     for name in [ADDRESSES, MANAGERS] {
@@ -71,18 +71,20 @@ pub(crate) fn unfit(fs: &dyn Fs, dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(unfit)
 }
 
-/// Makes the first one anew, with the node's `address` in the cluster, and removes the second. Returns which.
+/// Recreates an unusable `docker-state.json` with the node's `address` and removes an unusable `state.json`. Returns
+/// the affected paths.
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] if `address` is not `host:port`; without the first file dockerd would leave the swarm. Nothing is
-/// changed then. Otherwise what the system says.
+/// Fails on an I/O error. Returns [`Error::Damaged`] and changes nothing if `address` is not `host:port`: without the
+/// first file dockerd would leave the swarm.
 pub(crate) fn mend(fs: &dyn Fs, dir: &Path, address: &str) -> Result<Vec<PathBuf>> {
     let unfit = unfit(fs, dir)?;
-    // The first one comes first.
+    // `docker-state.json` comes first.
     for path in &unfit {
         if path.ends_with(ADDRESSES) {
-            let made = addresses(address).ok_or_else(|| Error::damaged("the node's address"))?;
+            let made = addresses(address)
+                .ok_or_else(|| Error::damaged("the node's address is not host:port"))?;
             fs::replace(fs, path, &made)?;
         } else {
             fs::remove_if_there(fs, path)?;
@@ -96,7 +98,7 @@ pub(crate) fn mend(fs: &dyn Fs, dir: &Path, address: &str) -> Result<Vec<PathBuf
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn check(fs: &dyn Fs, dir: &Path, kind: Kind, findings: &mut Findings) -> Result<()> {
     let remedy = if kind == Kind::Worker { REJOIN } else { "`repair`" };
     for path in unfit(fs, dir)? {
@@ -112,12 +114,12 @@ pub(crate) fn check(fs: &dyn Fs, dir: &Path, kind: Kind, findings: &mut Findings
     Ok(())
 }
 
-/// Gives the node another address in `docker-state.json`. It listens as before, unless that was at the old address; other
-/// fields stay, but for the old address in them. The managers that it knew go.
+/// Sets a new address in `docker-state.json` and removes the list of known managers. The listen host and other fields
+/// change only if they held the old address.
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn move_to(fs: &dyn Fs, dir: &Path, address: SocketAddr) -> Result<()> {
     let path = dir.join(ADDRESSES);
     let known = match fs::read(fs, &path, MAX_LEN) {
@@ -152,8 +154,7 @@ pub(crate) fn move_to(fs: &dyn Fs, dir: &Path, address: SocketAddr) -> Result<()
     fs::replace(fs, &path, Value::from(state).to_string().as_bytes())
 }
 
-/// Returns the `docker-state.json` of a manager whose address in the cluster is `host:port`: all that dockerd needs of
-/// it. `None` for another form.
+/// Returns a minimal `docker-state.json` for a manager at `address`, or `None` if that is not `host:port`.
 pub(crate) fn addresses(address: &str) -> Option<Vec<u8>> {
     fields(address).map(|fields| Value::from(fields).to_string().into_bytes())
 }

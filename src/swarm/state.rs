@@ -1,4 +1,4 @@
-//! A manager's whole state, from its folder.
+//! A manager's whole state, from its directory.
 
 mod key;
 
@@ -21,82 +21,87 @@ use crate::swarm::snapshot::{self, Loaded, SnapshotFacts, SnapshotScan};
 
 pub(crate) use key::{PLAUSIBLE_LAG, compare_key, compare_unlock_key, is_old_key};
 
-/// The longest key file that is read, in bytes.
+/// The maximum key file size, in bytes.
 const MAX_KEY_FILE: usize = 1 << 20;
 
-/// The state of a Docker Swarm manager, as its folder holds it.
+/// The state of a Docker Swarm manager, as stored in its directory.
 ///
-/// The folder is only read: nothing is created, repaired, locked or removed. It should not be in
-/// use by a running daemon.
+/// Reading the state does not create, repair, lock or remove anything. The directory should not be in use by a running
+/// daemon.
 ///
-/// # Damage
+/// # Corruption
 ///
-/// What can be read is read, and what cannot is told by a [`Finding`] with file, offset and index.
-/// Ask [`State::is_complete`] before relying on what is *not* in a state.
+/// Everything readable is read. The rest is reported as a [`Finding`] with its file, offset and index. Check
+/// [`State::is_complete`] before relying on the *absence* of an object.
 ///
-/// Not everything shows. Swarm's records are not bound to their places, and nothing outside the
-/// folder says how long the log was: a folder that was replaced by an older copy of itself, or a
-/// log that was cut exactly between two frames, is noticed only if the node's own commit index or
-/// a snapshot tells of entries that the log does not have.
+/// Some changes cannot be detected. Swarm does not bind records to their positions, and nothing outside the directory
+/// records the length of the log. A rollback to an older copy, or a truncation exactly between two frames, is detected
+/// only if the node's commit index or a snapshot refers to entries that the log lacks.
 ///
-/// # Which entries count
+/// # Applied entries
 ///
-/// Those behind the snapshot, up to the commit index that the node last wrote. Later ones may have
-/// been replaced by the cluster; they are not applied, and reported. If the node was the only
-/// manager at its commit index they cannot have been, and a daemon would commit them all at its
-/// start, a membership change among them too: so does this.
+/// The entries after the snapshot are applied, up to the commit index that the node last wrote. The cluster may have
+/// replaced later entries, so those are reported but not applied. The exception is a node that was the only manager at
+/// its commit index. Its entries cannot have been replaced, so they are all applied, including any membership change,
+/// as dockerd would do at startup.
+///
+/// # Examples
+///
+/// ```no_run
+/// use nodeseal::swarm::Directory;
+///
+/// let directory = Directory::open("/var/lib/docker/swarm", None)?;
+/// let state = directory.state()?;
+/// println!("{} secrets", state.objects.secrets.len());
+/// for finding in state.losses() {
+///     eprintln!("{finding}");
+/// }
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct State {
     /// Secrets, services and all other objects.
     pub objects: Objects,
-    /// What log and snapshots are like.
+    /// Metadata of a manager's log and snapshots.
     pub raft: RaftFacts,
-    /// What was found, in the order in which it was.
+    /// The findings, in order of discovery.
     pub findings: Vec<Finding>,
 }
 
-/// What a manager's log and snapshots are like.
+/// Metadata of a manager's log and snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct RaftFacts {
-    /// Who the node is, by its log.
+    /// The node's identity according to its log.
     pub member: Option<RaftMember>,
     /// Term, vote and commit index as they were last written.
     pub hard_state: Option<HardState>,
     /// Index of the log's last entry.
     pub last_index: Option<u64>,
-    /// Its term, or that of the snapshot if no entry comes after it. Of two logs of a cluster that with the later term,
-    /// and then the greater index, is the newer one.
+    /// The term of the last entry, or of the snapshot if no entry follows it. To find the newer of two logs in a
+    /// cluster, compare the term first and then the index.
     pub last_term: Option<u64>,
-    /// How many entries at the log's end are not known to be committed.
+    /// The number of entries at the end of the log that are not known to be committed.
     pub uncommitted: u64,
     /// The log's segments, in their order.
     pub segments: Vec<SegmentFacts>,
     /// The snapshots, the newest first.
     pub snapshots: Vec<SnapshotFacts>,
-    /// How many entries there are, and how they are sealed.
+    /// Counts of the log's entries, by algorithm and by key.
     pub entries: EntryFacts,
 }
 
 impl RaftFacts {
-    /// What the node seals with, as far as log and snapshots tell.
+    /// Returns the node's cipher, as inferred from the log and snapshots.
     pub(crate) fn cipher(&self) -> Cipher {
         cipher(&self.entries, &self.snapshots)
     }
 }
 
 impl State {
-    /// Reads the state in `dir`, the folder that holds `certificates` and `raft`; for Docker
-    /// `/var/lib/docker/swarm`. The key is not looked at when the key file is not locked.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::KeyRequired`] and [`Error::WrongKey`] are of the unlock key; whether it is right,
-    /// the key file decides, so that everything after it is damage and not a wrong key.
-    /// [`Error::Damaged`] when the key file is, or has no DEK. [`Error::Missing`] when there is no
-    /// key file, or neither log nor snapshot. [`Error::Io`] is what the system says.
+    /// Implements [`Directory::state`](super::Directory::state). The key is ignored if the key file is not locked.
     pub(crate) fn read(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let folder = Folder::new(dir);
         let path = folder.key_file();
@@ -116,19 +121,19 @@ impl State {
         Ok(Self { objects, raft, findings: findings.finish() })
     }
 
-    /// Whether all is there that can be known to have been there.
+    /// Returns `true` if no loss was detected.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.losses().next().is_none()
     }
 
-    /// The findings that say that something is lost.
+    /// Returns the findings that report a loss.
     pub fn losses(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| finding.loss.is_some())
     }
 }
 
-/// Reports a log from the first entry on that has not created the cluster's object.
+/// Reports a log that starts at the first entry but never creates the cluster object.
 pub(crate) fn check_cluster(
     folder: &Folder,
     raft: &RaftFacts,
@@ -147,22 +152,22 @@ pub(crate) fn read_key_file(fs: &dyn Fs, path: &Path) -> Result<KeyFile> {
     KeyFile::parse(bytes.expose()).map_err(|error| error.in_file(path))
 }
 
-/// Looks on while a state is read.
+/// An observer that is called while a state is read.
 pub(crate) trait Watch {
-    /// A record of the log, in the order in which they stand.
+    /// Receives each log record, in on-disk order.
     fn record(&mut self, _: &Seen<'_>) {}
-    /// The snapshot that the state starts from.
+    /// Receives the snapshot that the state starts from.
     fn snapshot(&mut self, _: &Loaded) {}
-    /// An entry, in the order in which they stand.
+    /// Receives each entry, in on-disk order.
     fn entry(&mut self, _: &Visit<'_>) {}
 }
 
-/// Nobody looks on.
+/// An observer that does nothing.
 pub(crate) struct Unwatched;
 
 impl Watch for Unwatched {}
 
-/// What was found in log and snapshots, without what they hold.
+/// The result of scanning the log and snapshots, without their contents.
 #[derive(Debug)]
 pub(crate) struct Gathered {
     pub(crate) log: LogScan,
@@ -171,13 +176,13 @@ pub(crate) struct Gathered {
     pub(crate) base: u64,
     /// The greatest index that the node knows to be committed.
     pub(crate) commit: u64,
-    /// Index of the last entry that counts: those that a sole manager saved beyond its commit index do.
+    /// The index of the last effective entry, including those that a single manager saved beyond its commit index.
     pub(crate) counted: u64,
     pub(crate) entries: EntryFacts,
 }
 
 impl Gathered {
-    /// What the node seals with, as far as log and snapshots tell.
+    /// Returns the node's cipher, as inferred from the log and snapshots.
     pub(crate) fn cipher(&self) -> Cipher {
         cipher(&self.entries, &self.snapshots.files)
     }
@@ -200,7 +205,7 @@ impl Gathered {
     }
 }
 
-/// A node that ever sealed with fernet may be in FIPS mode, and then reads nothing else.
+/// Infers the cipher. A node that ever sealed with fernet may be in FIPS mode, and then reads nothing else.
 fn cipher(entries: &EntryFacts, snapshots: &[SnapshotFacts]) -> Cipher {
     let fernet = snapshots.iter().any(|file| file.used && file.algorithm == Some("fernet"));
     if fernet || entries.by_algorithm.contains_key("fernet") {
@@ -210,7 +215,7 @@ fn cipher(entries: &EntryFacts, snapshots: &[SnapshotFacts]) -> Cipher {
     }
 }
 
-/// Reads snapshots and log, and with keys also what they hold.
+/// Scans the snapshots and the log, and replays their contents if keys are given.
 pub(crate) fn gather(
     fs: &dyn Fs,
     folder: &Folder,
@@ -221,7 +226,7 @@ pub(crate) fn gather(
     gather_watched(fs, folder, keys, objects, &mut Unwatched, findings)
 }
 
-/// As [`gather`], with somebody who looks on.
+/// Runs [`gather`] with an observer.
 pub(crate) fn gather_watched(
     fs: &dyn Fs,
     folder: &Folder,
@@ -245,8 +250,8 @@ pub(crate) fn gather_watched(
     }
     let log = log.filter(|log| !log.segments.is_empty()).unwrap_or_else(|| {
         let text = if findings.has(FindingKind::LegacyDirectory) {
-            "there is no log; Swarm would make one of the folder of an older format, which is not \
-             read here"
+            "there is no log; Swarm would create one from the directory in an older format, which \
+             is not read here"
         } else {
             "there is no log; Swarm would start an empty cluster and not look at the snapshot"
         };
@@ -285,7 +290,7 @@ pub(crate) fn gather_watched(
     Ok(Gathered { log, snapshots, base, commit, counted, entries })
 }
 
-/// Reports where log and snapshots tell of something that is not there.
+/// Reports entries and snapshots that are referred to but missing.
 fn compare(
     log: &LogScan,
     snapshots: &SnapshotScan,
@@ -297,25 +302,26 @@ fn compare(
     let named = log.snapshots.iter().max_by_key(|point| point.index);
     let end = log.last_index().unwrap_or(0).max(base);
     let named_to = named.map_or(0, |point| point.index);
-    // The log names a snapshot before it is written: a crash in between leaves the name alone, or
-    // half of the file. Of a leader's snapshot the node then knows no entry to be committed.
+    // The log records a snapshot before the file is written, so a crash can leave no file or half of one. If the
+    // snapshot came from a leader, the node does not yet know any of its entries to be committed.
     let reach = commit.max(snapshots.reach(&log.snapshots));
     if reach > end {
         let text =
-            format!("the log ends at entry {end}, but the node has known of entries up to {reach}");
+            format!("the log ends at entry {end}, but the node knew of entries up to {reach}");
         let loss = Loss::Entries { first: end.saturating_add(1), last: Some(reach) };
         findings.error(FindingKind::LogBehind, at(&folder.log(), None, None), text, Some(loss));
     } else if named_to > end {
         let text = format!(
-            "the log ends at entry {end}, and names a snapshot at {named_to} that did not come \
-             through: Swarm takes it from the leader again"
+            "the log ends at entry {end}, and names a snapshot at {named_to} that was not fully \
+             written: Swarm fetches it from the leader again"
         );
         findings.warn(FindingKind::LogBehind, at(&folder.log(), None, None), text);
     }
     if let Some(point) = named.filter(|point| point.index > base) {
         let name = format!("{:016x}-{:016x}.snap", point.term, point.index);
         if !snapshots.files.iter().any(|file| file.name == name) {
-            let text = "the log names this snapshot, but it is not there; Swarm would not say so";
+            let text =
+                "the log names this snapshot, but it is missing; Swarm would not report that";
             let place = at(&folder.snapshots().join(name), None, Some(point.index));
             findings.error(FindingKind::SnapshotMissing, place, text, None);
         }
@@ -329,11 +335,12 @@ fn compare(
     let known = |other: &log::SnapshotPoint| (other.term, other.index) == (point.term, point.index);
     let place = at(&folder.snapshots().join(name), None, Some(point.index));
     if !log.snapshots.iter().any(known) {
-        let text = "the log does not know this snapshot: it is older than it, or another node's";
+        let text =
+            "the log does not record this snapshot: the log is older, or belongs to another node";
         let loss = Loss::Entries { first: base.saturating_add(1), last: None };
         findings.error(FindingKind::SnapshotUnknown, place, text, Some(loss));
     } else if commit < base {
-        // What a crash leaves behind that came between a snapshot and the state that goes with it.
+        // A crash between writing a snapshot and writing its state leaves this.
         let text = format!("the log's commit index {commit} is older than this snapshot");
         findings.warn(FindingKind::LogBehind, place, text);
     }
@@ -346,14 +353,14 @@ struct Applier<'a> {
     raft_id: Option<u64>,
     /// Set if a change of the membership is lost.
     members_lost: bool,
-    /// Whether the node was the only manager at the commit index. Etcd's raft commits what follows as a
-    /// whole, before it applies a membership change in it.
+    /// `true` if the node was the only manager at the commit index. Etcd's raft commits what follows as a whole, before
+    /// it applies a membership change in it.
     alone: Option<bool>,
     /// First and last entry beyond the commit index that were applied nevertheless.
     applied: Option<(u64, u64)>,
-    /// The same of those that were not.
+    /// First and last entry beyond the commit index that were not applied.
     left_out: Option<(u64, u64)>,
-    /// First and last entry up to the commit index in whose place another one may have been.
+    /// First and last entry up to the commit index that may have been superseded.
     doubtful: Option<(u64, u64)>,
 }
 
@@ -408,7 +415,8 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Whether the node is the only manager by what was applied so far. Nobody replaces what such a one has saved.
+    /// Returns `true` if the entries applied until now leave this node as the only manager, whose entries are never
+    /// replaced.
     fn is_alone(&self) -> bool {
         !self.members_lost && self.raft_id.is_some_and(|id| self.objects.is_sole_member(id))
     }
@@ -417,8 +425,8 @@ impl<'a> Applier<'a> {
         let place = |index| at(&folder.log(), None, Some(index));
         if let Some((first, last)) = self.doubtful {
             let text = format!(
-                "entries {first} to {last} are not applied: the damage behind them may hold the ones that replaced \
-                 them"
+                "entries {first} to {last} are not applied: the corrupted range after them may \
+                 hold the ones that replaced them"
             );
             let loss = Loss::Entries { first, last: Some(last) };
             findings.error(FindingKind::IndexGap, place(first), text, Some(loss));
@@ -426,7 +434,7 @@ impl<'a> Applier<'a> {
         if let Some((first, last)) = self.applied {
             let text = format!(
                 "entries {first} to {last} come after the commit index; they are applied, as the \
-                 node was the only manager there"
+                 node was the only manager at that index"
             );
             findings.note(FindingKind::Uncommitted, place(first), text);
         }
@@ -439,7 +447,7 @@ impl<'a> Applier<'a> {
     }
 }
 
-/// What may be missing as a whole.
+/// Maps [`Error::Missing`] to `None`.
 fn optional<T>(read: Result<T>) -> Result<Option<T>> {
     match read {
         Ok(read) => Ok(Some(read)),

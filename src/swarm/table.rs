@@ -1,6 +1,6 @@
 //! The store's tables with all that Swarm keeps in them, as JSON.
 
-// A line a field.
+// One line per field.
 #[rustfmt::skip]
 mod schema;
 
@@ -20,27 +20,28 @@ use crate::swarm::objects::{ObjectKind, Timestamp, id, last_bytes, map_entry};
 use crate::swarm::state::{gather, read_key_file};
 use crate::wal::proto::{Fields, Value};
 
-/// All objects of one kind, as far as they can be read.
+/// All readable objects of one kind.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Table {
-    /// The objects, by their ids.
+    /// The objects, sorted by id.
     pub objects: Vec<StoredObject>,
-    /// What is wrong with log and snapshots. [`Finding::loss`] says what is lost.
+    /// The findings about the log and snapshots. [`Finding::loss`] describes any lost data.
     pub findings: Vec<Finding>,
 }
 
-/// An object with every field that Swarm gives it.
+/// An object with every field that Swarm stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredObject {
-    /// Its id.
+    /// The id.
     pub id: String,
-    /// Its name; empty for a task.
+    /// The name; empty for a task.
     pub name: String,
-    /// A JSON object with the fields' names in Swarm's own definitions. Numbers and texts that are not set are absent. Of payloads,
-    /// keys, tokens and credentials there is only the length (`data_len`), of fields that this version does not know
-    /// the number (`unknown_fields`).
+    /// The object as JSON, with the field names of Swarm's own definitions.
+    ///
+    /// Unset numbers and strings are omitted. Payloads, keys, tokens and credentials appear only as their length
+    /// (`data_len`), and fields unknown to this version only as their number (`unknown_fields`).
     pub json: String,
 }
 
@@ -69,7 +70,7 @@ pub(crate) fn read(
     Ok(Table { objects, findings: findings.finish() })
 }
 
-/// Returns a config's payload, `None` if there is none of this name or id, and what was found.
+/// Returns the payload of the config with this name or id, if there is one, and the findings.
 pub(crate) fn config(
     fs: &dyn Fs,
     dir: &Path,
@@ -77,13 +78,13 @@ pub(crate) fn config(
     wanted: &str,
 ) -> Result<(Option<SecretBytes>, Vec<Finding>)> {
     let (mut image, findings) = image(fs, dir, key)?;
-    // Of two with one name the removal of the older one is lost.
+    // If two configs share a name, the removal of the older one was lost.
     image.drop_namesakes();
     let payload = config_payload(image.objects(ObjectKind::Config), wanted)?;
     Ok((payload, findings.finish()))
 }
 
-/// A config that cannot be read hides no other; only if the wanted one is not found is it an error.
+/// Finds a config's payload. An unreadable config is an error only if the wanted one is not found.
 fn config_payload<'a>(
     configs: impl Iterator<Item = (&'a String, &'a SecretBytes)>,
     wanted: &str,
@@ -125,7 +126,7 @@ const fn message(kind: ObjectKind) -> Message {
     }
 }
 
-/// The name in an object's annotations, which two kinds have outside a spec. A node has its host's.
+/// Returns the name in an object's annotations, which two kinds keep outside a spec. For a node it is the host name.
 pub(super) fn name(kind: ObjectKind, object: &[u8]) -> Result<String> {
     let annotations = match kind {
         ObjectKind::Resource | ObjectKind::Extension => last_bytes(object, 3)?,
@@ -171,7 +172,7 @@ fn json(message: Message, bytes: &[u8]) -> Result<Map<String, Json>> {
             }
         }
     }
-    // A choice is always made: its first one is not written.
+    // An enum always has a value: protobuf omits the first variant.
     for (_, name, _, kind) in message {
         if let Kind::One([(0, first), ..]) = kind {
             fields.entry(*name).or_insert_with(|| (*first).into());
@@ -223,12 +224,12 @@ fn one(kind: &Kind, value: Value<'_>) -> Result<Json> {
             found
         }
         Kind::In(message) => json(message, value.bytes()?)?.into(),
-        // Both stand for a whole field.
+        // Both are handled per field, in `json`.
         Kind::Hidden | Kind::Map => Json::Null,
     })
 }
 
-/// What an entry of the log changes, for people: `create secret db_password (id)`.
+/// Describes the changes in a log entry, such as `create secret db_password (id)`.
 pub(crate) fn changes(request: &[u8]) -> Result<Vec<String>> {
     let mut changes = Vec::new();
     for field in Fields::of(request) {

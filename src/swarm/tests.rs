@@ -1,4 +1,4 @@
-//! What genuine managers wrote, decoded and encoded again: the same bytes.
+//! Tests that data written by real managers decodes and re-encodes to the same bytes.
 
 #[path = "../../tests/support/capture.rs"]
 pub(super) mod capture;
@@ -46,7 +46,7 @@ impl Opened {
         Keys { pending: self.keys.pending.as_ref(), current: self.keys.current.as_ref() }
     }
 
-    /// The key that opens a record.
+    /// Returns the key that opens a record.
     fn key_of(&self, sealed: &[u8]) -> Option<&SecretKey> {
         let all = [self.keys.pending.as_ref(), self.keys.current.as_ref()];
         let opens =
@@ -58,7 +58,7 @@ impl Opened {
 /// A record's kind and data.
 type Raw = (Kind, Option<Vec<u8>>);
 
-/// The records of a segment, and where its frames end.
+/// Returns the records of a segment, and where its frames end.
 fn records(path: &std::path::Path) -> (Vec<Raw>, u64) {
     let file = RealFs::default().open_read(path).unwrap();
     let mut reader = SegmentReader::new(&*file, path, true, None).unwrap();
@@ -73,7 +73,7 @@ fn records(path: &std::path::Path) -> (Vec<Raw>, u64) {
     }
 }
 
-/// The CRC with which a segment begins.
+/// Returns the CRC with which a segment begins.
 fn stated_chain(path: &std::path::Path) -> u32 {
     let file = RealFs::default().open_read(path).unwrap();
     let mut reader = SegmentReader::new(&*file, path, true, None).unwrap();

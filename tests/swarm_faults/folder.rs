@@ -171,7 +171,7 @@ fn nothing_changes_under_a_dockerd_that_waits_for_its_key() {
         file
     };
     let held = hold(&dir.with_file_name("volumes").join("metadata.db"));
-    assert!(runs().unwrap().contains("waits for `docker swarm unlock`"));
+    assert!(runs().unwrap().contains("is waiting for `docker swarm unlock`"));
     assert!(matches!(directory.change(Change::RotateDek), Err(Error::Busy(_))));
     drop(held);
     drop(directory.change(Change::RotateDek).unwrap());

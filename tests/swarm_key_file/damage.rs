@@ -138,7 +138,10 @@ fn strange_files_are_told_apart() {
     assert_eq!(damage(b"", key), "no PEM block");
     assert_eq!(damage(b"nonsense\n", key), "no PEM block");
     let other_body = Parts { body: b"nonsense".to_vec(), ..parts() }.text();
-    assert_eq!(damage(&other_body, key), "the PEM block's body is no private key of a known form");
+    assert_eq!(
+        damage(&other_body, key),
+        "the PEM block's body is not a private key in a known form"
+    );
 
     let not_base64 = parts().with("raft-dek", "%").text();
     assert_eq!(damage(&not_base64, key), "header raft-dek is not base64");
@@ -148,7 +151,7 @@ fn strange_files_are_told_apart() {
     assert_eq!(findings(&not_a_record), [Finding::NotARecord(current)]);
 
     let clear = parts().with_record("raft-dek", &[&[0x12, 32][..], &[5; 32]].concat()).text();
-    assert_eq!(damage(&clear, key), "the current DEK is in the clear in a locked file");
+    assert_eq!(damage(&clear, key), "the current DEK is unencrypted in a locked file");
     assert_eq!(findings(&clear), [Finding::ClearDekInLockedFile(current)]);
 
     let missing = parts().without("raft-dek").text();
@@ -171,8 +174,8 @@ fn one_dek_that_opens_proves_the_key_against_the_other() {
     let stranger = UnlockKey::generate().unwrap();
     let foreign = sealed(&stranger, &[5; 32]);
     let texts = [
-        ("raft-dek", "the current DEK does not open, another part does"),
-        ("raft-dek-pending", "the pending DEK does not open, another part does"),
+        ("raft-dek", "the current DEK does not open, but another part does"),
+        ("raft-dek-pending", "the pending DEK does not open, but another part does"),
     ];
     for (name, what) in texts {
         let text = parts.clone().with_record(name, &foreign).text();
@@ -181,7 +184,7 @@ fn one_dek_that_opens_proves_the_key_against_the_other() {
     // With the stranger's key one DEK opens, too: then the rest is damaged.
     let text = parts.with_record("raft-dek", &foreign).text();
     let what = damage(&text, Some(&stranger));
-    assert_eq!(what, "the private key does not open, the DEK does");
+    assert_eq!(what, "the private key does not open, but the DEK does");
 }
 
 /// As upstream's `TestDecryptTLSKeyFalsePositive`: a wrong key may pass the padding of the body.
@@ -260,7 +263,7 @@ fn a_clear_key_that_is_said_to_be_encrypted_is_damaged() {
     let case = Case::made("sec1");
     let text = Parts::of(&case.text).with("DEK-Info", "DES-CBC,0011223344556677").text();
     let what = damage(&text, case.key.as_ref());
-    assert_eq!(what, "a private key in the clear that is said to be encrypted");
+    assert_eq!(what, "the private key is marked as encrypted but is not");
 }
 
 proptest! {

@@ -90,7 +90,7 @@ fn the_dek_counts_that_opens_the_log() {
     // One that opens as much is not needed.
     patient.put(OWN, &patient.whole);
     let (report, _) = patient.save();
-    assert!(!report.findings.iter().any(|one| one.text.contains("in its place")));
+    assert!(!report.findings.iter().any(|one| one.text.contains("used instead")));
 }
 
 /// A locked folder is not saved in the clear because the file that a crash left is.

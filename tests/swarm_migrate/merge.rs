@@ -120,7 +120,7 @@ fn a_cluster_that_went_its_own_way_gives_nothing_new() {
     managers.directory(1).change(change).and_then(Plan::apply).unwrap();
     let (report, state) = managers.save();
     assert_eq!(content(&state), content(&before), "{:?}", report.notes);
-    assert!(report.notes.iter().any(|note| note.contains("went its own way")));
+    assert!(report.notes.iter().any(|note| note.contains("diverged after")));
 }
 
 /// The log's end is nobody's business alone: whoever lags behind does not know it.

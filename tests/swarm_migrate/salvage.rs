@@ -333,7 +333,7 @@ fn nothing_is_written_where_something_stands_or_nothing_opens() {
     .unwrap();
     let salvage = directory.salvage(&dir, &[]).unwrap();
     assert!(salvage.report().startable);
-    assert!(salvage.report().notes.iter().any(|note| note.contains("signed anew")));
+    assert!(salvage.report().notes.iter().any(|note| note.contains("is reissued")));
     drop(salvage);
 
     patient.rewrite(&patient.frames[..2]);

@@ -79,7 +79,7 @@ fn files_that_dockerd_needs_are_missed_and_made_anew() {
             .salvage(&saved, &[])
             .and_then(Plan::apply)
             .unwrap();
-        assert!(report.startable && report.notes.iter().any(|note| note.contains("made anew")));
+        assert!(report.startable && report.notes.iter().any(|note| note.contains("recreated")));
         let made: serde_json::Value =
             serde_json::from_slice(&fs::read(saved.join("docker-state.json")).unwrap()).unwrap();
         let before: serde_json::Value = serde_json::from_str(&whole).unwrap();

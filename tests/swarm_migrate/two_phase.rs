@@ -120,7 +120,7 @@ fn a_certificate_of_no_key_is_still_told() {
         fs::copy(other.dir().join(OWN), capture.dir().join(name)).unwrap();
     }
     let found = certificate_errors(&capture.dir(), &capture);
-    assert!(found.iter().any(|one| one.contains("of the key")), "{found:?}");
+    assert!(found.iter().any(|one| one.contains("does not match the key")), "{found:?}");
     assert!(
         Directory::open(capture.dir(), capture.key().as_ref())
             .and_then(|it| it.manifest())

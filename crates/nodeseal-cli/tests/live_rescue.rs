@@ -131,7 +131,7 @@ fn after_one_repair_dockerd_starts_and_a_manager_joins() {
     // It waits for its key, and has not locked the log.
     cluster.daemon.start();
     let told = cluster.run(&["inspect"]).stdout;
-    assert!(String::from_utf8_lossy(&told).contains("it waits for `docker swarm unlock`"));
+    assert!(String::from_utf8_lossy(&told).contains("it is waiting for `docker swarm unlock`"));
     let refused = cluster.run(&["repair"]).stderr;
     assert!(String::from_utf8_lossy(&refused).contains("stop dockerd first"));
     cluster.daemon.stop();
@@ -393,7 +393,7 @@ fn after_the_loss_of_log_or_snapshot_dockerd_starts_from_what_was_salvaged() {
     cluster.damage(|dir| segment::flip(&snapshot(dir), 2000));
     cluster.is_refused();
     // The cluster's object was in the snapshot, and dockerd makes another one.
-    salvage(&cluster, &dek, "autolock is off then");
+    salvage(&cluster, &dek, "with autolock off");
     cluster.content.lose(&["early"]);
     cluster.holds_all();
     cluster.start(None);

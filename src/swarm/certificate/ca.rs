@@ -1,3 +1,5 @@
+//! The cluster's own CA, as stored in the cluster object.
+
 use core::time::Duration;
 
 use super::x509::Certificate;
@@ -8,8 +10,8 @@ use crate::swarm::objects::{ClusterFacts, certificate_seconds, last_bytes};
 use crate::swarm::pem::Block;
 
 impl ClusterFacts {
-    /// Returns why [`Directory::renew_certificate`](crate::swarm::Directory::renew_certificate) cannot sign with the
-    /// cluster's CA, as text for people; `None` if it can.
+    /// Returns a human-readable reason why [`Directory::renew_certificate`](crate::swarm::Directory::renew_certificate)
+    /// cannot sign with the cluster's CA, or `None` if it can.
     #[must_use]
     pub fn cannot_sign(&self) -> Option<&'static str> {
         let root = Block::parse(self.root_ca_certificate.as_bytes());
@@ -18,35 +20,35 @@ impl ClusterFacts {
             _ if !self.has_root_ca_key => {
                 Some("the CA's key is not in the store: an external CA signs")
             }
-            Ok(root) if key(&root).is_none() => Some("the CA's key is not one for ECDSA on P-256"),
+            Ok(root) if key(&root).is_none() => Some("the CA's key is not an ECDSA P-256 key"),
             _ => None,
         }
     }
 }
 
-/// Life of a node's certificate where the cluster does not say.
+/// The lifetime of a node certificate if the cluster does not set one.
 const EXPIRY: Duration = Duration::from_secs(90 * 86_400);
 
-/// The cluster's own CA, as far as it signs nodes' certificates.
+/// The parts of the cluster's own CA that are needed to sign node certificates.
 pub(crate) struct Ca {
     /// The cluster's id.
     pub(super) cluster: Vec<u8>,
-    /// Its certificate in PEM, as the cluster has it.
+    /// The certificate in PEM, as the cluster has it.
     pub(crate) certificate: Vec<u8>,
     /// Set while it is being replaced: then there are two.
     pub(super) rotates: bool,
-    /// Its private key in PKCS#8; `None` where the CA is an external one.
+    /// The private key in PKCS#8, or `None` if the CA is an external one.
     pub(super) key: Option<SecretBytes>,
-    /// Life of what it signs.
+    /// The lifetime of the certificates that it signs.
     pub(super) expiry: Duration,
 }
 
 impl Ca {
-    /// Reads it from a cluster object.
+    /// Reads the CA from a cluster object.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for anything else; [`Error::Unsupported`] for another key than an EC one.
+    /// Returns [`Error::Damaged`] for a malformed object and [`Error::Unsupported`] if the key is not an EC key.
     pub(crate) fn of(cluster: &[u8]) -> Result<Self> {
         let expiry = match certificate_seconds(last_bytes(cluster, 3)?)? {
             0 => EXPIRY,
@@ -56,7 +58,7 @@ impl Ca {
         let key = match last_bytes(root, 1)? {
             [] => None,
             text => {
-                let other = |_| Error::unsupported("the CA's key", "not an EC one");
+                let other = |_| Error::unsupported("the CA's key", "not an EC key");
                 Some(ec_key::to_pkcs8(&Block::parse(text)?.body).map_err(other)?)
             }
         };
@@ -71,7 +73,7 @@ impl Ca {
         })
     }
 
-    /// Reports whether a certificate, in PEM, is the CA's.
+    /// Returns `true` if a certificate, in PEM, is the CA's.
     pub(crate) fn is(&self, text: &[u8]) -> bool {
         let body = |text| Block::parse(text).ok().map(|block| block.body);
         match (body(text), body(&self.certificate)) {

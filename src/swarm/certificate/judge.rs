@@ -14,7 +14,7 @@ use crate::swarm::folder::{Folder, Kind};
 use crate::swarm::log::RaftMember;
 use crate::swarm::objects::ClusterFacts;
 
-/// Time before its expiry from which on a certificate is reported.
+/// A certificate is reported this long before it expires.
 const SOON: Duration = Duration::from_secs(28 * 86_400);
 
 /// The remedy for a worker, which has nothing to lose.
@@ -24,7 +24,7 @@ pub(crate) const REJOIN: &str = "`docker swarm leave --force`, and join again";
 ///
 /// # Errors
 ///
-/// What the system says.
+/// Fails on an I/O error.
 pub(crate) fn check(
     fs: &dyn Fs,
     folder: &Folder,
@@ -44,13 +44,13 @@ pub(crate) fn check(
     };
     let clusters = clusters.unwrap_or_default();
     let mut judge = Judge { clusters, remedy, findings };
-    // Where none is of the key, Swarm complains of the one in its place.
+    // If no certificate matches the key, Swarm complains about the installed one.
     let (path, certificate) = match of_key(fs, folder, tls_key)? {
         Some(Held { path, der, .. }) => (path, Ok(der)),
         None => (folder.certificate(), read(fs, &folder.certificate())?),
     };
     match certificate {
-        // Said already, by `check_place`.
+        // Already reported by `check_place`.
         Err(MISSING) => {}
         Err(what) => {
             judge.unfit(&path, format!("{what}; Swarm needs it to start: {}", judge.remedy))
@@ -68,7 +68,7 @@ pub(crate) fn check(
 
 struct Judge<'a> {
     clusters: Vec<&'a ClusterFacts>,
-    /// The way to another certificate.
+    /// Advice on getting a new certificate.
     remedy: String,
     findings: &'a mut Findings,
 }
@@ -92,14 +92,19 @@ impl Judge<'_> {
         }
         let point = tls_key.and_then(|key| ec_key::point(key.expose()));
         if point.is_some_and(|point| !contains(der, point)) {
-            self.unfit(path, "the certificate is not of the key in the key file".to_owned());
+            self.unfit(path, "the certificate does not match the key in the key file".to_owned());
         }
         let node = member.map(|member| member.node_id.as_str()).filter(|id| !id.is_empty());
         if let Some(node) = node.filter(|node| !contains(der, node.as_bytes())) {
-            self.unfit(path, format!("the log is of node {node}, the certificate of another"));
+            self.unfit(
+                path,
+                format!("the log belongs to node {node}, but the certificate to another node"),
+            );
         }
         if node.is_some() && certificate.is_ok_and(|it| it.is_workers()) {
-            let text = "the certificate is a worker's, and dockerd starts the node as one, for it was demoted; if the other managers are lost: `force-new-cluster --advertise-addr`";
+            let text = "the certificate is a worker's, and dockerd starts the node as one, \
+                        because it was demoted; if the other managers are lost: `force-new-cluster \
+                        --advertise-addr`";
             self.unfit(path, text.to_owned());
         }
         for cluster in self.clusters.clone() {
@@ -107,7 +112,9 @@ impl Judge<'_> {
             if !contains(der, id.as_bytes()) {
                 self.unfit(
                     path,
-                    format!("the state is of cluster {id}, the certificate of another"),
+                    format!(
+                        "the state belongs to cluster {id}, but the certificate to another cluster"
+                    ),
                 );
             }
             let root = cluster.root_ca_certificate.as_bytes();
@@ -121,8 +128,8 @@ impl Judge<'_> {
 
     fn root(&mut self, path: &Path, der: &[u8]) {
         if self.clusters.iter().any(|cluster| is_other_root(der, cluster)) {
-            let text = "this is not the CA's certificate that the cluster has, and dockerd may not start with it: \
-                        `repair`";
+            let text = "this is not the cluster's CA certificate, and dockerd may not start with \
+                        it: `repair`";
             return self.unfit(path, text.to_owned());
         }
         if let Ok(certificate) = Certificate::parse(der) {
@@ -143,7 +150,8 @@ impl Judge<'_> {
             self.findings.error(kind, place, text, None);
         } else if now < from.unix_duration() {
             let text = format!(
-                "the certificate is valid from {from}, which the clock has not reached, and dockerd does not start before"
+                "the certificate is valid from {from}, which the clock has not reached, and \
+                 dockerd does not start until then"
             );
             self.findings.error(kind, place, text, None);
         } else if now + SOON >= to.unix_duration() {

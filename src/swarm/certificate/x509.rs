@@ -1,4 +1,4 @@
-//! The dates of an X.509 certificate, and a manager's certificate as Swarm makes it (RFC 5280, 4.1).
+//! Parsing X.509 certificates, and issuing a manager's certificate as Swarm does (RFC 5280, 4.1).
 
 use core::ops::Range;
 use core::time::Duration;
@@ -26,16 +26,16 @@ const DNS_NAME: u8 = 0x82;
 const KEY_ID: u8 = 0x80;
 const EXTENSIONS: u8 = 0xa3;
 
-// What is the same in each certificate of a manager, in DER.
+// DER fragments common to all manager certificates.
 const VERSION_3: &[u8] = &[0xa0, 3, INTEGER, 1, 2];
 const ECDSA_WITH_SHA256: &[u8] = &[SEQUENCE, 10, OBJECT, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 2];
 const P256_KEY: &[u8] = &[
     SEQUENCE, 19, OBJECT, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1, OBJECT, 8, 0x2a, 0x86, 0x48, 0xce,
     0x3d, 3, 1, 7,
 ];
-/// To sign, and to encipher keys.
+/// Digital signature and key encipherment.
 const KEY_USAGE: &[u8] = &[BIT_STRING, 2, 5, 0xa0];
-/// Of servers and of clients.
+/// Server and client authentication.
 const EXTENDED_KEY_USAGE: &[u8] =
     &[SEQUENCE, 20, OBJECT, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1, OBJECT, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
 const NO_CA: &[u8] = &[SEQUENCE, 0];
@@ -52,7 +52,7 @@ const LONG_FORM: u16 = 2050;
 /// The longest time, in bytes: `20500101000000Z` with its tag and length.
 const MAX_TIME: usize = 17;
 
-/// A certificate, taken apart as far as is needed here.
+/// A partially parsed certificate.
 pub(crate) struct Certificate<'a> {
     /// The signed part, whole and without its tag and length.
     whole: &'a [u8],
@@ -65,7 +65,7 @@ pub(crate) struct Certificate<'a> {
     pub(crate) not_after: DateTime,
 }
 
-/// Whom a manager's certificate is for.
+/// The subject of a manager's certificate.
 #[derive(Clone, Copy)]
 pub(crate) struct Manager<'a> {
     pub(crate) cluster: &'a [u8],
@@ -77,7 +77,7 @@ pub(crate) struct Manager<'a> {
 impl<'a> Certificate<'a> {
     /// # Errors
     ///
-    /// [`Error::Damaged`] for anything but a certificate.
+    /// Fails with [`Error::Damaged`] for anything but a certificate.
     pub(crate) fn parse(der: &'a [u8]) -> Result<Self> {
         Self::take_apart(der).map_err(|_| Error::damaged("not an X.509 certificate"))
     }
@@ -90,11 +90,11 @@ impl<'a> Certificate<'a> {
         next(&mut reader)?;
         let signature = BitStringRef::decode(&mut reader)?.raw_bytes();
         let mut fields = SliceReader::new(signed)?;
-        // The version, where it is not the first.
+        // The version, which v1 certificates omit.
         if Tag::peek(&fields)? != Tag::Integer {
             next(&mut fields)?;
         }
-        // Its number and the algorithm.
+        // The serial number and the algorithm.
         next(&mut fields)?;
         next(&mut fields)?;
         let issuer = next(&mut fields)?;
@@ -105,20 +105,20 @@ impl<'a> Certificate<'a> {
         Ok(Self { whole, signed, signature, issuer, subject, key, not_before, not_after })
     }
 
-    /// Reports whether it is a worker's.
+    /// Returns `true` if it is a worker's.
     pub(crate) fn is_workers(&self) -> bool {
         contains(slice(self.signed, self.subject.clone()), WORKER)
     }
 
-    /// The key, if it is one for ECDSA on P-256, as Swarm's own are.
+    /// Returns the key, if it is one for ECDSA on P-256, as Swarm's own are.
     pub(crate) fn p256_key(&self) -> Option<VerifyingKey> {
         let key = slice(self.signed, self.key.clone());
         let point = key.get(key.len().checked_sub(POINT_LEN)?..)?;
         VerifyingKey::from_sec1_bytes(point).ok().filter(|_| contains(key, P256_KEY))
     }
 
-    /// Reports whether this CA signed a certificate that names it. One of another issuer, or another kind of key
-    /// than Swarm's own, is not judged.
+    /// Returns `true` if this CA signed `other`. Also returns `true`, without checking, if `other` names a different
+    /// issuer or the CA's key is not of the type that Swarm uses.
     pub(crate) fn has_signed(&self, other: &Certificate<'_>) -> bool {
         let Some(key) = self.p256_key() else { return true };
         let issuer = slice(other.signed, other.issuer.clone());
@@ -127,12 +127,13 @@ impl<'a> Certificate<'a> {
                 .is_ok_and(|signature| key.verify(other.whole, &signature).is_ok())
     }
 
-    /// Signs a manager's certificate as this CA, whose key is `key` in PKCS#8. It holds from `from` on for so long, and
-    /// says what those say that Swarm makes.
+    /// Signs a manager's certificate with this CA's PKCS#8 `key`. It is valid for `long` starting at `from`, and has
+    /// the same fields as those that Swarm issues.
     ///
     /// # Errors
     ///
-    /// [`Error::Unsupported`] where a key is not one for ECDSA on P-256, as Swarm's own are; [`Error::Random`].
+    /// Fails with [`Error::Unsupported`] where a key is not one for ECDSA on P-256, as Swarm's own are;
+    /// [`Error::Random`].
     pub(crate) fn sign(
         &self,
         key: &SecretBytes,
@@ -145,11 +146,11 @@ impl<'a> Certificate<'a> {
             return Err(unsupported());
         }
         let mut serial: [u8; 20] = random::array()?;
-        // Positive, and as long as it looks.
+        // Keep the number positive and its encoding minimal.
         serial[0] = serial[0] & 0x3f | 0x40;
         let validity = [from, from.saturating_add(long)].map(encoded);
         let [Some(from), Some(to)] = validity else {
-            return Err(Error::damaged("a date that no certificate can have"));
+            return Err(Error::damaged("a certificate date is out of range"));
         };
         let signed = self.unsigned(manager, &serial, &[&from, &to]);
         let signature = wiped::<STACK, _>(|| {
@@ -205,7 +206,7 @@ impl<'a> Certificate<'a> {
         )
     }
 
-    /// The id that it gives to its own key.
+    /// Returns the subject key identifier.
     fn key_id(&self) -> Option<&[u8]> {
         let head = [OBJECT, 3, 0x55, 0x1d, 14, OCTET_STRING, 22, OCTET_STRING, 20];
         let at = self.signed.windows(head.len()).position(|window| window == head)?;
@@ -219,14 +220,14 @@ fn extension(id: u8, critical: bool, value: &[u8]) -> SecretBytes {
     tlv(SEQUENCE, &[&[OBJECT, 3, 0x55, 0x1d, id], critical, value.expose()])
 }
 
-/// What stands in a sequence.
+/// Returns the contents of a sequence.
 fn sequence(der: &[u8]) -> der::Result<&[u8]> {
     let any = AnyRef::from_der(der)?;
     any.tag().assert_eq(Tag::Sequence)?;
     Ok(any.value())
 }
 
-/// Where the next element stands.
+/// Returns the byte range of the next element.
 fn next(reader: &mut SliceReader<'_>) -> der::Result<Range<usize>> {
     let start = usize::try_from(reader.position())?;
     AnyRef::decode(reader)?;

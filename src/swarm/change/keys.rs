@@ -1,4 +1,4 @@
-//! The key file as a state of the rotation machine, and back.
+//! Conversion between the key file and the state of the rotation state machine.
 
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,7 +12,7 @@ use crate::secret::SecretBytes;
 use crate::swarm::key_file::{Contents, KeyFile, NodeKeys};
 use crate::swarm::record::{Cipher, Sealer};
 
-/// What a key file holds: the machine's state, and the keys that it speaks of.
+/// The contents of a key file: the state machine's state and the keys that it refers to.
 ///
 /// Swarm's file has room for two DEKs. The *pending* one is the machine's active DEK, the *current*
 /// one then the retiring one; without a pending DEK the current one is active.
@@ -20,15 +20,15 @@ pub(super) struct KeyState {
     pub(super) lifecycle: Lifecycle,
     active: Dek,
     retiring: Option<Dek>,
-    /// What the file is locked with; none in a file in the clear.
+    /// The unlock key, or `None` if the file is not locked.
     kek: Option<UnlockKey>,
     tls_key: SecretBytes,
-    /// What the node seals with.
+    /// The cipher that the node seals with.
     pub(super) cipher: Cipher,
 }
 
 impl KeyState {
-    /// The state of a file that was unlocked with `kek`.
+    /// Returns the state of a file that was unlocked with `kek`.
     pub(super) fn new(file: &KeyFile, keys: NodeKeys, kek: Option<&UnlockKey>) -> Result<Self> {
         let no_dek = || Error::damaged("the key file has no DEK");
         let current = Dek::from_key(keys.current.ok_or_else(no_dek)?);
@@ -38,8 +38,8 @@ impl KeyState {
         };
         let locked = file.locked();
         let facts = |dek: &Dek, exposed| DekFacts { id: dek.id(), made_at: 0, exposed };
-        // The mark that a rotation is due stands there because the DEK was in the clear. Beside a
-        // pending DEK it asks for one more round.
+        // The rotation mark means that the DEK was stored unencrypted. With a pending DEK it requests one more
+        // rotation.
         let marked = file.needs_rotation();
         let (exposed, queued) = match retiring {
             Some(_) if marked => (false, Reasons::of(Reason::Exposed)),
@@ -71,22 +71,21 @@ impl KeyState {
         Sealer { cipher: self.cipher, key: self.active.secret() }
     }
 
-    /// The DEK that the key file calls the current one.
+    /// Returns the DEK that the key file calls the current one.
     pub(super) fn current_id(&self) -> DekId {
         self.retiring.as_ref().unwrap_or(&self.active).id()
     }
 
-    /// Whether a rotation is under way.
+    /// Returns `true` if a rotation is under way.
     pub(super) const fn is_rotating(&self) -> bool {
         self.retiring.is_some()
     }
 
-    /// The state after `event`; `key` is the one that an event of locking speaks of. Nothing is
-    /// written.
+    /// Returns the state after `event`, without writing anything. `key` is the unlock key of a lock event.
     ///
     /// # Errors
     ///
-    /// What the machine refuses, and [`Error::Random`].
+    /// Fails if the state machine rejects the event, or with [`Error::Random`].
     pub(super) fn after(&self, event: Event<'_>, key: Option<&UnlockKey>) -> Result<Self> {
         let known = |id| self.lifecycle.deks().any(|dek| dek.id == id);
         let fresh = Dek::generate(known)?;
@@ -114,13 +113,13 @@ impl KeyState {
         Ok(next)
     }
 
-    /// The state when nothing names the retiring DEK any more.
+    /// Returns the state once nothing references the retiring DEK.
     pub(super) fn without_retiring(&self) -> Result<Self> {
         let ids: Vec<_> = self.retiring.iter().map(Dek::id).collect();
         self.after(Event::Unreferenced(&ids), None)
     }
 
-    /// The DEKs as the key file has them.
+    /// Returns the DEKs as the key file has them.
     pub(super) fn node_keys(&self) -> NodeKeys {
         let key = |dek: &Dek| dek.secret().duplicate();
         let (current, pending) = match &self.retiring {
@@ -145,7 +144,7 @@ impl KeyState {
         contents.replace(fs, path, self.kek.as_ref())
     }
 
-    /// What the file is locked with.
+    /// Returns the key that the file is locked with.
     pub(super) const fn kek(&self) -> Option<&UnlockKey> {
         self.kek.as_ref()
     }
@@ -153,7 +152,7 @@ impl KeyState {
     /// Refuses the key that the file is locked with.
     pub(super) fn accepts(&self, new: &UnlockKey) -> Result<()> {
         if self.kek.as_ref().is_some_and(|kek| kek.ct_eq(new)) {
-            return Err(Misuse::State("the new unlock key is the one so far").into());
+            return Err(Misuse::State("the new unlock key is the same as the current one").into());
         }
         Ok(())
     }

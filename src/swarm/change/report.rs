@@ -1,4 +1,4 @@
-//! What a change does, told.
+//! The report and the progress of a change.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,52 +9,55 @@ use crate::swarm::finding::Finding;
 use crate::swarm::log::RaftMember;
 use crate::swarm::objects::ObjectKind;
 
-/// What a change has done to a folder, or, planned, would do.
+/// The effects of an applied or planned change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Report {
-    /// The node's certificate is put in its place first, for without it dockerd deletes the whole folder: the one
-    /// that a crash left under its temporary name or, with [`Change::Repair`](super::Change::Repair) and
-    /// [`Change::ForceNewCluster`](super::Change::ForceNewCluster), a new one where there is none or it has expired.
+    /// `true` if the node's certificate is restored first, because dockerd deletes the whole directory without it.
+    ///
+    /// It is the certificate that a crash left under a temporary name. [`Change::Repair`](super::Change::Repair) and
+    /// [`Change::ForceNewCluster`](super::Change::ForceNewCluster) issue a new one if it is missing or has expired.
     pub restores_certificate: bool,
-    /// `docker-state.json` or `state.json` that are made anew, or removed where dockerd does without.
+    /// The startup files (`docker-state.json`, `state.json`, the CA's certificate) that are recreated, or removed if
+    /// dockerd does not need them.
     pub start_files: Vec<PathBuf>,
     /// Files that a crash left half-written, which [`Change::Repair`](super::Change::Repair) removes.
     pub leftovers: Vec<PathBuf>,
-    /// A rotation that was found half done is finished first.
+    /// `true` if an interrupted rotation is finished first.
     pub finishes_rotation: bool,
-    /// The cluster gets the key file's unlock key, which a change that was interrupted did not give it.
+    /// `true` if the key file's unlock key is stored in the cluster object, which an interrupted change failed to do.
     pub finishes_unlock_key: bool,
-    /// Everything is sealed under a new DEK.
+    /// `true` if everything is sealed under a new DEK.
     pub new_dek: bool,
-    /// How the key file is protected afterwards.
+    /// The key file's protection after the change.
     pub protection: Protection,
     /// Version of the unlock key in the key file afterwards.
     pub kek_version: u64,
     /// Index of the last entry that the new snapshot covers.
     pub snapshot_index: u64,
-    /// The objects in it.
+    /// The number of objects of each kind in the new snapshot.
     pub objects: BTreeMap<ObjectKind, usize>,
     /// Segments and snapshots that the new ones replace.
     pub replaced: Vec<PathBuf>,
-    /// How many bytes of them are in use.
+    /// The number of bytes in use in the replaced files.
     pub bytes_read: u64,
-    /// Members that are no longer of the raft group.
+    /// The members that are removed from the raft group.
     pub members_removed: Vec<RaftMember>,
-    /// Entries that the node does not know to be committed, and that count from now on; only when the membership is
-    /// cut.
+    /// The number of entries that were not known to be committed and are now treated as committed. Nonzero only when a
+    /// new cluster is forced.
     pub entries_committed: usize,
-    /// Their changes, such as `create secret db_password (id)`. The last of them may have been acknowledged: the
-    /// index up to which entries are committed is not always durable when they are. dockerd's own
-    /// `--force-new-cluster` drops them.
+    /// The changes in those entries, such as `create secret db_password (id)`.
+    ///
+    /// The last of them may have been acknowledged, because the commit index is not always durable when the entries
+    /// are. dockerd's own `--force-new-cluster` drops them.
     pub changes_committed: Vec<String>,
-    /// What was found in the folder: leftovers that still hold data under older keys, for example.
+    /// Findings about the directory, such as leftover files that still hold data under older keys.
     pub findings: Vec<Finding>,
 }
 
 impl Report {
-    /// Tells what becomes of the keys.
+    /// Records how the keys change.
     pub(super) fn keys(&mut self, before: &KeyState, after: &KeyState) {
         self.finishes_rotation = before.is_rotating();
         self.new_dek = before.current_id() != after.current_id();
@@ -86,19 +89,19 @@ impl Default for Report {
     }
 }
 
-/// How far a change has come.
+/// The stage that a change has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Progress {
-    /// Log and snapshots are read and opened.
+    /// The log and snapshots are being read and opened.
     Reading,
-    /// The state, of so many bytes, is sealed and written under temporary names.
+    /// The state is being sealed and written under temporary names.
     Sealing {
-        /// Its length.
+        /// The size of the state, in bytes.
         bytes: u64,
     },
-    /// The key file is replaced. From here on the change is not taken back, but finished.
+    /// The key file is being replaced. From this point the change can be finished but not rolled back.
     KeyFile,
-    /// The new files get their names, and the old ones go.
+    /// The new files are being renamed into place and the old ones removed.
     Replacing,
 }

@@ -1,13 +1,11 @@
-//! Log and snapshot written anew: a snapshot of the whole state and one segment that goes on from
-//! it. What stood there before is removed.
+//! Replaces the log and snapshots with a snapshot of the whole state and one segment that continues from it.
 //!
-//! The new segment continues the chain of the last one, so that at every moment either the old files
-//! or the new ones are a whole log: first the segment gets its name, then the snapshot, then the old
-//! files go.
+//! The new segment continues the CRC chain of the last one, so either the old files or the new ones form a complete log
+//! at every moment. The segment is renamed into place first, then the snapshot, and then the old files are removed.
 //!
-//! A sole manager's segment has one more entry behind the snapshot, committed and empty as a new leader's.
-//! Newer dockerds find out that they are alone, and lead, when they apply something; with nothing to apply
-//! they wait until an election is due, for which `docker swarm unlock` may not wait.
+//! A single manager's segment has one more entry after the snapshot, committed and empty like a new leader's. Newer
+//! versions of dockerd notice that they are alone, and become leader, when they apply an entry. With nothing to apply
+//! they wait for the election timeout, and `docker swarm unlock` may not wait that long.
 
 use core::net::SocketAddr;
 use std::path::PathBuf;
@@ -34,7 +32,7 @@ use crate::swarm::table;
 use crate::wal::etcd::{self, cut_off};
 use crate::wal::{Kind, SegmentName};
 
-/// What changes in the state beside the DEK.
+/// A change to the state, apart from the DEK.
 #[derive(Clone, Copy)]
 pub(super) enum Edit<'a> {
     Nothing,
@@ -44,17 +42,17 @@ pub(super) enum Edit<'a> {
     Alone(Option<SocketAddr>),
 }
 
-/// How log and snapshot are written anew.
+/// The parameters of a rewrite.
 pub(super) struct Rewrite<'a> {
     pub(super) edit: Edit<'a>,
     pub(super) sealer: Sealer<'a>,
     pub(super) segment_size: u64,
-    /// Whether a write that did not finish is kept aside: under a DEK that goes nobody could read
-    /// it, and it would outlive the rotation.
+    /// `true` if a copy of a torn write is kept. Under a retiring DEK the copy would be unreadable and would outlive
+    /// the rotation.
     pub(super) keep_torn: bool,
 }
 
-/// All of a folder's log and snapshots, read.
+/// The contents of a directory's log and snapshots.
 pub(super) struct Reading {
     pub(super) image: Image,
     gathered: Gathered,
@@ -65,17 +63,16 @@ pub(super) struct Reading {
     /// Index and term of the last entry that counts.
     pub(super) index: u64,
     term: u64,
-    /// The number of entries that [`Reading::commit_all`] has made count, and their changes.
+    /// The number of entries that [`Reading::commit_all`] committed, and their changes.
     committed: (usize, Vec<String>),
 }
 
 impl Reading {
-    /// Reads everything, and refuses what would not be kept whole.
+    /// Reads everything, and fails if a rewrite would lose data.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if anything is lost, or a record of the log is damaged or violates raft's
-    /// rules.
+    /// Fails with [`Error::Damaged`] if anything is lost, or a record of the log is corrupted or violates raft's rules.
     pub(super) fn of(fs: &dyn Fs, folder: &Folder, keys: &NodeKeys) -> Result<Self> {
         let (mut findings, mut image) = (Findings::default(), Image::default());
         let gathered = gather(fs, folder, Some(keys), &mut image, &mut findings)?;
@@ -90,18 +87,22 @@ impl Reading {
             } else if unopened {
                 "no key in the key file opens this: put back the key file that belongs to the log (`salvage` saves the rest)"
             } else {
-                "something in log or snapshots cannot be read, and would be lost (`salvage` saves the rest)"
+                "part of the log or snapshots cannot be read and would be lost (`salvage` saves the rest)"
             };
             return Err(Error::Damaged { what, place: finding.location.clone() });
         }
         let damaged = |what| Error::damaged(what).in_file(&folder.log());
-        let member = gathered.log.member.clone().ok_or_else(|| damaged("a log without a node"))?;
-        let state = gathered.log.hard_state.ok_or_else(|| damaged("a log without a state"))?;
+        let member = gathered
+            .log
+            .member
+            .clone()
+            .ok_or_else(|| damaged("the log does not identify its node"))?;
+        let state = gathered.log.hard_state.ok_or_else(|| damaged("the log has no raft state"))?;
         let index = gathered.counted;
         let base = gathered.snapshots.files.iter().filter(|file| file.used);
         let base = base.map(|file| file.term).next().flatten();
         let term = if index == gathered.base { base } else { gathered.log.term_of(index) };
-        let term = term.ok_or_else(|| damaged("a log that holds no entry"))?;
+        let term = term.ok_or_else(|| damaged("the log has no entries"))?;
         let snapshots = folder.snapshots();
         Ok(Self {
             image,
@@ -116,8 +117,8 @@ impl Reading {
         })
     }
 
-    /// Makes the entries count that the node does not know to be committed, as a new leader does with what its log
-    /// holds: the last of them may have been acknowledged. Membership changes among them are left out.
+    /// Commits the entries that are not known to be committed, as a new leader would: the last of them may have been
+    /// acknowledged. Membership changes among them are skipped.
     pub(super) fn commit_all(&mut self) {
         for (entry, content) in core::mem::take(&mut self.image.tail) {
             (self.index, self.term) = (entry.index, entry.term);
@@ -132,39 +133,38 @@ impl Reading {
         }
     }
 
-    /// What the node seals with, as far as log and snapshots tell.
+    /// Returns the node's cipher, as inferred from the log and snapshots.
     pub(super) fn cipher(&self) -> Cipher {
         self.gathered.cipher()
     }
 
-    /// Index of the last entry that there is.
+    /// Returns the index of the last entry.
     pub(super) fn end(&self) -> u64 {
         self.gathered.log.last_index().unwrap_or(0).max(self.gathered.base)
     }
 
-    /// Whether this node is the cluster's only manager.
+    /// Returns `true` if this node is the cluster's only manager.
     pub(super) fn is_alone(&self) -> bool {
         self.image.is_sole_member(self.member.raft_id)
     }
 
-    /// Index of the last entry that counts, after a snapshot at `index` was made: a sole manager has the
-    /// one behind it with which it begins.
+    /// Returns the last effective index after a snapshot at `index`. A single manager has one extra, empty entry.
     pub(super) fn last_index_after(&self, index: u64) -> u64 {
         if self.is_alone() { index.saturating_add(1) } else { index }
     }
 
-    /// The node, at the address that the cluster knows.
+    /// Returns the node, at the address that the cluster knows.
     pub(super) fn me(&self) -> RaftMember {
         let known = self.image.members.get(&self.member.raft_id);
         known.unwrap_or(&self.member).clone()
     }
 
-    /// Whether the log ends in a write that did not finish.
+    /// Returns `true` if the log ends in a write that did not finish.
     pub(super) fn is_torn(&self) -> bool {
         self.findings.iter().any(|finding| finding.kind == FindingKind::TornTail)
     }
 
-    /// Reports whether something is corrupted that is not lost, and that dockerd may not start with.
+    /// Returns `true` if there is corruption that loses no data but may keep dockerd from starting.
     pub(super) fn is_corrupted(&self) -> bool {
         use FindingKind as Kind;
         let kinds = [
@@ -177,18 +177,18 @@ impl Reading {
         self.findings.iter().any(|finding| kinds.contains(&finding.kind))
     }
 
-    /// Whether the log names a snapshot that a crash kept from its place.
+    /// Returns `true` if the log refers to a snapshot that is missing because of a crash.
     pub(super) fn lacks_snapshot(&self) -> bool {
         self.findings.iter().any(|finding| finding.kind == FindingKind::SnapshotMissing)
     }
 
-    /// The other members.
+    /// Returns the other members.
     pub(super) fn others(&self) -> Vec<RaftMember> {
         let others = self.image.members.values();
         others.filter(|other| other.raft_id != self.member.raft_id).cloned().collect()
     }
 
-    /// What a change would do, or has done.
+    /// Returns the report for an edit.
     pub(super) fn report(&self, edit: Edit<'_>) -> Report {
         let alone = matches!(edit, Edit::Alone(_));
         let appended = match edit {
@@ -211,22 +211,21 @@ impl Reading {
         }
     }
 
-    /// The files that the new ones replace, in the order in which they are removed: what is left of
-    /// the log at any moment is its end.
+    /// Returns the replaced files in removal order, which always leaves a suffix of the log.
     fn old(&self) -> impl Iterator<Item = PathBuf> + '_ {
         let snapshots = self.gathered.snapshots.files.iter();
         let snapshots = snapshots.map(|file| self.snapshots.join(&file.name));
         self.gathered.log.paths.iter().cloned().chain(snapshots)
     }
 
-    /// Files of writes that did not finish.
+    /// Returns the files of writes that did not finish.
     fn temporary(&self) -> impl Iterator<Item = PathBuf> + '_ {
         let others = self.gathered.log.others.iter().chain(&self.gathered.snapshots.others);
         let temporary = |path: &&PathBuf| path.extension().is_some_and(|end| end == "tmp");
         others.filter(temporary).cloned()
     }
 
-    /// Writes the new files under temporary names and reads them back. Nothing of the folder changes.
+    /// Writes the new files under temporary names and reads them back. Nothing of the directory changes.
     pub(super) fn prepare<'a>(
         mut self,
         fs: &'a dyn Fs,
@@ -239,7 +238,8 @@ impl Reading {
         let last = self.gathered.log.segments.last().zip(self.gathered.log.paths.last());
         let damaged = |what| Error::damaged(what).in_file(&folder.log());
         let (last, last_path) = last.ok_or_else(|| damaged("there is no segment"))?;
-        let chain = self.gathered.log.chain.ok_or_else(|| damaged("the chain's end is lost"))?;
+        let chain =
+            self.gathered.log.chain.ok_or_else(|| damaged("the end of the CRC chain is lost"))?;
         let metadata = self.gathered.log.metadata.as_deref().unwrap_or_default();
         let index = self.index.saturating_add(wide(entries.len()));
         let term = if entries.is_empty() { self.term } else { self.state.term };
@@ -300,7 +300,7 @@ impl Reading {
         }
     }
 
-    /// The entries that make the change, in the log's own words.
+    /// Returns the log entries that make the change.
     fn entries(&mut self, edit: Edit<'_>) -> Result<Vec<(EntryKind, SecretBytes)>> {
         match edit {
             Edit::Nothing => Ok(Vec::new()),
@@ -328,11 +328,10 @@ impl Reading {
     }
 }
 
-/// Whether a folder with this finding is not rewritten.
+/// Returns `true` if this finding prevents a rewrite.
 fn prevents(finding: &Finding) -> bool {
     match finding.kind {
-        // What was not finished was not acknowledged; if the node knew of more, another finding
-        // says so.
+        // A torn write was never acknowledged. If the node knew of later entries, another finding reports that.
         FindingKind::TornTail => false,
         // A crash leaves a snapshot half-written, or not at all. An older one and the log make up for
         // it; where they do not, another finding says what is lost.
@@ -342,7 +341,7 @@ fn prevents(finding: &Finding) -> bool {
         | FindingKind::SnapshotFallback => finding.loss.is_some(),
         // An entry that a snapshot covers.
         FindingKind::RecordCorrupted if finding.location.index.is_some() => finding.loss.is_some(),
-        // Of the log's records also what is no loss of entries: the node's vote may be among it.
+        // A corrupted record counts even if no entry is lost: it may hold the node's vote.
         _ => finding.severity == Severity::Error || finding.loss.is_some(),
     }
 }
@@ -360,13 +359,13 @@ fn put_entry(
     draft.put(Kind::Entry, &[&head, sealed.expose()])
 }
 
-/// The files that stand there already.
+/// The existing files.
 struct Files {
     cut: Option<Cut>,
     old: Vec<PathBuf>,
 }
 
-/// The last segment, and where its frames end: what is behind is cut off.
+/// The last segment and the end of its frames, where it is truncated.
 struct Cut {
     path: PathBuf,
     end: u64,
@@ -395,14 +394,14 @@ impl Cut {
 pub(super) struct Prepared<'a> {
     fs: &'a dyn Fs,
     segment: etcd::Draft<'a>,
-    /// On the new segment: dockerd cannot open it before all is done.
+    /// The lock on the new segment, which keeps dockerd out until the change is complete.
     lock: Box<dyn Lock>,
     snapshot: snapshot::Draft,
     files: Files,
 }
 
 impl Prepared<'_> {
-    /// Takes the new files back.
+    /// Removes the new files.
     pub(super) fn discard(self) {
         self.segment.discard();
         self.snapshot.discard(self.fs);

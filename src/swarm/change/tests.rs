@@ -1,4 +1,4 @@
-//! Changes on the folders of genuine managers, on a disk that fails on demand.
+//! Changes on the directories of real managers, on a disk that fails on demand.
 
 mod crash;
 mod fips;
@@ -29,7 +29,7 @@ pub(super) fn key(byte: u8) -> UnlockKey {
     UnlockKey::from_key(SecretKey::init(|bytes| bytes.fill(byte)))
 }
 
-/// A capture's folder on a simulated disk, its segments without most of the zeros behind them.
+/// A capture's directory on a simulated disk, its segments without most of the zeros after them.
 pub(super) struct Folder {
     pub(super) disk: SimFs,
     pub(super) key: Option<UnlockKey>,
@@ -50,7 +50,7 @@ fn copy(from: &Path, to: &Path, disk: &SimFs) {
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let (path, to) = (entry.path(), to.join(entry.file_name()));
         if path.is_dir() {
-            // Also where there is nothing in it.
+            // Create it even if it is empty.
             disk.create_dir_all(&to).unwrap();
             copy(&path, &to, disk);
         } else if ["key", "crt", "wal", "snap"]
@@ -66,7 +66,7 @@ fn copy(from: &Path, to: &Path, disk: &SimFs) {
     }
 }
 
-/// Every secret's payload, if nothing is lost.
+/// Returns every secret's payload, if nothing is lost.
 pub(super) fn secrets(
     disk: &SimFs,
     key: Option<&UnlockKey>,
@@ -95,7 +95,7 @@ pub(super) fn dek(disk: &SimFs, key: Option<&UnlockKey>) -> SecretKey {
     keys.current.unwrap()
 }
 
-/// The files in which a record opens with `key`, wherever it begins.
+/// Returns the files in which a record opens with `key`, wherever it begins.
 pub(super) fn opened_by(disk: &SimFs, key: &SecretKey) -> Vec<PathBuf> {
     let opens = |bytes: &[u8]| {
         let sealed = |window: &[u8]| matches!(window, [8, 1 | 2, 0x12]);
@@ -105,7 +105,7 @@ pub(super) fn opened_by(disk: &SimFs, key: &SecretKey) -> Vec<PathBuf> {
     disk.paths().into_iter().filter(|path| opens(&disk.read_file(path).unwrap())).collect()
 }
 
-/// All that `key` opens, in whatever file it stands.
+/// Returns everything that `key` opens, in any file.
 fn opened(disk: &SimFs, key: &SecretKey) -> Vec<Vec<u8>> {
     let mut found = Vec::new();
     for path in disk.paths() {
@@ -138,7 +138,7 @@ fn record_at(rest: &[u8], key: &SecretKey) -> Option<Vec<u8>> {
     None
 }
 
-/// The unlock key that the cluster's object has.
+/// Returns the unlock key that the cluster object has.
 fn cluster_key(disk: &SimFs, key: Option<&UnlockKey>) -> (Option<UnlockKey>, u64, bool) {
     let state = State::read(disk, Path::new(DIR), key).unwrap();
     let mut cluster = state.objects.clusters.into_values().next().unwrap();
@@ -146,8 +146,7 @@ fn cluster_key(disk: &SimFs, key: Option<&UnlockKey>) -> (Option<UnlockKey>, u64
     (key, cluster.facts.meta.version, cluster.facts.autolock)
 }
 
-/// Applies a change, and gives what was planned too: it is what is done, but that what finishes first is
-/// planned as one.
+/// Applies a change and checks it against its plan, which treats an interrupted rotation as part of the change.
 #[track_caller]
 fn as_planned(folder: &Folder, change: Change<'_>) -> (Report, Report) {
     let key = folder.key.as_ref();
@@ -160,14 +159,14 @@ fn as_planned(folder: &Folder, change: Change<'_>) -> (Report, Report) {
     };
     let state = State::read(&folder.disk, Path::new(DIR), after).unwrap();
     assert_eq!(state.raft.snapshots[0].index, Some(report.snapshot_index));
-    // Behind it there is the entry with which a sole manager begins.
+    // It is followed by a single manager's empty entry.
     let behind = u64::from(state.objects.members.len() == 1);
     assert_eq!(state.raft.hard_state.unwrap().commit, report.snapshot_index + behind);
     (planned, report)
 }
 
 impl Folder {
-    /// Applies a change, and sees that all is there, under new keys alone.
+    /// Applies a change and checks that everything is present and sealed only under new keys.
     #[track_caller]
     fn check(&self, change: Change<'_>, after: Option<&UnlockKey>) -> Report {
         let old = dek(&self.disk, self.key.as_ref());
@@ -225,7 +224,7 @@ fn the_dek_changes_in_any_cluster() {
     }
 }
 
-/// The payload of a secret in the request that creates or removes it.
+/// Returns the payload of a secret in the request that creates or removes it.
 fn payload_in(request: &[u8], name: &str) -> Option<Vec<u8>> {
     let fields = |message| Fields::of(message).map_while(Result::ok);
     for (_, action) in fields(request).filter(|(number, _)| *number == 2) {
@@ -283,7 +282,7 @@ fn the_membership_is_cut_to_one() {
     folder.check(Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
 }
 
-/// What is half done, and why.
+/// Leaves a rotation unfinished, with or without the rotation mark.
 fn begin(folder: &Folder, marked: bool) {
     let path = Path::new(DIR).join("certificates/swarm-node.key");
     let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
@@ -373,7 +372,7 @@ fn a_forged_version_does_not_outlive_a_rotation() {
     }
 }
 
-/// Lets the log end in a write that did not finish; gives the segment and its bytes.
+/// Ends the log with a torn write. Returns the segment's path and bytes.
 fn tear(folder: &Folder) -> (PathBuf, Vec<u8>) {
     let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let segment = state.raft.segments.last().unwrap();

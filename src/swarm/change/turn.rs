@@ -1,4 +1,4 @@
-//! What a change does to the key file and to the cluster, by what was found.
+//! Resolves a change into its effects on the key file and the cluster, given the current state.
 
 use super::keys::KeyState;
 use super::rewrite::{Edit, Reading};
@@ -6,9 +6,11 @@ use super::{Change, Report};
 use crate::error::{Error, Misuse, Result};
 use crate::key::{Event, Mode, Reason, Rekey, SlotChange, UnlockKey, Wanted};
 
-/// The key file's unlock key, if a run was interrupted before the cluster had it too: dockerd would put
-/// the cluster's back at its next change. Only of a sole manager, which alone can know a newer one than its
-/// log; of a file in the clear it cannot be, as that is written last; and a version beyond the log is forged.
+/// Returns the key file's unlock key if a run was interrupted before storing it in the cluster object. dockerd would
+/// restore the cluster's key at its next change.
+///
+/// This applies only to a single manager. It cannot apply to an unlocked file, which is written last, and a version
+/// beyond the log is forged.
 fn owed<'s>(reading: &Reading, state: &'s KeyState) -> Option<&'s UnlockKey> {
     let kek = state.kek()?;
     let version = state.lifecycle.kek_version;
@@ -16,9 +18,8 @@ fn owed<'s>(reading: &Reading, state: &'s KeyState) -> Option<&'s UnlockKey> {
     (reading.is_alone() && behind && version <= reading.index).then_some(kek)
 }
 
-/// The cluster's version of the key file's unlock key, if the file has one beyond the log: dockerd would
-/// ignore newer keys up to it. With another key than the cluster's it may be the newer one, of a manager
-/// that lags behind.
+/// Returns the cluster's version of the unlock key if the file's version is beyond the log: dockerd would ignore newer
+/// keys up to that version. If the keys differ, the file may hold the newer key of a lagging manager.
 fn mended(reading: &Reading, state: &KeyState) -> Option<u64> {
     let cluster = reading.image.parsed_cluster().ok()?;
     let same = match (cluster.unlock_key(), state.kek()) {
@@ -29,12 +30,12 @@ fn mended(reading: &Reading, state: &KeyState) -> Option<u64> {
     (forged && same).then_some(cluster.facts.meta.version)
 }
 
-/// The cluster's lock as the log has it: Swarm knows one key, and no leak is in its record.
+/// Returns the lock event for the cluster. Swarm has a single key and does not record leaks.
 fn lock(version: u64, wanted: Wanted, rekey: Rekey) -> Event<'static> {
     Event::Lock { version, leaked: 0, wanted, slots: SlotChange::default(), rekey }
 }
 
-/// What is left of a change that was interrupted and is asked for again.
+/// Returns the remainder of an interrupted change that is requested again.
 pub(super) fn again<'a>(change: Change<'a>, reading: &Reading, state: &KeyState) -> Change<'a> {
     let (Change::RotateUnlockKey { new, .. } | Change::Lock { new }) = change else {
         return change;
@@ -53,28 +54,28 @@ pub(super) fn again<'a>(change: Change<'a>, reading: &Reading, state: &KeyState)
     }
 }
 
-/// A change, fitted to what was found.
+/// A change, resolved against the current state.
 pub(super) struct Turn<'a> {
     event: Option<Event<'static>>,
     key: Option<&'a UnlockKey>,
     pub(super) edit: Edit<'a>,
-    /// The edit is what an earlier run owes the cluster.
+    /// `true` if the edit completes an earlier run.
     owed: bool,
-    /// What takes the place of a forged `kek-version` before the event.
+    /// The version that replaces a forged `kek-version` before the event.
     version: Option<u64>,
-    /// Log and snapshots are written anew in any case.
+    /// `true` if the log and snapshots are rewritten unconditionally.
     rewrites: bool,
 }
 
 impl<'a> Turn<'a> {
     pub(super) fn of(change: Change<'a>, reading: &Reading, state: &'a KeyState) -> Result<Self> {
         let alone = || {
-            let what = "of several managers, one cannot change the cluster's unlock key on its own: \
-                        rotate-dek, or force-new-cluster first";
+            let what = "one of several managers cannot change the cluster's unlock key on its \
+                        own: use rotate-dek, or force-new-cluster first";
             if reading.is_alone() { Ok(()) } else { Err(Error::from(Misuse::State(what))) }
         };
         let locked = state.lifecycle.mode != Mode::Clear;
-        // The version that dockerd would give: of the entry before the change's own.
+        // The version that dockerd would assign: the index of the entry before this change.
         let event = |wanted, rekey| lock(reading.index, wanted, rekey);
         let turn = |event, key, edit| {
             Ok(Self { event, key, edit, owed: false, version: None, rewrites: false })
@@ -120,10 +121,9 @@ impl<'a> Turn<'a> {
             }
             Change::Lock { new } => {
                 alone()?;
-                // Locked already, with a cluster that does not know it, is how an earlier run that
-                // was interrupted leaves it.
+                // An interrupted run can leave the file locked while the cluster object has no key.
                 if locked && reading.image.parsed_cluster()?.unlock_key().is_some() {
-                    let what = "the manager is locked already: rotate its unlock key";
+                    let what = "the manager is already locked: rotate its unlock key";
                     return Err(Misuse::State(what).into());
                 }
                 state.accepts(new)?;
@@ -139,12 +139,12 @@ impl<'a> Turn<'a> {
             }
             Change::ForceNewCluster { address } => {
                 if reading.is_alone() && address.is_none() && !reading.lacks_snapshot() {
-                    return Err(Misuse::State("it is the only manager already").into());
+                    return Err(Misuse::State("this node is already the only manager").into());
                 }
                 if address.is_some_and(|at| {
                     at.port() == 0 || at.ip().is_unspecified() || at.ip().is_multicast()
                 }) {
-                    return Err(Misuse::State("no other node reaches this address").into());
+                    return Err(Misuse::State("other nodes cannot reach this address").into());
                 }
                 if reading.image.removed.contains(&reading.member.raft_id) {
                     let what = "this node was removed from the cluster, and cannot begin a new one";
@@ -155,8 +155,8 @@ impl<'a> Turn<'a> {
         }
     }
 
-    /// The key file's state after it. `kek-version` is not protected by anything; what is beyond
-    /// the log's end was not written by a manager.
+    /// Returns the key file's state after the change. `kek-version` is not authenticated, and a value beyond the end of
+    /// the log was not written by a manager.
     pub(super) fn apply(&self, state: &KeyState) -> Result<KeyState> {
         let Some(event) = self.event else { return Ok(state.duplicate()) };
         let mut state = state.duplicate();

@@ -1,4 +1,4 @@
-//! What a store needs that was put together from what could still be read.
+//! Repairs to a store that was assembled from partial data.
 
 use std::collections::BTreeMap;
 
@@ -7,18 +7,18 @@ use crate::error::Result;
 use crate::secret::SecretBytes;
 use crate::swarm::objects::{ObjectKind, id, last_bytes, last_uint};
 
-/// The kinds of which no two objects have the same name, whatever its case.
+/// The kinds whose names are unique, ignoring case.
 const NAMED: [ObjectKind; 4] =
     [ObjectKind::Secret, ObjectKind::Config, ObjectKind::Service, ObjectKind::Network];
 
 impl Image {
-    /// The greatest version of any object.
+    /// Returns the greatest version of any object.
     pub(crate) fn greatest_version(&self) -> u64 {
         let objects = self.tables.values().flat_map(BTreeMap::values);
         objects.filter_map(|object| version(object).ok()).max().unwrap_or(0)
     }
 
-    /// Puts the cluster's object in place of the one that is there.
+    /// Replaces the cluster object.
     pub(crate) fn set_cluster(&mut self, object: SecretBytes) -> Result<()> {
         let Some(field) = ObjectKind::Cluster.store_field() else { return Ok(()) };
         let id = id(object.expose())?;
@@ -26,8 +26,8 @@ impl Image {
         Ok(())
     }
 
-    /// Removes all but the newest of the objects that have the same name: their removal is among
-    /// what was lost, since Swarm creates none with a name that is taken. Says which.
+    /// Removes all but the newest of the objects that share a name, and describes those removed. Swarm never reuses a
+    /// name that is taken, so their removal must have been lost.
     pub(crate) fn drop_namesakes(&mut self) -> Vec<String> {
         let mut dropped = Vec::new();
         for kind in NAMED {
@@ -52,7 +52,8 @@ impl Image {
             }
             for (name, id) in gone {
                 table.remove(&id);
-                dropped.push(format!("the {kind} {id}, whose name {name:?} a later one has"));
+                dropped
+                    .push(format!("the {kind} {id}, whose name {name:?} is used by a later one"));
             }
         }
         dropped
@@ -63,7 +64,7 @@ fn version(object: &SecretBytes) -> Result<u64> {
     last_uint(last_bytes(last_bytes(object.expose(), 2)?, 1)?, 1)
 }
 
-/// The name in an object's spec, in lower case, as Swarm compares it.
+/// Returns the name in an object's spec, in lower case, as Swarm compares it.
 fn name(object: &SecretBytes) -> Result<String> {
     let annotations = last_bytes(last_bytes(object.expose(), 3)?, 1)?;
     Ok(String::from_utf8_lossy(last_bytes(annotations, 1)?).to_lowercase())

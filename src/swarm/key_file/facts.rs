@@ -1,4 +1,4 @@
-//! What a key file tells without a key.
+//! The metadata that can be read from a key file without a key.
 
 use core::fmt;
 
@@ -8,24 +8,24 @@ use crate::swarm::record::Algorithm;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum KeyForm {
-    /// PKCS#8 in the clear: what Docker writes into a file that is not locked.
+    /// Unencrypted PKCS#8, which Docker writes to a file that is not locked.
     Pkcs8,
-    /// PKCS#8 encrypted with PBES2: what Docker writes into a locked file.
+    /// PKCS#8 encrypted with PBES2, which Docker writes to a locked file.
     EncryptedPkcs8,
-    /// SEC 1 in the clear, from an old Docker.
+    /// Unencrypted SEC 1, written by old Docker versions.
     Sec1,
-    /// SEC 1 encrypted as in RFC 1423, from an old Docker.
+    /// SEC 1 encrypted as in RFC 1423, written by old Docker versions.
     EncryptedSec1,
 }
 
 impl KeyForm {
-    /// Whether the TLS key is encrypted.
+    /// Returns `true` if the TLS key is encrypted.
     #[must_use]
     pub const fn is_encrypted(self) -> bool {
         matches!(self, Self::EncryptedPkcs8 | Self::EncryptedSec1)
     }
 
-    /// The PEM label that Docker writes for it.
+    /// Returns the PEM label that Docker writes for it.
     pub(super) const fn label(self) -> &'static [u8] {
         match self {
             Self::Pkcs8 => b"PRIVATE KEY",
@@ -35,54 +35,54 @@ impl KeyForm {
     }
 }
 
-/// Which of the two DEKs.
+/// One of the two DEKs in a key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DekSlot {
     /// The DEK in use, header `raft-dek`.
     Current,
-    /// The DEK that a rotation leads to, header `raft-dek-pending`.
+    /// The target DEK of a rotation, header `raft-dek-pending`.
     Pending,
 }
 
-/// What a DEK header holds.
+/// The state of a DEK header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DekHeader {
-    /// The header is not there.
+    /// The header is absent.
     Absent,
-    /// Its value is not base64.
+    /// The value is not base64.
     NotBase64,
-    /// Its value is base64 of something else than a record.
+    /// The value is base64 but does not decode to a record.
     NotARecord,
-    /// A record, sealed in this way.
+    /// The value is a record that uses this algorithm.
     Record(Algorithm),
 }
 
 impl DekHeader {
-    /// Whether it is a sealed record; of an unknown algorithm, too.
+    /// Returns `true` if the header holds a sealed record, even one with an unknown algorithm.
     #[must_use]
     pub const fn is_sealed(self) -> bool {
         matches!(self, Self::Record(_)) && !self.is_clear()
     }
 
-    /// Whether it is a record in the clear.
+    /// Returns `true` if the header holds an unencrypted record.
     #[must_use]
     pub const fn is_clear(self) -> bool {
         matches!(self, Self::Record(Algorithm::None))
     }
 }
 
-/// Something in a key file that Docker would not have written there, or that means trouble.
+/// An anomaly in a key file: something that Docker would not write, or that indicates a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Finding {
-    /// No `kek-version`. Docker goes on with the version it has in memory.
+    /// `kek-version` is missing. Docker continues with the version that it has in memory.
     NoKekVersion,
     /// `kek-version` is not a decimal number below 2^64. Docker ignores it.
     KekVersionUnreadable,
-    /// No DEK. So is a worker's file; started on a manager's, Docker makes a new DEK, overwrites
-    /// the file and can no longer read its log.
+    /// The file has no DEK, which is normal for a worker. On a manager, Docker generates a new DEK at startup,
+    /// overwrites the file and can no longer read its log.
     NoDek,
     /// A pending DEK without a current one.
     PendingWithoutCurrent,
@@ -90,17 +90,17 @@ pub enum Finding {
     NotBase64(DekSlot),
     /// The DEK header's value is not a record.
     NotARecord(DekSlot),
-    /// A DEK in the clear although the file is locked.
+    /// A DEK is unencrypted although the file is locked.
     ClearDekInLockedFile(DekSlot),
-    /// A sealed DEK although the TLS key is in the clear.
+    /// A DEK is sealed although the TLS key is unencrypted.
     SealedDekBesideClearKey(DekSlot),
-    /// The PEM label is that of another form; Docker goes by the content, too.
+    /// The PEM label does not match the key's form. Docker also relies on the content.
     OtherLabel,
-    /// A header stands there more than once. The last one counts.
+    /// A header appears more than once. The last one is used.
     RepeatedHeader,
-    /// A header that means nothing.
+    /// The file has an unknown header.
     UnknownHeader,
-    /// The file holds more than the one PEM block.
+    /// The file contains more than just one PEM block.
     TextAroundBlock,
 }
 
@@ -123,15 +123,15 @@ impl fmt::Display for Finding {
             Self::NotBase64(slot) => return write!(f, "the {slot} DEK is not base64"),
             Self::NotARecord(slot) => return write!(f, "the {slot} DEK is not a record"),
             Self::ClearDekInLockedFile(slot) => {
-                return write!(f, "the {slot} DEK is in the clear in a locked file");
+                return write!(f, "the {slot} DEK is unencrypted in a locked file");
             }
             Self::SealedDekBesideClearKey(slot) => {
-                return write!(f, "the {slot} DEK is sealed, the TLS key is in the clear");
+                return write!(f, "the {slot} DEK is sealed, but the TLS key is unencrypted");
             }
-            Self::OtherLabel => "the PEM label is that of another form",
-            Self::RepeatedHeader => "a header stands there more than once",
-            Self::UnknownHeader => "a header that means nothing",
-            Self::TextAroundBlock => "more than one PEM block",
+            Self::OtherLabel => "the PEM label does not match the key's form",
+            Self::RepeatedHeader => "a header appears more than once",
+            Self::UnknownHeader => "the file has an unknown header",
+            Self::TextAroundBlock => "there is text outside the PEM block",
         })
     }
 }

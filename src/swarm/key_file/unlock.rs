@@ -1,4 +1,4 @@
-//! Opening a key file, and telling a wrong key from a damaged file.
+//! Opening a key file, and telling a wrong key from a corrupted file.
 
 use core::fmt;
 
@@ -17,27 +17,27 @@ pub struct NodeKeys {
     ///
     /// [`Finding::NoDek`]: super::Finding::NoDek
     pub current: Option<SecretKey>,
-    /// The DEK that a rotation leads to. Records on disk may be sealed with either.
+    /// The target DEK of a rotation. Records on disk may be sealed with either DEK.
     pub pending: Option<SecretKey>,
-    /// The TLS key in DER: PKCS#8, or SEC 1 where [`KeyFile::form`] says so.
+    /// The TLS key in DER: PKCS#8 or SEC 1, according to [`KeyFile::form`].
     ///
     /// # Security
     ///
-    /// Nothing authenticates it. It is well formed, but damage inside its numbers shows only when
-    /// it is compared with the certificate.
+    /// The key is not authenticated. It is well formed, but corruption of its numbers can only be detected by comparing
+    /// it with the certificate.
     pub tls_key: SecretBytes,
 }
 
-/// What the key said to a part of the file.
+/// The result of trying the key on one part of the file.
 enum Answer<T> {
     /// The part is not there.
     Absent,
-    /// The key does not open it: the key is wrong, or the part damaged.
+    /// The key does not open it: the key is wrong, or the part corrupted.
     Refused,
     Opened(T),
 }
 
-/// What no key can open in a DEK header.
+/// A defect in a DEK header that prevents any key from opening it.
 #[derive(Clone, Copy)]
 enum Fault {
     NotBase64,
@@ -50,26 +50,29 @@ enum Fault {
 }
 
 impl KeyFile {
-    /// Opens the keys. A file that is not locked needs no key, and opens with any.
+    /// Decrypts the keys. A file that is not locked needs no key and accepts any.
     ///
-    /// A file does not say which key fits it. The order of judgement is:
+    /// The file does not identify its unlock key, so failures are classified in this order:
     ///
-    /// 1. what no key could open is damaged;
-    /// 2. a DEK that opens proves the key, for it is authenticated. So does a TLS key that decrypts
-    ///    to one that is well formed to the last byte. If one part proves the key, another one
-    ///    that does not open is damaged;
-    /// 3. if nothing opens, the key is wrong.
+    /// 1. A part that no key could open is corrupted.
+    /// 2. A DEK that opens proves the key correct, because it is authenticated. So does a TLS key that decrypts to a
+    ///    completely well-formed key. Once the key is proven, any part that does not open is corrupted.
+    /// 3. If nothing opens, the key is wrong.
     ///
-    /// So damage looks like a wrong key in two cases: if it hit every sealed part, or if there is
-    /// but one, as in a worker's file. And these changes pass without notice, as nothing in the
-    /// format covers them: another `kek-version`, a mark of rotation added or taken away, a DEK
-    /// header taken away (but see [`KeyFile::findings`]), other numbers inside the TLS key.
+    /// Corruption therefore looks like a wrong key if it affects every sealed part, or if there is only one, as in a
+    /// worker's file. The format does not protect against these changes, which go undetected:
+    ///
+    /// - a different `kek-version`
+    /// - an added or removed rotation mark
+    /// - a removed DEK header (but see [`KeyFile::findings`])
+    /// - different numbers inside the TLS key
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`] if the file is locked and there is no key; [`Error::WrongKey`];
-    /// [`Error::Damaged`] with the part that is; [`Error::Unsupported`] for a record or an
-    /// encryption that is not known.
+    /// - [`Error::KeyRequired`] if the file is locked and `key` is `None`.
+    /// - [`Error::WrongKey`] if the key opens nothing.
+    /// - [`Error::Damaged`], naming the corrupted part.
+    /// - [`Error::Unsupported`] for an unknown record algorithm or encryption scheme.
     pub fn unlock(&self, key: Option<&UnlockKey>) -> Result<NodeKeys> {
         let key = match (self.locked(), key) {
             (true, None) => return Err(Error::KeyRequired),
@@ -87,7 +90,7 @@ impl KeyFile {
         let dek_refused = current.is_refused() || pending.is_refused();
         let dek_opened = current.is_opened() || pending.is_opened();
         let tls_key = match self.open_body(key) {
-            // That another key opens the DEK is likelier than two independent faults.
+            // A wrong key is more likely than two independent faults.
             Err(Error::Unsupported { .. }) if dek_refused && !dek_opened => Answer::Refused,
             answer => answer?,
         };
@@ -97,7 +100,7 @@ impl KeyFile {
             return Err(Error::WrongKey);
         }
         let Answer::Opened(tls_key) = tls_key else {
-            return Err(Error::damaged("the private key does not open, the DEK does"));
+            return Err(Error::damaged("the private key does not open, but the DEK does"));
         };
         Ok(NodeKeys {
             current: current.dek(DekSlot::Current)?,
@@ -129,11 +132,11 @@ impl KeyFile {
         }
     }
 
-    /// The TLS key, if it is well formed.
+    /// Returns the TLS key, if it is well formed.
     fn open_body(&self, key: Option<&SecretKey>) -> Result<Answer<SecretBytes>> {
         let body = self.block.body.expose();
         let password = || key.map(|key| &key.expose()[..]).ok_or(Error::KeyRequired);
-        let no_form = || Error::damaged("the PEM block's body");
+        let no_form = || Error::damaged("the PEM block's body is malformed");
         let decrypted = match self.form {
             KeyForm::Pkcs8 | KeyForm::Sec1 => return Ok(Answer::Opened(SecretBytes::from(body))),
             KeyForm::EncryptedPkcs8 => {
@@ -167,7 +170,7 @@ impl<T> Answer<T> {
 }
 
 impl Answer<SecretKey> {
-    /// The DEK, once the key is proven.
+    /// Returns the DEK, once the key is proven.
     fn dek(self, slot: DekSlot) -> Result<Option<SecretKey>> {
         match self {
             Self::Absent => Ok(None),
@@ -183,14 +186,18 @@ const fn fault_of(slot: DekSlot, fault: Fault) -> &'static str {
         (DekSlot::Pending, Fault::NotBase64) => "header raft-dek-pending is not base64",
         (DekSlot::Current, Fault::NotARecord) => "header raft-dek is not a record",
         (DekSlot::Pending, Fault::NotARecord) => "header raft-dek-pending is not a record",
-        (DekSlot::Current, Fault::Clear) => "the current DEK is in the clear in a locked file",
-        (DekSlot::Pending, Fault::Clear) => "the pending DEK is in the clear in a locked file",
+        (DekSlot::Current, Fault::Clear) => "the current DEK is unencrypted in a locked file",
+        (DekSlot::Pending, Fault::Clear) => "the pending DEK is unencrypted in a locked file",
         (DekSlot::Current, Fault::Malformed) => "header raft-dek is a malformed record",
         (DekSlot::Pending, Fault::Malformed) => "header raft-dek-pending is a malformed record",
         (DekSlot::Current, Fault::Length) => "the current DEK is not 32 bytes",
         (DekSlot::Pending, Fault::Length) => "the pending DEK is not 32 bytes",
-        (DekSlot::Current, Fault::Refused) => "the current DEK does not open, another part does",
-        (DekSlot::Pending, Fault::Refused) => "the pending DEK does not open, another part does",
+        (DekSlot::Current, Fault::Refused) => {
+            "the current DEK does not open, but another part does"
+        }
+        (DekSlot::Pending, Fault::Refused) => {
+            "the pending DEK does not open, but another part does"
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use crate::swarm::pem::{self, Block};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::{ec_key, pkcs8};
 
-/// What a key file is to hold.
+/// The contents of a key file to be written.
 pub(crate) struct Contents<'a> {
     /// The TLS key, PKCS#8 or SEC 1. A SEC 1 key is written as PKCS#8, whatever it was before.
     pub(crate) tls_key: &'a SecretBytes,
@@ -21,16 +21,16 @@ pub(crate) struct Contents<'a> {
     pub(crate) pending: Option<&'a SecretKey>,
     /// The mark that one more rotation is due.
     pub(crate) needs_rotation: bool,
-    /// What the DEKs are wrapped with.
+    /// The cipher that wraps the DEKs.
     pub(crate) cipher: Cipher,
 }
 
 impl Contents<'_> {
-    /// The file, locked with `kek`, or in the clear. Salt, IV and nonces are drawn anew.
+    /// Encodes the file, locked with `kek` or unencrypted. The salt, IV and nonces are fresh.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`]; [`Error::Damaged`] if the TLS key is none.
+    /// Fails with [`Error::Random`], or with [`Error::Damaged`] if the TLS key is malformed.
     pub(crate) fn encode(&self, kek: Option<&UnlockKey>) -> Result<SecretBytes> {
         let kek = kek.map(UnlockKey::secret);
         let der = ec_key::to_pkcs8(self.tls_key)?;
@@ -57,7 +57,7 @@ impl Contents<'_> {
     ///
     /// # Errors
     ///
-    /// As for [`Contents::encode`], and what the system says.
+    /// Fails like [`Contents::encode`], or an I/O error.
     pub(crate) fn replace(&self, fs: &dyn Fs, path: &Path, kek: Option<&UnlockKey>) -> Result<()> {
         let file = self.encode(kek)?;
         fs::replace(fs, path, file.expose()).map_err(|error| Error::in_file(error, path))

@@ -14,10 +14,10 @@ pub(crate) struct Entry<'a> {
     pub(crate) data: &'a [u8],
 }
 
-/// What an entry changes.
+/// The type of an entry, by the state that it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryKind {
-    /// The cluster's objects.
+    /// The cluster objects.
     Normal,
     /// The raft members.
     Membership,
@@ -54,7 +54,7 @@ impl<'a> Entry<'a> {
         Ok(entry)
     }
 
-    /// The message without its last field's bytes, which are `len` and follow.
+    /// Encodes the message up to the contents of its last field, whose `len` bytes the caller appends.
     pub(crate) fn head(&self, len: usize) -> Vec<u8> {
         let mut message = Message::new();
         message.uint(1, self.kind.number());
@@ -75,16 +75,16 @@ impl EntryKind {
     }
 }
 
-/// What raft keeps beside its entries.
+/// Raft's persistent state, apart from the entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct HardState {
     /// The latest term that the node has seen.
     pub term: u64,
-    /// Raft id of the member it voted for in that term; 0: none.
+    /// The raft id of the member that the node voted for in that term, or 0 for none.
     pub vote: u64,
-    /// Index of the last entry that it knows to be committed.
+    /// The index of the last entry that the node knows to be committed.
     pub commit: u64,
 }
 
@@ -97,7 +97,7 @@ impl HardState {
                 (2, value) => state.vote = value.uint()?,
                 (3, value) => state.commit = value.uint()?,
                 // Nor must an entry pass for a state.
-                _ => return Err(Error::damaged("a state with a field too many")),
+                _ => return Err(Error::damaged("a state record has an unknown field")),
             }
         }
         Ok(state)
@@ -117,11 +117,11 @@ impl HardState {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct RaftMember {
-    /// Its number in the raft group.
+    /// The member's id in the raft group.
     pub raft_id: u64,
-    /// Its Swarm node id.
+    /// The Swarm node id.
     pub node_id: String,
-    /// Its address, `host:port`.
+    /// The address, `host:port`.
     pub address: String,
 }
 
@@ -139,8 +139,7 @@ impl RaftMember {
         Ok(member)
     }
 
-    /// The message, of a member whose status is not known to the cluster: so it stands in a log's
-    /// metadata and in snapshots.
+    /// Encodes the member with an unknown status, as it is stored in log metadata and snapshots.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut message = Message::new();
         if self.raft_id != 0 {
@@ -180,7 +179,7 @@ impl MembershipChange {
         Ok(Self { removes, raft_id, member })
     }
 
-    /// The message that removes a member.
+    /// Returns the message that removes a member.
     pub(crate) fn removal(raft_id: u64) -> Vec<u8> {
         let mut message = Message::new();
         message.uint(1, 0);
@@ -190,7 +189,7 @@ impl MembershipChange {
     }
 }
 
-/// Index and term of a snapshot, in a record of the log or in the snapshot itself, and who votes.
+/// The index, term and voters of a snapshot, from a log record or from the snapshot itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct SnapshotPoint {
     pub(crate) index: u64,
@@ -198,7 +197,7 @@ pub(crate) struct SnapshotPoint {
     pub(crate) voters: Vec<u64>,
 }
 
-/// How the members stand in a snapshot's point. Each reader takes both.
+/// The encoding of the members in a snapshot point. All readers accept both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Members {
     /// As etcd 3.3 writes them: the voters.
@@ -218,7 +217,7 @@ impl SnapshotPoint {
         Self::parse(message, [2, 3, 1])
     }
 
-    /// The record of the log, which etcd 3.3 writes without the members.
+    /// Returns the record of the log, which etcd 3.3 writes without the members.
     pub(crate) fn encode_record(&self, members: Members) -> Vec<u8> {
         let mut message = Message::new();
         message.uint(1, self.index);
@@ -229,7 +228,7 @@ impl SnapshotPoint {
         message.into_public()
     }
 
-    /// The metadata of a snapshot.
+    /// Returns the metadata of a snapshot.
     pub(crate) fn encode_metadata(&self, members: Members) -> Vec<u8> {
         let mut message = Message::new();
         message.bytes(1, self.encode_members(members).as_bytes());

@@ -1,4 +1,4 @@
-//! The second pass: every entry is opened once, and those that count are handed on.
+//! The second pass, which opens every entry once and passes it to a visitor.
 
 use core::ops::Range;
 use std::collections::BTreeMap;
@@ -20,14 +20,14 @@ pub(crate) struct Keys<'a> {
     pub(crate) current: Option<&'a SecretKey>,
 }
 
-/// Which key opened a record.
+/// The key that opened a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OpenedBy {
     Pending,
     Current,
 }
 
-/// Why a record was not opened.
+/// The reason why a record was not opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unopened {
     NoKeyOpens,
@@ -43,7 +43,7 @@ impl Keys<'_> {
         self.each(|key| record.open(Some(key)))
     }
 
-    /// Opens the sealed record that stands at `at` in `buffer`, where it stands if it can be.
+    /// Opens the sealed record at `at` in `buffer`, in place if possible.
     pub(crate) fn open_in_place(
         &self,
         mut buffer: SecretBytes,
@@ -70,7 +70,7 @@ impl Keys<'_> {
     }
 }
 
-/// A record that is sealed in a way that is known.
+/// Parses a record and checks that it is sealed with a known algorithm.
 fn openable(sealed: &[u8]) -> Result<Record<'_>, Unopened> {
     let record = Record::parse(sealed).map_err(|_| Unopened::NotARecord)?;
     match record.algorithm {
@@ -80,34 +80,34 @@ fn openable(sealed: &[u8]) -> Result<Record<'_>, Unopened> {
     }
 }
 
-/// How many entries the log has, and how they are sealed.
+/// Counts of the log's entries, by algorithm and by key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct EntryFacts {
-    /// All entries, also those that others replaced or that a snapshot covers.
+    /// The number of entries, including those superseded by other entries or covered by a snapshot.
     pub total: u64,
-    /// By the algorithm that the record names: `none`, `secretbox`, `fernet`, `unknown`, or
-    /// `corrupted` where there is no record. It stands there in the clear.
+    /// The number of entries by the unencrypted algorithm field of their record: `none`, `secretbox`, `fernet`,
+    /// `unknown`, or `corrupted` if there is no valid record.
     pub by_algorithm: BTreeMap<&'static str, u64>,
-    /// Opened with the pending DEK. None without keys.
+    /// The entries that the pending DEK opened. Empty without keys.
     pub opened_by_pending: EntryRange,
-    /// Opened with the current DEK. None without keys.
+    /// The entries that the current DEK opened. Empty without keys.
     pub opened_by_current: EntryRange,
-    /// Not opened by any key. None without keys.
+    /// The entries that no key opened. Empty without keys.
     pub unopened: EntryRange,
 }
 
-/// Some of a log's entries.
+/// A summary of a set of log entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct EntryRange {
-    /// How many.
+    /// The number of entries.
     pub count: u64,
-    /// The least index among them.
+    /// The lowest index.
     pub first: Option<u64>,
-    /// The greatest index among them.
+    /// The highest index.
     pub last: Option<u64>,
 }
 
@@ -119,7 +119,7 @@ impl EntryRange {
     }
 }
 
-/// The name of the algorithm that a record states in the clear.
+/// Returns the name of the algorithm in a record's unencrypted header.
 pub(crate) fn algorithm_name(sealed: &[u8]) -> &'static str {
     match Record::parse(sealed).map(|record| record.algorithm) {
         Ok(Algorithm::None) => "none",
@@ -130,23 +130,22 @@ pub(crate) fn algorithm_name(sealed: &[u8]) -> &'static str {
     }
 }
 
-/// An entry, as the second pass comes by it.
+/// An entry visited by the second pass.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Visit<'a> {
     pub(crate) entry: &'a EntryRecord,
     pub(crate) place: &'a Place,
-    /// Nothing without keys, and of an entry that is damaged.
+    /// `None` without keys, or if the entry is corrupted.
     pub(crate) opened: Option<Result<&'a SecretBytes, Unopened>>,
-    /// Neither a later entry nor the snapshot stands in its place.
+    /// `true` if the entry is not superseded by a later entry or the snapshot.
     pub(crate) counts: bool,
 }
 
-/// Reads every entry again, in the order in which they stand, opens it where there are `keys`, and
-/// shows it.
+/// Rereads every entry in on-disk order, opens it if `keys` are given, and passes it to `show`.
 ///
 /// # Errors
 ///
-/// What the system says. An entry that does not open is a finding.
+/// Fails on an I/O error. An entry that does not open is a finding.
 pub(crate) fn open_entries(
     fs: &dyn Fs,
     log: &LogScan,
@@ -208,8 +207,8 @@ pub(crate) fn open_entries(
     Ok(facts)
 }
 
-/// Every record has a nonce of its own, so that no two are equal unless one was copied. Where a
-/// later entry replaced one of the two, nothing is lost by it.
+/// Reports copied records: nonces are unique, so equal records are copies. Nothing is lost if a later entry superseded
+/// one of the two.
 fn copied(
     contents: &mut BTreeMap<[u8; TAG_LEN], (u64, bool)>,
     sealed: &[u8],
@@ -223,8 +222,8 @@ fn copied(
         return;
     };
     let text = format!(
-        "entries {other} and {} have the same sealed content: one is a copy, and what stood in its \
-         place is not there",
+        "entries {other} and {} have the same sealed content: one is a copy, and the content that \
+         it replaced is missing",
         entry.index
     );
     if live && entry.live {
@@ -243,7 +242,7 @@ fn report(findings: &mut Findings, place: Place, index: u64, reason: Unopened, c
     let (kind, text) = match reason {
         Unopened::NoKeyOpens => (
             FindingKind::EntryUnopened,
-            "no key of the key file opens the entry: it was altered, or sealed under another key",
+            "no key in the key file opens the entry: it was altered, or sealed under another key",
         ),
         Unopened::Plaintext => (
             FindingKind::EntryPlaintext,
@@ -264,11 +263,11 @@ fn report(findings: &mut Findings, place: Place, index: u64, reason: Unopened, c
     }
 }
 
-/// Entries that do not count any more and that no key opens: what a rotation leaves behind.
+/// Superseded entries that no key opens, as left behind by a rotation.
 #[derive(Default)]
 struct Retired {
     entries: EntryRange,
-    /// Of the first.
+    /// The location of the first one.
     place: Option<Place>,
 }
 
@@ -278,8 +277,9 @@ impl Retired {
             return;
         };
         let text = format!(
-            "no key of the key file opens {count} entries between {first} and {last}, which a \
-             snapshot or later entries replaced: whoever kept their old key can still read them"
+            "no key in the key file opens {count} entries between {first} and {last}, which a \
+             snapshot or later entries replaced: anyone who kept their old key can still read \
+             them"
         );
         findings.warn(FindingKind::RetiredKey, self.place.unwrap_or_default(), text);
     }

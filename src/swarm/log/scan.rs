@@ -1,4 +1,4 @@
-//! The first pass: what the log holds, as far as that can be told without a key.
+//! The first pass, which scans the log without a key.
 
 use std::path::{Path, PathBuf};
 
@@ -15,21 +15,21 @@ use crate::wal::{self, Check, Kind, Record, Segment, SegmentReader, Step, Tail};
 pub struct SegmentFacts {
     /// File name.
     pub name: String,
-    /// Its place in the sequence of segments.
+    /// The segment's sequence number.
     pub sequence: u64,
     /// Index of the first entry that it can hold.
     pub first_index: u64,
     /// Length of the file, in bytes, most of which may be zeros.
     pub size: u64,
-    /// Where its last readable frame ends, in bytes.
+    /// The offset of the end of the last readable frame, in bytes.
     pub used: u64,
-    /// How many records it has, of all types.
+    /// The number of records of all types.
     pub records: u64,
-    /// How many of them are entries.
+    /// The number of records that are entries.
     pub entries: u64,
 }
 
-/// Where an entry stands, and whether it counts.
+/// The location and status of an entry.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EntryRecord {
     /// Number of the segment.
@@ -38,15 +38,15 @@ pub(crate) struct EntryRecord {
     pub(crate) index: u64,
     pub(crate) term: u64,
     pub(crate) kind: EntryKind,
-    /// Not damaged, and no later entry replaced it.
+    /// Not corrupted, and no later entry replaced it.
     pub(crate) live: bool,
-    /// Not damaged.
+    /// Not corrupted.
     pub(crate) sound: bool,
-    /// Whether damage behind it may hold another leader's entry, which stands in its place.
+    /// `true` if later corruption may hide another leader's entry that supersedes this one.
     pub(crate) doubtful: bool,
 }
 
-/// A record of any type, as the first pass comes by it.
+/// A record of any type visited by the first pass.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Seen<'a> {
     /// Number of the segment.
@@ -55,12 +55,12 @@ pub(crate) struct Seen<'a> {
     pub(crate) data: &'a [u8],
 }
 
-/// What the first pass found.
+/// The result of the first pass.
 #[derive(Debug, Default)]
 pub(crate) struct LogScan {
     pub(crate) paths: Vec<PathBuf>,
     pub(crate) segments: Vec<SegmentFacts>,
-    /// Files of the folder that are no segments.
+    /// Files in the directory that are not segments.
     pub(crate) others: Vec<PathBuf>,
     pub(crate) member: Option<RaftMember>,
     pub(crate) hard_state: Option<HardState>,
@@ -68,37 +68,37 @@ pub(crate) struct LogScan {
     pub(crate) committed: u64,
     pub(crate) snapshots: Vec<SnapshotPoint>,
     pub(crate) entries: Vec<EntryRecord>,
-    /// The record that says which node's log it is, as it stands in every segment.
+    /// The record that identifies the node, repeated in every segment.
     pub(crate) metadata: Option<Vec<u8>>,
-    /// The CRC behind the last frame, from which the log goes on; `None` where it was lost.
+    /// The CRC after the last frame, from which the log continues, or `None` if it was lost.
     pub(crate) chain: Option<u32>,
 }
 
 impl LogScan {
-    /// Term of the entry of this index, if it counts.
+    /// Returns the term of the entry of this index, if it counts.
     pub(crate) fn term_of(&self, index: u64) -> Option<u64> {
         let found = self.entries.iter().rev().find(|entry| entry.live && entry.index == index);
         found.map(|entry| entry.term)
     }
 
-    /// Index of the last entry that counts, if there is any.
+    /// Returns the index of the last entry that counts, if there is any.
     pub(crate) fn last_index(&self) -> Option<u64> {
         self.entries.iter().rev().find(|entry| entry.live).map(|entry| entry.index)
     }
 }
 
-/// As [`scan_watched`], with nobody who looks on.
+/// Runs [`scan_watched`] without an observer.
 #[cfg(test)]
 pub(crate) fn scan(fs: &dyn Fs, dir: &Path, base: u64, findings: &mut Findings) -> Result<LogScan> {
     scan_watched(fs, dir, base, findings, &mut |_| {})
 }
 
-/// Reads the log in `dir`, and shows every record that can be read. Entries up to `base` are in the
-/// snapshot, so that their loss is none.
+/// Scans the log in `dir` and passes every readable record to `seen`. Entries up to `base` are in the snapshot, so they
+/// never count as lost.
 ///
 /// # Errors
 ///
-/// [`Error::Missing`] when there is no such folder, and what the system says. Damage is a finding.
+/// Fails with [`Error::Missing`] when there is no such directory, or an I/O error. Corruption is reported as a finding.
 pub(crate) fn scan_watched(
     fs: &dyn Fs,
     dir: &Path,
@@ -135,11 +135,11 @@ struct Scanner<'a> {
     findings: &'a mut Findings,
     seen: &'a mut dyn FnMut(&Seen<'_>),
     log: LogScan,
-    /// Numbers of the entries that count so far, their indices increasing.
+    /// The positions of the entries currently in effect, by increasing index.
     live: Vec<usize>,
-    /// Damage since the last sound entry: what is lost shows at the next one.
+    /// Corruption since the last intact entry. The next intact entry determines the loss.
     doubts: Vec<Option<usize>>,
-    /// The commit index before that damage.
+    /// The commit index before that corruption.
     known: u64,
 }
 
@@ -151,7 +151,7 @@ impl Scanner<'_> {
             return false;
         }
         let text =
-            format!("segments are missing before it: the sequence should go on at {expected}");
+            format!("segments are missing before it: the sequence should continue at {expected}");
         let place = at(&segment.path, None, None);
         self.doubt(FindingKind::SegmentGap, place, text);
         true
@@ -187,13 +187,13 @@ impl Scanner<'_> {
                 }
                 Step::ChainBroken { offset } => {
                     let text = "the segment does not continue the one before it: one of the two \
-                                was replaced or cut";
+                                was replaced or truncated";
                     self.doubt(FindingKind::ChainBroken, at(path, Some(offset), None), text);
                 }
                 Step::Damage { offset, end, what, cuttable } => {
                     let mut text = format!("{what}, unreadable up to offset {end}");
                     if cuttable {
-                        text.push_str("; Swarm would cut the file here and lose what follows");
+                        text.push_str("; Swarm would truncate the file here and lose what follows");
                     }
                     self.doubt(FindingKind::FrameCorrupted, at(path, Some(offset), None), text);
                 }
@@ -217,17 +217,18 @@ impl Scanner<'_> {
                 self.doubt(FindingKind::TornTail, place, text);
             }
             Tail::Damaged(what) => {
-                let text = format!("{what}; nothing behind it can be read");
+                let text = format!("{what}; nothing after it can be read");
                 self.doubt(FindingKind::FrameCorrupted, place, text);
             }
             Tail::Garbage { frame: true, .. } => {
-                let text = "zeros where a frame should be, and one frame behind them that \
-                            nothing vouches for";
+                let text = "zeros where a frame should be, followed by one frame that cannot be \
+                            verified";
                 self.doubt(FindingKind::FrameCorrupted, place, text);
             }
             Tail::Garbage { at: from, frame: false } => {
                 let place = at(path, Some(from), None);
-                let text = format!("bytes behind the end of the segment, which is at {offset}");
+                let text =
+                    format!("unexpected bytes after the end of the segment, which is at {offset}");
                 self.findings.warn(FindingKind::Garbage, place, text);
             }
         }
@@ -254,7 +255,7 @@ impl Scanner<'_> {
                 let index = index.filter(|_| record.kind == Kind::Entry);
                 self.doubt(FindingKind::RecordCorrupted, Place { index, ..place.clone() }, text);
             }
-            // It follows damage, which was reported, and says nothing of its own.
+            // It follows corruption, which was reported, and says nothing of its own.
             Check::Unverified => {}
         }
         let sound = record.check.is_sound();
@@ -274,7 +275,7 @@ impl Scanner<'_> {
             Kind::Other(number) => Err(Error::unsupported("type of a log record", number)),
         };
         if let Err(error) = parsed {
-            let text = format!("a record is not well formed although its CRC is right: {error}");
+            let text = format!("a record is malformed although its CRC matches: {error}");
             self.doubt(FindingKind::RecordMalformed, place, text);
         }
     }
@@ -287,7 +288,7 @@ impl Scanner<'_> {
             }
             Some(first) if first == data => {}
             Some(_) => {
-                let text = "the log names another node than at its start";
+                let text = "the log names a different node here than at its start";
                 self.doubt(FindingKind::MetadataDiffers, place.clone(), text);
             }
         }
@@ -300,7 +301,7 @@ impl Scanner<'_> {
         }
         let before = self.log.hard_state.unwrap_or_default();
         if state.commit < before.commit || state.term < before.term {
-            let text = "the commit index or the term goes back";
+            let text = "the commit index or the term decreases";
             self.findings.error(FindingKind::RaftViolated, place.clone(), text, None);
         }
         self.log.hard_state = Some(state);
@@ -334,8 +335,8 @@ impl Scanner<'_> {
         Ok(())
     }
 
-    /// Whether an entry that only its successor vouches for is the next one, or the next but one
-    /// where what was lost was an entry too.
+    /// Returns `true` if an entry that only its successor vouches for is the next one, or the next but one where what
+    /// was lost was an entry too.
     fn continues(&self, entry: &Entry<'_>) -> bool {
         let last = self.live.last().and_then(|number| self.log.entries.get(*number));
         last.is_some_and(|last| {
@@ -343,7 +344,7 @@ impl Scanner<'_> {
         })
     }
 
-    /// Fits a sound entry behind those that count so far.
+    /// Appends an intact entry to those currently in effect.
     fn follow(&mut self, place: &Place, entry: &Entry<'_>) {
         let last = self.last().unwrap_or(0);
         let reach = last.max(self.base);
@@ -377,7 +378,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// What is lost by the damage behind the last entry is known. What follows is of `term`.
+    /// Records the loss caused by the corruption after the last entry. `term` is the term of the data that follows.
     fn settle_doubts(&mut self, loss: Option<Loss>, term: u64) {
         if self.doubts.is_empty() {
             return;
@@ -385,7 +386,7 @@ impl Scanner<'_> {
         for doubt in self.doubts.drain(..) {
             self.findings.set_loss(doubt, loss);
         }
-        // Within a term there is one leader, whose log goes on. A later one may have replaced what was not committed.
+        // Within a term the leader's log only grows. A later leader may have replaced uncommitted entries.
         let entries = &mut self.log.entries;
         let last = self.live.last().and_then(|number| entries.get(*number));
         if last.is_some_and(|last| last.term < term) {
@@ -403,7 +404,7 @@ impl Scanner<'_> {
         self.log.entries.get(number).map(|entry| entry.index)
     }
 
-    /// Reports damage whose loss is not known yet.
+    /// Reports corruption whose loss is not known yet.
     fn doubt(&mut self, kind: FindingKind, place: Place, text: impl Into<String>) {
         if self.doubts.is_empty() {
             self.known = self.log.committed;

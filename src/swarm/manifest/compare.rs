@@ -1,4 +1,4 @@
-//! What still matches a manifest, and what does not.
+//! Comparison of a directory with an integrity manifest.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::swarm::finding::{FindingKind, Findings, Loss, at};
 use crate::swarm::folder::Folder;
 
-/// Compares a manifest with what is there.
+/// Compares a manifest with the directory's current contents.
 pub(super) fn compare(manifest: &Manifest, seen: See, folder: &Folder) -> Result<Verification> {
     let mut compared = Compared {
         manifest: &manifest.body,
@@ -46,7 +46,7 @@ struct Compared<'a> {
     added: u64,
 }
 
-/// A segment that is there.
+/// A segment on disk.
 struct Present<'a> {
     path: PathBuf,
     records: &'a [Placed],
@@ -57,7 +57,7 @@ impl Compared<'_> {
         let member = self.seen.inspection.raft.member.as_ref();
         if let Some(member) = member.filter(|member| member.node_id != self.manifest.node) {
             let text = format!(
-                "the log is of node {}, the manifest of node {}",
+                "the log belongs to node {}, but the manifest to node {}",
                 member.node_id, self.manifest.node
             );
             let place = at(&self.folder.log(), None, None);
@@ -89,7 +89,7 @@ impl Compared<'_> {
                 }
             }
         }
-        // Names grow with the sequence.
+        // Names sort in sequence order.
         let end = self.manifest.segments.last().map_or("", |segment| segment.name.as_str());
         for (name, there) in present {
             if name > end {
@@ -100,8 +100,8 @@ impl Compared<'_> {
         }
     }
 
-    /// Whether Swarm itself would have removed the segment: the snapshot covers it, and the log has
-    /// gone on in a later one.
+    /// Returns `true` if Swarm itself would have removed the segment: the snapshot covers it, and the log has continued
+    /// in a later one.
     fn is_compacted(&self, segment: &SegmentDigest) -> bool {
         let raft = &self.seen.inspection.raft;
         let snapshot = raft.snapshots.iter().find(|snapshot| snapshot.used);
@@ -126,7 +126,7 @@ impl Compared<'_> {
         }
     }
 
-    /// Fits the records of the manifest to those that are there, from the first one on that differs.
+    /// Aligns the manifest's records with those on disk, starting at the first difference.
     fn differing(&mut self, path: &Path, old: &[RecordDigest], new: &[Placed], last: bool) {
         let mut places: HashMap<[u8; DIGEST], Vec<usize>> = HashMap::new();
         for (number, placed) in new.iter().enumerate() {
@@ -160,7 +160,7 @@ impl Compared<'_> {
             }
             return;
         }
-        // One for one at the end: altered in place. More or fewer: put back and gone on from there.
+        // A one-to-one match at the end means altered in place. Otherwise the log was rolled back and then continued.
         let paired = gone.len().min(rest.len());
         let in_place = last && gone.iter().zip(rest).all(|(old, new)| alike(old, &new.record));
         if in_place && gone.len() <= rest.len() {
@@ -168,7 +168,7 @@ impl Compared<'_> {
             self.changed(path, &gone, altered);
             self.added += wide(more.len());
         } else if rest.is_empty() {
-            self.missing(path, &gone, "the log was cut, or an older copy of it put back");
+            self.missing(path, &gone, "the log was truncated, or an older copy was restored");
         } else {
             self.changed(path, &gone, rest);
         }
@@ -188,10 +188,10 @@ impl Compared<'_> {
         }
         if !gone.is_empty() {
             let text = if there.is_empty() {
-                "they were taken out of the log"
+                "they were removed from the log"
             } else {
-                "others stand in their place: the log was altered, or an older copy put back and \
-                 gone on from"
+                "other records replace them: the log was altered, or an older copy was restored \
+                 and then extended"
             };
             self.missing(path, gone, text);
         }
@@ -218,7 +218,7 @@ impl Compared<'_> {
 
     fn inserted(&mut self, path: &Path, there: &[Placed]) {
         let Some(first) = there.first() else { return };
-        let text = format!("{} records among those of the manifest are not in it", there.len());
+        let text = format!("{} records were inserted among those in the manifest", there.len());
         let place = at(path, Some(first.offset), first.record.index());
         self.findings.error(FindingKind::InsertedSinceManifest, place, text, None);
     }
@@ -234,9 +234,9 @@ impl Compared<'_> {
                     let loss = Some(Loss::Unknown);
                     self.findings.error(FindingKind::AlteredSinceManifest, place, text, loss);
                 }
-                // Swarm removes those that a newer one makes needless.
+                // Swarm removes snapshots that a newer one supersedes.
                 None if self.added > 0 && newest.is_some_and(|newest| newest > name.as_str()) => {
-                    let text = "the snapshot in the manifest gave way to a newer one";
+                    let text = "the snapshot in the manifest was replaced by a newer one";
                     self.findings.note(FindingKind::MissingSinceManifest, place, text);
                 }
                 None => {
@@ -250,25 +250,25 @@ impl Compared<'_> {
             let known = self.manifest.snapshots.iter().any(|(listed, _)| listed == name);
             if !known && self.added == 0 {
                 let place = at(&self.folder.snapshots().join(name), None, None);
-                let text = "a snapshot that was not there, although no record was added";
+                let text = "a new snapshot appeared although no record was added";
                 self.findings.error(FindingKind::InsertedSinceManifest, place, text, None);
             }
         }
     }
 
-    /// The facts that nothing in the key file protects.
+    /// Compares the key file's unauthenticated metadata.
     fn key_file(&mut self) {
         let Some(now) = &self.seen.inspection.key else { return };
         let was = self.manifest;
         let mut changed = Vec::new();
         if was.locked != now.locked {
-            changed.push(if was.locked { "it was locked and is not" } else { "it is locked now" });
+            changed.push(if was.locked { "it is no longer locked" } else { "it is locked now" });
         }
         let older = now.kek_version < was.kek_version;
         if older {
-            changed.push("kek-version went back: an older key file was put back");
+            changed.push("kek-version decreased: an older key file was restored");
         } else if now.kek_version != was.kek_version {
-            changed.push("kek-version is another");
+            changed.push("kek-version has changed");
         }
         let stripped = was.needs_rotation && !now.needs_rotation && !now.has_pending_dek;
         if stripped {
@@ -286,7 +286,7 @@ impl Compared<'_> {
     }
 }
 
-/// Whether one could have been made of the other in its place.
+/// Returns `true` if `new` could be `old` altered in place.
 fn alike(old: &RecordDigest, new: &RecordDigest) -> bool {
     match (old.kind, new.kind) {
         (RecordKind::Entry { index: old, .. }, RecordKind::Entry { index: new, .. }) => old == new,
@@ -294,7 +294,7 @@ fn alike(old: &RecordDigest, new: &RecordDigest) -> bool {
     }
 }
 
-/// What a record is called.
+/// Returns the name of a record for use in findings.
 fn name(record: &RecordDigest) -> String {
     match record.kind {
         RecordKind::Entry { index, .. } => format!("entry {index}"),

@@ -1,4 +1,4 @@
-//! What a folder holds now, in the digests of which a manifest is made.
+//! Computes the digests of a directory's current contents for a manifest.
 
 use std::path::Path;
 
@@ -15,14 +15,14 @@ use crate::swarm::snapshot;
 use crate::swarm::state::Watch;
 use crate::wal::Kind;
 
-/// What a folder holds now.
+/// The digests of a directory's current contents.
 pub(super) struct See {
     pub(super) inspection: Inspection,
     pub(super) records: Vec<Vec<Placed>>,
     pub(super) snapshots: Vec<(String, [u8; DIGEST])>,
 }
 
-/// A record and where it stands.
+/// A record and its offset.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Placed {
     pub(super) offset: u64,
@@ -62,7 +62,7 @@ impl See {
     }
 }
 
-/// Digests every record that comes by.
+/// An observer that digests every record.
 #[derive(Default)]
 struct Records(Vec<Vec<Placed>>);
 

@@ -1,4 +1,4 @@
-//! The tags of a manifest, one under each key that the folder has.
+//! The tags of a manifest, one under each key that the directory has.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub(super) struct Tag {
     pub(super) tag: [u8; 32],
 }
 
-/// Which key a tag is under.
+/// The key that a tag is computed with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TagKey {
     Dek,
@@ -52,11 +52,11 @@ impl Tag {
     }
 }
 
-/// The tags of `body` under the keys of the folder `dir`.
+/// Returns the tags of `body` under the keys of the directory `dir`.
 ///
 /// # Errors
 ///
-/// Those of the key file and of the unlock key.
+/// Fails if the key file cannot be read or unlocked.
 pub(super) fn of_folder(
     fs: &dyn Fs,
     dir: &Path,
@@ -75,11 +75,11 @@ pub(super) fn of_folder(
     Ok(deks.chain(unlock).map(|(of, key)| Tag::new(of, key, &digest)).collect())
 }
 
-/// Checks the tags that are under one of the folder's own keys.
+/// Checks the tags that are under one of the directory's own keys.
 ///
 /// # Errors
 ///
-/// [`Error::WrongKey`] if none is, [`Error::Unauthentic`] if one is not right.
+/// Fails with [`Error::WrongKey`] if there are none, and [`Error::Unauthentic`] if one is not authentic.
 pub(super) fn check(tags: &[Tag], own: &[Tag]) -> Result<()> {
     let mut authentic = None;
     for tag in tags {

@@ -8,21 +8,21 @@ use crate::error::{Error, Result};
 use crate::key::valid_name;
 
 const HEAD: &str = "nodeseal-swarm-manifest 1\n";
-/// The longest text that is read, in bytes: some 700,000 records.
+/// The maximum text size, in bytes: some 700,000 records.
 const LIMIT: usize = 64 << 20;
 
 impl Manifest {
-    /// Reads the text. Whether it is authentic, [`Directory::verify`](crate::swarm::Directory::verify) says.
+    /// Parses a manifest. [`Directory::verify`](crate::swarm::Directory::verify) checks its authenticity.
     ///
     /// # Errors
     ///
-    /// [`Error::Unsupported`] for a later version; [`Error::Damaged`] if it is no manifest, or
-    /// not exactly as it was written.
+    /// - [`Error::Unsupported`] for a later version.
+    /// - [`Error::Damaged`] if the text is not a manifest in canonical form.
     pub fn parse(text: &[u8]) -> Result<Self> {
         if text.len() > LIMIT {
-            return Err(Error::damaged("larger than any manifest"));
+            return Err(Error::damaged("the manifest is too large"));
         }
-        let no_text = |_| Error::damaged("a manifest that is no text");
+        let no_text = |_| Error::damaged("the manifest is not UTF-8 text");
         let text = core::str::from_utf8(text).map_err(no_text)?;
         let Some(rest) = text.strip_prefix(HEAD) else {
             let later = text.strip_prefix("nodeseal-swarm-manifest ");
@@ -36,18 +36,18 @@ impl Manifest {
         let mut parsed = Self { body: Body::default(), tags: Vec::new() };
         for line in rest.lines() {
             let fields: Vec<&str> = line.split(' ').take(6).collect();
-            parsed.line(&fields).ok_or(Error::damaged("a line that no manifest has"))?;
+            parsed.line(&fields).ok_or(Error::damaged("the manifest has an invalid line"))?;
         }
         valid_name("node", &parsed.body.node)
             .map_err(|_| Error::damaged("a manifest without a node"))?;
         if parsed.to_text() == text {
             Ok(parsed)
         } else {
-            Err(Error::damaged("a manifest that is not as it was written"))
+            Err(Error::damaged("the manifest is not in canonical form"))
         }
     }
 
-    /// The text.
+    /// Returns the manifest as text.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut text = self.body.to_text();
@@ -57,7 +57,7 @@ impl Manifest {
         text
     }
 
-    /// Takes one line over; that it stands in its place is seen when all is written again.
+    /// Parses one line. The order of lines is checked later, by re-encoding the manifest.
     fn line(&mut self, fields: &[&str]) -> Option<()> {
         let body = &mut self.body;
         match fields {
@@ -87,7 +87,7 @@ impl Manifest {
 }
 
 impl Body {
-    /// All but the tags.
+    /// Encodes everything except the tags.
     pub(super) fn to_text(&self) -> String {
         let mut text = HEAD.to_owned();
         line(&mut text, format_args!("node {}", self.node));

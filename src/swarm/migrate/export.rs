@@ -1,4 +1,4 @@
-//! A manager's folder as a native keyring and store.
+//! Export of a manager's directory as a native keyring and store.
 
 use std::io::Write;
 use std::path::Path;
@@ -25,21 +25,10 @@ use crate::swarm::state::{RaftFacts, State, Watch, gather_watched, read_key_file
 
 /// The longest of Docker's own files, in bytes.
 const MAX_FILE: usize = 256 << 10;
-/// How many bytes of entries are written at once.
+/// The number of bytes of entries written per batch.
 const BATCH: usize = 1 << 20;
 
-/// Makes a native keyring and store of `dir`, the folder of a manager that is stopped, in `to`, which
-/// must not exist or be an empty folder. `dir` is not changed.
-///
-/// Entries and snapshot are carried over byte for byte, so that nothing in them is lost, known to
-/// this version or not; [`import`](super::import()) gives them back. They are locked with the same
-/// unlock key, or with none. `docs/design.md` has the form.
-///
-/// # Errors
-///
-/// [`Error::KeyRequired`], [`Error::WrongKey`]; [`Error::Damaged`] if something is lost: salvage it
-/// first. [`Error::Exists`]; [`Error::Busy`] while a dockerd runs on the folder; [`Error::Missing`]
-/// and [`Error::Io`]. Nothing is at `to` then.
+/// Implements [`Directory::export`](crate::swarm::Directory::export). `dir` is not changed.
 pub(crate) fn export(
     fs: &Arc<dyn Fs>,
     dir: &Path,
@@ -52,11 +41,11 @@ pub(crate) fn export(
     Source::read(&**fs, dir, key)?.write(fs, to, key)
 }
 
-/// What [`export`] would carry over. Nothing is written.
+/// Returns the summary that [`export`] would return, without writing anything.
 ///
 /// # Errors
 ///
-/// As for [`export`].
+/// Fails like [`export`].
 pub(crate) fn plan_export(
     fs: &dyn Fs,
     dir: &Path,
@@ -68,7 +57,7 @@ pub(crate) fn plan_export(
     Ok(Source::read(fs, dir, key)?.migrated)
 }
 
-/// A folder that is whole, without what it holds.
+/// The metadata and keys of an intact directory, without its contents.
 struct Source<'a> {
     dir: &'a Path,
     folder: Folder,
@@ -154,7 +143,7 @@ impl<'a> Source<'a> {
         Ok(attachments)
     }
 
-    /// What stands beside the entries.
+    /// Returns the final change, which stores the vote, the commit index and the metadata.
     fn last(&self, fs: &dyn Fs, store: &Store) -> Result<Change> {
         let hard_state = self.raft.hard_state.unwrap_or_default();
         let mut last = Change::new();
@@ -178,7 +167,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// Writes what comes by into a store.
+/// An observer that writes the snapshot and the entries to a store.
 struct IntoStore<'a> {
     store: &'a Store,
     change: Change,

@@ -1,4 +1,4 @@
-//! A native keyring and store as a manager's folder.
+//! Import of a native keyring and store as a manager's directory.
 
 use std::io::Read;
 use std::path::Path;
@@ -22,17 +22,7 @@ use crate::swarm::replay::{Objects, Replay};
 use crate::swarm::state::State;
 use crate::wal::etcd::Writer;
 
-/// Makes a manager's folder of what [`export`](super::export()) made, in `to`, which must not exist or be an empty
-/// folder. dockerd starts from it. `from` is opened read-only.
-///
-/// Snapshot and entries are sealed under a new DEK, and the key file is locked with the same unlock
-/// key, or with none.
-///
-/// # Errors
-///
-/// [`Error::KeyRequired`], [`Error::WrongKey`]; those of opening a keyring and a store;
-/// [`Error::Damaged`] if what they hold was not made by [`export`](super::export()); [`Error::Exists`] and
-/// [`Error::Io`]. Nothing is at `to` then.
+/// Implements [`Directory::import`](crate::swarm::Directory::import).
 pub(crate) fn import(
     fs: &Arc<dyn Fs>,
     from: &Path,
@@ -43,11 +33,11 @@ pub(crate) fn import(
     Native::open(Arc::clone(fs), from, key)?.write(&**fs, to, key)
 }
 
-/// What [`import`] would carry over. Nothing is written, to `from` neither.
+/// Returns the summary that [`import`] would return, without writing anything, even to `from`.
 ///
 /// # Errors
 ///
-/// As for [`import`].
+/// Fails like [`import`].
 pub(crate) fn plan_import(
     fs: &Arc<dyn Fs>,
     from: &Path,
@@ -58,7 +48,7 @@ pub(crate) fn plan_import(
     Native::open(Arc::clone(fs), from, key)?.plan()
 }
 
-/// What `export` made, opened.
+/// An opened export.
 struct Native<'a> {
     from: &'a Path,
     facts: keyring::Inspection,
@@ -94,7 +84,7 @@ impl<'a> Native<'a> {
         Error::damaged(what).in_file(self.from)
     }
 
-    /// The snapshot, and the last entry that it covers.
+    /// Returns the snapshot, and the last entry that it covers.
     fn snapshot(&self) -> Result<Option<(LogId, SecretBytes)>> {
         let Some(mut reader) = self.store.snapshot()? else { return Ok(None) };
         let (at, len) = (reader.info().at, usize::try_from(reader.info().len));
@@ -104,12 +94,12 @@ impl<'a> Native<'a> {
         Ok(Some((at, content)))
     }
 
-    /// Shows the entries in their order.
+    /// Passes the entries to `show`, in order.
     fn entries(&self, mut show: impl FnMut(&Entry<'_>) -> Result<()>) -> Result<()> {
         self.store.read(.., |id, plain| {
             let entry = Entry::parse(plain).map_err(|error| error.at_index(id.index))?;
             if (entry.index, entry.term) != (id.index, id.era.get()) {
-                let what = "an entry that is not the one of its place";
+                let what = "an entry's index or term does not match its position";
                 return Err(self.damaged(what).at_index(id.index));
             }
             show(&entry)
@@ -129,7 +119,7 @@ impl<'a> Native<'a> {
         self.entries(|entry| {
             migrated.entries += 1;
             migrated.last_index = entry.index;
-            // As dockerd does at its start: who was alone at the commit index commits what follows.
+            // As in dockerd at startup, a manager that was alone at the commit index commits the entries after it.
             let is_alone = || objects.is_sole_member(self.member.raft_id);
             if entry.index <= commit || *alone.get_or_insert_with(is_alone) {
                 match entry.kind {
@@ -178,21 +168,21 @@ impl<'a> Native<'a> {
             log.state(&self.hard_state.encode())?;
         }
         log.finish()?;
-        // Before it has its name.
+        // Check the result before renaming it into place.
         let state = State::read(fs, new.path(), key)?;
         if !state.is_complete() {
-            return Err(self.damaged("what it holds is not a manager's whole state"));
+            return Err(self.damaged("the store does not hold a complete manager state"));
         }
         new.finish()?;
         migrated.objects = state.objects.counts();
         Ok(migrated)
     }
 
-    /// Key file, certificates, and Docker's own files.
+    /// Writes the key file, the certificates and Docker's own files.
     fn files(&self, new: &NewFolder<'_>, dek: &SecretKey, key: Option<&UnlockKey>) -> Result<()> {
         let attachment = |name| {
             let found = self.keyring.attachment(name);
-            found.ok_or_else(|| self.damaged("an attachment of Swarm's is missing"))
+            found.ok_or_else(|| self.damaged("a Swarm attachment is missing"))
         };
         for name in CERTIFICATES {
             new.file(Path::new("certificates").join(name), attachment(name)?.expose())?;
@@ -215,7 +205,7 @@ impl<'a> Native<'a> {
     }
 }
 
-/// The members of the raft group in a snapshot.
+/// Returns the members of the raft group in a snapshot.
 fn voters(content: &[u8]) -> Vec<u64> {
     let mut objects = Objects::default();
     objects.load(content, &Place::default(), &mut Findings::default());

@@ -1,4 +1,4 @@
-//! Power cut, kill and error at every operation of all that makes or cleans a folder.
+//! Tests that inject a power failure, a kill or an error at every step of creating or cleaning a directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::swarm::tests::capture::Capture;
 const SOURCE: &str = "/d/swarm";
 const TO: &str = "/d/new";
 
-/// A small genuine folder on a simulated disk, its segment without the zeros at the end.
+/// Returns a small real directory on a simulated disk, its segment without the zeros at the end.
 fn disk() -> SimFs {
     let capture = Capture::unpack("3-unlocked");
     let disk = SimFs::new();
@@ -33,12 +33,12 @@ fn disk() -> SimFs {
             }
         }
     }
-    // So that the folder is there although it is empty.
+    // So that the directory is there although it is empty.
     disk.create_dir_all(&Path::new(SOURCE).join("raft/snap-v3-encrypted")).unwrap();
     disk
 }
 
-/// The same state in a snapshot, and a log without an entry.
+/// Returns the same state in a snapshot, and a log without an entry.
 fn with_snapshot() -> SimFs {
     let (from, to) = (disk(), SimFs::new());
     let salvage =
@@ -51,7 +51,7 @@ fn with_snapshot() -> SimFs {
     to
 }
 
-/// What a state holds, payloads included.
+/// Returns the contents of a state, including payloads.
 fn content(state: &State) -> String {
     let secrets = state.objects.secrets.values();
     let payloads: Vec<_> = secrets.map(|one| crc32c::crc32c(one.payload.expose())).collect();
@@ -66,8 +66,8 @@ fn files(disk: &SimFs, under: &str) -> Vec<(PathBuf, Option<Vec<u8>>)> {
 type Make = fn(&SimFs) -> Result<()>;
 type Check = fn(&SimFs) -> Result<()>;
 
-/// Runs `make` with each of its operations cut off or failing: what it reads stays, and `TO` is
-/// whole or not there. Then it is done all the same.
+/// Runs `make` with each operation interrupted or failing. The source must be unchanged, `TO` must be complete or
+/// absent, and a retry must succeed.
 fn at_every_operation(begin: &SimFs, make: Make, check: Check) {
     let source = files(begin, SOURCE);
     let whole_or_none = |disk: &SimFs, what: &str| {
@@ -98,7 +98,7 @@ fn at_every_operation(begin: &SimFs, make: Make, check: Check) {
         let disk = begin.after_kill();
         disk.fail_at(at, io::ErrorKind::StorageFull);
         let what = format!("operation {at} fails");
-        // Some failures are passed over, as of what is removed.
+        // Some failures are ignored, such as failed removals.
         let made = make(&disk);
         let there = whole_or_none(&disk, &what);
         assert!(there || made.is_err(), "{what}");
@@ -223,7 +223,7 @@ fn a_folder_in_use_is_left_alone() {
         assert!(matches!(refused, Some(Error::Busy(_))), "{refused:?}");
     }
     drop(held);
-    // A salvage holds it until the new folder is there.
+    // A salvage holds it until the new directory is there.
     let salvage = Salvage::read(&Source { fs: &disk, dir: source, key: None }, &[]).unwrap();
     let busy = Salvage::read(&Source { fs: &disk, dir: source, key: None }, &[]).unwrap_err();
     assert!(matches!(busy, Error::Busy(_)), "{busy}");
@@ -232,7 +232,7 @@ fn a_folder_in_use_is_left_alone() {
     assert!(verify(&disk, source, None, &manifest).unwrap().is_intact());
 }
 
-/// What is planned is done, and planning changes nothing, wherever it is.
+/// The result matches the plan, and planning changes nothing anywhere.
 #[test]
 fn a_plan_is_what_is_done_and_writes_nothing() {
     let disk = disk();

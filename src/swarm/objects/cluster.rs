@@ -1,3 +1,5 @@
+//! The cluster object and its unlock keys.
+
 use std::collections::BTreeMap;
 
 use super::{Annotations, Meta, last_bytes, last_uint};
@@ -9,42 +11,42 @@ use crate::wal::proto::Fields;
 /// The subsystem whose key unlocks managers.
 pub(super) const MANAGER: &str = "swarm-manager";
 
-/// The cluster itself, its unlock keys included.
+/// The cluster object, including its unlock keys.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Cluster {
-    /// All but the keys.
+    /// Everything except the keys.
     pub facts: ClusterFacts,
-    /// The unlock keys that stand in the store, in its order.
+    /// The unlock keys, in stored order.
     pub unlock_keys: Vec<ClusterUnlockKey>,
 }
 
-/// What is public of a cluster.
+/// The public fields of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct ClusterFacts {
-    /// Its id.
+    /// The id.
     pub id: String,
-    /// Version and times. The version is that of the unlock key, when this change set it.
+    /// The version and timestamps. If the last change set the unlock key, this is also the key's version.
     pub meta: Meta,
-    /// Its name, `default` in Docker.
+    /// The name, `default` in Docker.
     pub name: String,
-    /// Its labels.
+    /// The labels.
     pub labels: BTreeMap<String, String>,
-    /// Managers must be unlocked after a start.
+    /// `true` if managers must be unlocked after they start.
     pub autolock: bool,
-    /// How many log entries a snapshot comes after; 0 where it is not set.
+    /// The number of log entries between snapshots, or 0 if unset.
     pub snapshot_interval: u64,
-    /// The private key of the root CA is in the store, readable with the DEK.
+    /// `true` if the root CA's private key is in the store, where it can be read with the DEK.
     pub has_root_ca_key: bool,
-    /// The certificate of the root CA, in PEM; empty where there is none.
+    /// The certificate of the root CA, in PEM; empty if there is none.
     pub root_ca_certificate: String,
-    /// The root CA is being replaced by another one.
+    /// `true` if the root CA is being rotated.
     pub root_ca_rotates: bool,
-    /// Life of a node's certificate, in seconds; 0 where it is not set, which is 90 days.
+    /// The lifetime of node certificates in seconds, or 0 if unset, which means 90 days.
     pub certificate_seconds: u64,
-    /// All nodes must use the FIPS algorithms.
+    /// `true` if all nodes must use the FIPS algorithms.
     pub fips: bool,
 }
 
@@ -52,20 +54,20 @@ pub struct ClusterFacts {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ClusterUnlockKey {
-    /// What it unlocks: `swarm-manager` for the managers.
+    /// The subsystem that the key unlocks: `swarm-manager` for the managers.
     pub subsystem: String,
     /// The key.
     pub key: UnlockKey,
 }
 
 impl Cluster {
-    /// The key that unlocks the cluster's managers; `None` when autolock is off.
+    /// Returns the key that unlocks the cluster's managers, or `None` if autolock is off.
     #[must_use]
     pub fn unlock_key(&self) -> Option<&UnlockKey> {
         self.unlock_keys.iter().find(|entry| entry.subsystem == MANAGER).map(|entry| &entry.key)
     }
 
-    /// Whether a key file locked with `kek` as of `version` is ahead of this cluster object.
+    /// Returns `true` if a key file locked with `kek` as of `version` is ahead of this cluster object.
     pub(crate) fn is_behind(&self, kek: &UnlockKey, version: u64) -> bool {
         self.facts.meta.version < version && !self.unlock_key().is_some_and(|key| key.ct_eq(kek))
     }
@@ -105,7 +107,7 @@ impl ClusterFacts {
     }
 }
 
-/// Life of a node's certificate, as a cluster's spec has it.
+/// Returns the lifetime of node certificates from a cluster spec.
 pub(crate) fn certificate_seconds(spec: &[u8]) -> Result<u64> {
     last_uint(last_bytes(last_bytes(spec, 6)?, 1)?, 1)
 }

@@ -1,4 +1,4 @@
-//! Changes of a cluster object that keep everything else in it, known or not.
+//! Edits to a cluster object that preserve all other fields, known or not.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -17,14 +17,14 @@ const UNLOCK_KEYS: u64 = 9;
 /// Field of the spec.
 const ENCRYPTION: u64 = 8;
 
-/// The cluster object with another unlock key for its managers, or none, as of `version`.
+/// Returns the cluster object with another unlock key for its managers, or none, as of `version`.
 ///
 /// As dockerd changes it: keys of other subsystems stay, the spec says whether managers are locked,
 /// and the object's version is the key's.
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`] if it is no cluster object.
+/// Fails with [`Error::Damaged`] if it is not a cluster object.
 pub(crate) fn with_unlock_key(
     cluster: &[u8],
     version: u64,
@@ -66,7 +66,7 @@ pub(crate) fn with_unlock_key(
     Ok(edited.into_secret())
 }
 
-/// The request that updates the cluster object, as it stands in an entry of the log.
+/// Encodes the log request that updates the cluster object.
 pub(crate) fn update_request(request_id: u64, cluster: &SecretBytes) -> SecretBytes {
     let mut action = Message::with_capacity(cluster.len() + 16);
     action.uint(1, 2);

@@ -1,33 +1,35 @@
+//! Node objects and their roles.
+
 use super::{Annotations, Meta, last_bytes};
 use crate::error::Result;
 use crate::wal::proto::Fields;
 
-/// A machine of the cluster.
+/// A machine in the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Node {
-    /// Its id.
+    /// The id.
     pub id: String,
-    /// Version and times.
+    /// The version and timestamps.
     pub meta: Meta,
-    /// The name that it was given in its specification; usually empty.
+    /// The name in the node's specification, usually empty.
     pub name: String,
-    /// The host name that it reported.
+    /// The host name that the node reported.
     pub hostname: String,
-    /// What it is in the cluster.
+    /// The node's role in the cluster.
     pub role: NodeRole,
 }
 
-/// What a node is in the cluster.
+/// The node's role in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum NodeRole {
-    /// It runs tasks.
+    /// A node that runs tasks.
     #[default]
     Worker,
-    /// It also takes part in raft.
+    /// A node that also takes part in raft.
     Manager,
     /// A role that this version does not know.
     Other(u64),

@@ -1,3 +1,5 @@
+//! Secret objects and their drivers.
+
 use std::collections::BTreeMap;
 
 use super::{Annotations, Meta, map_entry};
@@ -9,30 +11,30 @@ use crate::wal::proto::Fields;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Secret {
-    /// All but the payload.
+    /// Everything except the payload.
     pub facts: SecretFacts,
-    /// The payload. Empty where a driver delivers it.
+    /// The payload. Empty if a driver provides it.
     pub payload: SecretBytes,
 }
 
-/// What is public of a secret.
+/// The public fields of a secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct SecretFacts {
-    /// Its id.
+    /// The id.
     pub id: String,
-    /// Version and times.
+    /// The version and timestamps.
     pub meta: Meta,
-    /// Its name, unique in the cluster up to case.
+    /// The name, which is unique in the cluster, ignoring case.
     pub name: String,
-    /// Its labels.
+    /// The labels.
     pub labels: BTreeMap<String, String>,
     /// The plugin that delivers the payload in place of the cluster.
     pub driver: Option<Driver>,
     /// The engine that fills in the payload as a template.
     pub templating: Option<Driver>,
-    /// Swarm's own, hidden from lists.
+    /// `true` if the secret is internal to Swarm and hidden from listings.
     pub internal: bool,
 }
 
@@ -41,9 +43,9 @@ pub struct SecretFacts {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Driver {
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// Its options.
+    /// The options.
     pub options: BTreeMap<String, String>,
 }
 

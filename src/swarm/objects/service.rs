@@ -1,25 +1,27 @@
+//! Service objects and their references to secrets.
+
 use std::collections::BTreeMap;
 
 use super::{Annotations, Meta, last_bytes};
 use crate::error::{Error, Result};
 use crate::wal::proto::Fields;
 
-/// A service, as far as secrets are concerned.
+/// The parts of a service that concern secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Service {
-    /// Its id.
+    /// The id.
     pub id: String,
-    /// Version and times.
+    /// The version and timestamps.
     pub meta: Meta,
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// Its labels.
+    /// The labels.
     pub labels: BTreeMap<String, String>,
     /// The secrets that its tasks are granted.
     pub secrets: Vec<SecretReference>,
-    /// Those of the specification before, to which a rollback returns; `None` without one.
+    /// The secrets of the previous specification, which a rollback restores, or `None` if there is none.
     pub previous_secrets: Option<Vec<SecretReference>>,
 }
 
@@ -30,24 +32,24 @@ pub struct Service {
 pub struct SecretReference {
     /// Id of the secret.
     pub secret_id: String,
-    /// Its name when it was granted.
+    /// The secret's name at the time of the grant.
     pub secret_name: String,
-    /// Where a task finds it.
+    /// The file in which a task finds the secret.
     pub target: Option<FileTarget>,
 }
 
-/// The file in which a task finds a secret. Nothing of it was checked by Swarm.
+/// The file in which a task finds a secret. Swarm does not validate any of these fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct FileTarget {
-    /// Its name under `/run/secrets`, or an absolute path.
+    /// The name under `/run/secrets`, or an absolute path.
     pub name: String,
-    /// Its owner, as text.
+    /// The owner, as text.
     pub uid: String,
-    /// Its group, as text.
+    /// The group, as text.
     pub gid: String,
-    /// Its mode, the bits of Go's `FileMode`: for plain permissions those of Unix.
+    /// The mode as a Go `FileMode`, whose permission bits are the same as on Unix.
     pub mode: u32,
 }
 
@@ -75,7 +77,7 @@ impl Service {
     }
 }
 
-/// The secrets that a task specification grants.
+/// Returns the secrets that a task specification grants.
 pub(super) fn of_task_spec(spec: &[u8]) -> Result<Vec<SecretReference>> {
     let mut references = Vec::new();
     for field in Fields::of(last_bytes(spec, 1)?) {
@@ -111,7 +113,8 @@ impl FileTarget {
                 (3, value) => target.gid = value.text()?.to_owned(),
                 (4, value) => {
                     let mode = u32::try_from(value.uint()?);
-                    target.mode = mode.map_err(|_| Error::damaged("a mode of over 32 bits"))?;
+                    target.mode =
+                        mode.map_err(|_| Error::damaged("a file mode exceeds 32 bits"))?;
                 }
                 _ => {}
             }

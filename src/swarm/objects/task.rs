@@ -1,3 +1,5 @@
+//! Task objects and their states.
+
 use core::fmt;
 
 use super::service::of_task_spec;
@@ -5,36 +7,36 @@ use super::{Meta, SecretReference, last_uint};
 use crate::error::Result;
 use crate::wal::proto::Fields;
 
-/// A task, as far as secrets are concerned.
+/// The parts of a task that concern secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Task {
-    /// Its id.
+    /// The id.
     pub id: String,
-    /// Version and times.
+    /// The version and timestamps.
     pub meta: Meta,
     /// Id of its service.
     pub service_id: String,
-    /// Which of the service's replicas it is; 0 where there is one for each node.
+    /// The replica number within the service, or 0 if the service runs one task per node.
     pub slot: u64,
-    /// Id of the node that it was given to; empty before.
+    /// The id of the node that the task is assigned to. Empty until it is assigned.
     pub node_id: String,
-    /// What it does.
+    /// The observed state.
     pub state: TaskState,
-    /// What it should do.
+    /// The desired state.
     pub desired_state: TaskState,
     /// The secrets that it was granted.
     pub secrets: Vec<SecretReference>,
 }
 
-/// How far a task is. Ordered as Swarm orders them.
+/// The lifecycle state of a task, ordered as in Swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(transparent))]
 pub struct TaskState(pub u64);
 
 impl TaskState {
-    /// The name that Swarm gives it; `None` for a number that it does not use.
+    /// Returns Swarm's name for the state, or `None` for a number that Swarm does not use.
     #[must_use]
     pub const fn name(self) -> Option<&'static str> {
         Some(match self.0 {

@@ -1,15 +1,17 @@
+//! Tests of parsing Swarm's objects.
+
 use proptest::prelude::*;
 
 use super::*;
 use crate::error::Error;
 use crate::swarm::log::{HardState, MembershipChange, RaftMember, SnapshotPoint};
 
-/// A field of bytes.
+/// Returns a field of bytes.
 fn f(number: u8, bytes: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, u8::try_from(bytes.len()).unwrap()], bytes].concat()
 }
 
-/// A field with a small integer.
+/// Returns a field with a small integer.
 fn n(number: u8, value: u8) -> Vec<u8> {
     assert!(value < 0x80);
     vec![number << 3, value]

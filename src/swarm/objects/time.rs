@@ -1,12 +1,16 @@
+//! The timestamps in Swarm's objects.
+
 use core::fmt;
 
 use crate::calendar::write_rfc3339;
 use crate::error::{Error, Result};
 use crate::wal::proto::Fields;
 
-/// A moment: seconds and nanoseconds since 1970, UTC.
+/// A point in time, in seconds and nanoseconds since the Unix epoch.
 ///
-/// Its text is what Docker prints: RFC 3339 with the fraction's trailing zeros left out.
+/// It is displayed as Docker prints it: RFC 3339 in UTC, without trailing zeros in the fraction.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::swarm::objects::Timestamp;
@@ -19,7 +23,7 @@ use crate::wal::proto::Fields;
 pub struct Timestamp {
     /// Whole seconds since 1970-01-01T00:00:00Z; negative before.
     pub seconds: i64,
-    /// Nanoseconds that come on top, less than 10^9.
+    /// Additional nanoseconds, less than 10^9.
     pub nanos: u32,
 }
 
@@ -31,7 +35,7 @@ impl Timestamp {
                 (1, value) => time.seconds = value.uint()?.cast_signed(),
                 (2, value) => {
                     let nanos = u32::try_from(value.uint()?).ok().filter(|n| *n < 1_000_000_000);
-                    time.nanos = nanos.ok_or(Error::damaged("nanoseconds of over a second"))?;
+                    time.nanos = nanos.ok_or(Error::damaged("nanoseconds are out of range"))?;
                 }
                 _ => {}
             }
@@ -41,7 +45,7 @@ impl Timestamp {
 }
 
 impl fmt::Display for Timestamp {
-    /// Moments outside the years 1 to 9999 are written as seconds: RFC 3339 has no form for them.
+    /// Writes RFC 3339, or seconds for times outside the years 1 to 9999, which RFC 3339 cannot express.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_rfc3339(f, self.seconds, self.nanos)
     }

@@ -1,18 +1,18 @@
-//! Which fields of Swarm's objects stay in a redacted copy.
+//! The fields of Swarm's objects that a redacted copy keeps.
 //!
-//! What is not named here and could hold bytes goes, so that a field that a later Swarm adds does
-//! not slip through. Integers stay.
+//! Any unlisted field that could hold bytes is dropped, so that a field added by a later Swarm cannot leak. Integers
+//! are kept.
 
 use crate::error::Result;
 use crate::secret::SecretBytes;
 use crate::wal::encode::{Message, value_len};
 use crate::wal::proto::{Fields, Value};
 
-/// What becomes of a field that holds bytes.
+/// The treatment of a field that holds bytes.
 pub(super) enum Rule {
     /// It stays as it is.
     Keep,
-    /// Its bytes are replaced by as many others.
+    /// The bytes are replaced by as many others.
     Blank,
     /// It is a message, of which only these fields stay.
     In(&'static [(u64, Rule)]),
@@ -22,7 +22,7 @@ use Rule::{Blank, In, Keep};
 
 pub(super) type Schema = &'static [(u64, Rule)];
 
-/// What blanked bytes are: a key of them still has its length, and is no text.
+/// The byte that blanked fields are filled with. A blanked key keeps its length and is not text.
 const FILLER: u8 = 0;
 
 /// `InternalRaftRequest`.
@@ -64,7 +64,7 @@ pub(super) const MEMBERSHIP: Schema = &[(4, Keep)];
 const OTHER: Schema = &[(1, Keep), (2, Keep), (3, In(ANNOTATED))];
 /// A spec of which only name and labels stay.
 const ANNOTATED: Schema = &[(1, Keep)];
-/// Their name and labels stand outside a spec.
+/// Resources and extensions, whose name and labels are outside a spec.
 const RESOURCE: Schema = &[(1, Keep), (2, Keep), (3, Keep)];
 
 const NODE: Schema = &[(1, Keep), (2, Keep), (3, In(ANNOTATED)), (4, In(DESCRIPTION))];
@@ -79,7 +79,7 @@ const DRIVER: Schema = &[(1, Keep)];
 
 const SERVICE: Schema =
     &[(1, Keep), (2, Keep), (3, In(SERVICE_SPEC)), (6, In(SERVICE_SPEC)), (10, Keep), (11, Keep)];
-/// Name and labels, task, how many.
+/// Name and labels, task, replication mode.
 const SERVICE_SPEC: Schema = &[(1, Keep), (2, In(TASK_SPEC)), (3, Keep), (4, Keep)];
 const TASK_SPEC: Schema = &[(1, In(CONTAINER)), (11, Keep)];
 /// Image, user, references to secrets and configs. Not the environment, commands, labels, mounts.
@@ -96,7 +96,7 @@ const TASK: Schema = &[
     (9, In(STATUS)),
     (14, Keep),
 ];
-/// When, and which state; what a container's runtime said may be anything.
+/// Timestamp and state. Messages from the container runtime could contain anything.
 const STATUS: Schema = &[(1, Keep)];
 
 const CLUSTER: Schema = &[
@@ -110,31 +110,30 @@ const CLUSTER: Schema = &[
 ];
 /// Name and labels, raft, dispatcher, encryption.
 const CLUSTER_SPEC: Schema = &[(1, Keep), (4, Keep), (5, Keep), (6, In(CA_SETTINGS)), (8, Keep)];
-/// For how long certificates hold; an external CA's address may have credentials in it.
+/// The certificate lifetime. An external CA's address may contain credentials.
 const CA_SETTINGS: Schema = &[(1, Keep)];
 /// The key, certificate, its hash, the join tokens.
 const ROOT_CA: Schema = &[(1, Blank), (2, Keep), (3, Keep), (4, In(TOKENS))];
 const TOKENS: Schema = &[(1, Blank), (2, Blank)];
 const ENCRYPTION_KEY: Schema = &[(1, Keep), (3, Blank)];
 
-/// A message without what must not be seen.
+/// Returns the message without its sensitive fields.
 ///
 /// # Errors
 ///
-/// [`Error::Damaged`](crate::Error::Damaged) if it is none.
+/// Fails with [`Error::Damaged`](crate::Error::Damaged) if it is malformed.
 pub(super) fn redacted(message: &[u8], schema: Schema) -> Result<SecretBytes> {
     let mut out = Message::with_capacity(len(message, schema)?);
     write(message, schema, &mut out)?;
     Ok(out.into_secret())
 }
 
-/// What becomes of a field's bytes; `None`: they go.
+/// Returns the rule for a field, or `None` if the field is dropped.
 fn rule(schema: Schema, number: u64) -> Option<&'static Rule> {
     schema.iter().find(|(known, _)| *known == number).map(|(_, rule)| rule)
 }
 
-/// Length of what is left: it stands before it, and a second copy of a whole store is not made to
-/// find it out.
+/// Returns the redacted length, which is needed for the length prefix, without making a second copy of the store.
 fn len(message: &[u8], schema: Schema) -> Result<usize> {
     let mut sum = 0;
     for field in Fields::of(message) {

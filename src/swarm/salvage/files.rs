@@ -1,4 +1,4 @@
-//! The files of a folder beside key file, log and snapshots.
+//! Salvage of the files other than the key file, the log and the snapshots.
 
 use std::path::{Path, PathBuf};
 
@@ -12,22 +12,22 @@ use crate::swarm::log::RaftMember;
 use crate::swarm::new_folder::NewFolder;
 use crate::swarm::start;
 
-/// Stands in the place of a certificate, without which dockerd deletes the whole folder at its start.
+/// A placeholder for the certificate, without which dockerd deletes the whole directory at startup.
 const NO_CERTIFICATE: &[u8] =
-    b"There was no certificate to save. dockerd does not start from this folder, and would \
-    delete it if this file were not here.\n";
+    b"There was no certificate to save. dockerd does not start from this directory, and would \
+      delete it if this file were not here.\n";
 
-/// The other files of the folder.
+/// The other files of the directory.
 #[derive(Debug)]
 pub(super) struct Files {
-    /// Which are as they were, by their names in the folder.
+    /// The relative paths of the files that are copied unchanged.
     copied: Vec<PathBuf>,
-    /// Those that stood under another name, or are made anew, with their content.
+    /// The files that are renamed or recreated, with their contents.
     written: Vec<(&'static str, Vec<u8>)>,
 }
 
 impl Files {
-    /// Finds them; also whether the certificates are what dockerd needs.
+    /// Collects the files. Also returns `true` if dockerd has the certificates that it needs.
     pub(super) fn find(
         fs: &dyn Fs,
         dir: &Path,
@@ -52,7 +52,7 @@ impl Files {
             let made = start::addresses(&member.address).filter(|_| name == start::ADDRESSES);
             if let Some(made) = made {
                 notes.push(format!(
-                    "{name} is made anew, with the node's address {}",
+                    "{name} is recreated with the node's address {}",
                     member.address
                 ));
                 written.push((name, made));
@@ -61,7 +61,7 @@ impl Files {
         let mut startable = true;
         let mut lacks = |text: &str| {
             startable = false;
-            notes.push(format!("{text}: dockerd does not start from the new folder without it"));
+            notes.push(format!("{text}: dockerd does not start from the new directory without it"));
         };
         let known = ca.map(|ca| ca.certificate.clone()).filter(|text| !text.is_empty());
         let root = match fs::read(fs, &folder.root_certificate(), MAX_CERTIFICATE) {
@@ -85,13 +85,13 @@ impl Files {
             },
         };
         if text.is_none() {
-            lacks("there is no certificate of the node's key");
+            lacks("there is no certificate for the node's key");
         }
         if root.is_none() {
             lacks("the CA's certificate is missing");
         }
         if signed {
-            notes.push("the node's certificate is signed anew".to_owned());
+            notes.push("the node's certificate is reissued".to_owned());
         }
         let text = text.unwrap_or_else(|| NO_CERTIFICATE.to_vec());
         written.push(("certificates/swarm-node.crt", text));

@@ -1,8 +1,8 @@
-//! One history out of several managers' folders: what one of them lost, another may still hold.
+//! Merges several managers' directories into one history, since one may still hold what another has lost.
 //!
-//! A cluster's managers agree on every committed entry, and who agree on one agree on all before it (raft's log
-//! matching), so that a gap may be filled from whoever has the entry. What stands in the folder is never replaced. A
-//! force-new-cluster parts two histories: of one that is parted only what comes before counts.
+//! Managers agree on every committed entry, and logs that agree on one entry agree on all earlier ones (raft's log
+//! matching), so a gap can be filled from any log that has the entry. Existing entries are never replaced. A
+//! force-new-cluster makes two histories diverge, and only their common prefix is used.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,13 +21,13 @@ use crate::swarm::log::{EntryKind, EntryRecord, RaftMember};
 use crate::swarm::objects::ObjectKind;
 use crate::swarm::replay::{Passing, Replay};
 
-/// A snapshot, and the entries behind it.
+/// A snapshot, and the entries after it.
 #[derive(Debug, Default)]
 pub(super) struct History {
     snapshot: Option<(Place, SecretBytes)>,
-    /// Those that are committed.
+    /// The committed entries.
     entries: BTreeMap<u64, Held>,
-    /// Those behind them, which are if the manager was the only one.
+    /// The later entries, which count as committed if this was the only manager.
     tail: BTreeMap<u64, Held>,
     /// Terms of committed entries, also of those that the snapshot covers.
     terms: BTreeMap<u64, u64>,
@@ -44,14 +44,14 @@ struct Held {
 /// The part that two histories have in common.
 #[derive(Clone, Copy)]
 struct Shared {
-    /// The last entry of which both say the same.
+    /// The last entry on which both agree.
     last: u64,
-    /// Something behind it differs, or one of the two removed a manager that the other has.
+    /// `true` if a later entry differs, or one history removed a manager that the other has.
     parted: bool,
 }
 
 impl Shared {
-    /// The last entry that may be taken from one into the other.
+    /// Returns the last entry that may be taken from one into the other.
     const fn limit(self) -> u64 {
         if self.parted { self.last } else { u64::MAX }
     }
@@ -79,7 +79,7 @@ impl Replay for History {
     }
 
     fn load(&mut self, content: &[u8], place: &Place, _: &mut Findings) {
-        // What is wrong with it is found when the objects are made of it.
+        // Problems are reported later, when the objects are built.
         self.members.load(content, place, &mut Findings::default());
         self.snapshot = Some((place.clone(), SecretBytes::from(content)));
     }
@@ -112,7 +112,7 @@ impl History {
         self.entries.insert(index, Held { membership, content, place });
     }
 
-    /// Index of the last entry in the snapshot.
+    /// Returns the index of the last entry in the snapshot.
     fn base(&self) -> u64 {
         self.snapshot.as_ref().and_then(|(place, _)| place.index).unwrap_or(0)
     }
@@ -121,12 +121,12 @@ impl History {
         index <= self.base() || self.entries.contains_key(&index)
     }
 
-    /// Index of the last entry.
+    /// Returns the index of the last entry.
     fn end(&self) -> u64 {
         self.entries.last_key_value().map_or(0, |(index, _)| *index).max(self.base())
     }
 
-    /// The first and the last of these entries that are missing.
+    /// Returns the first and the last of these entries that are missing.
     fn missing(&self, mut first: u64, mut last: u64) -> Option<(u64, u64)> {
         first = first.max(self.base().saturating_add(1));
         while first <= last && self.has(first) {
@@ -155,7 +155,7 @@ impl History {
         Shared { last, parted: differs || self.members.is_parted_from(&other.members) }
     }
 
-    /// Takes what is missing here; how many entries, and whether the snapshot.
+    /// Fills gaps from `other`. Returns the number of entries taken, and `true` if its snapshot was taken.
     fn absorb(&mut self, mut other: Self, shared: Shared) -> (usize, bool) {
         let (limit, base) = (shared.limit(), other.base());
         let newer = base > self.base() && base <= limit && self.missing(0, base).is_some();
@@ -178,7 +178,7 @@ impl History {
         (taken, newer)
     }
 
-    /// Keeps of a finding in one of the folders what is still lost, if it is worth telling.
+    /// Narrows a finding to the data that is still lost after merging, or drops it if it is no longer relevant.
     fn still(&self, mut finding: Finding) -> Option<Finding> {
         if finding.kind == FindingKind::Uncommitted {
             return None;
@@ -186,7 +186,7 @@ impl History {
         let index = finding.location.index;
         let lost = match finding.loss {
             Some(Loss::Entries { first, last: Some(last) }) => self.missing(first, last),
-            // Told once for all folders.
+            // Reported once for all directories.
             Some(Loss::Entries { last: None, .. }) => None,
             Some(Loss::Content) if index.is_some_and(|index| self.has(index)) => None,
             _ => return Some(finding),
@@ -195,10 +195,10 @@ impl History {
         Some(finding)
     }
 
-    /// Makes the objects. What a sole manager wrote last is committed if nothing before it is lost.
+    /// Builds the objects. A single manager's tail counts as committed if nothing before it is lost.
     fn into_image(mut self, own: Option<u64>, findings: &mut Findings) -> Image {
         let (end, whole) = (self.end(), self.missing(0, self.end()).is_none());
-        // Another folder may know a part of them to be committed.
+        // Another directory may know a part of them to be committed.
         self.tail = self.tail.split_off(&end.saturating_add(1));
         let mut image = Image::default();
         if let Some((place, content)) = self.snapshot {
@@ -227,7 +227,7 @@ impl History {
     }
 }
 
-/// A folder, and what tells whose it is.
+/// An opened directory and the data that identifies its node and cluster.
 struct Folio {
     opening: Opening<History>,
     raft_id: Option<u64>,
@@ -250,19 +250,19 @@ impl Folio {
         Ok(Self { opening, raft_id, root, locks })
     }
 
-    /// Reports whether the end of its log is damaged, so that nobody knows what stood there.
+    /// Returns `true` if the end of the log is corrupted, so its contents are unknown.
     fn is_open(&self) -> bool {
         let open = |loss| matches!(loss, Some(Loss::Entries { last: None, .. }));
         self.opening.findings.iter().any(|finding| open(finding.loss))
     }
 }
 
-/// The managers whose folders are put together.
+/// The managers whose directories are put together.
 #[derive(Default)]
 struct Managers {
     ids: BTreeSet<u64>,
     root: Option<Vec<u8>>,
-    /// Those whose log ends well, and those of which one folder's does not.
+    /// The managers whose log ends cleanly, and those with a corrupted end in some directory.
     closed: BTreeSet<u64>,
     open: BTreeSet<u64>,
 }
@@ -280,8 +280,8 @@ impl Managers {
         };
     }
 
-    /// Reports whether a folder is of the same cluster: one of these knows it, or it one of these. Where none knows
-    /// anybody any more, the CA must be the same.
+    /// Returns `true` if a directory belongs to the same cluster, because either side lists the other as a member. If
+    /// no membership survives, the CA must be the same.
     fn know(&self, history: &History, other: &Folio) -> bool {
         let known = &other.opening.taken.members;
         let knows_it = other
@@ -292,8 +292,8 @@ impl Managers {
             || history.members.is_empty() && self.root.is_some() && self.root == other.root
     }
 
-    /// Reports whether a committed entry could have stood at the damaged ends alone: a majority has each, and older
-    /// copies of a folder say nothing of how it was.
+    /// Returns `true` if a committed entry could have existed only in the corrupted log ends. Each is stored on a
+    /// majority, and an older copy of a directory says nothing about its later state.
     fn miss(&self, members: usize) -> bool {
         let majority = members / 2 + 1;
         let sound = self.closed.difference(&self.open).count();
@@ -301,12 +301,11 @@ impl Managers {
     }
 }
 
-/// Reads a folder, and puts into its gaps what other managers' folders hold. One of theirs that is of no use is left
-/// out, and told.
+/// Reads a directory and fills its gaps from other managers' directories. Unusable ones are skipped with a note.
 ///
 /// # Errors
 ///
-/// Those of the folder itself.
+/// Fails only if `own` cannot be read.
 pub(super) fn read_merged(
     own: &Source<'_>,
     others: &[Source<'_>],
@@ -325,19 +324,20 @@ pub(super) fn read_merged(
         match other.lock().and_then(|locks| Folio::open(other, locks)) {
             Ok(folio) => waiting.push((other.dir.display(), folio)),
             Err(error) => {
-                let more = if matches!(error, Error::WrongKey) { ": it has another" } else { "" };
+                let more =
+                    if matches!(error, Error::WrongKey) { ": it uses a different key" } else { "" };
                 notes.push(format!("{} is left out: {error}{more}", other.dir.display()));
             }
         }
     }
-    // The newest last, from where it is taken. One may be known only by another.
+    // Sort the newest last, where the search starts. A directory may be recognized only through another.
     waiting.sort_by_key(|(_, folio)| folio.opening.taken.end());
     while let Some(next) = waiting.iter().rposition(|(_, folio)| managers.know(&whole, folio)) {
         let (dir, folio) = waiting.remove(next);
         let shared = whole.shared(&folio.opening.taken);
         if shared.parted {
             notes.push(format!(
-                "{dir} went its own way behind entry {}, as after a force-new-cluster: what came later is left out",
+                "{dir} diverged after entry {}, as after a force-new-cluster: later entries are left out",
                 shared.last
             ));
         } else {
@@ -351,7 +351,7 @@ pub(super) fn read_merged(
         locks.extend(folio.locks);
     }
     for (dir, _) in waiting {
-        notes.push(format!("{dir} is left out: it is of another cluster"));
+        notes.push(format!("{dir} is left out: it belongs to another cluster"));
     }
     let end = whole.end();
     let mut left = Findings::default();
@@ -359,7 +359,8 @@ pub(super) fn read_merged(
     let taken = whole.into_image(raft_id, &mut left);
     if managers.miss(taken.members.len()) {
         let loss = Loss::Entries { first: end.saturating_add(1), last: None };
-        let text = "a log's end is damaged, and too few other managers' are there to know what stood there";
+        let text = "the end of a log is corrupted, and there are too few other managers' logs to \
+                    determine what it held";
         left.error(FindingKind::LogBehind, Place::default(), text, Some(loss));
     }
     let findings = left.finish();

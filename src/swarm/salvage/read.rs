@@ -1,4 +1,4 @@
-//! What still opens of a folder.
+//! Reads everything that still opens in a directory.
 
 use std::path::{Path, PathBuf};
 
@@ -15,9 +15,9 @@ use crate::swarm::record::Cipher;
 use crate::swarm::replay::Replay;
 use crate::swarm::state::{Gathered, gather, read_key_file};
 
-/// Takes up what is read.
+/// A replay target for a salvage.
 pub(super) trait Taken: Replay + Default {
-    /// Reports whether nothing opened.
+    /// Returns `true` if nothing opened.
     fn is_empty(&self) -> bool;
 }
 
@@ -27,10 +27,10 @@ impl Taken for Image {
     }
 }
 
-/// Log and snapshots, and what is wrong with them.
+/// Reads the log and snapshots, and returns them with the findings.
 ///
-/// A snapshot that Swarm set aside is used if less is lost with it than without: not where the log
-/// has gone on from an older one.
+/// A snapshot that Swarm set aside is used only if that reduces the loss, so not if the log continued from an older
+/// one.
 fn read_all<T: Taken>(
     fs: &dyn Fs,
     dir: &Path,
@@ -55,16 +55,16 @@ fn read_all<T: Taken>(
     if lost == 0 || !broken {
         return Ok(plain);
     }
-    // The store is held once.
+    // Keep only one copy of the store in memory.
     drop(plain);
     let more = read(true)?;
     if losses(&more.2) < lost { Ok(more) } else { read(false) }
 }
 
-/// The keys with which most opens, and all that opens.
+/// The keys that open the most data, and that data.
 pub(super) struct Opening<T> {
     pub(super) keys: NodeKeys,
-    /// Whether the folder is locked, and since which version.
+    /// `true` if the directory is locked, as of `kek_version`.
     pub(super) locked: bool,
     pub(super) kek_version: u64,
     pub(super) cipher: Cipher,
@@ -86,7 +86,7 @@ struct Candidate {
 ///
 /// # Errors
 ///
-/// Those of the node's key file, where no other can be used.
+/// Fails with the errors of the node's key file, where no other can be used.
 pub(super) fn read_best<T: Taken>(
     fs: &dyn Fs,
     dir: &Path,
@@ -96,7 +96,7 @@ pub(super) fn read_best<T: Taken>(
     let (candidates, unusable) = candidates(fs, folder, key)?;
     let (mut best, mut read) = (None, None);
     for (number, candidate) in candidates.iter().enumerate() {
-        // The store is held once.
+        // Keep only one copy of the store in memory.
         drop(read.take());
         let (taken, found, findings) = read_all::<T>(fs, dir, &candidate.keys)?;
         let lost = findings.iter().filter(|one| one.loss.is_some()).count();
@@ -126,9 +126,9 @@ pub(super) fn read_best<T: Taken>(
     if path != folder.key_file() {
         let why = match &unusable {
             Some(error) => format!("the key file cannot be used ({error})"),
-            None => "the key file opens less".to_owned(),
+            None => "the key file opens less data".to_owned(),
         };
-        let text = format!("{why}; this one is in its place");
+        let text = format!("{why}; this file is used instead");
         findings.warn(FindingKind::KeyFile, at(&path, None, None), text);
     }
     findings.extend(more);
@@ -136,8 +136,7 @@ pub(super) fn read_best<T: Taken>(
     Ok(Opening { keys, locked, kek_version, cipher, taken, found, findings })
 }
 
-/// The node's key file first, then those that a crash left, which nothing removes; and why the node's
-/// cannot be used.
+/// Returns the node's key file followed by those left by crashes, and the error if the node's is unusable.
 fn candidates(
     fs: &dyn Fs,
     folder: &Folder,
@@ -164,7 +163,7 @@ fn candidates(
         let Some(mut left) = opened.ok().filter(|left| left.keys.current.is_some()) else {
             continue;
         };
-        // Nothing but its DEKs may be newer than what the node's own says.
+        // Only its DEKs may be newer than the node's own key file.
         if let Some(own) = candidates.first().filter(|one| one.path == own).or(without_dek.as_ref())
         {
             left.keys.tls_key = SecretBytes::from(own.keys.tls_key.expose());

@@ -1,4 +1,4 @@
-//! The form of a snapshot's file and of its name.
+//! The format of a snapshot file and its name.
 
 use core::ops::Range;
 
@@ -6,10 +6,10 @@ use crate::error::{Error, Result};
 use crate::wal::pair;
 use crate::wal::proto::{Fields, place_of};
 
-/// What Swarm adds to the name of a file that it sets aside.
+/// The suffix that Swarm adds to a file that it sets aside.
 pub(super) const BROKEN: &str = ".broken";
 
-/// The name before Swarm set the file aside.
+/// Returns the name before Swarm set the file aside.
 pub(super) fn stem(name: &str) -> &str {
     name.strip_suffix(BROKEN).unwrap_or(name)
 }
@@ -18,7 +18,7 @@ pub(super) fn name_of(name: &str) -> Option<(u64, u64)> {
     pair(name.strip_suffix(".snap")?)
 }
 
-/// The CRC and the raft snapshot in a file.
+/// Returns the CRC and the raft snapshot in a file.
 fn frame(file: &[u8]) -> Result<(u64, Option<&[u8]>)> {
     let (mut crc, mut data) = (0, None);
     for field in Fields::of(file) {
@@ -31,18 +31,18 @@ fn frame(file: &[u8]) -> Result<(u64, Option<&[u8]>)> {
     Ok((crc, data))
 }
 
-/// The raft snapshot in a file whose CRC is right.
+/// Returns the raft snapshot in a file whose CRC matches.
 pub(super) fn checked(file: &[u8]) -> Result<&[u8]> {
     let (crc, data) = frame(file)?;
     let data = data.filter(|data| !data.is_empty());
-    let data = data.ok_or(Error::damaged("there is nothing in it"))?;
+    let data = data.ok_or(Error::damaged("it is empty"))?;
     if u64::from(crc32c::crc32c(data)) != crc {
         return Err(Error::damaged("its CRC is wrong"));
     }
     Ok(data)
 }
 
-/// The sealed record and the metadata of a raft snapshot.
+/// Returns the sealed record and the metadata of a raft snapshot.
 pub(super) fn parts(snapshot: &[u8]) -> Result<(&[u8], &[u8])> {
     let (mut sealed, mut metadata) = (&[][..], &[][..]);
     for field in Fields::of(snapshot) {
@@ -55,7 +55,7 @@ pub(super) fn parts(snapshot: &[u8]) -> Result<(&[u8], &[u8])> {
     Ok((sealed, metadata))
 }
 
-/// Where the sealed record of a file stands in it.
+/// Returns the byte range of the sealed record in a file.
 pub(super) fn sealed_at(file: &[u8]) -> Result<Range<usize>> {
     let (_, data) = frame(file)?;
     let sealed = parts(data.unwrap_or_default())?.0;

@@ -19,12 +19,12 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Seals `content`, the store, writes it with `point`, and opens what was written, so that
-    /// nothing that it replaces goes before it is known to be readable. Holds the store once.
+    /// Seals `content`, writes it with `point` and reads it back, so that nothing is replaced by an unreadable file.
+    /// Keeps only one copy of the store in memory.
     ///
     /// # Errors
     ///
-    /// What the system says; [`Error::Damaged`] if it cannot be read again.
+    /// Fails on an I/O error, or with [`Error::Damaged`] if the file cannot be read back.
     pub(crate) fn write(
         fs: &dyn Fs,
         dir: &Path,
@@ -60,13 +60,13 @@ impl Draft {
         match super::open_file(fs, &self.temp, keys)? {
             Some((_, found)) if found == *point => Ok(()),
             _ => {
-                let what = "a snapshot that was just written and cannot be read again";
+                let what = "the snapshot that was just written cannot be read back";
                 Err(Error::damaged(what).in_file(&self.temp))
             }
         }
     }
 
-    /// The file's parts one after the other: the longest is not copied.
+    /// Writes the parts in sequence, to avoid copying the largest.
     fn fill(&self, file: &dyn File, sealed: &Sealed, metadata: &[u8]) -> Result<()> {
         let mut inner = Message::new();
         inner.head(1, sealed.len());
@@ -86,12 +86,11 @@ impl Draft {
         file.sync().map_err(|e| Error::io("sync", &self.temp, e))
     }
 
-    /// Gives the snapshot its name, replacing one of the same point, and makes that durable, which
-    /// Swarm does not.
+    /// Renames the snapshot into place, replacing one for the same point. Unlike Swarm, it syncs the rename.
     ///
     /// # Errors
     ///
-    /// What the system says.
+    /// Fails on an I/O error.
     pub(crate) fn publish(self, fs: &dyn Fs) -> Result<PathBuf> {
         fs.rename(&self.temp, &self.path).map_err(|e| Error::io("rename", &self.temp, e))?;
         fs.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))?;

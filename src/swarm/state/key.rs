@@ -1,4 +1,4 @@
-//! Whether the key file goes with log and snapshots.
+//! Consistency checks of the key file against the log and snapshots.
 
 use std::path::Path;
 
@@ -9,10 +9,10 @@ use crate::swarm::key_file::KeyFile;
 use crate::swarm::objects::Cluster;
 use crate::swarm::replay::{Objects, Replay};
 
-/// How many entries a manager's log may be behind the cluster's.
+/// The maximum number of entries by which a manager's log can plausibly lag the cluster's.
 pub(crate) const PLAUSIBLE_LAG: u64 = 1 << 32;
 
-/// Reports what the key file says and log and snapshots contradict.
+/// Reports a `kek-version` that the log and snapshots contradict.
 pub(crate) fn compare_key(
     file: &KeyFile,
     path: &Path,
@@ -26,25 +26,25 @@ pub(crate) fn compare_key(
     let Some(version) = file.kek_version().filter(|version| *version > reach) else { return };
     let place = at(path, None, None);
     let text = format!("kek-version {version} is beyond the log, which ends at {reach}");
-    // A manager gets the unlock key from the cluster when it joins, and with each new certificate; only
-    // a sole one's log must have come so far.
+    // A manager gets the unlock key from the cluster when it joins and with each new certificate, so only a single
+    // manager's log must have reached that version.
     if is_alone(raft, objects) || version > reach.saturating_add(PLAUSIBLE_LAG) {
         let text = format!(
-            "{text}: the header was altered, or the log cut or put back; Swarm ignores newer unlock \
-             keys up to that version"
+            "{text}: the header was altered, or the log was truncated or rolled back; Swarm \
+             ignores newer unlock keys up to that version"
         );
         findings.error(FindingKind::KekVersionAhead, place, text, None);
     } else {
         let text = format!(
-            "{text}: the manager joined just now or lags behind, or the header was altered, or the \
-             log cut or put back"
+            "{text}: the manager has just joined or lags behind, or the header was altered, or \
+             the log was truncated or rolled back"
         );
         findings.warn(FindingKind::KekVersionAhead, place, text);
     }
 }
 
-/// Reports a key file with another unlock key than the cluster's: a newer one of a sole manager, since one of
-/// several may only lag behind; or an older one.
+/// Reports an unlock key that is older than the cluster's or, on a single manager, newer. With several managers, a
+/// newer key may only mean that the log is lagging.
 pub(crate) fn compare_unlock_key(
     file: &KeyFile,
     key: Option<&UnlockKey>,
@@ -60,9 +60,10 @@ pub(crate) fn compare_unlock_key(
         && is_alone(raft, objects)
         && kek.is_some_and(|kek| cluster.is_behind(kek, version))
     {
-        let text = "the key file has another unlock key than the cluster, as of a later version: a \
-                    change was interrupted, which finish-rotation finishes, or kek-version was \
-                    altered; Swarm would put the cluster's back when the cluster is next changed";
+        let text = "the key file has a different unlock key from the cluster's, with a later \
+                    version: a change was interrupted (run finish-rotation), or kek-version was \
+                    altered; Swarm would restore the cluster's key when the cluster is next \
+                    changed";
         findings.warn(FindingKind::UnlockKeyAhead, at(path, None, None), text);
     }
 }
@@ -81,9 +82,10 @@ pub(crate) fn is_old_key(
     };
     let old = !same && version <= cluster.facts.meta.version;
     if old {
-        let text = "the key file has an older unlock key than the cluster, or none: certificates that were put \
-                    back, or a manager that lags behind; dockerd starts with it this once, and asks for the \
-                    cluster's ever after: keep that first (`docker swarm unlock-key`, or `rotate-unlock-key` here)";
+        let text = "the key file has an older unlock key than the cluster, or none: the \
+                    certificates were restored from a copy, or the manager lags behind; dockerd \
+                    starts with it this once, and asks for the cluster's key from then on: save \
+                    that key first (`docker swarm unlock-key`, or `rotate-unlock-key` here)";
         findings.warn(FindingKind::UnlockKeyBehind, at(path, None, None), text);
     }
     old

@@ -1,10 +1,10 @@
-//! The fields of Swarm's objects, by the names and numbers of its own definitions (swarmkit's `api/*.proto`, as of Docker
-//! 29). What is secret is hidden: payloads, keys, tokens, credentials.
+//! The fields of Swarm's objects, by the names and numbers of its own definitions (swarmkit's `api/*.proto`, as of
+//! Docker 29). Secret fields are hidden: payloads, keys, tokens, credentials.
 
-/// What a field holds.
+/// The type of a field.
 pub(super) enum Kind {
     Text,
-    /// Bytes that are told by their length alone.
+    /// Bytes of which only the length is shown.
     Hidden,
     /// Bytes that are public, as hexadecimal text.
     Bytes,
@@ -16,16 +16,16 @@ pub(super) enum Kind {
     Time,
     /// `google.protobuf.Duration`, in nanoseconds as Docker has it.
     Span,
-    /// Texts by texts.
+    /// A map from strings to strings.
     Map,
-    /// A number with names.
+    /// An enum.
     One(&'static [(u64, &'static str)]),
-    /// A value in a message of its own, which can so be absent.
+    /// A value in a wrapper message, so that it can be absent.
     Boxed(&'static Kind),
     In(Message),
 }
 
-/// Number, name, whether there may be several, and what it holds.
+/// Each field's number, name, repeated flag and type.
 pub(super) type Message = &'static [(u64, &'static str, bool, Kind)];
 
 const ONE: bool = false;

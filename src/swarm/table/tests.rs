@@ -1,3 +1,5 @@
+//! Tests of reading tables and config payloads.
+
 use super::*;
 use crate::swarm::tests::capture::Capture;
 
@@ -39,7 +41,7 @@ fn a_damaged_config_hides_no_other() {
     assert!(config_payload(configs().skip(1), "other").unwrap().is_none());
 }
 
-/// Of every kind that the captures have; a field that this version does not know would show.
+/// Covers every kind in the captures, so a field unknown to this version would show up.
 #[test]
 fn every_object_of_the_captures_is_read_whole() {
     let mut seen = 0;

@@ -1,20 +1,20 @@
-//! Every change, with the power cut or an error at each of its operations.
+//! Tests of every change with a power failure or an error at each operation.
 //!
-//! Whatever the disk makes of it, what comes up opens with the old unlock key or the new one, and
-//! once the change returned with the new one alone; nothing is lost; and a second run finishes.
+//! In every outcome the directory opens with the old or the new unlock key, and only with the new one once the change
+//! has returned. Nothing is lost, and a second run finishes the change.
 //!
-//! With `NODESEAL_LONG` in the environment each operation meets every fault, and more outcomes are looked at.
+//! With `NODESEAL_LONG` set, every fault is injected at each operation and more outcomes are checked.
 
 use super::*;
 use crate::fs::Fault;
 
-/// A change, its new unlock key if it has one, and the one that opens the folder afterwards.
+/// A change, its new unlock key if it has one, and the one that opens the directory afterwards.
 struct Case {
     capture: &'static str,
     change: fn(&UnlockKey) -> Change<'_>,
-    /// Whether the folder is locked with the new key afterwards; `None`: with none.
+    /// `true` if the directory ends up locked with the new key, or `None` if it ends up unlocked.
     new_key: Option<bool>,
-    /// Whether the log ends in a write that did not finish.
+    /// `true` if the log ends in a write that did not finish.
     torn: bool,
 }
 
@@ -80,7 +80,7 @@ impl Case {
         println!("{} operations, {faults} faults, {disks} disks", operations - start);
     }
 
-    /// The same change again, with the same key, is finished, or there is nothing left of it.
+    /// Checks that repeating the change with the same key finishes it or has nothing left to do.
     fn repeated(&self, disk: &SimFs, opening: Option<&UnlockKey>, name: &str) {
         let new = key(9);
         let disk = disk.after_kill();
@@ -112,7 +112,7 @@ impl Case {
         assert!(same && autolock == key.is_some(), "{name}: the cluster has another key");
     }
 
-    /// What is there opens and is whole, and a second run finishes.
+    /// Checks that the directory opens and is complete, and that a second run finishes the change.
     fn survives(
         &self,
         folder: &Folder,
@@ -173,7 +173,7 @@ fn a_change_of_the_unlock_key_outlives_any_cut() {
     .run();
 }
 
-/// A copy of what did not finish is kept aside, half of it at times.
+/// A copy of the torn write is kept, and may itself be incomplete.
 #[test]
 fn a_change_without_a_new_dek_of_a_torn_log_outlives_any_cut() {
     Case {

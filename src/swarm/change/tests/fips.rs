@@ -10,7 +10,7 @@ use crate::swarm::salvage::{Salvage, Source};
 use crate::swarm::{DekHeader, DekSlot};
 use crate::wal::{self, Kind, SegmentReader, Step};
 
-/// A capture's folder as a node in FIPS mode would have it.
+/// Returns a capture's directory as a node in FIPS mode would have it.
 fn load_fips(name: &str) -> Folder {
     let folder = load(name);
     let mut manager = open(&folder.disk, folder.key.as_ref()).unwrap();
@@ -19,7 +19,7 @@ fn load_fips(name: &str) -> Folder {
     folder
 }
 
-/// How all that is sealed in a folder is sealed.
+/// Returns the algorithms of everything that is sealed in a directory.
 fn algorithms(disk: &SimFs, dir: &Path) -> Vec<Algorithm> {
     let mut found = Vec::new();
     let text = disk.read_file(&dir.join("certificates/swarm-node.key")).unwrap();
@@ -67,7 +67,7 @@ fn what_was_sealed_with_fernet_is_sealed_with_it_again() {
         let rotate = |new| Change::RotateUnlockKey { new, rekey: Rekey::NewDek };
         folder.check(rotate(&one), Some(&one));
         check(&folder, DIR, Some(&one));
-        // In the clear only what is sealed tells.
+        // With an unlocked key file, only the sealed records reveal the cipher.
         let folder = Folder { key: Some(one), ..folder };
         folder.check(Change::AutolockOff, None);
         check(&folder, DIR, None);
@@ -95,7 +95,7 @@ fn other_folders_made_of_it_are_sealed_with_it_too() {
     export(&shared, at(DIR), at("/native"), key).unwrap();
     import(&shared, at("/native"), at("/back"), key).unwrap();
     check(&folder, "/back", key);
-    // Under a DEK that stands in the clear it does not matter.
+    // The cipher does not matter under an unencrypted DEK.
     let done = redact(disk, at(DIR), at("/redacted"), key).unwrap();
     assert_eq!((done.replaced, done.left_out), (0, 0));
 }

@@ -1,5 +1,4 @@
-//! Snapshots that a crash kept from being written: Swarm names one in the log, and writes it where it
-//! stands.
+//! Tests of snapshots interrupted by a crash. Swarm records a snapshot in the log, then writes the file in place.
 
 use super::*;
 use crate::fs::Loss;
@@ -12,7 +11,7 @@ fn snapshot_at(term: u64, index: u64) -> PathBuf {
     Path::new(DIR).join(format!("raft/snap-v3-encrypted/{term:016x}-{index:016x}.snap"))
 }
 
-/// The log goes on with the record of a snapshot at `index`, and its state with `commit`.
+/// Appends the record of a snapshot at `index` to the log, and a state with `commit`.
 fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
     let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let before = state.raft.hard_state.unwrap();
@@ -20,7 +19,7 @@ fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
     let dir = Path::new(DIR).join("raft/wal-v3-encrypted");
     let scan = crate::swarm::log::scan(&folder.disk, &dir, 0, &mut Default::default()).unwrap();
     let segment = scan.segments.last().unwrap();
-    // A segment that goes on in another one ends with its frames.
+    // A segment that continues in another one ends with its frames.
     let path = dir.join(&segment.name);
     let mut bytes = folder.disk.read_file(&path).unwrap();
     bytes.truncate(usize::try_from(segment.used).unwrap());
@@ -42,7 +41,7 @@ fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
     snapshot_at(before.term, index)
 }
 
-/// As dockerd left it that was killed within the snapshot with which a rotation ends.
+/// Returns the directory of a dockerd that was killed while writing the snapshot that ends a rotation.
 fn killed_in_rotation() -> Folder {
     let folder = load("2-snapshots");
     begin(&folder, false);
@@ -126,7 +125,7 @@ fn a_change_over_a_half_written_snapshot_outlives_any_cut() {
     }
 }
 
-/// A leader's snapshot stands behind what the follower has, which sends for it again.
+/// A leader's snapshot is ahead of the follower's log, so the follower requests it again.
 #[test]
 fn a_leaders_snapshot_that_did_not_come_through_is_not_lost() {
     for half in [None, Some(&b"\x08\x01"[..])] {
@@ -143,7 +142,7 @@ fn a_leaders_snapshot_that_did_not_come_through_is_not_lost() {
     }
 }
 
-/// What the node knew to be committed is lost, and so is what only a snapshot held that was whole.
+/// Entries known to be committed count as lost, and so does data held only by a once complete snapshot.
 #[test]
 fn a_snapshot_that_came_through_is_missed() {
     let lost = |folder: &Folder| {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::fs::Loss;
 
-/// The folder as it is left, locked with `new`.
+/// Returns the directory as it is left, locked with `new`.
 fn interrupted(name: &str, change: Change<'_>, new: &UnlockKey) -> Folder {
     let folder = load(name);
     for n in 1.. {
@@ -118,7 +118,7 @@ fn the_same_change_again_finishes_it() {
     is_settled(&folder, &report);
 }
 
-/// The one of the key file so far.
+/// Returns the key file's previous DEK.
 fn dek_so_far(folder: &Folder) -> SecretKey {
     let path = Path::new(DIR).join("certificates/swarm-node.key");
     let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();

@@ -1,5 +1,5 @@
-//! A manager that was cut off while a second one joined: what it saved when it was alone is the cluster's,
-//! which etcd commits at once when it starts, also behind the membership change.
+//! Tests of a manager that crashed while a second one was joining. Entries that it saved while alone belong to the
+//! cluster: etcd commits them all at startup, even those after the membership change.
 
 use super::*;
 use crate::secret::SecretBytes;
@@ -11,7 +11,7 @@ use crate::swarm::state::gather;
 use crate::wal::encode::Message;
 use crate::wal::{Frames, Kind};
 
-/// Appends entries behind the log's last one, that the last state does not know to be committed.
+/// Appends entries after the log's last one, that the last state does not know to be committed.
 fn append(folder: &Folder, entries: &[(EntryKind, Vec<u8>)]) {
     let dek = dek(&folder.disk, folder.key.as_ref());
     let keys = crate::swarm::key_file::NodeKeys {
@@ -43,7 +43,7 @@ fn message(fields: &[(u32, &[u8])]) -> Vec<u8> {
     message.as_bytes().to_vec()
 }
 
-/// The request that creates a secret of this name and payload.
+/// Returns the request that creates a secret of this name and payload.
 fn create(name: &str) -> (EntryKind, Vec<u8>) {
     let spec = message(&[(1, &message(&[(1, name.as_bytes())])), (2, name.as_bytes())]);
     let secret = message(&[(1, name.as_bytes()), (2, &[]), (3, &spec)]);
@@ -51,7 +51,7 @@ fn create(name: &str) -> (EntryKind, Vec<u8>) {
     (EntryKind::Normal, message(&[(2, &action)]))
 }
 
-/// The change that adds a member.
+/// Returns the change that adds a member.
 fn join(raft_id: u64) -> (EntryKind, Vec<u8>) {
     let (node_id, address) = ("another".to_owned(), "10.0.0.2:2377".to_owned());
     let member = RaftMember { raft_id, node_id, address };
@@ -81,7 +81,7 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
         let before = State::read(&folder.disk, Path::new(DIR), None).unwrap();
         assert_eq!(before.objects.members.len(), members);
 
-        // What concerns the whole cluster is not its own any more.
+        // It can no longer make cluster-wide changes alone.
         let new = key(9);
         let lock = apply(&folder.disk, None, Change::Lock { new: &new });
         assert!(matches!(lock, Err(Error::Misuse(_))));
@@ -103,7 +103,7 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
     }
 }
 
-/// Of several managers a tail is nobody's, also if it says that the others are gone.
+/// With several managers an uncommitted tail is not applied, even if it removes the others.
 #[test]
 fn a_tail_of_several_managers_does_not_make_itself_count() {
     let folder = load("three-managers-m1");

@@ -9,7 +9,7 @@ use crate::swarm::record::{self, Cipher, Sealer};
 use crate::wal::encode::Message;
 use crate::wal::etcd::Writer;
 
-/// How large segments and payloads are, and how many payloads.
+/// The segment size, payload size and payload count.
 struct Size {
     segment: u64,
     payload: usize,
@@ -34,7 +34,7 @@ fn payload(n: u64, len: usize) -> Vec<u8> {
     payload
 }
 
-/// Makes a manager's folder with `size.count` secrets in its log, and no snapshot.
+/// Makes a manager's directory with `size.count` secrets in its log, and no snapshot.
 fn make(fs: &dyn Fs, dir: &Path, size: &Size, kek: &UnlockKey) {
     let capture = Capture::unpack("1-autolocked");
     let certificates = capture.dir().join("certificates");

@@ -1,4 +1,4 @@
-//! Folders that were put back: on another machine, or with older certificates.
+//! Tests of directories that were restored on another machine or with older certificates.
 
 use super::*;
 use crate::fs::Fs;
@@ -8,7 +8,7 @@ fn file(name: &str) -> PathBuf {
     Path::new(DIR).join(name)
 }
 
-/// Who joins is sent to the address that the cluster knows.
+/// Joining nodes are sent to the address that the cluster has on record.
 #[test]
 fn a_manager_that_moved_gets_its_new_address() {
     for name in ["2-snapshots", "three-managers-m2"] {

@@ -1,4 +1,4 @@
-//! What is written is read again before anything that it replaces goes.
+//! Tests that new files are read back before the files that they replace are removed.
 
 use std::ffi::OsString;
 use std::io;
@@ -6,7 +6,7 @@ use std::io;
 use super::*;
 use crate::fs::{File, Fs, Lock};
 
-/// A disk that flips a bit in files whose name ends so, and says that all is well.
+/// A disk that silently flips a bit in files with a given suffix.
 #[derive(Debug)]
 struct Flipping {
     disk: SimFs,

@@ -1,4 +1,4 @@
-//! What is refused leaves the folder as it was.
+//! Tests that a refused change leaves the directory unchanged.
 
 use super::*;
 use crate::error::{ErrorKind, Misuse};
@@ -34,14 +34,14 @@ fn a_change_that_does_not_fit_is_refused() {
     let clear = load("3-unlocked");
     misuse(&clear, rotate);
     misuse(&clear, Change::AutolockOff);
-    // What concerns the whole cluster is not one member's to change.
+    // One member cannot make a cluster-wide change.
     let member = load("three-managers-m1");
     misuse(&member, rotate);
     misuse(&member, Change::AutolockOff);
     misuse(&member, Change::Lock { new: &new });
 }
 
-/// A member's folder whose key file still has the key before the cluster's, and the cluster's key.
+/// Returns a member's directory whose key file still has the key before the cluster's, and the cluster's key.
 fn lagging(kek_version: u64) -> (Folder, UnlockKey) {
     let folder = load("three-managers-m1");
     let path = Path::new(DIR).join("certificates/swarm-node.key");
@@ -131,8 +131,7 @@ fn damage_is_refused() {
     assert!(error.is_err() || secrets(&folder.disk, folder.key.as_ref()).is_ok());
 }
 
-/// What makes dockerd panic is an error here: a ciphertext that is not whole blocks, and a length
-/// word beyond all bounds.
+/// Input that makes dockerd panic is an error here: a ciphertext with a partial block, or a huge length word.
 #[test]
 fn what_makes_dockerd_panic_is_an_error() {
     let folder = load("1-autolocked");
