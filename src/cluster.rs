@@ -1,16 +1,17 @@
-//! Secrets as objects of a cluster: a deterministic state machine to embed in one's own.
+//! A deterministic state machine for a cluster's secrets, to embed in an orchestrator's own state machine.
 //!
-//! [`Cluster`] is a plain value. Commands come to it in the order of a replicated log
-//! ([`Cluster::apply`]); it has no clock, no randomness and does no I/O, so every replica has the
-//! same state and gives the same outcomes. The rules are Docker Swarm's where Swarm has one, without
-//! its holes (`docs/design.md`).
+//! [`Cluster`] is a plain value that applies commands in the order of a replicated log ([`Cluster::apply`]). Applying
+//! uses no clock, randomness or I/O, so every replica reaches the same state and returns the same outcomes. It follows
+//! Docker Swarm's rules where Swarm has any, and closes their gaps (`docs/design.md`).
 //!
-//! A payload is sealed where it enters ([`PayloadKey::create_secret`]) and stays so in commands, log,
-//! snapshots and memory. It is given out in one place, to be sent to a node on which a task was granted
-//! it ([`Cluster::dispatch`], [`Dispatch::open`]). There is no call by which it is read back.
+//! A payload is sealed on entry ([`PayloadKey::create_secret`]) and stays sealed in commands, the log, snapshots and
+//! memory. Its plaintext is released only to be sent to a node where a task was granted it ([`Cluster::dispatch`],
+//! [`Dispatch::open`]). There is no API to read it back.
 //!
-//! A clone of the value is a view of it, for a snapshot or a long list: it costs next to nothing and
-//! does not stop [`Cluster::apply`].
+//! A clone is a point-in-time view, for example for a snapshot or a long listing. It is cheap and does not block
+//! [`Cluster::apply`].
+//!
+//! # Examples
 //!
 //! ```
 //! use nodeseal::audit::{Event, Sink};
@@ -50,12 +51,12 @@
 //! let started = apply(&mut cluster, run);
 //! assert_eq!(started.woken, [node.clone()]);
 //!
-//! // What that node, which the transport has authenticated, is sent after what it shows.
+//! // Build the assignment for an authenticated node from the progress that it reports.
 //! let shown = Progress::default();
 //! let dispatch = cluster.dispatch(&node, &shown)?;
 //! let (assignment, unopened) = dispatch.open(Time::now(), "m1", &Ignore);
 //! assert_eq!(assignment.changes.len(), 2); // a payload, and the task with its file
-//! assert!(unopened.is_empty()); // payloads that were kept back
+//! assert!(unopened.is_empty()); // payloads that were withheld
 //!
 //! let refused = apply(&mut cluster, Request::remove_secret(secret)).result.unwrap_err();
 //! assert_eq!(
@@ -115,12 +116,27 @@ use crate::crypto::random;
 use crate::error::{Misuse, Result};
 use crate::grant::{Folded, Incarnation, NodeId, SecretId, ServiceId, TaskId};
 
-/// The state of a cluster's secrets: what a replicated log of [`Command`]s makes of it.
+/// The state of a cluster's secrets, built from a replicated log of [`Command`]s.
 ///
 /// Clones share their memory until one of them changes.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::cluster::{Cluster, Command};
+/// use nodeseal::grant::Time;
+///
+/// let mut cluster = Cluster::new();
+/// let view = cluster.clone();
+/// let request = cluster.new_payload_key(false)?;
+/// cluster.apply(1, Command::new(Time::now(), "ops", request)).result?;
+/// assert!(cluster.payload_key().is_some());
+/// assert!(view.payload_key().is_none());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Default)]
 pub struct Cluster {
-    /// Index of the command that was applied last.
+    /// Index of the last applied command.
     applied: u64,
     incarnation: Incarnation,
     keys: Keys,
@@ -129,21 +145,20 @@ pub struct Cluster {
     tasks: Map<TaskId, Task>,
     nodes: Map<NodeId, Arc<Node>>,
     referrers: Map<Referrer, Arc<[SecretId]>>,
-    /// Follow from the objects.
+    /// Derived from the objects.
     secret_names: Map<Folded, SecretId>,
     service_names: Map<Folded, ServiceId>,
     counters: Counters,
 }
 
 impl Cluster {
-    /// A cluster without anything. Its first command is one that brings a payload key
-    /// ([`Cluster::new_payload_key`]).
+    /// Creates an empty cluster. Its first command adds a payload key ([`Cluster::new_payload_key`]).
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Index of the command that was applied last; 0 before the first.
+    /// Returns the index of the last applied command, or 0 if there is none.
     #[must_use]
     pub const fn applied(&self) -> u64 {
         self.applied
@@ -155,13 +170,15 @@ impl Cluster {
         self.incarnation
     }
 
-    /// Returns the request that begins the next incarnation. Make it once, as the first command of a
-    /// cluster that was restored from a backup, or forced to go on without a majority: the nodes then
-    /// take its assignments although they may have seen later ones. Every node is woken.
+    /// Returns the request that starts the next incarnation.
+    ///
+    /// Propose it once, as the first command of a cluster that was restored from a backup or forced to continue without
+    /// a quorum. Nodes then accept its assignments even if they have seen later ones. The outcome lists every node as
+    /// one to notify.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`](crate::Error::Random) if the system's generator fails.
+    /// Fails with [`Error::Random`](crate::Error::Random) if the system's random number generator fails.
     pub fn next_incarnation(&self) -> Result<Request> {
         let next = self.incarnation.number().checked_add(1);
         let next = next.ok_or(Misuse::OutOfBounds("a cluster's incarnation"))?;

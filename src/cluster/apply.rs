@@ -1,4 +1,4 @@
-//! How a command changes the state: checked whole, then done whole.
+//! Applies commands. Each one is fully validated before it changes the state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(super) use assign::needed;
 
 type Done = Result<(), Refusal>;
 
-/// One command on its way.
+/// A command that is being applied.
 struct Step<'a> {
     state: &'a mut Cluster,
     index: u64,
@@ -33,11 +33,10 @@ struct Step<'a> {
 }
 
 impl Cluster {
-    /// Applies the command at `index`, which must be greater than that of the command before. The
-    /// same commands give every replica the same state and the same outcomes.
+    /// Applies the command at `index`, which must be greater than the previous command's. The same commands produce the
+    /// same state and outcomes on every replica.
     ///
-    /// Costs what the command changes, whatever the size of the state; a view that was taken before
-    /// stays what it was.
+    /// The cost depends on what the command changes, not on the size of the state. Existing views are unaffected.
     pub fn apply(&mut self, index: u64, mut command: Command) -> Outcome {
         if index <= self.applied {
             let result = Err(Refusal::Applied { last: self.applied });
@@ -107,7 +106,7 @@ impl Step<'_> {
         }
     }
 
-    /// Notes that `action` happened; the caller says to what.
+    /// Adds an event for `action`. The caller fills in its subject.
     fn event(&mut self, action: Action) -> &mut Event {
         let mut event = Event::new(action, self.at);
         event.index = Some(self.index);
@@ -143,8 +142,8 @@ const fn expect_version(meta: &Meta, version: u64) -> Done {
     if meta.index == version { Ok(()) } else { Err(Refusal::OutOfSequence { version: meta.index }) }
 }
 
-/// Swarm's rule for the names of secrets: that of ids, and that the last character is a letter or a
-/// digit as well. Gives the name as it is compared.
+/// Checks Swarm's rule for secret names: a valid id that also ends with a letter or digit. Returns the case-folded
+/// name.
 fn check_name(name: &str) -> Result<Folded, Refusal> {
     let ends_well = name.as_bytes().last().is_some_and(u8::is_ascii_alphanumeric);
     Folded::new(name).filter(|_| ends_well).ok_or_else(|| {

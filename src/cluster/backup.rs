@@ -13,8 +13,8 @@
 //! <stream>                  `state`, in the keyspace `backup` of these keys
 //! ```
 //!
-//! The stream's plaintext is [`Cluster::encode`]; its meta is the SHA-256 of all bytes above it. Its header
-//! is written last: a file without it says that it is unfinished.
+//! The stream's plaintext is [`Cluster::encode`], and its metadata is the SHA-256 of all preceding bytes. Its header is
+//! written last, so a file without one is recognizably unfinished.
 
 use core::fmt;
 use core::num::NonZeroUsize;
@@ -45,22 +45,22 @@ const VERSION: &str = "1";
 /// The keyspace and the stream.
 const KEYSPACE: &str = "backup";
 const STREAM: &str = "state";
-/// Where the key file is while it is in memory.
+/// Path of the key file in the in-memory file system.
 const KEY_FILE: &str = "/node.keys";
-/// Longest line above the key file, in bytes.
+/// Maximum length of a header line, in bytes.
 const MAX_LINE: usize = 256;
 
-/// Facts of a backup.
+/// A backup's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupInfo {
-    /// The cluster that it is of, and the node that made it.
+    /// The cluster that was backed up, and the node that wrote the backup.
     pub identity: Identity,
     /// The state's incarnation.
     pub incarnation: Incarnation,
     /// Index of the last command.
     pub index: u64,
-    /// When it was made.
+    /// The creation time.
     pub time: Time,
 }
 
@@ -76,6 +76,8 @@ impl BackupInfo {
 }
 
 /// A backup that was opened for reading, and is still locked.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::cluster::{Backup, Cluster};
@@ -94,7 +96,7 @@ impl BackupInfo {
 /// ```
 pub struct Backup {
     info: BackupInfo,
-    /// Of everything above the stream.
+    /// SHA-256 of everything before the stream.
     hash: [u8; 32],
     keys: Opened,
     inspection: Inspection,
@@ -103,19 +105,19 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Writes a backup of `cluster` to a file, which is replaced if it is there: durable when this returns.
-    /// `identity` is that of the node that writes it.
+    /// Writes a backup of `cluster` to `path`, replacing any existing file. The backup is durable when this returns.
+    /// `identity` identifies the writing node.
     ///
-    /// It is written under a temporary name beside `path`: `<path>.<8 digits>.tmp`. A process that is killed
-    /// leaves that file there, to be deleted.
+    /// The data is first written to `<path>.<8 digits>.tmp`. A killed process leaves that file behind for you to
+    /// delete.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`], [`Error::Random`].
+    /// Fails with [`Error::Io`] or [`Error::Random`].
     ///
     /// # Security
     ///
-    /// The state holds the payload keys, so that whoever opens the file has every secret.
+    /// The state includes the payload keys, so anyone who can open the file has every secret.
     pub fn write(
         path: impl AsRef<Path>,
         cluster: &Cluster,
@@ -125,8 +127,8 @@ impl Backup {
         Self::write_on(&RealFs, path.as_ref(), cluster, identity, protector)
     }
 
-    /// Returns the lock record to protect a backup of `cluster` with: the cluster's, or that of the key file if
-    /// it is newer. A key file can be behind, and then it still opens with an unlock key that leaked.
+    /// Returns the lock record to protect a backup of `cluster` with: the cluster's, or the key file's if that is
+    /// newer. A key file that lags may still open with a leaked unlock key.
     #[must_use]
     pub fn lock_record(cluster: &Cluster, keyring: &Keyring) -> Arc<LockRecord> {
         let held = keyring.lock_record();
@@ -142,7 +144,7 @@ impl Backup {
         protector: Protector,
     ) -> Result<BackupInfo> {
         cluster.payload_key().map(|key| key.check()).transpose()?;
-        // A key file of its own, made in memory: the slots are the same, and so is what opens them.
+        // The backup gets its own key file, built in memory, so the same slots and credentials work for it.
         let memory = SimFs::new();
         let at = Location::on(Arc::new(memory.clone()), "/");
         let keyring = Keyring::create(at, identity, protector, &[])?;
@@ -179,18 +181,18 @@ impl Backup {
             Ok(())
         };
         write().inspect_err(|_| {
-            // The first error says why.
+            // Return the original error.
             let _ = fs.remove(&temp);
         })?;
         Ok(info)
     }
 
-    /// Opens a backup, and changes nothing. Its facts are authenticated only by [`Backup::unlock`].
+    /// Opens a backup read-only. Its metadata is not authenticated until [`Backup::unlock`].
     ///
     /// # Errors
     ///
-    /// [`Error::Missing`]; [`Error::Damaged`] if it is no backup or is not finished;
-    /// [`Error::Unsupported`] for a later version; [`Error::Io`].
+    /// Fails with [`Error::Damaged`] if the file is unfinished or not a backup, [`Error::Unsupported`] for a newer
+    /// version, [`Error::Missing`] or [`Error::Io`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
         Self::open_on(&RealFs, path.as_ref())
     }
@@ -233,26 +235,26 @@ impl Backup {
         Ok(Self { info, hash, keys, inspection, file })
     }
 
-    /// Returns the facts that the file claims.
+    /// Returns the file's unauthenticated metadata.
     #[must_use]
     pub const fn info(&self) -> &BackupInfo {
         &self.info
     }
 
-    /// Returns what opens it: the slots of its keys.
+    /// Returns a description of the backup's key file, whose slots show which credentials open it.
     #[must_use]
     pub const fn keys(&self) -> &Inspection {
         &self.inspection
     }
 
-    /// Opens all of it with the cluster's unlock key or recovery key, and returns the state. This is also how a backup
-    /// is verified.
+    /// Decrypts the whole backup with the cluster's unlock key or recovery key, and returns the state. This also
+    /// verifies the backup.
     ///
     /// # Errors
     ///
-    /// [`Error::ExpectedLocked`] if it is not locked: then anyone can have made it. [`Error::WrongKey`];
-    /// [`Error::Unauthentic`] or [`Error::Damaged`] if the key is right and the file was
-    /// altered or is cut short.
+    /// - [`Error::ExpectedLocked`] if the backup is not locked, because anyone could have written it.
+    /// - [`Error::WrongKey`] if the key does not open it.
+    /// - [`Error::Unauthentic`] or [`Error::Damaged`] if the key is correct but the file was altered or truncated.
     pub fn unlock(self, key: &(impl Credential + ?Sized)) -> Result<Cluster> {
         if matches!(self.keys, Opened::Unlocked(_)) {
             return Err(Error::ExpectedLocked);
@@ -264,11 +266,11 @@ impl Backup {
     ///
     /// # Security
     ///
-    /// Anyone who can write where the backup is kept can have made it.
+    /// Anyone with write access to the backup's location could have written it.
     ///
     /// # Errors
     ///
-    /// [`Error::KeyRequired`] if it is; and like [`Backup::unlock`].
+    /// Fails with [`Error::KeyRequired`] if the backup is locked, and otherwise like [`Backup::unlock`].
     pub fn read_unlocked(self) -> Result<Cluster> {
         self.unlock_with(|locked| Err(UnlockError { error: Error::KeyRequired, locked }))
     }
@@ -285,7 +287,7 @@ impl Backup {
         let streams = keyring.keyspace(KEYSPACE)?.streams();
         let mut stream = streams.open(STREAM, file)?;
         if stream.info().meta != hash {
-            return Err(Error::damaged("the backup's facts are not those that it was made with"));
+            return Err(Error::damaged("the backup's metadata was altered"));
         }
         let mut state = SecretBytes::new();
         stream.copy_to(&mut state, NonZeroUsize::MIN).map_err(|error| match error {
@@ -298,7 +300,7 @@ impl Backup {
     }
 }
 
-/// A name beside `path` that no other backup to the same place is written under.
+/// Returns a temporary name next to `path` that concurrent backups do not share.
 fn own_temp_name(path: &Path) -> Result<PathBuf> {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{:08x}.tmp", u32::from_le_bytes(random::array()?)));
@@ -326,12 +328,12 @@ fn number(text: &str) -> Result<u64> {
 }
 
 fn malformed() -> Error {
-    Error::damaged("not a backup of this form")
+    Error::damaged("not a valid backup")
 }
 
 fn cut_short(error: io::Error) -> Error {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => Error::damaged("the backup is cut short"),
+        io::ErrorKind::UnexpectedEof => Error::damaged("the backup is truncated"),
         _ => Error::Stream(error),
     }
 }

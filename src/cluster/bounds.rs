@@ -1,7 +1,6 @@
-//! How large commands may be: said once, for the state machine and for whoever proposes.
+//! Size limits for commands, shared by the state machine and proposers.
 //!
-//! A command that is too large is refused where it is applied. It is not an error to decode one, which
-//! would stop a replica.
+//! An oversized command is refused when it is applied. Decoding it succeeds, because an error would stop the replica.
 
 use super::command::Command;
 use super::object::Referrer;
@@ -13,30 +12,30 @@ use crate::key::MAX_VERSION;
 
 /// Longest [`Command::by`], in bytes.
 const MAX_BY: usize = 255;
-/// Longest name, in bytes: that of a secret or service.
+/// Maximum length of a secret or service name, in bytes.
 const MAX_NAME: usize = 64;
 /// Longest kind or id of a referrer, in bytes.
 const MAX_REFERRER: usize = 255;
-/// Largest sum of an object's labels, or of a selector's, in bytes.
+/// Maximum total size of an object's or a selector's labels, in bytes.
 const MAX_LABELS: usize = 64 << 10;
-/// Most references of a service, and secrets of a referrer.
+/// Maximum number of references per service, and of secrets per referrer.
 const MAX_LIST: usize = 1024;
-/// Most payloads in one step of re-sealing.
+/// Maximum number of payloads per re-sealing step.
 pub(super) const MAX_RESEALED: usize = 1024;
 
 type Fits = Result<(), Refusal>;
 
 impl Command {
-    /// Checks how large everything in the command is.
+    /// Checks the command against the size limits.
     ///
-    /// [`Cluster::apply`](super::Cluster::apply) refuses what does not pass, but by then it is in every
-    /// log: ask before you propose what comes from outside.
+    /// [`Cluster::apply`](super::Cluster::apply) refuses an oversized command, but by then it is in every log. Call
+    /// this before proposing external input.
     ///
     /// # Errors
     ///
-    /// [`Refusal::Invalid`], which names the bound.
+    /// Fails with [`Refusal::Invalid`], which names the limit.
     pub fn check(&self) -> Result<(), Refusal> {
-        fits(self.by.len() <= MAX_BY, "who asks is said in 255 bytes at most")?;
+        fits(self.by.len() <= MAX_BY, "the requester's name exceeds 255 bytes")?;
         match &self.request {
             Request::CreateSecret { secret, .. } => {
                 labels(&secret.labels)?;
@@ -54,24 +53,23 @@ impl Command {
             }
             Request::PutNode { labels: all, .. } => labels(all),
             Request::PutReferrer { referrer: found, secrets } => {
-                fits(secrets.len() <= MAX_LIST, "a referrer has 1024 secrets at most")?;
+                fits(secrets.len() <= MAX_LIST, "the referrer has over 1024 secrets")?;
                 referrer(found)
             }
             Request::RemoveReferrer { referrer: found } => referrer(found),
-            Request::Reseal { payloads } => fits(
-                payloads.len() <= MAX_RESEALED,
-                "a step of re-sealing has 1,024 payloads at most",
-            ),
-            // No node reads another one.
-            Request::SetLock { record, .. } => {
-                fits(record.version() <= MAX_VERSION, "a lock record's version is below 2^64 - 1")
+            Request::Reseal { payloads } => {
+                fits(payloads.len() <= MAX_RESEALED, "the re-sealing step has over 1024 payloads")
             }
-            // Their ids and names are short, or checked when they are compared with what there is.
+            // No node could decode a higher version.
+            Request::SetLock { record, .. } => {
+                fits(record.version() <= MAX_VERSION, "the lock record's version is too large")
+            }
+            // Their ids and names are short, or are validated against the state.
             _ => Ok(()),
         }
     }
 
-    /// Who asks, for an event: shortened if it is too long.
+    /// Takes the requester's name for an event, truncating it if necessary.
     pub(super) fn take_by(&mut self) -> String {
         let mut by = core::mem::take(&mut self.by);
         let end = (0..=MAX_BY.min(by.len())).rev().find(|end| by.is_char_boundary(*end));
@@ -103,13 +101,13 @@ fn pairs<'a>(all: impl Iterator<Item = (&'a String, usize)>) -> Fits {
         fits(!key.is_empty(), "a label has no key")?;
         len = len.saturating_add(key.len()).saturating_add(value);
     }
-    fits(len <= MAX_LABELS, "labels have 65536 bytes at most")
+    fits(len <= MAX_LABELS, "the labels exceed 65536 bytes")
 }
 
 fn references(references: &[Reference]) -> Fits {
-    fits(references.len() <= MAX_LIST, "a service has 1024 secrets at most")?;
+    fits(references.len() <= MAX_LIST, "the service has over 1024 secrets")?;
     let short = references.iter().all(|reference| reference.name.len() <= MAX_NAME);
-    fits(short, "a secret's name has 64 bytes at most")
+    fits(short, "a secret's name exceeds 64 bytes")
 }
 
 fn referrer(Referrer { kind, id }: &Referrer) -> Fits {
@@ -118,6 +116,6 @@ fn referrer(Referrer { kind, id }: &Referrer) -> Fits {
     };
     fits(
         fit(kind) && fit(id),
-        "a referrer's kind and id have 1 to 255 bytes, no control characters",
+        "a referrer's kind and id must be 1 to 255 bytes long, without control characters",
     )
 }

@@ -1,3 +1,5 @@
+//! The replicated command and its encoding.
+
 use super::request::Request;
 use crate::error::Result;
 use crate::grant::Time;
@@ -7,8 +9,8 @@ use crate::secret::SecretBytes;
 
 const FORMAT: u8 = 1;
 
-/// What is asked of the cluster, by whom and when. Commands are what an engine replicates; they
-/// hold payloads as ciphertext only.
+/// A request with its requester and time. The raft engine replicates commands, which contain payloads only as
+/// ciphertext.
 ///
 /// # Format
 ///
@@ -16,40 +18,40 @@ const FORMAT: u8 = 1;
 ///
 /// # Security
 ///
-/// A command that brings a payload key, a lock record or a node's card holds secrets of the managers:
-/// its encoding is for sealed logs and protected transports.
+/// A command that carries a payload key, a lock record or a node's card contains the managers' secrets. Write its
+/// encoding only to sealed logs and protected transports.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Command {
-    /// When, by the clock of the node that proposes it.
+    /// The time of the request, by the proposing node's clock.
     pub at: Time,
-    /// Who asks, as the caller names them; for audit events alone. May be empty.
+    /// The requester, as named by the caller. It is used only in audit events and may be empty.
     pub by: String,
-    /// What.
+    /// The requested change.
     pub request: Request,
 }
 
 record!(Command { at, by, request });
 
 impl Command {
-    /// Returns a command.
+    /// Creates a command.
     #[must_use]
     pub fn new(at: Time, by: &str, request: Request) -> Self {
         Self { at, by: by.to_owned(), request }
     }
 
-    /// The command's bytes.
+    /// Encodes the command.
     #[must_use]
     pub fn encode(&self) -> SecretBytes {
         wire::encode(FORMAT, self, 256 + self.request.payload_len())
     }
 
-    /// Reads what [`Command::encode`] wrote.
+    /// Decodes the output of [`Command::encode`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged) for bytes of another form,
-    /// [`Error::Unsupported`](crate::Error::Unsupported) for a later format.
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or
+    /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("a command", FORMAT, bytes)
     }

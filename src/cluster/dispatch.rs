@@ -1,4 +1,4 @@
-//! What a node is to be sent, and the only place where payloads are opened.
+//! Builds a node's assignment. This is the only place that releases plaintext payloads.
 
 use core::cmp::Ordering;
 use core::fmt;
@@ -15,8 +15,8 @@ use crate::grant::{
 };
 use crate::key::NodeCard;
 
-/// An assignment whose payloads are still sealed. It is apart from the state, so that the state is
-/// not held while payloads are opened.
+/// An assignment whose payloads are still sealed. It does not borrow the state, so no lock on the state is needed while
+/// payloads are opened.
 #[derive(Debug)]
 pub struct Dispatch {
     node: NodeId,
@@ -24,7 +24,7 @@ pub struct Dispatch {
     scope: Scope,
     position: Position,
     secrets: Vec<Payload>,
-    /// What the node lacks although it is up to date.
+    /// Payloads that the node lacks although it is up to date.
     missing: Vec<Payload>,
     tasks: Vec<(TaskId, Vec<Grant>)>,
     tasks_removed: Vec<TaskId>,
@@ -39,14 +39,13 @@ struct Payload {
     key: PayloadKey,
 }
 
-/// Why a node is sent nothing.
+/// The reason why nothing can be sent to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NotDispatched {
     /// There is no such node.
     UnknownNode,
-    /// The node has seen more than this replica has applied: it asks another manager, or this one
-    /// later.
+    /// The node has seen more than this replica has applied. It should ask another manager or retry later.
     Behind,
     /// The node follows another cluster that was restored from the same state as this one. Its operator
     /// decides which one it belongs to.
@@ -68,16 +67,16 @@ impl fmt::Display for NotDispatched {
 impl std::error::Error for NotDispatched {}
 
 impl Cluster {
-    /// Returns what `node` is to be sent after what it shows of its `progress`: what changed since
-    /// then and the payloads that it lacks, or everything if that is too long ago.
+    /// Returns the update for `node`: the changes since `progress` and any payloads that it lacks, or a complete
+    /// assignment if it is too far behind.
     ///
-    /// A manager calls it for the node that its transport has authenticated. It gives what tasks on
-    /// that node were granted and policies allow, and nothing else can be asked for. Any manager may
-    /// answer: one that is behind what the node shows says so and sends nothing.
+    /// A manager calls this for a node that its transport has authenticated. The result contains only what tasks on
+    /// that node were granted and policies allow. Any manager may answer: one that is behind the node's progress
+    /// reports that and sends nothing.
     ///
     /// # Errors
     ///
-    /// [`NotDispatched`], for which there is nothing to send.
+    /// Fails with [`NotDispatched`] if nothing can be sent.
     pub fn dispatch(&self, node: &NodeId, progress: &Progress) -> Result<Dispatch, NotDispatched> {
         let found = self.nodes.get(node);
         let same = self.follows(progress, found.map_or(self.applied, |node| node.sequence))?;
@@ -128,8 +127,8 @@ impl Cluster {
         Ok(dispatch)
     }
 
-    /// The sequence from which a node can go on, if it has an assignment of this incarnation. `reached`
-    /// is how far this replica has come with the node.
+    /// Returns the sequence from which a node can continue, if it holds an assignment of this incarnation. `reached` is
+    /// this replica's sequence for the node.
     fn follows(&self, progress: &Progress, reached: u64) -> Result<Option<u64>, NotDispatched> {
         let Some(Position { incarnation, sequence }) = progress.seen else { return Ok(None) };
         match incarnation.number().cmp(&self.incarnation.number()) {
@@ -141,20 +140,20 @@ impl Cluster {
         }
     }
 
-    /// Every task of a node that was granted something, and what.
+    /// Returns the node's tasks that have grants, with those grants.
     fn grants_on(&self, id: &NodeId, node: &Node) -> Vec<(TaskId, Vec<Grant>)> {
         let task = |task: &TaskId| Some((task.clone(), self.granted(id, task)?));
         node.tasks.keys().filter_map(task).collect()
     }
 
-    /// The payloads that tasks need, each once.
+    /// Returns the payloads that tasks need, each once.
     fn payloads(&self, tasks: &[(TaskId, Vec<Grant>)]) -> Vec<Payload> {
         let all: BTreeSet<_> =
             tasks.iter().flat_map(|(_, grants)| needed(Some(grants.as_slice()))).collect();
         all.into_iter().filter_map(|(id, number)| self.payload(id, number)).collect()
     }
 
-    /// What a task has on this node: one of the same id may since be on another.
+    /// Returns a task's grants on this node. Its id may since have been reused on another node.
     fn granted(&self, node: &NodeId, task: &TaskId) -> Option<Vec<Grant>> {
         let task = self.tasks.get(task).filter(|task| task.node.as_ref() == Some(node))?;
         self.effective(task).map(|grants| grants.to_vec())
@@ -168,12 +167,11 @@ impl Cluster {
 }
 
 impl Dispatch {
-    /// Reports whether nothing changed. Payloads that the node still lacks do not count.
+    /// Returns `true` if nothing changed. Payloads that the node still lacks do not count.
     ///
-    /// A manager that holds a request until something changed waits for [`Outcome::woken`] then. If the
-    /// node shows that it lacks payloads, answer it after some seconds all the same: each answer brings
-    /// those that can be opened by now. So nothing is asked for in a busy loop, and nothing waits for a
-    /// change that may never come.
+    /// A manager that serves long polls then waits for [`Outcome::woken`]. If the node reports missing payloads, answer
+    /// after a few seconds anyway: each answer includes those that can be opened by then. This avoids both a busy loop
+    /// and waiting for a change that may never come.
     ///
     /// [`Outcome::woken`]: super::Outcome::woken
     #[must_use]
@@ -182,48 +180,46 @@ impl Dispatch {
         self.secrets.is_empty() && self.tasks.is_empty() && removed
     }
 
-    /// From where the changes lead.
+    /// Returns the starting point of the changes.
     #[must_use]
     pub const fn scope(&self) -> Scope {
         self.scope
     }
 
-    /// Where they lead to.
+    /// Returns the node's position after the changes.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// Returns the card that the node handed in, to seal the assignment for it.
+    /// Returns the card that the node registered, for sealing the assignment to it.
     #[must_use]
     pub const fn card(&self) -> Option<&NodeCard> {
         self.card.as_ref()
     }
 
-    /// The tasks that come or change, each with all that it was granted.
+    /// Returns the new and changed tasks, each with all of its grants.
     pub fn tasks(&self) -> impl Iterator<Item = (&TaskId, &[Grant])> {
         self.tasks.iter().map(|(task, grants)| (task, grants.as_slice()))
     }
 
-    /// Leaves out the payloads of which `needed` says that the node has no use for them: they are neither
-    /// opened nor reported.
+    /// Keeps only the payloads for which `needed` returns `true`. The others are neither opened nor reported.
     pub fn retain(&mut self, mut needed: impl FnMut(&SecretId, u64) -> bool) {
         self.secrets.retain(|payload| needed(&payload.secret, payload.version));
         self.missing.retain(|payload| needed(&payload.secret, payload.version));
     }
 
-    /// The versions of secrets whose payloads it holds.
+    /// Returns the secret versions whose payloads are included.
     pub fn secrets(&self) -> impl Iterator<Item = (&SecretId, u64)> {
         let all = self.secrets.iter().chain(&self.missing);
         all.map(|payload| (&payload.secret, payload.version))
     }
 
-    /// Opens the payloads, to send them. Each opening is reported to `sink` before it happens, as asked
-    /// for by `by` at the time `at`.
+    /// Opens the payloads for sending. Each opening is first reported to `sink`, with requester `by` and time `at`.
     ///
-    /// A payload that the sink refuses, or that does not open, is kept back and returned beside the
-    /// assignment. Everything else is sent: what a task lost never waits for a payload. The node sees
-    /// what it lacks, and shows it when it asks again ([`Progress::missing`]).
+    /// A payload that fails to open, or whose event the sink refuses, is withheld and listed in the second return
+    /// value. Everything else is sent, so a revocation never waits for a payload. The node detects missing payloads and
+    /// lists them in its next request ([`Progress::missing`]).
     pub fn open(self, at: Time, by: &str, sink: &dyn Sink) -> (Assignment, Vec<Unopened>) {
         let events: Vec<_> = self.events(at, by).collect();
         self.open_recorded(&mut audit::record_each(sink, &events).into_iter())

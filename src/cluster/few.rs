@@ -1,4 +1,4 @@
-//! A sorted map for few entries, in one block of memory.
+//! A small sorted map backed by a single allocation.
 
 use crate::error::Result;
 use crate::grant::wire::{self, Reader, Wire};
@@ -16,7 +16,7 @@ impl<K: Ord, V> Few<K, V> {
         Self(vec![(key, value)])
     }
 
-    /// The map of `entries`, whose keys are strictly increasing.
+    /// Builds a map from `entries`, whose keys must be strictly increasing.
     pub(super) fn from_sorted(entries: Vec<(K, V)>) -> Self {
         debug_assert!(entries.is_sorted_by(|a, b| a.0 < b.0));
         Self(entries)

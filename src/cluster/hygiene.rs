@@ -1,4 +1,4 @@
-//! What ought to be done about secrets and keys.
+//! Queries for the maintenance that secrets and keys need.
 
 use super::Cluster;
 use super::info::SecretInfo;
@@ -9,7 +9,7 @@ use crate::error::{Error, Misuse, Result};
 use crate::grant::{NodeId, SecretId, Time};
 use crate::key::{RecoveryCard, UnlockKey};
 
-/// A manager that is not on the keys that it should be on.
+/// A manager whose keys are outdated or exposed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
@@ -20,65 +20,67 @@ pub struct Lag {
     pub kek_version: u64,
     /// Version of the cluster's lock record.
     pub wanted: u64,
-    /// When the cluster's lock record was set.
+    /// The time when the cluster's lock record was set.
     pub since: Time,
-    /// Says whether something that it uses was exposed.
+    /// `true` if any key material that it uses is exposed.
     pub exposed: bool,
 }
 
-/// A task that is left to do about the unlock key.
+/// An outstanding action on the unlock key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum UnlockKeyTask {
-    /// A new key waits to be confirmed with [`Cluster::confirm_unlock_key`]. Until then the nodes
-    /// open with either key.
+    /// A new key awaits confirmation with [`Cluster::confirm_unlock_key`]. Until then, either key unlocks the nodes.
     Confirm,
-    /// The key must be changed once more: its lock record came while nodes were not locked, so that it
-    /// is in logs under DEKs that were exposed. That is so after a cluster's first lock and after a
-    /// leak. All nodes that report are locked now, so the next record is safe.
+    /// The key must be changed again. Its lock record was replicated while some nodes were not locked, so it is stored
+    /// in logs under exposed DEKs. This happens after a cluster's first lock and after a leak. All reporting nodes are
+    /// now locked, so the next record is safe.
     Change,
 }
 
 impl Cluster {
-    /// The secrets that should have a new version by `now`.
+    /// Returns the secrets that should have a new version by `now`.
     #[must_use]
     pub fn due_for_rotation(&self, now: Time) -> Vec<SecretInfo> {
         self.secrets_where(|secret| secret.dates.rotate_by.is_some_and(|by| by <= now))
     }
 
-    /// The secrets that are of no use at `now`.
+    /// Returns the secrets that have expired by `now`.
     #[must_use]
     pub fn expired(&self, now: Time) -> Vec<SecretInfo> {
         self.secrets_where(|secret| secret.dates.expires.is_some_and(|at| at <= now))
     }
 
-    /// The secrets that nothing refers to.
+    /// Returns the secrets that nothing refers to.
     #[must_use]
     pub fn unused(&self) -> Vec<SecretInfo> {
         self.secrets_where(|secret| secret.users.is_empty())
     }
 
-    /// The versions of secrets whose payloads are sealed under a payload key that was declared
-    /// exposed: [`Cluster::reseal`] mends the sealing; whether the secrets themselves must change is
-    /// for people to decide.
+    /// Returns the secret versions that are sealed under an [exposed](crate::glossary#exposed) payload key.
+    ///
+    /// [`Cluster::reseal`] moves them to the current key. The operator decides whether to change the secrets
+    /// themselves.
     #[must_use]
     pub fn under_exposed_key(&self) -> Vec<(SecretId, u64)> {
         let exposed = self.keys.payload.iter().filter(|held| held.exposed);
         exposed.flat_map(|held| held.seals.keys().cloned()).collect()
     }
 
-    /// Reports whether the payload key is to be replaced ([`Cluster::new_payload_key`]): it is exposed, and all nodes
-    /// that report are locked now, so that the next one is not. [`Replica::maintain`](super::Replica::maintain) does it.
+    /// Returns `true` if the payload key should be replaced ([`Cluster::new_payload_key`]).
+    ///
+    /// That is the case when it is exposed and all reporting nodes are locked, so that its successor will not be
+    /// exposed. [`Replica::maintain`](super::Replica::maintain) replaces it.
     #[must_use]
     pub fn payload_key_is_due(&self) -> bool {
         let locked = self.keys.lock.as_ref().is_some_and(|lock| lock.is_locked());
         locked && self.keys.current().is_some_and(|held| held.exposed) && self.all_locked()
     }
 
-    /// Returns the task that is left to do about the unlock key at this moment.
+    /// Returns the outstanding action on the unlock key, if any.
     ///
-    /// Nothing is asked for while nodes are still locking: [`Cluster::lagging_nodes`] lists them.
+    /// No key change is requested while nodes are still locking. [`Cluster::lagging_nodes`] lists them.
     #[must_use]
     pub fn unlock_key_task(&self) -> Option<UnlockKeyTask> {
         let lock = self.keys.lock.as_ref().filter(|lock| lock.is_locked())?;
@@ -88,13 +90,15 @@ impl Cluster {
         (self.keys.lock_exposed && self.all_locked()).then_some(UnlockKeyTask::Change)
     }
 
-    /// Returns the request that lets the recovery key of `card` open every node's key file and all later backups, or none.
-    /// After a leak, a new recovery key is needed: [`Status::exposed`](crate::Status::exposed) says so.
+    /// Returns the request that sets the recovery key, or removes it if `card` is `None`.
+    ///
+    /// The recovery key opens every node's key file and all later backups. After a leak it must be replaced, which
+    /// [`Status::exposed`](crate::Status::exposed) reports.
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] if the cluster is not locked, or if a card would be in the log of a node that still has exposed
-    /// DEKs ([`Cluster::lagging_nodes`]).
+    /// Fails with [`Misuse::State`] if the cluster is not locked, or if a card would be in the log of a node that still
+    /// has exposed DEKs ([`Cluster::lagging_nodes`]).
     pub fn set_recovery(&self, card: Option<&RecoveryCard>) -> Result<Request> {
         let lock = self.keys.lock.as_ref().filter(|lock| lock.is_locked());
         let lock = lock.ok_or(Misuse::State("the cluster is not locked"))?;
@@ -114,7 +118,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] if no key is pending; [`Error::WrongKey`] if `typed` is not the pending one.
+    /// Fails with [`Misuse::State`] if no key is pending, or [`Error::WrongKey`] if `typed` is not the pending one.
     pub fn confirm_unlock_key(&self, typed: &UnlockKey) -> Result<Request> {
         let pending = self.keys.lock.as_ref().filter(|lock| lock.has_pending());
         let lock = pending.ok_or(Misuse::State("no unlock key is pending"))?;
@@ -124,19 +128,18 @@ impl Cluster {
         Ok(Request::ConfirmUnlockKey { version: lock.version() })
     }
 
-    /// Reports whether every node that reports its keys is locked, with nothing exposed, for the lock record:
-    /// then a command reaches sealed logs alone.
+    /// Returns `true` if every reporting node is locked under the current lock record with nothing exposed, so that a
+    /// command reaches only sealed logs.
     pub(super) fn all_locked(&self) -> bool {
         let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());
         let mut reports = self.nodes.values().filter_map(|node| node.keys).peekable();
         reports.peek().is_some() && reports.all(|keys| keys.locked && keys.kek_version >= wanted)
     }
 
-    /// Returns the managers whose last report says that they are on an older lock record or on something
-    /// exposed.
+    /// Returns the managers whose last report shows an older lock record or exposed key material.
     ///
-    /// A node that never reported is not listed: workers have no key file. So every manager reports when it
-    /// joins.
+    /// Nodes that never reported are not listed, because workers have no key file. Every manager therefore reports when
+    /// it joins.
     #[must_use]
     pub fn lagging_nodes(&self) -> Vec<Lag> {
         let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());

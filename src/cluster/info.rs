@@ -1,4 +1,4 @@
-//! What lists and inspections return: types without a field for a payload.
+//! Listing and inspection. None of the returned types has a field for a payload.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,46 +15,46 @@ use crate::key::LockRecord;
 #[cfg(feature = "serde")]
 mod docker;
 
-/// A secret, but for its payloads.
+/// A secret's metadata, without its payloads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SecretInfo {
-    /// Its id.
+    /// The id.
     pub id: SecretId,
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// Its labels.
+    /// The labels.
     pub labels: Labels,
-    /// Whether lists leave it out.
+    /// `true` if listings hide the secret by default.
     pub internal: bool,
-    /// Its version: the index of the command that changed it last, which an update must name.
+    /// The object version, which an update must specify: the index of the last command that changed it.
     pub index: u64,
-    /// When it was created.
+    /// The creation time.
     pub created: Time,
-    /// When it was changed last.
+    /// The time of the last change.
     pub updated: Time,
-    /// When it ought to be replaced.
+    /// The expiry time and rotation deadline.
     pub dates: Dates,
-    /// Who may have it.
+    /// The policy that selects which services and nodes may have the secret.
     pub selector: Selector,
-    /// The version that those who follow it get.
+    /// The version that unpinned references resolve to.
     pub current: u64,
     /// The number that the next version will have.
     pub next: u64,
-    /// Its versions, in the order of their numbers.
+    /// The versions, in ascending order.
     pub versions: Vec<VersionInfo>,
 }
 
-/// A version of a secret, but for its payload.
+/// A secret version's metadata, without its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "PascalCase"))]
 #[non_exhaustive]
 pub struct VersionInfo {
-    /// Its number.
+    /// The number.
     pub number: u64,
-    /// When it was added.
+    /// The time when it was added.
     pub created: Time,
-    /// How long the payload is, in bytes.
+    /// The payload's length, in bytes.
     pub size: usize,
     /// Version of the payload key that it is sealed under.
     pub key: u64,
@@ -89,23 +89,23 @@ impl From<&Secret> for SecretInfo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceInfo {
-    /// Its id.
+    /// The id.
     pub id: ServiceId,
-    /// Its name.
+    /// The name.
     pub name: String,
-    /// Its labels.
+    /// The labels.
     pub labels: Labels,
-    /// Its version: the index of the command that changed it last, which an update must name.
+    /// The object version, which an update must specify: the index of the last command that changed it.
     pub index: u64,
-    /// When it was created.
+    /// The creation time.
     pub created: Time,
-    /// When it was changed last.
+    /// The time of the last change.
     pub updated: Time,
     /// The secrets that new tasks get.
     pub references: Vec<Reference>,
-    /// What a rollback brings back.
+    /// The references that a rollback restores.
     pub previous: Option<Vec<Reference>>,
-    /// How many tasks it has.
+    /// The number of tasks.
     pub tasks: usize,
 }
 
@@ -130,17 +130,17 @@ impl From<&Service> for ServiceInfo {
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub struct TaskInfo {
-    /// Its id.
+    /// The id.
     pub id: TaskId,
-    /// Its service.
+    /// The service.
     pub service: ServiceId,
-    /// Its node.
+    /// The node.
     pub node: Option<NodeId>,
-    /// How far it is.
+    /// The lifecycle state.
     pub state: TaskState,
-    /// What it was granted; nothing once it has ended.
+    /// The task's grants. Empty once it has ended.
     pub grants: Vec<Grant>,
-    /// The secrets among its grants that its node is not given, because their policies do not allow it now.
+    /// The granted secrets that their policies currently withhold from the task's node.
     pub withheld: Vec<SecretId>,
 }
 
@@ -148,23 +148,23 @@ pub struct TaskInfo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeInfo {
-    /// Its id.
+    /// The id.
     pub id: NodeId,
-    /// Its labels.
+    /// The labels.
     pub labels: Labels,
-    /// Index of the command that changed its labels or its card last.
+    /// Index of the last command that changed its labels or card.
     pub index: u64,
-    /// When it was added.
+    /// The time when it was added.
     pub created: Time,
-    /// When its labels or its card were changed last.
+    /// The time of the last change to its labels or card.
     pub updated: Time,
-    /// Says whether it handed in a card, with which its assignments can be sealed.
+    /// `true` if the node has registered a card, to which its assignments can be sealed.
     pub has_card: bool,
-    /// Which keys it said that it is on.
+    /// The node's latest key report.
     pub keys: Option<KeyReport>,
     /// Sequence of its assignment.
     pub sequence: u64,
-    /// How many tasks it has.
+    /// The number of tasks.
     pub tasks: usize,
 }
 
@@ -184,25 +184,27 @@ impl From<&Node> for NodeInfo {
     }
 }
 
-/// Which secrets a list shows: those that any of ids, names and prefixes fits, or all if there are
-/// none; of these, the ones that have all labels.
+/// A filter for listing secrets.
+///
+/// A secret must match any of the ids, names or name prefixes, unless all three lists are empty. It must also have all
+/// the labels.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Filter {
-    /// Beginnings of ids.
+    /// Id prefixes.
     pub ids: Vec<String>,
-    /// Whole names, whatever their case.
+    /// Full names, compared case-insensitively.
     pub names: Vec<String>,
-    /// Beginnings of names.
+    /// Name prefixes.
     pub name_prefixes: Vec<String>,
-    /// Labels that there must be.
+    /// Required labels.
     pub labels: Required,
-    /// Whether internal secrets are shown too.
+    /// `true` to include internal secrets.
     pub internal: bool,
 }
 
 impl Filter {
-    /// Returns the filter that shows every secret, internal ones too.
+    /// Returns a filter that matches every secret, including internal ones.
     #[must_use]
     pub fn all() -> Self {
         Self { internal: true, ..Self::default() }
@@ -219,20 +221,20 @@ impl Filter {
     }
 }
 
-/// What a person's word for an object leads to.
+/// The result of looking up an object by id, name or id prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "there is one, none, or more")]
 pub enum Found<T> {
-    /// One object.
+    /// Exactly one object matches.
     One(T),
-    /// None.
+    /// No object matches.
     None,
-    /// Several: the beginning of so many ids.
+    /// The prefix is ambiguous: it matches this many ids.
     Several(usize),
 }
 
 impl Cluster {
-    /// The secrets that `filter` shows, in the order of their names.
+    /// Returns the secrets that match `filter`, sorted by name.
     #[must_use]
     pub fn secrets(&self, filter: &Filter) -> Vec<SecretInfo> {
         // In the order of the folded names, which are unique.
@@ -242,14 +244,13 @@ impl Cluster {
             .collect()
     }
 
-    /// The secret of this id.
+    /// Returns the secret with this id.
     #[must_use]
     pub fn secret(&self, id: &SecretId) -> Option<SecretInfo> {
         self.secrets.get(id).map(|secret| SecretInfo::from(&**secret))
     }
 
-    /// The secret that a person means by `word`: one of this id, else of this name whatever its
-    /// case, else one whose id begins so.
+    /// Looks up a secret by id, then by case-insensitive name, then by id prefix.
     #[must_use]
     pub fn find_secret(&self, word: &str) -> Found<SecretInfo> {
         let id = SecretId::new(word).ok().filter(|id| self.secrets.contains(id));
@@ -257,20 +258,20 @@ impl Cluster {
         find(id, word, &self.secrets, SecretId::as_str, |secret| SecretInfo::from(&**secret))
     }
 
-    /// The services, in the order of their names.
+    /// Returns the services, sorted by name.
     #[must_use]
     pub fn services(&self) -> Vec<ServiceInfo> {
         let all = self.service_names.values().filter_map(|id| self.services.get(id));
         all.map(|service| ServiceInfo::from(&**service)).collect()
     }
 
-    /// The service of this id.
+    /// Returns the service with this id.
     #[must_use]
     pub fn service(&self, id: &ServiceId) -> Option<ServiceInfo> {
         self.services.get(id).map(|service| ServiceInfo::from(&**service))
     }
 
-    /// As [`Cluster::find_secret`], for a service.
+    /// Like [`Cluster::find_secret`], for a service.
     #[must_use]
     pub fn find_service(&self, word: &str) -> Found<ServiceInfo> {
         let id = ServiceId::new(word).ok().filter(|id| self.services.contains(id));
@@ -278,19 +279,19 @@ impl Cluster {
         find(id, word, &self.services, ServiceId::as_str, |service| ServiceInfo::from(&**service))
     }
 
-    /// The tasks of a service, in the order of their ids.
+    /// Returns the tasks of a service, sorted by id.
     #[must_use]
     pub fn tasks_of(&self, service: &ServiceId) -> Vec<TaskInfo> {
         let ids = self.services.get(service).into_iter().flat_map(|service| service.tasks.keys());
         ids.filter_map(|id| self.task(id)).collect()
     }
 
-    /// The tasks of a service that have other versions or files than a new task would get: those
-    /// that a rollout has yet to replace or refresh.
+    /// Returns the tasks of a service whose versions or files differ from what a new task would get. A rollout has yet
+    /// to replace or refresh them.
     #[must_use]
     pub fn tasks_behind(&self, service: &ServiceId) -> Vec<TaskId> {
         let Some(service) = self.services.get(service) else { return Vec::new() };
-        // Another order of the same files is no change.
+        // Reordering the same files is not a change.
         let sorted = |grants: &[Grant]| {
             let mut grants = grants.to_vec();
             grants.sort_unstable();
@@ -305,7 +306,7 @@ impl Cluster {
         tasks.filter(|id| self.tasks.get(*id).is_some_and(is_behind)).cloned().collect()
     }
 
-    /// The task of this id.
+    /// Returns the task with this id.
     #[must_use]
     pub fn task(&self, id: &TaskId) -> Option<TaskInfo> {
         let task = self.tasks.get(id)?;
@@ -329,7 +330,7 @@ impl Cluster {
         })
     }
 
-    /// Returns the tasks of a node, in the order of their ids, including those that were granted nothing.
+    /// Returns the tasks of a node, sorted by id, including those that were granted nothing.
     #[must_use]
     pub fn tasks_on(&self, node: &NodeId) -> Vec<TaskInfo> {
         let ids = self.nodes.get(node).into_iter().flat_map(|node| node.tasks.keys());
@@ -338,25 +339,25 @@ impl Cluster {
         tasks.filter(|task| task.node.as_ref() == Some(node)).collect()
     }
 
-    /// The nodes, in the order of their ids.
+    /// Returns the nodes, sorted by id.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeInfo> {
         self.nodes.values().map(|node| NodeInfo::from(&**node)).collect()
     }
 
-    /// The node of this id.
+    /// Returns the node with this id.
     #[must_use]
     pub fn node(&self, id: &NodeId) -> Option<NodeInfo> {
         self.nodes.get(id).map(|node| NodeInfo::from(&**node))
     }
 
-    /// The cluster's lock record, with which every node reconciles its key file.
+    /// Returns the cluster's lock record, with which every node reconciles its key file.
     #[must_use]
     pub fn lock_record(&self) -> Option<&Arc<LockRecord>> {
         self.keys.lock.as_ref()
     }
 
-    /// The payload keys, the current one last.
+    /// Returns the payload keys, the current one last.
     #[must_use]
     pub fn payload_keys(&self) -> Vec<PayloadKeyInfo> {
         self.keys.payload.iter().map(PayloadKeyInfo::from).collect()

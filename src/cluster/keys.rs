@@ -1,4 +1,4 @@
-//! The cluster's own record: its lock record and its payload keys.
+//! The cluster's lock record and payload keys.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use crate::grant::wire::record;
 use crate::grant::{SecretId, Time};
 use crate::key::LockRecord;
 
-/// Payload keys that there may be at a time.
+/// Maximum number of payload keys at a time.
 pub(super) const MAX_KEYS: usize = 16;
 
 #[derive(Clone, Default)]
 pub(super) struct Keys {
     pub(super) lock: Option<Arc<LockRecord>>,
-    /// When the record was set.
+    /// The time when the record was set.
     pub(super) lock_at: Time,
-    /// The record with the current card came while a node was not locked, so that it may be in a log
-    /// under a DEK that was exposed.
+    /// The record with the current card arrived while a node was not locked, so it may be in a log under an exposed
+    /// DEK.
     pub(super) lock_exposed: bool,
-    /// The same of the pending card.
+    /// Like `lock_exposed`, for the pending card.
     pub(super) pending_exposed: bool,
     /// In the order of their versions; the last one seals.
     pub(super) payload: Vec<HeldKey>,
@@ -30,11 +30,11 @@ pub(super) struct HeldKey {
     pub(super) key: PayloadKey,
     pub(super) made: Time,
     pub(super) exposed: bool,
-    /// What is sealed under it: follows from the secrets.
+    /// The payloads sealed under this key. Derived from the secrets.
     pub(super) seals: Map<(SecretId, u64), ()>,
 }
 
-/// A payload key as it stands in the encoded state.
+/// A payload key as stored in the encoded state.
 pub(super) struct StoredKey {
     pub(super) key: PayloadKey,
     pub(super) made: Time,
@@ -57,18 +57,18 @@ impl Keys {
     }
 }
 
-/// What is known of a payload key beside its bytes.
+/// A payload key's metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub struct PayloadKeyInfo {
-    /// Its version.
+    /// The version.
     pub version: u64,
-    /// When it was made.
+    /// The creation time.
     pub made: Time,
-    /// Says whether it was declared exposed, or was there before the cluster was locked.
+    /// `true` if the key was declared exposed, or existed before the cluster was locked.
     pub exposed: bool,
-    /// How many payloads are sealed under it.
+    /// The number of payloads sealed under the key.
     pub payloads: usize,
 }
 

@@ -1,5 +1,4 @@
-//! An ordered map whose copies cost nothing: a B-tree of shared nodes. A change copies only the
-//! nodes on its way that a copy of the map still shares.
+//! An ordered map with cheap clones: a copy-on-write B-tree. A change copies only the shared nodes on its path.
 
 use core::borrow::Borrow;
 use std::sync::Arc;
@@ -15,10 +14,9 @@ mod tests;
 pub(crate) use build::Builder;
 use node::{Entries, Node};
 
-/// What a map is searched by.
+/// A map key.
 pub(crate) trait Key: Ord {
-    /// A number that never decreases from one key to a greater one: a search by it rarely has to
-    /// look at the keys.
+    /// Returns a number that is monotonic in the key, so that a search rarely has to compare keys.
     fn hint(&self) -> u64;
 }
 
@@ -32,7 +30,7 @@ impl<K: Key + Clone, V: Clone> Map<K, V> {
         Self { root: None, len: 0 }
     }
 
-    /// The map of `entries`, whose keys are strictly increasing.
+    /// Builds a map from `entries`, whose keys must be strictly increasing.
     pub(crate) fn from_sorted(entries: Vec<(K, V)>) -> Self {
         let mut builder = Builder::for_about(entries.len());
         entries.into_iter().for_each(|(key, value)| builder.push(key, value));
@@ -104,7 +102,7 @@ impl<K: Key + Clone, V: Clone> Map<K, V> {
         let root = self.root.as_mut()?;
         let old = root.remove(key)?;
         self.len -= 1;
-        // A root with one child makes way for it.
+        // A root with a single child is replaced by that child.
         while let Some(only) = root.only_child() {
             *root = Arc::clone(only);
         }
@@ -114,7 +112,7 @@ impl<K: Key + Clone, V: Clone> Map<K, V> {
         Some(old)
     }
 
-    /// The entries in the order of their keys.
+    /// Returns the entries sorted by key.
     pub(crate) fn iter(&self) -> Iter<'_, K, V> {
         let mut iter = Iter { branches: Vec::new(), leaf: [].iter() };
         if let Some(root) = &self.root {
@@ -193,7 +191,7 @@ impl Key for (SecretId, u64) {
 }
 
 impl Key for Referrer {
-    /// They are always compared whole.
+    /// Referrers are always compared in full.
     fn hint(&self) -> u64 {
         0
     }

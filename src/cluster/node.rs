@@ -10,8 +10,7 @@ use crate::grant::{NodeId, SecretId, TaskId, Time};
 use crate::key::{NodeCard, Protection};
 use crate::keyring::{Exposed, Status};
 
-/// Changes of a node's assignment that are remembered, at most. A node that has missed more gets a
-/// complete assignment.
+/// Maximum number of assignment changes kept per node. A node that has missed more gets a complete assignment.
 const JOURNAL: usize = 64;
 
 #[derive(Clone)]
@@ -21,12 +20,11 @@ pub(super) struct Node {
     pub(super) card: Option<NodeCard>,
     pub(super) meta: Meta,
     pub(super) keys: Option<KeyReport>,
-    /// Index of the command that changed its assignment last.
+    /// Index of the last command that changed its assignment.
     pub(super) sequence: u64,
-    /// The tasks that it was given: follows from the tasks.
+    /// The node's tasks. Derived from the tasks.
     pub(super) tasks: Few<TaskId, ()>,
-    /// How many tasks need a version of a secret: follows from the tasks, and is first counted when
-    /// a task comes or goes.
+    /// The number of tasks that need each secret version. Derived lazily, when a task is added or removed.
     pub(super) held: Option<Few<(SecretId, u64), u64>>,
     pub(super) journal: Journal,
 }
@@ -35,8 +33,8 @@ record!(Node {
     id, labels, card, meta, keys, sequence; tasks, held, journal
 });
 
-/// What changed lately, so that a node can be told no more than that. Not part of the encoded
-/// state: a manager that starts anew sends complete assignments first.
+/// Recent changes, for incremental assignments. The journal is not encoded, so a restarted manager sends complete
+/// assignments first.
 #[derive(Clone, Default)]
 pub(super) struct Journal {
     /// Everything that changed after this index is here.
@@ -64,7 +62,7 @@ impl Journal {
         self.touched.push_back((index, touched));
     }
 
-    /// What changed after `since`, if that is known.
+    /// Returns the changes after `since`, if the journal reaches back that far.
     pub(super) fn after(&self, since: u64) -> Option<impl Iterator<Item = &Touched>> {
         // From the end: a node is rarely far behind.
         let lately = self.touched.iter().rev().take_while(move |(index, _)| *index > since);
@@ -72,7 +70,7 @@ impl Journal {
     }
 }
 
-/// What a node reports of the keys that it is on, so that the cluster can say who lags.
+/// A node's report on its keys, from which the cluster determines which nodes lag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
@@ -81,14 +79,14 @@ pub struct KeyReport {
     pub epoch: u64,
     /// Version of the lock record that the key file follows.
     pub kek_version: u64,
-    /// When the active DEK was made.
+    /// The creation time of the active DEK.
     pub dek_made_at: Time,
-    /// How many DEKs are not yet gone.
+    /// The number of old DEKs that have not been dropped yet.
     pub retiring: u64,
-    /// Says whether something in use was exposed: a DEK, an attachment or a slot.
+    /// `true` if a DEK, attachment or slot in use is exposed.
     pub exposed: bool,
-    /// Says whether the key file is locked, and nothing in use was ever exposed but slots that a person or a provider has yet
-    /// to replace: they open nothing that is sealed now.
+    /// `true` if the key file is locked and nothing in use was ever exposed. Slots that an operator or a provider has
+    /// yet to replace do not count: they open nothing that is sealed now.
     pub locked: bool,
 }
 

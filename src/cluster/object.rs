@@ -1,4 +1,4 @@
-//! What the state consists of.
+//! The objects that make up the state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,23 +10,23 @@ use super::policy::{Labels, Selector};
 use crate::grant::wire::{choice, record};
 use crate::grant::{Follow, Grant, NodeId, Reference, SecretId, ServiceId, TaskId, Time};
 
-/// When a secret ought to be replaced. The state machine has no clock: it refuses nothing because
-/// of these, and tells what is due ([`Cluster::due_for_rotation`](super::Cluster::due_for_rotation),
-/// [`Cluster::expired`](super::Cluster::expired)).
+/// A secret's expiry time and rotation deadline.
+///
+/// The state machine has no clock and does not enforce them. It only reports what is due
+/// ([`Cluster::due_for_rotation`](super::Cluster::due_for_rotation), [`Cluster::expired`](super::Cluster::expired)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub struct Dates {
-    /// From then on it is of no use.
+    /// The time when the secret expires.
     pub expires: Option<Time>,
-    /// By then there should be a new version.
+    /// The time by which the secret should have a new version.
     pub rotate_by: Option<Time>,
 }
 
 record!(Dates { expires, rotate_by });
 
-/// When an object was made and changed, and by which command last: the version that an update must
-/// name.
+/// An object's timestamps, and the index of the last command that changed it, which an update must specify.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Meta {
     pub(super) created: Time,
@@ -45,7 +45,7 @@ pub(super) struct Secret {
     pub(super) dates: Dates,
     pub(super) selector: Selector,
     pub(super) meta: Meta,
-    /// The version that those who follow the secret get.
+    /// The version that unpinned references resolve to.
     pub(super) current: u64,
     /// The highest number that a version ever had.
     pub(super) last: u64,
@@ -65,7 +65,7 @@ pub(super) struct Version {
 
 record!(Version { created, payload });
 
-/// Who refers to a secret: follows from the services and referrers.
+/// The objects that refer to a secret. Derived from the services and referrers.
 #[derive(Clone, Default)]
 pub(super) struct Users {
     pub(super) services: Map<ServiceId, ()>,
@@ -86,11 +86,11 @@ pub(super) struct Service {
     pub(super) meta: Meta,
     pub(super) spec: Arc<[Reference]>,
     pub(super) previous: Option<Arc<[Reference]>>,
-    /// What live tasks were granted. A task keeps its grants when service or secret move on.
+    /// The grants of live tasks. A task keeps its grants when its service or a secret changes.
     pub(super) generations: Few<u64, Generation>,
     /// The highest number that a generation ever had.
     pub(super) last_generation: u64,
-    /// Every task of the service: follows from the tasks.
+    /// The service's tasks. Derived from the tasks.
     pub(super) tasks: Map<TaskId, ()>,
 }
 
@@ -98,25 +98,25 @@ record!(Service {
     id, name, labels, meta, spec, previous, generations, last_generation; tasks
 });
 
-/// References with the versions that they meant when a task was made.
+/// References as they resolved when a task was created.
 #[derive(Clone)]
 pub(super) struct Generation {
     pub(super) grants: Arc<[Grant]>,
-    /// How many live tasks it has: follows from the tasks.
+    /// The number of live tasks. Derived from the tasks.
     pub(super) tasks: u64,
 }
 
 record!(Generation { grants; tasks });
 
 impl Service {
-    /// Every secret that anything of the service needs: its specs, and the grants of its tasks.
+    /// Returns every secret that the service's specs or its tasks' grants refer to.
     pub(super) fn mentions(&self) -> BTreeSet<&SecretId> {
         let specs = self.spec.iter().chain(self.previous.iter().flat_map(|spec| &**spec));
         let grants = self.generations.values().flat_map(|generation| &*generation.grants);
         specs.map(|r| &r.secret).chain(grants.map(|grant| &grant.secret)).collect()
     }
 
-    /// Whether anything of the service needs this very version.
+    /// Returns `true` if a spec or a task of the service needs this exact version.
     pub(super) fn needs(&self, secret: &SecretId, version: u64) -> bool {
         let mut specs = self.spec.iter().chain(self.previous.iter().flat_map(|spec| &**spec));
         let mut grants = self.generations.values().flat_map(|generation| &*generation.grants);
@@ -125,38 +125,38 @@ impl Service {
     }
 }
 
-/// How far a task has come: Swarm's states, in their order. A task never goes back.
+/// A task's lifecycle state. These are Swarm's states, in order. A task never returns to an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[expect(clippy::exhaustive_enums, reason = "Swarm's states are these")]
 pub enum TaskState {
-    /// Made, and no more.
+    /// The task was just created.
     New,
-    /// Waits for a node.
+    /// The task is waiting for a node.
     Pending,
-    /// Has a node; from here on it gets its secrets.
+    /// The task has a node. This is the first state in which it gets its secrets.
     Assigned,
-    /// The node has taken it.
+    /// The node has accepted the task.
     Accepted,
-    /// The node prepares it.
+    /// The node is preparing the task.
     Preparing,
-    /// Prepared.
+    /// The task is ready to start.
     Ready,
-    /// About to run.
+    /// The task is starting.
     Starting,
-    /// Runs; the last state in which it has its secrets.
+    /// The task is running. This is the last state in which it has its secrets.
     Running,
-    /// Ended well.
+    /// The task finished successfully.
     Complete,
-    /// Was ended.
+    /// The task was shut down.
     Shutdown,
-    /// Ended with an error.
+    /// The task ended with an error.
     Failed,
-    /// The node did not take it.
+    /// The node rejected the task.
     Rejected,
-    /// To be removed.
+    /// The task is marked for removal.
     Remove,
-    /// Its node was not heard of for too long.
+    /// The task's node has been unreachable for too long.
     Orphaned,
 }
 
@@ -167,13 +167,13 @@ choice!(TaskState {
 });
 
 impl TaskState {
-    /// Whether the task has ended, and needs no secret any more.
+    /// Returns `true` if the task has ended and no longer needs secrets.
     #[must_use]
     pub fn has_ended(self) -> bool {
         self > Self::Running
     }
 
-    /// Whether the node of a task in this state is given the task's secrets.
+    /// Returns `true` if a task's node receives the task's secrets in this state.
     #[must_use]
     pub fn needs_secrets(self) -> bool {
         (Self::Assigned..=Self::Running).contains(&self)
@@ -187,26 +187,26 @@ pub(super) struct Task {
     pub(super) state: TaskState,
     /// The generation that it was granted; 0 once it has ended.
     pub(super) generation: u64,
-    /// Index of the command that changed it last.
+    /// Index of the last command that changed it.
     pub(super) index: u64,
 }
 
-/// An object of the author's own that refers to secrets, and so keeps them from being removed: a
-/// volume, a scheduled job.
+/// An embedder-defined object, such as a volume or a scheduled job, that refers to secrets and thereby prevents their
+/// removal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub struct Referrer {
-    /// What it is: `volume`, for example.
+    /// The kind of object, for example `volume`.
     pub kind: String,
-    /// Its id.
+    /// The id.
     pub id: String,
 }
 
 record!(Referrer { kind, id });
 
 impl Referrer {
-    /// Returns the object `id` of a kind.
+    /// Creates a referrer from its kind and id.
     #[must_use]
     pub fn new(kind: &str, id: &str) -> Self {
         Self { kind: kind.to_owned(), id: id.to_owned() }

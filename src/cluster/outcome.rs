@@ -1,3 +1,5 @@
+//! The outcome of a command, and the reasons for refusing one.
+
 use core::fmt;
 
 use crate::audit::Event;
@@ -9,7 +11,7 @@ use super::object::Referrer;
 
 const FORMAT: u8 = 1;
 
-/// What a command did. Every replica gets the same.
+/// The result of applying a command. It is identical on every replica.
 ///
 /// # Format
 ///
@@ -19,30 +21,29 @@ const FORMAT: u8 = 1;
 pub struct Outcome {
     /// Index of the command: the version of the objects that it changed.
     pub index: u64,
-    /// Whether it was done. One that was refused changed nothing.
+    /// Success, or the reason for the refusal. A refused command changes nothing.
     pub result: Result<(), Refusal>,
-    /// The nodes whose assignments changed: those to be sent the next one.
+    /// The nodes to notify because their assignments changed.
     pub woken: Vec<NodeId>,
-    /// What to tell the audit sink. A replica that applies the command again makes the same events;
-    /// their index tells.
+    /// The events for the audit sink. Replaying the command produces the same events, recognizable by their index.
     pub events: Vec<Event>,
 }
 
 record!(Outcome { index, result, woken, events });
 
 impl Outcome {
-    /// The outcome's bytes.
+    /// Encodes the outcome.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(FORMAT, self, 128).into_vec()
     }
 
-    /// Reads what [`Outcome::encode`] wrote.
+    /// Decodes the output of [`Outcome::encode`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged) for bytes of another form,
-    /// [`Error::Unsupported`](crate::Error::Unsupported) for a later format.
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or
+    /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("an outcome", FORMAT, bytes)
     }
@@ -62,7 +63,7 @@ pub enum Kind {
     Task,
     /// A node.
     Node,
-    /// An object of the author's own.
+    /// An embedder-defined object.
     Referrer,
 }
 
@@ -83,17 +84,17 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Who needs a secret.
+/// An object that uses a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum User {
     /// A service, by name.
     Service(String),
-    /// A service's previous references, to which it may be rolled back; by name.
+    /// The previous references of the named service, which a rollback would restore.
     Previous(String),
-    /// Live tasks of a service, by its name, that were made before it was changed.
+    /// Live tasks of the named service that were created before it changed.
     Tasks(String),
-    /// An object of the author's own.
+    /// An embedder-defined object.
     Referrer(Referrer),
 }
 
@@ -112,75 +113,74 @@ impl fmt::Display for User {
     }
 }
 
-/// Why a command was refused. The texts are Docker's where it has one.
+/// The reason why a command was refused. The messages match Docker's where it has an equivalent.
 ///
-/// It has some hundred bytes at most, whatever was asked: it becomes a line of the audit and a reply.
+/// A refusal is at most a few hundred bytes long regardless of the request, because it ends up in an audit line and a
+/// reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// A command of this index, or of a later one, was applied already.
+    /// A command with this or a later index was already applied.
     Applied {
-        /// The index that was applied last.
+        /// The last applied index.
         last: u64,
     },
-    /// The request is not of the right form.
+    /// The request is malformed.
     Invalid(String),
     /// The name or id is taken.
     Exists {
-        /// By what.
+        /// The kind of object.
         kind: Kind,
         /// The name or id.
         name: String,
     },
     /// There is no such object.
     NotFound {
-        /// What it would be.
+        /// The kind of object.
         kind: Kind,
-        /// Its id, or a version's number.
+        /// The id, or a version's number.
         id: String,
     },
-    /// Secrets that references name are not there, or have other names.
+    /// Referenced secrets do not exist or have different names.
     SecretsNotFound {
-        /// The first of them.
+        /// The first few names.
         names: Vec<String>,
-        /// How many more there are.
+        /// The number of names omitted.
         more: u64,
     },
     /// The object was changed since it was read.
     OutOfSequence {
-        /// Its version now.
+        /// The object's current version.
         version: u64,
     },
-    /// Something needs the object.
+    /// The object is in use.
     InUse {
-        /// What it is.
+        /// The kind of object.
         kind: Kind,
-        /// Its name.
+        /// The name.
         name: String,
-        /// Who needs it: the first of them.
+        /// The first few users.
         by: Vec<User>,
-        /// How many more there are.
+        /// The number of users omitted.
         more: u64,
     },
     /// A secret's policy does not allow it.
     Denied {
         /// The secret's name.
         secret: String,
-        /// Whose labels are not those that the policy asks for.
+        /// The kind of object whose labels do not satisfy the policy.
         kind: Kind,
-        /// Its name or id.
+        /// The name or id.
         name: String,
     },
-    /// The payload is sealed under a payload key that the cluster does not have, any more or yet:
-    /// seal it anew.
+    /// The payload is sealed under a payload key that the cluster has dropped or does not have yet. Seal it again.
     PayloadKey {
         /// The key's version.
         version: u64,
     },
-    /// The cluster is not in the state for it.
+    /// The cluster's current state does not allow the request.
     State(String),
-    /// The payload does not open as that of this version: it was sealed for another secret or number,
-    /// or altered.
+    /// The payload is not authentic for this version: it was altered, or sealed for another secret or version.
     Payload {
         /// The secret's id.
         secret: String,
@@ -251,7 +251,7 @@ fn first_of<T: fmt::Display>(all: impl IntoIterator<Item = T>) -> (Vec<T>, u64) 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Applied { last } => write!(f, "the command of index {last} was applied already"),
+            Self::Applied { last } => write!(f, "commands up to index {last} are already applied"),
             Self::Invalid(what) | Self::State(what) => f.write_str(what),
             Self::Exists { kind, name } => write!(f, "{kind} {name} already exists"),
             Self::NotFound { kind, id } => write!(f, "{kind} {id} not found"),
@@ -276,7 +276,7 @@ impl fmt::Display for Refusal {
                 write!(f, "sealed under payload key {version}, which the cluster does not have")
             }
             Self::Payload { secret, number } => {
-                write!(f, "the payload is not one of version {number} of secret {secret}")
+                write!(f, "the payload was not sealed for version {number} of secret {secret}")
             }
         }
     }

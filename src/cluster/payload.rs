@@ -1,3 +1,5 @@
+//! Payload keys and sealed payloads.
+
 use core::fmt;
 use std::sync::Arc;
 
@@ -12,12 +14,11 @@ use crate::secret::{SecretBytes, SecretKey};
 /// Largest payload, in bytes: Docker's limit of 500 KiB, which is exclusive.
 pub const MAX_PAYLOAD: usize = 511_999;
 
-/// The key of a cluster under which payloads are sealed where they enter: 32 random bytes and a
-/// version. Clones are handles on the same key.
+/// The cluster-wide key that seals payloads on entry: 32 random bytes and a version. Clones share the same key.
 ///
-/// It is stored in the replicated state, which every node's store seals. Take it from there
-/// ([`Cluster::payload_key`](super::Cluster::payload_key)) to seal a payload without holding the
-/// state meanwhile: the requests that bring a payload are made here and nowhere else.
+/// It is part of the replicated state, which every node's store seals. Get it from
+/// [`Cluster::payload_key`](super::Cluster::payload_key) to seal a payload without holding on to the state. Only this
+/// type can create requests that carry a payload.
 #[derive(Clone)]
 pub struct PayloadKey {
     version: u64,
@@ -34,7 +35,7 @@ impl PayloadKey {
         self.key.check()
     }
 
-    /// Its version. The first is 1.
+    /// Returns the key's version. Versions start at 1.
     #[must_use]
     pub const fn version(&self) -> u64 {
         self.version
@@ -44,7 +45,7 @@ impl PayloadKey {
     ///
     /// # Errors
     ///
-    /// [`Misuse::TooLarge`] for over 511,999 bytes; [`Misuse::OutOfBounds`] for none;
+    /// Fails with [`Misuse::TooLarge`] if the payload exceeds 511,999 bytes, [`Misuse::OutOfBounds`] if it is empty, or
     /// [`Error::Random`].
     pub fn create_secret(&self, secret: NewSecret, payload: &[u8]) -> Result<Request> {
         let payload = self.seal(&secret.id, 1, payload)?;
@@ -53,12 +54,12 @@ impl PayloadKey {
 
     /// Returns the request that adds version `number` to `secret`, with `payload` sealed for it.
     ///
-    /// `number` is the one that comes next ([`SecretInfo::next`](super::SecretInfo::next)). `current`
-    /// says whether those who follow the secret get this version from now on.
+    /// `number` must be the next version number ([`SecretInfo::next`](super::SecretInfo::next)). If `current` is
+    /// `true`, unpinned references resolve to this version from now on.
     ///
     /// # Errors
     ///
-    /// Like [`PayloadKey::create_secret`].
+    /// Fails like [`PayloadKey::create_secret`].
     pub fn add_version(
         &self,
         secret: &SecretId,
@@ -70,7 +71,7 @@ impl PayloadKey {
         Ok(Request::AddVersion { secret: secret.clone(), number, payload, current })
     }
 
-    /// Seals the payload of version `version` of the secret `secret`. It opens as that one's only.
+    /// Seals a payload, binding it to `secret` and `version`.
     pub(super) fn seal(
         &self,
         secret: &SecretId,
@@ -122,8 +123,8 @@ impl PayloadKey {
         Ok(Resealed { secret: secret.clone(), number, from: before.version, head })
     }
 
-    /// Replaces `payload`, which is under the key `before`, by what the proposer of `step` made of it. Changes nothing and
-    /// returns `None` if that was not the same plaintext under this key.
+    /// Repeats the proposer's re-sealing of `payload`, which is under the key `before`. Changes nothing and returns
+    /// `None` unless `step` authenticates the same plaintext under this key.
     pub(super) fn repeat(
         &self,
         step: &Resealed,
@@ -138,7 +139,7 @@ impl PayloadKey {
         })
     }
 
-    /// Reports whether a payload was sealed as that of this version.
+    /// Returns `true` if the payload is authentic for this secret and version.
     pub(super) fn opens(&self, secret: &SecretId, version: u64, sealed: &SealedPayload) -> bool {
         xchacha::is_authentic(self.key.expose(), &aad(secret, version), &sealed.bytes)
     }
@@ -165,9 +166,10 @@ impl Wire for PayloadKey {
     }
 }
 
-/// A secret's payload, sealed: `nonce 24 · tag 16 · ciphertext`, XChaCha20-Poly1305 under the
-/// payload key, the AAD being the secret's id and the version, each after its length. Clones share
-/// its memory.
+/// A secret's sealed payload. Clones share its memory.
+///
+/// The format is `nonce 24 · tag 16 · ciphertext`, using XChaCha20-Poly1305 under the payload key. The AAD is the
+/// secret's id and the version, each length-prefixed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealedPayload {
     key: u64,
@@ -175,13 +177,13 @@ pub struct SealedPayload {
 }
 
 impl SealedPayload {
-    /// Version of the payload key that it is sealed under.
+    /// Returns the version of the payload key that sealed it.
     #[must_use]
     pub const fn key_version(&self) -> u64 {
         self.key
     }
 
-    /// How long the payload is, in bytes.
+    /// Returns the length of the plaintext, in bytes.
     #[must_use]
     pub fn payload_len(&self) -> usize {
         self.bytes.len().saturating_sub(xchacha::OVERHEAD)
@@ -212,7 +214,7 @@ pub struct Unopened {
     pub secret: SecretId,
     /// The version of the secret.
     pub version: u64,
-    /// Why not: [`Error::Unauthentic`] if it was altered, or the audit sink's error.
+    /// The cause: [`Error::Unauthentic`] if the payload was altered, or the audit sink's error.
     pub error: Error,
 }
 

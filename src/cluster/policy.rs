@@ -1,3 +1,5 @@
+//! Labels, and the policies that select services and nodes by them.
+
 use std::collections::BTreeMap;
 
 use crate::grant::wire::record;
@@ -5,14 +7,17 @@ use crate::grant::wire::record;
 /// Labels of an object. An update replaces them all.
 pub type Labels = BTreeMap<String, String>;
 
-/// Labels that an object must have: each key, and the value that stands for it, or any if `None`.
+/// Labels that an object must have. Each key maps to its required value, or to `None` for any value.
 pub type Required = BTreeMap<String, Option<String>>;
 
-/// An operator's policy for a secret: only to services and on nodes with these labels. Developers'
-/// grants are checked against it when they are made, and again when a task is assigned to a node;
-/// a policy that becomes stricter takes a secret away from the nodes where it may no more be.
+/// An operator's policy that restricts a secret to services and nodes with certain labels.
+///
+/// Developers' grants are checked against it when they are made, and again when a task is assigned to a node.
+/// Tightening a policy withdraws the secret from the nodes where it is no longer allowed.
 ///
 /// The empty selector allows every service and node.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, Selector};
@@ -35,20 +40,20 @@ pub struct Selector {
 record!(Selector { services, nodes });
 
 impl Selector {
-    /// Whether a service with `labels` may be granted the secret.
+    /// Returns `true` if a service with `labels` may be granted the secret.
     #[must_use]
     pub fn allows_service(&self, labels: &Labels) -> bool {
         has(labels, &self.services)
     }
 
-    /// Whether the secret may be on a node with `labels`.
+    /// Returns `true` if the secret may be on a node with `labels`.
     #[must_use]
     pub fn allows_node(&self, labels: &Labels) -> bool {
         has(labels, &self.nodes)
     }
 }
 
-/// Whether `labels` has all that is `required`.
+/// Returns `true` if `labels` satisfies `required`.
 pub(super) fn has(labels: &Labels, required: &Required) -> bool {
     required.iter().all(|(key, wanted)| {
         labels.get(key).is_some_and(|value| wanted.as_ref().is_none_or(|wanted| wanted == value))

@@ -32,22 +32,24 @@ pub use untrusted::Untrusted;
 /// | the replica, on a single node | [`Replica::open`] | [`Replica::propose`] |
 /// | a raft engine | [`Replica::with_engine`] | [`Replica::apply`], for each entry that is committed |
 ///
-/// Either way
+/// In both cases:
 ///
-/// - a command is durable before it changes the state, and its events are in the audit file before the call
-///   returns, each once, also if the process is killed in between;
-/// - the key file follows the cluster's lock record ([`Replica::follow_lock`]);
+/// - A command is durable before it changes the state, and its events are in the audit file before the call returns.
+///   Each event is recorded exactly once, even if the process is killed in between.
+/// - The key file follows the cluster's [lock record](crate::glossary#lock-record) ([`Replica::follow_lock`]).
 /// - [`Replica::view`] reads without waiting for the disk.
 ///
-/// Calls block. All of them take `&self`; threads that change the state wait for each other.
+/// Methods block and take `&self`. State changes from different threads are serialized.
 ///
 /// `docs/cluster-life.md` shows what to do at a first start, when a manager joins, when the unlock key changes,
 /// after a leak, and to restore a backup.
 ///
 /// # Failures
 ///
-/// If the audit file cannot take the events of a command that is durable, everything that changes the state
-/// returns [`Error::Poisoned`] until the replica is opened again. Opening adds the missing events.
+/// If the events of a durable command cannot be written to the audit file, every state change fails with
+/// [`Error::Poisoned`] until the replica is reopened. Reopening records the missing events.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, NewSecret, Replica, Request};
@@ -73,7 +75,7 @@ pub struct Replica<L = Store> {
     log: L,
     keyring: Keyring,
     audit: Arc<FileSink>,
-    /// Held while a command is written, applied and recorded, so that all three have one order.
+    /// Held while a command is written, applied and recorded, so that all three happen in the same order.
     order: Mutex<Order>,
     cluster: RwLock<Cluster>,
 }
@@ -99,8 +101,7 @@ impl<L> Replica<L> {
         Self { log, keyring, audit: Arc::new(audit), order, cluster: RwLock::new(cluster) }
     }
 
-    /// Returns the state as it is now. It stays as it is while the replica changes, and costs next to
-    /// nothing.
+    /// Returns a cheap point-in-time view of the state. Later changes to the replica do not affect it.
     #[must_use]
     pub fn view(&self) -> Cluster {
         self.cluster().clone()
@@ -112,21 +113,21 @@ impl<L> Replica<L> {
         &self.keyring
     }
 
-    /// Returns the audit file, for events of the embedder's own and as the sink of deliveries.
+    /// Returns the audit file, for the embedder's own events and as the sink for deliveries.
     #[must_use]
     pub const fn audit(&self) -> &Arc<FileSink> {
         &self.audit
     }
 
-    /// Returns what a node is to be sent after what it shows of its `progress`, with the payloads opened,
-    /// and those that are kept back. Each opening is in the audit file before it happens.
+    /// Returns the assignment for a node at `progress`, with its payloads opened, and a list of withheld payloads. Each
+    /// opening is first recorded in the audit file.
     ///
-    /// [`Cluster::dispatch`] has the rules. To leave out payloads or to seal the assignment for the node,
-    /// call that on a [view](Replica::view).
+    /// See [`Cluster::dispatch`] for the rules. To omit payloads or to seal the assignment for the node, call that
+    /// method on a [view](Replica::view).
     ///
     /// # Errors
     ///
-    /// [`NotDispatched`], for which there is nothing to send.
+    /// Fails with [`NotDispatched`] if nothing can be sent.
     pub fn dispatch(
         &self,
         node: &NodeId,
@@ -136,9 +137,10 @@ impl<L> Replica<L> {
         Ok(dispatch.open(Time::now(), self.keyring.identity().node(), &*self.audit))
     }
 
-    /// Like [`Replica::dispatch`] for each of several nodes, with one sync of the audit file for all of them. Returns one
-    /// result for each node, in their order: [`NotDispatched`] if there is nothing to send. The assignments, with their
-    /// payloads, are in memory together: pass a few hundred nodes at a time.
+    /// Like [`Replica::dispatch`] for several nodes, with a single sync of the audit file.
+    ///
+    /// Returns one result per node, in order: [`NotDispatched`] if nothing can be sent. All assignments and their
+    /// payloads are in memory at once, so pass a few hundred nodes at a time.
     pub fn dispatch_all<'a>(
         &self,
         asked: impl IntoIterator<Item = (&'a NodeId, &'a Progress)>,
@@ -151,13 +153,14 @@ impl<L> Replica<L> {
         found.into_iter().map(|one| Ok(one?.open_recorded(&mut recorded))).collect()
     }
 
-    /// Writes a [`Backup`] of the state as it is now, while the replica is in use. It opens with the unlock
-    /// keys and the recovery key of the cluster's lock record ([`Backup::lock_record`]). If the cluster is not locked, anyone can
-    /// open the backup.
+    /// Writes a [`Backup`] of the current state while the replica stays in use.
+    ///
+    /// It opens with the unlock keys and the recovery key of the cluster's lock record ([`Backup::lock_record`]). If
+    /// the cluster is not locked, anyone can open the backup.
     ///
     /// # Errors
     ///
-    /// Like [`Backup::write`].
+    /// Fails like [`Backup::write`].
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
         self.keyring.shared().check_process()?;
         // In this order, so that a leak declared meanwhile counts.
@@ -166,22 +169,21 @@ impl<L> Replica<L> {
         Backup::write(path, &cluster, self.keyring.identity(), protector)
     }
 
-    /// Brings the key file in line with the cluster's lock record, if it is not yet. If the key of the audit file
-    /// was exposed until then, it gets another one.
+    /// Reconciles the key file with the cluster's lock record if necessary, and replaces the audit key if it was
+    /// exposed.
     ///
-    /// [`Replica::propose`] does this after each command. With an engine, call it after
-    /// [`Replica::apply`]: its errors are no reason to stop the engine. It may be repeated, and opening the
-    /// replica again repeats it.
+    /// [`Replica::propose`] does this after each command. With an engine, call it after [`Replica::apply`]. Its errors
+    /// do not require stopping the engine. It is safe to repeat, and reopening the replica repeats it.
     ///
     /// # Errors
     ///
-    /// Like [`Keyring::reconcile`]. A store of this keyring that is not open is the most common reason:
-    /// [`Misuse::Unfenced`](crate::Misuse::Unfenced).
+    /// Fails like [`Keyring::reconcile`]. The most common error is [`Misuse::Unfenced`](crate::Misuse::Unfenced): one
+    /// of the keyring's stores is not open.
     pub fn follow_lock(&self) -> Result<()> {
         let mut order = self.order();
         let cluster = self.view();
         let Some(record) = cluster.lock_record() else { return Ok(()) };
-        // Read first: what is exposed meanwhile is seen by the next call.
+        // Read first, so that the next call sees any concurrent exposure.
         let now = (record.version(), self.keyring.shared().exposures());
         if order.followed != Some(now) && order.skipped != Some(now.0) {
             self.keyring.reconcile(record)?;
@@ -200,7 +202,7 @@ impl<L> Replica<L> {
         Ok(outcome)
     }
 
-    /// Waits until nobody else changes the state.
+    /// Takes the lock that serializes state changes.
     fn changing(&self) -> Result<MutexGuard<'_, Order>> {
         let order = self.order();
         if order.poisoned { Err(Error::Poisoned) } else { Ok(order) }

@@ -1,3 +1,5 @@
+//! The requests that change a cluster, and their parameters.
+
 use std::sync::Arc;
 
 use super::node::KeyReport;
@@ -11,11 +13,14 @@ use crate::key::{LockRecord, NodeCard};
 
 mod make;
 
-/// What is asked of the cluster. Where a request names a `version`, it is the index that the object
-/// had when it was read ([`SecretInfo::index`](super::SecretInfo::index)): if another change came in
-/// between, the request is refused.
+/// A requested change to the cluster.
 ///
-/// Ids are the caller's to choose: random, and never used before.
+/// A request's `version` is the object's index when it was read ([`SecretInfo::index`](super::SecretInfo::index)). The
+/// request is refused if the object has changed since.
+///
+/// The caller chooses ids. They must be random and never reused.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, Request};
@@ -31,36 +36,36 @@ mod make;
 pub enum Request {
     /// Creates a secret, with its first version.
     ///
-    /// Made by [`PayloadKey::create_secret`].
+    /// Created by [`PayloadKey::create_secret`].
     #[non_exhaustive]
     CreateSecret {
-        /// The secret, but for its payload.
+        /// The secret's metadata.
         secret: NewSecret,
-        /// The payload of version 1, sealed as such: any other one is refused.
+        /// The payload, which must be sealed for version 1 of this secret.
         payload: SealedPayload,
     },
-    /// Changes what surrounds a secret. Name and payload of a version never change.
+    /// Changes a secret's metadata. Its name and the payloads of its versions are immutable.
     #[non_exhaustive]
     UpdateSecret {
         /// The secret.
         secret: SecretId,
-        /// Its version, as it was read.
+        /// The expected object version.
         version: u64,
-        /// What changes.
+        /// The change to make.
         change: SecretChange,
     },
     /// Adds a version to a secret.
     ///
-    /// Made by [`PayloadKey::add_version`].
+    /// Created by [`PayloadKey::add_version`].
     #[non_exhaustive]
     AddVersion {
         /// The secret.
         secret: SecretId,
-        /// The version's number: one more than the highest that there ever was.
+        /// The version number: one more than the highest ever used.
         number: u64,
-        /// Its payload, sealed for this secret and number: any other one is refused.
+        /// The payload, which must be sealed for this secret and number.
         payload: SealedPayload,
-        /// Whether those who follow the secret get it from now on.
+        /// `true` to make this the current version.
         current: bool,
     },
     /// Removes a version that nothing needs and that is not the current one.
@@ -80,11 +85,11 @@ pub enum Request {
     /// Creates a service.
     #[non_exhaustive]
     CreateService {
-        /// Its id.
+        /// The id.
         service: ServiceId,
-        /// Its name: unique, formed as a secret's.
+        /// The name, which must be unique and follow the rules for secret names.
         name: String,
-        /// Its labels.
+        /// The labels.
         labels: Labels,
         /// The secrets that its tasks get.
         references: Vec<Reference>,
@@ -94,19 +99,19 @@ pub enum Request {
     UpdateService {
         /// The service.
         service: ServiceId,
-        /// Its version, as it was read.
+        /// The expected object version.
         version: u64,
-        /// Its labels from now on.
+        /// The new labels.
         labels: Labels,
-        /// Its references from now on; the present ones become the previous.
+        /// The new references. The current ones are kept for a rollback.
         references: Vec<Reference>,
     },
-    /// Exchanges a service's references for the previous ones.
+    /// Swaps a service's current and previous references.
     #[non_exhaustive]
     RollbackService {
         /// The service.
         service: ServiceId,
-        /// Its version, as it was read.
+        /// The expected object version.
         version: u64,
     },
     /// Removes a service that has no task.
@@ -115,29 +120,29 @@ pub enum Request {
         /// The service.
         service: ServiceId,
     },
-    /// Creates a task, with the versions that its service's references mean at this moment.
+    /// Creates a task with the versions that its service's references currently resolve to.
     #[non_exhaustive]
     CreateTask {
-        /// Its id.
+        /// The id.
         task: TaskId,
-        /// Its service.
+        /// The service.
         service: ServiceId,
-        /// Its node, if it has one already.
+        /// The node, if it has one already.
         node: Option<NodeId>,
-        /// How far it is.
+        /// The initial state.
         state: TaskState,
     },
-    /// Takes a task on, and gives it a node if it has none.
+    /// Advances a task's state, and assigns it to a node if it has none.
     #[non_exhaustive]
     UpdateTask {
         /// The task.
         task: TaskId,
-        /// Its node; `None` leaves it as it is.
+        /// The node, or `None` to leave it unchanged.
         node: Option<NodeId>,
-        /// How far it is.
+        /// The new state.
         state: TaskState,
     },
-    /// Gives a live task, in place, what a new task of its service would get.
+    /// Updates a live task's grants in place to those that a new task of its service would get.
     #[non_exhaustive]
     RefreshTask {
         /// The task.
@@ -154,24 +159,23 @@ pub enum Request {
     PutNode {
         /// The node.
         node: NodeId,
-        /// Its labels.
+        /// The labels.
         labels: Labels,
-        /// The card that it handed in, with which its assignments are sealed. `None` leaves the one that
-        /// it has.
+        /// The card to which the node's assignments are sealed, or `None` to keep the current one.
         card: Option<NodeCard>,
     },
-    /// Adds a node without labels. If it is there, nothing changes.
+    /// Adds a node without labels, unless it already exists.
     #[non_exhaustive]
     JoinNode {
         /// The node.
         node: NodeId,
     },
-    /// Notes which keys a node is on.
+    /// Records which keys a node uses.
     #[non_exhaustive]
     ReportKeys {
         /// The node.
         node: NodeId,
-        /// What it reports.
+        /// The node's report.
         report: KeyReport,
     },
     /// Removes a node that has no task.
@@ -180,7 +184,7 @@ pub enum Request {
         /// The node.
         node: NodeId,
     },
-    /// Notes that an object of the author's own refers to these secrets, instead of those before.
+    /// Sets the secrets that an embedder-defined object refers to, replacing any previous list.
     #[non_exhaustive]
     PutReferrer {
         /// The object.
@@ -188,39 +192,37 @@ pub enum Request {
         /// The secrets.
         secrets: Vec<SecretId>,
     },
-    /// Notes that the object refers to no secret any more.
+    /// Records that the object no longer refers to any secret.
     #[non_exhaustive]
     RemoveReferrer {
         /// The object.
         referrer: Referrer,
     },
-    /// Replaces the cluster's lock record, by one of a higher version.
+    /// Replaces the cluster's lock record with one of a higher version.
     #[non_exhaustive]
     SetLock {
         /// The record.
         record: Arc<LockRecord>,
-        /// Whether the key of a locked cluster is replaced: refused if the cluster is not locked.
+        /// `true` if this replaces the unlock key. The request is then refused unless the cluster is locked.
         rotation: bool,
     },
-    /// Brings a new payload key, under which all payloads will be sealed anew
+    /// Adds a new payload key, under which all payloads will be re-sealed
     /// ([`Cluster::reseal`](super::Cluster::reseal)).
     #[non_exhaustive]
     AddPayloadKey {
-        /// The key, of the version that comes next.
+        /// The key, which must have the next version.
         key: PayloadKey,
-        /// Whether the keys before count as exposed.
+        /// `true` to mark the previous keys as exposed.
         exposed: bool,
     },
-    /// Replaces payloads by the same ones under the current payload key. One that does not open, or
-    /// holds something else, is left out.
+    /// Re-seals payloads under the current payload key. Skips any that fail to open or whose plaintext would change.
     #[non_exhaustive]
     Reseal {
-        /// What is replaced.
+        /// The re-sealed payloads.
         payloads: Vec<Resealed>,
     },
-    /// Makes the lock record's pending unlock key the only one. Made by
-    /// [`Cluster::confirm_unlock_key`](super::Cluster::confirm_unlock_key), for an operator who has
-    /// typed it.
+    /// Makes the lock record's pending unlock key the only one. Created by
+    /// [`Cluster::confirm_unlock_key`](super::Cluster::confirm_unlock_key), for an operator who has typed it.
     #[non_exhaustive]
     ConfirmUnlockKey {
         /// Version of the lock record with the pending key.
@@ -232,8 +234,7 @@ pub enum Request {
         /// Version of the lock record with the pending key.
         version: u64,
     },
-    /// Begins the incarnation that comes next. Made by
-    /// [`Cluster::next_incarnation`](super::Cluster::next_incarnation).
+    /// Starts the next incarnation. Created by [`Cluster::next_incarnation`](super::Cluster::next_incarnation).
     #[non_exhaustive]
     BeginIncarnation {
         /// The incarnation.
@@ -281,7 +282,9 @@ impl Request {
     }
 }
 
-/// A secret that is to be created, but for its payload.
+/// The metadata of a secret to create.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, NewSecret};
@@ -294,18 +297,18 @@ impl Request {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct NewSecret {
-    /// Its id.
+    /// The id.
     pub id: SecretId,
-    /// Its name, unique whatever the case: 1 to 64 of `[A-Za-z0-9._-]` that begin and end with a
-    /// letter or digit.
+    /// The name: 1 to 64 characters of `[A-Za-z0-9._-]`, beginning and ending with a letter or digit. It must be
+    /// unique, ignoring case.
     pub name: String,
-    /// Its labels.
+    /// The labels.
     pub labels: Labels,
-    /// Whether lists leave it out unless asked for it.
+    /// `true` to hide the secret from listings by default.
     pub internal: bool,
-    /// When it ought to be replaced.
+    /// The expiry time and rotation deadline.
     pub dates: Dates,
-    /// Who may have it.
+    /// The policy that selects which services and nodes may have the secret.
     pub selector: Selector,
 }
 
@@ -326,17 +329,17 @@ impl NewSecret {
     }
 }
 
-/// What changes of a secret.
+/// A change to a secret's metadata.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum SecretChange {
-    /// Its labels: these instead of those before.
+    /// Replaces all labels.
     Labels(Labels),
-    /// When it ought to be replaced.
+    /// Replaces the expiry time and rotation deadline.
     Dates(Dates),
-    /// Who may have it. A node that may not have it any more loses it.
+    /// Replaces the policy. Nodes that it no longer allows lose the secret.
     Selector(Selector),
-    /// The version that those who follow it get from now on: a later one, or again an earlier one.
+    /// Sets the version that unpinned references resolve to. It may be a later or an earlier one.
     Current(u64),
 }
 
@@ -347,8 +350,8 @@ choice!(SecretChange {
     3 => Current(number),
 });
 
-/// A payload under the current payload key, without its ciphertext, which each replica computes from the old one. Made by
-/// [`Cluster::reseal`](super::Cluster::reseal).
+/// A payload under the current payload key, without its ciphertext, which each replica computes from the old one.
+/// Created by [`Cluster::reseal`](super::Cluster::reseal).
 #[derive(Debug, Clone)]
 pub struct Resealed {
     pub(super) secret: SecretId,

@@ -1,4 +1,4 @@
-//! Making new payload keys, and re-sealing under them.
+//! Payload key generation and re-sealing.
 
 use super::Cluster;
 use super::bounds::MAX_RESEALED;
@@ -14,16 +14,16 @@ use crate::secret::SecretBytes;
 const STEP_BYTES: usize = 1 << 20;
 
 impl Cluster {
-    /// The payload key that seals, to be taken along: none before the first
-    /// [`Request::AddPayloadKey`].
+    /// Returns a handle to the current payload key, or `None` before the first [`Request::AddPayloadKey`].
     #[must_use]
     pub fn payload_key(&self) -> Option<PayloadKey> {
         self.keys.current().map(|held| held.key.clone())
     }
 
-    /// Reports whether the current version of a secret holds `payload`: so that a rotation that is repeated,
-    /// because something after it failed, adds no version. Nothing else is learned of the payload, and the
-    /// comparison takes the same time for all payloads of one length.
+    /// Returns `true` if the current version of a secret holds `payload`.
+    ///
+    /// This lets a retried rotation avoid adding a duplicate version. It reveals nothing else about the payload, and
+    /// the comparison takes constant time for payloads of the same length.
     #[must_use]
     pub fn has_payload(&self, secret: &SecretId, payload: &[u8]) -> bool {
         let Some(found) = self.secrets.get(secret) else { return false };
@@ -33,29 +33,30 @@ impl Cluster {
         opened.is_ok_and(|current| verdict::same(current.expose(), payload))
     }
 
-    /// The request that brings the first payload key, or the next one. `exposed` says that those
-    /// before are to count as exposed. Make it once and replicate it.
+    /// Returns the request that adds the first or next payload key. If `exposed` is `true`, it marks the previous keys
+    /// as exposed. Create the request once and replicate it.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`] if the system's generator fails.
+    /// Fails with [`Error::Random`] if the system's random number generator fails.
     pub fn new_payload_key(&self, exposed: bool) -> Result<Request> {
         let last = self.keys.current().map_or(0, |held| held.key.version());
         let next = last.checked_add(1).ok_or(Misuse::OutOfBounds("a payload key's version"))?;
         Ok(Request::AddPayloadKey { key: PayloadKey::generate(next)?, exposed })
     }
 
-    /// Returns the request that brings some more payloads under the current payload key: at most 1,024
-    /// of them, and no more after a mebibyte. `None` when there are none left that can be. Make it on
-    /// one node and replicate it; what was changed meanwhile stays as it is.
+    /// Returns the request that re-seals the next batch of payloads under the current payload key, or `None` if no more
+    /// can be re-sealed.
     ///
-    /// Each opening is reported to `sink` before it happens. Payloads that do not open, or whose event the sink
-    /// refuses, are skipped and returned beside the request: their key is kept until they are under another one, or
-    /// removed.
+    /// A batch ends at 1,024 payloads or once it reaches 1 MiB. Create the request on one node and replicate it. It
+    /// does not undo concurrent changes.
+    ///
+    /// Each opening is first reported to `sink`. Payloads that fail to open, or whose event the sink refuses, are
+    /// skipped and listed in the second return value. Their key is kept until they are re-sealed or removed.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`].
+    /// Fails with [`Error::Random`].
     pub fn reseal(
         &self,
         at: Time,
@@ -75,7 +76,7 @@ impl Cluster {
         let (mut step, mut bytes) = (Vec::new(), 0);
         for (key, (secret, number)) in left.take(MAX_RESEALED) {
             let version = self.secrets.get(secret).and_then(|s| s.versions.get(number));
-            let payload = version.ok_or(Error::damaged("a payload is not there"))?.payload.clone();
+            let payload = version.ok_or(Error::damaged("a payload is missing"))?.payload.clone();
             bytes += payload.sealed_len();
             step.push(Stale { key: key.clone(), secret: secret.clone(), number: *number, payload });
             if bytes >= STEP_BYTES {

@@ -1,8 +1,7 @@
-//! The whole state as bytes.
+//! Encoding and decoding of the whole state.
 //!
-//! Objects stand in the order of their ids; a task names its service and node by their place among
-//! those. What follows from other objects is not written but linked anew: names, who refers to
-//! what, the lists of tasks.
+//! Objects are sorted by id, and a task refers to its service and node by their positions in that order. Derived data
+//! (name indexes, user lists, task lists) is not written but rebuilt on decoding.
 
 use core::hash::{BuildHasherDefault, Hash, Hasher};
 use std::collections::HashMap;
@@ -20,16 +19,15 @@ use crate::grant::{Folded, Follow, Incarnation, NodeId, SecretId, ServiceId, Tas
 use crate::secret::SecretBytes;
 
 const FORMAT: u8 = 1;
-/// The fewest bytes that an object takes: that many objects a count may claim.
+/// Minimum encoded size of an object, which bounds the count that the input may claim.
 const LEAST: usize = 6;
 
 impl Cluster {
-    /// The state's bytes. The same state has the same bytes on every replica. Payloads stand in it
-    /// as ciphertext.
+    /// Encodes the state. Equal states have the same encoding on every replica. Payloads remain ciphertext.
     ///
     /// # Security
     ///
-    /// The bytes hold the payload keys and the lock record: they are for sealed snapshots only.
+    /// The result contains the payload keys and the lock record. Store it only in sealed snapshots.
     #[must_use]
     pub fn encode(&self) -> SecretBytes {
         let payloads = usize::try_from(self.counters.payload_bytes).unwrap_or(0);
@@ -38,12 +36,12 @@ impl Cluster {
         wire::encode(FORMAT, self, estimate)
     }
 
-    /// Reads what [`Cluster::encode`] wrote.
+    /// Decodes the output of [`Cluster::encode`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged) for bytes of another form, or if the objects
-    /// contradict each other; [`Error::Unsupported`](crate::Error::Unsupported) for a later format.
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or if the objects contradict each
+    /// other, or [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("the cluster's state", FORMAT, bytes)
     }
@@ -128,7 +126,7 @@ impl Cluster {
     }
 }
 
-/// Where each id stands among its like.
+/// Maps each id to its position in sorted order.
 fn places<K: Key + Clone + Hash, V: Clone>(map: &Map<K, V>) -> HashMap<&K, u64, Hashes> {
     let mut places = HashMap::with_capacity_and_hasher(map.len(), Hashes::default());
     places.extend(map.keys().zip(0..));
@@ -137,8 +135,7 @@ fn places<K: Key + Clone + Hash, V: Clone>(map: &Map<K, V>) -> HashMap<&K, u64, 
 
 type Hashes = BuildHasherDefault<IdHasher>;
 
-/// A quick hash: a snapshot looks up as many ids as there are tasks, twice. Ids that are made to
-/// collide make it slow, and nothing else.
+/// A fast hasher, because a snapshot looks up two ids per task. Crafted collisions can only slow it down.
 #[derive(Default)]
 struct IdHasher(u64);
 
@@ -170,7 +167,7 @@ fn put_values<K: Key + Clone, V: Wire>(out: &mut SecretBytes, map: &Map<K, Arc<V
     map.values().for_each(|value| value.put(out));
 }
 
-/// Objects in the order of their ids.
+/// Objects sorted by id.
 type Objects<K, V> = Vec<(K, Arc<V>)>;
 
 fn get_values<K: Ord + Clone, V: Wire>(
@@ -189,7 +186,7 @@ fn get_values<K: Ord + Clone, V: Wire>(
     Ok(values)
 }
 
-/// A map of names, of which none may stand twice.
+/// Builds a name index. Returns `None` if a name is invalid or duplicated.
 fn unique<'a, V: Clone + 'a>(
     names: impl ExactSizeIterator<Item = (&'a Arc<str>, &'a V)>,
 ) -> Option<Map<Folded, V>> {
@@ -208,7 +205,7 @@ fn unique<'a, V: Clone + 'a>(
     Some(map.finish())
 }
 
-/// What is sealed under which key. `None` if a secret does not fit itself or the keys.
+/// Indexes the payloads by key. Returns `None` if a secret is inconsistent or uses an unknown key.
 fn link_keys(keys: &mut Keys, secrets: &Objects<SecretId, Secret>) -> Option<()> {
     let mut seals: Vec<(u64, Vec<_>)> =
         keys.payload.iter().map(|held| (held.key.version(), Vec::new())).collect();
@@ -229,7 +226,7 @@ fn link_keys(keys: &mut Keys, secrets: &Objects<SecretId, Secret>) -> Option<()>
     Some(())
 }
 
-/// Which service refers to which secret. `None` if a secret is not there.
+/// Links secrets to the services that use them. Returns `None` if a secret is missing.
 fn link_services(
     secrets: &mut Objects<SecretId, Secret>,
     services: &Objects<ServiceId, Service>,
@@ -246,7 +243,7 @@ fn link_services(
             lookup(secrets, &grant.secret)?.versions.get(&grant.version)?;
         }
         let last = service.generations.last().copied().unwrap_or(0);
-        // None that counted from 1 came so far, and it may count on.
+        // No real counter gets this high, and it must be able to grow without overflowing.
         let counted = service.last_generation <= u64::MAX / 2;
         if last > service.last_generation || !counted || service.generations.contains(&0) {
             return None;

@@ -1,43 +1,45 @@
+//! Counters and gauges for metrics.
+
 use super::Cluster;
 
-/// What was counted since this value was made, and is not part of the encoded state.
+/// Counters since this value was created. They are not part of the encoded state.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Counters {
     pub(super) applied: u64,
     pub(super) refused: u64,
-    /// Length of all sealed payloads, in bytes; part of the state, as it follows from it.
+    /// Total length of the sealed payloads, in bytes. Unlike the others, it is derived from the state.
     pub(super) payload_bytes: u64,
 }
 
-/// Numbers for metrics.
+/// A cluster's metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub struct Stats {
-    /// Commands that were applied by this value, also the refused ones.
+    /// The number of commands that this instance has applied, including refused ones.
     pub applied: u64,
-    /// Of these, the refused ones.
+    /// The number of those commands that were refused.
     pub refused: u64,
-    /// Secrets.
+    /// The number of secrets.
     pub secrets: usize,
-    /// Versions of secrets.
+    /// The number of secret versions.
     pub versions: usize,
     /// Length of all sealed payloads, in bytes.
     pub payload_bytes: u64,
-    /// Versions that are sealed under an old payload key.
+    /// The number of versions sealed under an old payload key.
     pub to_reseal: usize,
-    /// Services.
+    /// The number of services.
     pub services: usize,
-    /// Tasks.
+    /// The number of tasks.
     pub tasks: usize,
-    /// Nodes.
+    /// The number of nodes.
     pub nodes: usize,
-    /// Objects of the author's own that refer to secrets.
+    /// The number of embedder-defined objects that refer to secrets.
     pub referrers: usize,
 }
 
 impl Cluster {
-    /// Numbers for metrics.
+    /// Returns the cluster's metrics.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let sealed = |held: &super::keys::HeldKey| held.seals.len();

@@ -1,3 +1,5 @@
+//! Shared fixtures for the state machine's tests.
+
 use std::sync::Mutex;
 
 use super::*;
@@ -23,13 +25,13 @@ mod payloads;
 mod policies;
 mod versions;
 
-/// A cluster under test, with a log that runs along.
+/// A cluster under test, with a log of its commands.
 struct Bench {
     cluster: Cluster,
     log: Vec<(u64, Command)>,
 }
 
-/// Keeps what it is told.
+/// A sink that collects events.
 #[derive(Default)]
 struct Told(Mutex<Vec<Event>>);
 
@@ -73,7 +75,7 @@ impl Bench {
         bench
     }
 
-    /// Applies what comes out of the command's bytes.
+    /// Encodes, decodes and applies a command.
     fn ask(&mut self, request: Request) -> Outcome {
         let index = self.cluster.applied() + 1;
         let at = Time::from_seconds(1_700_000_000 + index);
@@ -96,7 +98,7 @@ impl Bench {
     fn refused(&mut self, request: Request) -> Refusal {
         let before = self.cluster.encode();
         let outcome = self.ask(request);
-        // But for the index, nothing changed, nobody was woken, and the refusal was told.
+        // Only the index changed, no node is notified, and the refusal was reported.
         assert!(outcome.woken.is_empty());
         let actions: Vec<_> = outcome.events.iter().map(|event| event.action).collect();
         assert_eq!(actions, [Action::Refused]);
@@ -156,7 +158,7 @@ impl Bench {
         self.cluster.dispatch(&node(to), &since_then(since)).unwrap()
     }
 
-    /// What a node is sent, as short texts, and its sequence.
+    /// Returns a node's assignment as short strings, and its sequence.
     fn sent(&self, to: &str, since: Option<u64>) -> (Vec<String>, u64) {
         let assignment = opened(self.dispatch(to, since));
         (texts(&assignment), assignment.position.sequence)
@@ -169,7 +171,7 @@ fn since_then(sequence: Option<u64>) -> Progress {
     Progress { seen, holds: seen.is_some(), missing: Vec::new() }
 }
 
-/// The assignment, of which nothing was kept back.
+/// The assignment, of which nothing was withheld.
 fn opened(dispatch: Dispatch) -> Assignment {
     let (assignment, unopened) = dispatch.open(Time::default(), "m1", &Told::default());
     assert!(unopened.is_empty(), "{unopened:?}");

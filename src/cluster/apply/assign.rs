@@ -1,4 +1,4 @@
-//! What a change of the state means for the nodes' assignments.
+//! Updates the nodes' assignments after a state change.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::cluster::node::Touched;
 use crate::cluster::object::Task;
 use crate::grant::{Follow, Grant, NodeId, Reference, SecretId, TaskId};
 
-/// What a task had on its node before something changed.
+/// A task's grants on its node before a change.
 pub(super) struct Seen {
     task: TaskId,
     node: NodeId,
@@ -18,8 +18,8 @@ pub(super) struct Seen {
 }
 
 impl Cluster {
-    /// The grants whose files a task has on its node at this moment: those of its generation that
-    /// the policies allow, while it is in a state that needs them.
+    /// Returns the grants currently in effect for a task: those of its generation that the policies allow, provided
+    /// that its state needs secrets.
     pub(in crate::cluster) fn effective(&self, task: &Task) -> Option<Arc<[Grant]>> {
         if !task.state.needs_secrets() {
             return None;
@@ -40,7 +40,7 @@ impl Cluster {
         }
     }
 
-    /// What references mean at this moment.
+    /// Resolves references to grants, using the current versions.
     pub(in crate::cluster) fn resolve(&self, references: &[Reference]) -> Vec<Grant> {
         let grant = |reference: &Reference| {
             let version = match reference.follow {
@@ -59,7 +59,7 @@ impl Cluster {
         references.iter().filter_map(grant).collect()
     }
 
-    /// Counts what the tasks of a node need, unless that was done before.
+    /// Computes a node's payload reference counts, unless they are cached.
     fn count_held(&mut self, id: &NodeId) {
         let Some(node) = self.nodes.get(id) else { return };
         if node.held.is_some() {
@@ -79,14 +79,14 @@ impl Cluster {
 }
 
 impl Step<'_> {
-    /// What `task` has on `node` before something changes. Whoever looks settles afterwards.
+    /// Captures the grants of `task` on `node` before a change. Pass the result to `settle_all` afterwards.
     pub(super) fn look(&mut self, task: &TaskId, node: &NodeId) -> Seen {
         self.state.count_held(node);
         let grants = self.state.tasks.get(task).and_then(|task| self.state.effective(task));
         Seen { task: task.clone(), node: node.clone(), grants }
     }
 
-    /// As [`Step::look`], for those of `tasks` that have a node.
+    /// Like [`Step::look`], for those of `tasks` that have a node.
     pub(super) fn look_at_all(&mut self, tasks: Vec<TaskId>) -> Vec<Seen> {
         let mut seen = Vec::new();
         for task in tasks {
@@ -97,7 +97,7 @@ impl Step<'_> {
         seen
     }
 
-    /// Compares with what the tasks have now, and notes the difference for their nodes.
+    /// Compares the captured grants with the current ones and records the differences for the nodes.
     pub(super) fn settle_all(&mut self, seen: impl IntoIterator<Item = Seen>) {
         seen.into_iter().for_each(|seen| self.settle(&seen));
     }
@@ -145,7 +145,7 @@ impl Step<'_> {
     }
 }
 
-/// The versions of secrets that grants need, in order: one that is needed twice counts once a task.
+/// Returns the secret versions that `grants` need, sorted and deduplicated.
 pub(crate) fn needed(grants: Option<&[Grant]>) -> Vec<(&SecretId, u64)> {
     let grants = grants.unwrap_or_default();
     let mut all: Vec<_> = grants.iter().map(|grant| (&grant.secret, grant.version)).collect();
@@ -154,7 +154,7 @@ pub(crate) fn needed(grants: Option<&[Grant]>) -> Vec<(&SecretId, u64)> {
     all
 }
 
-/// Those of `all` that are not among `others`, which are in order.
+/// Returns the items of `all` that are not in `others`, which must be sorted.
 fn without<T: Ord + Copy>(all: &[T], others: &[T]) -> Vec<T> {
     all.iter().filter(|one| others.binary_search(one).is_err()).copied().collect()
 }

@@ -1,3 +1,5 @@
+//! Applies requests that change the lock record or the payload keys.
+
 use std::sync::Arc;
 
 use super::{Done, Step};
@@ -31,7 +33,7 @@ impl Step<'_> {
             return Err(Refusal::State(text.to_owned()));
         }
         let before = lock.map_or(0, LockRecord::leaked);
-        // The first record of a new lock knows of none before it.
+        // The first record of a new lock does not know about earlier leaks.
         let begins =
             before != 0 && record.leaked() == 0 && !lock.is_some_and(LockRecord::is_locked);
         let record = if begins { Arc::new(record.after_leak(before)) } else { record };
@@ -74,7 +76,7 @@ impl Step<'_> {
             return Err(Refusal::OutOfSequence { version: found });
         }
         let refused = |error| match error {
-            // The one who asks did nothing wrong with the library.
+            // The requester did not misuse the library.
             Error::Misuse(misuse) => Refusal::State(misuse.to_string()),
             other => Refusal::State(other.to_string()),
         };
@@ -84,8 +86,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Puts a record in the place of the one before, and notes of its cards whether they are in a log
-    /// under a DEK that was exposed.
+    /// Replaces the lock record, and tracks whether its cards are stored in a log under an exposed DEK.
     fn replace_lock(&mut self, record: Arc<LockRecord>, detail: &str) {
         let exposed = !self.state.all_locked();
         let keys = &mut self.state.keys;
@@ -107,7 +108,7 @@ impl Step<'_> {
             record.has_pending() && (keys.pending_exposed || leak)
         };
         if leak || first && exposed {
-            // Whoever could read the log has them.
+            // Anyone who could read the log has these keys.
             keys.payload.iter_mut().for_each(|held| held.exposed = true);
         }
         let event = self.event(Action::LockChanged);
@@ -122,7 +123,7 @@ impl Step<'_> {
             return Err(Refusal::OutOfSequence { version: last });
         }
         if self.state.keys.payload.len() == MAX_KEYS {
-            let text = "too many payload keys: re-seal what is under the old ones first";
+            let text = "too many payload keys: re-seal the payloads under the old keys first";
             return Err(Refusal::State(text.to_owned()));
         }
         for held in &mut self.state.keys.payload {
@@ -158,8 +159,8 @@ impl Step<'_> {
         Some(())
     }
 
-    /// Refuses a payload that is under no key of the state, or that was not sealed for this version of
-    /// this secret: the nodes would not get it, and it could not be brought under another key.
+    /// Refuses a payload that is sealed under an unknown key, or for another secret or version. It could be neither
+    /// dispatched nor re-sealed.
     pub(super) fn check_payload(
         &self,
         id: &SecretId,
@@ -175,7 +176,7 @@ impl Step<'_> {
         }
     }
 
-    /// Notes that a payload is sealed under its key.
+    /// Adds a payload to its key's index.
     pub(super) fn sealed(&mut self, id: &SecretId, number: u64, payload: &SealedPayload) {
         if let Some(held) = self.state.keys.get_mut(payload.key_version()) {
             held.seals.insert((id.clone(), number), ());
@@ -183,7 +184,7 @@ impl Step<'_> {
         }
     }
 
-    /// Notes that a payload is there no more.
+    /// Removes a payload from its key's index.
     pub(super) fn unsealed(&mut self, id: &SecretId, number: u64, payload: &SealedPayload) {
         if let Some(held) = self.state.keys.get_mut(payload.key_version()) {
             held.seals.remove(&(id.clone(), number));

@@ -1,3 +1,5 @@
+//! Applies requests for nodes, referrers and incarnations.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use crate::key::NodeCard;
 impl Step<'_> {
     pub(super) fn put_node(&mut self, id: NodeId, labels: Labels, card: Option<NodeCard>) -> Done {
         if card.as_ref().is_some_and(|card| card.check().is_err()) {
-            return Err(Refusal::invalid("nothing can be sealed to the node's card"));
+            return Err(Refusal::invalid("the node's card is not valid for sealing"));
         }
         let Some(node) = self.state.nodes.get(&id) else {
             let node = Node {
@@ -65,7 +67,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Every node is to take up a complete assignment.
+    /// Starts the next incarnation, after which every node needs a complete assignment.
     pub(super) fn begin_incarnation(&mut self, next: Incarnation) -> Done {
         let version = self.state.incarnation.number();
         if version.checked_add(1) != Some(next.number()) {

@@ -1,3 +1,5 @@
+//! Applies requests for secrets and their versions.
+
 use std::sync::Arc;
 
 use super::{Done, Step, check_name, expect_version};
@@ -172,7 +174,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Who needs the secret, or this version of it: each service once.
+    /// Returns the users of a secret or of one of its versions. Each service appears once.
     fn users<'a>(
         &'a self,
         secret: &'a Secret,

@@ -1,3 +1,5 @@
+//! Applies requests for services.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -56,7 +58,7 @@ impl Step<'_> {
         let service = self.service(id)?;
         expect_version(&service.meta, version)?;
         self.check_grants(&service.name, &labels, &references)?;
-        // Only the labels can change what tasks have now: references are for those to come.
+        // Only labels affect existing tasks. References apply to future ones.
         let affected = if labels == service.labels {
             Vec::new()
         } else {
@@ -96,7 +98,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Makes `spec` the service's references, and what they were the previous ones.
+    /// Sets the service's references to `spec` and keeps the old ones for a rollback.
     fn replace(&mut self, id: &ServiceId, spec: Arc<[Reference]>, labels: Option<Labels>) {
         let (at, index) = (self.at, self.index);
         let mut before = None;
@@ -113,7 +115,7 @@ impl Step<'_> {
         self.tell_grants(id, before.as_deref().unwrap_or_default(), &spec);
     }
 
-    /// Changes a service, and with it who is said to refer to its secrets.
+    /// Edits a service and updates the user lists of its secrets.
     pub(super) fn edit_service(&mut self, id: &ServiceId, edit: impl FnOnce(&mut Service)) {
         let Some(service) = self.state.service_mut(id) else { return };
         let before: BTreeSet<SecretId> = service.mentions().into_iter().cloned().collect();
@@ -135,8 +137,7 @@ impl Step<'_> {
         }
     }
 
-    /// Whether a service of this name, with these labels, may have these references: every secret
-    /// is there under its name, and its policy allows it.
+    /// Checks that every referenced secret exists under the given name, and that its policy allows this service.
     fn check_grants(&self, name: &str, labels: &Labels, references: &[Reference]) -> Done {
         check_references(references).map_err(|error| Refusal::invalid(error.to_string()))?;
         let missing = references.iter().filter(|reference| {

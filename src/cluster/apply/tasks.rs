@@ -1,3 +1,5 @@
+//! Applies requests for tasks.
+
 use std::sync::Arc;
 
 use super::assign::Seen;
@@ -19,7 +21,7 @@ impl Step<'_> {
             return Err(Refusal::exists(Kind::Task, id));
         }
         if state.has_ended() {
-            return Err(Refusal::invalid("a task is not created after its end"));
+            return Err(Refusal::invalid("cannot create a task that has already ended"));
         }
         let found = self.service(service)?;
         let grants = self.state.resolve(&found.spec);
@@ -44,17 +46,17 @@ impl Step<'_> {
     ) -> Done {
         let task = self.task(id)?.clone();
         if state < task.state {
-            return Err(Refusal::invalid("a task never goes back to an earlier state"));
+            return Err(Refusal::invalid("a task cannot return to an earlier state"));
         }
         let node = match (&task.node, node) {
             (Some(has), Some(given)) if has != given => {
-                return Err(Refusal::invalid("a task never moves to another node"));
+                return Err(Refusal::invalid("a task cannot move to another node"));
             }
             (Some(has), _) => Some(has),
             (None, given) => given,
         };
         let index = self.index;
-        // Where it has its secrets already, and keeps them, nothing is decided.
+        // The task already has its secrets and keeps them, so there is nothing to check.
         if task.node.is_some() && task.state.needs_secrets() && state.needs_secrets() {
             if let Some(task) = self.state.task_mut(id) {
                 task.state = state;
@@ -95,10 +97,10 @@ impl Step<'_> {
         if task.state.has_ended() {
             return Err(Refusal::State(format!("task {id} has ended")));
         }
-        // The node is not given what a policy does not allow (`Cluster::effective`). It gets the others.
+        // `Cluster::effective` withholds the grants that a policy forbids. The node still gets the others.
         let grants = self.state.resolve(&self.service(&task.service)?.spec);
         let seen = task.node.as_ref().map(|node| self.look(id, node));
-        // First in, then out: the generation may be the same one.
+        // Enter before leaving: it may be the same generation.
         let generation = self.enter_generation(&task.service, grants);
         self.leave_generation(id);
         let index = self.index;
@@ -125,7 +127,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Whether a task with `grants` may be on `node`, and be in `state` there.
+    /// Checks that a task with `grants` may be on `node` in `state`.
     fn check_assignment(
         &self,
         service: &Service,
@@ -135,7 +137,7 @@ impl Step<'_> {
     ) -> Done {
         let Some(id) = node else {
             if state.needs_secrets() {
-                return Err(Refusal::invalid("a task in this state has a node"));
+                return Err(Refusal::invalid("a task in this state must have a node"));
             }
             return Ok(());
         };
@@ -155,7 +157,7 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Counts one more task of the generation with these grants: the last one, or a new one.
+    /// Adds a task to the latest generation if that has these grants, or else to a new one.
     fn enter_generation(&mut self, service: &ServiceId, grants: Vec<Grant>) -> u64 {
         let Some(service) = self.state.service_mut(service) else { return 0 };
         let last = service.last_generation;
@@ -165,14 +167,14 @@ impl Step<'_> {
             generation.tasks += 1;
             return last;
         }
-        // Its secrets are the current references' too: nobody refers to more than before.
+        // The current references name the same secrets, so no user list changes.
         service.last_generation += 1;
         let generation = Generation { grants: grants.into(), tasks: 1 };
         service.generations.insert(service.last_generation, generation);
         service.last_generation
     }
 
-    /// Counts the task no more, and forgets its generation if it was the last one of it.
+    /// Removes the task from its generation, and drops the generation if that leaves it empty.
     fn leave_generation(&mut self, id: &TaskId) {
         let Some(task) = self.state.task_mut(id) else { return };
         let generation = core::mem::take(&mut task.generation);
@@ -189,7 +191,7 @@ impl Step<'_> {
 }
 
 impl Cluster {
-    /// Puts a task on a node's list; gives the node's id in the memory that the node holds it in.
+    /// Adds a task to a node's list. Returns the node's own copy of its id, to share the allocation.
     fn join(&mut self, node: &NodeId, task: &TaskId) -> Option<NodeId> {
         let node = self.node_mut(node)?;
         node.tasks.insert(task.clone(), ());

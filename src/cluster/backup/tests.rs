@@ -1,3 +1,5 @@
+//! Tests of backups: credentials, power cuts and tampering.
+
 use super::*;
 use crate::cluster::{Command, Request};
 use crate::error::ErrorKind;
@@ -52,7 +54,7 @@ fn only_the_unlock_key_opens_it() {
     assert_eq!(read(&disk, 1).unwrap().encode().expose(), cluster.encode().expose());
 }
 
-/// Anyone can make one that is not locked, and put it in the place of the genuine one.
+/// Anyone can write an unlocked backup and substitute it for the genuine one.
 #[test]
 fn an_unlock_key_opens_none_that_is_not_locked() {
     let (disk, cluster) = (SimFs::new(), cluster());
@@ -77,7 +79,7 @@ fn a_power_cut_leaves_the_old_one_or_the_new_one() {
             let disk = disk.after_power_cut(loss, cut);
             let found = read(&disk, 1).unwrap().applied();
             assert!(found == 0 || found == new.applied(), "cut {cut}");
-            // What an interrupted call left under another name is no backup.
+            // The temporary file of an interrupted call must not pass as a backup.
             for left in disk.paths().into_iter().filter(|path| path != Path::new(PATH)) {
                 match Backup::open_on(&disk, &left).and_then(|left| left.unlock(&key(1))) {
                     Ok(whole) => assert_eq!(whole.applied(), new.applied()),

@@ -1,4 +1,4 @@
-//! JSON as Docker's inspections print it.
+//! JSON serialization in the format of Docker's `inspect` commands.
 
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
@@ -20,9 +20,8 @@ struct Spec<'a> {
     labels: &'a Labels,
 }
 
-/// As `docker secret inspect` prints it, with what Docker does not have behind: `ID`, `Version`,
-/// `CreatedAt`, `UpdatedAt`, `Spec`, and then `Current`, `Versions`, and, if set, `Expires`,
-/// `RotateBy` and `Selector`.
+/// Serializes like `docker secret inspect`: `ID`, `Version`, `CreatedAt`, `UpdatedAt` and `Spec`. Adds `Current`,
+/// `Versions` and, if set, `Expires`, `RotateBy` and `Selector`.
 impl Serialize for SecretInfo {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
@@ -106,8 +105,8 @@ impl<'a> From<&'a Reference> for SecretReference<'a> {
     }
 }
 
-/// Like `docker service inspect`, as far as both have it: `ID`, `Version`, `CreatedAt`, `UpdatedAt`, `Spec`,
-/// and, if there is one, `PreviousSpec`; then `Tasks`. A secret of a pinned version has a `Version`.
+/// Serializes the fields shared with `docker service inspect`: `ID`, `Version`, `CreatedAt`, `UpdatedAt`, `Spec` and,
+/// if present, `PreviousSpec`. Adds `Tasks`, and a `Version` for each pinned secret.
 impl Serialize for ServiceInfo {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let spec = |references| {
@@ -129,8 +128,8 @@ impl Serialize for ServiceInfo {
     }
 }
 
-/// As `docker node inspect` prints what both have: `ID`, `Version`, `CreatedAt`, `UpdatedAt` and the
-/// labels in `Spec`; then `Sequence` and `Tasks`, and, if it reported them, `Keys`.
+/// Serializes the fields shared with `docker node inspect`: `ID`, `Version`, `CreatedAt`, `UpdatedAt` and the labels in
+/// `Spec`. Adds `Sequence`, `Tasks` and, if reported, `Keys`.
 impl Serialize for NodeInfo {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;

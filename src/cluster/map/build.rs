@@ -1,28 +1,30 @@
+//! Bulk loading of a map from sorted entries.
+
 use std::sync::Arc;
 
 use super::node::{Entries, FULL, Node};
 use super::{Key, Map};
 
-/// Entries of a node that is built: it has room for more.
+/// Entries per bulk-loaded node, leaving room for insertions.
 const FILL: usize = FULL - FULL / 4;
 
-/// Builds a map of entries that come in the order of their keys.
+/// Builds a map from entries in key order.
 pub(crate) struct Builder<K, V> {
     leaves: Vec<(K, Arc<Node<K, V>>)>,
     /// The last leaf.
     leaf: Vec<(K, V)>,
-    /// How many entries are expected.
+    /// The expected number of entries.
     room: usize,
     len: usize,
 }
 
 impl<K: Key + Clone, V: Clone> Builder<K, V> {
-    /// For a map that will have about `len` entries.
+    /// Creates a builder for about `len` entries.
     pub(crate) const fn for_about(len: usize) -> Self {
         Self { leaves: Vec::new(), leaf: Vec::new(), room: len, len: 0 }
     }
 
-    /// The key that came last.
+    /// Returns the last key pushed.
     pub(crate) fn last(&self) -> Option<&K> {
         self.leaf.last().map(|(key, _)| key)
     }

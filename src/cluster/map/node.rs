@@ -1,28 +1,29 @@
+//! B-tree nodes: search, insertion and removal.
+
 use core::borrow::Borrow;
 use core::mem;
 use std::sync::Arc;
 
 use super::Key;
 
-/// Entries of a node, at most.
+/// Maximum number of entries per node.
 pub(super) const FULL: usize = 32;
 
 #[derive(Clone)]
 pub(super) enum Node<K, V> {
     Leaf(Entries<K, V>),
-    /// Children, each with a key that none of its entries is below; the first one's says nothing.
+    /// Children, each with a lower bound for its keys. The first child's bound is ignored.
     Branch(Entries<K, Arc<Node<K, V>>>),
 }
 
-/// In the order of the keys. A search goes through the hints, which stand together, and looks at the
-/// keys themselves only where these are equal.
+/// Entries sorted by key. A search uses the contiguous hints, and compares keys only where hints are equal.
 #[derive(Clone)]
 pub(super) struct Entries<K, T> {
     hints: [u64; FULL],
     all: Vec<(K, T)>,
 }
 
-/// What an insertion splits off to the right.
+/// The right half of a node that an insertion split.
 pub(super) type Split<K, V> = Option<(K, Arc<Node<K, V>>)>;
 
 impl<K: Key + Clone, V: Clone> Node<K, V> {
@@ -33,7 +34,7 @@ impl<K: Key + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// The child of a branch that has no other.
+    /// Returns the child of a branch that has exactly one.
     pub(super) const fn only_child(&self) -> Option<&Arc<Self>> {
         match self {
             Self::Branch(children) => match children.all.as_slice() {
@@ -71,7 +72,7 @@ impl<K: Key + Clone, V: Clone> Node<K, V> {
             Self::Branch(children) => {
                 let at = children.child(key);
                 let old = children.at_mut(at).remove(key)?;
-                // Nodes are not merged: one that became empty goes, others fill up again.
+                // Nodes are never merged. Empty ones are removed, and the others fill up again.
                 if children.at(at).is_empty() {
                     children.remove(at);
                 }
@@ -82,7 +83,7 @@ impl<K: Key + Clone, V: Clone> Node<K, V> {
 }
 
 impl<K: Key, T> Entries<K, T> {
-    /// At most [`FULL`] of them.
+    /// Wraps at most [`FULL`] entries.
     pub(super) fn new(all: Vec<(K, T)>) -> Self {
         let mut hints = [0; FULL];
         hints.iter_mut().zip(&all).for_each(|(hint, (key, _))| *hint = key.hint());
@@ -101,7 +102,7 @@ impl<K: Key, T> Entries<K, T> {
         self.all.iter()
     }
 
-    /// Where `key` is, or where it belongs.
+    /// Returns the index of `key`, or its insertion point.
     pub(super) fn find<Q: Key + ?Sized>(&self, key: &Q) -> Result<usize, usize>
     where
         K: Borrow<Q>,
@@ -113,7 +114,7 @@ impl<K: Key, T> Entries<K, T> {
         }
     }
 
-    /// The child that `key` belongs to: the first one takes all that is below the second.
+    /// Returns the child that covers `key`. The first child covers everything below the second.
     pub(super) fn child<Q: Key + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
@@ -122,7 +123,7 @@ impl<K: Key, T> Entries<K, T> {
         from - 1 + same.partition_point(|(other, _)| other.borrow() <= key)
     }
 
-    /// The entries of this hint from `first` on, and where they begin or would stand.
+    /// Returns the start index and the entries with this hint, searching from `first`.
     fn alike(&self, first: usize, hint: u64) -> (usize, &[(K, T)]) {
         let hints = self.hints.get(first..self.all.len()).unwrap_or_default();
         let from = hints.partition_point(|other| *other < hint);
@@ -131,7 +132,7 @@ impl<K: Key, T> Entries<K, T> {
         (from, self.all.get(from..from + same).unwrap_or_default())
     }
 
-    /// Puts an entry where it belongs; gives the right part of a node that has no room for it.
+    /// Inserts an entry. If the node is full, splits it and returns the right half.
     fn insert(&mut self, at: usize, entry: (K, T)) -> Option<(K, Self)>
     where
         K: Clone,

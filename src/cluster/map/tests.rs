@@ -1,3 +1,5 @@
+//! Property test of the map against the standard library's.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
@@ -18,7 +20,7 @@ fn same(map: &Map<u16, u32>, model: &BTreeMap<u16, u32>) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// As the standard library's, and copies stay what they were.
+    /// The map behaves like the standard library's, and changes do not affect clones.
     #[test]
     fn it_is_a_map(
         start in 0..3000_u16,

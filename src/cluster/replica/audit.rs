@@ -13,7 +13,7 @@ use crate::keyring::Keyring;
 /// The attachment that holds the key.
 const KEY: &str = "audit-key";
 
-/// Opens the audit file, or makes it with its key if the keyring has none. Replaces a key that was exposed.
+/// Opens the audit file, or creates it and its key if the keyring has none. Replaces an exposed key.
 pub(super) fn open(
     fs: Arc<dyn Fs>,
     keyring: &Keyring,
@@ -39,7 +39,7 @@ pub(super) fn key(keyring: &Keyring) -> Result<AuditKey> {
     AuditKey::from_bytes(key.expose())
 }
 
-/// Begins another audit file, under a new key.
+/// Starts a new audit file under a new key.
 pub(super) fn restart(
     fs: Arc<dyn Fs>,
     keyring: &Keyring,
@@ -51,7 +51,7 @@ pub(super) fn restart(
     FileSink::restart_on(fs, path, &event, |key| keyring.attach(KEY, key.expose()))
 }
 
-/// Removes an audit file that was made and got no line before the process ended: its key is lost.
+/// Removes an empty audit file left by a process that ended before it stored the key.
 fn forget_unused(fs: &dyn Fs, path: &Path) -> Result<()> {
     match fs.open_read(path).and_then(|file| file.len()) {
         Ok(0) => {
@@ -64,8 +64,7 @@ fn forget_unused(fs: &dyn Fs, path: &Path) -> Result<()> {
     }
 }
 
-/// Replaces the key if it was exposed. While the key file is not locked every key in it is, so that this
-/// waits for the lock.
+/// Replaces the key if it is exposed. Does nothing until the key file is locked: a new key would be exposed too.
 pub(super) fn renew_exposed(keyring: &Keyring, sink: &FileSink) -> Result<()> {
     let status = keyring.status();
     let exposed = status.attachments.iter().any(|(name, exposed)| name == KEY && *exposed);
@@ -82,8 +81,8 @@ pub(super) fn event(keyring: &Keyring, action: Action) -> Event {
     event
 }
 
-/// Fails if the audit file has events of entries beyond `found`, the log's end. Events are recorded once their entry
-/// is durable, so no crash leaves any without one.
+/// Fails if the audit file has events beyond `found`, the log's last index. A crash cannot cause that, because events
+/// are recorded only after their entry is durable.
 pub(super) fn check_log(audit: &FileSink, found: u64) -> Result<()> {
     match audit.last_index().filter(|index| *index > found) {
         Some(expected) => Err(Error::RolledBack { what: "log", found, expected }),

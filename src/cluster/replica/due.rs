@@ -10,27 +10,28 @@ use crate::error::Result;
 use crate::grant::Time;
 
 impl<L> Replica<L> {
-    /// Returns the next request that the cluster needs from this manager, and the payloads that could not be
-    /// sealed again because they do not open. Without a request nothing is left to do. `leads` says whether the
-    /// raft engine leads on this node.
+    /// Returns the next request that the cluster needs from this manager, or `None` if nothing is left to do.
     ///
-    /// Behind a raft engine: propose it, wait until this replica has applied it, and call this again. A request
-    /// that is refused was overtaken by another manager's. [`Replica::open`] and [`Replica::maintain`] propose the
-    /// same ones.
+    /// Also returns the payloads that could not be opened for re-sealing. `leads` is `true` if this node is the raft
+    /// leader.
     ///
-    /// 1. This node becomes a node of the cluster. One that was removed does so again after a restart: take it out
-    ///    of the raft group first.
-    /// 2. The cluster gets the lock record of the key file if that is newer, and its first payload key.
-    /// 3. It learns which keys this node is on.
+    /// With a raft engine, propose the request, wait until this replica has applied it, and call this again. A refusal
+    /// means that another manager's request came first. [`Replica::open`] and [`Replica::maintain`] propose the same
+    /// requests:
+    ///
+    /// 1. This node joins the cluster. A removed node rejoins after a restart, so remove it from the raft group first.
+    /// 2. The cluster adopts the key file's lock record if that is newer, and gets its first payload key.
+    /// 3. This node reports its keys.
     /// 4. The leader replaces an exposed payload key once all managers are locked.
-    /// 5. The leader seals all payloads again under the current payload key. Each opening is in the audit file before
-    ///    it happens.
+    /// 5. The leader re-seals all payloads under the current payload key. Each opening is first recorded in the audit
+    ///    file.
     ///
     /// The replica must have applied everything that was committed when it was opened.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`](crate::Error::Random) if the system's generator fails, and a lock record's own errors.
+    /// Fails with [`Error::Random`](crate::Error::Random) if the system's random number generator fails, and a lock
+    /// record's own errors.
     pub fn due(&self, leads: bool) -> Result<(Option<Request>, Vec<Unopened>)> {
         let view = self.view();
         let own = match self.to_join(&view)? {
@@ -46,13 +47,14 @@ impl<L> Replica<L> {
         view.reseal(Time::now(), self.keyring.identity().node(), &*self.audit)
     }
 
-    /// Returns the request that follows `last`, which [`Replica::due`] or this call returned, although it has not been
-    /// applied yet: the next payloads that are to be sealed again. So the leader can seal some while others are being
-    /// committed. Ask [`Replica::due`] once there are none.
+    /// Returns the next re-sealing request after `last`, without waiting for `last` to be applied.
+    ///
+    /// `last` comes from [`Replica::due`] or from this method. This lets the leader seal one batch while another is
+    /// being committed. Call [`Replica::due`] once this returns `None`.
     ///
     /// # Errors
     ///
-    /// Like [`Replica::due`].
+    /// Fails like [`Replica::due`].
     pub fn due_after(&self, last: &Request) -> Result<Option<Request>> {
         let Request::Reseal { payloads } = last else { return Ok(None) };
         let by = self.keyring.identity().node();
@@ -60,12 +62,12 @@ impl<L> Replica<L> {
         Ok(next?.0)
     }
 
-    /// Makes this node a manager of the cluster, and begins the cluster if it is new. Each step is done once.
+    /// Returns the next request that joins this node as a manager or initializes a new cluster. Each step runs once.
     pub(super) fn to_join(&self, view: &Cluster) -> Result<Option<Request>> {
         let node = self.keyring.identity().node_id();
         let known = view.node(node);
         let mut order = self.order();
-        // Whoever removes the node later means it.
+        // A later removal of the node is deliberate, so do not rejoin.
         order.joined |= known.is_some();
         if !order.joined {
             return Ok(Some(Request::JoinNode { node: node.clone() }));
@@ -81,8 +83,8 @@ impl<L> Replica<L> {
         (!begun).then(|| view.new_payload_key(false)).transpose()
     }
 
-    /// Gives the cluster the lock record of the key file if that is newer: in a new cluster, and after a loss
-    /// that an operator accepted. The key file would ignore the cluster's next record, or refuse it.
+    /// Returns a request to adopt the key file's lock record if that is newer, as in a new cluster or after an accepted
+    /// data loss. Otherwise the key file would ignore or refuse the cluster's next record.
     fn to_adopt_lock(&self, view: &Cluster) -> Result<Option<Request>> {
         let held = self.keyring.lock_record();
         let known = view.lock_record().map(|record| (record.version(), record.leaked()));
@@ -90,17 +92,17 @@ impl<L> Replica<L> {
         if held.version() <= version && (known.is_some() || !held.is_locked()) {
             return Ok(None);
         }
-        // The cluster takes no leak but a new one: a lost one is declared again.
+        // The cluster accepts only new leaks, so a lost one is declared again.
         let record = if held.leaked() == leaked { held } else { held.renewed()?.with_leak() };
         Ok(Some(Request::SetLock { record: Arc::new(record), rotation: false }))
     }
 
-    /// Tells the cluster of this node's keys, if it does not know.
+    /// Returns a request that reports this node's keys, unless the cluster's copy is current.
     fn to_report(&self, view: &Cluster) -> Option<Request> {
         let node = self.keyring.identity().node_id();
         let known = view.node(node)?.keys;
         let report = KeyReport::from(&self.keyring.status());
-        // Every write of the key file has another epoch.
+        // Ignore the epoch, which changes with every write of the key file.
         let same = known.is_some_and(|keys| KeyReport { epoch: report.epoch, ..keys } == report);
         (!same).then(|| Request::ReportKeys { node: node.clone(), report })
     }

@@ -1,3 +1,5 @@
+//! A replica whose log belongs to a raft engine.
+
 use std::path::PathBuf;
 
 use super::{Cluster, Command, Outcome, Replica, audit};
@@ -5,27 +7,28 @@ use crate::audit::Anchor;
 use crate::error::{Misuse, Result};
 use crate::keyring::Keyring;
 
-/// Marks a [`Replica`] whose log belongs to a raft engine.
+/// A marker for a [`Replica`] whose log belongs to a raft engine.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Engine;
 
 impl Replica<Engine> {
-    /// Begins with an empty state, for an engine that gives it a snapshot ([`Replica::install`]) and the
-    /// entries behind that one ([`Replica::apply`]).
+    /// Creates an empty replica, to which an engine supplies a snapshot ([`Replica::install`]) and the entries after it
+    /// ([`Replica::apply`]).
     ///
-    /// `audit` is the path of the audit file, on the file system of the keyring. It is made at the first start, with a
-    /// key that is attached to the keyring. `anchor` is what [`FileSink::anchor`](crate::audit::FileSink::anchor)
-    /// returned last: an older audit file is then refused. [`Replica::note_audit`] keeps it among the metadata of the
-    /// engine's [`Store`](crate::Store), and [`Replica::audit_anchor`] returns it.
+    /// `audit` is the path of the audit file, on the keyring's file system. The file is created on first start, and its
+    /// key is attached to the keyring. `anchor` is the last value of
+    /// [`FileSink::anchor`](crate::audit::FileSink::anchor), and causes an older audit file to be refused.
+    /// [`Replica::note_audit`] saves it in the metadata of the engine's [`Store`](crate::Store), and
+    /// [`Replica::audit_anchor`] returns it.
     ///
-    /// `last` is the index of the last entry of the engine's log, or of its snapshot if nothing is behind that.
+    /// `last` is the index of the last entry in the engine's log, or of its snapshot if no entries follow.
     ///
     /// # Errors
     ///
-    /// Like [`FileSink::open`](crate::audit::FileSink::open);
-    /// [`Error::RolledBack`](crate::Error::RolledBack) if the audit file has events of entries beyond `last`: an
-    /// older copy of the log was put back, or its end was lost and the node needs another audit file
+    /// Fails like [`FileSink::open`](crate::audit::FileSink::open), or with
+    /// [`Error::RolledBack`](crate::Error::RolledBack) if the audit file has events beyond `last`. In that case, either
+    /// an older copy of the log was restored, or its tail was lost and the node needs a new audit file
     /// ([`Replica::with_new_audit`]).
     pub fn with_engine(
         keyring: &Keyring,
@@ -38,15 +41,16 @@ impl Replica<Engine> {
         Ok(Self::new(Engine, keyring.clone(), audit, Cluster::new()))
     }
 
-    /// Like [`Replica::with_engine`], with a new audit file in the place of one that is corrupted, missing, or ahead of a
-    /// log whose end was lost. Returns also the name under which the old one is kept, if there was one. `by` names who
-    /// asks, for the first line.
+    /// Like [`Replica::with_engine`], but replaces an audit file that is corrupted, missing, or ahead of a log whose
+    /// tail was lost.
     ///
-    /// Note the new file in the store ([`Replica::note_audit`]) before the replica is opened again.
+    /// Also returns the path where the old file is kept, if there was one. `by` names the requester in the first line.
+    ///
+    /// Record the new file in the store ([`Replica::note_audit`]) before reopening the replica.
     ///
     /// # Errors
     ///
-    /// Like [`FileSink::restart`](crate::audit::FileSink::restart).
+    /// Fails like [`FileSink::restart`](crate::audit::FileSink::restart).
     pub fn with_new_audit(
         keyring: &Keyring,
         audit: impl Into<PathBuf>,
@@ -57,27 +61,29 @@ impl Replica<Engine> {
         Ok((Self::new(Engine, keyring.clone(), audit, Cluster::new()), aside))
     }
 
-    /// Applies a committed entry of the engine's log: the bytes of [`Command::encode`]. An entry that was
-    /// applied before changes nothing. The entry must be durable on this node: after a power cut, an audit file that is
-    /// ahead of the log is taken for a sign that the log is an older copy.
+    /// Applies a committed log entry, as encoded by [`Command::encode`]. An entry that was already applied changes
+    /// nothing.
+    ///
+    /// The entry must be durable on this node. After a power cut, an audit file that is ahead of the log is treated as
+    /// evidence that the log was rolled back.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged) and [`Error::Unsupported`](crate::Error::Unsupported) if it
-    /// is no command that this version knows; the errors of the audit file. The engine must stop then: the
-    /// replicas would differ. A command that is refused is no error ([`Outcome::result`]).
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) or [`Error::Unsupported`](crate::Error::Unsupported) if
+    /// this version cannot decode the command, or with an audit file error. The engine must then stop, or the replicas
+    /// would diverge. A refused command is not an error (see [`Outcome::result`]).
     pub fn apply(&self, index: u64, command: &[u8]) -> Result<Outcome> {
         let mut order = self.changing()?;
         self.take(&mut order, index, Command::decode(command)?)
     }
 
-    /// Replaces the state by that of a snapshot: the bytes of [`Cluster::encode`], which [`Replica::view`]
-    /// gives. Call [`Replica::follow_lock`] after it.
+    /// Replaces the state with a snapshot, produced by calling [`Cluster::encode`] on a [`Replica::view`]. Call
+    /// [`Replica::follow_lock`] afterwards.
     ///
     /// # Errors
     ///
-    /// [`Misuse::NotIncreasing`] for a state that is older than this one, and like [`Cluster::decode`].
-    /// Nothing is changed then.
+    /// Fails with [`Misuse::NotIncreasing`] if the snapshot is older than the current state, and like
+    /// [`Cluster::decode`]. The state is then unchanged.
     pub fn install(&self, state: &[u8]) -> Result<()> {
         let _order = self.changing()?;
         let state = Cluster::decode(state)?;

@@ -1,4 +1,4 @@
-//! The log of a replica that owns it: snapshots, reading beside the replica, and the start from a backup.
+//! A replica's own log: snapshots, read-only access, and restoring from a backup.
 
 use core::num::NonZeroUsize;
 use std::io::Write;
@@ -15,86 +15,86 @@ use crate::seal::{Era, LogId};
 use crate::secret::SecretBytes;
 use crate::store::{Change, Store};
 
-/// In the store's metadata: how far the audit file had come.
+/// Key of the audit anchor in the store's metadata.
 const ANCHOR: &str = "audit-anchor";
 /// Entries after which a snapshot replaces the log.
 const ENTRIES: u64 = 1000;
-/// Bytes after which it does, if they are also twice as many as the snapshot's: payloads that were rotated or removed
-/// take room until then.
+/// Log size that triggers a snapshot, if it is also twice the last snapshot's size. Rotated and removed payloads occupy
+/// space until then.
 const BYTES: u64 = 4 << 20;
 
 impl Replica {
-    /// Returns the state that the log in `store` makes, and changes nothing. With a store and a keyring that
-    /// are opened read-only, this works beside the process that has the replica open.
+    /// Replays the log in `store` and returns the state, without writing anything. With a read-only store and keyring,
+    /// this works while another process has the replica open.
     ///
     /// # Errors
     ///
-    /// Like [`Store::read`].
+    /// Fails like [`Store::read`].
     pub fn read(store: &Store) -> Result<Cluster> {
         replay(store).map(|(cluster, _)| cluster)
     }
 
-    /// As [`Replica::read`], of a log with [damage](crate::store::Accept::Damage): returns the state up to the first
-    /// entry that is missing or corrupted, and the error about that entry. To go on from there, make a
-    /// [backup](super::super::Backup) of the state and [restore](Replica::restore) it. [`Replica::untrusted`]
-    /// names what is out of date in it.
+    /// Like [`Replica::read`], for a log with [corruption](crate::store::Accept::Damage).
     ///
-    /// If the lock record in use is lost, the state gets that of the key file: it opens with the
-    /// present unlock key, and not with one that was given up.
+    /// Returns the state up to the first missing or corrupted entry, and the error for that entry. To continue from
+    /// there, write a [backup](super::super::Backup) of the state and [restore](Replica::restore) it.
+    /// [`Replica::untrusted`] lists the objects that are out of date.
+    ///
+    /// If the current lock record was lost, the state adopts the key file's, so that it opens with the current unlock
+    /// key and not a retired one.
     ///
     /// # Errors
     ///
-    /// Like [`Store::read`], but for damage behind the snapshot.
+    /// Fails like [`Store::read`], except that corruption after the snapshot is not an error.
     pub fn salvage(store: &Store) -> Result<(Cluster, Option<Error>)> {
         let mut cluster = snapshot(store)?;
         let lost = match follow(store, &mut cluster, &mut Vec::new()) {
             Err(error) if error.kind() == ErrorKind::Damaged => Some(error),
             followed => followed.map(|()| None)?,
         };
-        // Also where the log only ends too early.
+        // This also applies if the log is merely truncated.
         let (record, known) = (store.keyring().lock_record(), cluster.lock_record());
         if known.map_or(0, |known| known.version()) < record.version() {
             let request = Request::SetLock { record: Arc::new(record), rotation: false };
             let command = Command { at: Time::now(), by: String::new(), request };
             if cluster.apply(cluster.applied() + 1, command).result.is_err() {
-                return Err(Error::damaged("the log does not take the key file's lock record"));
+                return Err(Error::damaged("the log's state rejects the key file's lock record"));
             }
         }
         Ok((cluster, lost))
     }
 
-    /// Returns the audit file's key, and where the file ended when that was last noted: to check it with
-    /// [`FileSink::peek`](crate::audit::FileSink::peek) or
+    /// Returns the audit file's key and last saved anchor, for [`FileSink::peek`](crate::audit::FileSink::peek) or
     /// [`FileSink::verify`](crate::audit::FileSink::verify).
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] if `store` is not a replica's.
+    /// Fails with [`Misuse::State`] if `store` is not a replica's.
     pub fn audit_key(store: &Store) -> Result<(AuditKey, Option<Anchor>)> {
         Ok((audit::key(store.keyring())?, Self::audit_anchor(store)?))
     }
 
-    /// Returns where the audit file ended when [`Replica::note_audit`] last noted it in this store.
+    /// Returns the audit anchor that [`Replica::note_audit`] last saved in this store.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] if the note is of another form.
+    /// Fails with [`Error::Damaged`] if the saved anchor is malformed.
     pub fn audit_anchor(store: &Store) -> Result<Option<Anchor>> {
         store.meta(ANCHOR).map(|bytes| Anchor::from_bytes(bytes.expose())).transpose()
     }
 
-    /// Begins a cluster that takes up the state of a [backup](super::super::Backup). `store` must be empty, and
-    /// its keyring a new one: made with
-    /// [`Protector::lock_record`](crate::Protector::lock_record) of the state's lock record, it opens with the
-    /// same unlock key as before.
+    /// Starts a cluster from the state in a [backup](super::super::Backup).
     ///
-    /// The log continues behind the state's last index, in the next incarnation: nodes take its assignments
-    /// for newer than all that they have seen.
+    /// `store` must be empty and its keyring new. To keep the same unlock key, create the keyring with
+    /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record.
+    ///
+    /// The log continues after the state's last index, in the next incarnation, so nodes treat its assignments as newer
+    /// than any they have seen.
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] if the store is not empty; like [`Store::install`] and [`Replica::open`]. If a crash
-    /// interrupts this, the store is still empty or [`Replica::open`] opens it.
+    /// Fails with [`Misuse::State`] if the store is not empty, and like [`Store::install`] and [`Replica::open`]. After
+    /// a crash, either the store is still empty or [`Replica::open`] opens it.
     pub fn restore(store: Store, audit: impl Into<PathBuf>, state: &Cluster) -> Result<Self> {
         let replica = Self::open(Self::take_up(store, state)?, audit)?;
         let mut event = audit::event(&replica.keyring, Action::Restored);
@@ -106,7 +106,7 @@ impl Replica {
     /// Fills an empty store with `state` in the next incarnation, in one write.
     pub(super) fn take_up(store: Store, state: &Cluster) -> Result<Store> {
         if store.state().last != LogId::START {
-            return Err(Misuse::State("only an empty store takes up a backup").into());
+            return Err(Misuse::State("restoring a backup requires an empty store").into());
         }
         let request = state.next_incarnation()?;
         let (mut state, index) = (state.clone(), state.applied() + 1);
@@ -121,7 +121,7 @@ impl Replica {
         Ok(store)
     }
 
-    /// Puts a snapshot in the place of a long log. Without room for it the log goes on growing.
+    /// Compacts a long log into a snapshot. If there is no space for the snapshot, the log keeps growing.
     pub(super) fn compact_if_due(&self, _order: &Order) -> Result<()> {
         let state = self.log.state();
         let entries = state.last.index - state.purged.index;
@@ -147,8 +147,8 @@ impl Replica {
 }
 
 impl<L> Replica<L> {
-    /// Adds to a change of `store` how far the audit file has come, unless the store says so already. What it says
-    /// is for [`Replica::audit_anchor`].
+    /// Adds the audit file's anchor to `change`, unless `store` already has it. Returns `true` if it was added.
+    /// [`Replica::audit_anchor`] reads it back.
     pub fn note_audit(&self, store: &Store, change: &mut Change) -> bool {
         let anchor = self.audit.anchor().to_bytes();
         let noted = store.meta(ANCHOR);
@@ -160,7 +160,7 @@ impl<L> Replica<L> {
     }
 }
 
-/// Returns what the snapshot and the log make, and the events of the entries behind the snapshot.
+/// Returns the state built from the snapshot and the log, and the events of the entries after the snapshot.
 pub(super) fn replay(store: &Store) -> Result<(Cluster, Vec<Event>)> {
     let (mut cluster, mut events) = (snapshot(store)?, Vec::new());
     follow(store, &mut cluster, &mut events)?;
@@ -174,7 +174,7 @@ fn snapshot(store: &Store) -> Result<Cluster> {
     Cluster::decode(bytes.expose())
 }
 
-/// Applies the entries behind the snapshot. After an error those before it are applied.
+/// Applies the entries after the snapshot. On error, the preceding entries stay applied.
 fn follow(store: &Store, cluster: &mut Cluster, events: &mut Vec<Event>) -> Result<()> {
     store.read(cluster.applied() + 1.., |id, entry| {
         events.extend(cluster.apply(id.index, Command::decode(entry)?).events);

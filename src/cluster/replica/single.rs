@@ -1,4 +1,4 @@
-//! A replica that has its log itself: a cluster with a single manager.
+//! A replica that owns its log, for a cluster with a single manager.
 
 use core::ops::ControlFlow;
 use std::path::PathBuf;
@@ -15,28 +15,28 @@ use crate::seal::{Era, LogId};
 use crate::store::{Change, Store};
 
 impl Replica {
-    /// Opens the replica whose log is `store`, and applies again what is in it. `audit` is the path of the
-    /// audit file.
+    /// Opens the replica whose log is `store`, and replays the log. `audit` is the path of the audit file.
     ///
-    /// With an empty store this begins a new cluster: it makes the audit file, whose key is attached to the
-    /// keyring, and the first payload key. If that is interrupted, opening continues it.
+    /// With an empty store, this initializes a new cluster: it creates the audit file, whose key is attached to the
+    /// keyring, and the first payload key. Reopening resumes an interrupted initialization.
     ///
     /// # Errors
     ///
-    /// Like [`FileSink::open`]; [`Error::RolledBack`] if the audit file has events
-    /// of entries beyond the end of the log, which is an older one then; like [`Replica::follow_lock`], and like
-    /// [`Store::read`].
+    /// Fails with [`Error::RolledBack`] if the audit file has events beyond the end of the log, which means that the
+    /// log is an older copy. Also fails like [`FileSink::open`], [`Replica::follow_lock`] and [`Store::read`].
     pub fn open(store: Store, audit: impl Into<PathBuf>) -> Result<Self> {
         Self::open_on(Arc::new(RealFs), store, audit.into())
     }
 
-    /// Like [`Replica::open`], but leaves the key file as it is if the cluster has a newer lock record, whose unlock
-    /// key may be lost. [Propose](Replica::propose) another record with a key that you have: the key file
-    /// goes from its present one straight to that. Until then the present unlock key opens it.
+    /// Like [`Replica::open`], but leaves the key file unchanged if the cluster has a newer lock record, whose unlock
+    /// key may be lost.
+    ///
+    /// [Propose](Replica::propose) another record with a key that you have, and the key file moves directly to it.
+    /// Until then, its current unlock key opens it.
     ///
     /// # Errors
     ///
-    /// Like [`Replica::open`].
+    /// Fails like [`Replica::open`].
     pub fn open_to_replace_lock(store: Store, audit: impl Into<PathBuf>) -> Result<Self> {
         let replica = Self::load(Arc::new(RealFs), store, audit.into())?;
         let newest = replica.cluster().lock_record().map_or(0, |record| record.version());
@@ -57,14 +57,15 @@ impl Replica {
         Self::replay(store, audit)
     }
 
-    /// Opens the replica with a new audit file in the place of one that is corrupted or missing. Returns also
-    /// the name under which the old one is kept, if there was one. `by` names who asks, for the first line.
+    /// Opens the replica and replaces its corrupted or missing audit file with a new one.
+    ///
+    /// Also returns the path where the old file is kept, if there was one. `by` names the requester in the first line.
     ///
     /// An older log, which [`Replica::open`] refuses, is accepted as it is.
     ///
     /// # Errors
     ///
-    /// Like [`FileSink::restart`] and [`Replica::open`].
+    /// Fails like [`FileSink::restart`] and [`Replica::open`].
     pub fn restart_audit(
         store: Store,
         audit: impl Into<PathBuf>,
@@ -90,17 +91,16 @@ impl Replica {
         Ok(self)
     }
 
-    /// Writes a request to the log, applies it, and records its events. `by` names who asks, for the audit
-    /// file.
+    /// Writes a request to the log, applies it, and records its events. `by` names the requester in the audit file.
     ///
-    /// A request that is refused is no error: [`Outcome::result`] says why. One that is beyond the bounds of
-    /// [`Command::check`] is refused without reaching the log.
+    /// A refused request is not an error: [`Outcome::result`] holds the reason. A request that fails [`Command::check`]
+    /// is refused without reaching the log.
     ///
     /// # Errors
     ///
-    /// Like [`Store::apply`]: a full disk changes nothing.
-    /// [`Error::Poisoned`] after an earlier failure. The
-    /// errors of the audit file and of [`Replica::follow_lock`]: the request is then in the log and applied.
+    /// - The errors of [`Store::apply`]. A full disk changes nothing.
+    /// - [`Error::Poisoned`] after an earlier failure.
+    /// - The errors of the audit file and of [`Replica::follow_lock`]. The request has then been logged and applied.
     pub fn propose(&self, by: &str, request: Request) -> Result<Outcome> {
         let mut order = self.changing()?;
         let command = Command { at: Time::now(), by: by.to_owned(), request };
@@ -109,7 +109,7 @@ impl Replica {
         }
         self.compact_if_due(&order)?;
         let state = self.log.state();
-        // An index may come again after a loss that an operator accepted; the sequence does not.
+        // An index can repeat after an accepted data loss, but the sequence cannot.
         let term = *order.term.get_or_insert(Era::term(state.sequence + 1));
         let id = LogId::new(state.last.index + 1, term);
         let mut change = self.log.change();
@@ -123,8 +123,8 @@ impl Replica {
         Ok(outcome)
     }
 
-    /// Like [`Replica::follow_lock`]. If the key file has no room for the DEK that this takes, old ones are dropped
-    /// first: changes of the unlock key that were cut short leave one each.
+    /// Like [`Replica::follow_lock`], but first drops old DEKs if the key file has no room for a new one. Each
+    /// interrupted unlock key change leaves one behind.
     fn follow_with_room(&self) -> Result<()> {
         match self.follow_lock() {
             Err(Error::Misuse(Misuse::FullOfDeks { .. })) => {
@@ -135,31 +135,32 @@ impl Replica {
         }
     }
 
-    /// Proposes something of the replica's own.
+    /// Proposes an internal request, treating a refusal as an error.
     fn insist(&self, request: Request) -> Result<()> {
-        let refused = |_| Misuse::State("the cluster refuses a request of its own manager");
+        let refused = |_| Misuse::State("the cluster refused a request from its own manager");
         self.propose("", request)?.result.map_err(|refusal| refused(refusal).into())
     }
 
-    /// Does what is due after a change of the keys, and of the payload key; it may be called at any time.
+    /// Performs the maintenance that is due after a change of the node's keys or the payload key. It is safe to call at
+    /// any time.
     ///
-    /// - The log is sealed again under the active DEK, and the old ones are dropped.
-    /// - The audit file gets another key if its key was exposed.
-    /// - The cluster learns which keys this node is on ([`Cluster::unlock_key_task`](super::Cluster::unlock_key_task)).
-    /// - An exposed payload key is replaced once the cluster is locked.
-    /// - All payloads are sealed again under the current payload key. Those that do not open are returned.
+    /// - Re-seals the log under the active DEK and drops the old DEKs.
+    /// - Replaces the audit key if it is exposed.
+    /// - Reports this node's keys to the cluster ([`Cluster::unlock_key_task`](super::Cluster::unlock_key_task)).
+    /// - Replaces an exposed payload key once the cluster is locked.
+    /// - Re-seals all payloads under the current payload key, and returns those that fail to open.
     ///
     /// # Errors
     ///
-    /// Like [`Replica::follow_lock`], [`Rotation::run`](crate::store::Rotation::run),
-    /// [`FileSink::rekey`] and [`Replica::propose`]. What was done stays done.
+    /// Fails like [`Replica::follow_lock`], [`Rotation::run`](crate::store::Rotation::run), [`FileSink::rekey`] and
+    /// [`Replica::propose`]. Completed steps are not undone.
     pub fn maintain(&self) -> Result<Vec<Unopened>> {
         self.follow_with_room()?;
         audit::renew_exposed(&self.keyring, &self.audit)?;
-        // The payloads do not wait for another store that has to be shown to the rotation.
+        // Re-seal the payloads even if the rotation is waiting for another store.
         let rotated = self.log.rotation().run(|_| ControlFlow::Continue(()));
         let resealed = self.propose_due();
-        // Only the first error says why: the second one can be that there was a first.
+        // Return the first error: the second may only be its consequence.
         rotated.and(resealed)
     }
 
@@ -172,7 +173,7 @@ impl Replica {
         }
     }
 
-    /// Refuses a command that is not worth an entry. Its event has no index: there is no such entry.
+    /// Refuses a command without logging it. Its event therefore has no index.
     fn refuse(&self, mut command: Command, refusal: Refusal) -> Result<Outcome> {
         let mut event = Event::new(Action::Refused, command.at);
         event.by = command.take_by();
@@ -182,22 +183,21 @@ impl Replica {
         Ok(Outcome { index, result: Err(refusal), woken: Vec::new(), events: vec![event] })
     }
 
-    /// Returns the store that holds the log, to re-seal it ([`Store::rotation`]) and to watch it. Do not
-    /// change its entries.
+    /// Returns the store that holds the log, for re-sealing ([`Store::rotation`]) and monitoring. Do not change its
+    /// entries.
     #[must_use]
     pub const fn store(&self) -> &Store {
         &self.log
     }
 
-    /// Notes in the log how far the audit file has come, so that an older one is refused, and closes the
-    /// replica.
+    /// Saves the audit file's anchor in the log, so that an older audit file is refused, and closes the replica.
     ///
-    /// Without it everything is kept too; then the audit file is compared with how far it was at the last
-    /// snapshot.
+    /// Dropping the replica instead loses no data, but the audit file is then checked against the anchor saved with the
+    /// last snapshot.
     ///
     /// # Errors
     ///
-    /// Like [`Store::apply`].
+    /// Fails like [`Store::apply`].
     pub fn close(self) -> Result<()> {
         let order = self.changing()?;
         self.compact_if_due(&order)?;

@@ -1,3 +1,5 @@
+//! Tests of the replica: durability, key changes, backups and use with an engine.
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -141,8 +143,8 @@ fn no_power_cut_loses_a_command_or_an_event() {
     assert!(opened > 2 * unmade, "{opened} opened, {unmade} were never made");
 }
 
-/// The first event behind a durable entry cannot be written: the entry counts, and nothing follows it until
-/// the event is there too.
+/// If an event of a durable entry cannot be written, the entry still counts, and nothing follows until the event is
+/// recorded.
 #[test]
 fn an_event_that_cannot_be_written_stops_the_replica() {
     let disk = SimFs::new();
@@ -260,7 +262,7 @@ fn the_keys_follow_the_cluster() {
     let record = |replica: &Replica| Arc::clone(replica.view().lock_record().unwrap());
     lock(LockRecord::locked(1, &key(1)));
     assert_eq!(replica.keyring().status().protection, Protection::Locked);
-    // The first payload key stood in a log that anybody could read.
+    // The first payload key was stored in a log that anyone could read.
     let keys = replica.view().payload_keys();
     assert_eq!((keys.len(), keys[0].version, keys[0].exposed), (1, 2, false));
     // The record itself is in what was sealed before.
@@ -282,8 +284,8 @@ fn the_keys_follow_the_cluster() {
     assert_eq!(replica.keyring().status().protection, Protection::Clear);
 }
 
-/// Power fails anywhere in the first lock and in what follows from it. In the end the keys that stood in an open log are
-/// replaced, or asked for.
+/// Power fails at any point during or after the first lock. In the end, keys that were stored in a readable log are
+/// replaced or reported as due.
 #[test]
 fn no_power_cut_hides_that_the_first_lock_was_in_an_open_log() {
     for cut in (0..).step_by(3) {
@@ -313,7 +315,7 @@ fn no_power_cut_hides_that_the_first_lock_was_in_an_open_log() {
     }
 }
 
-/// As after the loss of the log's end, which an operator accepted.
+/// This happens after an operator accepts the loss of the log's tail.
 #[test]
 fn a_cluster_behind_its_key_file_takes_up_the_lock_record() {
     for leaked in [false, true] {
@@ -525,7 +527,7 @@ fn an_engine_applies_what_it_has_committed() {
     assert!(matches!(replica.apply(9, b"\x01"), Err(Error::Damaged { .. })));
 }
 
-/// The key stood in the clear until the cluster was locked. No restart is needed for another one.
+/// The key was stored unencrypted until the cluster was locked. Replacing it needs no restart.
 #[test]
 fn behind_an_engine_an_exposed_audit_key_is_replaced_too() {
     let dir = tempfile::tempdir().unwrap();
@@ -538,14 +540,14 @@ fn behind_an_engine_an_exposed_audit_key_is_replaced_too() {
     assert_eq!(replica.apply(1, command.encode().expose()).unwrap().result, Ok(()));
     replica.follow_lock().unwrap();
     assert_eq!(exposed(), [("audit-key".to_owned(), false)]);
-    // Also after a leak that no lock record tells of.
+    // This includes a leak that no lock record declares.
     keyring.rotate_dek(Reason::Leaked).unwrap();
     assert_eq!(exposed(), [("audit-key".to_owned(), true)]);
     replica.follow_lock().unwrap();
     assert_eq!(exposed(), [("audit-key".to_owned(), false)]);
 }
 
-/// Proposes on any of the managers what it has to, as an engine does: all of them apply it.
+/// Proposes each manager's due requests and applies them on all managers, as an engine would.
 fn settle(managers: &[Replica<Engine>], index: &mut u64) {
     for manager in managers {
         while let (Some(request), _) = manager.due(true).unwrap() {

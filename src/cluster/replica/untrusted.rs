@@ -9,8 +9,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::grant::{SecretId, ServiceId, TaskId};
 use crate::store::Store;
 
-/// The objects that were changed at or after the first corrupted entry of a log. A state that is
-/// [salvaged](Replica::salvage) has them as they were before: a secret that was removed or revoked is back.
+/// The objects that changed at or after a log's first corrupted entry.
+///
+/// A [salvaged](Replica::salvage) state has their earlier values, so a removed or revoked secret reappears.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Untrusted {
@@ -18,7 +19,7 @@ pub struct Untrusted {
     pub secrets: BTreeSet<SecretId>,
     /// Grants that were made or revoked.
     pub grants: BTreeSet<(ServiceId, SecretId)>,
-    /// Tasks that were given a secret or lost one, also because they ended or their node's labels changed.
+    /// Tasks that gained or lost a secret, including by ending or through a change to their node's labels.
     pub tasks: BTreeSet<TaskId>,
     /// The payload key or the lock record was replaced, perhaps after a leak.
     pub keys: bool,
@@ -26,11 +27,13 @@ pub struct Untrusted {
 
 impl Replica {
     /// Returns the objects that cannot be trusted in a store that was opened with
-    /// [`Options::accept`](crate::store::Options::accept). `audit` is the path of the node's audit file, on the file system
-    /// of the keyring. Nothing is changed.
+    /// [`Options::accept`](crate::store::Options::accept). `audit` is the path of the node's audit file, on the file
+    /// system of the keyring. Nothing is changed.
     ///
-    /// The audit file has the events of every command that this node applied, also of those that are now unreadable or
-    /// cut off. The log may be a raft engine's.
+    /// The audit file has the events of every command that this node applied, including commands that are now
+    /// unreadable or truncated. The log may belong to a raft engine.
+    ///
+    /// # Examples
     ///
     /// ```
     /// # use nodeseal::cluster::{Replica, Untrusted};
@@ -49,8 +52,8 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Like [`Store::snapshot`] and [`FileSink::verify`], and [`Error::Damaged`] if the audit files of that time were
-    /// deleted. No object can be trusted then.
+    /// Fails like [`Store::snapshot`] and [`FileSink::verify`], or with [`Error::Damaged`] if the audit files of that
+    /// time were deleted. No object can be trusted then.
     pub fn untrusted(store: &Store, audit: impl AsRef<Path>) -> Result<Untrusted> {
         let whole = last_whole(store)?;
         let ((key, anchor), fs) = (Self::audit_key(store)?, store.keyring().shared().fs());
@@ -68,7 +71,7 @@ impl Replica {
     }
 }
 
-/// Returns the index up to which the snapshot and the log have everything.
+/// Returns the index up to which the snapshot and the log are intact.
 fn last_whole(store: &Store) -> Result<u64> {
     store.snapshot()?;
     let mut whole = store.snapshot_at().map_or(0, |at| at.index);

@@ -1,4 +1,4 @@
-//! Makes requests from what they need; what they may need later has a default.
+//! Request constructors. They take the required fields, so that fields added later can have defaults.
 
 use std::sync::Arc;
 
@@ -119,7 +119,7 @@ impl Request {
         Self::RemoveReferrer { referrer }
     }
 
-    /// Returns a [`SetLock`](Self::SetLock) that locks the cluster or ends that.
+    /// Returns a [`SetLock`](Self::SetLock) that turns autolock on or off.
     #[must_use]
     pub fn set_lock(record: impl Into<Arc<LockRecord>>) -> Self {
         Self::SetLock { record: record.into(), rotation: false }

@@ -1,4 +1,4 @@
-//! Whatever is asked: a command that is too large is refused, and no refusal is long.
+//! Oversized commands are refused, and refusals stay short.
 
 use super::*;
 
@@ -21,10 +21,10 @@ fn what_is_too_large_is_refused_by_its_bound() {
     let long = "x".repeat(1_118_576);
     let named = Reference { name: long.clone(), ..reference("s1", "a") };
     let text = briefly(&mut bench, new_service("v1", &[named]));
-    assert_eq!(text, "a secret's name has 64 bytes at most");
+    assert_eq!(text, "a secret's name exceeds 64 bytes");
 
     let many: Vec<_> = (0..1025).map(|n| reference("s1", &format!("f{n}"))).collect();
-    assert_eq!(briefly(&mut bench, new_service("v1", &many)), "a service has 1024 secrets at most");
+    assert_eq!(briefly(&mut bench, new_service("v1", &many)), "the service has over 1024 secrets");
     bench.add_service("v1", &many[1..]);
 
     let index = bench.cluster.secret(&secret("s1")).unwrap().index;
@@ -41,10 +41,10 @@ fn what_is_too_large_is_refused_by_its_bound() {
     }
     let secrets = (0..1025).map(|n| secret(&format!("s{n}"))).collect();
     let put = Request::PutReferrer { referrer: volume("data"), secrets };
-    assert_eq!(briefly(&mut bench, put), "a referrer has 1024 secrets at most");
+    assert_eq!(briefly(&mut bench, put), "the referrer has over 1024 secrets");
 }
 
-/// Who asks is a note for the audit, so that its lines are as long as it is.
+/// The requester's name goes into audit lines, so its length must be bounded.
 #[test]
 fn a_long_name_of_who_asks_is_refused_and_shortened() {
     let mut bench = Bench::new();

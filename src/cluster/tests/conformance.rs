@@ -24,7 +24,7 @@ const PINNED: [(&str, &str); 17] = [
     ("TestWorkerUpdate", "changes_are_made_in_their_order"),
 ];
 
-/// Those of things that are not here: sessions of a transport, plugins, volumes and templates.
+/// Tests of features that this crate lacks: transport sessions, plugins, volumes and templates.
 const NOT_HERE: [&str; 5] = [
     "TestAssignmentsErrorsIfNoSessionID",
     "TestAssignmentsSecretDriver",

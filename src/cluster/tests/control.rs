@@ -1,5 +1,4 @@
-//! Swarm's control API, as its own tests pin it (the test's name is in each comment), but where
-//! this state machine is stricter.
+//! Ports of Swarm's control API tests (named in each comment), adjusted where this state machine is stricter.
 
 use super::*;
 
@@ -152,7 +151,7 @@ fn a_secret_that_anything_refers_to_is_not_removed() {
     assert_eq!(refusal.to_string(), "secret 's1' is in use by v1 (running tasks)");
     bench.end("t1", TaskState::Shutdown);
 
-    // An object of the author's own has it.
+    // An embedder-defined object refers to it.
     let referrer = Referrer { kind: "volume".to_owned(), id: "data".to_owned() };
     let put = |secrets: &[&str]| Request::PutReferrer {
         referrer: referrer.clone(),
@@ -221,7 +220,7 @@ fn a_services_references_are_checked_at_create_and_update() {
         (vec![reference("s1", "x"), reference("s2", "x")], "two secrets have the same target"),
         (
             vec![reference("s1", "x"), reference("s2", "x/y")],
-            "one secret's target is a folder of another's",
+            "one secret's target is a parent directory of another's",
         ),
     ] {
         let refusal = bench.refused(new_service("v1", &references));
@@ -263,7 +262,7 @@ fn a_rollback_finds_its_secrets() {
     assert!(matches!(bench.refused(stale), Refusal::OutOfSequence { .. }));
 }
 
-/// What has something that depends on it is not removed.
+/// An object with dependents cannot be removed.
 #[test]
 fn services_and_nodes_with_tasks_are_not_removed() {
     let mut bench = Bench::new();

@@ -101,8 +101,8 @@ fn changes_of_a_tasks_state_are_not_echoed() {
     assert!(bench.end("t1", TaskState::Remove).woken.is_empty());
 }
 
-/// TestTasksBatch, and sequences that do not follow: many changes are one message, and whoever has
-/// missed too many, or comes from elsewhere, gets all.
+/// TestTasksBatch, and gaps in the sequence: many changes form one message, and a node that has missed too many, or has
+/// an unknown position, gets a complete assignment.
 #[test]
 fn a_node_gets_what_it_missed_or_all() {
     let mut bench = two_secrets();
@@ -128,7 +128,7 @@ fn a_node_gets_what_it_missed_or_all() {
     let ahead = bench.cluster.dispatch(&node("w1"), &since_then(Some(sequence + 1)));
     assert_eq!(ahead.unwrap_err(), NotDispatched::Behind);
     assert!(complete(0));
-    // After a restart, only who is up to date is told no more than that.
+    // After a restart, only an up-to-date node gets an incremental assignment.
     let again = Cluster::decode(bench.cluster.encode().expose()).unwrap();
     let scope = |since| again.dispatch(&node("w1"), &since_then(Some(since))).unwrap().scope();
     assert_eq!(scope(sequence), Scope::Since(sequence));
@@ -147,7 +147,7 @@ fn what_went_and_came_again_is_sent() {
     assert_eq!(sent, ["+s1:1", "+t2 a=s1:1", "-t1"]);
 }
 
-/// The first node is told that its task went, and nothing of the other one.
+/// The first node learns that its task was removed, and nothing about the other task.
 #[test]
 fn a_tasks_id_that_is_used_again_elsewhere_is_another_task() {
     let mut bench = two_secrets();
@@ -181,7 +181,7 @@ fn a_task_neither_moves_nor_goes_back() {
         state,
     };
     let unplaced = new_task("t1", "v1", None, TaskState::Assigned);
-    assert_eq!(bench.refused(unplaced).to_string(), "a task in this state has a node");
+    assert_eq!(bench.refused(unplaced).to_string(), "a task in this state must have a node");
     bench.refused(new_task("t1", "v1", Some("w1"), TaskState::Complete));
     bench.refused(new_task("t1", "v9", Some("w1"), TaskState::Assigned));
     bench.refused(new_task("t1", "v1", Some("w9"), TaskState::Assigned));
@@ -200,7 +200,7 @@ fn a_task_neither_moves_nor_goes_back() {
     bench.refused(Request::RemoveTask { task: task("t1") });
 }
 
-/// Every opening is told before it happens.
+/// Every opening is reported before it happens.
 #[test]
 fn payloads_are_opened_under_the_eyes_of_the_audit() {
     let mut bench = two_secrets();

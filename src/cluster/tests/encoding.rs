@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A state with something of everything.
+/// Returns a state with every kind of object.
 fn full() -> Bench {
     let mut bench = Bench::new();
     for id in ["s1", "s2"] {

@@ -1,4 +1,4 @@
-//! What ought to be done about secrets and keys.
+//! Tests of the maintenance queries, metrics and JSON output.
 
 use super::*;
 
@@ -131,7 +131,7 @@ fn the_numbers_count() {
     assert_eq!(bench.cluster.stats().payload_bytes, 0);
 }
 
-/// `docker secret inspect`, and what Docker does not have behind it.
+/// The fields of `docker secret inspect`, followed by the additional ones.
 #[cfg(feature = "serde")]
 #[test]
 fn json_is_dockers() {

@@ -190,7 +190,7 @@ fn a_new_unlock_key_is_pending_until_it_is_confirmed_or_withdrawn() {
     assert!(matches!(wrong, Err(Error::WrongKey)));
     let late = Request::ConfirmUnlockKey { version: 1 };
     assert_eq!(bench.refused(late), Refusal::OutOfSequence { version: 2 });
-    // Two managers take two ways at once: one of them is the one.
+    // Two managers make conflicting requests at once, and only one wins.
     let confirm = bench.cluster.confirm_unlock_key(&unlock_key(2)).unwrap();
     let outcome = bench.ok(confirm);
     assert_eq!(outcome.events[0].version, Some(3));

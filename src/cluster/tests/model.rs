@@ -15,7 +15,7 @@ mod rules;
 
 use rules::{Model, View};
 
-/// What a node made of its assignments.
+/// A node's state, built from its assignments.
 #[derive(Clone, Default)]
 struct Holder {
     sequence: Option<u64>,
@@ -55,11 +55,11 @@ struct Run {
     bench: Bench,
     model: Model,
     holders: BTreeMap<NodeId, Holder>,
-    /// What a restart begins with, and how much of the log is behind it.
+    /// The snapshot that a restart begins with, and the number of log entries that it covers.
     snapshot: (Vec<u8>, usize),
 }
 
-/// One step: what, and with what.
+/// An operation and its arguments.
 type Step = (u8, u8, u8, u8);
 
 impl Run {

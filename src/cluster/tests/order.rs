@@ -38,7 +38,7 @@ struct World {
     /// Assignments on their way, each with its branch.
     sent: Vec<(usize, Vec<u8>)>,
     node: Assigned,
-    /// What the node took last: branch and sequence.
+    /// Branch and sequence of the last assignment that the node accepted.
     took: Option<(usize, u64)>,
     revoked: BTreeSet<String>,
     started: usize,
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// A manager goes on alone from where it is.
+    /// A manager continues alone from its current state.
     fn restore(&mut self, manager: usize) {
         let (from, cluster) = &mut self.managers[manager];
         let applied = cluster.applied();
@@ -178,7 +178,7 @@ impl World {
             if seen == branch {
                 self.revoked.extend(from.live(at).difference(&live).cloned());
             } else {
-                // The restored cluster may go on with what had ended in the one before.
+                // The restored cluster may still run tasks that had ended in its predecessor.
                 assert!(from.name.0 < to.name.0, "from one restored cluster to another");
                 self.revoked.clear();
             }

@@ -1,4 +1,4 @@
-//! A payload that does not open, or may not, keeps nothing back but itself.
+//! A payload that cannot or may not be opened holds up nothing else.
 
 use super::*;
 use crate::audit::Action::PayloadOpened;
@@ -49,7 +49,7 @@ fn a_payload_that_was_sealed_for_something_else_is_refused_by_name() {
         let payload = bench.sealed(id, version, b"payload");
         let refusal = bench.refused(add(2, payload));
         assert_eq!(refusal, Refusal::Payload { secret: "s1".to_owned(), number: 2 });
-        assert_eq!(refusal.to_string(), "the payload is not one of version 2 of secret s1");
+        assert_eq!(refusal.to_string(), "the payload was not sealed for version 2 of secret s1");
     }
     let foreign = Bench::new().sealed("s1", 2, b"payload");
     assert!(matches!(bench.refused(add(2, foreign)), Refusal::Payload { .. }));
@@ -111,7 +111,7 @@ fn a_spoilt_payload_withholds_neither_others_nor_the_rotation() {
     assert_eq!(bench.cluster.under_exposed_key(), [(secret("s1"), 1)]);
 }
 
-/// What cannot be recorded is not opened; what a task lost does not wait for it.
+/// A payload whose opening cannot be recorded stays sealed, and revocations do not wait for it.
 #[test]
 fn a_sink_that_refuses_keeps_back_payloads_only() {
     let mut bench = granted();
@@ -129,7 +129,7 @@ fn a_sink_that_refuses_keeps_back_payloads_only() {
     assert_eq!(sent, ["+t2 c=s3:1", "-t1", "-s1:1", "-s2:1"]);
     assert_eq!(unopened, ["s3:1"]);
 
-    // The node shows what it lacks, and gets that alone; what it was not granted it does not get.
+    // The node gets only the payloads that it reports missing and was granted.
     let missing = vec![(secret("s1"), 1), (secret("s3"), 1), (secret("s3"), 9)];
     let progress = Progress { missing, ..since_then(Some(sequence)) };
     assert!(bench.cluster.dispatch(&node("w1"), &progress).unwrap().is_empty(), "nothing changed");

@@ -65,7 +65,7 @@ fn and_again_when_a_task_comes_to_a_node() {
     bench.refused(new_task("t2", "v1", Some("w2"), TaskState::Assigned));
 }
 
-/// One secret that a policy has withdrawn keeps a running task's other secrets from no rotation.
+/// A secret withdrawn by a policy does not block the rotation of a running task's other secrets.
 #[test]
 fn a_refresh_leaves_out_what_is_not_allowed() {
     let mut bench = Bench::new();
@@ -135,7 +135,7 @@ fn a_stricter_policy_takes_a_secret_away_and_a_milder_one_gives_it_back() {
     set(&mut bench, "s1", selector(&[("nobody", None)], &[]));
     assert_eq!(bench.sent("w2", Some(sequence)).0, ["-t2", "-s1:1"]);
     assert!(bench.sent("w1", None).0.is_empty());
-    // A task that ends while a policy holds its secrets back is counted out all the same.
+    // A task that ends while a policy withholds its secrets is still removed from the counts.
     bench.end("t2", TaskState::Complete);
     let outcome = set(&mut bench, "s1", Selector::default());
     assert_eq!(outcome.woken, [node("w1")]);

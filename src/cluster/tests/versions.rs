@@ -84,7 +84,7 @@ fn a_version_in_use_is_not_removed() {
     let info = bench.cluster.secret(&secret("s1")).unwrap();
     let numbers: Vec<_> = info.versions.iter().map(|version| version.number).collect();
     assert_eq!((numbers, info.next), (vec![2], 3));
-    // Its number is not given again, and nobody is pinned to it.
+    // The number is not given again, and nobody is pinned to it.
     let payload = bench.sealed("s1", 1, b"p");
     let again = Request::AddVersion { secret: secret("s1"), number: 1, payload, current: true };
     assert_eq!(bench.refused(again), Refusal::OutOfSequence { version: 2 });

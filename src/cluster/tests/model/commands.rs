@@ -1,4 +1,4 @@
-//! What a step of a history asks for: mostly something that can be done.
+//! Generates the request for a step of a history. Most requests are valid.
 
 use super::*;
 

@@ -43,7 +43,7 @@ pub(super) struct ModelTask {
     pub(super) grants: Vec<Grant>,
 }
 
-/// What a node is to have: its tasks with their files.
+/// A node's expected tasks and their files.
 pub(super) type View = BTreeMap<TaskId, Vec<Grant>>;
 
 impl Model {
@@ -83,7 +83,7 @@ impl Model {
             .collect()
     }
 
-    /// Whether anything refers to the secret, or to this version of it.
+    /// Returns `true` if anything refers to the secret, or to this version of it.
     fn refers(&self, id: &SecretId, version: Option<u64>) -> bool {
         let wants = |r: &Reference| {
             r.secret == *id && version.is_none_or(|number| r.follow == Follow::Pinned(number))
@@ -117,7 +117,7 @@ impl Model {
         }
     }
 
-    /// Whether the request is done; if not, nothing changed.
+    /// Returns `true` if the request is accepted. Otherwise nothing changes.
     pub(super) fn apply(&mut self, index: u64, request: &Request) -> bool {
         match request {
             Request::CreateSecret {
