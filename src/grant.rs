@@ -1,9 +1,8 @@
-//! Words that the cluster's state and a node's delivery share: ids, references to secrets, targets,
-//! and the assignments that go from one to the other.
+//! Types shared by the cluster state and node-side delivery: ids, secret references, targets and assignments.
 //!
-//! A developer's *reference* says which secret a service wants, under which name and for whom. What
-//! the cluster makes of it for one task is a *grant*: one version of the secret, one file. The
-//! grants of the tasks of one node, with the payloads that they need, are its *assignment*.
+//! A developer's *reference* specifies which secret a service needs, under which file name and for which user. For each
+//! task, the cluster resolves it to a [grant](crate::glossary#grant): one version of the secret as one file. The grants
+//! of a node's tasks, with the payloads that they need, form the node's [assignment](crate::glossary#assignment).
 
 mod assignment;
 mod id;

@@ -1,3 +1,5 @@
+//! Grants, and the assignments that carry them to a node.
+
 use super::id::{NodeId, SecretId, TaskId};
 use super::position::Position;
 use super::target::{Mode, Target};
@@ -8,7 +10,7 @@ use crate::secret::SecretBytes;
 const FORMAT: u8 = 1;
 const WHAT: &str = "an assignment";
 
-/// One file of one task: a version of a secret, where it stands and for whom.
+/// A [grant](crate::glossary#grant): a secret version that a task receives as a file, with its path, owner and mode.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
@@ -17,7 +19,7 @@ pub struct Grant {
     pub secret: SecretId,
     /// The version of the secret.
     pub version: u64,
-    /// Where the file stands.
+    /// The file's path.
     pub target: Target,
     /// The file's owner.
     pub uid: u32,
@@ -30,20 +32,20 @@ pub struct Grant {
 record!(Grant { secret, version, target, uid, gid, mode });
 
 impl Grant {
-    /// Returns a file with Docker's defaults: it belongs to root, and everybody may read it.
+    /// Creates a grant with Docker's defaults: the file is owned by root and world-readable.
     #[must_use]
     pub const fn new(secret: SecretId, version: u64, target: Target) -> Self {
         Self { secret, version, target, uid: 0, gid: 0, mode: Mode::DEFAULT }
     }
 
-    /// Returns the same for another owner and group.
+    /// Sets the file's owner and group.
     #[must_use]
     pub const fn owned_by(mut self, uid: u32, gid: u32) -> Self {
         (self.uid, self.gid) = (uid, gid);
         self
     }
 
-    /// Returns the same with other permissions.
+    /// Sets the file's permissions.
     #[must_use]
     pub const fn with_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
@@ -51,11 +53,11 @@ impl Grant {
     }
 }
 
-/// What a node is given: the payloads that tasks on it were granted, and which task was granted
-/// which. It holds payloads, so it is neither cloned nor compared.
+/// A node's [assignment](crate::glossary#assignment): the grants of its tasks, and their payloads. It contains
+/// plaintext payloads, so it cannot be cloned or compared.
 ///
-/// A node keeps the payloads in memory. It takes an assignment whole: on [`Scope::Complete`] what
-/// is not in it is gone; on [`Scope::Since`] only what is in it changes.
+/// A node keeps the payloads in memory and applies an assignment atomically. With [`Scope::Complete`], anything not
+/// listed is removed. With [`Scope::Since`], only the listed items change.
 ///
 /// # Format
 ///
@@ -63,61 +65,60 @@ impl Grant {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Assignment {
-    /// The node that it is for.
+    /// The recipient.
     pub node: NodeId,
-    /// From where the changes lead.
+    /// The starting point of the changes.
     pub scope: Scope,
-    /// Where they lead to: what the node shows when it asks for the next ones.
+    /// The position after the changes, which the node sends with its next request.
     pub position: Position,
-    /// The changes, in the order in which they are to be made: payloads that come, tasks that come
-    /// or change, tasks that go, payloads that go.
+    /// The changes, in the order to apply them: new payloads, new or changed tasks, removed tasks, removed payloads.
     pub changes: Vec<Change>,
 }
 
 record!(Assignment { node, scope, position, changes });
 
-/// From where the changes of an [`Assignment`] lead.
+/// The starting point of an [`Assignment`]'s changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[expect(clippy::exhaustive_enums, reason = "a node must know every scope")]
 pub enum Scope {
-    /// From nothing: the assignment is all that the node has.
+    /// The assignment replaces everything that the node has.
     Complete,
-    /// From the assignment of this sequence, in the same incarnation. A node that is elsewhere asks for
-    /// a complete one.
+    /// The changes continue from this sequence, in the same incarnation. A node at another position requests a complete
+    /// assignment.
     Since(u64),
 }
 
 choice!(Scope { 0 => Complete, 1 => Since(sequence) });
 
-/// One change of what a node has.
+/// A single change to a node's assignment.
 #[derive(Debug)]
 #[expect(clippy::exhaustive_enums, reason = "a node must know every change")]
 pub enum Change {
-    /// A version of a secret comes.
+    /// Adds a secret version.
     #[non_exhaustive]
     Secret {
         /// The secret.
         secret: SecretId,
         /// The version of the secret.
         version: u64,
-        /// Its payload.
+        /// The payload.
         payload: SecretBytes,
     },
-    /// A task comes, or other files are granted to it.
+    /// Adds a task or replaces its grants.
     #[non_exhaustive]
     Task {
         /// The task.
         task: TaskId,
-        /// All that is granted to it.
+        /// All of the task's grants.
         grants: Vec<Grant>,
     },
-    /// A task goes, with its files.
+    /// Removes a task and its files.
     #[non_exhaustive]
     TaskRemoved {
         /// The task.
         task: TaskId,
     },
-    /// A version of a secret goes: no task needs it any more.
+    /// Removes a secret version that no task needs anymore.
     #[non_exhaustive]
     SecretRemoved {
         /// The secret.
@@ -135,26 +136,26 @@ choice!(Change {
 });
 
 impl Assignment {
-    /// Returns an assignment.
+    /// Creates an assignment.
     #[must_use]
     pub const fn new(node: NodeId, scope: Scope, position: Position, changes: Vec<Change>) -> Self {
         Self { node, scope, position, changes }
     }
 
-    /// The assignment's bytes, payloads in plaintext, for a transport that keeps them secret up to the
-    /// node. For any other one there is [`NodeCard::outbox`](crate::key::NodeCard::outbox).
+    /// Encodes the assignment with its payloads in plaintext, for a transport that is confidential all the way to the
+    /// node. For other transports, use [`NodeCard::outbox`](crate::key::NodeCard::outbox).
     #[must_use]
     pub fn encode(&self) -> SecretBytes {
         let payloads: usize = self.changes.iter().map(Change::payload_len).sum();
         wire::encode(FORMAT, self, payloads + 256 * (1 + self.changes.len()))
     }
 
-    /// Reads what [`Assignment::encode`] wrote.
+    /// Decodes the output of [`Assignment::encode`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged) for bytes of another form,
-    /// [`Error::Unsupported`](crate::Error::Unsupported) for a later format.
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or
+    /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode(WHAT, FORMAT, bytes)
     }

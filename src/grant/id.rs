@@ -1,3 +1,5 @@
+//! Ids of secrets, services, tasks and nodes.
+
 use core::cmp::Ordering;
 use core::fmt;
 use core::hash::{Hash, Hasher};
@@ -10,14 +12,14 @@ use crate::secret::SecretBytes;
 
 /// Longest id, in bytes.
 const MAX_LEN: usize = 64;
-/// Longest id that is kept in place.
+/// Maximum length of an id that is stored inline.
 const SHORT: usize = 30;
 
-/// An id's text. A short one, such as those that Swarm makes, is kept in place: comparing ids then
-/// follows no pointer, and a copy takes no memory of its own.
+/// An id's text. Short ids, such as Swarm's, are stored inline, so comparing follows no pointer and copying does not
+/// allocate.
 #[derive(Clone, PartialEq, Eq)]
 enum Text {
-    /// The length, and the characters with zeros behind.
+    /// The length, and the zero-padded characters.
     Short(u8, [u8; SHORT]),
     Long(Arc<str>),
 }
@@ -33,7 +35,7 @@ impl Text {
             return Some(Self::Long(text.into()));
         };
         place.copy_from_slice(text);
-        // Of a fixed length, so that many are checked at a time. Zeros are those behind.
+        // The fixed length lets the check vectorize. Only the padding may be zero.
         let valid = short.iter().fold(true, |valid, b| valid & (is_valid(*b) | (*b == 0)));
         let zeros: usize = short.iter().map(|b| usize::from(*b == 0)).sum();
         (valid && zeros == SHORT - text.len()).then_some(Self::Short(len, short))
@@ -57,7 +59,7 @@ impl Text {
     #[inline]
     fn prefix(&self) -> u64 {
         let bytes = match self {
-            // The zeros behind count as well.
+            // This includes the zero padding.
             Self::Short(_, bytes) => bytes,
             Self::Long(text) => text.as_bytes(),
         };
@@ -102,7 +104,7 @@ fn random_text() -> Result<Text> {
     Text::new(&text).ok_or(Error::Random)
 }
 
-/// Whether `text` has the form of an id, which all names have.
+/// Returns `true` if `text` is a valid id. All names share this syntax.
 pub(crate) fn is_name(text: &str) -> bool {
     Text::new(text.as_bytes()).is_some()
 }
@@ -112,14 +114,14 @@ const fn is_valid(b: u8) -> bool {
     b.is_ascii_digit() | (b | 0x20).is_ascii_lowercase() | (b == b'.') | (b == b'_') | (b == b'-')
 }
 
-/// An object's name as names are compared: without its case.
+/// A case-folded object name, for comparisons.
 #[cfg(feature = "cluster")]
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Folded(Text);
 
 #[cfg(feature = "cluster")]
 impl Folded {
-    /// `None` for what no object is named.
+    /// Returns `None` if `name` is not a valid name.
     pub(crate) fn new(name: &str) -> Option<Self> {
         let mut folded = [0; MAX_LEN];
         let folded = folded.get_mut(..name.len())?;
@@ -137,37 +139,37 @@ macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident, $what:literal;)*) => {$(
         $(#[$doc])*
         ///
-        /// 1 to 64 characters of `[A-Za-z0-9._-]`, the first a letter or a digit: an id is always
-        /// fit for a file's name. Clones are cheap.
+        /// An id has 1 to 64 characters of `[A-Za-z0-9._-]` and starts with a letter or digit, so it is always a valid
+        /// file name. Clones are cheap.
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name(Text);
 
         impl $name {
-            /// The id from its text.
+            /// Parses an id.
             ///
             /// # Errors
             ///
-            /// [`Misuse::Name`] if it is not of the form above.
+            /// Fails with [`Misuse::Name`] if `text` is not a valid id.
             pub fn new(text: &str) -> Result<Self> {
                 Text::new(text.as_bytes()).map(Self).ok_or_else(|| Misuse::Name($what).into())
             }
 
-            /// Returns a new random id of the form that Docker's have: 128 bits in base 36, 25 characters.
+            /// Generates a random id in Docker's format: 128 bits as 25 base-36 digits.
             ///
             /// # Errors
             ///
-            /// [`Error::Random`] if the system's generator fails.
+            /// Fails with [`Error::Random`] if the system's random number generator fails.
             pub fn random() -> Result<Self> {
                 random_text().map(Self)
             }
 
-            /// Its text.
+            /// Returns the id as a string.
             #[must_use]
             pub fn as_str(&self) -> &str {
                 self.0.as_str()
             }
 
-            /// Its first eight characters as a number, which is in the order of the ids.
+            /// Returns the first eight characters as a number that sorts like the ids.
             #[cfg(feature = "cluster")]
             #[inline]
             pub(crate) fn prefix(&self) -> u64 {
@@ -215,12 +217,12 @@ macro_rules! ids {
 }
 
 ids! {
-    /// Names a secret, for good: its name may be used again after its removal, its id not.
+    /// A secret's permanent id. A removed secret's name may be reused, but its id may not.
     SecretId, "secret id";
-    /// Names a service.
+    /// A service's id.
     ServiceId, "service id";
-    /// Names a task: one running instance of a service.
+    /// The id of a task, which is one running instance of a service.
     TaskId, "task id";
-    /// Names a node.
+    /// A node's id.
     NodeId, "node id";
 }

@@ -1,13 +1,15 @@
+//! Incarnations and positions, which order a node's assignments.
+
 use core::fmt;
 
 use super::wire::record;
 
-/// One life of a cluster's state: a number and 16 random bytes.
+/// The identifier of one lifetime of a cluster's state: a number and 16 random bytes.
 ///
-/// A cluster that was restored from a backup, or forced to go on without a majority, takes up an
-/// earlier state, and its log's indices go back. It begins the next incarnation with its first command
-/// (`Cluster::next_incarnation`), so that nodes take its assignments for newer ones. Two clusters that
-/// were restored from one state differ in the random bytes. A new cluster has the number 0 and zeros.
+/// A cluster that is restored from a backup, or forced to continue without a quorum, reverts to an earlier state and
+/// earlier log indices. Its first command starts the next incarnation (`Cluster::next_incarnation`), so that nodes
+/// treat its assignments as newer. The random bytes distinguish two clusters restored from the same state. In a new
+/// cluster, the number and the bytes are zero.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Incarnation {
     number: u64,
@@ -22,7 +24,7 @@ impl Incarnation {
         Self { number, id }
     }
 
-    /// Returns its number.
+    /// Returns the incarnation number.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number
@@ -36,7 +38,7 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// Reads what [`Display`](fmt::Display) writes.
+/// Parses the output of [`Display`](fmt::Display).
 #[cfg(feature = "cluster")]
 impl core::str::FromStr for Incarnation {
     type Err = ();
@@ -59,14 +61,13 @@ impl fmt::Debug for Incarnation {
     }
 }
 
-/// Tells of two assignments of a node which one is newer: the one of the greater incarnation, and
-/// within one the one of the greater sequence.
+/// The position of an assignment in a node's history. Assignments are ordered by incarnation, then by sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub struct Position {
     /// The cluster's incarnation.
     pub incarnation: Incarnation,
-    /// Index of the command that changed the node's assignment last.
+    /// Index of the last command that changed the node's assignment.
     pub sequence: u64,
 }
 

@@ -1,3 +1,5 @@
+//! The progress that a node reports when it requests an assignment.
+
 use super::id::SecretId;
 use super::position::Position;
 use super::wire::{self, record};
@@ -5,12 +7,11 @@ use crate::error::Result;
 
 const FORMAT: u8 = 1;
 
-/// What a node has of its assignment: it shows this to a manager when it asks for more.
+/// The state of a node's assignment, which the node sends to a manager with each request.
 ///
-/// The default is that of a node which has nothing and knows of nothing: it is sent everything.
+/// The default describes a node that has seen nothing, which gets a complete assignment.
 ///
-/// A node that keeps these bytes over its restarts does not take an assignment then that is older than
-/// one it had before.
+/// A node that persists its progress rejects older assignments even after a restart.
 ///
 /// # Format
 ///
@@ -18,29 +19,29 @@ const FORMAT: u8 = 1;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Progress {
-    /// The newest assignment that it took.
+    /// The position of the newest assignment that the node accepted.
     pub seen: Option<Position>,
-    /// Says whether it still has it. After a restart it does not, and is sent everything.
+    /// `true` if the node still holds that assignment. After a restart it does not, and gets a complete one.
     pub holds: bool,
-    /// Versions of secrets that its tasks were granted and that it was not given.
+    /// The secret versions that its tasks were granted but that it has not received.
     pub missing: Vec<(SecretId, u64)>,
 }
 
 record!(Progress { seen, holds, missing });
 
 impl Progress {
-    /// Returns its bytes.
+    /// Encodes the progress.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(FORMAT, self, 32).into_vec()
     }
 
-    /// Reads what [`Progress::encode`] wrote.
+    /// Decodes the output of [`Progress::encode`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged) for bytes of another form,
-    /// [`Error::Unsupported`](crate::Error::Unsupported) for a later format.
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or
+    /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("a node's progress", FORMAT, bytes)
     }

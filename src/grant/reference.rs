@@ -1,34 +1,50 @@
+//! A service's references to secrets.
+
 use super::id::SecretId;
 use super::target::{Mode, Target, check_targets};
 use super::wire::{choice, record};
 use crate::error::{Misuse, Result};
 
-/// Which version of a secret a service wants.
+/// The version of a secret that a reference selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Follow {
-    /// The one that is current when a task is created or refreshed.
+    /// The version that is current when a task is created or refreshed.
     #[default]
     Current,
-    /// Always this one.
+    /// A fixed version.
     Pinned(u64),
 }
 
 choice!(Follow { 0 => Current, 1 => Pinned(number) });
 
-/// A developer's wish: this secret, as that file, for that user.
+/// A service's request for a secret, as a file with a given path, owner and mode.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::grant::{Follow, Mode, Reference, SecretId, Target};
+///
+/// let reference = Reference::new(SecretId::new("s1")?, "tls_key")?
+///     .at(Target::new("tls/key.pem")?)
+///     .following(Follow::Pinned(2))
+///     .owned_by(1000, 1000)
+///     .with_mode(Mode::new(0o400)?);
+/// assert_eq!(reference.target.as_str(), "tls/key.pem");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub struct Reference {
     /// The secret.
     pub secret: SecretId,
-    /// The secret's name, which must be the one that it has.
+    /// The secret's name, which must match its name in the cluster.
     pub name: String,
-    /// Which of its versions.
+    /// The version to use.
     pub follow: Follow,
-    /// Where its file stands.
+    /// The file's path.
     pub target: Target,
     /// The file's owner.
     pub uid: u32,
@@ -41,12 +57,12 @@ pub struct Reference {
 record!(Reference { secret, name, follow, target, uid, gid, mode });
 
 impl Reference {
-    /// The current version of a secret, with Docker's defaults: a file of the secret's name that
-    /// belongs to root and that everybody may read.
+    /// Creates a reference to a secret's current version, with Docker's defaults: the file is named after the secret,
+    /// owned by root and world-readable.
     ///
     /// # Errors
     ///
-    /// [`Misuse::Grant`] if the name is no [`Target`].
+    /// Fails with [`Misuse::Grant`] if `name` is not a valid [`Target`].
     pub fn new(secret: SecretId, name: &str) -> Result<Self> {
         Ok(Self {
             secret,
@@ -59,28 +75,28 @@ impl Reference {
         })
     }
 
-    /// The same with another target.
+    /// Sets the file's path.
     #[must_use]
     pub fn at(mut self, target: Target) -> Self {
         self.target = target;
         self
     }
 
-    /// Returns the same for a version, or for the current one.
+    /// Sets the version to use: a pinned one or the current one.
     #[must_use]
     pub const fn following(mut self, follow: Follow) -> Self {
         self.follow = follow;
         self
     }
 
-    /// Returns the same for another owner and group.
+    /// Sets the file's owner and group.
     #[must_use]
     pub const fn owned_by(mut self, uid: u32, gid: u32) -> Self {
         (self.uid, self.gid) = (uid, gid);
         self
     }
 
-    /// Returns the same with other permissions.
+    /// Sets the file's permissions.
     #[must_use]
     pub const fn with_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
@@ -88,28 +104,30 @@ impl Reference {
     }
 }
 
-/// Checks references that are to stand together: owners that there can be, and no file in another's
-/// place. One secret may stand under two targets.
+/// Checks that a set of references has valid owners and no conflicting targets. The same secret may appear under
+/// several targets.
 ///
 /// # Errors
 ///
-/// [`Misuse::Grant`].
+/// Fails with [`Misuse::Grant`] for an invalid owner or a conflict.
 pub fn check_references(references: &[Reference]) -> Result<()> {
-    // The kernel takes it for "no change".
+    // The kernel interprets this value as "no change".
     if references.iter().any(|r| r.uid == u32::MAX || r.gid == u32::MAX) {
-        return Err(Misuse::Grant("a uid or gid is below 4294967295").into());
+        return Err(Misuse::Grant("a uid or gid must be below 4294967295").into());
     }
     check_targets(references.iter().map(|reference| &reference.target))
 }
 
-/// Docker's `--secret-rm` and `--secret-add`: takes away every reference to a secret of one of the
-/// names `remove`, whatever its target, then adds `add`. A name that is not there is no error.
+/// Edits references like Docker's `--secret-rm` and `--secret-add`.
 ///
-/// This is the rotation known from Docker: `--secret-rm old --secret-add source=new,target=old`.
+/// Removes every reference to a secret named in `remove`, regardless of its target, then appends `add`. Unknown names
+/// are ignored.
+///
+/// This supports Docker's rotation idiom: `--secret-rm old --secret-add source=new,target=old`.
 ///
 /// # Errors
 ///
-/// As [`check_references`], for the result.
+/// Fails like [`check_references`], for the result.
 pub fn edit_references(
     references: &[Reference],
     remove: &[&str],

@@ -1,3 +1,5 @@
+//! Validated paths, modes and owners of secret files.
+
 use core::fmt;
 use core::str::FromStr;
 use std::sync::Arc;
@@ -6,16 +8,18 @@ use super::wire::{self, Reader, Wire};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretBytes;
 
-/// Longest target, in bytes: what a file system takes as one name.
+/// Maximum length of a target, in bytes: the file system's limit for one name.
 const MAX_LEN: usize = 255;
-/// Most names on a target's path.
+/// Maximum number of path components in a target.
 const MAX_NAMES: usize = 32;
 
-/// Where a secret's file stands, below the directory of a task's secrets (`/run/secrets`).
+/// The path of a secret's file, relative to the task's secrets directory (`/run/secrets`).
 ///
-/// A relative path of 1 to 255 bytes: 1 to 32 names divided by `/`, none of them empty, `.` or `..`,
-/// without control characters. It does not begin with `..data`: such names are the delivery's own. Docker takes `../x` and absolute paths too and so writes where it is told;
-/// here nothing leads out of the directory.
+/// A target has 1 to 255 bytes, no control characters, and 1 to 32 components separated by `/`. No component may be
+/// empty, `.` or `..`. The prefix `..data` is reserved for delivery. Docker also accepts `../x` and absolute paths and
+/// writes to them, whereas a target cannot escape the directory.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::grant::Target;
@@ -29,11 +33,11 @@ const MAX_NAMES: usize = 32;
 pub struct Target(Arc<str>);
 
 impl Target {
-    /// The target at the path `path`.
+    /// Parses a target.
     ///
     /// # Errors
     ///
-    /// [`Misuse::Grant`] if it is not of the form above.
+    /// Fails with [`Misuse::Grant`] if `path` is not a valid target.
     pub fn new(path: &str) -> Result<Self> {
         match fault(path) {
             None => Ok(Self(path.into())),
@@ -41,18 +45,18 @@ impl Target {
         }
     }
 
-    /// The path.
+    /// Returns the path.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The names on the path: folders, and last the file.
+    /// Returns the path's components: the directories, then the file name.
     pub fn components(&self) -> impl DoubleEndedIterator<Item = &str> {
         self.0.split('/')
     }
 
-    /// Whether both cannot be there: they are the same file, or one is a folder of the other.
+    /// Returns `true` if the targets cannot coexist: they are equal, or one is a parent directory of the other.
     #[must_use]
     pub fn conflicts(&self, other: &Self) -> bool {
         let (short, long) =
@@ -65,37 +69,37 @@ fn fault(path: &str) -> Option<&'static str> {
     if path.is_empty() {
         Some("a target must not be empty")
     } else if path.len() > MAX_LEN {
-        Some("a target has 255 bytes at most")
+        Some("a target must not exceed 255 bytes")
     } else if path.starts_with('/') {
         Some("a target must not be an absolute path")
     } else if path.split('/').any(|name| matches!(name, "" | "." | "..")) {
-        Some("a target must not have an empty name, `.` or `..` in it")
+        Some("a target must not contain an empty, `.` or `..` component")
     } else if path.starts_with("..data") {
         Some("a target must not begin with `..data`")
     } else if path.split('/').count() > MAX_NAMES {
-        Some("a target has 32 names at most")
+        Some("a target must not have more than 32 components")
     } else if path.chars().any(char::is_control) {
-        Some("a target must not have control characters in it")
+        Some("a target must not contain control characters")
     } else {
         None
     }
 }
 
-/// Checks targets that are to stand together: no file in another's place.
+/// Checks that no two targets conflict.
 ///
 /// # Errors
 ///
-/// [`Misuse::Grant`].
+/// Fails with [`Misuse::Grant`].
 pub(crate) fn check_targets<'a>(targets: impl IntoIterator<Item = &'a Target>) -> Result<()> {
     let mut targets: Vec<&str> = targets.into_iter().map(Target::as_str).collect();
     targets.sort_unstable();
     if targets.windows(2).any(|pair| pair[0] == pair[1]) {
         return Err(Misuse::Grant("two secrets have the same target").into());
     }
-    // Every folder on the way to a target is looked for among the targets.
+    // No parent directory of a target may itself be a target.
     let folders = targets.iter().flat_map(|t| t.match_indices('/').map(|(at, _)| &t[..at]));
     if folders.into_iter().any(|folder| targets.binary_search(&folder).is_ok()) {
-        return Err(Misuse::Grant("one secret's target is a folder of another's").into());
+        return Err(Misuse::Grant("one secret's target is a parent directory of another's").into());
     }
     Ok(())
 }
@@ -126,28 +130,28 @@ impl serde::Serialize for Target {
 
 /// A file's permission bits, 0 to 0o777: no set-user-id, set-group-id or sticky bit.
 ///
-/// The text is octal with a leading zero (`0440`, `0o440`). Docker reads `444` as a decimal number,
-/// which is 0o674; here it is refused.
+/// The string form is octal with a leading zero (`0440`, `0o440`). `444` is refused: Docker reads it as decimal, which
+/// is 0o674.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mode(u16);
 
 impl Mode {
-    /// Everybody may read: Docker's default.
+    /// Docker's default mode, which is world-readable.
     pub const DEFAULT: Self = Self(0o444);
 
-    /// The mode with these bits.
+    /// Creates a mode from permission bits.
     ///
     /// # Errors
     ///
-    /// [`Misuse::Grant`] for other bits than 0o777.
+    /// Fails with [`Misuse::Grant`] if any bit outside 0o777 is set.
     pub fn new(bits: u32) -> Result<Self> {
         match u16::try_from(bits) {
             Ok(bits @ 0..=0o777) => Ok(Self(bits)),
-            _ => Err(Misuse::Grant("a mode has no other bits than 0777").into()),
+            _ => Err(Misuse::Grant("a mode must not have bits outside 0777").into()),
         }
     }
 
-    /// Its bits.
+    /// Returns the permission bits.
     #[must_use]
     pub fn bits(self) -> u32 {
         self.0.into()
@@ -164,7 +168,7 @@ impl FromStr for Mode {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let form = Misuse::Grant("a mode is octal with a leading zero, as in 0440");
+        let form = Misuse::Grant("a mode must be octal with a leading zero, as in 0440");
         let digits = text.strip_prefix("0o").or(text.starts_with('0').then_some(text));
         let octal = |digits: &&str| digits.bytes().all(|b| (b'0'..=b'7').contains(&b));
         match digits.filter(octal).map(|digits| u32::from_str_radix(digits, 8)) {
@@ -206,16 +210,17 @@ impl serde::Serialize for Mode {
     }
 }
 
-/// Reads a user's or group's number: decimal digits, as they stand in a reference. Docker takes any
-/// text here, and fails when the container starts.
+/// Parses a decimal uid or gid for a reference. Docker accepts any string here and fails only when the container
+/// starts.
 ///
 /// # Errors
 ///
-/// [`Misuse::Grant`] for anything else, and for 2^32 - 1, which the kernel takes for "no change".
+/// Fails with [`Misuse::Grant`] if `text` is not a decimal number below 2^32 - 1, which the kernel interprets as "no
+/// change".
 pub fn parse_owner(text: &str) -> Result<u32> {
     let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     match text.parse() {
         Ok(id) if digits && id != u32::MAX => Ok(id),
-        _ => Err(Misuse::Grant("a uid or gid is a decimal number below 4294967295").into()),
+        _ => Err(Misuse::Grant("a uid or gid must be a decimal number below 4294967295").into()),
     }
 }

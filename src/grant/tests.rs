@@ -1,3 +1,5 @@
+//! Tests of ids, targets, modes, references and the assignment encoding.
+
 use std::collections::HashSet;
 
 use proptest::prelude::*;
@@ -26,7 +28,7 @@ fn ids_are_fit_for_file_names() {
 }
 
 proptest! {
-    /// However long they are, and wherever their text is kept.
+    /// This holds for any length, whether or not an id is stored inline.
     #[test]
     fn ids_are_ordered_as_their_texts(a in "[a-c0-1][a-b._-]{0,63}", b in "[a-c0-1][a-b._-]{0,63}") {
         for (a, b) in [(&*a, &*b), (&*a, &a[..a.len().min(30)]), (&*a, &a[..a.len().min(31)])] {

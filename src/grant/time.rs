@@ -1,3 +1,5 @@
+//! Timestamps and their RFC 3339 form.
+
 use core::fmt;
 use core::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,9 +11,11 @@ use crate::secret::SecretBytes;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// A moment: nanoseconds since 1970, UTC; up to the year 2554.
+/// A timestamp in nanoseconds since the Unix epoch (UTC), up to the year 2554.
 ///
-/// The state machine has no clock: moments come to it in commands. The text is what Docker prints.
+/// The state machine has no clock and takes its timestamps from commands. The string form matches Docker's.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::grant::Time;
@@ -22,32 +26,32 @@ const SECOND: u64 = 1_000_000_000;
 pub struct Time(u64);
 
 impl Time {
-    /// The moment `nanos` nanoseconds after 1970 began.
+    /// Creates a timestamp from nanoseconds since the Unix epoch.
     #[must_use]
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// The moment `seconds` seconds after 1970 began.
+    /// Creates a timestamp from seconds since the Unix epoch.
     #[must_use]
     pub const fn from_seconds(seconds: u64) -> Self {
         Self(seconds.saturating_mul(SECOND))
     }
 
-    /// What the system's clock says.
+    /// Returns the current system time.
     #[must_use]
     pub fn now() -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// Nanoseconds since 1970.
+    /// Returns the nanoseconds since the Unix epoch.
     #[must_use]
     pub const fn nanos(self) -> u64 {
         self.0
     }
 
-    /// Whole seconds since 1970.
+    /// Returns the whole seconds since the Unix epoch.
     #[must_use]
     pub const fn seconds(self) -> u64 {
         self.0 / SECOND
@@ -61,13 +65,13 @@ impl fmt::Display for Time {
     }
 }
 
-/// Reads a text of RFC 3339, in any zone.
+/// Parses an RFC 3339 timestamp in any time zone.
 impl FromStr for Time {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
         let wrong = Misuse::OutOfBounds(
-            "a time that has not the form 2026-01-31T12:00:00Z, or is before 1970, is",
+            "a time that is not of the form 2026-01-31T12:00:00Z, or is before 1970, is",
         );
         let (seconds, nanos) = read_rfc3339(text).ok_or_else(|| wrong.clone())?;
         let nanos = u64::try_from(seconds)

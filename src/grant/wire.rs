@@ -1,9 +1,12 @@
-//! The binary encoding of what is replicated and delivered.
+//! The binary encoding of replicated and delivered values.
 //!
-//! Numbers are LEB128 of the shortest form, texts and byte strings stand after their length, lists
-//! and maps after their count, an option is `0`, or `1` and its value; an enumeration is a tag and
-//! the variant's fields. Maps are in the order of their keys. Every value has one form only: what
-//! is read and written again has the same bytes.
+//! - Numbers are minimal-length LEB128.
+//! - Strings and byte strings are prefixed with their length.
+//! - Lists and maps are prefixed with their count, and maps are sorted by key.
+//! - An option is `0`, or `1` and its value.
+//! - An enum is a tag and the variant's fields.
+//!
+//! The encoding is canonical: decoding and re-encoding yields the same bytes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +14,13 @@ use std::sync::Arc;
 use crate::error::{Error, Result};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
-/// A value with one encoding.
+/// A value with a canonical encoding.
 pub(crate) trait Wire: Sized {
     fn put(&self, out: &mut SecretBytes);
     fn get(input: &mut Reader<'_>) -> Result<Self>;
 }
 
-/// The bytes of `value` after the format byte `version`, in memory that is wiped.
+/// Encodes `value` after the format byte `version`, into memory that is wiped on drop.
 pub(crate) fn encode<T: Wire>(version: u8, value: &T, capacity: usize) -> SecretBytes {
     let mut out = SecretBytes::with_capacity(capacity);
     out.extend_from_slice(&[version]);
@@ -25,7 +28,7 @@ pub(crate) fn encode<T: Wire>(version: u8, value: &T, capacity: usize) -> Secret
     out
 }
 
-/// Reads what [`encode`] wrote; `what` names it in errors.
+/// Decodes the output of [`encode`]; `what` names it in errors.
 pub(crate) fn decode<T: Wire>(what: &'static str, version: u8, bytes: &[u8]) -> Result<T> {
     let (&found, rest) = bytes.split_first().ok_or(Error::damaged(what))?;
     if found != version {
@@ -36,9 +39,9 @@ pub(crate) fn decode<T: Wire>(what: &'static str, version: u8, bytes: &[u8]) -> 
     if input.rest.is_empty() { Ok(value) } else { Err(input.damaged()) }
 }
 
-/// What is left to read.
+/// The remaining input.
 pub(crate) struct Reader<'a> {
-    /// What is read, for errors.
+    /// A description of the input, for errors.
     what: &'static str,
     rest: &'a [u8],
 }
@@ -83,7 +86,7 @@ impl<'a> Reader<'a> {
         Ok(taken)
     }
 
-    /// A count of things of at least `least` bytes each, which what is left has room for.
+    /// Reads a count of items of at least `least` bytes each, and checks that they fit in the remaining input.
     pub(crate) fn count(&mut self, least: usize) -> Result<usize> {
         let count = usize::try_from(self.u64()?).map_err(|_| self.damaged())?;
         if count > self.rest.len() / least { Err(self.damaged()) } else { Ok(count) }
@@ -124,7 +127,7 @@ pub(crate) fn put_bytes(out: &mut SecretBytes, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Nothing, in no bytes.
+/// Encodes as zero bytes of output.
 impl Wire for () {
     fn put(&self, _: &mut SecretBytes) {}
 
@@ -252,7 +255,7 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn get(input: &mut Reader<'_>) -> Result<Self> {
-        // The count alone is not trusted with memory: a value can be much larger than its bytes.
+        // Do not preallocate from an untrusted count: a value can be much larger than its encoding.
         (0..input.count(1)?).map(|_| T::get(input)).collect()
     }
 }
@@ -311,8 +314,8 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     }
 }
 
-/// Implements [`Wire`] for a struct: its fields in this order. Those behind `;` are not written, and
-/// have their defaults when it is read.
+/// Implements [`Wire`] for a struct, with the fields in the given order. Fields after `;` are not written, and decode
+/// to their defaults.
 macro_rules! record {
     ($name:ident { $($field:ident),* $(,)? $(; $($derived:ident),*)? }) => {
         impl $crate::grant::wire::Wire for $name {
