@@ -1,19 +1,19 @@
-//! Secrets on a node: kept in memory, laid out as files for each task, taken away again. Linux only.
+//! Node-side delivery: keeps secrets in memory, provides them to tasks as files, and removes them again. Linux only.
 //!
-//! [`Assigned`] takes what the cluster assigns to the node and shows each task only what it was
-//! granted. [`Deliveries`] is a folder below which every task has a tmpfs of its own: limited in size,
-//! never swapped where the kernel takes `noswap` (6.4 and newer, not within a user namespace),
-//! read-only, without devices, set-user-id and programs; one file for each grant with its own owner
-//! and mode. What of this does not hold is told by [`Delivery::report`].
+//! [`Assigned`] holds the node's [assignment](crate::glossary#assignment) and shows each task only what it was granted.
+//! [`Deliveries`] manages a directory in which every task has its own tmpfs, with one file per grant, each with its own
+//! owner and mode. The tmpfs is size-limited and mounted `ro`, `nodev`, `nosuid` and `noexec`. It is never swapped if
+//! the kernel accepts `noswap` (6.4 or newer, outside user namespaces). [`Delivery::report`] lists the protections that
+//! could not be applied.
 //!
-//! A [`Delivery`] holds the files as long as it lives: dropping it overwrites and unmounts them. A
-//! node's daemon that ends while its tasks go on [detaches](Delivery::detach) them, and the next one
-//! [recovers](Deliveries::recover) them. So does one after a daemon that was killed: a tmpfs gets its
-//! name only when it is filled, so nothing half done is found.
+//! A [`Delivery`] owns the files: dropping it overwrites and unmounts them. A daemon that exits while its tasks keep
+//! running [detaches](Delivery::detach) its deliveries, and its successor [recovers](Deliveries::recover) them.
+//! Recovery also works after a daemon was killed: a tmpfs is attached only once it is filled, so it is never found
+//! incomplete.
 //!
 //! # Layouts
 //!
-//! The files of one delivery are one set. By default they change together, as Kubernetes lets them:
+//! The files of a delivery form a set. By default they change atomically, as in Kubernetes:
 //!
 //! ```text
 //! ..data      → ..data.7         replaced by one rename
@@ -21,22 +21,24 @@
 //! tls         → ..data/tls
 //! ```
 //!
-//! To read several files of one set, open the folder `..data` once and the files through that handle. Two
-//! paths that are opened one after the other can still meet two sets.
+//! To read several files of the same set, open the directory `..data` once and open the files relative to that handle.
+//! Two paths opened one after the other can still resolve to different sets.
 //!
-//! With [`Options::plain_files`] the files stand in the folder itself, as Docker Swarm has them. All new ones
-//! are complete before the first takes its place, but a certificate and its key can be mixed for a moment.
+//! With [`Options::plain_files`], the files are stored directly in the task's directory, as in Docker Swarm. All new
+//! files are complete before the first is renamed into place, but a certificate and its key can briefly mismatch.
 //!
-//! In both, whoever opens a file finds the old or the new one, whole. By default a path goes through the set's
-//! folder, which is removed a millisecond after its successor came: a process that is suspended in the middle
-//! of `open` for longer gets `ENOENT`, and finds the file when it tries again. `inotify` on the task's folder sees each
-//! change, as a rename to `..data` or to the file's name. A watch on a file ends with that file. A file that
-//! is bound by itself into a container stays the old one; bind the folder.
+//! In both layouts, a reader gets either the complete old file or the complete new one. In the default layout, paths
+//! resolve through the set's directory, which is removed a millisecond after it is superseded. A process that is
+//! suspended inside `open` for longer gets `ENOENT`, and succeeds on retry.
+//!
+//! `inotify` on the task's directory sees each change as a rename to `..data` or to the file's name. A watch on a file
+//! ends with that file. A file that is bind-mounted into a container on its own is never updated, so bind the
+//! directory.
 //!
 //! # Runtimes
 //!
-//! A task's runtime binds [`Delivery::path`] to `/run/secrets`. For runc, crun and youki it is an entry of `mounts` in
-//! the bundle's `config.json`, which `Delivery::oci_mount` gives as a value (feature `oci`):
+//! A task's runtime bind-mounts [`Delivery::path`] at `/run/secrets`. For runc, crun and youki, add an entry to
+//! `mounts` in the bundle's `config.json`. `Delivery::oci_mount` (feature `oci`) returns this entry:
 //!
 //! ```json
 //! {
@@ -45,8 +47,8 @@
 //! }
 //! ```
 //!
-//! For Docker it is an option of `docker run`. Leave `readonly` and `:ro` out: with them runc drops `nosuid`,
-//! `nodev` and `noexec`, and the files are read-only in any case.
+//! For Docker, pass an option to `docker run`. Omit `readonly` and `:ro`: they make runc drop `nosuid`, `nodev` and
+//! `noexec`, and the files are read-only anyway.
 //!
 //! ```text
 //! --mount type=bind,source=/run/prod/secrets/t1,target=/run/secrets
@@ -54,10 +56,12 @@
 //!
 //! # Requirements
 //!
-//! An unprivileged process that forbids core dumps, as the command does, needs Linux 5.8.
-//! Mounting needs Linux 5.2, `/proc`, and `CAP_SYS_ADMIN` in the user namespace that owns the mount
-//! namespace; owners other than the process's own need `CAP_CHOWN`. Without them
-//! [`Options::in_place`] lays files out in a folder that is memory-backed already.
+//! Mounting needs Linux 5.2, `/proc`, and `CAP_SYS_ADMIN` in the user namespace that owns the mount namespace. File
+//! owners other than the process's own need `CAP_CHOWN`. Without these, [`Options::in_place`] writes the files to a
+//! directory that is already memory-backed. An unprivileged process that disables core dumps, as the command-line tool
+//! does, needs Linux 5.8.
+//!
+//! # Examples
 //!
 //! ```no_run
 //! use nodeseal::Identity;
@@ -67,12 +71,12 @@
 //! # fn on_a_node(received: Assignment) -> nodeseal::Result<()> {
 //! let mut assigned = Assigned::new(NodeId::new("w1")?);
 //! let me = Identity::new("prod", "w1")?;
-//! let folder = Deliveries::open("/run/prod/secrets", &me, Options::new())?;
+//! let deliveries = Deliveries::open("/run/prod/secrets", &me, Options::new())?;
 //!
 //! let changed = assigned.take(received)?;
 //! for task in &changed.tasks {
 //!     let Some(secrets) = assigned.task(task) else { continue };
-//!     let delivery = folder.deliver(&secrets)?;
+//!     let delivery = deliveries.deliver(&secrets)?;
 //!     println!("bind {} to /run/secrets", delivery.path().display());
 //!     for missing in delivery.report().missing() {
 //!         println!("{missing}");
@@ -86,11 +90,11 @@
 //!
 //! # Security
 //!
-//! What a task is not granted any more is taken away first, whatever comes of the rest
-//! ([`Delivery::withdraw`]). Payloads are wiped from memory when they are released, and files are
-//! overwritten before they are removed. The one exception is a version that another one replaced: who has its file open reads on,
-//! and its pages go back to the kernel as they are. Nothing is passed through environment variables.
-//! Whoever may enter the node's mount namespace as root reads every file.
+//! Revoked files are removed first, even if the rest of an update fails ([`Delivery::withdraw`]). Payloads are wiped
+//! from memory when they are released, and files are overwritten before they are removed. The one exception is a
+//! version that was replaced by another: a process that has its file open can keep reading, and its pages return to the
+//! kernel unwiped. Nothing is passed through environment variables. Anyone who can enter the node's mount namespace as
+//! root can read every file.
 
 use core::fmt;
 use std::path::PathBuf;
@@ -123,11 +127,24 @@ pub use task::{Delivery, Withdrawn};
 use folder::Folder;
 use tree::Item;
 
-/// A folder below which tasks have their files.
+/// The directory that holds the secret files of a node's tasks.
 ///
-/// Clones are handles on the same folder. Its lock is released when the last of them, and of the
-/// deliveries made from them, is dropped. A process that is forked later changes nothing in it
-/// ([`Misuse::Forked`](crate::Misuse::Forked)), also when it drops a [`Delivery`].
+/// Clones refer to the same directory. Its lock is released when all clones and their deliveries have been dropped. A
+/// forked child changes nothing in it ([`Misuse::Forked`](crate::Misuse::Forked)), not even by dropping a [`Delivery`].
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::Identity;
+/// use nodeseal::delivery::{Deliveries, Options};
+///
+/// # let dir = tempfile::tempdir()?;
+/// let me = Identity::new("prod", "w1")?;
+/// let deliveries = Deliveries::open(dir.path().join("secrets"), &me, Options::new())?;
+/// let still_running = Vec::new();
+/// assert!(deliveries.recover(still_running)?.failed.is_empty());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone)]
 pub struct Deliveries {
     inner: Arc<Inner>,
@@ -140,22 +157,25 @@ struct Inner {
 }
 
 impl Deliveries {
-    /// Opens the folder of deliveries of the node `me`, or makes a new one (0700). Call
+    /// Opens the delivery directory of the node `me`, creating it with mode 0700 if necessary. Call
     /// [`Deliveries::recover`] next.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherIdentity`] if it is another node's or another cluster's; [`Error::Busy`] if another
-    /// process has it open; [`Misuse::State`](crate::Misuse::State) if it is open to other users, or
-    /// holds something else; [`Error::NotInMemory`] with [`Options::in_place`]; [`Error::Io`].
+    /// - [`Error::OtherIdentity`] if it belongs to another node or cluster.
+    /// - [`Error::Busy`] if another process has it open.
+    /// - [`Misuse::State`](crate::Misuse::State) if other users can access it or it contains unrelated files.
+    /// - [`Error::NotInMemory`] with [`Options::in_place`], if it is not memory-backed.
+    /// - [`Error::Io`] if a file operation fails.
     pub fn open(dir: impl Into<PathBuf>, me: &Identity, options: Options) -> Result<Self> {
         Self::with(dir.into(), me, options, None)
     }
 
-    /// As [`Deliveries::open`], and reports to `sink`: [`Action::Delivered`] for each file before it
-    /// is put in place, [`Action::Withdrawn`] after it was taken away or replaced by another version,
-    /// [`Action::Refused`] for what failed. What cannot be recorded is not delivered, but is taken away
-    /// all the same. Where nothing changes, nothing is reported.
+    /// Like [`Deliveries::open`], but reports events to `sink`.
+    ///
+    /// It reports [`Action::Delivered`] before a file is put in place, [`Action::Withdrawn`] after a file is removed or
+    /// before another version replaces it, and [`Action::Refused`] for failures. A sink error prevents a delivery but
+    /// not a removal. Unchanged files are not reported.
     ///
     /// [`Action::Delivered`]: crate::audit::Action::Delivered
     /// [`Action::Withdrawn`]: crate::audit::Action::Withdrawn
@@ -163,7 +183,7 @@ impl Deliveries {
     ///
     /// # Errors
     ///
-    /// As [`Deliveries::open`].
+    /// Fails like [`Deliveries::open`].
     pub fn open_audited(
         dir: impl Into<PathBuf>,
         me: &Identity,
@@ -183,16 +203,18 @@ impl Deliveries {
         Ok(Self { inner: Arc::new(Inner { folder, node: NodeId::new(me.node())?, audit }) })
     }
 
-    /// Lays out everything that a task was granted. After an error nothing of it is left.
+    /// Writes the files for all of a task's grants. On error, none are left behind.
     ///
     /// # Errors
     ///
-    /// [`Error::OtherIdentity`] for another node's secrets; [`Error::NotAssigned`] if a payload is not
-    /// there; [`Error::Exists`] if the task has its files already; [`Error::Unsupported`] for an owner
-    /// that the user namespace does not have, without `noswap` under [`Options::require_no_swap`], or for
-    /// an SELinux context; [`Error::Io`], with `StorageFull` if they do not fit and `PermissionDenied` if
-    /// the process may not mount; [`Misuse::Forked`](crate::Misuse::Forked) in a process that was forked
-    /// from the one that opened the folder; or the sink's error.
+    /// - [`Error::OtherIdentity`] for another node's secrets.
+    /// - [`Error::NotAssigned`] if a payload is missing.
+    /// - [`Error::Exists`] if the task already has its files.
+    /// - [`Error::Unsupported`] if an owner is not mapped in the user namespace, `noswap` is unavailable under
+    ///   [`Options::require_no_swap`], or the kernel rejects the SELinux context.
+    /// - [`Error::Io`], with `StorageFull` if the files do not fit and `PermissionDenied` if the process may not mount.
+    /// - [`Misuse::Forked`](crate::Misuse::Forked) in a fork of the process that opened the directory.
+    /// - The audit sink's error.
     pub fn deliver(&self, secrets: &TaskSecrets<'_>) -> Result<Delivery> {
         self.inner.check(secrets)?;
         Delivery::create(Arc::clone(&self.inner), secrets)
@@ -200,7 +222,7 @@ impl Deliveries {
 }
 
 impl Inner {
-    /// Fails for what this process or folder has no business with.
+    /// Fails in a forked process, or if the secrets belong to another node.
     fn check(&self, secrets: &TaskSecrets<'_>) -> Result<()> {
         self.folder.own()?;
         if *secrets.node() != self.node {
@@ -217,7 +239,7 @@ impl fmt::Debug for Deliveries {
     }
 }
 
-/// The files of what a task was granted.
+/// Returns the files for a task's grants.
 fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>> {
     let grants = secrets.grants();
     check_targets(grants.iter().map(|grant| &grant.target))?;
@@ -231,7 +253,7 @@ fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>> {
     grants.iter().map(item).collect()
 }
 
-/// Fails for the first file that is to come and has no payload.
+/// Fails if a file that must be written has no payload.
 fn complete(secrets: &TaskSecrets<'_>, items: &[Item<'_>]) -> Result<()> {
     let lacks = |item: &&Item<'_>| !item.is_there && item.content.is_none();
     items

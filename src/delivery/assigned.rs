@@ -1,3 +1,5 @@
+//! A node's in-memory copy of its assignment.
+
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,63 +10,80 @@ use crate::grant::{
 };
 use crate::secret::GuardedBytes;
 
-/// What a node was assigned: the payloads, and which task was granted which. In memory only.
+/// A node's current assignment: the payloads and each task's grants. It is held only in memory.
 ///
 /// A task is shown only what it was granted ([`Assigned::task`]).
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::delivery::Assigned;
+/// use nodeseal::grant::{Assignment, Change, Grant, NodeId, Position, Scope, SecretId, Target, TaskId};
+/// use nodeseal::secret::SecretBytes;
+///
+/// let (node, task, secret) = (NodeId::new("w1")?, TaskId::new("t1")?, SecretId::new("s1")?);
+/// let changes = vec![
+///     Change::secret(secret.clone(), 1, SecretBytes::from(&b"correct horse"[..])),
+///     Change::task(task.clone(), vec![Grant::new(secret.clone(), 1, Target::new("password")?)]),
+/// ];
+/// let mut assigned = Assigned::new(node.clone());
+/// assigned.take(Assignment::new(node, Scope::Complete, Position::default(), changes))?;
+///
+/// let secrets = assigned.task(&task).ok_or("no such task")?;
+/// assert_eq!(secrets.get(&secret, 1)?.expose(), b"correct horse");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Assigned {
     node: NodeId,
-    /// The newest assignment that was taken, also before a restart.
+    /// The newest accepted assignment, possibly from before a restart.
     seen: Option<Position>,
-    /// Whether it is here.
+    /// `true` if that assignment is in memory.
     holds: bool,
     payloads: BTreeMap<(SecretId, u64), Arc<GuardedBytes>>,
     tasks: BTreeMap<TaskId, Vec<Grant>>,
 }
 
-/// What an assignment changed.
+/// The tasks that an assignment changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Changed {
-    /// Tasks that came, whose files are others now, or that got a payload which they lacked: deliver
-    /// them, or update their delivery.
+    /// Tasks that are new, have different grants, or received a missing payload. Create or update their deliveries.
     pub tasks: Vec<TaskId>,
-    /// Tasks that went: release their delivery.
+    /// Tasks that were removed. Release their deliveries.
     pub gone: Vec<TaskId>,
 }
 
 impl Assigned {
-    /// Returns that of a node which has nothing yet.
+    /// Creates the empty state of a new node.
     #[must_use]
     pub const fn new(node: NodeId) -> Self {
         Self { node, seen: None, holds: false, payloads: BTreeMap::new(), tasks: BTreeMap::new() }
     }
 
-    /// Returns that of a node which was started again: it has nothing, and takes nothing that is older
-    /// than what it had when it kept `progress`.
+    /// Creates the empty state of a restarted node, which rejects assignments older than the saved `progress`.
     #[must_use]
     pub fn resume(node: NodeId, progress: &Progress) -> Self {
         Self { seen: progress.seen, ..Self::new(node) }
     }
 
-    /// Sequence of the assignment that was taken last.
+    /// Returns the sequence of the assignment that the node holds, if any.
     #[must_use]
     pub fn sequence(&self) -> Option<u64> {
         self.seen.filter(|_| self.holds).map(|seen| seen.sequence)
     }
 
-    /// Returns what the node shows when it asks a manager for more. Keep it where it outlives the
-    /// process, for [`Assigned::resume`]: it is not secret.
+    /// Returns the progress to send with the next request to a manager. It is not secret. Persist it for
+    /// [`Assigned::resume`].
     #[must_use]
     pub fn progress(&self) -> Progress {
         Progress { seen: self.seen, holds: self.holds, missing: self.missing() }
     }
 
-    /// Returns the versions of secrets that tasks were granted and whose payloads were not sent along,
-    /// in order.
+    /// Returns the granted secret versions whose payloads have not arrived, in sorted order.
     ///
-    /// A manager keeps back a payload that it could not record or open. Such a task is not delivered
-    /// ([`Error::NotAssigned`]). Ask on as ever: each answer brings what can be opened by then, and
-    /// [`Changed::tasks`] names the tasks that got something.
+    /// A manager withholds a payload that it could not audit or open, and delivery for the affected tasks fails with
+    /// [`Error::NotAssigned`]. Keep polling as usual: each answer includes the payloads that can be opened by then, and
+    /// [`Changed::tasks`] lists the tasks that received one.
     #[must_use]
     pub fn missing(&self) -> Vec<(SecretId, u64)> {
         let wanted =
@@ -73,19 +92,19 @@ impl Assigned {
         missing.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// Takes an assignment, whole or not at all. None is taken that is older than one that was taken
-    /// before, so that nothing comes back which was revoked.
+    /// Applies an assignment atomically. Rejects one that is older than a previously accepted one, so that revoked
+    /// secrets never return.
     ///
     /// # Errors
     ///
-    /// Nothing changes after an error.
+    /// On error, nothing changes.
     ///
-    /// - [`Error::Stale`]: it is older than what there is. That is no reason for alarm: it came late, or
-    ///   from a manager that is behind.
-    /// - [`Error::Gap`]: its changes begin elsewhere than where this is. Ask again.
-    /// - [`Error::RolledBack`]: it is from before the cluster was restored.
-    /// - [`Error::OtherIdentity`]: it is for another node, or from another cluster that was restored from
-    ///   the same state. Only the node's operator can decide to follow that one ([`Assigned::clear`]).
+    /// - [`Error::Stale`]: it is older than the current one. This is harmless: it was delayed or came from a lagging
+    ///   manager.
+    /// - [`Error::Gap`]: it does not continue from the current sequence. Ask again.
+    /// - [`Error::RolledBack`]: it predates a restore of the cluster.
+    /// - [`Error::OtherIdentity`]: it is for another node, or from another cluster that was restored from the same
+    ///   state. Only the node's operator can decide to follow that cluster ([`Assigned::clear`]).
     pub fn take(&mut self, assignment: Assignment) -> Result<Changed> {
         let Assignment { node, scope, position, changes } = assignment;
         if node != self.node {
@@ -99,7 +118,7 @@ impl Assigned {
                 let before = core::mem::take(&mut self.tasks);
                 let mut had = core::mem::take(&mut self.payloads);
                 self.make(changes, &mut Changed::default());
-                // A version's payload never changes: one that was kept back this time is here already.
+                // A version's payload never changes, so keep the existing copy of one that was withheld this time.
                 let missing = self.missing().into_iter().filter(|_| same);
                 self.payloads.extend(missing.filter_map(|payload| had.remove_entry(&payload)));
                 // In another incarnation a version can have another payload.
@@ -125,7 +144,7 @@ impl Assigned {
         Ok(changed)
     }
 
-    /// Refuses what is older than what was seen; reports whether it is of the same incarnation.
+    /// Rejects a position older than the last one seen. Returns `true` if it is in the same incarnation.
     fn follows(&self, next: &Position) -> Result<bool> {
         let Some(Position { incarnation, sequence }) = self.seen else { return Ok(false) };
         let (found, expected) = (next.incarnation.number(), incarnation.number());
@@ -144,7 +163,7 @@ impl Assigned {
         Ok(true)
     }
 
-    /// Adds the tasks that lacked a payload which is there now.
+    /// Adds the tasks whose missing payloads have arrived.
     fn note_arrivals(&self, lacked: &[(SecretId, u64)], changed: &mut Changed) {
         let arrived = |grant: &Grant| {
             let payload = (grant.secret.clone(), grant.version);
@@ -179,22 +198,22 @@ impl Assigned {
         }
     }
 
-    /// The tasks there are, in the order of their ids.
+    /// Returns the task ids in sorted order.
     pub fn tasks(&self) -> impl ExactSizeIterator<Item = &TaskId> {
         self.tasks.keys()
     }
 
-    /// What one task was granted; `None` if there is no such task here.
+    /// Returns a task's secrets, or `None` if the task is not in the assignment.
     #[must_use]
     pub fn task(&self, task: &TaskId) -> Option<TaskSecrets<'_>> {
         let (task, grants) = self.tasks.get_key_value(task)?;
         Some(TaskSecrets { node: &self.node, task, grants, payloads: &self.payloads })
     }
 
-    /// Forgets everything, also what was seen: whatever comes next is taken, however old it is.
+    /// Forgets everything, including the last position. The next assignment is accepted regardless of its age.
     ///
-    /// For the node's own operator, when it leaves the cluster or is to follow another one. Nothing that
-    /// comes over the network may lead here.
+    /// This is for the node's operator, when the node leaves the cluster or moves to another one. Never call it in
+    /// response to network input.
     pub fn clear(&mut self) {
         *self = Self::new(self.node.clone());
     }
@@ -215,7 +234,7 @@ fn other(what: &'static str, expected: &dyn fmt::Display, found: &dyn fmt::Displ
     Error::OtherIdentity { what, expected: expected.to_string(), found: found.to_string() }
 }
 
-/// What one task was granted, and nothing else.
+/// A view of only the secrets that one task was granted.
 #[derive(Clone, Copy)]
 pub struct TaskSecrets<'a> {
     node: &'a NodeId,
@@ -225,30 +244,30 @@ pub struct TaskSecrets<'a> {
 }
 
 impl<'a> TaskSecrets<'a> {
-    /// The node that it runs on.
+    /// Returns the node that the task runs on.
     #[must_use]
     pub const fn node(&self) -> &'a NodeId {
         self.node
     }
 
-    /// The task.
+    /// Returns the task's id.
     #[must_use]
     pub const fn task(&self) -> &'a TaskId {
         self.task
     }
 
-    /// Its files.
+    /// Returns the task's grants.
     #[must_use]
     pub const fn grants(&self) -> &'a [Grant] {
         self.grants
     }
 
-    /// The payload of a version of a secret, if the task was granted it.
+    /// Returns the payload of a secret version that the task was granted.
     ///
     /// # Errors
     ///
-    /// [`Error::NotGranted`] if it was not, whether it is there or not; [`Error::NotAssigned`] if the
-    /// node was not given it.
+    /// Fails with [`Error::NotGranted`] if the task was not granted it, whether or not it exists, and with
+    /// [`Error::NotAssigned`] if the node has not received it.
     pub fn get(&self, secret: &SecretId, version: u64) -> Result<&'a GuardedBytes> {
         let granted =
             self.grants.iter().any(|grant| grant.secret == *secret && grant.version == version);

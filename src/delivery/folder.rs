@@ -1,4 +1,4 @@
-//! The folder below which every task has its own.
+//! The delivery directory, which has a subdirectory for each task.
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
@@ -20,11 +20,11 @@ use crate::fs::{self as files, File, Fs, Lock, RealFs};
 use crate::key::{Identity, valid_name};
 use crate::process::Process;
 
-/// Keeps others out, and says whose deliveries these are: `cluster/node`, and a line's end.
+/// The lock file. It also identifies the owner: `cluster/node` and a newline.
 const LOCK: &str = "nodeseal.lock";
 /// Longest [`LOCK`] that is read, in bytes.
 const MAX_LOCK: usize = 256;
-/// Has a folder of the same name for each task's, by which that is told from somebody else's.
+/// Contains a marker directory for each task, which distinguishes task directories from unrelated ones.
 const TASKS: &str = "nodeseal.tasks";
 /// No task's name begins like this.
 const RESERVED: &str = "nodeseal.";
@@ -44,13 +44,13 @@ pub(super) struct Folder {
     _lock: Box<dyn Lock>,
 }
 
-/// Where one task's files stand.
+/// The location of one task's files.
 pub(super) struct Place {
     pub(super) name: String,
     pub(super) path: PathBuf,
     /// Its files, writable.
     pub(super) set: Set,
-    /// Whether they have a mount of their own.
+    /// `true` if the files have their own mount.
     mounted: bool,
     pub(super) report: Report,
 }
@@ -61,18 +61,24 @@ impl Folder {
         let base = fs::open(&path, SEEN, Mode::empty()).map_err(failed("open", &path))?;
         let stat = fs::fstat(&base).map_err(failed("stat", &path))?;
         if stat.st_mode & 0o077 != 0 || stat.st_uid != rustix::process::geteuid().as_raw() {
-            return Err(Misuse::State("the folder of deliveries is not its owner's alone").into());
+            return Err(Misuse::State(
+                "the delivery directory is not private: make this user its owner and set mode 0700",
+            )
+            .into());
         }
         let names = tree::names(&base).map_err(failed("list", &path))?;
         if !names.is_empty() && !names.iter().any(|name| name.to_bytes() == LOCK.as_bytes()) {
-            return Err(Misuse::State("the folder holds what is not of deliveries").into());
+            return Err(Misuse::State(
+                "the delivery directory contains unrelated files: use an empty directory",
+            )
+            .into());
         }
         if options.in_place && !options.disk && !in_memory(&base).map_err(failed("stat", &path))? {
             return Err(Error::NotInMemory(path));
         }
         let lock = path.join(LOCK);
         let held = match RealFs.try_lock(&lock) {
-            // What a task had is taken away there, too: its own mount can be written to.
+            // Withdrawal must work here too: each task's own mount is still writable.
             Err(e) if e.kind() == io::ErrorKind::ReadOnlyFilesystem => {
                 RealFs.try_lock_shared(&lock)
             }
@@ -93,7 +99,7 @@ impl Folder {
         self.process.check()
     }
 
-    /// Lays files out in a place that does not exist yet. After an error nothing is left of it.
+    /// Creates a task's directory with its files. On error, nothing is left behind.
     pub(super) fn create(&self, name: &str, items: &[Item<'_>]) -> Result<Place> {
         valid_name("task", name)?;
         if name.starts_with(RESERVED) {
@@ -112,7 +118,7 @@ impl Folder {
         match report {
             Ok(report) => Ok(Place { name: name.to_owned(), path, set, mounted: false, report }),
             Err(error) => {
-                // The first error says why. What could not be removed either, `recover` finds.
+                // Return the original error. `recover` finds anything that cannot be removed now.
                 let _ = set.wipe();
                 let _ = self.take_away(name);
                 Err(error)
@@ -130,9 +136,9 @@ impl Folder {
             (made, _) => made.map_err(failed("mount a tmpfs for", &path))?,
         };
         if tmpfs.swaps.is_some() && self.options.no_swap {
-            return Err(Error::unsupported("tmpfs", "noswap was not taken"));
+            return Err(Error::unsupported("tmpfs", "the kernel rejected noswap"));
         }
-        // As long as it is attached nowhere, it is gone with its handles, whatever fails.
+        // Until it is attached, the tmpfs disappears with its handles on any failure.
         let root = tree::open_dir(&tmpfs.mount, ".").map_err(failed("open", &path))?;
         let detached = Set::new(root, &path, self.options.plain);
         if let Err(error) = detached.put(items) {
@@ -144,7 +150,7 @@ impl Folder {
             .and_then(|writable| tree::open_dir(&writable, "."))
             .map_err(failed("attach the tmpfs to", &path))
             .and_then(|root| {
-                // A mount is shared if the one that it stands on is.
+                // A mount is shared if its parent mount is.
                 let shared = self.mount()?.shared;
                 let report = self.report(name, Some(&root), shared, tmpfs.swaps.is_some())?;
                 Ok((Set::new(root, &path, self.options.plain), report))
@@ -161,7 +167,7 @@ impl Folder {
         }
     }
 
-    /// Makes a place large enough for what is to be laid out beside what it has.
+    /// Grows a task's tmpfs to fit `items` alongside its current files.
     pub(super) fn make_room(&self, place: &Place, items: &[Item<'_>]) -> Result<()> {
         if place.mounted {
             mount::make_room(place.set.root(), self.room(items))
@@ -170,23 +176,23 @@ impl Folder {
         Ok(())
     }
 
-    /// Room for every file twice, since a new version stands beside the one before for a time.
+    /// Returns space for two copies of every file, because old and new versions briefly coexist.
     fn room(&self, items: &[Item<'_>]) -> Room {
         let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
         let files = count(items.len()).max(1);
         let bytes = match self.options.size {
-            // The list of the files is not one of them.
+            // The grant list does not count toward the limit.
             Some(size) => size.saturating_add(count(Set::own_bytes(items)).saturating_mul(2)),
             None => files.saturating_mul(2 * ROOM),
         };
-        // Folders and files, a link for each first name, and the set's own. The plain layout has them three
-        // times for a moment: as they are, as they will be, and links to those before.
+        // Count directories, files, a link per top-level name, and bookkeeping entries. The plain layout briefly has
+        // three of each: current, new, and links to the old files.
         let names: usize = items.iter().map(|item| item.grant.target.components().count()).sum();
         let inodes = count(names).saturating_add(files).saturating_mul(3).saturating_add(16);
         Room { bytes, inodes }
     }
 
-    /// The names of the tasks that have a place.
+    /// Returns the names of the tasks that have a directory.
     pub(super) fn names(&self) -> Result<Vec<String>> {
         let marks = match tree::open_dir(&self.base, TASKS).and_then(|marks| tree::names(&marks)) {
             Err(Errno::NOENT) => Vec::new(),
@@ -203,12 +209,12 @@ impl Folder {
         };
         let mut found = Vec::new();
         for name in tree::names(&self.base).map_err(failed("list", &self.path))? {
-            // A mount without a mark is not passed over in silence: it may hold secrets.
+            // Do not skip an unmarked mount: it may hold secrets.
             if is_dir(&name) && (marks.remove(&name) || is_mount(&name)) {
                 found.extend(name.into_string());
             }
         }
-        // A process was killed before it made the folder, or after it removed it.
+        // A process was killed before it made the directory, or after it removed it.
         for name in marks.iter().filter_map(|name| name.to_str().ok()) {
             let _ = self.unmark(name);
         }
@@ -217,8 +223,7 @@ impl Folder {
         Ok(found)
     }
 
-    /// A place that is there already, and whether its files stand where they should: in a mount of
-    /// their own, or in place.
+    /// Reopens a task's directory. Also returns whether it is mounted or in place as the options require.
     pub(super) fn reopen(&self, name: &str, mounts: &Mounts) -> Result<(Place, bool)> {
         let path = self.path.join(name);
         let seen = fs::openat(&self.base, name, SEEN, Mode::empty());
@@ -229,7 +234,10 @@ impl Folder {
             // Another store's may have been bound there.
             let marked = fs::statat(&self.base, format!("{TASKS}/{name}"), AtFlags::empty());
             if marked.is_err() || !mount.is_whole("tmpfs", mount::SOURCE) {
-                return Err(Misuse::State("what is mounted there is not of deliveries").into());
+                return Err(Misuse::State(
+                    "a foreign file system is mounted on the task's directory",
+                )
+                .into());
             }
             mount::reopen(&seen)
                 .and_then(|writable| tree::open_dir(&writable, "."))
@@ -243,7 +251,7 @@ impl Folder {
         Ok((place, mounted != self.options.in_place))
     }
 
-    /// Wipes a place's files and removes it. Goes on after an error, and gives the first one.
+    /// Wipes a task's files and removes its directory. Continues after errors and returns the first.
     pub(super) fn remove(&self, place: Place) -> Result<()> {
         let wiped = place.set.wipe();
         let Place { name, set, .. } = place;
@@ -252,14 +260,14 @@ impl Folder {
     }
 
     fn make(&self, name: &str, path: &Path, mode: u32) -> Result<OwnedFd> {
-        // Before the mark, which would make somebody else's folder one of deliveries.
+        // Check first: the marker would claim an unrelated directory as a delivery.
         if fs::statat(&self.base, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
             return Err(Error::Exists(path.to_owned()));
         }
         self.mark(name).map_err(failed("create", &self.path.join(TASKS)))?;
         let made = tree::make_dir(&self.base, name, Mode::from_raw_mode(mode));
         if made.is_err() {
-            // The first error says why.
+            // Return the original error.
             let _ = self.unmark(name);
         }
         self.tidy();
@@ -287,12 +295,12 @@ impl Folder {
         unmarked
     }
 
-    /// Removes the folder of the marks if there is none in it.
+    /// Removes the marker directory if it is empty.
     fn tidy(&self) {
         let _ = fs::unlinkat(&self.base, TASKS, AtFlags::REMOVEDIR);
     }
 
-    /// Unmounts what is on a name and removes the name.
+    /// Unmounts and removes the directory `name`.
     fn take_away(&self, name: &str) -> Result<()> {
         let path = self.path.join(name);
         let seen = fs::openat(&self.base, name, SEEN, Mode::empty());
@@ -308,7 +316,7 @@ impl Folder {
         Ok(())
     }
 
-    /// The mount that the folder itself is on.
+    /// Returns the mount that the directory itself is on.
     fn mount(&self) -> Result<Mount> {
         Mount::of(&self.base).map_err(|e| Error::io("find the mount of", &self.path, e))
     }
@@ -317,8 +325,8 @@ impl Folder {
         Ok(mountinfo::id(seen)? != mountinfo::id(&self.base)?)
     }
 
-    /// What holds for the files below `name`, as one sees it who comes by the name; for a mount of
-    /// their own, which must be that of `own`.
+    /// Reports the protections of the files under `name`, as seen through that path. If `own` is given, the path must
+    /// lead to its file system.
     fn report(
         &self,
         name: &str,
@@ -361,7 +369,7 @@ impl Folder {
     }
 }
 
-/// Writes into the lock's file whose deliveries these are, or checks it. Only who has the lock may call it.
+/// Checks the owner recorded in the lock file, or records it. The caller must hold the lock.
 fn claim(lock: &Path, me: &Identity) -> Result<()> {
     let mine = format!("{}/{}\n", me.cluster(), me.node());
     let found = files::read(&RealFs, lock, MAX_LOCK)?;
@@ -373,7 +381,7 @@ fn claim(lock: &Path, me: &Identity) -> Result<()> {
         let (expected, found) = (mine.trim_end().to_owned(), found.trim_end().to_owned());
         return Err(Error::OtherIdentity { what: "node", expected, found });
     }
-    // A new one, or one that a crash cut off before anything was delivered.
+    // The file is new, or a crash truncated it before anything was delivered.
     let write = |file: Box<dyn File>| {
         file.set_len(0)?;
         file.write_all_at(mine.as_bytes(), 0)?;
@@ -382,7 +390,7 @@ fn claim(lock: &Path, me: &Identity) -> Result<()> {
     RealFs.open_write(lock).and_then(write).map_err(|e| Error::io("write", lock, e))
 }
 
-/// Whether a folder is on a file system that stores nothing on a disk.
+/// Returns `true` if the directory is on a memory-backed file system.
 fn in_memory(folder: &OwnedFd) -> Result<bool, Errno> {
     let kind = u64::try_from(fs::fstatfs(folder)?.f_type).unwrap_or(0);
     Ok(matches!(kind & 0xffff_ffff, TMPFS_MAGIC | RAMFS_MAGIC))

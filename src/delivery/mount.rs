@@ -1,8 +1,7 @@
-//! A tmpfs of its own for one task, through Linux's mount API (5.2 and newer).
+//! A per-task tmpfs, created with Linux's mount API (5.2 and newer).
 //!
-//! It is filled while it is nowhere: a process that is killed meanwhile leaves nothing. What is then
-//! attached is read-only for everybody who comes by its name; a second mount of it, writable and
-//! attached nowhere, stays with the process, for new versions and for wiping.
+//! It is filled while detached, so a killed process leaves nothing behind. The attached mount is read-only. The process
+//! keeps a second, detached and writable mount for updates and wiping.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -14,23 +13,23 @@ use rustix::mount::{
     fsconfig_set_string, fsmount, fsopen, fspick, mount_remount, move_mount, open_tree, unmount,
 };
 
-/// What our mounts are called in `/proc/thread-self/mountinfo`.
+/// The source name of these mounts in `/proc/thread-self/mountinfo`.
 pub(super) const SOURCE: &str = "nodeseal";
-/// How often what is mounted on a name is taken off, at most.
+/// Maximum number of stacked mounts to unmount from one path.
 const MAX_STACKED: usize = 8;
 
-/// A tmpfs that is attached nowhere.
+/// A tmpfs that is not attached yet.
 pub(super) struct Detached {
     pub(super) mount: OwnedFd,
-    /// Why the kernel did not take `noswap`; `None` if it did.
+    /// The kernel's error for `noswap`, or `None` if it was accepted.
     pub(super) swaps: Option<Errno>,
 }
 
-/// How much a tmpfs holds.
+/// The capacity of a tmpfs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
     pub(super) bytes: u64,
-    /// Files, folders and links.
+    /// Files, directories and links.
     pub(super) inodes: u64,
 }
 
@@ -41,7 +40,7 @@ impl Room {
     }
 }
 
-/// Makes a tmpfs, with an SELinux context if one is given.
+/// Creates a tmpfs, with an SELinux context if one is given.
 pub(super) fn tmpfs(room: Room, selinux: Option<&str>) -> Result<Detached, Errno> {
     let context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(&context, "source", SOURCE)?;
@@ -49,9 +48,9 @@ pub(super) fn tmpfs(room: Room, selinux: Option<&str>) -> Result<Detached, Errno
         fsconfig_set_string(&context, "context", label)?;
     }
     room.set(&context)?;
-    // The task's own users pass; the folder above keeps others out.
+    // The task's users need access. The parent directory keeps others out.
     fsconfig_set_string(&context, "mode", "755")?;
-    // Since 6.4, and only for the first user namespace's root.
+    // Needs Linux 6.4 and root in the initial user namespace.
     let swaps = fsconfig_set_flag(&context, "noswap").err();
     fsconfig_create(&context)?;
     let kept = MountAttrFlags::MOUNT_ATTR_NODEV
@@ -61,8 +60,8 @@ pub(super) fn tmpfs(room: Room, selinux: Option<&str>) -> Result<Detached, Errno
     Ok(Detached { mount, swaps })
 }
 
-/// Gives a tmpfs in use at least this room, and makes it writable again if somebody made the file system
-/// read-only. `root` is a folder on a writable mount of it.
+/// Grows a tmpfs to at least `room`, and makes the file system writable again if it was made read-only. `root` is a
+/// directory on a writable mount of it.
 pub(super) fn make_room(root: &OwnedFd, room: Room) -> Result<(), Errno> {
     let now = fstatvfs(root)?;
     let bytes = now.f_blocks.saturating_mul(now.f_frsize);
@@ -81,11 +80,11 @@ pub(super) fn make_room(root: &OwnedFd, room: Room) -> Result<(), Errno> {
         }
         fsconfig_reconfigure(&context)
     };
-    // What was set must be said again, and what was not set may not be said.
+    // `noswap` must be repeated if it was set, and omitted if it was not.
     reconfigure(true).or_else(|_| reconfigure(false))
 }
 
-/// Puts a detached mount onto the folder `name`, read-only, and gives the writable mount of it.
+/// Attaches a mount read-only at the directory `name`, and returns a writable clone.
 pub(super) fn attach(mount: &OwnedFd, base: &OwnedFd, name: &str) -> Result<OwnedFd, Errno> {
     move_mount(mount, "", base, name, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
     let writable = duplicate(mount)?;
@@ -93,7 +92,7 @@ pub(super) fn attach(mount: &OwnedFd, base: &OwnedFd, name: &str) -> Result<Owne
     Ok(writable)
 }
 
-/// The writable mount of one that is attached, and perhaps read-only.
+/// Returns a writable clone of an attached, possibly read-only mount.
 pub(super) fn reopen(mount: &OwnedFd) -> Result<OwnedFd, Errno> {
     remount(mount, false)?;
     let writable = duplicate(mount);
@@ -101,7 +100,7 @@ pub(super) fn reopen(mount: &OwnedFd) -> Result<OwnedFd, Errno> {
     writable
 }
 
-/// Takes what is mounted on the folder `name` off it. Who still uses it keeps it.
+/// Lazily unmounts everything at the directory `name`. Existing users keep their access.
 pub(super) fn detach(base: &OwnedFd, name: &str) -> Result<(), Errno> {
     let path = format!("/proc/thread-self/fd/{}/{name}", base.as_raw_fd());
     for _ in 0..MAX_STACKED {
@@ -120,7 +119,7 @@ fn duplicate(mount: &OwnedFd) -> Result<OwnedFd, Errno> {
     open_tree(mount, "", flags)
 }
 
-/// Says all flags again: those that a remount does not name, it takes away.
+/// Remounts with all flags, because a remount clears those that it omits.
 fn remount(mount: &OwnedFd, read_only: bool) -> Result<(), Errno> {
     let kept = MountFlags::BIND | MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC;
     let flags = if read_only { kept | MountFlags::RDONLY } else { kept };

@@ -1,4 +1,4 @@
-//! What the kernel says of a mount, in `/proc/thread-self/mountinfo` (proc_pid_mountinfo(5)).
+//! A parser for `/proc/thread-self/mountinfo` (proc_pid_mountinfo(5)).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -10,11 +10,10 @@ use rustix::fs::{AtFlags, StatxFlags, statx};
 
 const LIST: &str = "/proc/thread-self/mountinfo";
 
-/// All mounts that the process sees, at one moment. With many of them the list is long: it is read once
-/// for many questions.
+/// A snapshot of the mounts that the process sees. The list can be long, so it is read once for many lookups.
 pub(super) struct Mounts {
     text: Vec<u8>,
-    /// Where each one's line is, by its number.
+    /// The byte range of each mount's line, by mount id.
     lines: BTreeMap<u64, Range<usize>>,
 }
 
@@ -32,7 +31,7 @@ impl Mounts {
         Ok(Self { text, lines })
     }
 
-    /// The mount that an open file or folder is on.
+    /// Returns the mount that an open file or directory is on.
     pub(super) fn of(&self, file: &OwnedFd) -> io::Result<Mount> {
         let line = self.lines.get(&id(file)?).and_then(|line| self.text.get(line.clone()));
         line.and_then(Mount::parse).ok_or_else(|| io::ErrorKind::NotFound.into())
@@ -42,10 +41,10 @@ impl Mounts {
 /// One line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Mount {
-    /// Which part of the file system is mounted; `/` for all of it.
+    /// The mounted subtree of the file system, or `/` for all of it.
     root: String,
     options: Vec<String>,
-    /// Whether what is mounted below it also appears elsewhere.
+    /// `true` if mounts below this one propagate elsewhere.
     pub(super) shared: bool,
     kind: String,
     source: String,
@@ -53,8 +52,7 @@ pub(super) struct Mount {
 }
 
 impl Mount {
-    /// The mount that an open file or folder is on. Reads the list only as far as its line: those of older
-    /// mounts stand first.
+    /// Returns the mount that an open file or directory is on. Stops reading at its line. Older mounts come first.
     pub(super) fn of(file: &OwnedFd) -> io::Result<Self> {
         let id = id(file)?;
         for line in BufReader::new(File::open(LIST)?).split(b'\n') {
@@ -79,23 +77,23 @@ impl Mount {
         Some(Self { root, options, shared, kind, source, super_options })
     }
 
-    /// Whether it is a whole file system of this kind and name.
+    /// Returns `true` if this mounts an entire file system of the given type and source.
     pub(super) fn is_whole(&self, kind: &str, source: &str) -> bool {
         self.root == "/" && self.kind == kind && self.source == source
     }
 
-    /// Whether its pages may reach swap.
+    /// Returns `true` if its pages may reach swap.
     pub(super) fn swaps(&self) -> bool {
         self.kind == "tmpfs" && !self.has("noswap")
     }
 
-    /// Whether an option is set for the mount or for its file system.
+    /// Returns `true` if an option is set for the mount or for its file system.
     fn has(&self, option: &str) -> bool {
         self.options.iter().chain(&self.super_options).any(|set| set == option)
     }
 }
 
-/// The number that a line begins with.
+/// Returns the number that a line begins with.
 fn number(line: &[u8]) -> Option<u64> {
     let digits = line.split(|byte| *byte == b' ').next()?;
     core::str::from_utf8(digits).ok()?.parse().ok()
@@ -105,7 +103,7 @@ fn list(text: &str) -> Vec<String> {
     text.split(',').map(str::to_owned).collect()
 }
 
-/// The number of the mount that an open file or folder is on.
+/// Returns the number of the mount that an open file or directory is on.
 pub(super) fn id(file: &OwnedFd) -> io::Result<u64> {
     // From Linux 5.8 on. Before 5.14, only root reads the `fdinfo` of a process that forbids core dumps.
     if let Ok(found) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)
@@ -118,9 +116,9 @@ pub(super) fn id(file: &OwnedFd) -> io::Result<u64> {
     id.ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
-/// Whether any swap is in use; `None` if the kernel does not say.
+/// Returns whether any swap is in use, or `None` if the kernel does not report it.
 pub(super) fn swap_in_use() -> Option<bool> {
-    // One line of heading.
+    // The first line is a header.
     fs::read_to_string("/proc/swaps").ok().map(|text| text.lines().count() > 1)
 }
 

@@ -1,3 +1,5 @@
+//! The OCI runtime mount entry for a delivery.
+
 use std::path::PathBuf;
 
 use oci_spec::runtime::Mount;
@@ -5,10 +7,10 @@ use oci_spec::runtime::Mount;
 use super::Delivery;
 
 impl Delivery {
-    /// The entry of `mounts` by which an OCI runtime (runc, crun, youki) shows a container these files at
-    /// `destination`, for example `/run/secrets`.
+    /// Returns the `mounts` entry that makes an OCI runtime (runc, crun, youki) mount these files at `destination`, for
+    /// example `/run/secrets`.
     ///
-    /// Needs the feature `oci`. The type is that of `oci-spec` 0.10.
+    /// Requires the `oci` feature. The return type is from `oci-spec` 0.10.
     #[must_use]
     pub fn oci_mount(&self, destination: impl Into<PathBuf>) -> Mount {
         let options = ["bind", "ro", "nosuid", "nodev", "noexec"].map(str::to_owned).to_vec();

@@ -1,4 +1,6 @@
-/// How secrets are laid out.
+//! Options for the storage and layout of secret files.
+
+/// Options for storing and laying out secret files.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Options {
@@ -11,61 +13,60 @@ pub struct Options {
 }
 
 impl Options {
-    /// A tmpfs for each task, with room for twice its files at their largest; with `noswap` if the
-    /// kernel takes it.
+    /// Returns the defaults: a tmpfs per task, sized for two copies of its files at the maximum payload size, with
+    /// `noswap` if the kernel accepts it.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Limits the files in each task's tmpfs to so many bytes, rounded up to whole pages. While a new
-    /// version is laid out it stands beside the one before.
+    /// Limits the files in each task's tmpfs to `bytes`, rounded up to whole pages. During an update, the old and new
+    /// versions both count.
     pub const fn size_limit(mut self, bytes: u64) -> Self {
         self.size = Some(bytes);
         self
     }
 
-    /// Refuses to deliver if the kernel does not take `noswap`.
+    /// Refuses to deliver if the kernel does not accept `noswap`.
     pub const fn require_no_swap(mut self) -> Self {
         self.no_swap = true;
         self
     }
 
-    /// Mounts nothing: the files stand in the folder itself, which must be memory-backed, such as one
-    /// below `/run` or `/dev/shm`. For a process that may not mount.
+    /// Stores the files in the directory itself, for processes that may not mount. The directory must be memory-backed,
+    /// for example under `/run` or `/dev/shm`.
     pub const fn in_place(mut self) -> Self {
         self.in_place = true;
         self
     }
 
-    /// With [`Options::in_place`]: takes also a folder that is not memory-backed.
+    /// Lets [`Options::in_place`] use a directory that is not memory-backed.
     ///
     /// # Security
     ///
-    /// Payloads then reach a disk in the clear. That they are overwritten in the end does not say that
-    /// the file system or the disk keeps no copy.
+    /// Payloads then reach the disk unencrypted. They are overwritten on removal, but the file system or the disk may
+    /// keep copies.
     pub const fn allow_disk(mut self) -> Self {
         self.disk = true;
         self
     }
 
-    /// Lays the files out as Docker Swarm does, as files in the task's folder itself. Without it they
-    /// stand behind a symbolic link, as in Kubernetes ([layouts](super#layouts)).
+    /// Stores the files directly in the task's directory, as Docker Swarm does. By default they are behind a symbolic
+    /// link, as in Kubernetes (see [layouts](super#layouts)).
     ///
-    /// All new files are complete before the first one takes its place, but they take their places one
-    /// after the other: for a moment a reader can find a new certificate beside an old key. A task keeps the
-    /// layout that it was first delivered with.
+    /// All new files are complete before the first is renamed into place, but they are renamed one at a time. A reader
+    /// can briefly see a new certificate with an old key. A task keeps the layout of its first delivery.
     pub const fn plain_files(mut self) -> Self {
         self.plain = true;
         self
     }
 
-    /// Gives every task's tmpfs this SELinux context (`context=`, mount(8)), for example
-    /// `system_u:object_r:container_file_t:s0`, which containers may read. Afterwards it cannot be
-    /// relabelled, since the mount is read-only.
+    /// Sets the SELinux context of every task's tmpfs (`context=` in mount(8)).
     ///
-    /// A kernel that does not take it refuses every delivery with
-    /// [`Error::Unsupported`](crate::Error::Unsupported). That refusal was tried; on a machine with SELinux the
-    /// option was not.
+    /// For example, containers may read `system_u:object_r:container_file_t:s0`. The mount is read-only, so it cannot
+    /// be relabeled later.
+    ///
+    /// If the kernel rejects the context, every delivery fails with [`Error::Unsupported`](crate::Error::Unsupported).
+    /// Only that failure has been tested: the option is untested on a machine with SELinux.
     pub fn selinux_context(mut self, context: impl Into<String>) -> Self {
         self.context = Some(context.into());
         self

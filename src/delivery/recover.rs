@@ -1,3 +1,5 @@
+//! Recovery of the deliveries that an earlier process left behind.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -6,31 +8,30 @@ use super::{Deliveries, Delivery};
 use crate::error::{Error, Result};
 use crate::grant::TaskId;
 
-/// What [`Deliveries::recover`] found and did.
+/// The result of [`Deliveries::recover`].
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Recovered {
-    /// The deliveries of tasks that still run.
+    /// The deliveries of tasks that are still running.
     pub kept: Vec<Delivery>,
-    /// Tasks that still run and whose files are gone: unmounted, or lost with the machine's memory. What
-    /// went wrong when the rest of them was removed is in `failed`.
+    /// Running tasks whose files were unmounted or lost with the machine's memory. Errors from cleaning up after them
+    /// are in `failed`.
     pub lost: Vec<TaskId>,
-    /// Tasks that do not run any more, whose files were wiped and removed.
+    /// Tasks that are no longer running, whose files were wiped and removed.
     pub removed: Vec<String>,
-    /// What could be neither kept nor removed.
+    /// Deliveries that could be neither kept nor removed, with their errors.
     pub failed: Vec<(String, Error)>,
 }
 
 impl Deliveries {
-    /// Finds what an earlier process left here: keeps what tasks that still run use, and wipes and
-    /// removes the rest. Call it before anything is delivered; a second call finds this process's own
-    /// deliveries too.
+    /// Recovers an earlier process's deliveries: keeps those of running tasks, and wipes and removes the rest.
+    ///
+    /// Call this before delivering anything. A later call also finds this process's own deliveries.
     ///
     /// # Errors
     ///
-    /// [`Misuse::Forked`](crate::Misuse::Forked) in a forked process; [`Error::Io`] if the directory
-    /// cannot be listed. A single place that fails is among
-    /// [`Recovered::failed`].
+    /// Fails with [`Misuse::Forked`](crate::Misuse::Forked) in a forked process, and with [`Error::Io`] if the
+    /// directory cannot be listed. Errors for individual tasks are listed in [`Recovered::failed`].
     pub fn recover(&self, still_running: impl IntoIterator<Item = TaskId>) -> Result<Recovered> {
         self.inner.folder.own()?;
         let mut running: BTreeSet<TaskId> = still_running.into_iter().collect();

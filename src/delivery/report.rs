@@ -1,6 +1,8 @@
+//! The report on the protections that a delivery lacks.
+
 use core::fmt;
 
-/// What protects a delivery's files, read back from the kernel.
+/// The protections of a delivery's files, as read back from the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     pub(super) missing: Vec<Missing>,
@@ -9,9 +11,10 @@ pub struct Report {
 impl Report {
     pub(super) const NOTHING: Self = Self { missing: Vec::new() };
 
-    /// What is missing; empty if everything holds: a memory-backed file system of its own, with a
-    /// limit, that never swaps, is read-only, has no devices, no set-user-id and no programs, and
-    /// appears nowhere else.
+    /// Returns the protections that could not be applied.
+    ///
+    /// An empty list means that the files have their own size-limited, memory-backed file system that never swaps. It
+    /// is mounted `ro`, `nodev`, `nosuid` and `noexec`, and does not propagate elsewhere.
     #[must_use]
     pub fn missing(&self) -> &[Missing] {
         &self.missing
@@ -22,21 +25,21 @@ impl Report {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missing {
-    /// Pages may reach swap: the kernel did not take `noswap`, which needs Linux 6.4 and is only
-    /// for the first user namespace's root.
+    /// Pages may reach swap. The kernel rejected `noswap`, which needs Linux 6.4 and root in the initial user
+    /// namespace.
     NoSwap {
-        /// Whether there is any swap at the moment, as far as the kernel tells.
+        /// `Some(true)` if swap is currently enabled, or `None` if the kernel does not report it.
         swap_in_use: Option<bool>,
     },
-    /// No file system of its own: the files stand in the folder that was given, without a limit.
+    /// The files have no file system of their own. They are stored in the given directory, without a size limit.
     OwnMount,
-    /// They stand on a file system that is not memory-backed, as [`Options::allow_disk`] allows.
+    /// The files are on a file system that is not memory-backed, as permitted by [`Options::allow_disk`].
     ///
     /// [`Options::allow_disk`]: super::Options::allow_disk
     Memory,
     /// The mount lacks a flag: `ro`, `nodev`, `nosuid` or `noexec`.
     Flag(&'static str),
-    /// The mount stands on a shared one: it appears in other mount namespaces too.
+    /// The parent mount is shared, so the mount also appears in other mount namespaces.
     Private,
 }
 
@@ -55,7 +58,7 @@ impl fmt::Display for Missing {
             Self::Memory => f.write_str("the file system is not memory-backed"),
             Self::Flag(flag) => write!(f, "the mount is not {flag}"),
             Self::Private => {
-                f.write_str("the folder is on a shared mount: other namespaces see the tmpfs")
+                f.write_str("the directory is on a shared mount: other namespaces see the tmpfs")
             }
         }
     }

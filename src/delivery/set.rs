@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! ..data        → ..data.7, replaced by one rename
-//! ..data.7/     the files, and `..data.grants`: what they are
-//! tls           → ..data/tls, and so for every first name of a target
+//! ..data.7/     the files, and `..data.grants`, which lists them
+//! tls           → ..data/tls, and likewise for every top-level name
 //! ```
 //!
-//! The plain layout has the files and `..data.grants` in the task's folder itself. The new files are complete
-//! in `..data.next` before the first of them is renamed to its place, and `..data.old` has links to the files before
-//! until all are. Renaming that to `..data.back` decides that the files before get their places back. `..data.grants`
-//! is written last, so that it tells a complete set from what a killed process left behind.
+//! The plain layout stores the files and `..data.grants` directly in the task's directory. The new files are completed
+//! in `..data.next` before any is renamed into place, and `..data.old` holds links to the previous files until all are.
+//! Renaming `..data.old` to `..data.back` commits to a rollback. `..data.grants` is written last, which distinguishes a
+//! complete set from the leftovers of a killed process.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
@@ -28,21 +28,21 @@ use crate::secret::SecretBytes;
 
 const DATA: &str = "..data";
 const NEXT: &str = "..data.next";
-/// Links to the files that others take the place of, in the plain layout.
+/// Links to the files being replaced, in the plain layout.
 const OLD: &str = "..data.old";
-/// The same while not all links are made.
+/// The name of `OLD` while its links are being created.
 const LINKS: &str = "..data.links";
-/// The same once it is decided that they get their places back.
+/// The name of `OLD` once a rollback is committed.
 const BACK: &str = "..data.back";
 const GRANTS: &str = "..data.grants";
 const FORMAT: u8 = 1;
 /// Longest `..data.grants` that is read, in bytes.
 const MAX_GRANTS: usize = 16 << 20;
 
-/// How long the set before stays for those who are looking one of its files up.
+/// The grace period for path lookups that are still traversing the previous set.
 const PASSING: Duration = Duration::from_millis(1);
 
-/// The folder of one task, by its handle.
+/// The directory of one task, by its handle.
 pub(super) struct Set {
     root: OwnedFd,
     /// For errors.
@@ -51,7 +51,7 @@ pub(super) struct Set {
 }
 
 impl Set {
-    /// The set in a folder, in the layout that it has, or that it is to get.
+    /// Opens the set in a directory. An existing layout takes precedence over `plain`.
     pub(super) fn new(root: OwnedFd, path: &Path, plain: bool) -> Self {
         let has = |name| fs::statat(&root, name, AtFlags::SYMLINK_NOFOLLOW).is_ok();
         let plain = !has(DATA) && (plain || has(GRANTS));
@@ -62,7 +62,7 @@ impl Set {
         &self.root
     }
 
-    /// What was laid out last; a file that was withdrawn since is still named.
+    /// Returns the grants that were last written, including any whose files were since withdrawn.
     pub(super) fn grants(&self) -> Result<Vec<Grant>> {
         let grants = match self.current() {
             Ok(Some(folder)) => read_grants(&folder),
@@ -71,8 +71,8 @@ impl Set {
         Ok(grants.map_err(|e| self.error("read", GRANTS, e))?.unwrap_or_default())
     }
 
-    /// Overwrites and removes every file that is not of `wanted`. One for whose target something is wanted
-    /// stays if `may_wait` says so of both, with no permission that its successor does not have.
+    /// Overwrites and removes every file that is not in `wanted`. A file with a successor stays if `may_wait` allows
+    /// it, but loses any permission that the successor lacks.
     pub(super) fn withdraw(
         &self,
         held: &[Grant],
@@ -110,7 +110,7 @@ impl Set {
         wiped
     }
 
-    /// Notes which of the items are there as they should be. Of one without its content `held` tells it.
+    /// Marks the items whose files are up to date. Uses `held` for items without content.
     pub(super) fn compare(&self, items: &mut [Item<'_>], held: &BTreeSet<&Grant>) -> Result<()> {
         let Some(folder) = self.current().map_err(|e| self.error("open", DATA, e))? else {
             return Ok(());
@@ -122,8 +122,7 @@ impl Set {
         Ok(())
     }
 
-    /// Makes the items the set. Those that are there stay the files that they are. Until the new set is
-    /// complete nothing changes.
+    /// Replaces the set with `items`, reusing up-to-date files. Nothing changes until the new set is complete.
     pub(super) fn put(&self, items: &[Item<'_>]) -> Result<()> {
         let len = list(items).len();
         if len > MAX_GRANTS {
@@ -137,7 +136,7 @@ impl Set {
         }
     }
 
-    /// How much room the list of the files takes, in bytes.
+    /// Returns the space that the grant list occupies, in bytes.
     pub(super) fn own_bytes(items: &[Item<'_>]) -> usize {
         list(items).len().next_multiple_of(rustix::param::page_size())
     }
@@ -145,7 +144,7 @@ impl Set {
     /// Finishes what a killed process or an error left half-way, and removes what cannot be finished.
     pub(super) fn settle(&self) -> Result<()> {
         if self.plain {
-            // What fails once may be in the way of others.
+            // Retry once, then roll back: a failed file may block others.
             return self.place(false).or_else(|_| self.place(true));
         }
         let grants = self.grants()?;
@@ -173,21 +172,21 @@ impl Set {
         self.link(&tops(items.iter().map(|item| item.grant)))?;
         let mut wiped = Wiped::default();
         if let Some(before) = before {
-            // Whoever looks a file up at this moment still passes through it.
+            // Path lookups in progress may still traverse the old set.
             std::thread::sleep(PASSING);
-            // Whoever reads one of its files reads on.
+            // Do not overwrite: readers may still have its files open.
             tree::remove(&self.root, &c_name(&before), true, &mut wiped);
         }
         self.check(wiped)
     }
 
-    /// Makes the folder `name` with a complete set, or leaves nothing.
+    /// Creates the directory `name` with a complete set, or leaves nothing behind.
     fn fill(&self, name: &str, items: &[Item<'_>]) -> Result<()> {
         let new = tree::make_dir(&self.root, name, Mode::RWXU);
         let new = new.map_err(|e| self.error("create", name, e))?;
         let filled = self.write(&new, items);
         if filled.is_err() {
-            // The first error says why. What stays is removed by the next call.
+            // Return the original error. The next call removes any leftovers.
             tree::remove(&self.root, &c_name(name), false, &mut Wiped::default());
         }
         filled
@@ -216,8 +215,8 @@ impl Set {
         fs::fchmod(new, Mode::from_raw_mode(0o755)).map_err(|e| self.error("chmod", "", e))
     }
 
-    /// Renames the files of a complete `..data.next` to their places. Where one fails at the `last` attempt, all get
-    /// their old ones back, so that no certificate stays beside another one's key.
+    /// Renames the files of a complete `..data.next` into place. If one fails on the `last` attempt, restores all old
+    /// files, so that no certificate is left with the wrong key.
     fn place(&self, last: bool) -> Result<()> {
         let next = match tree::open_dir(&self.root, NEXT) {
             Err(Errno::NOENT) => return self.forget(&[OLD, LINKS, BACK]),
@@ -228,13 +227,12 @@ impl Set {
         if let Ok(back) = tree::open_dir(&self.root, BACK) {
             return self.go_back(&next, &back, &grants);
         }
-        // Every folder is there before the first file moves.
+        // Create every directory before moving the first file.
         for Grant { target, .. } in &grants {
             tree::folder_of(&self.root, target, true)
                 .map_err(|e| self.error("create", target.as_str(), e))?;
         }
-        // What an attempt that was cut short has linked is the older one, and complete: files were renamed
-        // after that.
+        // Reuse the links of an interrupted attempt: they were complete before any file was renamed.
         let old = match tree::open_dir(&self.root, OLD) {
             Err(Errno::NOENT) => self.link_old(&grants),
             opened => opened,
@@ -246,7 +244,7 @@ impl Set {
             first = first.and(moved.map_err(|e| self.error("rename", target.as_str(), e)));
         }
         if first.is_err() && last {
-            // The first error says why.
+            // Return the original error.
             let _ = fs::renameat(&self.root, OLD, &self.root, BACK)
                 .map_err(|e| self.error("rename", OLD, e))
                 .and_then(|()| self.go_back(&next, &old, &grants));
@@ -257,8 +255,8 @@ impl Set {
         self.forget(&[NEXT, OLD])
     }
 
-    /// Gives the files of `..data.back` their places, and takes away what had none before. After a kill it is done
-    /// again from the beginning: the links stay until all have their places.
+    /// Restores the files in `..data.back` and removes those without a predecessor. The links stay until all are
+    /// restored, so this can start over after a kill.
     fn go_back(&self, next: &OwnedFd, back: &OwnedFd, grants: &[Grant]) -> Result<()> {
         let mut first = Ok(());
         for Grant { target, .. } in grants {
@@ -279,18 +277,18 @@ impl Set {
         tree::remove(&self.root, &c_name(LINKS), true, &mut Wiped::default());
         fs::linkat(&from, name, &self.root, LINKS, AtFlags::empty())?;
         let placed = fs::renameat(&self.root, LINKS, &to, name);
-        // It stays where it is a link to what has the place already.
+        // A rename leaves the source behind if both names link to the same file.
         let _ = fs::unlinkat(&self.root, LINKS, AtFlags::empty());
         placed
     }
 
-    /// Makes `..data.old` with links to the files that are there.
+    /// Creates `..data.old` with links to the current files.
     fn link_old(&self, grants: &[Grant]) -> Result<OwnedFd, Errno> {
         tree::remove(&self.root, &c_name(LINKS), true, &mut Wiped::default());
         let links = tree::make_dir(&self.root, LINKS, Mode::RWXU)?;
         for Grant { target, .. } in grants {
             match link_below(&self.root, &links, target) {
-                // There is none, or a folder, which no file replaces.
+                // There is none, or a directory, which no file replaces.
                 Ok(()) | Err(Errno::NOENT | Errno::NOTDIR | Errno::PERM) => {}
                 // Without the link there would be no way back: nothing is renamed.
                 Err(error) => return Err(error),
@@ -300,7 +298,7 @@ impl Set {
         Ok(links)
     }
 
-    /// Removes what is the set's own. Whoever reads a file that was replaced reads on.
+    /// Removes bookkeeping entries. Readers of a replaced file can keep reading.
     fn forget(&self, names: &[&str]) -> Result<()> {
         let mut wiped = Wiped::default();
         for name in names {
@@ -309,7 +307,7 @@ impl Set {
         self.check(wiped)
     }
 
-    /// Makes every first name of a target lead to the set in force, if that has it.
+    /// Links each top-level name to the current set, if the set contains it.
     fn link(&self, tops: &BTreeSet<&str>) -> Result<()> {
         let Some(folder) = self.current().map_err(|e| self.error("open", DATA, e))? else {
             return Ok(());
@@ -325,7 +323,7 @@ impl Set {
         Ok(())
     }
 
-    /// Puts a symbolic link to `to` in the place of `name`.
+    /// Replaces `name` with a symbolic link to `to`.
     fn point(&self, name: &str, to: &str) -> Result<()> {
         let done = match fs::symlinkat(to, &self.root, NEXT) {
             Err(Errno::EXIST) => fs::unlinkat(&self.root, NEXT, AtFlags::empty())
@@ -336,8 +334,7 @@ impl Set {
             .map_err(|e| self.error("link", name, e))
     }
 
-    /// Removes what belongs to no set in force: sets that a killed process left behind, and names whose
-    /// first part is not of `tops`.
+    /// Removes everything outside the current set: sets left by a killed process, and top-level names not in `tops`.
     fn clear(&self, tops: &BTreeSet<&str>, wiped: &mut Wiped) {
         let mut cleared = Wiped::default();
         if self.plain {
@@ -365,7 +362,7 @@ impl Set {
         wiped.failed.append(&mut cleared.failed);
     }
 
-    /// The folder with the files in force.
+    /// Opens the directory of the current set.
     fn current(&self) -> Result<Option<OwnedFd>, Errno> {
         if self.plain {
             return tree::open_dir(&self.root, ".").map(Some);
@@ -377,10 +374,10 @@ impl Set {
         }
     }
 
-    /// What `..data` leads to, if that is a set's name.
+    /// Returns the target of `..data`, if it is the name of a set.
     fn data(&self) -> Result<Option<String>, Errno> {
         match fs::readlinkat(&self.root, DATA, Vec::new()) {
-            // EINVAL: it is no link.
+            // EINVAL means that it is not a link.
             Err(Errno::NOENT | Errno::INVAL) => Ok(None),
             found => Ok(found?.into_string().ok().filter(|name| number(name).is_some())),
         }
@@ -391,7 +388,7 @@ impl Set {
         first.map_or(Ok(()), |(path, error)| Err(self.error("wipe", &path, error)))
     }
 
-    /// An error about what has the name `name`.
+    /// Returns an I/O error for the entry `name`.
     pub(super) fn error(&self, op: &'static str, name: &str, error: Errno) -> Error {
         Error::io(op, &self.path.join(name), io::Error::from(error))
     }
@@ -410,12 +407,12 @@ fn tops<'a>(grants: impl IntoIterator<Item = &'a Grant>) -> BTreeSet<&'a str> {
     grants.into_iter().filter_map(|grant| grant.target.components().next()).collect()
 }
 
-/// The number of a set, by its name.
+/// Parses a set's number from its name.
 fn number(name: &str) -> Option<u64> {
     name.strip_prefix("..data.")?.parse().ok()
 }
 
-/// What `..data.grants` holds.
+/// Encodes the contents of `..data.grants`.
 fn list(items: &[Item<'_>]) -> SecretBytes {
     let grants: Vec<Grant> = items.iter().map(|item| item.grant.clone()).collect();
     wire::encode(FORMAT, &grants, 256 * grants.len())
@@ -455,7 +452,7 @@ mod tests {
     use super::*;
     use crate::grant::SecretId;
 
-    /// The certificate had no file before. What it got goes again, at whichever attempt the key fails.
+    /// The certificate has no predecessor, so its new file is removed whichever attempt the key fails on.
     #[test]
     fn a_plain_set_that_cannot_be_placed_leaves_nothing_of_it() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,3 +1,5 @@
+//! One task's delivery: creating, updating, withdrawing and releasing its files.
+
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,22 +12,22 @@ use crate::audit::{Action, Event};
 use crate::error::{Error, Misuse, Result};
 use crate::grant::{Grant, Target, TaskId, Time};
 
-/// Holds a task's files. Dropping it wipes and removes them.
+/// A guard that owns a task's files. Dropping it wipes and removes them.
 #[must_use = "dropping it takes the files away"]
 pub struct Delivery {
     inner: Arc<Inner>,
     task: TaskId,
-    /// `None` once it is given up.
+    /// `None` once detached or released.
     place: Option<Place>,
 }
 
-/// What [`Delivery::withdraw`] did, file by file.
+/// The per-file result of [`Delivery::withdraw`].
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Withdrawn {
-    /// The targets of the files that are gone.
+    /// The targets of the removed files.
     pub gone: Vec<String>,
-    /// What could not be taken away, or is gone without having been overwritten; and why.
+    /// Files that could not be removed, or were removed without being overwritten, with their errors.
     pub failed: Vec<(String, Error)>,
     /// The first error of the audit sink.
     pub unrecorded: Option<Error>,
@@ -36,7 +38,7 @@ impl Withdrawn {
     ///
     /// # Errors
     ///
-    /// That of a file, or else the sink's.
+    /// Returns the first file error, or else the audit sink's error.
     pub fn check(self) -> Result<()> {
         let failed = self.failed.into_iter().map(|(_, error)| error).next();
         failed.or(self.unrecorded).map_or(Ok(()), Err)
@@ -55,32 +57,32 @@ impl Delivery {
         Ok(delivery)
     }
 
-    /// One that an earlier process made.
+    /// Adopts a delivery that an earlier process created.
     pub(super) const fn reopened(inner: Arc<Inner>, task: TaskId, place: Place) -> Self {
         Self { inner, task, place: Some(place) }
     }
 
-    /// The task.
+    /// Returns the task's id.
     #[must_use]
     pub const fn task(&self) -> &TaskId {
         &self.task
     }
 
-    /// The folder with its files.
+    /// Returns the directory that contains the task's files.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.place.as_ref().map_or(Path::new(""), |place| &place.path)
     }
 
-    /// What protects the files, and what does not.
+    /// Returns a report of the protections that could not be applied.
     #[must_use]
     pub fn report(&self) -> &Report {
         static NOTHING: Report = Report::NOTHING;
         self.place.as_ref().map_or(&NOTHING, |place| &place.report)
     }
 
-    /// Reports whether the file of a grant is there, as far as that can be told without its payload. Then
-    /// [`Delivery::update`] does not need the payload either.
+    /// Returns `true` if the grant's file is present, as far as can be checked without its payload.
+    /// [`Delivery::update`] then does not need the payload either.
     #[must_use]
     pub fn has(&self, grant: &Grant) -> bool {
         let Some(place) = &self.place else { return false };
@@ -90,18 +92,18 @@ impl Delivery {
         compared.is_ok() && item[0].is_there
     }
 
-    /// Brings the files in line with what the task was granted, and gives the targets that changed.
+    /// Updates the files to match the task's grants, and returns the targets that changed.
     ///
-    /// First it takes away every file for whose target nothing is granted any more. Whatever comes of that, it
-    /// then puts the new set in force, as the [layout](super#layouts) says, so that a file which is replaced
-    /// is never missing. If that fails it [withdraws](Delivery::withdraw) what the task may not have; the
-    /// files that stay are those of the set before.
+    /// It first removes every file whose target is no longer granted. Even if that fails, it then activates the new set
+    /// according to the [layout](super#layouts), so that a replaced file is never missing. If activation fails, it
+    /// [withdraws](Delivery::withdraw) the files that the task may not keep. The remaining files belong to the previous
+    /// set.
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] for another task's secrets; [`Error::OtherIdentity`] for another node's;
-    /// otherwise the first error of [`Withdrawn::check`], or as
-    /// [`Deliveries::deliver`](super::Deliveries::deliver). Call it again: it does what is left to do.
+    /// Fails with [`Misuse::State`] for another task's secrets and [`Error::OtherIdentity`] for another node's.
+    /// Otherwise returns the first error of [`Withdrawn::check`], or fails like
+    /// [`Deliveries::deliver`](super::Deliveries::deliver). Call it again to finish the remaining work.
     pub fn update(&mut self, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>> {
         self.check(secrets)?;
         let Some(place) = &self.place else { return Ok(Vec::new()) };
@@ -114,41 +116,41 @@ impl Delivery {
         withdrawn.and(rest).and(put)
     }
 
-    /// Overwrites and removes the files that the task was granted and is not any more, and adds nothing.
-    /// It goes on after every error and needs neither payloads nor the audit sink.
+    /// Overwrites and removes the files that the task is no longer granted, without adding any. It continues after
+    /// errors and needs neither payloads nor a working audit sink.
     ///
-    /// Where only another version of the same secret is granted, the file stays until
-    /// [`Delivery::update`] has the other one in its place, for the same owner and without permissions
-    /// that the other one does not have.
+    /// If another version of the same secret is granted to the same owner, the file stays until [`Delivery::update`]
+    /// replaces it. It loses any permission that its successor lacks.
     ///
     /// # Errors
     ///
-    /// [`Misuse::State`] for another task's secrets; [`Error::OtherIdentity`] for another node's;
-    /// [`Misuse::Forked`]. Nothing is taken away then. All other errors are in [`Withdrawn`].
+    /// Fails with [`Misuse::State`] for another task's secrets, [`Error::OtherIdentity`] for another node's, or
+    /// [`Misuse::Forked`]. Nothing is removed in these cases. All other errors are reported in [`Withdrawn`].
     pub fn withdraw(&mut self, secrets: &TaskSecrets<'_>) -> Result<Withdrawn> {
         self.check(secrets)?;
         let take_away = |place| self.take_away(place, secrets.grants(), Stays::SameSecret);
         Ok(self.place.as_ref().map_or_else(Withdrawn::default, take_away))
     }
 
-    /// Leaves the files for the task, which goes on without this process.
+    /// Leaves the files in place for a task that outlives this process.
     pub fn detach(mut self) {
         self.place = None;
     }
 
-    /// Wipes and removes the files. Everything that can be done is done, also after an error; what is
-    /// left, [`Deliveries::recover`](super::Deliveries::recover) removes.
+    /// Wipes and removes the files, continuing after errors. [`Deliveries::recover`](super::Deliveries::recover)
+    /// removes any leftovers.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`], the first of them; [`Misuse::Forked`] in a forked process, which leaves the files;
-    /// or the sink's error, the files being gone then.
+    /// - The first [`Error::Io`].
+    /// - [`Misuse::Forked`] in a forked process, which leaves the files in place.
+    /// - The audit sink's error, in which case the files have been removed.
     pub fn release(mut self) -> Result<()> {
         self.end()
     }
 
     fn end(&mut self) -> Result<()> {
-        // In a forked child the files are the parent's: also its drop leaves them.
+        // A forked child must leave the parent's files alone, even on drop.
         self.inner.folder.own()?;
         let Some(place) = self.place.take() else { return Ok(()) };
         let withdrawn = self.take_away(&place, &[], Stays::SameSecret).check();
@@ -158,21 +160,21 @@ impl Delivery {
 
     fn check(&self, secrets: &TaskSecrets<'_>) -> Result<()> {
         if secrets.task() != &self.task {
-            return Err(Misuse::State("another task's secrets").into());
+            return Err(Misuse::State("the secrets belong to another task").into());
         }
         self.inner.check(secrets)
     }
 
-    /// Takes away all that is not of `wanted` and need not stay until it is replaced.
+    /// Removes every file that is not in `wanted`, except those that stay until they are replaced.
     fn take_away(&self, place: &Place, wanted: &[Grant], stays: Stays) -> Withdrawn {
         let mut withdrawn = Withdrawn::default();
-        // Somebody may have made the file system read-only. If that cannot be undone, the files say so.
+        // The file system may have been made read-only. If that cannot be undone, each file reports an error.
         let _ = self.inner.folder.make_room(place, &[]);
         let held = match place.set.grants() {
             Ok(held) => held,
             Err(error) => {
                 withdrawn.failed.push((String::new(), self.refused(error)));
-                // Nobody knows what the files are.
+                // Without the grant list, the files cannot be identified.
                 if stays == Stays::Replaced { wanted.to_vec() } else { Vec::new() }
             }
         };
@@ -205,7 +207,7 @@ impl Delivery {
         withdrawn
     }
 
-    /// Lays out what is not there as it should be.
+    /// Writes the files that are missing or out of date.
     fn put(&self, place: &Place, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>> {
         let mut items = items(secrets)?;
         let held = place.set.grants()?;
@@ -225,10 +227,10 @@ impl Delivery {
         let replaced = held.iter().filter(|have| {
             coming.iter().any(|want| want.target == have.target && is(want) != is(have))
         });
-        // Before the change, as what is delivered: after it nobody would try again.
+        // Record this before the change, like deliveries: afterwards a failure would never be retried.
         self.report_all(Action::Withdrawn, replaced.copied())?;
         place.set.put(&items)?;
-        // A mode that was narrowed is there already.
+        // A narrowed mode is already applied but still counts as a change.
         let had =
             |want: &Grant| held.iter().any(|h| h.target == want.target && h.mode == want.mode);
         let changed = items.iter().filter(|item| !item.is_there || !had(item.grant));
@@ -243,11 +245,11 @@ impl Delivery {
         grants.into_iter().try_for_each(|grant| self.record(&self.about(action, grant)))
     }
 
-    /// Reports what failed, and gives it back.
+    /// Reports an error to the audit sink and returns it.
     fn refused(&self, error: Error) -> Error {
         let mut event = self.event(Action::Refused);
         event.detail = Some(error.to_string());
-        // The first error counts.
+        // Return the original error.
         let _ = self.record(&event);
         error
     }
@@ -272,7 +274,7 @@ impl Delivery {
     }
 }
 
-/// Which files stay until what is granted for their targets is in their place.
+/// The files that stay until their replacements are in place.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stays {
     /// All of them.
@@ -281,15 +283,15 @@ enum Stays {
     SameSecret,
 }
 
-/// Whether a file is an earlier version of what is to replace it, for the same owner: all that a task may keep
-/// until then.
+/// Returns `true` if both grants have the same secret and owner. Only then may a task keep the file until it is
+/// replaced.
 fn same_secret(have: &Grant, want: &Grant) -> bool {
     have.secret == want.secret && (have.uid, have.gid) == (want.uid, want.gid)
 }
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        // Nobody is there to be told; `release` tells.
+        // Drop cannot report errors. `release` does.
         let _ = self.end();
     }
 }

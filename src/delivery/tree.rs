@@ -1,6 +1,7 @@
-//! Files below a folder, through handles of folders: no name is ever looked up twice, and no
-//! symbolic link is followed. What is mounted on a folder or a file is somebody else's: it is neither entered,
-//! read nor written.
+//! File operations relative to directory handles.
+//!
+//! No name is looked up twice and no symbolic link is followed. Foreign mounts on a directory or file are never
+//! entered, read or written.
 
 use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
@@ -14,21 +15,21 @@ use super::mountinfo;
 use crate::grant::{Grant, Target};
 use crate::secret::SecretBytes;
 
-/// How deep folders are, at most: twice as deep as a target can be.
+/// Maximum directory depth: twice that of a target.
 const MAX_DEPTH: usize = 64;
-/// Written over what is to be forgotten, again and again.
+/// A block of zeros for overwriting files.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
-/// One file that is to be there.
+/// A file to deliver.
 pub(super) struct Item<'a> {
     pub(super) grant: &'a Grant,
     /// `None` if the node was not given it.
     pub(super) content: Option<&'a [u8]>,
-    /// Whether its file is there already, as it should be.
+    /// `true` if the file exists and is up to date.
     pub(super) is_there: bool,
 }
 
-/// What was taken away, by its path, and what could not be.
+/// The paths that were removed, and those that could not be.
 #[derive(Default)]
 pub(super) struct Wiped {
     /// Files.
@@ -36,14 +37,14 @@ pub(super) struct Wiped {
     pub(super) failed: Vec<(String, Errno)>,
 }
 
-/// Overwrites and removes all files below a folder but those at the paths `keep`, and the folders that
-/// are then empty. Goes on after an error.
+/// Overwrites and removes all files under a directory except `keep`, and removes emptied directories. Continues after
+/// errors.
 pub(super) fn wipe(folder: &OwnedFd, keep: &BTreeSet<&str>, wiped: &mut Wiped) {
     Wipe { keep, spare: false, path: String::new(), wiped }.below(folder, 0);
 }
 
-/// Removes what has a name, with everything below it; as [`wipe`], but with `spare` the files' bytes
-/// stay for whoever has them open.
+/// Removes `name` recursively, like [`wipe`]. With `spare`, files are not overwritten, so open handles can still read
+/// them.
 pub(super) fn remove(folder: &OwnedFd, name: &CStr, spare: bool, wiped: &mut Wiped) {
     Wipe { keep: &BTreeSet::new(), spare, path: String::new(), wiped }.entry(folder, name, 0);
 }
@@ -86,17 +87,17 @@ impl Wipe<'_> {
             self.below(&inner, depth + 1);
             self.path.pop();
             return match fs::unlinkat(folder, name, AtFlags::REMOVEDIR) {
-                // What is to stay is in it, or what could not be taken away.
+                // It contains files that are kept or could not be removed.
                 Err(Errno::NOTEMPTY) => Ok(()),
                 removed => removed,
             };
         }
         let is_file = is_file(&stat);
-        // A name that is no text is no target's.
+        // A name that is not UTF-8 cannot be a target.
         if is_file && name.to_str().is_ok() && self.keep.contains(self.path.as_str()) {
             return Ok(());
         }
-        // With another name it is not this one's alone.
+        // A file with another hard link is still in use.
         let last = is_file && stat.st_nlink == 1;
         let overwritten = if last && !self.spare { overwrite(folder, name) } else { Ok(()) };
         fs::unlinkat(folder, name, AtFlags::empty())?;
@@ -107,8 +108,7 @@ impl Wipe<'_> {
     }
 }
 
-/// The last name of a target, and the folder that it stands in; with `create`, folders that are
-/// missing are made.
+/// Returns a target's file name and parent directory. With `create`, creates missing directories.
 pub(super) fn folder_of<'a>(
     root: &OwnedFd,
     target: &'a Target,
@@ -126,7 +126,7 @@ pub(super) fn folder_of<'a>(
     Ok((name, folder))
 }
 
-/// Whether an item's file is there as it should be; its bytes are compared if they are known.
+/// Returns `true` if an item's file is up to date. Compares the contents if they are known.
 pub(super) fn is_there(root: &OwnedFd, item: &Item<'_>) -> Result<bool, Errno> {
     let absent = |error| matches!(error, Errno::NOENT | Errno::LOOP | Errno::NOTDIR);
     let (name, folder) = match folder_of(root, &item.grant.target, false) {
@@ -187,12 +187,12 @@ pub(super) fn write_item(
     name: &str,
     item: &Item<'_>,
 ) -> Result<(), (&'static str, Errno)> {
-    // What has no content and is not there was refused before.
+    // A missing file without content was refused earlier.
     let file = write(folder, name, item.content.ok_or(("create", Errno::NODATA))?)?;
     let Grant { uid, gid, mode, .. } = item.grant;
     let (uid, gid) = (fs::Uid::from_raw(*uid), fs::Gid::from_raw(*gid));
     fs::fchown(&file, Some(uid), Some(gid)).map_err(|e| ("chown", e))?;
-    // After the owner, whose change may take bits away.
+    // Set the mode last, because changing the owner may clear bits.
     fs::fchmod(&file, Mode::from_raw_mode(mode.bits())).map_err(|e| ("chmod", e))
 }
 
@@ -215,7 +215,7 @@ pub(super) fn write(
     Ok(file)
 }
 
-/// Takes those permissions of a target's file away that `mode` does not have.
+/// Clears the permission bits of a target's file that are not in `mode`.
 pub(super) fn narrow(root: &OwnedFd, target: &Target, mode: u32) -> Result<(), Errno> {
     let (name, folder) = folder_of(root, target, false)?;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -229,7 +229,7 @@ pub(super) fn narrow(root: &OwnedFd, target: &Target, mode: u32) -> Result<(), E
     Ok(())
 }
 
-/// Makes a folder that is not there yet, of exactly this mode.
+/// Creates a new directory with exactly this mode.
 pub(super) fn make_dir(folder: &OwnedFd, name: &str, mode: Mode) -> Result<OwnedFd, Errno> {
     fs::mkdirat(folder, name, mode)?;
     let made = open_dir(folder, name)?;
@@ -237,26 +237,26 @@ pub(super) fn make_dir(folder: &OwnedFd, name: &str, mode: Mode) -> Result<Owned
     Ok(made)
 }
 
-/// Opens a folder; not through a symbolic link.
+/// Opens a directory without following a symbolic link.
 pub(super) fn open_dir(folder: impl AsFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     fs::openat(folder, name, flags, Mode::empty())
 }
 
-/// As [`open_dir`], but not into what is mounted there.
+/// Like [`open_dir`], but does not cross mount points.
 fn enter(folder: &OwnedFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
     let inner = open_dir(folder, name)?;
     on_one_mount(folder, &inner)?;
     Ok(inner)
 }
 
-/// Fails if what was opened in a folder is on another mount.
+/// Fails if `inner` is on a different mount than its parent directory.
 fn on_one_mount(folder: &OwnedFd, inner: &OwnedFd) -> Result<(), Errno> {
     let id = |file| mountinfo::id(file).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO));
     if id(folder)? == id(inner)? { Ok(()) } else { Err(Errno::BUSY) }
 }
 
-/// The names in a folder.
+/// Returns the names in a directory.
 pub(super) fn names(folder: &OwnedFd) -> Result<Vec<CString>, Errno> {
     let mut names = Vec::new();
     for entry in fs::Dir::read_from(folder)? {
@@ -268,12 +268,12 @@ pub(super) fn names(folder: &OwnedFd) -> Result<Vec<CString>, Errno> {
     Ok(names)
 }
 
-/// Writes zeros over a file, unless it has got another name meanwhile.
+/// Overwrites a file with zeros, unless it has gained another hard link.
 fn overwrite(folder: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match fs::openat(folder, name, flags, Mode::empty()) {
         Err(Errno::ACCESS) => {
-            // Its mode lets not even its owner write.
+            // The mode denies write access even to the owner.
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let path = fs::openat(folder, name, flags, Mode::empty())?;
             on_one_mount(folder, &path)?;
@@ -301,7 +301,7 @@ fn overwrite(folder: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     Ok(())
 }
 
-/// A path by which a handle can be opened again, whatever has its name now.
+/// Returns a path that reopens a handle, regardless of what its name now refers to.
 fn own_path(file: &OwnedFd) -> String {
     format!("/proc/thread-self/fd/{}", file.as_raw_fd())
 }

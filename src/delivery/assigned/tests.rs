@@ -1,3 +1,5 @@
+//! Tests of how a node applies assignments and isolates its tasks.
+
 use super::*;
 use crate::grant::{Incarnation, Mode, Target};
 use crate::secret::SecretBytes;
@@ -58,7 +60,7 @@ fn sees(assigned: &Assigned, name: &str, secret: &str, version: u64) -> Result<V
     secrets.get(&id(secret), version).map(|payload| payload.expose().to_vec())
 }
 
-/// A restored cluster gives a version that there was before another payload.
+/// A restored cluster can reuse a version number for a different payload.
 #[test]
 fn in_another_incarnation_every_task_is_another() {
     let mut assigned = assigned();
@@ -82,7 +84,7 @@ fn a_task_sees_what_it_was_granted_and_nothing_else() {
     assert_eq!(sees(&assigned, "t2", "a", 1).unwrap(), b"a 1");
     let refused = sees(&assigned, "t2", "b", 1).unwrap_err();
     assert_eq!(refused.to_string(), "task t2 not authorized to access secret b");
-    // Whether there is such a secret, or such a version, is not told.
+    // The error does not reveal whether the secret or version exists.
     for (secret, version) in [("c", 1), ("a", 2)] {
         let refused = sees(&assigned, "t2", secret, version);
         assert!(matches!(refused, Err(Error::NotGranted { .. })));
@@ -147,7 +149,7 @@ fn a_gap_or_another_nodes_assignment_changes_nothing() {
     assert!(matches!(changes, Err(Error::Gap { at: None, from: 7 })));
 }
 
-/// A manager keeps back what it cannot record or open, and sends it later.
+/// A manager withholds what it cannot record or open, and sends it later.
 #[test]
 fn a_task_whose_payload_comes_later_is_named_again() {
     let mut assigned = assigned();
