@@ -1,8 +1,8 @@
-//! What happened to secrets and keys, for whoever has to account for it.
+//! The audit trail for secrets and keys.
 //!
-//! An [`Event`] is a flat record: who did what to which secret, task or node, and when. It has no
-//! field for a payload or a key. The state machine returns events with its outcomes; the opening of
-//! payloads and the unlocking of key files report to a [`Sink`] of the caller's.
+//! An [`Event`] is a flat record of who did what to which secret, task or node, and when. It has no field for a payload
+//! or a key. The state machine returns events in its outcomes. Opening a payload and unlocking a key file report to a
+//! [`Sink`] that the caller provides.
 
 use core::fmt;
 
@@ -24,7 +24,9 @@ pub use tracing::TracingSink;
 
 const FORMAT: u8 = 1;
 
-/// Takes events, for good.
+/// A destination that records audit events permanently.
+///
+/// # Examples
 ///
 /// ```
 /// use std::sync::Mutex;
@@ -41,19 +43,19 @@ const FORMAT: u8 = 1;
 /// }
 /// ```
 pub trait Sink: Send + Sync {
-    /// Takes one event.
+    /// Records one event.
     ///
     /// # Errors
     ///
-    /// The sink's own. What was to be done after the event is then not done: no payload is opened
-    /// and no key file unlocked without its record.
+    /// Errors are specific to the sink. An error cancels the action that the event announces: no payload is opened and
+    /// no key file is unlocked without a record.
     fn record(&self, event: &Event) -> Result<()>;
 
-    /// Takes several events, in order. A sink that waits for a disk does so once for all of them.
+    /// Records several events in order. A sink that syncs to disk does so once for the batch.
     ///
     /// # Errors
     ///
-    /// Like [`Sink::record`]. Some of the events may have been taken.
+    /// Fails like [`Sink::record`]. Some of the events may have been recorded.
     fn record_all(&self, events: &[Event]) -> Result<()> {
         events.iter().try_for_each(|event| self.record(event))
     }
@@ -69,30 +71,42 @@ pub(crate) fn record_each(sink: &dyn Sink, events: &[Event]) -> Vec<Result<()>> 
     events.iter().map(|event| sink.record(event)).collect()
 }
 
-/// One thing that happened.
+/// An audit event.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::audit::{Action, Event};
+/// use nodeseal::grant::{SecretId, Time};
+///
+/// let mut event = Event::new(Action::SecretCreated, Time::from_seconds(951_782_400));
+/// event.secret = Some(SecretId::new("s1")?);
+/// assert_eq!(event.to_string(), "2000-02-29T00:00:00Z secret.create secret=s1");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
-    /// When, by the clock of whoever asked for it.
+    /// The time of the event, by the requester's clock.
     pub time: Time,
-    /// Index of the command that did it. Every replica that applies it, also again after a restart,
-    /// makes the same events.
+    /// Index of the command that caused it. Every replica produces the same events for a command, including on replay
+    /// after a restart.
     pub index: Option<u64>,
-    /// Who asked for it, as the caller names them; may be empty.
+    /// The requester, as named by the caller. May be empty.
     pub by: String,
-    /// What happened.
+    /// The kind of event.
     pub action: Action,
-    /// To which secret.
+    /// The affected secret.
     pub secret: Option<SecretId>,
-    /// To which of its versions, or of the payload key's.
+    /// The version of the affected secret, payload key or lock record.
     pub version: Option<u64>,
-    /// For which service.
+    /// The affected service.
     pub service: Option<ServiceId>,
-    /// For which task.
+    /// The affected task.
     pub task: Option<TaskId>,
-    /// On which node.
+    /// The affected node.
     pub node: Option<NodeId>,
-    /// What else there is to say: a name, or why it was refused.
+    /// Additional information, such as a name or the reason for a refusal.
     pub detail: Option<String>,
 }
 
@@ -100,7 +114,7 @@ record!(Event { time, index, by, action, secret, version, service, task, node, d
 
 macro_rules! actions {
     ($($tag:literal $variant:ident $name:literal $doc:literal;)*) => {
-        /// What happened.
+        /// The kind of an audit event.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum Action {
@@ -110,7 +124,7 @@ macro_rules! actions {
         choice!(Action { $($tag => $variant),* });
 
         impl Action {
-            /// Its name: `secret.create`, for example.
+            /// Returns the action's name, for example `secret.create`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -128,22 +142,22 @@ actions! {
     3 VersionRemoved "secret.remove-version" "A version of a secret was removed.";
     4 SecretRemoved "secret.remove" "A secret was removed.";
     5 Granted "grant" "A service was granted a secret.";
-    6 Revoked "revoke" "A grant was taken back.";
+    6 Revoked "revoke" "A grant was revoked.";
     7 Assigned "assign" "A task on a node was assigned a version of a secret.";
-    8 Released "release" "A task needs a version of a secret no more, or may not have it.";
-    9 PayloadOpened "open" "A payload was opened, to be delivered to a node.";
+    8 Released "release" "A task no longer needs a secret version, or may no longer have it.";
+    9 PayloadOpened "open" "A payload was opened for delivery to a node, or for re-sealing.";
     10 Delivered "deliver" "A secret's file was put in place for a task.";
-    11 Withdrawn "withdraw" "A secret's file was taken away.";
+    11 Withdrawn "withdraw" "A secret's file was removed.";
     12 PayloadKeyRotated "payload-key.rotate" "The cluster's payload key was replaced.";
-    13 PayloadKeyDropped "payload-key.drop" "No payload was left under an old payload key.";
+    13 PayloadKeyDropped "payload-key.drop" "An old payload key with no payloads left was dropped.";
     14 LockChanged "lock.change" "The cluster's lock record was replaced.";
     15 Unlocked "unlock" "A node's key file was unlocked.";
-    16 UnlockFailed "unlock.fail" "A node's key file was not unlocked.";
+    16 UnlockFailed "unlock.fail" "An attempt to unlock a node's key file failed.";
     17 Refused "refuse" "A command was refused.";
     18 AuditKeyRotated "audit-key.rotate" "The audit file's key was replaced.";
-    19 AuditRestarted "audit.restart" "An audit file was begun in the place of a corrupted or missing one.";
-    20 Restored "restore" "The cluster was begun with the state of a backup.";
-    21 ShareGiven "share.give" "A manager gave another one what opens its key file.";
+    19 AuditRestarted "audit.restart" "A new audit file replaced a corrupted or missing one.";
+    20 Restored "restore" "The cluster was restored from a backup.";
+    21 ShareGiven "share.give" "A manager sent a peer a share for opening the peer's key file.";
 }
 
 /// The value of one of an [`Event`]'s fields.
@@ -152,12 +166,12 @@ actions! {
 pub enum Value<'a> {
     /// A number.
     Number(u64),
-    /// A text.
+    /// A string.
     Text(&'a str),
 }
 
 impl Event {
-    /// The event `action` at `time`, about nothing yet.
+    /// Creates an event for `action` at `time`, with all other fields empty.
     #[must_use]
     pub const fn new(action: Action, time: Time) -> Self {
         Self {
@@ -174,8 +188,8 @@ impl Event {
         }
     }
 
-    /// The fields that say about what, and by whom, in a fixed order: what a sink writes beside
-    /// [`Event::time`] and [`Event::action`].
+    /// Returns the optional fields that are set, in a fixed order. A sink writes them along with [`Event::time`] and
+    /// [`Event::action`].
     pub fn fields(&self) -> impl Iterator<Item = (&'static str, Value<'_>)> {
         let by = (!self.by.is_empty()).then_some(Value::Text(&self.by));
         [
@@ -192,25 +206,24 @@ impl Event {
         .filter_map(|(name, value)| value.map(|value| (name, value)))
     }
 
-    /// The event's bytes: `0x01`, then its fields in the crate's own encoding.
+    /// Encodes the event as `0x01` followed by its fields in the crate's own encoding.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(FORMAT, self, 128).into_vec()
     }
 
-    /// Reads what [`Event::encode`] wrote.
+    /// Decodes the output of [`Event::encode`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`](crate::Error::Damaged) for bytes of another form,
-    /// [`Error::Unsupported`](crate::Error::Unsupported) for a later format.
+    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or
+    /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("an audit event", FORMAT, bytes)
     }
 }
 
-/// One line: time, action, and `name=value` for every field; texts that could be misread are
-/// quoted.
+/// Formats the event on one line: time, action, and `name=value` for each field. Ambiguous strings are quoted.
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.time, self.action.name())?;

@@ -1,4 +1,4 @@
-//! Events as lines of a file, each with a code over itself and the line before.
+//! The audit file: one event per line, each with a MAC over itself and the previous line.
 
 use core::fmt;
 use core::time::Duration;
@@ -28,8 +28,8 @@ use end::End;
 pub(crate) use line::Line;
 use tail::Tail;
 
-/// An audit file: one event a line, as JSON, in which a line that was altered, added, moved or
-/// removed shows, and a cut.
+/// A tamper-evident audit file with one JSON event per line. Verification detects altered, added, moved or removed
+/// lines, and truncation.
 ///
 /// # Format
 ///
@@ -37,52 +37,54 @@ use tail::Tail;
 /// {"n":1,"time":"2026-11-24T23:26:50Z","action":"secret.create","index":7,"secret":"…", …,"chain":"…"}
 /// ```
 ///
-/// `n` counts from 1; then what [`Event::fields`] gives, those that are there, in its order. `chain` is
-/// the last field, 64 hexadecimal digits: HMAC-SHA256 under a key derived from the [`AuditKey`], over
-/// the `chain` of the line before (32 bytes; zeros for a file's first line) and the line's bytes up to
-/// the comma before `"chain"`.
+/// `n` counts from 1. After `time` and `action` come the fields of [`Event::fields`], in that order. The last field,
+/// `chain`, is an HMAC-SHA256 in 64 hexadecimal digits, under a key derived from the [`AuditKey`]. It covers the
+/// previous line's `chain` (32 bytes, or zeros for a file's first line) and this line's bytes up to the comma before
+/// `"chain"`.
 ///
-/// A line has at most 16 KiB. A text that takes more than 4 KiB in it is shortened, and ends with the number
-/// of bytes that are left out: `… (1118576 more bytes)`.
+/// A line is at most 16 KiB long. A string that occupies more than 4 KiB of it is truncated, and ends with the number
+/// of omitted bytes: `… (1118576 more bytes)`.
 ///
-/// Beside it is `<file>.end`, which says how far the file had come: two places of 512 bytes,
-/// written in turn, each `file 8 · lines 8 · chain 32 · code 32`, numbers little-endian, the code
-/// being HMAC-SHA256 under another derived key. It is written after a line is durable and not synced
-/// itself, so it costs no fsync and is never ahead; a power cut may leave it some seconds behind.
-/// `<file>.lock` is the lock of the process that writes.
+/// The end mark, `<file>.end`, records the position of the last line. It has two 512-byte sectors that are written
+/// alternately. Each holds `file 8 · lines 8 · chain 32 · code 32`, where numbers are little-endian and `code` is an
+/// HMAC-SHA256 under another derived key. The mark is written after a line is durable and is not synced, so it costs no
+/// fsync and is never ahead. A power cut may leave it a few seconds behind. The writing process locks `<file>.lock`.
 ///
 /// # Rotation
 ///
-/// When the file has 1 MiB ([`FileSink::rotate_at`]) or some age ([`FileSink::rotate_after`]), the next event
-/// begins another one of the same name. The one before is kept as `<file>.1`, the next as `<file>.2`, and so
-/// on: the greatest number is the latest. Lines are numbered on. [`FileSink::open`] reads the current file
-/// alone; [`FileSink::verify`] reads all of them.
+/// Once the file reaches 1 MiB ([`FileSink::rotate_at`]) or a configured age ([`FileSink::rotate_after`]), the next
+/// event starts a new file with the same name. Earlier files are kept as `<file>.1`, `<file>.2`, and so on, and the
+/// highest number is the newest. Line numbers continue across files. [`FileSink::open`] reads only the current file and
+/// any earlier ones back to the anchor. [`FileSink::verify`] reads all of them.
 ///
-/// The first line of a file, and the first one under another key ([`FileSink::rekey`]), has three more fields
-/// before `chain`, which bind the lines before it without any key:
+/// The first line of a file, and the first line under a new key ([`FileSink::rekey`]), have three more fields before
+/// `chain`. They bind the preceding lines without a key:
 ///
-/// - `file`: the file's own number.
-/// - `applied`: the greatest `index` until then, and how many events had it.
-/// - `sha256`: 64 hexadecimal digits, the SHA-256 of the file up to this line, or, in a file's first line, of
-///   the whole file before it.
+/// - `file`: the number of this file.
+/// - `applied`: the highest `index` before this line, and the number of events with that index.
+/// - `sha256`: the SHA-256 of the file up to this line, in 64 hexadecimal digits. In a file's first line, it covers the
+///   whole previous file.
 ///
-/// Nothing deletes an earlier file. Delete the oldest ones yourself, those with the smallest numbers:
-/// [`Verified::deleted`] says how many are gone. If another one is missing, that is an error.
+/// Earlier files are never deleted automatically. You may delete the oldest ones, which have the lowest numbers, and
+/// [`Verified::deleted`] reports how many are gone. Any other missing file is an error.
 ///
 /// # Durability
 ///
-/// A line is durable when [`Sink::record`] returns: one fsync an event, or one for all of
-/// [`FileSink::record_all`]. After a write that failed everything more is refused until it is opened
-/// anew. Opening cuts off a write that did not finish.
+/// A line is durable when [`Sink::record`] returns. This costs one fsync per event, or one per call to
+/// [`FileSink::record_all`]. After a failed write, the sink refuses all events until it is reopened. Opening truncates
+/// an unfinished write.
 ///
 /// # Security
 ///
-/// A writer on the disk without the key can do two things unseen: delete the oldest files, which looks as if
-/// you had, and put back older files together with an older end mark. [`FileSink::anchor`], kept where it
-/// cannot be put back with them (among a store's metadata, which its state cell guards), closes the second.
+/// An attacker who can write to the disk but lacks the key can do two things undetected: delete the oldest files, which
+/// looks like your own cleanup, and restore older files together with their end mark. To detect the second, keep
+/// [`FileSink::anchor`] where it cannot be rolled back with them, such as in a store's metadata, which its state cell
+/// protects.
 ///
-/// An attacker with the key, so also root on a running node, can rewrite every line behind the anchor.
-/// [`FileSink::rekey`] ends that once the attacker has no access to the new key.
+/// An attacker with the key, including root on a running node, can rewrite every line after the anchor.
+/// [`FileSink::rekey`] stops this, provided that the attacker cannot get the new key.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::audit::{Action, AuditKey, Event, FileSink, Sink};
@@ -100,7 +102,7 @@ use tail::Tail;
 pub struct FileSink {
     fs: Arc<dyn Fs>,
     path: PathBuf,
-    /// When the next file is begun, in bytes.
+    /// The size at which the file is rotated, in bytes.
     size: u64,
     age: Option<Duration>,
     inner: Mutex<Inner>,
@@ -117,49 +119,49 @@ struct Inner {
     poisoned: bool,
 }
 
-/// What [`FileSink::verify`] found.
+/// The result of [`FileSink::verify`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Verified {
-    /// Lines in all files that are there, all of them whole and in their places; after a
-    /// [restart](FileSink::restart) those since then.
+    /// The number of verified lines in all remaining files. After a [restart](FileSink::restart), only the lines since
+    /// then count.
     pub lines: u64,
-    /// Bytes behind them that are no whole line: a write that is not finished, or never was.
+    /// The number of trailing bytes that do not form a valid line, from a write that is in progress or was interrupted.
     pub unfinished: u64,
-    /// How many of the oldest files were deleted.
+    /// The number of oldest files that were deleted.
     pub deleted: u64,
 }
 
 impl FileSink {
-    /// Makes a new audit file in a folder that is there.
+    /// Creates an audit file in an existing directory.
     ///
     /// # Errors
     ///
-    /// [`Error::Exists`] if it is there, or if its end mark or an earlier file says that it was;
-    /// [`Error::Busy`]; [`Error::Io`].
+    /// Fails with [`Error::Exists`] if the file exists, or if its end mark or an earlier file shows that it once did.
+    /// Can also fail with [`Error::Busy`] or [`Error::Io`].
     pub fn create(path: impl Into<PathBuf>, key: &AuditKey) -> Result<Self> {
         Self::create_on(Arc::new(RealFs), path.into(), key)
     }
 
-    /// Opens an audit file to go on writing, and checks it; of the earlier files only those since the anchor.
+    /// Verifies an audit file and opens it for appending. Earlier files are verified only back to the anchor.
     ///
     /// # Errors
     ///
-    /// As [`FileSink::verify`]; [`Error::Busy`]; [`Error::Io`].
+    /// Fails like [`FileSink::verify`], or with [`Error::Busy`] or [`Error::Io`].
     pub fn open(path: impl Into<PathBuf>, key: &AuditKey, anchor: Option<&Anchor>) -> Result<Self> {
         Self::open_on(Arc::new(RealFs), path.into(), key, anchor)
     }
 
-    /// Checks an audit file with all earlier ones, which may be in use, and changes nothing.
+    /// Verifies an audit file and all earlier files without modifying them. They may be in use.
     ///
     /// # Errors
     ///
-    /// - [`Error::Damaged`] if a line is not what it was, or is missing. The place's index is the number of
-    ///   the first such line, or 1 if all that is known is that it comes before the present key. The error
-    ///   is the same for a wrong key, which nothing tells from an altered end mark. Of an earlier file it
-    ///   names the file alone.
+    /// - [`Error::Damaged`] if a line was altered or is missing. The location's index is the number of the first such
+    ///   line, or 1 if it is only known to predate the current key. For an earlier file, the error names only the file.
+    ///   A wrong key causes the same error, because it is indistinguishable from an altered end mark.
     /// - [`Error::RolledBack`] if the file is older than the anchor.
-    /// - [`Error::Missing`], also for an earlier file if an even earlier one is there; [`Error::Io`].
+    /// - [`Error::Missing`] if the file is missing, or an earlier file is missing while an even older one exists.
+    /// - [`Error::Io`] if reading fails.
     pub fn verify(
         path: impl AsRef<Path>,
         key: &AuditKey,
@@ -168,12 +170,12 @@ impl FileSink {
         Self::verify_on(&RealFs, path.as_ref(), key, anchor)
     }
 
-    /// Checks an audit file as [`FileSink::open`] does, beside a process that may write it, and changes
-    /// nothing. Returns what [`FileSink::last_index`] would.
+    /// Verifies an audit file like [`FileSink::open`], but read-only, so another process may be writing to it. Returns
+    /// the same value as [`FileSink::last_index`].
     ///
     /// # Errors
     ///
-    /// Like [`FileSink::verify`].
+    /// Fails like [`FileSink::verify`].
     pub fn peek(
         path: impl AsRef<Path>,
         key: &AuditKey,
@@ -206,7 +208,7 @@ impl FileSink {
         anchor: Option<&Anchor>,
         each: &mut dyn FnMut(&Line<'_>),
     ) -> Result<Verified> {
-        // First the mark: what is written meanwhile is behind it.
+        // Read the mark first, so that concurrent writes fall after it.
         let marked = End::read(fs, path, &key.for_end()?)?;
         let found = read::check(fs, path, &key.for_lines()?, &marked, anchor, each)?;
         let earlier = earlier::check(fs, path, &found, 1, anchor, each)?;
@@ -224,8 +226,8 @@ impl FileSink {
         if let Some(number) = earlier::numbers(&*fs, &path)?.first() {
             return Err(Error::Exists(earlier::name(&path, *number)));
         }
-        // Before the file: one without an end mark was tampered with. One that a crash left alone says
-        // that nothing was written.
+        // The end mark is created first, so a file without one was tampered with. A lone mark left by a crash records
+        // zero lines.
         match End::read(&*fs, &path, &key.for_end()?) {
             Ok(marked) if marked.lines > 0 => return Err(Error::Exists(end::path(&path))),
             Err(error @ Error::Io { .. }) => return Err(error),
@@ -252,8 +254,8 @@ impl FileSink {
             earlier::check(&*fs, &path, &found, anchor.file, Some(anchor), &mut |_| ())?;
         }
         let tail = found.tail;
-        // What is behind the mark may not be durable, and a sync after one that failed proves nothing:
-        // it is written once more. So is the whole file, if its name may not be durable either.
+        // Lines after the mark may not be durable, and a sync after a failed one proves nothing, so rewrite them.
+        // Rewrite the whole file if its name may not be durable either.
         if marked.file < tail.at.file {
             fs::replace(&*fs, &path, &found.behind)?;
         }
@@ -284,7 +286,7 @@ impl FileSink {
         Ok(Self { fs, path, size: rotate::SIZE, age: None, inner, process, _lock: lock })
     }
 
-    /// The path of the end mark.
+    /// Returns the path of the end mark.
     #[cfg(feature = "cluster")]
     pub(crate) fn end_path(path: &Path) -> PathBuf {
         end::path(path)
@@ -294,21 +296,21 @@ impl FileSink {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns what writes, unless this process or an earlier failure forbids it.
+    /// Locks the writer. Fails in a forked process or after an earlier failure.
     fn writer(&self) -> Result<MutexGuard<'_, Inner>> {
         self.process.check()?;
         let inner = self.inner();
         if inner.poisoned { Err(Error::Poisoned) } else { Ok(inner) }
     }
 
-    /// Where the file ends: for [`FileSink::open`], which then refuses an older file.
+    /// Returns the current end of the file. Pass it to [`FileSink::open`] to refuse an older file.
     #[must_use]
     pub fn anchor(&self) -> Anchor {
         self.inner().tail.at.clone()
     }
 
-    /// The greatest [`Event::index`] that was recorded. Events are recorded after their command is durable, so
-    /// that a log which ends before it is an older one.
+    /// Returns the highest recorded [`Event::index`]. Events are recorded after their command is durable, so a log that
+    /// ends before this index is an older copy.
     #[must_use]
     pub fn last_index(&self) -> Option<u64> {
         self.inner().tail.applied.last_index()
@@ -340,7 +342,7 @@ fn lock(fs: &dyn Fs, path: &Path) -> Result<Box<dyn Lock>> {
     }
 }
 
-/// The file whose name is longer by `suffix`.
+/// Returns `path` with `suffix` appended.
 fn beside(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);

@@ -1,15 +1,18 @@
+//! The audit key and the MAC keys derived from it.
+
 use core::fmt;
 
 use crate::crypto::{hkdf, random};
 use crate::error::{Error, Result};
 use crate::secret::SecretKey;
 
-/// The key of an audit file: an attacker who has it can write one that verifies.
+/// The key that authenticates an audit file. An attacker who has it can forge a file that verifies.
 ///
-/// Keep it as an attachment of the key file ([`Keyring::attach`](crate::Keyring::attach)):
-/// [`Status::attachments`](crate::keyring::Status::attachments) then says whether it was exposed and
-/// [`FileSink::rekey`](super::FileSink::rekey) has to replace it. It must outlive the DEKs, so it is none
-/// of them and not derived from one.
+/// Store it as an attachment of the key file ([`Keyring::attach`](crate::Keyring::attach)).
+/// [`Status::attachments`](crate::keyring::Status::attachments) then reports whether it is exposed and must be replaced
+/// with [`FileSink::rekey`](super::FileSink::rekey). It must outlive the DEKs, so it is independent of them.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::audit::AuditKey;
@@ -22,31 +25,31 @@ use crate::secret::SecretKey;
 pub struct AuditKey(SecretKey);
 
 impl AuditKey {
-    /// A new random key.
+    /// Generates a random key.
     ///
     /// # Errors
     ///
-    /// [`Error::Random`] if the system's generator fails.
+    /// Fails with [`Error::Random`] if the system's random number generator fails.
     pub fn generate() -> Result<Self> {
         random::key().map(Self)
     }
 
-    /// The key from its 32 bytes.
+    /// Creates a key from its 32 bytes.
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for another number of bytes.
+    /// Fails with [`Error::Damaged`] if the input is not 32 bytes long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         let bytes: &[u8; 32] =
-            bytes.try_into().map_err(|_| Error::damaged("an audit key has 32 bytes"))?;
+            bytes.try_into().map_err(|_| Error::damaged("the audit key is not 32 bytes long"))?;
         Ok(Self(SecretKey::init(|key| key.copy_from_slice(bytes))))
     }
 
-    /// The key's bytes.
+    /// Returns the key's bytes.
     ///
     /// # Security
     ///
-    /// A copy that the caller makes is the caller's to wipe.
+    /// The caller must wipe any copy that it makes.
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         self.0.expose()

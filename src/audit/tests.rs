@@ -1,3 +1,5 @@
+//! Tests of event formatting and encoding.
+
 use super::*;
 
 fn event() -> Event {

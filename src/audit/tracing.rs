@@ -1,11 +1,13 @@
+//! An audit sink for the `tracing` crate.
+
 use super::{Event, Sink, Value};
 use crate::error::Result;
 
-/// Gives events to the `tracing` subscriber, at the level `INFO` and with the target
-/// `nodeseal::audit`.
+/// A sink that forwards events to the `tracing` subscriber, at level `INFO` with target `nodeseal::audit`.
 ///
-/// The fields have the names that [`Event::fields`] gives them, and `action` and `time`. No event has
-/// a payload or a key in it.
+/// The fields are `action`, `time` and those of [`Event::fields`]. Events never contain a payload or a key.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal::audit::{Action, Event, Sink, TracingSink};

@@ -451,7 +451,7 @@ fn the_audit_file_tells_what_happened_and_which_line_was_changed() {
     let cut: String = whole.split_inclusive('\n').take(3).collect();
     write(&data.audit_file(), cut.as_bytes());
     let (code, said) = data.fails(&["secret", "create", "x", "-"], PAYLOAD);
-    assert!(code == 4 && said.contains("cut before this line") && said.contains("(entry 4)"));
+    assert!(code == 4 && said.contains("truncated before this line") && said.contains("(entry 4)"));
     // Who only looks is told, and sees the store all the same.
     let looked = data.run(&["secret", "ls"], "");
     assert!(looked.status.success() && err(&looked).contains("(entry 4)"), "{}", err(&looked));

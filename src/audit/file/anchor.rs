@@ -1,6 +1,8 @@
+//! The anchor of an audit file, and its encoding.
+
 use crate::error::{Error, Result};
 
-/// The end of an audit file.
+/// An audit file's [anchor](crate::glossary#anchor): the position of its end at some point, kept to detect a rollback.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Anchor {
     /// The number of the file that it is in.
@@ -14,18 +16,18 @@ pub struct Anchor {
 impl Anchor {
     pub(super) const START: Self = Self { file: 1, lines: 0, chain: [0; 32] };
 
-    /// Returns the number of the last line; lines are numbered on from file to file.
+    /// Returns the number of the last line. Line numbers continue across files.
     #[must_use]
     pub const fn lines(&self) -> u64 {
         self.lines
     }
 
-    /// Where it is, in the order in which lines are written.
+    /// Returns the position as a pair that sorts in write order.
     pub(super) const fn place(&self) -> (u64, u64) {
         (self.file, self.lines)
     }
 
-    /// 48 bytes to keep: file 8, lines 8 (little-endian), chain 32.
+    /// Encodes the anchor in 48 bytes: file 8, lines 8 (both little-endian), chain 32.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; 48] {
         let mut bytes = [0; 48];
@@ -35,13 +37,13 @@ impl Anchor {
         bytes
     }
 
-    /// Reads what [`Anchor::to_bytes`] wrote.
+    /// Decodes the output of [`Anchor::to_bytes`].
     ///
     /// # Errors
     ///
-    /// [`Error::Damaged`] for another number of bytes.
+    /// Fails with [`Error::Damaged`] if the input is not 48 bytes long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
-        let damaged = || Error::damaged("an anchor of another length");
+        let damaged = || Error::damaged("the audit anchor is not 48 bytes long");
         let (numbers, chain) = bytes.split_first_chunk::<16>().ok_or_else(damaged)?;
         let [file, lines] =
             [0, 8].map(|at| u64::from_le_bytes(core::array::from_fn(|n| numbers[at + n])));

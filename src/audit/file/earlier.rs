@@ -1,6 +1,6 @@
-//! The files before the one that is written to: `<file>.1`, `<file>.2`, and so on.
+//! Rotated audit files: `<file>.1`, `<file>.2`, and so on.
 //!
-//! Each is bound by its SHA-256 in the first line of the one after it, so that no key is needed for them.
+//! The first line of each file holds the SHA-256 of its predecessor, so verifying them needs no key.
 
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
@@ -14,20 +14,20 @@ use super::{Anchor, beside};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 
-/// What was found of them.
+/// The result of verifying the earlier files.
 pub(super) struct Earlier {
-    /// The number of the first line that is there, since the last restart.
+    /// The number of the first remaining line since the last restart.
     pub(super) first: u64,
-    /// How many of the oldest are gone.
+    /// The number of oldest files that were deleted.
     pub(super) deleted: u64,
 }
 
-/// The name of an earlier file.
+/// Returns the name of an earlier file.
 pub(super) fn name(path: &Path, number: u64) -> PathBuf {
     beside(path, &format!(".{number}"))
 }
 
-/// The numbers of the earlier files that are there.
+/// Returns the numbers of the existing earlier files.
 pub(super) fn numbers(fs: &dyn Fs, path: &Path) -> Result<Vec<u64>> {
     let dir = fs::folder(path);
     let names = fs.list(dir).map_err(|e| Error::io("list", dir, e))?;
@@ -78,12 +78,12 @@ pub(super) fn check(
                 if found.first > 1 {
                     found.first = line.n;
                 }
-                // One that was put aside because it was corrupted may say anything.
+                // A file that was set aside as corrupted may claim any number.
                 before = line.before.filter(|it| it.file <= number);
             }
         }
         if sha256(&digest) != next.sha256 {
-            let what = "an earlier audit file was altered, cut or exchanged";
+            let what = "an earlier audit file was altered, truncated or replaced";
             return Err(Error::damaged(what).in_file(&path_of));
         }
         if sought.is_some() {

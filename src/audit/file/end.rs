@@ -1,4 +1,4 @@
-//! How far an audit file had come, in a file of its own.
+//! The end mark: a separate file that records the position of the last audit line.
 
 use std::path::{Path, PathBuf};
 
@@ -8,9 +8,9 @@ use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
 use crate::secret::SecretKey;
 
-/// An anchor and its code, in bytes.
+/// Length of an anchor and its MAC, in bytes.
 const MARK: usize = 48 + hmac::CODE_LEN;
-/// What a disk writes whole or not at all, in bytes.
+/// The unit that a disk writes atomically, in bytes.
 const PLACE: usize = 512;
 
 pub(super) struct End {
@@ -25,7 +25,7 @@ pub(super) fn path(log: &Path) -> PathBuf {
 }
 
 impl End {
-    /// Writes the file anew, durably.
+    /// Creates or replaces the file durably.
     pub(super) fn create(fs: &dyn Fs, log: &Path, key: SecretKey, at: &Anchor) -> Result<Self> {
         let path = path(log);
         let mark = mark(&key, at);
@@ -34,8 +34,8 @@ impl End {
         Ok(Self { file, path, key, second: false })
     }
 
-    /// Replaces the file, durably, by one that says `at` under the present key and `next` under another.
-    /// Neither has a second place, so that [`End::create`] must come before the next write.
+    /// Durably replaces the file with one that holds `at` under the current key and `next` under `key`. Neither has a
+    /// spare sector, so call [`End::create`] before the next write.
     pub(super) fn share(
         &self,
         fs: &dyn Fs,
@@ -46,7 +46,7 @@ impl End {
         replace(fs, &self.path, &mark(&self.key, at), &mark(key, next))
     }
 
-    /// What the file says.
+    /// Returns the newest authentic mark in the file.
     pub(super) fn read(fs: &dyn Fs, log: &Path, key: &SecretKey) -> Result<Anchor> {
         let path = path(log);
         let bytes = fs::read(fs, &path, 2 * PLACE)?;

@@ -6,13 +6,13 @@ use crate::audit::{Event, Value};
 use crate::crypto::hmac;
 use crate::secret::SecretKey;
 
-/// Longest line, in bytes: none that is written is longer, and nothing longer is read as one.
+/// Maximum line length in bytes, for both writing and reading.
 pub(super) const MAX_LINE: usize = 16 << 10;
-/// Longest text in a line, in bytes as they are written. Only two of an event's texts can be longer, and
-/// its ids take less than a kilobyte.
+/// Maximum escaped length of a string, in bytes. Only two of an event's strings can exceed it, and its ids take less
+/// than a kilobyte.
 const MAX_TEXT: usize = MAX_LINE / 4;
 
-/// Between the event and what a line says of those before it.
+/// Starts the fields that bind the preceding lines.
 const FILE: &str = ",\"file\":";
 const APPLIED: &str = ",\"applied\":[";
 const SHA256: &[u8] = b"],\"sha256\":\"";
@@ -21,7 +21,7 @@ const CHAIN: &[u8] = b",\"chain\":\"";
 /// After it.
 const END: &[u8] = b"\"}";
 
-/// What the first line of a file, or under a key, says of the lines before it.
+/// The summary of the preceding lines, stored in the first line of a file or under a new key.
 #[derive(Clone)]
 pub(super) struct Before {
     /// The number of the file that the line is in.
@@ -45,13 +45,13 @@ impl Applied {
         self.index = index;
     }
 
-    /// The greatest index, if any event had one.
+    /// Returns the greatest index, if any event had one.
     pub(super) fn last_index(self) -> Option<u64> {
         (self.events > 0).then_some(self.index)
     }
 }
 
-/// Appends line `n` to `out`, after one of the chain `last`, and returns its chain.
+/// Appends line `n` to `out`, chained to `last`, and returns its chain value.
 pub(super) fn write(
     event: &Event,
     n: u64,
@@ -100,8 +100,8 @@ fn fields(event: &Event, n: u64, out: &mut String) -> fmt::Result {
     Ok(())
 }
 
-/// As RFC 8259 wants it; DEL and what else a terminal may take for a command as well. Says how much of a
-/// text it leaves out.
+/// Escapes a string per RFC 8259, plus DEL and other characters that a terminal may interpret. Truncates a long string
+/// and appends the omitted length.
 fn escape(text: &str, out: &mut String) -> fmt::Result {
     let full = out.len() + MAX_TEXT;
     for (at, c) in text.char_indices() {
@@ -115,7 +115,7 @@ fn escape(text: &str, out: &mut String) -> fmt::Result {
     Ok(())
 }
 
-/// A line as it was read: what it says counts only once it is authentic, or bound by one that is.
+/// A parsed line. It is untrusted until it is authenticated, or bound by an authentic line.
 pub(crate) struct Line<'a> {
     pub(super) n: u64,
     pub(super) time: &'a str,
@@ -133,13 +133,13 @@ impl Line<'_> {
         text.split_once(&format!(",\"{name}\":\""))?.1.split_once('"')?.0.parse().ok()
     }
 
-    /// Reports whether the line was written under `key`, after one of the chain `last`.
+    /// Returns `true` if the line was written under `key` and chained to `last`.
     pub(super) fn is_authentic(&self, key: &SecretKey, last: &[u8; 32]) -> bool {
         hmac::is_code(key, &[last, self.body], &self.chain)
     }
 }
 
-/// Reads a line without its line end; `None` if no line has this form.
+/// Parses a line without its newline. Returns `None` if it is malformed.
 pub(super) fn read(line: &[u8]) -> Option<Line<'_>> {
     let (body, chain) = split_hex(line.strip_suffix(END)?, CHAIN)?;
     let text = core::str::from_utf8(body).ok()?;
@@ -148,7 +148,7 @@ pub(super) fn read(line: &[u8]) -> Option<Line<'_>> {
     let (time, action) = time.split_once("\",\"action\":\"")?;
     let (_, fields) = action.split_once('"')?;
     let index = fields.strip_prefix(",\"index\":").and_then(number);
-    // No text has a quotation mark that is not escaped, so none looks like this.
+    // Strings cannot imitate this field, because their quotation marks are escaped.
     let before = match body.strip_suffix(b"\"").and_then(|body| split_hex(body, SHA256)) {
         Some((body, sha256)) => Some(before(body, sha256)?),
         None => None,
@@ -178,12 +178,12 @@ fn split_hex<'a>(text: &'a [u8], name: &[u8]) -> Option<(&'a [u8], [u8; 32])> {
     Some((rest.strip_suffix(name)?, bytes))
 }
 
-/// The number that a line which may not be authentic says it has.
+/// Returns the line number that an unauthenticated line claims.
 pub(super) fn claims(line: &[u8]) -> Option<u64> {
     number(core::str::from_utf8(line.get(..32)?.strip_prefix(b"{\"n\":")?).ok()?)
 }
 
-/// A number that is counted on from: far from an overflow, whoever wrote it.
+/// Parses an untrusted counter, rejecting values that could overflow when incremented.
 fn count(text: &str) -> Option<u64> {
     number(text).filter(|count| *count < 1 << 62)
 }

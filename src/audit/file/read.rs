@@ -1,4 +1,4 @@
-//! Reading the file that is written to, line by line.
+//! Reads and verifies the current audit file line by line.
 
 use std::path::Path;
 
@@ -8,23 +8,23 @@ use crate::error::{Error, Place, Result};
 use crate::fs::{File, Fs};
 use crate::secret::SecretKey;
 
-/// How much is read at once, in bytes.
+/// The read size, in bytes.
 const BLOCK: usize = 64 << 10;
 
-/// What a file holds, as far as it is right.
+/// A summary of a file's valid prefix.
 pub(super) struct Found {
     pub(super) tail: Tail,
     /// The number of the first line.
     pub(super) first: u64,
-    /// What the first line says.
+    /// The first line's summary of the previous file.
     pub(super) before: Option<Before>,
-    /// The lines behind the end mark.
+    /// The lines after the end mark.
     pub(super) behind: Vec<u8>,
-    /// Bytes after the last line that is right.
+    /// The number of bytes after the last valid line.
     pub(super) unfinished: u64,
 }
 
-/// Checks every line up to the mark, and what follows as far as it is right.
+/// Verifies every line up to the mark, and later lines until one is invalid.
 ///
 /// Lines under an earlier key come first. Nothing authenticates them until the first line under `key`,
 /// which has the SHA-256 of all of them.
@@ -50,7 +50,7 @@ pub(super) fn check(
             (keyed || line.before.is_some()) && line.is_authentic(key, &tail.at.chain)
         });
         keyed |= authentic;
-        // The mark is under `key` too, so that the key's first line comes at the mark at the latest.
+        // The mark is also under `key`, so the key's first line cannot come after the mark.
         let earlier = |at: &Anchor| at.file == marked.file && at.lines < marked.lines;
         let Some((at, line)) = next.filter(|(at, _)| authentic || !keyed && earlier(at)) else {
             if tail.at.place() >= marked.place() {
@@ -77,7 +77,7 @@ pub(super) fn check(
     }
     let tail = &found.tail;
     if tail.at.place() < marked.place() {
-        return Err(damaged("the audit file was cut before this line", path, tail));
+        return Err(damaged("the audit file was truncated before this line", path, tail));
     }
     for at in sought.into_iter().flatten() {
         if at.place() > tail.at.place() {
@@ -93,9 +93,9 @@ pub(super) fn check(
     Ok(found)
 }
 
-pub(super) const ANOTHER: &str = "another audit file's line";
+pub(super) const ANOTHER: &str = "the line belongs to another audit file";
 
-/// What is wrong with the line after `tail`, or with one before it if no line was `keyed` yet.
+/// Returns the error for the line after `tail`, or for an earlier line if none was `keyed` yet.
 fn altered(path: &Path, tail: &Tail, line: Option<&[u8]>, keyed: bool) -> Error {
     if !keyed {
         let what = "the first audit line, or one from before the key was replaced, was altered";
@@ -109,7 +109,7 @@ fn altered(path: &Path, tail: &Tail, line: Option<&[u8]>, keyed: bool) -> Error 
     damaged(what, path, tail)
 }
 
-/// Damage at the line after `tail`.
+/// Returns a corruption error for the line after `tail`.
 fn damaged(what: &'static str, path: &Path, tail: &Tail) -> Error {
     let (offset, index) = (Some(tail.len), Some(tail.at.lines + 1));
     Error::Damaged { what, place: Place { file: Some(path.to_owned()), offset, index } }
@@ -119,9 +119,9 @@ pub(super) struct Reader<'a> {
     file: &'a dyn File,
     path: &'a Path,
     block: Vec<u8>,
-    /// Where the next line begins in `block`.
+    /// The offset of the next line in `block`.
     start: usize,
-    /// How much of the file was read.
+    /// The number of bytes read from the file.
     read: u64,
 }
 
@@ -130,8 +130,8 @@ impl<'a> Reader<'a> {
         Self { file, path, block: Vec::new(), start: 0, read: 0 }
     }
 
-    /// The next line with its end, or what is left without one; `None` at the end. What is too long for a
-    /// line comes in parts.
+    /// Returns the next line, including its newline if it has one, or `None` at the end of the file. An overlong line
+    /// is returned in parts.
     pub(super) fn line(&mut self) -> Result<Option<&[u8]>> {
         let mut searched = self.start;
         let end = loop {

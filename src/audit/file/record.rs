@@ -1,4 +1,4 @@
-//! Writing events: behind the last line, or as the beginning of another file.
+//! Appends events to the audit file, rotating it when due.
 
 use std::path::Path;
 
@@ -9,27 +9,26 @@ use crate::error::{Error, Result};
 use crate::fs;
 
 impl FileSink {
-    /// Takes several events with one fsync.
+    /// Records several events with one fsync.
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`] after an earlier failure; [`Misuse::Forked`](crate::Misuse::Forked) in a
-    /// forked process; [`Error::Io`], after which it is not known which of them are in the file.
+    /// - [`Error::Poisoned`] after an earlier failure.
+    /// - [`Misuse::Forked`](crate::Misuse::Forked) in a forked process.
+    /// - [`Error::Io`], after which it is unknown which events are in the file.
     pub fn record_all<'a>(&self, events: impl IntoIterator<Item = &'a Event>) -> Result<()> {
         let mut inner = self.writer()?;
         self.write(&mut inner, events.into_iter())
     }
 
-    /// Takes the events of commands that were applied, perhaps not for the first time, with one fsync. Those
-    /// that are in the file already are left out.
+    /// Records the events of applied or replayed commands with one fsync, skipping those already in the file.
     ///
-    /// Give it all events of a command at once, and commands in the order of their
-    /// [`index`](Event::index), after a restart again from wherever the log is applied from. If a crash came
-    /// between two events of one command, the second is written then.
+    /// Pass all events of a command together, and commands in [`index`](Event::index) order. After a restart, begin
+    /// wherever log replay begins. If a crash fell between two events of one command, the replay writes the second.
     ///
     /// # Errors
     ///
-    /// As [`FileSink::record_all`].
+    /// Fails like [`FileSink::record_all`].
     pub fn record_applied<'a>(&self, events: impl IntoIterator<Item = &'a Event>) -> Result<()> {
         let mut inner = self.writer()?;
         let Applied { index: last, events: mut there } = inner.tail.applied;
@@ -69,7 +68,7 @@ impl FileSink {
 }
 
 impl Inner {
-    /// Makes `text` durable behind the last line.
+    /// Appends `text` durably after the last line.
     pub(super) fn append(&mut self, text: &[u8], path: &Path) -> Result<()> {
         self.file.write_all_at(text, self.tail.len).map_err(|e| Error::io("write", path, e))?;
         self.file.sync_data().map_err(|e| Error::io("sync", path, e))

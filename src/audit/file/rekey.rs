@@ -1,4 +1,4 @@
-//! Another key for an audit file.
+//! Key replacement for an audit file.
 
 use super::{End, FileSink};
 use crate::audit::{AuditKey, Event};
@@ -8,26 +8,26 @@ impl FileSink {
     /// Replaces the file's key. Call it when the key was exposed, for example because a leak was declared
     /// for the key file that it is kept in.
     ///
-    /// `event` becomes the first line under a new random key. The line also has the SHA-256 of everything
-    /// before it in the file, so that the earlier lines are checked without the exposed key. `keep` must
-    /// store the new key durably, in the place of the old one. It may not call this sink, which waits for it.
+    /// `event` becomes the first line under a new random key. The line includes the SHA-256 of everything before it in
+    /// the file, so earlier lines can be verified without the exposed key. `keep` must durably replace the old key with
+    /// the new one. It must not call this sink, which would deadlock.
     ///
     /// # Durability
     ///
-    /// Until `keep` has stored the new key the file opens with the old one, and then with the new one:
-    /// one of the two opens it after a crash at any moment, with all that was recorded.
+    /// The file opens with the old key until `keep` has stored the new one, and with the new key afterwards. After a
+    /// crash at any point, one of the two opens it with all recorded events.
     ///
     /// # Errors
     ///
-    /// Like [`FileSink::record_all`], and the error of `keep`. Which of the two keys is stored may then be
-    /// unknown, so the sink is [`Poisoned`](crate::Error::Poisoned) until the file is opened again, with
-    /// the key that is.
+    /// Fails like [`FileSink::record_all`], or with the error of `keep`. It may then be unknown which key is stored, so
+    /// the sink is [`Poisoned`](crate::Error::Poisoned) until the file is reopened with the stored key.
     ///
     /// # Security
     ///
-    /// An attacker with the old key can no longer change the file unnoticed, neither the earlier lines nor
-    /// the later ones. What they changed before the file was opened is not noticed, except in lines up to
-    /// the anchor that [`FileSink::open`] was given.
+    /// An attacker with the old key can no longer change earlier or later lines undetected. Changes made before the
+    /// file was opened are detected only in lines up to the anchor passed to [`FileSink::open`].
+    ///
+    /// # Examples
     ///
     /// ```
     /// use nodeseal::audit::{Action, AuditKey, Event, FileSink};
@@ -58,7 +58,7 @@ impl FileSink {
         let (mut tail, mut text) = (inner.tail.clone(), Vec::new());
         tail.write(event, true, &lines, &mut text);
         inner.poisoned = true;
-        // Under the old key this line is one that did not finish.
+        // Under the old key, this line looks like an unfinished write.
         inner.append(&text, &self.path)?;
         inner.end.share(&*self.fs, &inner.tail.at, &end, &tail.at)?;
         keep(&key)?;

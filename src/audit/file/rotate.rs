@@ -1,4 +1,4 @@
-//! Where one file ends and the next begins.
+//! Rotation and restart of audit files.
 
 use core::time::Duration;
 use std::io::ErrorKind::NotFound;
@@ -14,36 +14,37 @@ use crate::error::{Error, Result};
 use crate::fs::{self, Fs, RealFs};
 use crate::grant::Time;
 
-/// Size after which a file ends, in bytes: some 4500 lines, which are checked in about 10 ms.
+/// The default rotation size, in bytes: about 4,500 lines, which take about 10 ms to verify.
 pub(super) const SIZE: u64 = 1 << 20;
 
 impl FileSink {
-    /// Sets the size from which on the next event begins another file, in bytes; 1 MiB if it is not called.
-    /// Opening reads one file whole.
+    /// Sets the size in bytes at which the next event starts a new file. The default is 1 MiB. Opening reads the entire
+    /// current file.
     #[must_use]
     pub fn rotate_at(mut self, bytes: u64) -> Self {
         self.size = bytes;
         self
     }
 
-    /// Sets the age of a file's first line from which on the next event begins another file, by the
-    /// times of the events, in whole seconds. Without it a file has any age.
+    /// Sets the age at which the next event starts a new file. Age is measured from the first line, in whole seconds of
+    /// event time. By default there is no limit.
     #[must_use]
     pub fn rotate_after(mut self, age: Duration) -> Self {
         self.age = Some(age);
         self
     }
 
-    /// Begins a new audit file in the place of one that is corrupted or missing, with `event` as its first
-    /// line. Whatever is there becomes the latest of the earlier files, and its name is returned.
+    /// Replaces a corrupted or missing audit file with a new one whose first line is `event`. An existing file becomes
+    /// the newest earlier file, and its new path is returned.
     ///
-    /// The new file has a new random key, so that nothing from before can be put in its place. `keep` must
-    /// store the key durably, in the place of the old one. The first line binds the latest earlier file as it
-    /// is now, and through it the ones before, if its own first line is whole.
+    /// The new file has a new random key, so no older file can be substituted for it. `keep` must durably replace the
+    /// old key with the new one. The first line binds the current contents of the newest earlier file. If that file's
+    /// first line is intact, it binds the older files in turn.
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`]; [`Error::Io`]; the error of `keep`. What is there may not open then: call this again.
+    /// Fails with [`Error::Busy`], [`Error::Io`] or the error of `keep`. The audit file may then fail to open, so call
+    /// this again.
     pub fn restart(
         path: impl Into<PathBuf>,
         event: &Event,
@@ -68,7 +69,7 @@ impl FileSink {
             renamed => renamed.map(|()| Some(aside)).map_err(|e| Error::io("rename", &path, e))?,
         };
         last += u64::from(aside.is_some());
-        // Before the next one takes the name: a rename that is lost after it would lose the file.
+        // Sync before reusing the name: losing the rename afterwards would lose the file.
         let dir = fs::folder(&path);
         fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
         let before = match last {
@@ -83,21 +84,20 @@ impl FileSink {
         Ok((Self::new(fs, path, lock, &key, file, end, tail)?, aside))
     }
 
-    /// Reports whether an event of this time is to begin another file.
+    /// Returns `true` if an event at `time` should start a new file.
     pub(super) fn is_due(&self, tail: &Tail, time: Time) -> bool {
         let old = |age: Duration| {
             let age = u64::try_from(age.as_nanos()).unwrap_or(u64::MAX);
             let oldest = Time::from_nanos(time.nanos().saturating_sub(age)).to_string();
-            // As texts, times are in their own order up to the seconds.
+            // Up to the seconds, timestamps sort correctly as strings.
             tail.since.get(..SECONDS) <= oldest.get(..SECONDS)
         };
         tail.len > 0 && (tail.len >= self.size || self.age.is_some_and(old))
     }
 
-    /// Copies the file to the name that it has as an earlier one. Returns `false` if there is no room for
-    /// that: then it goes on growing.
+    /// Copies the file to its rotated name. Returns `false` if the disk is full, in which case the file keeps growing.
     ///
-    /// A copy, so that the file itself can be replaced at once, and is never missing.
+    /// Copying lets the file be replaced atomically, so it is never missing.
     pub(super) fn keep(&self, number: u64) -> Result<bool> {
         let (fs, kept) = (&*self.fs, earlier::name(&self.path, number));
         let temp = beside(&kept, ".tmp");

@@ -1,4 +1,4 @@
-//! How far an audit file has come, for whoever reads it or writes on.
+//! The running state at the end of an audit file, shared by reading and appending.
 
 use sha2::{Digest, Sha256};
 
@@ -15,13 +15,13 @@ pub(super) struct Tail {
     pub(super) applied: Applied,
     /// The first line's time.
     pub(super) since: String,
-    /// Over the file as it was read and written, whatever became of it on the disk. Before its first line:
-    /// over the file before it.
+    /// Hash of the bytes read and written, regardless of later changes on disk. Before the first line, it covers the
+    /// previous file.
     digest: Sha256,
 }
 
 impl Tail {
-    /// The beginning of the first file.
+    /// Returns the beginning of the first file.
     pub(super) fn start() -> Self {
         Self {
             at: Anchor::START,
@@ -32,18 +32,18 @@ impl Tail {
         }
     }
 
-    /// The beginning of a file with this number, whose first line is to bind another one.
+    /// Returns the beginning of file number `file`, whose first line binds the hash `before`.
     pub(super) fn begin(file: u64, before: Sha256) -> Self {
         Self { at: Anchor { file, ..Anchor::START }, digest: before, ..Self::start() }
     }
 
-    /// Ends the file: the next line is the first one of another.
+    /// Ends the file, so that the next line starts a new one.
     pub(super) fn turn(&mut self) {
         self.at = Anchor { file: self.at.file + 1, chain: [0; 32], ..self.at };
         self.len = 0;
     }
 
-    /// Appends an event's line to `out` and moves behind it.
+    /// Appends an event's line to `out` and advances past it.
     pub(super) fn write(
         &mut self,
         event: &Event,
@@ -65,7 +65,7 @@ impl Tail {
         self.add(at, event.index, out.get(start..).unwrap_or_default());
     }
 
-    /// Where a line is that comes next. `None` if it does not, or is wrong about what is before it.
+    /// Returns the position of `line`, or `None` if it is out of sequence or does not match the preceding lines.
     pub(super) fn next(&self, line: &Line<'_>) -> Option<Anchor> {
         let begins = self.len == 0;
         let file = match &line.before {
@@ -76,12 +76,12 @@ impl Tail {
             None if begins => return None,
             None => self.at.file,
         };
-        // A file begins where its first line says.
+        // A file's first line sets the starting line number.
         let follows = begins || line.n == self.at.lines + 1;
         follows.then_some(Anchor { file, lines: line.n, chain: line.chain })
     }
 
-    /// Moves behind a line that was read, of these bytes, to where [`Tail::next`] says that it is.
+    /// Advances past a line with the bytes `text`, to the position returned by [`Tail::next`].
     pub(super) fn read(&mut self, line: &Line<'_>, at: Anchor, text: &[u8]) {
         if let Some(before) = line.before.as_ref().filter(|_| self.len == 0) {
             self.applied = before.applied;
@@ -101,7 +101,7 @@ impl Tail {
     }
 }
 
-/// The SHA-256 of what a digest has taken until now.
+/// Returns the SHA-256 of a digest's input without consuming the digest.
 pub(super) fn sha256(digest: &Sha256) -> [u8; 32] {
     digest.clone().finalize().into()
 }

@@ -1,3 +1,5 @@
+//! Tests of the audit file: format, tamper detection and power cuts.
+
 use super::*;
 use crate::audit::Action;
 use crate::fs::{Loss, SimFs};
@@ -135,7 +137,7 @@ fn lines_that_are_removed_moved_added_or_cut_show() {
         let left = whole[..len].iter().filter(|byte| **byte == b'\n').count();
         assert_eq!(bad_line(&disk), u64::try_from(left).unwrap() + 1, "cut to {len}");
     }
-    // Behind the end, what is no line counts as a write that did not finish, and is no evidence.
+    // Invalid bytes after the end count as an unfinished write, not as tampering.
     let added = [&whole[..], b"{\"n\":6,\"time\":\"2000"].concat();
     disk.write_file(&log(), &added).unwrap();
     assert_eq!(check(&disk, None).unwrap().unfinished, 19);
@@ -183,7 +185,7 @@ fn what_is_put_back_with_its_end_mark_shows_by_the_anchor() {
     assert_eq!(check(&disk, None).unwrap().unfinished, whole.len() as u64);
 }
 
-/// At every operation of a life, the power goes: what was recorded is there, and it goes on.
+/// After a power cut at any operation, recorded events survive and recording continues.
 #[test]
 fn what_was_recorded_survives_a_power_cut() {
     let life = |disk: &SimFs| {
@@ -218,7 +220,7 @@ fn what_was_recorded_survives_a_power_cut() {
             for (loss, disk) in disk.power_cuts(0..4) {
                 let sink = match open(&disk) {
                     Ok(sink) => sink,
-                    // Its creation did not come to an end.
+                    // Its creation did not finish.
                     Err(Error::Missing(_)) if recorded == 0 => create(&disk),
                     Err(error) => panic!("at {at}, {loss}, {recorded} recorded: {error}"),
                 };

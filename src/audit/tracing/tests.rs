@@ -1,3 +1,5 @@
+//! Tests that events reach a `tracing` subscriber with all their fields.
+
 use core::fmt;
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,4 @@
-//! Texts of any length, as whoever is refused may choose them.
+//! Strings of any length, which a refused requester can choose.
 
 use super::*;
 use crate::grant::{NodeId, ServiceId, TaskId};

@@ -106,7 +106,7 @@ fn what_the_leaked_key_forges_afterwards_shows() {
     // The chain that the new key's first line continues is in the file: they can leave it there.
     disk.write_file(&log(), text.replacen("ops 2", "ops 7", 1).as_bytes()).unwrap();
     assert!(open_under(&disk, &new, None).is_err());
-    // Lines of the leaked key in the place of later ones, and behind them.
+    // Lines of the leaked key in place of later ones, and behind them.
     let longer = forge(&disk, &[1, 2, 3, 4, 5, 6]);
     disk.write_file(&mark, &marked).unwrap();
     let later = longer.split_inclusive(|byte| *byte == b'\n').next_back().unwrap();

@@ -1,3 +1,5 @@
+//! Tests of restarting a corrupted or missing audit file.
+
 use super::*;
 
 fn restart(disk: &SimFs) -> (FileSink, Option<PathBuf>, AuditKey) {
@@ -54,7 +56,7 @@ fn a_file_that_is_missing_is_begun_anew() {
     assert_eq!(FileSink::verify_on(&disk, &log(), &key, None).unwrap().lines, 1);
 }
 
-/// Whoever restarts it does so again, whatever came in between.
+/// The operator repeats the restart, wherever it was interrupted.
 #[test]
 fn a_restart_that_was_interrupted_can_be_repeated_and_loses_no_file() {
     for at in 0.. {

@@ -1,4 +1,4 @@
-//! The row of files, and who changes one of the earlier ones.
+//! Tests of rotation, and of tampering with earlier files.
 
 use super::*;
 
@@ -138,7 +138,7 @@ fn an_anchor_in_an_earlier_file_still_holds() {
     disk.write_file(&number(4), b"").unwrap();
     assert!(open_with(&anchor).is_err(), "what leads to it is checked");
     disk.write_file(&number(4), &kept).unwrap();
-    // Whoever deletes the oldest files may delete it with them.
+    // The anchor's file may be deleted along with the oldest files.
     (1..=3).for_each(|n| disk.remove(&number(n)).unwrap());
     open_with(&anchor).unwrap();
 }
@@ -158,7 +158,7 @@ fn after_a_new_key_the_old_one_changes_no_earlier_file() {
     (6..=8).for_each(|n| sink.record(&event(n)).unwrap());
     drop(sink);
     assert_eq!(verify(&disk, &new, None).unwrap(), whole(9, 0));
-    // A row that is whole to the old key, in the place of the files from before.
+    // Replace the earlier files with a series that verifies under the old key.
     let forged = SimFs::new();
     let sink = create(&forged).rotate_at(1);
     (11..=18).for_each(|n| sink.record(&event(n)).unwrap());
@@ -183,8 +183,8 @@ fn without_room_for_a_copy_the_file_goes_on_growing() {
     assert_eq!(verify(&disk, &key(), None).unwrap(), whole(7, 0));
 }
 
-/// Every third write begins another file. Wherever the power goes, or a write fails and the next process
-/// goes on, what was recorded is there, in a row without a gap.
+/// Every third write starts a new file. After a power cut or failed write at any point, the next process finds all
+/// recorded events, with no gap between files.
 #[test]
 fn what_was_recorded_survives_a_crash_in_a_rotation() {
     let size = 700;
