@@ -1,3 +1,5 @@
+//! A nodeseal provider for Kubernetes KMS v2 plugins.
+//!
 #![doc = include_str!("../README.md")]
 
 mod messages;
@@ -16,16 +18,18 @@ use messages::{
 };
 use plugin::Plugin;
 
-/// Longest time that a call takes. Callers of a provider stop waiting earlier, and leave the call's thread behind.
+/// Timeout for a call. A provider's callers stop waiting earlier and abandon the call's thread.
 const LONGEST: Duration = Duration::from_secs(60);
-/// Longest time that a check for staleness takes: the secret is already known. It is Kubernetes' default for every call.
+/// Timeout for a staleness check, when the secret is already known. This is Kubernetes' default for every call.
 const BRIEFLY: Duration = Duration::from_secs(3);
 
-/// Keeps the secrets of slots with the key-management service of a
+/// A provider that protects slot secrets with the key-management service behind a
 /// [KMS v2 plugin](https://kubernetes.io/docs/tasks/administer-cluster/kms-provider/).
 ///
-/// The plugin encrypts a secret together with a SHA-256 of its slot's context, so a blob opens only in its own slot. The blob
-/// is the plugin's whole answer: ciphertext, key id and annotations.
+/// The plugin encrypts a secret together with a SHA-256 of its slot's context, so a blob opens only in its own slot.
+/// The blob is the plugin's whole answer: ciphertext, key id and annotations.
+///
+/// # Examples
 ///
 /// ```
 /// use nodeseal_kms::KmsProvider;
@@ -39,9 +43,9 @@ const BRIEFLY: Duration = Duration::from_secs(3);
 ///
 /// # Security
 ///
-/// A process that can connect to the socket can open any copy of the key file. A process that can replace the socket learns
-/// the secrets that are enrolled afterwards. Messages are wiped; the buffers of the gRPC library, the kernel and the plugin
-/// are not.
+/// A process that can connect to the socket can open any copy of the key file. A process that can replace the socket
+/// learns the secrets that are enrolled afterwards. Messages are wiped; the buffers of the gRPC library, the kernel and
+/// the plugin are not.
 #[derive(Debug, Clone)]
 pub struct KmsProvider {
     plugin: Plugin,
@@ -85,7 +89,8 @@ impl Provider for KmsProvider {
         }
     }
 
-    /// Reports whether the plugin now encrypts with another key. Returns `false` if the plugin cannot tell.
+    /// Returns `true` if the plugin now encrypts with another key, and `false` if it does not or its status is
+    /// unavailable.
     fn is_stale(&self, blob: &[u8]) -> bool {
         parse(blob).is_some_and(|sealed| {
             self.status(BRIEFLY).is_ok_and(|status| status.key_id != sealed.key_id)

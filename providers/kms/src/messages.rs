@@ -1,7 +1,7 @@
 //! The messages of the KMS v2 plugin protocol, and Kubernetes' rules for a plugin's answers.
 //!
-//! Source: [`api.proto`](https://github.com/kubernetes/kubernetes/blob/master/staging/src/k8s.io/kms/apis/v2/api.proto) and
-//! [Using a KMS provider](https://kubernetes.io/docs/tasks/administer-cluster/kms-provider/).
+//! Source: [`api.proto`](https://github.com/kubernetes/kubernetes/blob/master/staging/src/k8s.io/kms/apis/v2/api.proto)
+//! and [Using a KMS provider](https://kubernetes.io/docs/tasks/administer-cluster/kms-provider/).
 
 use std::collections::BTreeMap;
 
@@ -110,7 +110,7 @@ fn length_fault(what: &str, length: usize) -> Option<String> {
     (!fits).then(|| format!("its {what} has {length} bytes, not 1 to {LONGEST}"))
 }
 
-/// Reports whether `name` is a domain name (RFC 1123) of at least two labels.
+/// Returns `true` if `name` is a domain name (RFC 1123) of at least two labels.
 fn is_domain(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
     let is_label = |label: &str| {

@@ -1,4 +1,4 @@
-//! Errors of PKCS#11 as reasons why a way does not open a key file.
+//! Maps PKCS#11 errors to `WayError`.
 
 use cryptoki::context::Function;
 use cryptoki::error::{Error, RvError as Code};
@@ -7,7 +7,7 @@ use nodeseal::keyring::WayError;
 /// `CKR_AEAD_DECRYPT_FAILED`, which the library does not name.
 const AEAD_DECRYPT_FAILED: Code = Code::UnknownErrorCode(0x42);
 
-/// Returns the reason. The source of the codes is PKCS#11 3.1, section 5.1.
+/// Classifies an error. The codes are from PKCS#11 3.1, section 5.1.
 pub(crate) fn fault(error: Error) -> WayError {
     let Error::Pkcs11(code, function) = error else {
         return WayError::Gone(format!("the PKCS#11 module cannot be used: {error}"));

@@ -1,3 +1,5 @@
+//! A nodeseal provider for PKCS#11 tokens.
+//!
 #![doc = include_str!("../README.md")]
 
 mod blob;
@@ -24,9 +26,10 @@ use token::Token;
 /// Length of the authentication tag, in bits.
 const TAG_BITS: Ulong = Ulong::new(128);
 
-/// Keeps the secret of a slot under an AES-256 key that never leaves a PKCS#11 token.
+/// A provider that encrypts a slot's secret with an AES-256 key that never leaves a PKCS#11 token.
 ///
-/// Nothing is loaded or asked before the first call, and every call finds the token again. It can be shared by threads.
+/// The module is not loaded until the first call, and every call looks up the token again. The provider can be shared
+/// between threads.
 ///
 /// # Security
 ///
@@ -39,7 +42,10 @@ pub struct Pkcs11Provider {
 }
 
 impl Pkcs11Provider {
-    /// Uses the newest key with the label `key` on the token with the label `token`, through the PKCS#11 library `module`.
+    /// Creates a provider that uses the newest key labeled `key` on the token labeled `token`, through the PKCS#11
+    /// library `module`.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use nodeseal::secret::SecretBytes;
@@ -54,12 +60,12 @@ impl Pkcs11Provider {
         Self { token: Token::new(module.into(), token, &pin), label: key.to_owned() }
     }
 
-    /// Generates a key on the token, which is the newest from then on. Call this once before the provider is enrolled, and
+    /// Generates a key on the token, which becomes the newest key. Call this once before enrolling the provider, and
     /// again to rotate the key.
     ///
     /// # Errors
     ///
-    /// [`WayError::Gone`] if the token cannot be reached, [`WayError::Refused`] if it refuses.
+    /// Fails with [`WayError::Gone`] if the token cannot be reached, or [`WayError::Refused`] if it refuses.
     pub fn generate_key(&self) -> Result<(), WayError> {
         let session = self.token.open(Pkcs11::open_rw_session)?;
         let newest = self.keys(&session)?.pop_last().map(|(id, _)| id).unwrap_or_default();
@@ -69,7 +75,7 @@ impl Pkcs11Provider {
             Attribute::Id(blob::id_after(&newest, &random)?),
             Attribute::Encrypt(true),
             Attribute::Decrypt(true),
-            // One that may also unwrap could turn a blob into an object that can be read.
+            // A key that can unwrap could turn a blob into a readable object.
             Attribute::Wrap(false),
             Attribute::Unwrap(false),
             Attribute::Derive(false),
@@ -77,14 +83,14 @@ impl Pkcs11Provider {
         session.generate_key(&Mechanism::AesKeyGen, &key).map(drop).map_err(fault)
     }
 
-    /// Returns what all keys of this provider have in common. No other key is used.
+    /// Returns the attributes that a key must have for this provider to use it.
     fn attributes(&self) -> Vec<Attribute> {
         vec![
             Attribute::Class(ObjectClass::SECRET_KEY),
             Attribute::KeyType(KeyType::AES),
             Attribute::ValueLen(Ulong::new(32)),
             Attribute::Token(true),
-            // Anyone can make a key that is not, without the PIN.
+            // Anyone can create a non-private key without the PIN.
             Attribute::Private(true),
             Attribute::Sensitive(true),
             Attribute::Extractable(false),
@@ -110,7 +116,7 @@ impl Provider for Pkcs11Provider {
         let session = self.token.open(Pkcs11::open_ro_session)?;
         let (id, key) = self.keys(&session)?.pop_last().ok_or_else(|| {
             let label = &self.label;
-            let why = "the token has no AES-256 key that cannot be extracted with the label";
+            let why = "the token has no non-extractable AES-256 key labeled";
             WayError::Refused(format!("{why} {label:?}: generate one with generate_key"))
         })?;
         let mut nonce = [0; NONCE_LEN];

@@ -16,13 +16,14 @@ static MODULES: Mutex<BTreeMap<PathBuf, Arc<Mutex<Option<Pkcs11>>>>> = Mutex::ne
 /// Returns the module, initialized.
 pub(crate) fn load(path: &Path) -> Result<Pkcs11, WayError> {
     let entry = Arc::clone(lock(&MODULES).entry(path.to_owned()).or_default());
-    // Modules need not expect two threads that initialize them. Each has a lock of its own: one that hangs stops no other.
+    // Initialization need not be thread-safe. Each module has its own lock, so one that hangs does not block the
+    // others.
     let mut loaded = lock(&entry);
     let module = match &*loaded {
         Some(module) => module.clone(),
         None => loaded.insert(Pkcs11::new(path).map_err(fault)?).clone(),
     };
-    // Each time, for somebody else may have finalized it.
+    // Initialize every time, because other code may have finalized the module.
     match module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK)) {
         Ok(()) | Err(Error::Pkcs11(Code::CryptokiAlreadyInitialized, _)) => Ok(module),
         Err(error) => Err(fault(error)),

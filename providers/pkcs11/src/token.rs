@@ -41,7 +41,7 @@ impl Token {
         let module = module::load(&self.module)?;
         let session = open(&module, self.slot(&module)?).map_err(fault)?;
         match session.login_with_raw(UserType::User, known) {
-            // A login is one of the whole process, and lasts until its last session is closed.
+            // A login is process-wide and lasts until the last session is closed.
             Ok(()) | Err(Error::Pkcs11(Code::UserAlreadyLoggedIn, _)) => Ok(session),
             Err(Error::Pkcs11(
                 code @ (Code::PinExpired
@@ -71,7 +71,7 @@ impl Token {
             (Some(_), Some(_)) => {
                 Err(WayError::Refused(format!("several tokens are labeled {label:?}")))
             }
-            // A process that is started again and again would otherwise lock the token.
+            // A process in a restart loop would otherwise lock the token.
             (Some((_, token)), None) if token.user_pin_final_try() => {
                 let why = "one more wrong PIN would lock the token: log in by hand first";
                 Err(WayError::Refused(why.to_owned()))
@@ -82,7 +82,6 @@ impl Token {
 }
 
 fn refused(code: Code) -> WayError {
-    let next =
-        "it is not tried again, lest the token lock itself: make a provider with the right one";
+    let next = "it is not tried again, to avoid a lockout: create a provider with the correct PIN";
     WayError::Refused(format!("the token refused the PIN with {code:?}; {next}"))
 }

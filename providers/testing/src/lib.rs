@@ -25,7 +25,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// The provider's.
+    /// Returns the provider's error.
     ///
     /// # Panics
     ///
@@ -38,7 +38,7 @@ impl Node {
         Ok(Self { dir, me, key: key.to_text().to_string() })
     }
 
-    /// Opens the key file with `provider`, or else with the unlock key, and returns how the provider did.
+    /// Opens the key file with `provider`, falling back to the unlock key, and returns the provider's result.
     ///
     /// # Panics
     ///

@@ -1,4 +1,4 @@
-//! The anchor: an epoch that only grows, in a counter of the TPM.
+//! The anchor: a monotonic epoch stored in a TPM counter.
 
 use nodeseal::keyring::{Anchor, WayError};
 use tss_esapi::Context;
@@ -18,14 +18,17 @@ const FORMAT: u8 = 1;
 /// Largest number of increments in one call: they take seconds, and other calls wait.
 const MOST: u64 = 256;
 
-const DAMAGED: &str = "the bytes are not those of an anchor";
+const DAMAGED: &str = "the bytes are not a valid TPM anchor";
 const NO_INDEX: &str = "NV indices are 0x01000000 to 0x01ffffff";
 const NO_COUNTER: &str = "the anchor's NV index is missing: it was removed, or the TPM was cleared";
 const TAKEN: &str = "the NV index is in use: choose another, or remove it with tpm2_nvundefine";
 
-/// Remembers a key file's epoch in an NV counter of a TPM 2.0, which nobody can turn back.
+/// An anchor that records a key file's epoch in a monotonic NV counter of a TPM 2.0.
 ///
-/// Its bytes name the TPM, the counter and the epoch at which it began. Attach them to the key file, which authenticates them.
+/// Its encoding identifies the TPM, the counter and the starting epoch. Attach it to the key file, which authenticates
+/// it.
+///
+/// # Examples
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -54,37 +57,38 @@ const TAKEN: &str = "the NV index is in use: choose another, or remove it with t
 ///
 /// # Wear
 ///
-/// Each epoch is a write to the TPM's flash memory, which bears a limited number: 500 000 according to the data brief of ST's
-/// ST33GTPMISPI. A TPM may refuse increments that follow each other too fast. The next call then continues.
+/// Each epoch costs a write to the TPM's flash memory, which has limited endurance: 500,000 writes according to the
+/// data brief of ST's ST33GTPMISPI. A TPM may rate-limit increments, in which case the next call continues.
 ///
 /// # Security
 ///
-/// - Anyone who may use the TPM can raise the counter or remove it, and the key file then looks too old. Nobody can lower it: a
-///   counter that is defined again starts above every counter that the TPM ever had.
-/// - A virtual TPM that is put back together with the disk notices nothing.
-/// - A key file from before the anchor was attached does not name it. The caller has to know that there must be one.
-/// - A key file that names an earlier anchor still passes for current with that one. Once the new one is attached, remove the
-///   old index with `tpm2_nvundefine`, or [raise](Anchor::raise) the old anchor by one.
-/// - Only one process at a time may raise it: the one that holds the key file's lock.
+/// - Anyone with access to the TPM can raise or remove the counter, which makes the key file look too old. Nobody can
+///   lower it: a redefined counter starts above every counter that the TPM ever had.
+/// - A rollback goes undetected if a virtual TPM is rolled back together with the disk.
+/// - A key file that predates the anchor does not refer to it. The caller has to know that an anchor is required.
+/// - A key file that refers to an earlier anchor still passes that anchor's check. After attaching the new anchor,
+///   remove the old index with `tpm2_nvundefine`, or [raise](Anchor::raise) the old anchor by one.
+/// - Only the process that holds the key file's lock may raise the anchor.
 #[derive(Debug, Clone)]
 pub struct TpmAnchor {
     tcti: String,
     index: u32,
     storage_key: Name,
     counter: Name,
-    /// The counter less the epoch, modulo 2⁶⁴.
+    /// The counter minus the epoch, modulo 2⁶⁴.
     base: u64,
 }
 
 impl TpmAnchor {
-    /// Defines a counter at an unused NV index, and has it begin at `epoch`.
+    /// Defines a counter at an unused NV index, starting at `epoch`.
     ///
-    /// Indices from `0x0180_0000` to `0x01bf_ffff` are the owner's (TCG Registry of Reserved TPM 2.0 Handles). `tcti` is that
-    /// of [`TpmProvider::new`](crate::TpmProvider::new).
+    /// Indices from `0x0180_0000` to `0x01bf_ffff` belong to the owner (TCG Registry of Reserved TPM 2.0 Handles). See
+    /// [`TpmProvider::new`](crate::TpmProvider::new) for `tcti`.
     ///
     /// # Errors
     ///
-    /// [`WayError::Gone`] without a TPM, [`WayError::Refused`] if the index is in use or the TPM has no room for it.
+    /// Fails with [`WayError::Gone`] without a TPM, or [`WayError::Refused`] if the index is in use or the TPM has no
+    /// room for it.
     pub fn create(tcti: &str, index: u32, epoch: u64) -> Result<Self, WayError> {
         let mut tpm = Tpm::connect(tcti)?;
         let session = tpm.session(SessionType::Hmac, SessionAttributesBuilder::new())?;
@@ -117,18 +121,18 @@ impl TpmAnchor {
     /// | 1 | 4 | NV index |
     /// | 5 | 34 | Name of the TPM's storage key |
     /// | 39 | 34 | Name of the NV index |
-    /// | 73 | 8 | the counter less the epoch, modulo 2⁶⁴ |
+    /// | 73 | 8 | the counter minus the epoch, modulo 2⁶⁴ |
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let (index, base) = (self.index.to_be_bytes(), self.base.to_be_bytes());
         [&[FORMAT], index.as_slice(), &self.storage_key, &self.counter, &base].concat()
     }
 
-    /// Reads an anchor from the bytes of [`TpmAnchor::to_bytes`]. The TPM is not asked yet.
+    /// Decodes the output of [`TpmAnchor::to_bytes`] without contacting the TPM.
     ///
     /// # Errors
     ///
-    /// [`WayError::Refused`] if they are something else.
+    /// Fails with [`WayError::Refused`] if the input is malformed.
     pub fn from_bytes(tcti: &str, bytes: &[u8]) -> Result<Self, WayError> {
         let parse = || {
             let (index, rest) = bytes.strip_prefix(&[FORMAT])?.split_first_chunk()?;
@@ -170,7 +174,8 @@ impl Anchor for TpmAnchor {
         Ok(self.open()?.read()?.wrapping_sub(self.base))
     }
 
-    /// Increments the counter as often as needed, at most 256 times. After that, or an interruption, the next call continues.
+    /// Increments the counter as often as needed, at most 256 times. After that, or an interruption, the next call
+    /// continues.
     fn raise(&self, epoch: u64) -> Result<(), WayError> {
         let mut counter = self.open()?;
         let mut tries = 0..MOST;
@@ -197,7 +202,7 @@ struct Counter {
 }
 
 impl Counter {
-    /// Increments it for the first time: before, it has no value, and another Name.
+    /// Performs the first increment. Until then, the counter has no value and a different Name.
     fn begin(&mut self) -> Result<(u64, Name)> {
         self.increment()?;
         Ok((self.read()?, name(&mut self.tpm.context, self.handle.into())?))

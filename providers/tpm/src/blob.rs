@@ -1,4 +1,4 @@
-//! What the key file stores of a sealed secret.
+//! The encoding of a sealed secret in the key file.
 
 use tss_esapi::structures::{Private, Public};
 use tss_esapi::traits::{Marshall, UnMarshall};
@@ -43,7 +43,7 @@ impl Blob {
         Ok(bytes)
     }
 
-    /// Returns `None` for what [`Blob::to_bytes`] does not make.
+    /// Decodes the output of [`Blob::to_bytes`]. Returns `None` for malformed input.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let rest = bytes.strip_prefix(&[FORMAT])?;
         let (storage_key, rest) = rest.split_first_chunk::<NAME_LEN>()?;

@@ -8,7 +8,7 @@ const PASSWORD: &str = "the TPM's owner hierarchy has a password, and must have 
 
 pub(crate) type Result<T, E = Fault> = core::result::Result<T, E>;
 
-/// An error inside this crate: one of the TPM, or already the one that the caller gets.
+/// An internal error: either a raw TPM error or one that is ready for the caller.
 pub(crate) enum Fault {
     Way(WayError),
     Tpm(Error),
@@ -41,7 +41,7 @@ impl From<Fault> for WayError {
             Fault::Way(error) => return error,
             Fault::Tpm(error) => error,
         };
-        // Its number, which `tpm2_rc_decode` explains.
+        // The number, which `tpm2_rc_decode` explains.
         let number = match error {
             Error::Tss2Error(Code::FormatZero(code)) => code.to_string(),
             Error::Tss2Error(Code::FormatOne(code)) => code.to_string(),

@@ -1,3 +1,5 @@
+//! A nodeseal provider and anchor for TPM 2.0.
+//!
 #![doc = include_str!("../README.md")]
 
 mod anchor;

@@ -22,29 +22,30 @@ const NO_PCR: &str = "no PCR is selected: the secret would not be bound to any s
 const NO_BANK: &str =
     "the TPM has no SHA-256 bank with these PCRs: allocate it with tpm2_pcrallocate, and reboot";
 
-/// The measurements under which the TPM returns a secret.
+/// The measurements under which the TPM releases a secret.
 ///
-/// A boot measures its software into PCRs 0 to 23 of the TPM, here those of the SHA-256 bank.
+/// The boot process measures its software into the TPM's PCRs 0 to 23. This crate uses the SHA-256 bank.
 ///
 /// # Security
 ///
-/// - Nothing was measured into a PCR that `tpm2_pcrread` shows as all zeros or all ones. It binds the secret to no software.
-/// - An old copy of the key file still opens with the software, or the signatures, that it was made for, and contains the DEK in
-///   use. To revoke software that has a flaw, start the fixed one, remove the slot with
-///   [`Keyring::remove_slots`](nodeseal::Keyring::remove_slots), which makes a new DEK, and add the provider again with
-///   [`Keyring::add_provider`](nodeseal::Keyring::add_provider), for signatures with another key.
+/// - A PCR that `tpm2_pcrread` shows as all zeros or all ones holds no measurement, and does not bind the secret to any
+///   software.
+/// - An old copy of the key file still opens with the software or signatures that it was enrolled for, and contains the
+///   DEK in use. To revoke vulnerable software, boot the fixed version and remove the slot with
+///   [`Keyring::remove_slots`](nodeseal::Keyring::remove_slots), which creates a new DEK. Then add the provider again
+///   with [`Keyring::add_provider`](nodeseal::Keyring::add_provider), using a new signing key if the policy is signed.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Policy {
     /// The values that these PCRs have when the slot is enrolled.
     Measured(Vec<u8>),
-    /// Any values that a key has signed. Those of an update are signed before it is installed, and the slot stays as it is.
+    /// Any PCR values signed by a key. Sign an update's values before installing it, and the slot needs no change.
     ///
-    /// A signature does not expire: it also admits a return to software that was signed long ago.
+    /// Signatures do not expire, so they also allow a downgrade to software that was signed long ago.
     Signed {
         /// The public key on P-256: x and y, without the `0x04` that precedes them in an uncompressed point.
         key: [u8; 64],
-        /// The known signatures. One must be for the present values.
+        /// The known signatures. One must match the current values.
         signatures: Vec<SignedPolicy>,
     },
 }
@@ -68,13 +69,13 @@ impl Policy {
         let (banks, _) = tpm.context.get_capability(CapabilityType::AssignedPcr, 0, 16)?;
         let CapabilityData::AssignedPcr(mut banks) = banks else { return Err(Fault::ODD_ANSWER) };
         banks.subtract(&selection(pcrs)?).map_err(|_| Fault::refused(NO_BANK))?;
-        // Not a trial: a TPM need not use the present values in one.
+        // Do not use a trial session: the TPM need not use the current values in one.
         let session = tpm.session(SessionType::Policy, SessionAttributesBuilder::new())?;
         measured(&mut tpm.context, session.try_into()?, pcrs)
     }
 }
 
-/// Begins the session's policy again, with the present values of the PCRs, and returns its hash.
+/// Restarts the session's policy with the current PCR values, and returns its hash.
 pub(crate) fn measured(
     context: &mut Context,
     session: PolicySession,

@@ -18,16 +18,21 @@ use crate::fault::{Fault, Result, reason};
 use crate::policy::{Policy, measured, numbers, signed};
 use crate::tpm::Tpm;
 
-/// How often the TPM is asked again because another program extended a PCR meanwhile.
+/// Maximum number of attempts when another program extends a PCR concurrently.
 const TRIES: usize = 16;
 
-const DAMAGED: &str = "the slot's blob is damaged: replace it with Keyring::renew_provider";
+const DAMAGED: &str = "the slot's blob is corrupted: replace it with Keyring::renew_provider";
 const ANOTHER_KEY: &str = "the signing key";
-const NOT_SIGNED: &str = "no signature is for the software that this machine has started: pass the one that came with it";
+const NOT_SIGNED: &str =
+    "no signature matches the software that this machine booted: pass the one that came with it";
 
-/// Seals a slot's secret with a TPM 2.0, which returns it only while the machine's measurements meet a [`Policy`].
+/// A provider that seals a slot's secret with a TPM 2.0, which releases it only while the machine's measurements
+/// satisfy a [`Policy`].
 ///
-/// Each call connects to the TPM and derives the storage key again: allow it some seconds. A process makes one at a time.
+/// Each call connects to the TPM and derives the storage key again, so allow a few seconds. Calls within a process are
+/// serialized.
+///
+/// # Examples
 ///
 /// ```
 /// use std::sync::Arc;
@@ -52,17 +57,17 @@ pub struct TpmProvider {
 }
 
 impl TpmProvider {
-    /// Names a TPM, and the policy of slots that are enrolled with it. The TPM is not asked yet.
+    /// Creates a provider for a TPM, with the policy for newly enrolled slots. Does not contact the TPM.
     ///
-    /// `tcti` is a connection as the TPM2 Software Stack writes it: `device:/dev/tpmrm0`, `tabrmd`, or
-    /// `swtpm:host=127.0.0.1,port=2321`. The first two have a resource manager. Without one, as at `/dev/tpm0`, a call that is
-    /// interrupted leaves objects in the TPM, which has no room for more until the next boot.
+    /// `tcti` is a TPM2 Software Stack connection string: `device:/dev/tpmrm0`, `tabrmd`, or
+    /// `swtpm:host=127.0.0.1,port=2321`. The first two have a resource manager. Without one, as with `/dev/tpm0`, an
+    /// interrupted call leaves objects in the TPM, which then has no room for more until the next boot.
     #[must_use]
     pub fn new(tcti: &str, policy: Policy) -> Self {
         Self { tcti: tcti.to_owned(), policy }
     }
 
-    /// Loads what was sealed, and has the TPM return it.
+    /// Loads the sealed object and unseals it.
     fn unseal(&self, tpm: &mut Tpm, blob: &Blob) -> Result<SensitiveData> {
         let key = tpm.storage_key;
         let object = tpm.context.execute_with_session(Some(AuthSession::Password), |context| {
@@ -125,7 +130,7 @@ impl Provider for TpmProvider {
         }
     }
 
-    /// Reports whether the blob is bound to other PCRs than this provider's policy, or to PCRs instead of a key.
+    /// Returns `true` if the blob is bound to other PCRs than this provider's policy, or to PCRs instead of a key.
     fn is_stale(&self, blob: &[u8]) -> bool {
         let bound = Blob::from_bytes(blob).map(|blob| blob.pcrs);
         bound.is_some_and(|bound| self.policy.pcrs().is_ok_and(|own| own != bound))

@@ -1,4 +1,4 @@
-//! A connection to a TPM, for the time of one call.
+//! A connection to a TPM that lasts for one call.
 
 use core::str::FromStr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -55,9 +55,9 @@ impl Tpm {
         Ok(Self { context, storage_key, name, _call: call })
     }
 
-    /// Starts a session whose key comes from a secret that only the storage key decrypts: a listener on the bus cannot read
-    /// what the session encrypts. The answers to its commands cannot be forged either, if the caller has compared the storage
-    /// key's Name with one that it knew: else that key may be an attacker's.
+    /// Starts a session whose key comes from a secret that only the storage key decrypts: a listener on the bus cannot
+    /// read what the session encrypts. The answers to its commands cannot be forged either, if the caller has compared
+    /// the storage key's Name with one that it knew: else that key may be an attacker's.
     pub(crate) fn session(
         &mut self,
         kind: SessionType,

@@ -13,7 +13,7 @@ use nodeseal::keyring::Provider;
 use nodeseal_kms::KmsProvider;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kms/plugin.py");
-/// What the script imports, for pip.
+/// The script's dependencies, for pip.
 const PACKAGES: [&str; 3] = ["grpcio==1.86.1", "grpcio-tools==1.86.0", "cryptography==51.0.1"];
 
 /// A plugin with keys of its own. Stopped on drop.
@@ -76,7 +76,7 @@ impl Plugin {
         write(&keys, fs::read_to_string(&keys).unwrap().lines().last().unwrap());
     }
 
-    /// Lets calls go wrong: `method what text`, as the script describes it. Nothing does after an empty `fault`.
+    /// Injects a fault, `method what text`, as described in the script. An empty `fault` clears it.
     pub(crate) fn fault(&self, fault: &str) {
         write(&self.dir.path().join("fault"), fault);
     }

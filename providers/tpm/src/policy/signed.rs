@@ -25,10 +25,12 @@ const POLICY_PCR: [u8; 4] = [0, 0, 0x01, 0x7f];
 const POLICY_AUTHORIZE: [u8; 4] = [0, 0, 0x01, 0x6a];
 /// SHA-256, as the TPM names it.
 const SHA256: [u8; 2] = [0, 0x0b];
-/// What the signatures are for (`policyRef`): the key may also sign policies for other programs, such as systemd.
+/// The purpose of the signatures (`policyRef`). The key may also sign policies for other programs, such as systemd.
 const PURPOSE: &[u8] = b"nodeseal-tpm";
 
 /// A signature over measurements, for [`Policy::Signed`](super::Policy::Signed).
+///
+/// # Examples
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -54,12 +56,12 @@ pub struct SignedPolicy {
 }
 
 impl SignedPolicy {
-    /// Returns the message to sign for these values of PCRs: the hash of the policy that `TPM2_PolicyPCR` makes of them (TPM 2.0
-    /// Library, part 3), and `nodeseal-tpm`.
+    /// Returns the message to sign for these PCR values: their `TPM2_PolicyPCR` digest (TPM 2.0 Library, part 3),
+    /// followed by `nodeseal-tpm`.
     ///
     /// # Errors
     ///
-    /// [`WayError::Refused`] without a PCR, or if there is no such one.
+    /// Fails with [`WayError::Refused`] if `measured` is empty or names a PCR that does not exist.
     pub fn message(measured: &BTreeMap<u8, [u8; 32]>) -> Result<Vec<u8>, WayError> {
         let pcrs = pcrs(measured.keys().copied())?;
         let values = measured.values().fold(Sha256::new(), Sha256::chain_update).finalize();
@@ -82,7 +84,7 @@ pub(crate) fn digest(key: &[u8; 64]) -> Result<Digest> {
     Ok(Sha256::digest(with_purpose(&policy)).as_slice().try_into()?)
 }
 
-/// Puts what was measured into the session if one of the signatures is for it, and reports whether one is.
+/// Authorizes the session if a signature matches the current measurements. Returns `true` if one does.
 pub(crate) fn authorize(
     context: &mut Context,
     session: PolicySession,
@@ -108,7 +110,7 @@ fn authorize_one(
     key: KeyHandle,
     signed: &SignedPolicy,
 ) -> Result<bool> {
-    // One that cannot be used must not stop the search for one that can.
+    // An unusable signature must not end the search.
     let Ok(pcrs) = pcrs(signed.pcrs.iter().copied()) else { return Ok(false) };
     let policy = measured(context, session, pcrs)?;
     let hash = Sha256::digest(with_purpose(policy.value())).as_slice().try_into()?;
@@ -118,7 +120,7 @@ fn authorize_one(
             context.policy_authorize(session, policy, PURPOSE.try_into()?, &name, ticket)?;
             Ok(true)
         }
-        // The TPM's reason depends on its maker.
+        // The error code depends on the TPM's vendor.
         Err(error) if reason(error).is_some() => Ok(false),
         Err(error) => Err(error.into()),
     }
@@ -129,7 +131,7 @@ fn signature(signature: &[u8; 64]) -> Result<Signature> {
     Ok(Signature::EcDsa(EccSignature::create(HashingAlgorithm::Sha256, r, s)?))
 }
 
-/// Describes the key to the TPM. The hash of this is part of every slot's policy, so that it must never change.
+/// Describes the key to the TPM. Its hash is part of every slot's policy, so it must never change.
 fn public(key: &[u8; 64]) -> Result<Public> {
     let [x, y] = halves(key)?;
     let attributes =

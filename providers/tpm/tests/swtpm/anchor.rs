@@ -1,3 +1,5 @@
+//! Tests of the TPM anchor: rollbacks, interruptions and attacks.
+
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A TPM of a test's own.
+//! A software TPM for a single test.
 
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
@@ -18,8 +18,8 @@ use tss_esapi::{Context, TctiNameConf};
 
 use crate::bus::frame;
 
-/// Starts `swtpm` without the files that it would inherit: among them may be a connection of another test, since those of the
-/// TPM's C library are not closed on exec, and its TPM would wait for the end of it.
+/// Starts `swtpm` without the files that it would inherit: among them may be a connection of another test, since those
+/// of the TPM's C library are not closed on exec, and its TPM would wait for the end of it.
 const CLEAN_START: &str = r#"
 for fd in /proc/self/fd/*; do
     fd=${fd##*/}
@@ -58,7 +58,7 @@ impl Device {
         tcti(self.port)
     }
 
-    /// Takes its power away.
+    /// Simulates a power cut.
     pub(crate) fn stop(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();

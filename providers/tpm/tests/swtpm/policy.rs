@@ -1,3 +1,5 @@
+//! Tests of signed policies.
+
 use std::collections::BTreeMap;
 use std::slice::from_ref;
 use std::sync::Arc;

@@ -1,3 +1,5 @@
+//! Tests of the TPM provider: enrollment, failures and attacks on the bus.
+
 use std::sync::Arc;
 use std::thread::scope;
 use std::time::{Duration, Instant};
