@@ -1,42 +1,72 @@
-//! Embedded key management for orchestrators.
+//! Embedded key management for cluster orchestrators.
 //!
-//! A node's data encryption keys (DEKs) stand in a key file, wrapped for the cluster's unlock key;
-//! its raft log, snapshots and votes are sealed under them. Linked in, no socket, no `async`.
+//! A node's data encryption keys (DEKs) are stored in a key file, wrapped for the cluster's unlock key. Its raft log,
+//! snapshots and votes are sealed under them. There is no daemon, no socket and no async runtime.
 //!
-//! The paved path stands at the root: make or open a [`Keyring`], and with it a [`Store`], or, with
-//! storage of your own, take a [`seal::Log`] from it. The rest is in its module:
+//! Create or unlock a [`Keyring`], then open a [`Store`] with it. If you have your own storage, seal entries with a
+//! [`seal::Log`] instead. The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a
+//! tutorial and guides.
 //!
-//! - [`keyring`]: the key file, its slots, lock states, rotation, the sweep.
-//! - [`peers`]: managers that open each other's key files after a restart.
-//! - [`seal`]: records, batches, streams, cells; their formats.
-//! - [`store`]: a durable sealed log on segment files, for any raft engine or none.
-//! - [`key`]: unlock key, lock record, ids, the rotation's words.
-//! - [`secret`]: memory that is locked, kept out of dumps and forks, and wiped.
-//! - [`grant`]: ids, references to secrets, and what a node is given.
-//! - [`audit`]: events for whoever accounts for secrets and keys.
-//! - [`fs`]: the seam for files, and a file system that fails on demand for tests.
-//! - `cluster` (feature): secrets as objects of a cluster, a deterministic state machine.
-//! - `delivery` (feature, Linux): secrets as files in a tmpfs for each task.
-//! - `swarm` (feature): Docker Swarm's state, read and changed.
-//! - [`hazmat`]: the raw box. Not needed on the paved path.
+//! # Examples
 //!
-//! Features: `cluster`; `delivery`; `swarm`; `tracing`, a sink of audit events; `serde`,
-//! `Serialize` for types of public facts. A feature adds API and changes no behaviour.
+//! ```
+//! use nodeseal::seal::{Era, LogId};
+//! use nodeseal::store::{Change, Options};
+//! use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
+//!
+//! # let dir = tempfile::tempdir()?;
+//! # let dir = dir.path();
+//! let me = Identity::new("prod", "m1")?;
+//! let unlock_key = UnlockKey::generate()?; // give `to_text()` to the operator
+//! let keyring = Keyring::create(dir.join("keys"), &me, Protector::unlock_key(&unlock_key), &[])?;
+//! let store = Store::create(dir.join("log"), &keyring, Options::new("raft"))?;
+//!
+//! let mut change = Change::new();
+//! change.push(LogId::new(1, Era::term(1)), |out| out.extend_from_slice(b"hello"))?;
+//! store.apply(change)?; // encrypted and durable when it returns
+//! assert_eq!(store.state().last.index, 1);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! # Modules
+//!
+//! - [`keyring`]: the key file, its slots, lock states, rotation and sweeps.
+//! - [`store`]: a durable sealed log in segment files, for any raft engine or none.
+//! - [`seal`]: records, batches, streams and cells, and their formats.
+//! - [`key`]: unlock keys, recovery keys, passphrases and the lock record.
+//! - [`peers`]: managers that unlock each other after a restart.
+//! - [`secret`]: memory that is locked, excluded from core dumps and forks, and wiped.
+//! - [`grant`]: references to secrets, and the assignments that nodes receive.
+//! - [`audit`]: audit events for secrets and keys, and the audit file.
+//! - [`fs`]: the file system interface, and a simulated file system that injects faults in tests.
+//! - [`hazmat`]: the raw secretbox. Most applications do not need it.
+//!
+//! # Features
+//!
+//! No feature is enabled by default. Features only add API; they never change behavior.
+//!
+//! - `cluster`: the `cluster` module, a deterministic state machine for secrets, services and tasks.
+//! - `delivery`: the `delivery` module, which puts secrets in a tmpfs for each task (Linux).
+//! - `oci`: a task's secrets as an OCI runtime mount. Implies `delivery`.
+//! - `swarm`: the `swarm` module, which reads and modifies the state of a Docker Swarm manager.
+//! - `bytes`: `bytes::BufMut` for entries and secrets.
+//! - `serde`: `Serialize` for types without secrets. Replicated types serialize as their own encoding.
+//! - `tracing`: a sink that sends audit events to a `tracing` subscriber.
 //!
 //! # Security
 //!
-//! `SECURITY.md` says against what this protects, and against what not.
+//! This crate has not been audited. `SECURITY.md` describes what it does and does not protect against.
 //!
 //! # Unsafe code
 //!
-//! Denied for the whole crate but for these modules:
+//! Unsafe code is denied everywhere except in these modules:
 //!
-//! | where | what | why |
+//! | Module | Use | Reason |
 //! |---|---|---|
-//! | `crypto::kernel::memory` | loads and stores of vectors | their intrinsics take raw pointers |
-//! | `crypto::kernel::vector` | calls of functions that need processor features | they are unsafe to call where the features are missing |
-//! | `secret::memory` (Linux) | mappings for keys and payloads, and slots in them | the allocator cannot lock pages or keep them out of dumps |
-//! | `secret::spare`, `seal::buf_mut` (feature `bytes`) | memory that nobody wrote yet, for encoders | `bytes::BufMut` is unsafe to implement |
+//! | `crypto::kernel::memory` | vector loads and stores | the intrinsics take raw pointers |
+//! | `crypto::kernel::vector` | calls to functions that need CPU features | they are unsafe to call if the features are missing |
+//! | `secret::memory` (Linux) | mappings for keys and payloads, and slots in them | the allocator cannot lock pages or exclude them from dumps |
+//! | `secret::spare`, `seal::buf_mut` (feature `bytes`) | uninitialized memory for encoders | `bytes::BufMut` is unsafe to implement |
 
 /// Tests share helpers with those that use the crate from outside.
 #[cfg(test)]
@@ -54,6 +84,8 @@ pub mod fs;
 #[cfg(all(nodeseal_fuzzing, feature = "swarm"))]
 #[doc(hidden)]
 pub mod fuzzing;
+#[doc = include_str!("glossary.md")]
+pub mod glossary {}
 pub mod grant;
 pub mod hazmat;
 pub mod key;
@@ -82,8 +114,3 @@ pub use store::Store;
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
-
-/// So must those of the cluster's life.
-#[cfg(all(doctest, feature = "cluster"))]
-#[doc = include_str!("../docs/cluster-life.md")]
-struct ClusterLife;
