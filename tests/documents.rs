@@ -60,7 +60,7 @@ fn every_test_that_shows_a_weakness_closed_exists() {
 fn every_test_of_a_rescue_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let all = all_sources(root);
-    let page = fs::read_to_string(root.join("docs/swarm-rescues.md")).unwrap();
+    let page = fs::read_to_string(root.join("docs/book/src/swarm/rescue.md")).unwrap();
     let rows: Vec<&str> = page.lines().filter(|row| row.ends_with("` |")).collect();
     assert_eq!(rows.len(), 11);
     rows.iter().for_each(|row| all_exist(row, &all));

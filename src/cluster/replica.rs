@@ -41,7 +41,7 @@ pub use untrusted::Untrusted;
 ///
 /// Methods block and take `&self`. State changes from different threads are serialized.
 ///
-/// `docs/cluster-life.md` shows what to do at a first start, when a manager joins, when the unlock key changes,
+/// `docs/book/src/life` shows what to do at a first start, when a manager joins, when the unlock key changes,
 /// after a leak, and to restore a backup.
 ///
 /// # Failures

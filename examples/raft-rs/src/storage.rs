@@ -58,6 +58,7 @@ impl SealedStorage {
         Ok(Self { store })
     }
 
+    // ANCHOR: save
     /// Makes durable what raft wants to have stored before it goes on: one write with one fsync. A snapshot
     /// that was received is one of its own, before the entries behind it.
     ///
@@ -93,6 +94,7 @@ impl SealedStorage {
         // A commit index alone may be lost: raft finds it again.
         if ready.must_sync() { written.wait() } else { Ok(()) }
     }
+    // ANCHOR_END: save
 
     /// Replaces the log by a leader's snapshot.
     fn receive(&self, snapshot: &Snapshot, hard_state: Option<&HardState>) -> Result<()> {

@@ -1,0 +1,33 @@
+//! Runs the Rust blocks of the manual as doctests. `docs/book/check` fails if a page is missing here.
+
+#[cfg(doctest)]
+#[doc = include_str!("src/embed/engine-free.md")]
+mod engine_free {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/life/first-start.md")]
+mod first_start {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/life/join.md")]
+mod join {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/life/reboot.md")]
+mod reboot {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/life/rotation.md")]
+mod rotation {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/life/recovery.md")]
+mod recovery {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/life/leak.md")]
+mod leak {}
+
+#[cfg(doctest)]
+#[doc = include_str!("src/life/restore.md")]
+mod restore {}
