@@ -136,16 +136,7 @@ impl Stream {
     #[inline(always)]
     fn two(&self, len: usize) -> [[u8; 64]; 2] {
         let mut out = [[0; 64]; 2];
-        if cfg!(target_arch = "x86_64") {
-            // The fallback there: it stays as it was measured.
-            let [zero, one] = &mut out;
-            block(&self.start, 0, zero);
-            if len > 32 {
-                block(&self.start, 1, one);
-            }
-        } else {
-            common::two(&self.start, len, &mut out);
-        }
+        common::two(&self.start, len, &mut out);
         out
     }
 
