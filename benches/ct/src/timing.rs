@@ -10,8 +10,8 @@
 //! | fixed | random bytes, the same in each sample |
 //! | zeros | zeros |
 //!
-//! The longest samples, which are interrupts, are cut off. Above 10 the time depends on the data. A value that stays below
-//! 4.5 with more and more samples shows nothing.
+//! A sample counts as its distance from the median of its neighbors, clamped to 20 ns or 1 %, so that interrupts and other
+//! guests add little noise. Above 10 the time depends on the data. A value that stays below 4.5 shows nothing.
 
 use std::hint::black_box;
 use std::process::ExitCode;
@@ -26,6 +26,8 @@ use crate::work::{BOXES, CURVES, OTHERS, Work};
 const LEN: usize = 1024;
 /// Inputs that are prepared before they are timed.
 const POOL: usize = 512;
+/// Consecutive samples that are compared with their own median.
+const WINDOW: usize = 32;
 /// A leak, beyond doubt.
 const LEAK: f64 = 10.0;
 
@@ -105,14 +107,17 @@ fn compare(name: &str, run: fn(&SecretKey, &mut [u8]), samples: usize, noise: &m
             run(black_box(&input.key), black_box(&mut input.text));
             taken.push((start.elapsed().as_secs_f64() * 1e9, input.class));
         }
-        taken.sort_by(|a, b| a.0.total_cmp(&b.0));
-        // The machine's speed drifts by far more than any leak.
-        let median = taken[POOL / 2].0;
-        taken
-            .drain(..)
-            .take(POOL * 9 / 10)
-            .for_each(|(ns, class)| classes[class].push(ns - median));
-        medians.push(median);
+        // The machine's speed drifts by far more than any leak, within a fraction of a millisecond.
+        for window in taken.chunks_mut(WINDOW) {
+            window.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let median = window[WINDOW / 2].0;
+            let limit = 20f64.max(median / 100.0);
+            for &(ns, class) in &*window {
+                classes[class].push((ns - median).clamp(-limit, limit));
+            }
+            medians.push(median);
+        }
+        taken.clear();
     }
     let [random, others @ ..] = &classes;
     print!("{name:48} {:9.1}", medians.mean);
