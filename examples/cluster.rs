@@ -5,7 +5,9 @@
 use std::error::Error;
 
 use nodeseal::cluster::{Labels, NewSecret, Replica, Request, TaskState};
-use nodeseal::grant::{Change, NodeId, Progress, Reference, SecretId, ServiceId, TaskId};
+use nodeseal::grant::{
+    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
+};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
 
@@ -64,11 +66,11 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Prints what a notified node gets.
 fn deliver(replica: &Replica, node: &NodeId) -> Result<(), Box<dyn Error>> {
-    let shown = Progress::default(); // This node has received nothing yet.
+    let shown = NodeProgress::default(); // This node has received nothing yet.
     let (assignment, unopened) = replica.dispatch(node, &shown)?;
     unopened.iter().for_each(|payload| eprintln!("{payload}"));
     for change in assignment.changes {
-        if let Change::Task { task, grants, .. } = change {
+        if let AssignmentChange::Task { task, grants, .. } = change {
             for grant in grants {
                 println!("{task}: {} is version {}", grant.target, grant.version);
             }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
-use nodeseal::store::{Change, Options, Step};
+use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::swarm;
 use nodeseal::{
     DekId, Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, Store,
@@ -123,7 +123,7 @@ fn native(dir: &Path) -> Result<()> {
     keyring.rotate_dek(Reason::Requested)?;
     let mut rotation = store.rotation();
     let mut next = ENTRIES + 3;
-    while rotation.step()? != Step::Done {
+    while rotation.step()? != RotationStep::Done {
         store.apply(entries(next, 2, &["written while it rotates"])?)?;
         next += 1;
     }

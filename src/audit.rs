@@ -17,7 +17,7 @@ mod tracing;
 
 #[cfg(feature = "cluster")]
 pub(crate) use file::Line;
-pub use file::{Anchor, FileSink, Verified};
+pub use file::{AuditAnchor, FileSink, Verified};
 pub use key::AuditKey;
 #[cfg(feature = "tracing")]
 pub use tracing::TracingSink;

@@ -16,7 +16,7 @@
 //! ```
 //! use nodeseal::audit::{Event, Sink};
 //! use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
-//! use nodeseal::grant::{NodeId, Progress, Reference, SecretId, ServiceId, TaskId, Time};
+//! use nodeseal::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
 //!
 //! struct Ignore; // an audit sink
 //! impl Sink for Ignore {
@@ -52,7 +52,7 @@
 //! assert_eq!(started.woken, [node.clone()]);
 //!
 //! // Build the assignment for an authenticated node from the progress that it reports.
-//! let shown = Progress::default();
+//! let shown = NodeProgress::default();
 //! let dispatch = cluster.dispatch(&node, &shown)?;
 //! let (assignment, unopened) = dispatch.open(Time::now(), "m1", &Ignore);
 //! assert_eq!(assignment.changes.len(), 2); // a payload, and the task with its file
@@ -102,15 +102,15 @@ pub use keys::PayloadKeyInfo;
 use map::Map;
 pub use node::KeyReport;
 use node::Node;
-pub use object::{Dates, Referrer, TaskState};
+pub use object::{Referrer, RotationSchedule, TaskState};
 use object::{Secret, Service, Task};
-pub use outcome::{Kind, Outcome, Refusal, User};
+pub use outcome::{ObjectKind, Outcome, Refusal, User};
 pub use payload::{MAX_PAYLOAD, PayloadKey, SealedPayload, Unopened};
 pub use policy::{Labels, Required, Selector};
 pub use replica::{Engine, Replica, Untrusted};
 pub use request::{NewSecret, Request, Resealed, SecretChange};
+pub use stats::ClusterStats;
 use stats::Counters;
-pub use stats::Stats;
 
 use crate::crypto::random;
 use crate::error::{Misuse, Result};

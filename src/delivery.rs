@@ -24,7 +24,7 @@
 //! To read several files of the same set, open the directory `..data` once and open the files relative to that handle.
 //! Two paths opened one after the other can still resolve to different sets.
 //!
-//! With [`Options::plain_files`], the files are stored directly in the task's directory, as in Docker Swarm. All new
+//! With [`DeliveryOptions::plain_files`], the files are stored directly in the task's directory, as in Docker Swarm. All new
 //! files are complete before the first is renamed into place, but a certificate and its key can briefly mismatch.
 //!
 //! In both layouts, a reader gets either the complete old file or the complete new one. In the default layout, paths
@@ -57,7 +57,7 @@
 //! # Requirements
 //!
 //! Mounting needs Linux 5.2, `/proc`, and `CAP_SYS_ADMIN` in the user namespace that owns the mount namespace. File
-//! owners other than the process's own need `CAP_CHOWN`. Without these, [`Options::in_place`] writes the files to a
+//! owners other than the process's own need `CAP_CHOWN`. Without these, [`DeliveryOptions::in_place`] writes the files to a
 //! directory that is already memory-backed. An unprivileged process that disables core dumps, as the command-line tool
 //! does, needs Linux 5.8.
 //!
@@ -65,13 +65,13 @@
 //!
 //! ```no_run
 //! use nodeseal::Identity;
-//! use nodeseal::delivery::{Assigned, Deliveries, Options};
+//! use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions};
 //! use nodeseal::grant::{Assignment, NodeId};
 //!
 //! # fn on_a_node(received: Assignment) -> nodeseal::Result<()> {
 //! let mut assigned = Assigned::new(NodeId::new("w1")?);
 //! let me = Identity::new("prod", "w1")?;
-//! let deliveries = Deliveries::open("/run/prod/secrets", &me, Options::new())?;
+//! let deliveries = Deliveries::open("/run/prod/secrets", &me, DeliveryOptions::new())?;
 //!
 //! let changed = assigned.take(received)?;
 //! for task in &changed.tasks {
@@ -119,12 +119,12 @@ mod task;
 mod tree;
 
 pub use assigned::{Assigned, Changed, TaskSecrets};
-pub use options::Options;
+pub use options::DeliveryOptions;
 pub use recover::Recovered;
-pub use report::{Missing, Report};
+pub use report::{DeliveryReport, Missing};
 pub use task::{Delivery, Withdrawn};
 
-use folder::Folder;
+use folder::Root;
 use tree::Item;
 
 /// The directory that holds the secret files of a node's tasks.
@@ -136,11 +136,11 @@ use tree::Item;
 ///
 /// ```
 /// use nodeseal::Identity;
-/// use nodeseal::delivery::{Deliveries, Options};
+/// use nodeseal::delivery::{Deliveries, DeliveryOptions};
 ///
 /// # let dir = tempfile::tempdir()?;
 /// let me = Identity::new("prod", "w1")?;
-/// let deliveries = Deliveries::open(dir.path().join("secrets"), &me, Options::new())?;
+/// let deliveries = Deliveries::open(dir.path().join("secrets"), &me, DeliveryOptions::new())?;
 /// let still_running = Vec::new();
 /// assert!(deliveries.recover(still_running)?.failed.is_empty());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -151,7 +151,7 @@ pub struct Deliveries {
 }
 
 struct Inner {
-    folder: Folder,
+    folder: Root,
     node: NodeId,
     audit: Option<Arc<dyn Sink>>,
 }
@@ -165,9 +165,9 @@ impl Deliveries {
     /// - [`Error::OtherIdentity`] if it belongs to another node or cluster.
     /// - [`Error::Busy`] if another process has it open.
     /// - [`Misuse::State`](crate::Misuse::State) if other users can access it or it contains unrelated files.
-    /// - [`Error::NotInMemory`] with [`Options::in_place`], if it is not memory-backed.
+    /// - [`Error::NotInMemory`] with [`DeliveryOptions::in_place`], if it is not memory-backed.
     /// - [`Error::Io`] if a file operation fails.
-    pub fn open(dir: impl Into<PathBuf>, me: &Identity, options: Options) -> Result<Self> {
+    pub fn open(dir: impl Into<PathBuf>, me: &Identity, options: DeliveryOptions) -> Result<Self> {
         Self::with(dir.into(), me, options, None)
     }
 
@@ -187,7 +187,7 @@ impl Deliveries {
     pub fn open_audited(
         dir: impl Into<PathBuf>,
         me: &Identity,
-        options: Options,
+        options: DeliveryOptions,
         sink: Arc<dyn Sink>,
     ) -> Result<Self> {
         Self::with(dir.into(), me, options, Some(sink))
@@ -196,10 +196,10 @@ impl Deliveries {
     fn with(
         dir: PathBuf,
         me: &Identity,
-        options: Options,
+        options: DeliveryOptions,
         audit: Option<Arc<dyn Sink>>,
     ) -> Result<Self> {
-        let folder = Folder::open(dir, me, options)?;
+        let folder = Root::open(dir, me, options)?;
         Ok(Self { inner: Arc::new(Inner { folder, node: NodeId::new(me.node())?, audit }) })
     }
 
@@ -211,7 +211,7 @@ impl Deliveries {
     /// - [`Error::NotAssigned`] if a payload is missing.
     /// - [`Error::Exists`] if the task already has its files.
     /// - [`Error::Unsupported`] if an owner is not mapped in the user namespace, `noswap` is unavailable under
-    ///   [`Options::require_no_swap`], or the kernel rejects the SELinux context.
+    ///   [`DeliveryOptions::require_no_swap`], or the kernel rejects the SELinux context.
     /// - [`Error::Io`], with `StorageFull` if the files do not fit and `PermissionDenied` if the process may not mount.
     /// - [`Misuse::Forked`](crate::Misuse::Forked) in a fork of the process that opened the directory.
     /// - The audit sink's error.

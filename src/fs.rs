@@ -341,7 +341,7 @@ pub trait File: fmt::Debug + Send + Sync {
     /// # Errors
     ///
     /// Fails with `NotFound` or any other I/O error.
-    fn take_after(&self, other: &Path) -> io::Result<()> {
+    fn copy_owner_from(&self, other: &Path) -> io::Result<()> {
         let _ = other;
         Ok(())
     }
@@ -429,8 +429,8 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
     let temp = temp_name(path);
     remove_stale(fs, path).map_err(Unreplaced::Unknown)?;
     let written = fs.create_new(&temp).map_err(|e| ("create", e)).and_then(|file| {
-        match file.take_after(path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => file.take_after(folder(path)),
+        match file.copy_owner_from(path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => file.copy_owner_from(folder(path)),
             taken => taken,
         }
         .map_err(|e| ("chown", e))?;
@@ -451,9 +451,9 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
 }
 
 /// Creates a file that must not exist, with the owner of its directory.
-pub(crate) fn create_in_folder(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
+pub(crate) fn create_in_dir(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
     let file = fs.create_new(path).map_err(|e| Error::io("create", path, e))?;
-    if let Err(error) = file.take_after(folder(path)) {
+    if let Err(error) = file.copy_owner_from(folder(path)) {
         // If this fails too, the caller removes the file on its next attempt.
         let _ = fs.remove(path);
         return Err(Error::io("chown", path, error));
@@ -466,7 +466,7 @@ pub(crate) fn create_in_folder(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>
 pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<()> {
     let source = fs.open_read(from).map_err(|e| Error::io("open", from, e))?;
     let len = source.len().map_err(|e| Error::io("stat", from, e))?;
-    let copy = create_in_folder(fs, to)?;
+    let copy = create_in_dir(fs, to)?;
     let mut block = Zeroizing::new(vec![0; COPIED]);
     let mut at = 0;
     while at < len {

@@ -15,13 +15,13 @@ mod tests;
 mod time;
 pub(crate) mod wire;
 
-pub use assignment::{Assignment, Change, Grant, Scope};
+pub use assignment::{Assignment, AssignmentChange, Grant, Scope};
 #[cfg(feature = "cluster")]
 pub(crate) use id::Folded;
 pub(crate) use id::is_name;
 pub use id::{NodeId, SecretId, ServiceId, TaskId};
 pub use position::{Incarnation, Position};
-pub use progress::Progress;
+pub use progress::NodeProgress;
 pub use reference::{Follow, Reference, check_references, edit_references};
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 pub(crate) use target::check_targets;

@@ -17,8 +17,8 @@ use subtle::ConstantTimeEq;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{Fs, RealFs};
 use crate::key::{
-    Card, Event, Holder, Identity, Lock, LockRecord, MAX_VERSION, Mode, Reason, Reconciled, Rekey,
-    RotateDek, SlotChange, SlotId, SlotIds, Wanted, valid_name,
+    Card, Holder, Identity, KeyEvent, LockRecord, LockSetting, MAX_VERSION, Mode, Reason,
+    Reconciled, Rekey, RotateDek, SlotChange, SlotId, SlotIds, Wanted, valid_name,
 };
 use crate::secret::GuardedBytes;
 
@@ -47,18 +47,18 @@ mod ways;
 pub use anchor::{Anchor, FileAnchor};
 pub use create::Protector;
 pub(crate) use follow::{Follower, Following, Quiet};
-pub use inspect::{Inspection, SlotInfo};
+pub use inspect::{KeyFileInspection, SlotInfo};
 pub(crate) use keyspace::Fence;
 pub use keyspace::{Keyspace, KeyspaceId};
 pub(crate) use live::{LiveDek, Pin};
 pub use open::{LockPolicy, LockedKeyring, Opened, UnlockError};
 use set::KeySet;
-use shared::Change;
+use shared::Edits;
 pub(crate) use shared::Shared;
 pub use slot::MAX_BLOB;
 #[cfg(nodeseal_ct)]
 pub(crate) use slot::wrap_unwrap;
-use slot::{Kind, Slot};
+use slot::{Opener, Slot};
 pub use status::{DekStatus, Exposed, KeyspaceStatus, SlotKind, SlotStatus, Status};
 pub use sweep::Sweep;
 #[cfg(feature = "cluster")]
@@ -154,7 +154,7 @@ impl Keyring {
     /// the file. Do so after each change, before acknowledging the change. [`Store::anchor`](crate::Store::anchor) is
     /// the equivalent for keys and a store together.
     #[must_use]
-    pub fn anchor(&self) -> u64 {
+    pub fn epoch(&self) -> u64 {
         self.shared.epoch()
     }
 
@@ -177,7 +177,7 @@ impl Keyring {
             return LockRecord::of_cards(version, leak, Vec::new(), None);
         }
         let cards = set.unlock_slots().map(|slot| slot.card.duplicate()).collect();
-        let of_cluster = Kind::Recovery { of_cluster: true };
+        let of_cluster = Opener::Recovery { of_cluster: true };
         let recovery = set.slots.iter().find(|slot| slot.head.kind == of_cluster);
         LockRecord::of_cards(version, leak, cards, recovery.map(|slot| slot.card.duplicate()))
     }
@@ -219,14 +219,14 @@ impl Keyring {
                 return Err(Misuse::OutOfBounds("version of a lock record").into());
             }
             let (wanted, slots, record_slots) = match record.lock() {
-                Lock::Off => (Wanted::Off, SlotChange::default(), Vec::new()),
-                Lock::On { current, pending, recovery } => {
+                LockSetting::Off => (Wanted::Off, SlotChange::default(), Vec::new()),
+                LockSetting::On { current, pending, recovery } => {
                     wanted(set, current, pending.as_ref(), recovery.as_ref())?
                 }
             };
             let leaked = record.leaked();
-            let event = Event::Lock { version, leaked, wanted, slots, rekey };
-            Ok((event, Change { record: record_slots, ..Change::default() }))
+            let event = KeyEvent::Lock { version, leaked, wanted, slots, rekey };
+            Ok((event, Edits { record: record_slots, ..Edits::default() }))
         });
         done.map(|(reconciled, _)| reconciled)
     }
@@ -277,7 +277,7 @@ impl Keyring {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn rotate_dek(&self, reason: Reason) -> Result<RotateDek> {
-        let plan = |_: &KeySet| Ok((Event::Rotate(reason), Change::default()));
+        let plan = |_: &KeySet| Ok((KeyEvent::Rotate(reason), Edits::default()));
         let done = self.shared.drive_once_open(plan);
         done.map(|(_, rotate)| rotate)
     }
@@ -326,13 +326,14 @@ impl Keyring {
                 let old = set.attachments.get(name);
                 let was_secret = set.lifecycle.attachments.contains_key(name);
                 if was_secret == secret && old.is_some_and(|old| old.expose().ct_eq(bytes).into()) {
-                    return Ok((Event::Settle, Change::default()));
+                    return Ok((KeyEvent::Settle, Edits::default()));
                 }
-                let edit = Change::edit(|set| {
+                let edit = Edits::edit(|set| {
                     set.attachments.insert(key, value);
                 });
                 // The life cycle tracks only secrets.
-                let event = if secret { Event::Attached(name) } else { Event::Detached(name) };
+                let event =
+                    if secret { KeyEvent::Attached(name) } else { KeyEvent::Detached(name) };
                 Ok((event, edit))
             })
             .map(drop)
@@ -349,20 +350,21 @@ impl Keyring {
         self.shared.drive(|set| {
             same = are_same(set.attachments.get(name).map(|bytes| bytes.expose()), before);
             if !same {
-                return Ok((Event::Settle, Change::default()));
+                return Ok((KeyEvent::Settle, Edits::default()));
             }
             if let Some(bytes) = after {
                 let others = set.attachments.iter().filter(|(other, _)| *other != name);
                 check_attachment(name, bytes, others.map(|(_, bytes)| bytes.len()).sum())?;
             }
             let (key, value) = (name.to_owned(), after.map(|bytes| Arc::new(bytes.into())));
-            let edit = Change::edit(move |set| {
+            let edit = Edits::edit(move |set| {
                 match value {
                     Some(value) => set.attachments.insert(key, value),
                     None => set.attachments.remove(&key),
                 };
             });
-            let event = if after.is_some() { Event::Attached(name) } else { Event::Detached(name) };
+            let event =
+                if after.is_some() { KeyEvent::Attached(name) } else { KeyEvent::Detached(name) };
             Ok((event, edit))
         })?;
         Ok(same)
@@ -384,13 +386,13 @@ impl Keyring {
         self.shared.drive(|set| {
             found = set.attachments.contains_key(name);
             if !found {
-                return Ok((Event::Settle, Change::default()));
+                return Ok((KeyEvent::Settle, Edits::default()));
             }
             let key = name.to_owned();
-            let edit = Change::edit(move |set| {
+            let edit = Edits::edit(move |set| {
                 set.attachments.remove(&key);
             });
-            Ok((Event::Detached(name), edit))
+            Ok((KeyEvent::Detached(name), edit))
         })?;
         Ok(found)
     }
@@ -425,7 +427,7 @@ fn wanted(
     recovery: Option<&Card>,
 ) -> Result<(Wanted, SlotChange, Vec<Arc<Slot>>)> {
     let held: Vec<_> = set.slots.iter().filter(|slot| slot.head.kind.follows_record()).collect();
-    let slot = |(kind, card): (Kind, &Card)| {
+    let slot = |(kind, card): (Opener, &Card)| {
         card.auth.check()?;
         let same = |slot: &&&Arc<Slot>| slot.head.kind == kind && slot.card.same(card);
         match held.iter().find(same) {
@@ -433,8 +435,8 @@ fn wanted(
             None => Slot::for_card(kind, card.duplicate()).map(Arc::new),
         }
     };
-    let keys = [current].into_iter().chain(pending).map(|holder| (Kind::Unlock, &holder.card));
-    let recovery = recovery.map(|card| (Kind::Recovery { of_cluster: true }, card));
+    let keys = [current].into_iter().chain(pending).map(|holder| (Opener::Unlock, &holder.card));
+    let recovery = recovery.map(|card| (Opener::Recovery { of_cluster: true }, card));
     let slots: Vec<Arc<Slot>> = keys.chain(recovery).map(slot).collect::<Result<_>>()?;
     let (added, dropped) = (without(&slots, &held), without(&held, &slots));
     // The current key's slot is the first one.

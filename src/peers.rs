@@ -16,7 +16,7 @@
 //! | tag | to a holder | fields |
 //! |---|---|---|
 //! | 0 | offer | file 16 · generation in the key file now, or 0 · new generation · share 32 · auth 32 |
-//! | 1 | settle | file 16 · generation |
+//! | 1 | confirm | file 16 · generation |
 //! | 2 | ask | node · generation · X-Wing public key 1216 · code 32 |
 //!
 //! | tag | from a holder | fields |
@@ -128,7 +128,7 @@ pub fn maintain(
         if old.is_some() {
             let generation = keyring.checkpoint()?;
             keyring.remove_lost_provider(NAME)?;
-            tell_all(link, &held, &Message::Settle { file, generation }, within);
+            tell_all(link, &held, &Message::Confirm { file, generation }, within);
         }
         return Ok(Vec::new());
     }
@@ -140,7 +140,7 @@ pub fn maintain(
     let mut copied = Vec::new();
     let current = old.as_ref().map_or(0, |blob| blob.generation);
     if let Some(blob) = old.as_ref().filter(|blob| blob.generation > keyring.shared().opened_at()) {
-        let told = tell_all(link, &others, &Message::Settle { file, generation: current }, within);
+        let told = tell_all(link, &others, &Message::Confirm { file, generation: current }, within);
         let lost =
             |(peer, reply): &(Peer, Reply)| matches!(reply, Reply::Missing) && held.contains(peer);
         rekey |= told.iter().any(lost);
@@ -161,8 +161,8 @@ pub fn maintain(
         None => keyring.add_provider(NAME, &asking, within)?,
     }
     let all = others.into_iter().chain(held.into_iter().filter(|peer| !peers.contains(peer)));
-    let settle = Message::Settle { file, generation };
-    copied.extend(more_than_one_start(tell_all(link, &all.collect::<Vec<_>>(), &settle, within)));
+    let confirm = Message::Confirm { file, generation };
+    copied.extend(more_than_one_start(tell_all(link, &all.collect::<Vec<_>>(), &confirm, within)));
     copied.sort_unstable();
     copied.dedup();
     Ok(copied)

@@ -43,7 +43,7 @@ pub use log::Log;
 pub use log_id::{Era, LogId};
 pub(crate) use ordered::ordered;
 pub use record::RECORD_OVERHEAD;
-pub use state::State;
+pub use state::LogState;
 pub use stream::{
     STREAM_HEADER_LEN, SealedStream, StreamId, StreamInfo, StreamReader, StreamWriter, Streams,
 };

@@ -81,10 +81,11 @@ use crate::error::{Error, Misuse, Result};
 use crate::fs::{Fs, Lock, is_full};
 use crate::keyring::{Keyring, Keyspace};
 use crate::process::Process;
-use crate::seal::{Cells, Log, LogId, State, Streams};
+use crate::seal::{Cells, Log, LogId, LogState, Streams};
 use crate::secret::SecretBytes;
 
 mod accept;
+mod anchor;
 mod chain;
 mod change;
 mod create;
@@ -120,15 +121,16 @@ mod view;
 mod write;
 
 pub use accept::Accept;
+pub use anchor::StoreAnchor;
 pub use change::Change;
 pub use cursor::Cursor;
-pub use inspect::{FileReport, FrameReport, Inspection, Kind, Verdict};
-pub use options::{Options, Progress};
+pub use inspect::{FileReport, FrameReport, StoreFileKind, StoreInspection, Verdict};
+pub use options::{Options, VerifyProgress};
 pub use queue::{Queued, Written};
 pub use replay::Damage;
-pub use rotation::{Rotation, Step};
+pub use rotation::{Rotation, RotationStep};
 pub use snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
-pub use stats::{DekStats, Stats};
+pub use stats::{DekStats, StoreStats};
 pub use write::Pending;
 
 use files::Files;
@@ -139,7 +141,7 @@ use spare::Spare;
 use stats::Counters;
 use sync::Synced;
 use view::View;
-use write::Writer;
+use write::LogWriter;
 
 /// A durable sealed log with its vote, metadata and snapshot.
 ///
@@ -170,7 +172,7 @@ struct Inner {
     damages: Vec<Damage>,
     /// Held by everything that syncs a segment.
     synced: Mutex<Synced>,
-    writer: Mutex<Writer>,
+    writer: Mutex<LogWriter>,
     index: RwLock<Index>,
     /// Held while the directory is synced.
     names: Mutex<()>,
@@ -196,7 +198,7 @@ impl Store {
     /// Returns the bounds of the log, the vote, the last entry known to be committed, and the
     /// snapshot's id. Includes changes that were written but not yet synced.
     #[must_use]
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> LogState {
         self.inner.view.seen().state.clone()
     }
 
@@ -241,8 +243,8 @@ impl Store {
     /// Keep it in monotonic storage elsewhere and pass it to [`Options::not_before`] to detect a
     /// rollback of all files together.
     #[must_use]
-    pub fn anchor(&self) -> (u64, u64) {
-        (self.inner.keyring.anchor(), self.inner.view.durable())
+    pub fn anchor(&self) -> StoreAnchor {
+        StoreAnchor { epoch: self.inner.keyring.epoch(), sequence: self.inner.view.durable() }
     }
 
     /// Returns the [`Options::accept`] overrides that were needed to open the store since a peer's
@@ -260,13 +262,13 @@ impl Store {
 
     /// Returns activity counters since the store was opened.
     #[must_use]
-    pub fn stats(&self) -> Stats {
+    pub fn stats(&self) -> StoreStats {
         self.inner.stats.add().clone()
     }
 }
 
 impl Inner {
-    fn writer(&self) -> MutexGuard<'_, Writer> {
+    fn writer(&self) -> MutexGuard<'_, LogWriter> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -60,15 +60,15 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use change::{Change, Progress, Report};
+pub use change::{ChangeReport, ChangeStage, ManagerChange};
 pub use clean::Leftover;
 pub use directory::Directory;
-pub use doctor::{Diagnosis, FileKind, FileReport, RecordReport, Status};
+pub use doctor::{Diagnosis, FileDiagnosis, FileKind, Health, RecordReport};
 #[cfg(nodeseal_fuzzing)]
 pub(crate) use finding::Findings;
-pub use finding::{Finding, FindingKind, Loss, Severity};
-pub use inspect::{Inspection, KeyFacts};
-pub use key_file::{DekHeader, DekSlot, Finding as KeyFileFinding, KeyFile, KeyForm, NodeKeys};
+pub use finding::{DataLoss, Finding, FindingKind, Severity};
+pub use inspect::{KeyFacts, ManagerInspection};
+pub use key_file::{DekHeader, DekSlot, KeyFile, KeyFileFinding, KeyForm, NodeKeys};
 pub use listing::{Listing, LoggedEntry};
 pub use log::{EntryFacts, EntryRange, HardState, RaftMember, SegmentFacts};
 pub use manifest::{Manifest, Verification};
@@ -83,5 +83,5 @@ pub use replay::Objects;
 pub(crate) use replay::Replay;
 pub use salvage::SalvageReport;
 pub use snapshot::SnapshotFacts;
-pub use state::{RaftFacts, State};
+pub use state::{ManagerState, RaftFacts};
 pub use table::{StoredObject, Table};

@@ -37,11 +37,11 @@ mod segment;
 pub(crate) use append::{Appender, RESERVE, Unwritten, Use};
 #[cfg(feature = "swarm")]
 pub(crate) use block::BlockFile;
-pub(crate) use frame::Kind;
+pub(crate) use frame::RecordType;
 #[cfg(feature = "swarm")]
 pub(crate) use frame::{Raw, read_raw, read_stated};
 pub(crate) use frames::{Frames, HEAD, take_frame};
 #[cfg(feature = "swarm")]
 pub(crate) use name::pair;
 pub(crate) use name::{Segment, SegmentName, list};
-pub(crate) use segment::{Check, Record, SegmentReader, Step, Tail};
+pub(crate) use segment::{Check, Record, SegmentItem, SegmentReader, Tail};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use nodeseal::fs::{Fs, Loss, SimFs};
 use nodeseal::keyring::Location;
 use nodeseal::seal::{Era, LogId};
-use nodeseal::store::{Change, Options, Step};
+use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::{
     Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, Result, Store,
     UnlockKey,
@@ -205,7 +205,7 @@ fn nothing_written_under_a_leaked_dek_is_believed() {
                 );
             }
             steps += 1;
-            if rotation.step().unwrap() == Step::Done {
+            if rotation.step().unwrap() == RotationStep::Done {
                 break;
             }
         }

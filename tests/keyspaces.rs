@@ -8,7 +8,7 @@ use std::sync::Arc;
 use nodeseal::fs::{Loss, SimFs};
 use nodeseal::keyring::Location;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
-use nodeseal::store::{Change, Options, Step};
+use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::{
     Error, Identity, Keyring, LockPolicy, Misuse, Opened, Protector, Reason, Result, Store, Sweep,
 };
@@ -162,7 +162,7 @@ fn a_rotation_takes_no_dek_that_the_callers_own_data_needs() {
         Ok(())
     });
     for _ in 0..10 {
-        assert!(!matches!(rotation.step().unwrap(), Step::Dropped | Step::Done));
+        assert!(!matches!(rotation.step().unwrap(), RotationStep::Dropped | RotationStep::Done));
     }
     let again = cells.reseal("table", b"row", &bytes).unwrap().unwrap();
     let bytes = again.bytes().to_vec();
@@ -246,7 +246,7 @@ fn a_forgotten_keyspace_opens_nothing_any_more() {
     let mut record = [&[0; RECORD_OVERHEAD][..], b"entry"].concat();
     log.seal_in_place(id, Era::NONE, &mut record).unwrap().durable();
     let cell = mine.cells().seal("t", b"r", b"cell").unwrap();
-    let state = mine.cells().seal_state(&nodeseal::seal::State::default()).unwrap();
+    let state = mine.cells().seal_state(&nodeseal::seal::LogState::default()).unwrap();
     let writer = mine.streams().create("s", std::io::Cursor::new(Vec::new())).unwrap();
     let (stream, sealed) = writer.finish(LogId::START, b"").unwrap();
     sealed.durable();

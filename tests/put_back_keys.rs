@@ -8,7 +8,7 @@ use nodeseal::fs::{Fs, SimFs};
 use nodeseal::keyring::{Location, SlotKind};
 use nodeseal::seal::{Era, LogId};
 use nodeseal::secret::SecretBytes;
-use nodeseal::store::{Change, Options, Step};
+use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::{
     Costs, Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Passphrase, Protector, Reason,
     Result, Store, UnlockKey,
@@ -170,7 +170,7 @@ fn no_key_file_from_before_or_amid_a_rotation_is_put_back() {
             if known.last() != Some(&now()) {
                 known.push(now());
             }
-            if rotation.step().unwrap() == Step::Done {
+            if rotation.step().unwrap() == RotationStep::Done {
                 break;
             }
         }
@@ -188,7 +188,7 @@ fn a_key_file_without_a_store_is_held_to_its_anchor() {
         let path = Path::new(dir).join("node.keys");
         let old = disk.read_file(&path).unwrap();
         keyring.rotate_dek(Reason::Leaked).unwrap();
-        let anchor = keyring.anchor();
+        let anchor = keyring.epoch();
         drop(keyring);
         let open = || Keyring::open(at(&disk, dir), &me(), LockPolicy::Any).unwrap();
         drop(open().not_before(anchor).unwrap());
@@ -214,7 +214,7 @@ fn a_store_that_cannot_record_a_change_is_named() {
     assert!(matches!(&error, Error::Unrecorded { store, .. } if store == raft), "{error}");
     assert!(node.keyring.attachment("tls").is_some());
     let after = other.anchor();
-    assert!(after.0 > before.0 && after.1 > before.1);
+    assert!(after.epoch > before.epoch && after.sequence > before.sequence);
     // What could not be recorded is tried again, also by a call that changes nothing.
     drop(node.store);
     node.keyring.attach("tls", b"pem").unwrap();

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 use capture::Capture;
 use nodeseal::swarm::objects::{Secret, SecretReference};
-use nodeseal::swarm::{Directory, Severity, State};
+use nodeseal::swarm::{Directory, ManagerState, Severity};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -44,7 +44,7 @@ fn reference(reference: &SecretReference) -> Value {
 }
 
 /// The same form as `expected.json` has, with the keys of secrets that stand there.
-fn listed(state: &State, keys: &Value) -> Value {
+fn listed(state: &ManagerState, keys: &Value) -> Value {
     let mut secrets: Vec<&Secret> = state.objects.secrets.values().collect();
     secrets.sort_by(|a, b| a.facts.name.cmp(&b.facts.name));
     let secrets: Vec<Value> = secrets
@@ -58,7 +58,7 @@ fn listed(state: &State, keys: &Value) -> Value {
     Value::Array(secrets)
 }
 
-fn services(state: &State) -> Value {
+fn services(state: &ManagerState) -> Value {
     let mut services: Vec<_> = state.objects.services.values().collect();
     services.sort_by(|a, b| a.name.cmp(&b.name));
     services

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 use capture::Capture;
 use nodeseal::swarm::{
-    self, Diagnosis, Directory, FileKind, FileReport, FindingKind, RecordReport, Severity, Status,
+    self, Diagnosis, Directory, FileDiagnosis, FileKind, FindingKind, Health, RecordReport,
+    Severity,
 };
 use nodeseal::{Error, UnlockKey};
 use segment::{ENTRY, Frame, only};
@@ -21,7 +22,7 @@ fn doctor(capture: &Capture) -> Diagnosis {
     Directory::open(capture.dir(), capture.key().as_ref()).and_then(|it| it.diagnose()).unwrap()
 }
 
-fn file<'a>(found: &'a Diagnosis, path: &Path) -> &'a FileReport {
+fn file<'a>(found: &'a Diagnosis, path: &Path) -> &'a FileDiagnosis {
     match found.files.iter().find(|file| file.path == path) {
         Some(file) => file,
         None => panic!("no {} in {:#?}", path.display(), found.files),
@@ -51,30 +52,30 @@ fn a_genuine_folder_is_well_to_the_last_record() {
     for name in capture::all() {
         let capture = Capture::unpack(&name).renewed();
         let found = doctor(&capture);
-        assert!(found.is_well(), "{name}: {:#?}", found.files);
+        assert!(found.is_healthy(), "{name}: {:#?}", found.files);
         let segments = found.files.iter().filter(|file| file.kind == FileKind::Segment);
         for segment in segments {
             let frames = segment::frames(&segment.path);
             assert_eq!(segment.records.len(), frames.len(), "{name}");
             assert!(segment.records.iter().zip(&frames).all(|(r, f)| r.offset == f.range.start));
-            let fine = |one: &RecordReport| matches!(one.status, Status::Good | Status::Replaced);
+            let fine = |one: &RecordReport| matches!(one.status, Health::Good | Health::Replaced);
             assert!(segment.records.iter().all(fine), "{name}: {:?}", segment.records);
         }
-        assert_eq!(file(&found, &key_file(&capture)).status, Status::Good);
+        assert_eq!(file(&found, &key_file(&capture)).status, Health::Good);
 
         // Without the key of a locked folder nothing is said to be good that was not opened.
         if capture.key().is_some() {
             let found = Directory::open(capture.dir(), None).and_then(|it| it.diagnose()).unwrap();
-            assert!(found.is_well(), "{name}");
-            assert_eq!(file(&found, &key_file(&capture)).status, Status::Sealed);
+            assert!(found.is_healthy(), "{name}");
+            assert_eq!(file(&found, &key_file(&capture)).status, Health::Sealed);
             let entries = found.files.iter().flat_map(|file| &file.records);
             let mut entries = entries.filter(|record| record.kind == "entry");
-            assert!(entries.all(|one| matches!(one.status, Status::Sealed | Status::Replaced)));
+            assert!(entries.all(|one| matches!(one.status, Health::Sealed | Health::Replaced)));
             let other = UnlockKey::generate().unwrap();
             let found =
                 Directory::open(capture.dir(), Some(&other)).and_then(|it| it.diagnose()).unwrap();
-            assert_eq!(file(&found, &key_file(&capture)).status, Status::WrongKey);
-            assert!(!found.is_well());
+            assert_eq!(file(&found, &key_file(&capture)).status, Health::WrongKey);
+            assert!(!found.is_healthy());
         }
     }
 }
@@ -83,7 +84,7 @@ fn a_genuine_folder_is_well_to_the_last_record() {
 fn a_rotation_leaves_replaced_entries() {
     let found = doctor(&Capture::unpack("4-dek-rotated").renewed());
     let retired = found.files.iter().flat_map(|file| &file.records);
-    let retired = retired.filter(|record| record.status == Status::Replaced);
+    let retired = retired.filter(|record| record.status == Health::Replaced);
     let indices: Vec<_> = retired.map(|record| record.index.unwrap()).collect();
     assert_eq!(indices, (1..=17).collect::<Vec<_>>());
 }
@@ -100,8 +101,8 @@ fn each_fault_of_the_log_has_its_status() {
     segment::flip(&wal, inside);
     let found = doctor(&capture);
     let altered = record(&found, &wal, middle.range.start);
-    assert_eq!((altered.status, altered.index), (Status::Corrupted, Some(15)));
-    assert_eq!(file(&found, &wal).status, Status::Corrupted);
+    assert_eq!((altered.status, altered.index), (Health::Corrupted, Some(15)));
+    assert_eq!(file(&found, &wal).status, Health::Corrupted);
     segment::flip(&wal, inside);
 
     // A later entry of the same index, an entry that is sealed under another key, a copy.
@@ -110,8 +111,8 @@ fn each_fault_of_the_log_has_its_status() {
     more.push(copy);
     segment::replace(&wal, &segment::encode(&more, 0).0);
     let found = doctor(&capture);
-    assert_eq!(record(&found, &wal, middle.range.start).status, Status::Replaced);
-    assert!(!found.is_well());
+    assert_eq!(record(&found, &wal, middle.range.start).status, Health::Replaced);
+    assert!(!found.is_healthy());
 
     let mut other = frames.clone();
     let at = frames.iter().position(|f| f.range == middle.range).unwrap();
@@ -119,9 +120,11 @@ fn each_fault_of_the_log_has_its_status() {
     other[at].data[byte] ^= 1;
     segment::replace(&wal, &segment::encode(&other, 0).0);
     let found = doctor(&capture);
-    assert_eq!(record(&found, &wal, middle.range.start).status, Status::WrongKey);
+    assert_eq!(record(&found, &wal, middle.range.start).status, Health::WrongKey);
     // Its checksum is right, so that without the key it looks well.
-    assert!(Directory::open(capture.dir(), None).and_then(|it| it.diagnose()).unwrap().is_well());
+    assert!(
+        Directory::open(capture.dir(), None).and_then(|it| it.diagnose()).unwrap().is_healthy()
+    );
 
     let mut gap = frames.clone();
     gap.remove(at);
@@ -130,23 +133,23 @@ fn each_fault_of_the_log_has_its_status() {
     let place = middle.range.start;
     let gap_at = file(&found, &wal).records.iter().find(|one| one.offset >= place);
     let gap_at = gap_at.unwrap();
-    assert_eq!((gap_at.kind, gap_at.status), ("state", Status::Good));
+    assert_eq!((gap_at.kind, gap_at.status), ("state", Health::Good));
     let next = file(&found, &wal).records.iter().find(|one| one.index == Some(16)).unwrap();
-    assert_eq!(next.status, Status::OutOfChain);
+    assert_eq!(next.status, Health::OutOfChain);
 
     // Torn, cut between frames, gone.
     segment::replace(&wal, &segment::encode(&frames, 0).0);
     segment::cut(&wal, last.end - 20);
     let found = doctor(&capture);
-    assert_eq!(record(&found, &wal, last.start).status, Status::Truncated);
-    assert_eq!(file(&found, &wal).status, Status::Truncated);
+    assert_eq!(record(&found, &wal, last.start).status, Health::Truncated);
+    assert_eq!(file(&found, &wal).status, Health::Truncated);
     segment::replace(&wal, &segment::encode(&frames[..frames.len() - 2], 0).0);
     assert_ne!(end, fs::metadata(&wal).unwrap().len());
     fs::remove_dir_all(wal.parent().unwrap()).unwrap();
     let capture = Capture::unpack("2-snapshots").renewed();
     fs::remove_dir_all(only(&capture.dir()).parent().unwrap()).unwrap();
     let found = doctor(&capture);
-    assert_eq!(file(&found, only(&capture.dir()).parent().unwrap()).status, Status::Missing);
+    assert_eq!(file(&found, only(&capture.dir()).parent().unwrap()).status, Health::Missing);
 }
 
 #[test]
@@ -154,15 +157,15 @@ fn snapshots_and_keys_have_their_statuses() {
     let capture = Capture::unpack("4-dek-rotated").renewed();
     let path = snapshot(&capture);
     segment::flip(&path, 2000);
-    assert_eq!(file(&doctor(&capture), &path).status, Status::Corrupted);
+    assert_eq!(file(&doctor(&capture), &path).status, Health::Corrupted);
     segment::flip(&path, 2000);
     let renamed = path.with_file_name("0000000000000009-0000000000000009.snap");
     fs::copy(&path, &renamed).unwrap();
     fs::remove_file(&path).unwrap();
     let found = doctor(&capture);
-    assert_eq!(file(&found, &renamed).status, Status::OutOfChain);
+    assert_eq!(file(&found, &renamed).status, Health::OutOfChain);
     fs::remove_file(&renamed).unwrap();
-    assert_eq!(file(&doctor(&capture), &path).status, Status::Missing);
+    assert_eq!(file(&doctor(&capture), &path).status, Health::Missing);
 
     let capture = Capture::unpack("4-dek-rotated").renewed();
 
@@ -171,18 +174,18 @@ fn snapshots_and_keys_have_their_statuses() {
     let text = fs::read_to_string(&key).unwrap();
     let forged = text.replace("kek-version: 16", "kek-version: 18446744073709551615");
     segment::replace(&key, forged.as_bytes());
-    assert_eq!(file(&doctor(&capture), &key).status, Status::Corrupted);
+    assert_eq!(file(&doctor(&capture), &key).status, Health::Corrupted);
     segment::replace(&key, b"");
-    assert_eq!(file(&doctor(&capture), &key).status, Status::Corrupted);
+    assert_eq!(file(&doctor(&capture), &key).status, Health::Corrupted);
     segment::replace(&key, text.as_bytes());
-    assert!(doctor(&capture).is_well());
+    assert!(doctor(&capture).is_healthy());
 
     let certificate = capture.dir().join("certificates/swarm-node.crt");
     let other = Capture::unpack("1-autolocked");
     fs::copy(other.dir().join("certificates/swarm-node.crt"), &certificate).unwrap();
     let found = doctor(&capture);
     let judged = file(&found, &certificate);
-    assert_eq!(judged.status, Status::Corrupted);
+    assert_eq!(judged.status, Health::Corrupted);
     for part in ["does not match the key", "belongs to node", "belongs to cluster"] {
         assert!(judged.text.as_ref().unwrap().contains(part), "{judged:?}");
     }
@@ -209,12 +212,12 @@ fn one_of_several_managers_may_have_an_unlock_key_from_ahead_of_its_log() {
     let genuine = ahead("60");
     assert_eq!(genuine.severity, Severity::Warning, "{genuine}");
     assert!(genuine.text.contains("lags behind"), "{genuine}");
-    assert!(doctor(&capture).is_well());
+    assert!(doctor(&capture).is_healthy());
     Directory::open(capture.dir(), key.as_ref()).and_then(|it| it.manifest()).unwrap();
 
     // No cluster came so far.
     assert_eq!(ahead("18446744073709551615").severity, Severity::Error);
-    assert_eq!(file(&doctor(&capture), &path).status, Status::Corrupted);
+    assert_eq!(file(&doctor(&capture), &path).status, Health::Corrupted);
     assert!(Directory::open(capture.dir(), key.as_ref()).and_then(|it| it.manifest()).is_err());
 }
 
@@ -225,7 +228,7 @@ fn a_sole_managers_unlock_key_is_not_ahead_of_its_log() {
     let path = key_file(&capture);
     let text = fs::read_to_string(&path).unwrap();
     segment::replace(&path, text.replace("kek-version: 16", "kek-version: 500").as_bytes());
-    assert_eq!(file(&doctor(&capture), &path).status, Status::Corrupted);
+    assert_eq!(file(&doctor(&capture), &path).status, Health::Corrupted);
     assert!(
         Directory::open(capture.dir(), capture.key().as_ref())
             .and_then(|it| it.manifest())
@@ -246,7 +249,7 @@ fn a_log_of_another_node_is_foreign() {
     segment::replace(&wal, &segment::encode(&frames, 0).0);
     let found = doctor(&capture);
     let offset = segment::frames(&wal)[at].range.start;
-    assert_eq!(record(&found, &wal, offset).status, Status::Foreign);
+    assert_eq!(record(&found, &wal, offset).status, Health::Foreign);
 }
 
 #[test]

@@ -21,7 +21,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use capture::Capture;
-use nodeseal::swarm::{Directory, Finding, FindingKind, Loss, State};
+use nodeseal::swarm::{DataLoss, Directory, Finding, FindingKind, ManagerState};
 use segment::{ENTRY, Frame, only};
 
 const AUTOLOCKED: &str = "1-autolocked";
@@ -43,7 +43,7 @@ impl Patient {
         Self { capture, wal, frames }
     }
 
-    fn read(&self) -> State {
+    fn read(&self) -> ManagerState {
         Directory::open(self.capture.dir(), self.capture.key().as_ref())
             .and_then(|it| it.state())
             .unwrap()
@@ -88,28 +88,28 @@ impl Patient {
     }
 }
 
-fn find(state: &State, kind: FindingKind) -> &Finding {
+fn find(state: &ManagerState, kind: FindingKind) -> &Finding {
     match state.findings.iter().find(|finding| finding.kind == kind) {
         Some(finding) => finding,
         None => panic!("no {kind:?} in {:#?}", state.findings),
     }
 }
 
-fn has(state: &State, kind: FindingKind) -> bool {
+fn has(state: &ManagerState, kind: FindingKind) -> bool {
     state.findings.iter().any(|finding| finding.kind == kind)
 }
 
-fn names(state: &State) -> Vec<&str> {
+fn names(state: &ManagerState) -> Vec<&str> {
     let mut names: Vec<_> =
         state.objects.secrets.values().map(|secret| secret.facts.name.as_str()).collect();
     names.sort_unstable();
     names
 }
 
-fn only_entry(index: u64) -> Option<Loss> {
-    Some(Loss::Entries { first: index, last: Some(index) })
+fn only_entry(index: u64) -> Option<DataLoss> {
+    Some(DataLoss::Entries { first: index, last: Some(index) })
 }
 
-fn from(first: u64) -> Option<Loss> {
-    Some(Loss::Entries { first, last: None })
+fn from(first: u64) -> Option<DataLoss> {
+    Some(DataLoss::Entries { first, last: None })
 }

@@ -8,7 +8,7 @@ mod damage;
 #[path = "swarm_key_file/support.rs"]
 mod support;
 
-use nodeseal::swarm::{Algorithm, DekHeader, DekSlot, KeyFile, KeyFileFinding as Finding, KeyForm};
+use nodeseal::swarm::{Algorithm, DekHeader, DekSlot, KeyFile, KeyFileFinding, KeyForm};
 use nodeseal::{Error, UnlockKey};
 use support::{Case, sha256};
 
@@ -141,7 +141,7 @@ fn a_workers_file_has_no_dek() {
     for name in ["worker", "worker-locked"] {
         let case = Case::made(name);
         let file = KeyFile::parse(&case.text).unwrap();
-        assert_eq!(file.findings(), [Finding::NoDek]);
+        assert_eq!(file.findings(), [KeyFileFinding::NoDek]);
         let keys = file.unlock(case.key.as_ref()).unwrap();
         assert!(keys.current.is_none() && keys.pending.is_none());
         assert_eq!(sha256(keys.tls_key.expose()), case.sha256("tls"));
@@ -156,7 +156,8 @@ fn a_sealed_dek_beside_a_clear_key_opens_with_the_right_key_alone() {
     let case = Case::made("label-encrypted-body-clear");
     let file = KeyFile::parse(&case.text).unwrap();
     assert!(file.locked());
-    let findings = [Finding::SealedDekBesideClearKey(DekSlot::Current), Finding::OtherLabel];
+    let findings =
+        [KeyFileFinding::SealedDekBesideClearKey(DekSlot::Current), KeyFileFinding::OtherLabel];
     assert_eq!(file.findings(), findings);
     let keys = file.unlock(case.key.as_ref()).unwrap();
     assert_eq!(sha256(keys.current.unwrap().expose()), case.sha256("current"));

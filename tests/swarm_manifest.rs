@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use capture::Capture;
 use nodeseal::secret::SecretKey;
 use nodeseal::swarm::{
-    Directory, Finding, FindingKind, KeyFile, Manifest, Severity, State, Verification,
+    Directory, Finding, FindingKind, KeyFile, ManagerState, Manifest, Severity, Verification,
 };
 use nodeseal::{Error, UnlockKey, hazmat};
 use segment::{ENTRY, Frame, STATE, only, varint};
@@ -39,7 +39,7 @@ impl Target {
             .unwrap()
     }
 
-    fn state(&self) -> State {
+    fn state(&self) -> ManagerState {
         Directory::open(self.capture.dir(), self.capture.key().as_ref())
             .and_then(|it| it.state())
             .unwrap()

@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use capture::Capture;
-use nodeseal::swarm::{Change, Directory, KeyFile, Manifest, Plan};
+use nodeseal::swarm::{Directory, KeyFile, ManagerChange, Manifest, Plan};
 use nodeseal::{Rekey, UnlockKey, hazmat};
 use segment::{CRC, ENTRY, Frame, STATE, only, put_varint, varint};
 
@@ -169,7 +169,7 @@ impl Made {
         found.map(|one| one.unwrap().metadata().unwrap().len()).max().unwrap()
     }
 
-    fn change(&self, change: Change<'_>) {
+    fn change(&self, change: ManagerChange<'_>) {
         let directory = Directory::open(self.dir(), self.capture.key().as_ref()).unwrap();
         directory.change(change).and_then(Plan::apply).unwrap();
     }
@@ -179,7 +179,7 @@ impl Made {
         let to = |name: &str| self.beside(name);
         let mut manifest = String::new();
         measure("doctor", &mut |dir, key| {
-            assert!(Directory::open(dir, key).and_then(|it| it.diagnose()).unwrap().is_well())
+            assert!(Directory::open(dir, key).and_then(|it| it.diagnose()).unwrap().is_healthy())
         });
         measure("manifest", &mut |dir, key| {
             manifest = Directory::open(dir, key).and_then(|it| it.manifest()).unwrap().to_text();
@@ -219,13 +219,13 @@ impl Made {
         measure("import", &mut |_, key| {
             Directory::import(to("native"), to("back"), key).and_then(Plan::apply).unwrap();
         });
-        measure("rotate-dek", &mut |_, _| self.change(Change::RotateDek));
+        measure("rotate-dek", &mut |_, _| self.change(ManagerChange::RotateDek));
         measure("force-new-cluster", &mut |_, _| {
-            self.change(Change::ForceNewCluster { address: None })
+            self.change(ManagerChange::ForceNewCluster { address: None })
         });
         let new = UnlockKey::generate().unwrap();
         measure("rotate-unlock-key", &mut |_, _| {
-            self.change(Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek });
+            self.change(ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek });
         });
     }
 }
@@ -288,7 +288,7 @@ fn memory_follows_the_state_and_not_the_log() {
     // Many: rotated, the folder has a snapshot with all of them.
     let count = size.count / if long() { 1 } else { 2 };
     let made = Made::new(&Size { secrets: count, count, ..size });
-    made.change(Change::RotateDek);
+    made.change(ManagerChange::RotateDek);
     let snapshot = made.largest("swarm/raft/snap-v3-encrypted");
     hold(&made, "a snapshot", snapshot, |_| 2 * snapshot + (1 << 20));
 }

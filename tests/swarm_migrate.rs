@@ -27,7 +27,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use capture::Capture;
-use nodeseal::swarm::{Directory, State};
+use nodeseal::swarm::{Directory, ManagerState};
 
 /// The captures but for the second of a kind that is long to read.
 fn captures() -> Vec<String> {
@@ -41,12 +41,12 @@ fn beside(capture: &Capture, name: &str) -> PathBuf {
     capture.dir().parent().unwrap().join(name)
 }
 
-fn read(dir: &Path, capture: &Capture) -> State {
+fn read(dir: &Path, capture: &Capture) -> ManagerState {
     Directory::open(dir, capture.key().as_ref()).and_then(|it| it.state()).unwrap()
 }
 
 /// All that a state holds, payloads included, apart from what the log is like.
-fn content(state: &State) -> String {
+fn content(state: &ManagerState) -> String {
     let objects = &state.objects;
     let mut payloads: Vec<_> = objects
         .secrets

@@ -18,7 +18,7 @@ use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
 
 use base64ct::{Base64, Encoding};
-use nodeseal::keyring::Inspection;
+use nodeseal::keyring::KeyFileInspection;
 use nodeseal::seal::{Era, LogId};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Passphrase, Result, UnlockKey};
@@ -214,7 +214,7 @@ impl KeyFileCase {
             Opened::Unlocked(keyring) => return Ok((dir, keyring)),
             Opened::Locked(locked) => locked,
         };
-        let inspected = Inspection::read(dir.path().join("node.keys"))?;
+        let inspected = KeyFileInspection::read(dir.path().join("node.keys"))?;
         assert!(self.needs_key && inspected.is_locked(), "{}", self.what);
         if let Some(key) = &self.unlock_key {
             let keyring = locked.unlock(&UnlockKey::from_text(key)?)?;

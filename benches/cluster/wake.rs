@@ -4,7 +4,7 @@ use nodeseal::cluster::{
     Cluster, Command, Engine, Labels, NewSecret, Replica, Request, SecretChange, Selector,
     TaskState,
 };
-use nodeseal::grant::{NodeId, Progress, Reference, SecretId, ServiceId, TaskId, Time};
+use nodeseal::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
 use nodeseal::key::{NodeKey, Outbox};
 use nodeseal::{Identity, Keyring, Protector};
 use tempfile::TempDir;
@@ -18,7 +18,7 @@ const TOGETHER: usize = 256;
 pub struct Waiting {
     replica: Replica<Engine>,
     secret: SecretId,
-    nodes: Vec<(NodeId, Progress, Outbox)>,
+    nodes: Vec<(NodeId, NodeProgress, Outbox)>,
     _dir: TempDir,
 }
 
@@ -48,7 +48,7 @@ impl Waiting {
             let on = Some(node.clone());
             apply(&mut state, Request::create_task(task, service.clone(), on, TaskState::Running));
             let session = key.inbox(&me).expect("a session").session();
-            (node, Progress::default(), key.card().outbox(&me, session).expect("a session"))
+            (node, NodeProgress::default(), key.card().outbox(&me, session).expect("a session"))
         });
         let nodes = nodes.collect();
         let replica = replica.expect("a replica");

@@ -2,7 +2,8 @@ use std::hint::black_box;
 
 use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
 use nodeseal::grant::{
-    Incarnation, NodeId, Position, Progress, Reference, SecretId, ServiceId, Target, TaskId, Time,
+    Incarnation, NodeId, NodeProgress, Position, Reference, SecretId, ServiceId, Target, TaskId,
+    Time,
 };
 
 /// Nodes of a part, and its secrets.
@@ -197,7 +198,7 @@ impl World {
         let index = self.cluster.applied() + 1;
         let outcome = self.cluster.apply(index, Command::decode(bytes).expect("a command"));
         let seen = Some(Position::new(Incarnation::default(), index - 1));
-        let mut shown = Progress::default();
+        let mut shown = NodeProgress::default();
         (shown.seen, shown.holds) = (seen, true);
         for node in &outcome.woken {
             black_box(self.cluster.dispatch(node, &shown).expect("a node"));

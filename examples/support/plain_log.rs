@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use nodeseal::fs::{File, Fs, Lock};
 use nodeseal::keyring::Keyspace;
-use nodeseal::seal::{Cells, Era, InFlight, Log, LogId, SealedCell, State};
+use nodeseal::seal::{Cells, Era, InFlight, Log, LogId, LogState, SealedCell};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Keyring, Place, Result};
 
@@ -55,7 +55,7 @@ pub(crate) struct PlainLog {
     keyspace: Keyspace,
     log: Log,
     cells: Cells,
-    state: State,
+    state: LogState,
     buffer: SecretBytes,
     _lock: Box<dyn Lock>,
 }
@@ -69,7 +69,7 @@ impl PlainLog {
             Err(e) => return Err(failed("open", path, e)),
             Ok(_) => return Err(Error::Exists(path.to_owned())),
         }
-        let state = State { sequence: 1, ..State::default() };
+        let state = LogState { sequence: 1, ..LogState::default() };
         let cell = plain.cells.seal_state(&state)?;
         plain.replace(&Batch::new().state(&cell)?, state)?;
         cell.durable();
@@ -93,7 +93,7 @@ impl PlainLog {
         self.keyspace.name()
     }
 
-    pub(crate) const fn state(&self) -> &State {
+    pub(crate) const fn state(&self) -> &LogState {
         &self.state
     }
 
@@ -153,7 +153,7 @@ impl PlainLog {
             in_flight.extend(self.log.reseal(id, prev, &mut record)?);
             batch.record(id.era, &record)?;
         }
-        let state = State { sequence: self.state.sequence + 1, ..self.state.clone() };
+        let state = LogState { sequence: self.state.sequence + 1, ..self.state.clone() };
         let cell = self.cells.seal_state(&state)?;
         self.replace(&batch.state(&cell)?, state)?;
         in_flight.into_iter().for_each(InFlight::durable);
@@ -176,13 +176,13 @@ impl PlainLog {
             log: keyspace.log(),
             cells: keyspace.cells(),
             keyspace,
-            state: State::default(),
+            state: LogState::default(),
             buffer: SecretBytes::new(),
         })
     }
 
     /// Opens everything that was found, and compares it with what was acknowledged.
-    fn check(&self, contents: &Contents<'_>) -> Result<State> {
+    fn check(&self, contents: &Contents<'_>) -> Result<LogState> {
         let acknowledged = self.acknowledged(contents.marks)?;
         let state = self.open_each(contents, |_, _| {})?;
         if state.sequence < acknowledged {
@@ -211,7 +211,11 @@ impl PlainLog {
     }
 
     /// Opens everything, and returns the last state.
-    fn open_each(&self, found: &Contents<'_>, mut each: impl FnMut(LogId, &[u8])) -> Result<State> {
+    fn open_each(
+        &self,
+        found: &Contents<'_>,
+        mut each: impl FnMut(LogId, &[u8]),
+    ) -> Result<LogState> {
         let (mut state, mut last, mut buffer) = (None, LogId::START, SecretBytes::new());
         for frame in &found.frames {
             match *frame {
@@ -224,7 +228,7 @@ impl PlainLog {
                 Frame::State(sealed) => {
                     // Refuses a key file that is older than the log.
                     let next = self.cells.open_state(sealed)?;
-                    let follows = state.is_none_or(|s: State| next.sequence == s.sequence + 1);
+                    let follows = state.is_none_or(|s: LogState| next.sequence == s.sequence + 1);
                     if next.last != last || !follows {
                         return Err(
                             self.damaged("a state cell belongs to another append", found.end)
@@ -238,7 +242,7 @@ impl PlainLog {
     }
 
     /// Durably replaces the log's file with one that holds these batches.
-    fn replace(&mut self, batches: &[u8], state: State) -> Result<()> {
+    fn replace(&mut self, batches: &[u8], state: LogState) -> Result<()> {
         let mark = self.mark(state.sequence)?;
         let mut bytes = vec![0; HEAD];
         for place in bytes.chunks_exact_mut(SECTOR) {

@@ -6,7 +6,7 @@
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
 use nodeseal::audit::Event;
-use nodeseal::grant::{Assignment, Progress};
+use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::key::{Identity, NodeKey};
 use nodeseal_fuzz::split_mode;
 
@@ -44,7 +44,7 @@ fuzz_target!(|data: &[u8]| {
             let opened = key.inbox(&me).expect("a session").open(data);
             assert!(known(&opened.expect_err("sealed for a session that was drawn just now")));
         }
-        3 => match Progress::decode(data) {
+        3 => match NodeProgress::decode(data) {
             Ok(progress) => assert_eq!(progress.encode(), data),
             Err(error) => assert!(known(&error)),
         },

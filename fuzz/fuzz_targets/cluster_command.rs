@@ -6,7 +6,7 @@
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
 use nodeseal::cluster::{Cluster, Command, Filter, Outcome, Request};
-use nodeseal::grant::{Position, Progress, Scope, Time};
+use nodeseal::grant::{NodeProgress, Position, Scope, Time};
 
 /// Mostly the request, with a payload that opens.
 fn sealed(cluster: &Cluster, request: Request) -> Request {
@@ -41,7 +41,7 @@ fuzz_target!(|data: &[u8]| {
                 let outcome = cluster.apply(index, command);
                 assert_eq!(Outcome::decode(&outcome.encode()).expect("an outcome"), outcome);
                 let seen = Some(Position::new(incarnation, index - 1));
-                let mut shown = Progress::default();
+                let mut shown = NodeProgress::default();
                 (shown.seen, shown.holds) = (seen, true);
                 for node in &outcome.woken {
                     // More may have changed than a node's memory holds.
@@ -60,7 +60,7 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!(again.stats().payload_bytes, cluster.stats().payload_bytes);
     for info in cluster.nodes() {
         let secrets = |cluster: &Cluster| -> Vec<_> {
-            let dispatch = cluster.dispatch(&info.id, &Progress::default()).expect("a node");
+            let dispatch = cluster.dispatch(&info.id, &NodeProgress::default()).expect("a node");
             dispatch.secrets().map(|(id, version)| (id.clone(), version)).collect()
         };
         assert_eq!(secrets(&cluster), secrets(&again));

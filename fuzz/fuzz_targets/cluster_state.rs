@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
 use nodeseal::audit::{Event, Sink};
 use nodeseal::cluster::{Cluster, Command, Filter, Request, TaskState};
-use nodeseal::grant::{Progress, Time};
+use nodeseal::grant::{NodeProgress, Time};
 
 struct Ignore;
 
@@ -42,7 +42,7 @@ fuzz_target!(|data: &[u8]| {
     };
     drop(cluster.reseal(now, "", &Ignore));
     for info in view.nodes().into_iter().take(4) {
-        let dispatch = cluster.dispatch(&info.id, &Progress::default()).expect("a node");
+        let dispatch = cluster.dispatch(&info.id, &NodeProgress::default()).expect("a node");
         drop(dispatch.open(now, "", &Ignore));
         let (node, card) = (info.id.clone(), None);
         let labels = [("k".to_owned(), "v".to_owned())].into();

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
-use nodeseal::seal::{Cells, State};
+use nodeseal::seal::{Cells, LogState};
 use nodeseal_fuzz::fixed::{ACTIVE, DEKS, keyspace};
 use nodeseal_fuzz::reference::{cell, open_cell};
 
@@ -19,7 +19,7 @@ static CELLS: LazyLock<Cells> = LazyLock::new(|| keyspace().cells());
 
 fuzz_target!(|plain: &[u8]| {
     let opened = CELLS.open_state(&cell(&ACTIVE, TABLE, ROW, &[4; 24], plain));
-    let written = rewritten(opened.as_ref().unwrap_or(&State::default()));
+    let written = rewritten(opened.as_ref().unwrap_or(&LogState::default()));
     let epoch = |plain: &[u8]| u64::from_le_bytes(plain[EPOCH].try_into().expect("8 bytes"));
     match opened {
         Ok(_) => {
@@ -40,7 +40,7 @@ fuzz_target!(|plain: &[u8]| {
     }
 });
 
-fn rewritten(state: &State) -> Vec<u8> {
+fn rewritten(state: &LogState) -> Vec<u8> {
     let sealed = CELLS.seal_state(state).expect("what was read can be written");
     let plain = open_cell(&DEKS, TABLE, ROW, sealed.bytes()).expect("the library sealed it");
     sealed.durable();

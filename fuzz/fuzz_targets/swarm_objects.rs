@@ -5,7 +5,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal::fuzzing::swarm_objects;
-use nodeseal::swarm::objects::ObjectKind;
+use nodeseal::swarm::objects::SwarmObjectKind;
 use nodeseal_fuzz::swarm::content;
 use nodeseal_fuzz::{split_mode, take};
 
@@ -52,6 +52,6 @@ fuzz_target!(|data: &[u8]| {
         }
     }
     for kind in counts.keys() {
-        assert!(!matches!(kind, ObjectKind::Other(0)));
+        assert!(!matches!(kind, SwarmObjectKind::Other(0)));
     }
 });

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
 use libfuzzer_sys::fuzz_target;
-use nodeseal::swarm::{Finding, Severity, State};
+use nodeseal::swarm::{Finding, ManagerState, Severity};
 use nodeseal_fuzz::segment::{CRC, ENTRY, METADATA, SNAPSHOT, STATE, Writer};
 use nodeseal_fuzz::swarm::{
     DEK, boxed_record, bytes_field, content, disk, fernet_record, put, put_bytes, put_uint,
@@ -97,7 +97,7 @@ fn serious(finding: &Finding) -> bool {
     finding.severity >= Severity::Warning
 }
 
-fn read_files(files: &Files) -> State {
+fn read_files(files: &Files) -> ManagerState {
     let disk = disk();
     files.iter().for_each(|(path, bytes)| put(&disk, path, bytes));
     if files.is_empty() {

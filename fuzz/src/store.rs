@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
-use nodeseal::seal::{Era, LogId, State};
+use nodeseal::seal::{Era, LogId, LogState};
 use nodeseal::store::{Change, Options};
 use nodeseal::{Keyring, Store};
 
@@ -57,7 +57,7 @@ pub struct File {
 /// What a store held at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Point {
-    pub state: State,
+    pub state: LogState,
     pub meta: Option<Vec<u8>>,
     /// What the snapshot covers, and its content.
     pub snapshot: Option<(LogId, Vec<u8>)>,

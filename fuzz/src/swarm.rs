@@ -10,7 +10,7 @@ use cbc::cipher::{BlockDecryptMut, BlockEncryptMut, KeyIvInit};
 use hmac::{Hmac, Mac};
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
-use nodeseal::swarm::{Directory, Objects, State};
+use nodeseal::swarm::{Directory, ManagerState, Objects};
 use sha2::Sha256;
 
 use crate::reference::{Key, open_secretbox, secretbox};
@@ -251,7 +251,7 @@ pub fn content(objects: &Objects) -> (String, Vec<u8>) {
 ///
 /// Its key file is [`KEY_FILE`], and there is a log or a snapshot.
 #[must_use]
-pub fn read(disk: &SimFs) -> State {
+pub fn read(disk: &SimFs) -> ManagerState {
     let before = disk.paths();
     let location = Location::on(Arc::new(disk.clone()), DIR);
     let directory = Directory::open(location, None).expect("a manager's directory");

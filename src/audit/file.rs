@@ -23,7 +23,7 @@ mod tail;
 #[cfg(test)]
 mod tests;
 
-pub use anchor::Anchor;
+pub use anchor::AuditAnchor;
 use end::End;
 pub(crate) use line::Line;
 use tail::Tail;
@@ -148,7 +148,11 @@ impl FileSink {
     /// # Errors
     ///
     /// Fails like [`FileSink::verify`], or with [`Error::Busy`] or [`Error::Io`].
-    pub fn open(path: impl Into<PathBuf>, key: &AuditKey, anchor: Option<&Anchor>) -> Result<Self> {
+    pub fn open(
+        path: impl Into<PathBuf>,
+        key: &AuditKey,
+        anchor: Option<&AuditAnchor>,
+    ) -> Result<Self> {
         Self::open_on(Arc::new(RealFs), path.into(), key, anchor)
     }
 
@@ -165,7 +169,7 @@ impl FileSink {
     pub fn verify(
         path: impl AsRef<Path>,
         key: &AuditKey,
-        anchor: Option<&Anchor>,
+        anchor: Option<&AuditAnchor>,
     ) -> Result<Verified> {
         Self::verify_on(&RealFs, path.as_ref(), key, anchor)
     }
@@ -179,7 +183,7 @@ impl FileSink {
     pub fn peek(
         path: impl AsRef<Path>,
         key: &AuditKey,
-        anchor: Option<&Anchor>,
+        anchor: Option<&AuditAnchor>,
     ) -> Result<Option<u64>> {
         let (fs, path) = (&RealFs, path.as_ref());
         let marked = End::read(fs, path, &key.for_end()?)?;
@@ -194,7 +198,7 @@ impl FileSink {
         fs: &dyn Fs,
         path: &Path,
         key: &AuditKey,
-        anchor: Option<&Anchor>,
+        anchor: Option<&AuditAnchor>,
     ) -> Result<Verified> {
         Self::read_on(fs, path, key, anchor, &mut |_| ())
     }
@@ -205,7 +209,7 @@ impl FileSink {
         fs: &dyn Fs,
         path: &Path,
         key: &AuditKey,
-        anchor: Option<&Anchor>,
+        anchor: Option<&AuditAnchor>,
         each: &mut dyn FnMut(&Line<'_>),
     ) -> Result<Verified> {
         // Read the mark first, so that concurrent writes fall after it.
@@ -233,7 +237,7 @@ impl FileSink {
             Err(error @ Error::Io { .. }) => return Err(error),
             _ => {}
         }
-        let end = End::create(&*fs, &path, key.for_end()?, &Anchor::START)?;
+        let end = End::create(&*fs, &path, key.for_end()?, &AuditAnchor::START)?;
         let file = fs.create_new(&path).map_err(|e| Error::io("create", &path, e))?;
         file.sync().map_err(|e| Error::io("sync", &path, e))?;
         let dir = fs::folder(&path);
@@ -245,7 +249,7 @@ impl FileSink {
         fs: Arc<dyn Fs>,
         path: PathBuf,
         key: &AuditKey,
-        anchor: Option<&Anchor>,
+        anchor: Option<&AuditAnchor>,
     ) -> Result<Self> {
         let lock = lock(&*fs, &path)?;
         let marked = End::read(&*fs, &path, &key.for_end()?)?;
@@ -305,7 +309,7 @@ impl FileSink {
 
     /// Returns the current end of the file. Pass it to [`FileSink::open`] to refuse an older file.
     #[must_use]
-    pub fn anchor(&self) -> Anchor {
+    pub fn anchor(&self) -> AuditAnchor {
         self.inner().tail.at.clone()
     }
 

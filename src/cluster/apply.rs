@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Cluster;
 use super::command::Command;
 use super::object::{Meta, Secret, Service, Task};
-use super::outcome::{Kind, Outcome, Refusal};
+use super::outcome::{ObjectKind, Outcome, Refusal};
 use super::request::Request;
 use crate::audit::{Action, Event};
 use crate::grant::{Folded, NodeId, SecretId, ServiceId, TaskId, Time};
@@ -23,7 +23,7 @@ pub(super) use assign::needed;
 type Done = Result<(), Refusal>;
 
 /// A command that is being applied.
-struct Step<'a> {
+struct Applier<'a> {
     state: &'a mut Cluster,
     index: u64,
     at: Time,
@@ -46,13 +46,13 @@ impl Cluster {
         let fits = command.check();
         let (at, by) = (command.at, command.take_by());
         let mut step =
-            Step { state: self, index, at, by, woken: BTreeSet::new(), events: Vec::new() };
+            Applier { state: self, index, at, by, woken: BTreeSet::new(), events: Vec::new() };
         let result = fits.and_then(|()| step.request(command.request));
         if let Err(refusal) = &result {
             debug_assert!(step.events.is_empty() && step.woken.is_empty());
             step.event(Action::Refused).detail = Some(refusal.to_string());
         }
-        let Step { woken, events, .. } = step;
+        let Applier { woken, events, .. } = step;
         let refused = u64::from(result.is_err());
         self.counters.applied += 1;
         self.counters.refused += refused;
@@ -60,7 +60,7 @@ impl Cluster {
     }
 }
 
-impl Step<'_> {
+impl Applier<'_> {
     fn request(&mut self, request: Request) -> Done {
         match request {
             Request::CreateSecret { secret, payload } => self.create_secret(secret, payload),
@@ -126,15 +126,15 @@ impl Step<'_> {
     }
 
     fn secret(&self, id: &SecretId) -> Result<&Arc<Secret>, Refusal> {
-        self.state.secrets.get(id).ok_or_else(|| Refusal::not_found(Kind::Secret, id))
+        self.state.secrets.get(id).ok_or_else(|| Refusal::not_found(ObjectKind::Secret, id))
     }
 
     fn service(&self, id: &ServiceId) -> Result<&Arc<Service>, Refusal> {
-        self.state.services.get(id).ok_or_else(|| Refusal::not_found(Kind::Service, id))
+        self.state.services.get(id).ok_or_else(|| Refusal::not_found(ObjectKind::Service, id))
     }
 
     fn task(&self, id: &TaskId) -> Result<&Task, Refusal> {
-        self.state.tasks.get(id).ok_or_else(|| Refusal::not_found(Kind::Task, id))
+        self.state.tasks.get(id).ok_or_else(|| Refusal::not_found(ObjectKind::Task, id))
     }
 }
 

@@ -31,7 +31,7 @@ use crate::fs::{self, Fs, Positioned, RealFs, SimFs};
 use crate::grant::{Incarnation, Time};
 use crate::key::{Credential, Identity, LockRecord};
 use crate::keyring::{
-    Inspection, Keyring, Location, LockPolicy, LockedKeyring, MAX_FILE, Opened, Protector,
+    KeyFileInspection, Keyring, Location, LockPolicy, LockedKeyring, MAX_FILE, Opened, Protector,
     UnlockError,
 };
 use crate::seal::{Era, LogId};
@@ -99,7 +99,7 @@ pub struct Backup {
     /// SHA-256 of everything before the stream.
     hash: [u8; 32],
     keys: Opened,
-    inspection: Inspection,
+    inspection: KeyFileInspection,
     /// At the stream's first byte.
     file: Positioned,
 }
@@ -243,7 +243,7 @@ impl Backup {
 
     /// Returns a description of the backup's key file, whose slots show which credentials open it.
     #[must_use]
-    pub const fn keys(&self) -> &Inspection {
+    pub const fn keys(&self) -> &KeyFileInspection {
         &self.inspection
     }
 

@@ -11,7 +11,8 @@ use super::payload::{PayloadKey, SealedPayload, Unopened};
 use crate::audit::{self, Action, Event, Sink};
 use crate::error::Result;
 use crate::grant::{
-    Assignment, Change, Grant, NodeId, Position, Progress, Scope, SecretId, TaskId, Time,
+    Assignment, AssignmentChange, Grant, NodeId, NodeProgress, Position, Scope, SecretId, TaskId,
+    Time,
 };
 use crate::key::NodeCard;
 
@@ -77,7 +78,11 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails with [`NotDispatched`] if nothing can be sent.
-    pub fn dispatch(&self, node: &NodeId, progress: &Progress) -> Result<Dispatch, NotDispatched> {
+    pub fn dispatch(
+        &self,
+        node: &NodeId,
+        progress: &NodeProgress,
+    ) -> Result<Dispatch, NotDispatched> {
         let found = self.nodes.get(node);
         let same = self.follows(progress, found.map_or(self.applied, |node| node.sequence))?;
         let found = found.ok_or(NotDispatched::UnknownNode)?;
@@ -129,7 +134,7 @@ impl Cluster {
 
     /// Returns the sequence from which a node can continue, if it holds an assignment of this incarnation. `reached` is
     /// this replica's sequence for the node.
-    fn follows(&self, progress: &Progress, reached: u64) -> Result<Option<u64>, NotDispatched> {
+    fn follows(&self, progress: &NodeProgress, reached: u64) -> Result<Option<u64>, NotDispatched> {
         let Some(Position { incarnation, sequence }) = progress.seen else { return Ok(None) };
         match incarnation.number().cmp(&self.incarnation.number()) {
             Ordering::Less => Ok(None),
@@ -219,7 +224,7 @@ impl Dispatch {
     ///
     /// A payload that fails to open, or whose event the sink refuses, is withheld and listed in the second return
     /// value. Everything else is sent, so a revocation never waits for a payload. The node detects missing payloads and
-    /// lists them in its next request ([`Progress::missing`]).
+    /// lists them in its next request ([`NodeProgress::missing`]).
     pub fn open(self, at: Time, by: &str, sink: &dyn Sink) -> (Assignment, Vec<Unopened>) {
         let events: Vec<_> = self.events(at, by).collect();
         self.open_recorded(&mut audit::record_each(sink, &events).into_iter())
@@ -247,16 +252,18 @@ impl Dispatch {
         let payloads = self.secrets.into_iter().chain(self.missing);
         for (Payload { secret, version, sealed, key }, recorded) in payloads.zip(recorded) {
             match recorded.and_then(|()| key.open(&secret, version, &sealed)) {
-                Ok(payload) => changes.push(Change::Secret { secret, version, payload }),
+                Ok(payload) => changes.push(AssignmentChange::Secret { secret, version, payload }),
                 Err(error) => unopened.push(Unopened { secret, version, error }),
             }
         }
         let tasks = self.tasks.into_iter();
-        changes.extend(tasks.map(|(task, grants)| Change::Task { task, grants }));
+        changes.extend(tasks.map(|(task, grants)| AssignmentChange::Task { task, grants }));
         let tasks = self.tasks_removed.into_iter();
-        changes.extend(tasks.map(|task| Change::TaskRemoved { task }));
+        changes.extend(tasks.map(|task| AssignmentChange::TaskRemoved { task }));
         let secrets = self.secrets_removed.into_iter();
-        changes.extend(secrets.map(|(secret, version)| Change::SecretRemoved { secret, version }));
+        changes.extend(
+            secrets.map(|(secret, version)| AssignmentChange::SecretRemoved { secret, version }),
+        );
         let Self { node, scope, position, .. } = self;
         (Assignment { node, scope, position, changes }, unopened)
     }

@@ -5,9 +5,9 @@ use crate::grant::wire::{self, Reader, Wire};
 use crate::secret::SecretBytes;
 
 #[derive(Clone)]
-pub(super) struct Few<K, V>(Vec<(K, V)>);
+pub(super) struct SmallMap<K, V>(Vec<(K, V)>);
 
-impl<K: Ord, V> Few<K, V> {
+impl<K: Ord, V> SmallMap<K, V> {
     pub(super) const fn new() -> Self {
         Self(Vec::new())
     }
@@ -92,13 +92,13 @@ impl<K: Ord, V> Few<K, V> {
     }
 }
 
-impl<K: Ord, V> Default for Few<K, V> {
+impl<K: Ord, V> Default for SmallMap<K, V> {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl<K: Wire + Ord, V: Wire> Wire for Few<K, V> {
+impl<K: Wire + Ord, V: Wire> Wire for SmallMap<K, V> {
     fn put(&self, out: &mut SecretBytes) {
         wire::put_len(out, self.0.len());
         for (key, value) in &self.0 {

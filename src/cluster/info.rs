@@ -7,7 +7,7 @@ use super::Cluster;
 use super::keys::PayloadKeyInfo;
 use super::map::{Key, Map};
 use super::node::{KeyReport, Node};
-use super::object::{Dates, Secret, Service, Task, TaskState};
+use super::object::{RotationSchedule, Secret, Service, Task, TaskState};
 use super::policy::{Labels, Required, Selector, has};
 use crate::grant::{Folded, Grant, NodeId, Reference, SecretId, ServiceId, TaskId, Time};
 use crate::key::LockRecord;
@@ -34,7 +34,7 @@ pub struct SecretInfo {
     /// The time of the last change.
     pub updated: Time,
     /// The expiry time and rotation deadline.
-    pub dates: Dates,
+    pub dates: RotationSchedule,
     /// The policy that selects which services and nodes may have the secret.
     pub selector: Selector,
     /// The version that unpinned references resolve to.

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::few::Few;
+use super::few::SmallMap;
 use super::object::Meta;
 use super::policy::Labels;
 use crate::grant::wire::record;
@@ -23,9 +23,9 @@ pub(super) struct Node {
     /// Index of the last command that changed its assignment.
     pub(super) sequence: u64,
     /// The node's tasks. Derived from the tasks.
-    pub(super) tasks: Few<TaskId, ()>,
+    pub(super) tasks: SmallMap<TaskId, ()>,
     /// The number of tasks that need each secret version. Derived lazily, when a task is added or removed.
-    pub(super) held: Option<Few<(SecretId, u64), u64>>,
+    pub(super) held: Option<SmallMap<(SecretId, u64), u64>>,
     pub(super) journal: Journal,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::few::Few;
+use super::few::SmallMap;
 use super::map::Map;
 use super::payload::SealedPayload;
 use super::policy::{Labels, Selector};
@@ -17,14 +17,14 @@ use crate::grant::{Follow, Grant, NodeId, Reference, SecretId, ServiceId, TaskId
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
-pub struct Dates {
+pub struct RotationSchedule {
     /// The time when the secret expires.
     pub expires: Option<Time>,
     /// The time by which the secret should have a new version.
     pub rotate_by: Option<Time>,
 }
 
-record!(Dates { expires, rotate_by });
+record!(RotationSchedule { expires, rotate_by });
 
 /// An object's timestamps, and the index of the last command that changed it, which an update must specify.
 #[derive(Debug, Clone, Copy)]
@@ -42,14 +42,14 @@ pub(super) struct Secret {
     pub(super) name: Arc<str>,
     pub(super) labels: Labels,
     pub(super) internal: bool,
-    pub(super) dates: Dates,
+    pub(super) dates: RotationSchedule,
     pub(super) selector: Selector,
     pub(super) meta: Meta,
     /// The version that unpinned references resolve to.
     pub(super) current: u64,
     /// The highest number that a version ever had.
     pub(super) last: u64,
-    pub(super) versions: Few<u64, Version>,
+    pub(super) versions: SmallMap<u64, Version>,
     pub(super) users: Users,
 }
 
@@ -87,7 +87,7 @@ pub(super) struct Service {
     pub(super) spec: Arc<[Reference]>,
     pub(super) previous: Option<Arc<[Reference]>>,
     /// The grants of live tasks. A task keeps its grants when its service or a secret changes.
-    pub(super) generations: Few<u64, Generation>,
+    pub(super) generations: SmallMap<u64, Generation>,
     /// The highest number that a generation ever had.
     pub(super) last_generation: u64,
     /// The service's tasks. Derived from the tasks.

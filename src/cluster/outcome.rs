@@ -52,7 +52,7 @@ impl Outcome {
 /// A kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Kind {
+pub enum ObjectKind {
     /// A secret.
     Secret,
     /// A version of a secret.
@@ -67,11 +67,11 @@ pub enum Kind {
     Referrer,
 }
 
-choice!(Kind {
+choice!(ObjectKind {
     0 => Secret, 1 => Version, 2 => Service, 3 => Task, 4 => Node, 5 => Referrer,
 });
 
-impl fmt::Display for Kind {
+impl fmt::Display for ObjectKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Secret => "secret",
@@ -130,14 +130,14 @@ pub enum Refusal {
     /// The name or id is taken.
     Exists {
         /// The kind of object.
-        kind: Kind,
+        kind: ObjectKind,
         /// The name or id.
         name: String,
     },
     /// There is no such object.
     NotFound {
         /// The kind of object.
-        kind: Kind,
+        kind: ObjectKind,
         /// The id, or a version's number.
         id: String,
     },
@@ -156,7 +156,7 @@ pub enum Refusal {
     /// The object is in use.
     InUse {
         /// The kind of object.
-        kind: Kind,
+        kind: ObjectKind,
         /// The name.
         name: String,
         /// The first few users.
@@ -169,7 +169,7 @@ pub enum Refusal {
         /// The secret's name.
         secret: String,
         /// The kind of object whose labels do not satisfy the policy.
-        kind: Kind,
+        kind: ObjectKind,
         /// The name or id.
         name: String,
     },
@@ -208,7 +208,7 @@ impl Refusal {
         Self::Invalid(what.into())
     }
 
-    pub(super) fn not_found(kind: Kind, id: impl fmt::Display) -> Self {
+    pub(super) fn not_found(kind: ObjectKind, id: impl fmt::Display) -> Self {
         Self::NotFound { kind, id: id.to_string() }
     }
 
@@ -221,7 +221,7 @@ impl Refusal {
     }
 
     pub(super) fn in_use(
-        kind: Kind,
+        kind: ObjectKind,
         name: impl fmt::Display,
         by: impl IntoIterator<Item = User>,
     ) -> Self {
@@ -229,7 +229,7 @@ impl Refusal {
         Self::InUse { kind, name: name.to_string(), by, more }
     }
 
-    pub(super) fn exists(kind: Kind, name: impl fmt::Display) -> Self {
+    pub(super) fn exists(kind: ObjectKind, name: impl fmt::Display) -> Self {
         Self::Exists { kind, name: name.to_string() }
     }
 }

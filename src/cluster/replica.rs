@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use super::{Backup, BackupInfo, Cluster, Command, NotDispatched, Outcome, Unopened};
 use crate::audit::{FileSink, record_each};
 use crate::error::{Error, Result};
-use crate::grant::{Assignment, NodeId, Progress, Time};
+use crate::grant::{Assignment, NodeId, NodeProgress, Time};
 use crate::keyring::{Keyring, Protector};
 use crate::seal::Era;
 use crate::store::Store;
@@ -53,7 +53,7 @@ pub use untrusted::Untrusted;
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, NewSecret, Replica, Request};
-/// use nodeseal::grant::{NodeId, Progress, SecretId};
+/// use nodeseal::grant::{NodeId, NodeProgress, SecretId};
 /// use nodeseal::store::Options;
 /// use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
 ///
@@ -131,7 +131,7 @@ impl<L> Replica<L> {
     pub fn dispatch(
         &self,
         node: &NodeId,
-        progress: &Progress,
+        progress: &NodeProgress,
     ) -> Result<(Assignment, Vec<Unopened>), NotDispatched> {
         let dispatch = self.cluster().dispatch(node, progress)?;
         Ok(dispatch.open(Time::now(), self.keyring.identity().node(), &*self.audit))
@@ -143,7 +143,7 @@ impl<L> Replica<L> {
     /// payloads are in memory at once, so pass a few hundred nodes at a time.
     pub fn dispatch_all<'a>(
         &self,
-        asked: impl IntoIterator<Item = (&'a NodeId, &'a Progress)>,
+        asked: impl IntoIterator<Item = (&'a NodeId, &'a NodeProgress)>,
     ) -> Vec<Result<(Assignment, Vec<Unopened>), NotDispatched>> {
         let (view, now, me) = (self.view(), Time::now(), self.keyring.identity().node());
         let asked = asked.into_iter();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::node::KeyReport;
-use super::object::{Dates, Referrer, TaskState};
+use super::object::{Referrer, RotationSchedule, TaskState};
 use super::payload::{PayloadKey, SealedPayload};
 use super::policy::{Labels, Selector};
 use crate::crypto::xchacha;
@@ -307,7 +307,7 @@ pub struct NewSecret {
     /// `true` to hide the secret from listings by default.
     pub internal: bool,
     /// The expiry time and rotation deadline.
-    pub dates: Dates,
+    pub dates: RotationSchedule,
     /// The policy that selects which services and nodes may have the secret.
     pub selector: Selector,
 }
@@ -323,7 +323,7 @@ impl NewSecret {
             name: name.to_owned(),
             labels: Labels::new(),
             internal: false,
-            dates: Dates::default(),
+            dates: RotationSchedule::default(),
             selector: Selector::default(),
         }
     }
@@ -336,7 +336,7 @@ pub enum SecretChange {
     /// Replaces all labels.
     Labels(Labels),
     /// Replaces the expiry time and rotation deadline.
-    Dates(Dates),
+    Dates(RotationSchedule),
     /// Replaces the policy. Nodes that it no longer allows lose the secret.
     Selector(Selector),
     /// Sets the version that unpinned references resolve to. It may be a later or an earlier one.

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::Cluster;
-use super::few::Few;
+use super::few::SmallMap;
 use super::keys::{HeldKey, Keys, MAX_KEYS, StoredKey};
 use super::map::{Builder, Key, Map};
 use super::node::{Journal, Node};
@@ -309,7 +309,7 @@ fn get_tasks(
     }
     for ((_, node), tasks) in nodes.iter_mut().zip(of_node) {
         let node = Arc::get_mut(node).ok_or_else(|| input.damaged())?;
-        node.tasks = Few::from_sorted(tasks);
+        node.tasks = SmallMap::from_sorted(tasks);
         node.journal = Journal::new(node.sequence);
     }
     Ok(tasks.finish())

@@ -15,7 +15,7 @@ pub(super) struct Counters {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
-pub struct Stats {
+pub struct ClusterStats {
     /// The number of commands that this instance has applied, including refused ones.
     pub applied: u64,
     /// The number of those commands that were refused.
@@ -41,10 +41,10 @@ pub struct Stats {
 impl Cluster {
     /// Returns the cluster's metrics.
     #[must_use]
-    pub fn stats(&self) -> Stats {
+    pub fn stats(&self) -> ClusterStats {
         let sealed = |held: &super::keys::HeldKey| held.seals.len();
         let versions = self.keys.payload.iter().map(sealed).sum();
-        Stats {
+        ClusterStats {
             applied: self.counters.applied,
             refused: self.counters.refused,
             secrets: self.secrets.len(),

@@ -6,7 +6,8 @@ use super::*;
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Result};
 use crate::grant::{
-    Assignment, Change, Follow, Position, Progress, Reference, Scope, Target, Time, edit_references,
+    Assignment, AssignmentChange, Follow, NodeProgress, Position, Reference, Scope, Target, Time,
+    edit_references,
 };
 use crate::key::{LockRecord, NodeKey, UnlockKey};
 use crate::secret::SecretKey;
@@ -166,9 +167,9 @@ impl Bench {
 }
 
 /// The progress of a node that lacks nothing, in the first incarnation.
-fn since_then(sequence: Option<u64>) -> Progress {
+fn since_then(sequence: Option<u64>) -> NodeProgress {
     let seen = sequence.map(|sequence| Position { sequence, ..Position::default() });
-    Progress { seen, holds: seen.is_some(), missing: Vec::new() }
+    NodeProgress { seen, holds: seen.is_some(), missing: Vec::new() }
 }
 
 /// The assignment, of which nothing was withheld.
@@ -188,18 +189,18 @@ fn new_task(id: &str, of: &str, on: Option<&str>, state: TaskState) -> Request {
 }
 
 fn texts(assignment: &Assignment) -> Vec<String> {
-    let text = |change: &Change| match change {
-        Change::Secret { secret, version, payload } => {
+    let text = |change: &AssignmentChange| match change {
+        AssignmentChange::Secret { secret, version, payload } => {
             // The payloads of the tests say what they are.
             assert_eq!(payload.expose(), format!("{secret} {version}").as_bytes());
             format!("+{secret}:{version}")
         }
-        Change::Task { task, grants } => {
+        AssignmentChange::Task { task, grants } => {
             let files = grants.iter().map(|g| format!("{}={}:{}", g.target, g.secret, g.version));
             format!("+{task} {}", files.collect::<Vec<_>>().join(" "))
         }
-        Change::TaskRemoved { task } => format!("-{task}"),
-        Change::SecretRemoved { secret, version } => format!("-{secret}:{version}"),
+        AssignmentChange::TaskRemoved { task } => format!("-{task}"),
+        AssignmentChange::SecretRemoved { secret, version } => format!("-{secret}:{version}"),
     };
     assignment.changes.iter().map(text).collect()
 }

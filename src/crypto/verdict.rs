@@ -33,23 +33,23 @@ pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
 #[inline(always)]
 pub(crate) fn public(right: bool) -> bool {
     #[cfg(nodeseal_ct)]
-    let right = watch::tell(right);
+    let right = hook::tell(right);
     right
 }
 
 #[cfg(nodeseal_ct)]
-pub(crate) mod watch {
+pub(crate) mod hook {
     use std::sync::OnceLock;
 
-    static WATCH: OnceLock<fn(&mut bool)> = OnceLock::new();
+    static HOOK: OnceLock<fn(&mut bool)> = OnceLock::new();
 
-    pub(crate) fn set(watch: fn(&mut bool)) {
-        let _ = WATCH.set(watch);
+    pub(crate) fn set(hook: fn(&mut bool)) {
+        let _ = HOOK.set(hook);
     }
 
     pub(super) fn tell(mut right: bool) -> bool {
-        if let Some(watch) = WATCH.get() {
-            watch(core::hint::black_box(&mut right));
+        if let Some(hook) = HOOK.get() {
+            hook(core::hint::black_box(&mut right));
         }
         core::hint::black_box(right)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result};
 use crate::grant::{
-    Assignment, Change, Grant, NodeId, Position, Progress, Scope, SecretId, TaskId,
+    Assignment, AssignmentChange, Grant, NodeId, NodeProgress, Position, Scope, SecretId, TaskId,
 };
 use crate::secret::GuardedBytes;
 
@@ -18,13 +18,13 @@ use crate::secret::GuardedBytes;
 ///
 /// ```
 /// use nodeseal::delivery::Assigned;
-/// use nodeseal::grant::{Assignment, Change, Grant, NodeId, Position, Scope, SecretId, Target, TaskId};
+/// use nodeseal::grant::{Assignment, AssignmentChange, Grant, NodeId, Position, Scope, SecretId, Target, TaskId};
 /// use nodeseal::secret::SecretBytes;
 ///
 /// let (node, task, secret) = (NodeId::new("w1")?, TaskId::new("t1")?, SecretId::new("s1")?);
 /// let changes = vec![
-///     Change::secret(secret.clone(), 1, SecretBytes::from(&b"correct horse"[..])),
-///     Change::task(task.clone(), vec![Grant::new(secret.clone(), 1, Target::new("password")?)]),
+///     AssignmentChange::secret(secret.clone(), 1, SecretBytes::from(&b"correct horse"[..])),
+///     AssignmentChange::task(task.clone(), vec![Grant::new(secret.clone(), 1, Target::new("password")?)]),
 /// ];
 /// let mut assigned = Assigned::new(node.clone());
 /// assigned.take(Assignment::new(node, Scope::Complete, Position::default(), changes))?;
@@ -62,7 +62,7 @@ impl Assigned {
 
     /// Creates the empty state of a restarted node, which rejects assignments older than the saved `progress`.
     #[must_use]
-    pub fn resume(node: NodeId, progress: &Progress) -> Self {
+    pub fn resume(node: NodeId, progress: &NodeProgress) -> Self {
         Self { seen: progress.seen, ..Self::new(node) }
     }
 
@@ -75,8 +75,8 @@ impl Assigned {
     /// Returns the progress to send with the next request to a manager. It is not secret. Persist it for
     /// [`Assigned::resume`].
     #[must_use]
-    pub fn progress(&self) -> Progress {
-        Progress { seen: self.seen, holds: self.holds, missing: self.missing() }
+    pub fn progress(&self) -> NodeProgress {
+        NodeProgress { seen: self.seen, holds: self.holds, missing: self.missing() }
     }
 
     /// Returns the granted secret versions whose payloads have not arrived, in sorted order.
@@ -176,22 +176,22 @@ impl Assigned {
         }
     }
 
-    fn make(&mut self, changes: Vec<Change>, changed: &mut Changed) {
+    fn make(&mut self, changes: Vec<AssignmentChange>, changed: &mut Changed) {
         for change in changes {
             match change {
-                Change::Secret { secret, version, payload } => {
+                AssignmentChange::Secret { secret, version, payload } => {
                     self.payloads.insert((secret, version), Arc::new(payload.into()));
                 }
-                Change::Task { task, grants } => {
+                AssignmentChange::Task { task, grants } => {
                     changed.tasks.push(task.clone());
                     self.tasks.insert(task, grants);
                 }
-                Change::TaskRemoved { task } => {
+                AssignmentChange::TaskRemoved { task } => {
                     if self.tasks.remove(&task).is_some() {
                         changed.gone.push(task);
                     }
                 }
-                Change::SecretRemoved { secret, version } => {
+                AssignmentChange::SecretRemoved { secret, version } => {
                     self.payloads.remove(&(secret, version));
                 }
             }

@@ -11,10 +11,10 @@ use rustix::io::Errno;
 
 use super::mount::Room;
 use super::mountinfo::{self, Mount, Mounts};
-use super::report::{Missing, Report};
+use super::report::{DeliveryReport, Missing};
 use super::set::Set;
 use super::tree::{self, Item};
-use super::{Options, mount};
+use super::{DeliveryOptions, mount};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self as files, File, Fs, Lock, RealFs};
 use crate::key::{Identity, valid_name};
@@ -35,28 +35,28 @@ const RAMFS_MAGIC: u64 = 0x8584_58f6;
 const SEEN: OFlags =
     OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-pub(super) struct Folder {
+pub(super) struct Root {
     base: OwnedFd,
     path: PathBuf,
-    options: Options,
+    options: DeliveryOptions,
     /// The process that may write.
     process: Process,
     _lock: Box<dyn Lock>,
 }
 
 /// The location of one task's files.
-pub(super) struct Place {
+pub(super) struct TaskDir {
     pub(super) name: String,
     pub(super) path: PathBuf,
     /// Its files, writable.
     pub(super) set: Set,
     /// `true` if the files have their own mount.
     mounted: bool,
-    pub(super) report: Report,
+    pub(super) report: DeliveryReport,
 }
 
-impl Folder {
-    pub(super) fn open(path: PathBuf, me: &Identity, options: Options) -> Result<Self> {
+impl Root {
+    pub(super) fn open(path: PathBuf, me: &Identity, options: DeliveryOptions) -> Result<Self> {
         RealFs.create_dir_all(&path).map_err(|e| Error::io("create", &path, e))?;
         let base = fs::open(&path, SEEN, Mode::empty()).map_err(failed("open", &path))?;
         let stat = fs::fstat(&base).map_err(failed("stat", &path))?;
@@ -100,7 +100,7 @@ impl Folder {
     }
 
     /// Creates a task's directory with its files. On error, nothing is left behind.
-    pub(super) fn create(&self, name: &str, items: &[Item<'_>]) -> Result<Place> {
+    pub(super) fn create(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
         valid_name("task", name)?;
         if name.starts_with(RESERVED) {
             return Err(Misuse::Name("task").into());
@@ -108,7 +108,7 @@ impl Folder {
         if self.options.in_place { self.in_place(name, items) } else { self.mounted(name, items) }
     }
 
-    fn in_place(&self, name: &str, items: &[Item<'_>]) -> Result<Place> {
+    fn in_place(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
         let path = self.path.join(name);
         let set = Set::new(self.make(name, &path, 0o755)?, &path, self.options.plain);
         let report = set.put(items).and_then(|()| {
@@ -116,7 +116,7 @@ impl Folder {
             self.report(name, None, mount.shared, mount.swaps())
         });
         match report {
-            Ok(report) => Ok(Place { name: name.to_owned(), path, set, mounted: false, report }),
+            Ok(report) => Ok(TaskDir { name: name.to_owned(), path, set, mounted: false, report }),
             Err(error) => {
                 // Return the original error. `recover` finds anything that cannot be removed now.
                 let _ = set.wipe();
@@ -126,7 +126,7 @@ impl Folder {
         }
     }
 
-    fn mounted(&self, name: &str, items: &[Item<'_>]) -> Result<Place> {
+    fn mounted(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
         let path = self.path.join(name);
         let context = self.options.context.as_deref();
         let tmpfs = match (mount::tmpfs(self.room(items), context), context) {
@@ -157,7 +157,7 @@ impl Folder {
             });
         match attached {
             Ok((set, report)) => {
-                Ok(Place { name: name.to_owned(), path, set, mounted: true, report })
+                Ok(TaskDir { name: name.to_owned(), path, set, mounted: true, report })
             }
             Err(error) => {
                 let _ = detached.wipe();
@@ -168,7 +168,7 @@ impl Folder {
     }
 
     /// Grows a task's tmpfs to fit `items` alongside its current files.
-    pub(super) fn make_room(&self, place: &Place, items: &[Item<'_>]) -> Result<()> {
+    pub(super) fn make_room(&self, place: &TaskDir, items: &[Item<'_>]) -> Result<()> {
         if place.mounted {
             mount::make_room(place.set.root(), self.room(items))
                 .map_err(failed("enlarge the tmpfs of", &place.path))?;
@@ -224,7 +224,7 @@ impl Folder {
     }
 
     /// Reopens a task's directory. Also returns whether it is mounted or in place as the options require.
-    pub(super) fn reopen(&self, name: &str, mounts: &Mounts) -> Result<(Place, bool)> {
+    pub(super) fn reopen(&self, name: &str, mounts: &Mounts) -> Result<(TaskDir, bool)> {
         let path = self.path.join(name);
         let seen = fs::openat(&self.base, name, SEEN, Mode::empty());
         let seen = seen.map_err(failed("open", &path))?;
@@ -247,14 +247,14 @@ impl Folder {
         };
         let report = self.report(name, mounted.then_some(&root), mount.shared, mount.swaps())?;
         let set = Set::new(root, &path, self.options.plain);
-        let place = Place { name: name.to_owned(), path, set, mounted, report };
+        let place = TaskDir { name: name.to_owned(), path, set, mounted, report };
         Ok((place, mounted != self.options.in_place))
     }
 
     /// Wipes a task's files and removes its directory. Continues after errors and returns the first.
-    pub(super) fn remove(&self, place: Place) -> Result<()> {
+    pub(super) fn remove(&self, place: TaskDir) -> Result<()> {
         let wiped = place.set.wipe();
-        let Place { name, set, .. } = place;
+        let TaskDir { name, set, .. } = place;
         drop(set);
         wiped.and(self.take_away(&name))
     }
@@ -333,7 +333,7 @@ impl Folder {
         own: Option<&OwnedFd>,
         shared: bool,
         swaps: bool,
-    ) -> Result<Report> {
+    ) -> Result<DeliveryReport> {
         let path = self.path.join(name);
         let stat = |e| failed("stat", &path)(e);
         let seen = fs::openat(&self.base, name, SEEN, Mode::empty()).map_err(stat)?;
@@ -365,7 +365,7 @@ impl Folder {
                 missing.push(Missing::Flag(name));
             }
         }
-        Ok(Report { missing })
+        Ok(DeliveryReport { missing })
     }
 }
 

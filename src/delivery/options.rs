@@ -3,7 +3,7 @@
 /// Options for storing and laying out secret files.
 #[derive(Debug, Clone, Default)]
 #[must_use]
-pub struct Options {
+pub struct DeliveryOptions {
     pub(super) size: Option<u64>,
     pub(super) no_swap: bool,
     pub(super) in_place: bool,
@@ -12,7 +12,7 @@ pub struct Options {
     pub(super) context: Option<String>,
 }
 
-impl Options {
+impl DeliveryOptions {
     /// Returns the defaults: a tmpfs per task, sized for two copies of its files at the maximum payload size, with
     /// `noswap` if the kernel accepts it.
     pub fn new() -> Self {
@@ -39,7 +39,7 @@ impl Options {
         self
     }
 
-    /// Lets [`Options::in_place`] use a directory that is not memory-backed.
+    /// Lets [`DeliveryOptions::in_place`] use a directory that is not memory-backed.
     ///
     /// # Security
     ///

@@ -4,11 +4,11 @@ use core::fmt;
 
 /// The protections of a delivery's files, as read back from the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct DeliveryReport {
     pub(super) missing: Vec<Missing>,
 }
 
-impl Report {
+impl DeliveryReport {
     pub(super) const NOTHING: Self = Self { missing: Vec::new() };
 
     /// Returns the protections that could not be applied.
@@ -33,9 +33,9 @@ pub enum Missing {
     },
     /// The files have no file system of their own. They are stored in the given directory, without a size limit.
     OwnMount,
-    /// The files are on a file system that is not memory-backed, as permitted by [`Options::allow_disk`].
+    /// The files are on a file system that is not memory-backed, as permitted by [`DeliveryOptions::allow_disk`].
     ///
-    /// [`Options::allow_disk`]: super::Options::allow_disk
+    /// [`DeliveryOptions::allow_disk`]: super::DeliveryOptions::allow_disk
     Memory,
     /// The mount lacks a flag: `ro`, `nodev`, `nosuid` or `noexec`.
     Flag(&'static str),

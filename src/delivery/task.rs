@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::folder::Place;
+use super::folder::TaskDir;
 use super::tree::Item;
-use super::{Inner, Report, TaskSecrets, complete, items};
+use super::{DeliveryReport, Inner, TaskSecrets, complete, items};
 use crate::audit::{Action, Event};
 use crate::error::{Error, Misuse, Result};
 use crate::grant::{Grant, Target, TaskId, Time};
@@ -18,7 +18,7 @@ pub struct Delivery {
     inner: Arc<Inner>,
     task: TaskId,
     /// `None` once detached or released.
-    place: Option<Place>,
+    place: Option<TaskDir>,
 }
 
 /// The per-file result of [`Delivery::withdraw`].
@@ -58,7 +58,7 @@ impl Delivery {
     }
 
     /// Adopts a delivery that an earlier process created.
-    pub(super) const fn reopened(inner: Arc<Inner>, task: TaskId, place: Place) -> Self {
+    pub(super) const fn reopened(inner: Arc<Inner>, task: TaskId, place: TaskDir) -> Self {
         Self { inner, task, place: Some(place) }
     }
 
@@ -76,8 +76,8 @@ impl Delivery {
 
     /// Returns a report of the protections that could not be applied.
     #[must_use]
-    pub fn report(&self) -> &Report {
-        static NOTHING: Report = Report::NOTHING;
+    pub fn report(&self) -> &DeliveryReport {
+        static NOTHING: DeliveryReport = DeliveryReport::NOTHING;
         self.place.as_ref().map_or(&NOTHING, |place| &place.report)
     }
 
@@ -166,7 +166,7 @@ impl Delivery {
     }
 
     /// Removes every file that is not in `wanted`, except those that stay until they are replaced.
-    fn take_away(&self, place: &Place, wanted: &[Grant], stays: Stays) -> Withdrawn {
+    fn take_away(&self, place: &TaskDir, wanted: &[Grant], stays: Stays) -> Withdrawn {
         let mut withdrawn = Withdrawn::default();
         // The file system may have been made read-only. If that cannot be undone, each file reports an error.
         let _ = self.inner.folder.make_room(place, &[]);
@@ -208,7 +208,7 @@ impl Delivery {
     }
 
     /// Writes the files that are missing or out of date.
-    fn put(&self, place: &Place, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>> {
+    fn put(&self, place: &TaskDir, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>> {
         let mut items = items(secrets)?;
         let held = place.set.grants()?;
         let held: BTreeSet<&Grant> = held.iter().collect();

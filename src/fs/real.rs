@@ -254,7 +254,7 @@ impl File for RealFile {
         self.0.set_len(len)
     }
 
-    fn take_after(&self, other: &Path) -> io::Result<()> {
+    fn copy_owner_from(&self, other: &Path) -> io::Result<()> {
         let (mine, other) = (self.0.metadata()?, fs::metadata(other)?);
         let (uid, gid) = (other.uid(), other.gid());
         if (mine.uid(), mine.gid()) != (uid, gid) {

@@ -123,7 +123,7 @@ fn what_is_replaced_keeps_its_owner_and_mode() {
     std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).unwrap();
     replace(&RealFs, &path, b"newer").unwrap();
     assert_eq!(owner(&path), (77, 78, 0o644));
-    drop(create_in_folder(&RealFs, &dir.path().join("other")).unwrap());
+    drop(create_in_dir(&RealFs, &dir.path().join("other")).unwrap());
     assert_eq!(owner(&dir.path().join("other")), (1234, 1235, 0o600));
 }
 

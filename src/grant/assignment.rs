@@ -72,7 +72,7 @@ pub struct Assignment {
     /// The position after the changes, which the node sends with its next request.
     pub position: Position,
     /// The changes, in the order to apply them: new payloads, new or changed tasks, removed tasks, removed payloads.
-    pub changes: Vec<Change>,
+    pub changes: Vec<AssignmentChange>,
 }
 
 record!(Assignment { node, scope, position, changes });
@@ -93,7 +93,7 @@ choice!(Scope { 0 => Complete, 1 => Since(sequence) });
 /// A single change to a node's assignment.
 #[derive(Debug)]
 #[expect(clippy::exhaustive_enums, reason = "a node must know every change")]
-pub enum Change {
+pub enum AssignmentChange {
     /// Adds a secret version.
     #[non_exhaustive]
     Secret {
@@ -128,7 +128,7 @@ pub enum Change {
     },
 }
 
-choice!(Change {
+choice!(AssignmentChange {
     0 => Secret { secret, version, payload },
     1 => Task { task, grants },
     2 => TaskRemoved { task },
@@ -138,7 +138,12 @@ choice!(Change {
 impl Assignment {
     /// Creates an assignment.
     #[must_use]
-    pub const fn new(node: NodeId, scope: Scope, position: Position, changes: Vec<Change>) -> Self {
+    pub const fn new(
+        node: NodeId,
+        scope: Scope,
+        position: Position,
+        changes: Vec<AssignmentChange>,
+    ) -> Self {
         Self { node, scope, position, changes }
     }
 
@@ -146,7 +151,7 @@ impl Assignment {
     /// node. For other transports, use [`NodeCard::outbox`](crate::key::NodeCard::outbox).
     #[must_use]
     pub fn encode(&self) -> SecretBytes {
-        let payloads: usize = self.changes.iter().map(Change::payload_len).sum();
+        let payloads: usize = self.changes.iter().map(AssignmentChange::payload_len).sum();
         wire::encode(FORMAT, self, payloads + 256 * (1 + self.changes.len()))
     }
 
@@ -161,7 +166,7 @@ impl Assignment {
     }
 }
 
-impl Change {
+impl AssignmentChange {
     /// Returns a [`Secret`](Self::Secret).
     #[must_use]
     pub const fn secret(secret: SecretId, version: u64, payload: SecretBytes) -> Self {

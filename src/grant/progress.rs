@@ -18,7 +18,7 @@ const FORMAT: u8 = 1;
 /// `0x01`, then the fields in the crate's own encoding (`docs/design.md`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct Progress {
+pub struct NodeProgress {
     /// The position of the newest assignment that the node accepted.
     pub seen: Option<Position>,
     /// `true` if the node still holds that assignment. After a restart it does not, and gets a complete one.
@@ -27,16 +27,16 @@ pub struct Progress {
     pub missing: Vec<(SecretId, u64)>,
 }
 
-record!(Progress { seen, holds, missing });
+record!(NodeProgress { seen, holds, missing });
 
-impl Progress {
+impl NodeProgress {
     /// Encodes the progress.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(FORMAT, self, 32).into_vec()
     }
 
-    /// Decodes the output of [`Progress::encode`].
+    /// Decodes the output of [`NodeProgress::encode`].
     ///
     /// # Errors
     ///

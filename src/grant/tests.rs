@@ -116,10 +116,10 @@ fn assignment() -> Assignment {
         scope: Scope::Since(8),
         position: Position { sequence: 9, ..Position::default() },
         changes: vec![
-            Change::Secret { secret: secret("s1"), version: 300, payload },
-            Change::Task { task: task.clone(), grants: vec![grant] },
-            Change::TaskRemoved { task },
-            Change::SecretRemoved { secret: secret("s0"), version: 1 },
+            AssignmentChange::Secret { secret: secret("s1"), version: 300, payload },
+            AssignmentChange::Task { task: task.clone(), grants: vec![grant] },
+            AssignmentChange::TaskRemoved { task },
+            AssignmentChange::SecretRemoved { secret: secret("s0"), version: 1 },
         ],
     }
 }

@@ -8,16 +8,16 @@ use crate::secret::SecretKey;
 
 /// The operation that [`secretbox_batch`] performs.
 #[derive(Debug, Clone, Copy)]
-pub enum Way {
+pub enum BatchOperation {
     /// Seals.
     Seal,
     /// Opens.
     Open,
 }
 
-/// Registers `watch`, which is called with each comparison result before anything depends on it.
-pub fn on_verdict(watch: fn(&mut bool)) {
-    verdict::watch::set(watch);
+/// Registers `hook`, which is called with each comparison result before anything depends on it.
+pub fn on_verdict(hook: fn(&mut bool)) {
+    verdict::hook::set(hook);
 }
 
 /// Seals or opens messages, each with its nonce's last 8 bytes and its tag before its text. Returns which ones were
@@ -26,15 +26,15 @@ pub fn secretbox_batch(
     key: &SecretKey,
     prefix: &[u8; 16],
     messages: &mut [([u8; 8], &mut [u8])],
-    way: Way,
+    way: BatchOperation,
 ) -> Vec<bool> {
     let mut batch: Vec<_> = messages
         .iter_mut()
         .map(|(suffix, sealed)| Message { suffix: *suffix, sealed: &mut **sealed, right: false })
         .collect();
     Subkey::with(key.expose(), prefix, |subkey| match way {
-        Way::Seal => subkey.seal_many(&mut batch),
-        Way::Open => subkey.open_many(&mut batch),
+        BatchOperation::Seal => subkey.seal_many(&mut batch),
+        BatchOperation::Open => subkey.open_many(&mut batch),
     });
     batch.iter().map(|message| message.right).collect()
 }

@@ -9,44 +9,44 @@ pub trait Credential: fmt::Debug + Send + Sync + sealed::Sealed {}
 
 impl<T: fmt::Debug + Send + Sync + sealed::Sealed> Credential for T {}
 
-pub(crate) use sealed::Secret;
+pub(crate) use sealed::CredentialRef;
 
 mod sealed {
     use super::{Passphrase, RecoveryKey, UnlockKey};
 
     /// A credential, by its kind.
     #[derive(Debug, Clone, Copy)]
-    pub enum Secret<'a> {
+    pub enum CredentialRef<'a> {
         UnlockKey(&'a UnlockKey),
         RecoveryKey(&'a RecoveryKey),
         Passphrase(&'a Passphrase),
     }
 
     pub trait Sealed {
-        fn secret(&self) -> Secret<'_>;
+        fn secret(&self) -> CredentialRef<'_>;
     }
 }
 
 impl sealed::Sealed for UnlockKey {
-    fn secret(&self) -> Secret<'_> {
-        Secret::UnlockKey(self)
+    fn secret(&self) -> CredentialRef<'_> {
+        CredentialRef::UnlockKey(self)
     }
 }
 
 impl sealed::Sealed for RecoveryKey {
-    fn secret(&self) -> Secret<'_> {
-        Secret::RecoveryKey(self)
+    fn secret(&self) -> CredentialRef<'_> {
+        CredentialRef::RecoveryKey(self)
     }
 }
 
 impl sealed::Sealed for Passphrase {
-    fn secret(&self) -> Secret<'_> {
-        Secret::Passphrase(self)
+    fn secret(&self) -> CredentialRef<'_> {
+        CredentialRef::Passphrase(self)
     }
 }
 
 impl<T: sealed::Sealed + ?Sized> sealed::Sealed for &T {
-    fn secret(&self) -> Secret<'_> {
+    fn secret(&self) -> CredentialRef<'_> {
         (**self).secret()
     }
 }

@@ -5,7 +5,7 @@
 //! that write fails.
 //!
 //! A rotation activates a new DEK immediately. The previous one starts retiring, and is dropped once nothing references
-//! it. [`Turn::settle`] enforces the invariants of every state.
+//! it. [`Transition::settle`] enforces the invariants of every state.
 
 use core::mem;
 use std::collections::BTreeMap;
@@ -120,7 +120,7 @@ pub(crate) enum Wanted {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Event<'a> {
+pub(crate) enum KeyEvent<'a> {
     /// The cluster's lock record, at start and after every change.
     Lock {
         version: u64,
@@ -162,13 +162,13 @@ pub(crate) enum Effect {
 }
 
 #[derive(Debug)]
-pub(crate) struct Step {
+pub(crate) struct Successor {
     pub(crate) next: Lifecycle,
     pub(crate) effects: Vec<Effect>,
     pub(crate) reconciled: Reconciled,
 }
 
-impl Step {
+impl Successor {
     /// Returns `true` if it made a new DEK.
     pub(crate) fn rotate_dek(&self) -> RotateDek {
         let made = self.effects.iter().any(|effect| matches!(effect, Effect::NewDek(_)));
@@ -262,54 +262,59 @@ impl Lifecycle {
     }
 
     /// Returns the next state and the effects of `event`.
-    pub(crate) fn apply(&self, event: Event<'_>, offer: Offer) -> Result<Step> {
+    pub(crate) fn apply(&self, event: KeyEvent<'_>, offer: Offer) -> Result<Successor> {
         self.apply_within::<MAX_DEKS>(event, offer)
     }
 
     /// Like [`Lifecycle::apply`], for at most `MAX` DEKs.
-    fn apply_within<const MAX: usize>(&self, event: Event<'_>, offer: Offer) -> Result<Step> {
-        let mut turn = Turn::<MAX> { next: self.clone(), effects: Vec::new(), offer: Some(offer) };
+    fn apply_within<const MAX: usize>(
+        &self,
+        event: KeyEvent<'_>,
+        offer: Offer,
+    ) -> Result<Successor> {
+        let mut turn =
+            Transition::<MAX> { next: self.clone(), effects: Vec::new(), offer: Some(offer) };
         let reconciled = match event {
-            Event::Lock { version, leaked, wanted, slots, rekey } => {
+            KeyEvent::Lock { version, leaked, wanted, slots, rekey } => {
                 turn.reconcile(version, leaked, wanted, slots, rekey)?
             }
-            Event::SlotAdded(id) => {
+            KeyEvent::SlotAdded(id) => {
                 turn.next.slots.insert(id, false);
                 Reconciled::Applied
             }
-            Event::SlotReplaced { old, new, rekey } => {
+            KeyEvent::SlotReplaced { old, new, rekey } => {
                 turn.next.replace_slot(&old, new);
                 if rekey {
                     turn.rotate(Reason::UnlockKeyChanged)?;
                 }
                 Reconciled::Applied
             }
-            Event::SlotsRemoved(ids) => {
+            KeyEvent::SlotsRemoved(ids) => {
                 turn.drop_slots(ids);
                 turn.rotate(Reason::UnlockKeyChanged)?;
                 Reconciled::Applied
             }
-            Event::Rotate(reason) => {
+            KeyEvent::Rotate(reason) => {
                 turn.rotate(reason)?;
                 Reconciled::Applied
             }
-            Event::Unreferenced(ids) => {
+            KeyEvent::Unreferenced(ids) => {
                 turn.drop_retiring(ids);
                 Reconciled::Applied
             }
-            Event::Attached(name) => {
+            KeyEvent::Attached(name) => {
                 let exposed = self.mode == Mode::Clear;
                 turn.next.attachments.insert(name.to_owned(), exposed);
                 Reconciled::Applied
             }
-            Event::Detached(name) => {
+            KeyEvent::Detached(name) => {
                 turn.next.attachments.remove(name);
                 Reconciled::Applied
             }
-            Event::Settle => Reconciled::Unchanged,
+            KeyEvent::Settle => Reconciled::Unchanged,
         };
-        turn.settle()?;
-        Ok(Step { next: turn.next, effects: turn.effects, reconciled })
+        turn.enforce_invariants()?;
+        Ok(Successor { next: turn.next, effects: turn.effects, reconciled })
     }
 }
 
@@ -318,14 +323,14 @@ const LATE_LEAK: Misuse = Misuse::State(
 );
 
 /// A transition in progress. The next state has at most `MAX` DEKs.
-struct Turn<const MAX: usize> {
+struct Transition<const MAX: usize> {
     next: Lifecycle,
     effects: Vec<Effect>,
     /// The DEK that may be taken; `None` once it was.
     offer: Option<Offer>,
 }
 
-impl<const MAX: usize> Turn<MAX> {
+impl<const MAX: usize> Transition<MAX> {
     fn reconcile(
         &mut self,
         version: u64,
@@ -460,7 +465,7 @@ impl<const MAX: usize> Turn<MAX> {
     }
 
     /// Enforces the invariants of every state.
-    fn settle(&mut self) -> Result<()> {
+    fn enforce_invariants(&mut self) -> Result<()> {
         // A locked file never seals under a DEK that others may have.
         if self.next.mode != Mode::Clear && self.next.active.exposed {
             self.new_dek(Reasons::of(Reason::Exposed))?;

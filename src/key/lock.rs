@@ -63,10 +63,10 @@ pub(crate) const MAX_VERSION: u64 = u64::MAX - 1;
 pub struct LockRecord {
     version: u64,
     leaked: u64,
-    lock: Lock,
+    lock: LockSetting,
 }
 
-pub(crate) enum Lock {
+pub(crate) enum LockSetting {
     Off,
     On { current: Holder, pending: Option<Holder>, recovery: Option<Card> },
 }
@@ -100,7 +100,7 @@ impl LockRecord {
     /// Use this for a cluster that has no record yet, or that is not locked. A node refuses a version of `u64::MAX`.
     #[must_use]
     pub fn locked(version: u64, key: &UnlockKey) -> Self {
-        Self { version, leaked: 0, lock: Lock::on(Holder::of(key, false)) }
+        Self { version, leaked: 0, lock: LockSetting::on(Holder::of(key, false)) }
     }
 
     /// Like [`LockRecord::locked`], with the unlock key itself in the record, so that an operator
@@ -112,13 +112,13 @@ impl LockRecord {
     /// them can unlock every manager of the cluster.
     #[must_use]
     pub fn retrievable(version: u64, key: &UnlockKey) -> Self {
-        Self { version, leaked: 0, lock: Lock::on(Holder::of(key, true)) }
+        Self { version, leaked: 0, lock: LockSetting::on(Holder::of(key, true)) }
     }
 
     /// Returns the record of a cluster that is not locked.
     #[must_use]
     pub const fn off(version: u64) -> Self {
-        Self { version, leaked: 0, lock: Lock::Off }
+        Self { version, leaked: 0, lock: LockSetting::Off }
     }
 
     /// Returns the record of a cluster that is locked with the first of `cards`, of which the second is
@@ -131,8 +131,8 @@ impl LockRecord {
     ) -> Self {
         let mut holders = cards.into_iter().map(|card| Holder { card, key: None });
         let lock = match holders.next() {
-            Some(current) => Lock::On { current, pending: holders.next(), recovery },
-            None => Lock::Off,
+            Some(current) => LockSetting::On { current, pending: holders.next(), recovery },
+            None => LockSetting::Off,
         };
         Self { version, leaked, lock }
     }
@@ -160,9 +160,11 @@ impl LockRecord {
     /// Fails like [`LockRecord::with_key`].
     pub fn with_pending(&self, key: &UnlockKey) -> Result<Self> {
         let pending = Some(Holder::of(key, self.new_holder(key)?));
-        let Lock::On { current, recovery, .. } = &self.lock else { return Err(NOT_LOCKED.into()) };
+        let LockSetting::On { current, recovery, .. } = &self.lock else {
+            return Err(NOT_LOCKED.into());
+        };
         let recovery = recovery.as_ref().map(Card::duplicate);
-        self.next(Lock::On { current: current.duplicate(), pending, recovery })
+        self.next(LockSetting::On { current: current.duplicate(), pending, recovery })
     }
 
     /// Returns the next record, with `card` as the card of the cluster's recovery key: every key file, and every backup
@@ -189,22 +191,24 @@ impl LockRecord {
     }
 
     fn recovered_by(&self, recovery: Option<Card>) -> Result<Self> {
-        let Lock::On { current, pending, .. } = &self.lock else { return Err(NOT_LOCKED.into()) };
+        let LockSetting::On { current, pending, .. } = &self.lock else {
+            return Err(NOT_LOCKED.into());
+        };
         let pending = pending.as_ref().map(Holder::duplicate);
-        self.next(Lock::On { current: current.duplicate(), pending, recovery })
+        self.next(LockSetting::On { current: current.duplicate(), pending, recovery })
     }
 
     /// Returns `true` if the cluster has a recovery key.
     #[must_use]
     pub const fn has_recovery(&self) -> bool {
-        matches!(self.lock, Lock::On { recovery: Some(_), .. })
+        matches!(self.lock, LockSetting::On { recovery: Some(_), .. })
     }
 
     /// Returns `true` if `key` is the cluster's recovery key.
     #[must_use]
     pub fn is_recovered_with(&self, key: &RecoveryKey) -> bool {
         let same = |card: &Card| verdict::public(card.same(&Card::of_recovery_key(key.secret())));
-        matches!(&self.lock, Lock::On { recovery: Some(card), .. } if same(card))
+        matches!(&self.lock, LockSetting::On { recovery: Some(card), .. } if same(card))
     }
 
     /// Returns the next record, in which the pending key is the current and only one.
@@ -214,7 +218,7 @@ impl LockRecord {
     /// Fails with [`Misuse::OutOfBounds`] if there is no next version, or with [`Misuse::State`] if no key is pending.
     pub fn confirm(&self) -> Result<Self> {
         match &self.lock {
-            Lock::On { pending: Some(pending), .. } => {
+            LockSetting::On { pending: Some(pending), .. } => {
                 self.next(self.lock.only(pending.duplicate()))
             }
             _ => Err(NONE_PENDING.into()),
@@ -228,7 +232,7 @@ impl LockRecord {
     /// Fails like [`LockRecord::confirm`].
     pub fn withdraw(&self) -> Result<Self> {
         match &self.lock {
-            Lock::On { current, pending: Some(_), .. } => {
+            LockSetting::On { current, pending: Some(_), .. } => {
                 self.next(self.lock.only(current.duplicate()))
             }
             _ => Err(NONE_PENDING.into()),
@@ -241,7 +245,7 @@ impl LockRecord {
     ///
     /// Fails with [`Misuse::OutOfBounds`] if there is no next version.
     pub fn turned_off(&self) -> Result<Self> {
-        self.next(Lock::Off)
+        self.next(LockSetting::Off)
     }
 
     /// Returns the next record, with the same keys.
@@ -283,33 +287,33 @@ impl LockRecord {
     /// Returns `true` if the cluster is locked.
     #[must_use]
     pub const fn is_locked(&self) -> bool {
-        matches!(self.lock, Lock::On { .. })
+        matches!(self.lock, LockSetting::On { .. })
     }
 
     /// Returns `true` if a new unlock key is awaiting confirmation.
     #[must_use]
     pub const fn has_pending(&self) -> bool {
-        matches!(self.lock, Lock::On { pending: Some(_), .. })
+        matches!(self.lock, LockSetting::On { pending: Some(_), .. })
     }
 
     /// Returns `true` if `key` is the cluster's current unlock key, so that operators can verify theirs before they
     /// need it.
     #[must_use]
     pub fn is_for(&self, key: &UnlockKey) -> bool {
-        matches!(&self.lock, Lock::On { current, .. } if current.is_for(key))
+        matches!(&self.lock, LockSetting::On { current, .. } if current.is_for(key))
     }
 
     /// Returns `true` if `key` is the unlock key that is awaiting confirmation.
     #[must_use]
     pub fn is_pending_for(&self, key: &UnlockKey) -> bool {
-        matches!(&self.lock, Lock::On { pending: Some(pending), .. } if pending.is_for(key))
+        matches!(&self.lock, LockSetting::On { pending: Some(pending), .. } if pending.is_for(key))
     }
 
     /// Returns the current unlock key, if the record is retrievable.
     #[must_use]
     pub const fn unlock_key(&self) -> Option<&UnlockKey> {
         match &self.lock {
-            Lock::On { current: Holder { key: Some(key), .. }, .. } => Some(key),
+            LockSetting::On { current: Holder { key: Some(key), .. }, .. } => Some(key),
             _ => None,
         }
     }
@@ -318,12 +322,12 @@ impl LockRecord {
     #[must_use]
     pub const fn pending_unlock_key(&self) -> Option<&UnlockKey> {
         match &self.lock {
-            Lock::On { pending: Some(Holder { key: Some(key), .. }), .. } => Some(key),
+            LockSetting::On { pending: Some(Holder { key: Some(key), .. }), .. } => Some(key),
             _ => None,
         }
     }
 
-    pub(crate) const fn lock(&self) -> &Lock {
+    pub(crate) const fn lock(&self) -> &LockSetting {
         &self.lock
     }
 
@@ -331,10 +335,10 @@ impl LockRecord {
     #[cfg(feature = "cluster")]
     pub(crate) fn same_current(&self, other: &Self) -> bool {
         match (&self.lock, &other.lock) {
-            (Lock::On { current: one, .. }, Lock::On { current: other, .. }) => {
+            (LockSetting::On { current: one, .. }, LockSetting::On { current: other, .. }) => {
                 one.card.same(&other.card)
             }
-            (Lock::Off, Lock::Off) => true,
+            (LockSetting::Off, LockSetting::Off) => true,
             _ => false,
         }
     }
@@ -351,8 +355,8 @@ impl LockRecord {
     #[cfg(feature = "cluster")]
     const fn recovery(&self) -> Option<&Card> {
         match &self.lock {
-            Lock::On { recovery, .. } => recovery.as_ref(),
-            Lock::Off => None,
+            LockSetting::On { recovery, .. } => recovery.as_ref(),
+            LockSetting::Off => None,
         }
     }
 
@@ -360,7 +364,7 @@ impl LockRecord {
     #[cfg(feature = "cluster")]
     pub(crate) fn promotes(&self, next: &Self) -> bool {
         match (self.pending(), &next.lock) {
-            (Some(pending), Lock::On { current, .. }) => pending.card.same(&current.card),
+            (Some(pending), LockSetting::On { current, .. }) => pending.card.same(&current.card),
             _ => false,
         }
     }
@@ -375,30 +379,30 @@ impl LockRecord {
     #[cfg(feature = "cluster")]
     const fn pending(&self) -> Option<&Holder> {
         match &self.lock {
-            Lock::On { pending, .. } => pending.as_ref(),
-            Lock::Off => None,
+            LockSetting::On { pending, .. } => pending.as_ref(),
+            LockSetting::Off => None,
         }
     }
 
     /// Returns `true` if the new holder of `key` is retrievable. Fails if `key` cannot be a new key.
     fn new_holder(&self, key: &UnlockKey) -> Result<bool> {
         match &self.lock {
-            Lock::Off => Err(NOT_LOCKED.into()),
-            Lock::On { current, .. } if current.is_for(key) => {
+            LockSetting::Off => Err(NOT_LOCKED.into()),
+            LockSetting::On { current, .. } if current.is_for(key) => {
                 Err(Misuse::State("the new unlock key is the current one").into())
             }
-            Lock::On { current, .. } => Ok(current.key.is_some()),
+            LockSetting::On { current, .. } => Ok(current.key.is_some()),
         }
     }
 
-    fn next(&self, lock: Lock) -> Result<Self> {
+    fn next(&self, lock: LockSetting) -> Result<Self> {
         let version = self.version.checked_add(1).filter(|version| *version <= MAX_VERSION);
         let version = version.ok_or(Misuse::OutOfBounds("version of a lock record"))?;
         Ok(Self { version, leaked: self.leaked, lock })
     }
 }
 
-impl Lock {
+impl LockSetting {
     #[cfg(feature = "cluster")]
     fn duplicate(&self) -> Self {
         match self {

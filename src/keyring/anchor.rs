@@ -12,7 +12,7 @@ use crate::fs::{self, Fs, RealFs};
 /// An [anchor](crate::glossary#anchor): a record of a key file's latest epoch, kept where an attacker who rolls back
 /// the node's disk cannot change it, such as another device or a TPM counter.
 ///
-/// The epoch of a key file grows by one at every write. The keyring calls these methods from [`Keyring::hold_to`]
+/// The epoch of a key file grows by one at every write. The keyring calls these methods from [`Keyring::set_anchor`]
 /// onward, and they may block.
 pub trait Anchor: Send + Sync {
     /// Returns the highest epoch that it was given, or 0.
@@ -82,8 +82,8 @@ impl Keyring {
     /// # let me = Identity::new("prod", "m1")?;
     /// # let keyring = Keyring::create(dir.path(), &me, Protector::unlock_key(&UnlockKey::generate()?), &[])?;
     /// let anchor = Arc::new(FileAnchor::create(other_device.path().join("m1.anchor"))?);
-    /// keyring.hold_to(anchor.clone(), Duration::from_secs(5))?;
-    /// assert_eq!(anchor.epoch()?, keyring.anchor());
+    /// keyring.set_anchor(anchor.clone(), Duration::from_secs(5))?;
+    /// assert_eq!(anchor.epoch()?, keyring.epoch());
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
@@ -94,15 +94,15 @@ impl Keyring {
     /// - [`Error::RolledBack`] if the file is older.
     /// - [`Error::Unanchored`] if the anchor does not answer.
     /// - Any error of [`Keyring::checkpoint`].
-    pub fn hold_to(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
+    pub fn set_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
         let held = Held { anchor, time, calling: Arc::default() };
         // Read the anchor first, so that it is never ahead.
-        let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.anchor());
+        let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.epoch());
         if found < expected {
             return Err(Error::RolledBack { what: "key file", found, expected });
         }
         if self.shared().is_writable() {
-            self.shared().followers().hold_to(held);
+            self.shared().followers().set_anchor(held);
             self.checkpoint()?;
         }
         Ok(())

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
 use super::set::KeySet;
-use super::slot::{Kind, Slot, With, commitment};
+use super::slot::{Opener, Slot, With, commitment};
 use super::text::{KeyFile, SlotLine, Slots};
 use crate::crypto::{verdict, xchacha};
 use crate::error::{Error, Result};
-use crate::key::{Card, Costs, Mode, Secret, SlotId};
+use crate::key::{Card, Costs, CredentialRef, Mode, SlotId};
 use crate::secret::{SecretBytes, SecretKey};
 
 impl KeyFile {
@@ -20,7 +20,7 @@ impl KeyFile {
         let mut passed_over = None;
         for slot in slots {
             let SlotLine::Known(slot) = slot else { continue };
-            if let (With::Secret(Secret::Passphrase(_)), Kind::Passphrase(asked)) =
+            if let (With::Secret(CredentialRef::Passphrase(_)), Opener::Passphrase(asked)) =
                 (with, &slot.head.kind)
                 && !asked.are_within(ceiling)
             {

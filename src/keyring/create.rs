@@ -6,13 +6,13 @@ use std::io;
 use std::sync::Arc;
 
 use super::set::KeySet;
-use super::shared::{Access, Shared, Writer, encode, first_reserve, live, now};
-use super::slot::{Kind, Slot};
+use super::shared::{Access, KeyFileWriter, Shared, encode, first_reserve, live, now};
+use super::slot::{Opener, Slot};
 use super::{Keyring, Location, check_attachment};
 use crate::error::{Error, Misuse, Result};
 use crate::fs;
 use crate::key::{
-    Card, Dek, Identity, Lifecycle, Lock, LockRecord, MAX_VERSION, Mode, Offer, UnlockKey,
+    Card, Dek, Identity, Lifecycle, LockRecord, LockSetting, MAX_VERSION, Mode, Offer, UnlockKey,
 };
 use crate::secret::{self, GuardedBytes};
 
@@ -22,7 +22,7 @@ pub struct Protector {
     /// The version of the last declared leak. It needs no action, because the new keys postdate it.
     leak: u64,
     /// The slots' cards, in order.
-    cards: Vec<(Kind, Card)>,
+    cards: Vec<(Opener, Card)>,
     /// The caller has the unlock key, and not only its card.
     has_key: bool,
 }
@@ -31,7 +31,7 @@ impl Protector {
     /// Locks the file with the unlock key, as version 0. Use this for the first node of a cluster.
     #[must_use]
     pub fn unlock_key(key: &UnlockKey) -> Self {
-        let cards = vec![(Kind::Unlock, Card::of_unlock_key(key.secret()))];
+        let cards = vec![(Opener::Unlock, Card::of_unlock_key(key.secret()))];
         Self { kek_version: 0, leak: 0, cards, has_key: true }
     }
 
@@ -39,12 +39,12 @@ impl Protector {
     #[must_use]
     pub fn lock_record(record: &LockRecord) -> Self {
         let cards = match record.lock() {
-            Lock::Off => Vec::new(),
-            Lock::On { current, pending, recovery } => {
+            LockSetting::Off => Vec::new(),
+            LockSetting::On { current, pending, recovery } => {
                 let keys =
-                    [current].into_iter().chain(pending).map(|one| (Kind::Unlock, &one.card));
+                    [current].into_iter().chain(pending).map(|one| (Opener::Unlock, &one.card));
                 let recovery =
-                    recovery.iter().map(|card| (Kind::Recovery { of_cluster: true }, card));
+                    recovery.iter().map(|card| (Opener::Recovery { of_cluster: true }, card));
                 keys.chain(recovery).map(|(kind, card)| (kind, card.duplicate())).collect()
             }
         };
@@ -131,7 +131,7 @@ impl Keyring {
             stored.live.allow(stored.reserved);
         }
         let live = live(&set, epoch)?;
-        let writer = Writer::new(set, false, Access::Write(lock));
+        let writer = KeyFileWriter::new(set, false, Access::Write(lock));
         Ok(Self::new(Shared::new(identity.clone(), location, live, writer)))
     }
 }

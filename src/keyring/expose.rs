@@ -9,7 +9,7 @@ use super::Keyring;
 use super::keyspace::{KeyspaceId, Owner};
 use super::next::Next;
 use super::set::KeySet;
-use super::shared::{Shared, Writer};
+use super::shared::{KeyFileWriter, Shared};
 use crate::error::{Error, Misuse, Result};
 use crate::key::valid_name;
 
@@ -106,7 +106,7 @@ fn unless_poisoned<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 /// Refuses if a store would be left out that the caller did not name.
-fn refuse_unfenced(writer: &Writer, set: &KeySet) -> Result<()> {
+fn refuse_unfenced(writer: &KeyFileWriter, set: &KeySet) -> Result<()> {
     let left_out = set.keyspaces.iter().filter(|(name, found)| {
         found.owner != Owner::Caller && found.fence.is_none() && !writer.unfenced.contains(*name)
     });

@@ -158,7 +158,7 @@ impl Followers {
         self.exposures.load(Ordering::Acquire)
     }
 
-    pub(super) fn hold_to(&self, anchor: Held) {
+    pub(super) fn set_anchor(&self, anchor: Held) {
         *self.anchor.lock().unwrap_or_else(PoisonError::into_inner) = Some(anchor);
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::open::read;
-use super::slot::Kind;
+use super::slot::Opener;
 use super::text::{KeyFile, SlotLine, Slots};
 use super::{Keyring, Location};
 use crate::error::Result;
@@ -14,7 +14,7 @@ use crate::key::{Costs, Identity};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
-pub struct Inspection {
+pub struct KeyFileInspection {
     /// The cluster and node that the file claims to belong to.
     pub identity: Identity,
     /// The epoch, which increases by one with every write of the key file.
@@ -48,7 +48,7 @@ pub enum SlotInfo {
     Unknown(String),
 }
 
-impl Inspection {
+impl KeyFileInspection {
     /// Returns `true` if the file is locked.
     #[must_use]
     pub fn is_locked(&self) -> bool {
@@ -65,11 +65,11 @@ impl Inspection {
         Self::read_in(&RealFs::default(), path.as_ref())
     }
 
-    /// Like [`Inspection::read`], on the given file system.
+    /// Like [`KeyFileInspection::read`], on the given file system.
     ///
     /// # Errors
     ///
-    /// Fails like [`Inspection::read`].
+    /// Fails like [`KeyFileInspection::read`].
     pub fn read_in(fs: &dyn Fs, path: &Path) -> Result<Self> {
         let (file, bytes) = read(fs, path)?;
         Ok(Self::of(&file, bytes.len()))
@@ -95,10 +95,10 @@ impl Inspection {
 fn slot_info(slot: &SlotLine) -> SlotInfo {
     match slot {
         SlotLine::Known(slot) => match &slot.head.kind {
-            Kind::Unlock => SlotInfo::Unlock,
-            Kind::Recovery { .. } => SlotInfo::Recovery,
-            Kind::Passphrase(costs) => SlotInfo::Passphrase(*costs),
-            Kind::Provider(name) => SlotInfo::Provider(name.clone()),
+            Opener::Unlock => SlotInfo::Unlock,
+            Opener::Recovery { .. } => SlotInfo::Recovery,
+            Opener::Passphrase(costs) => SlotInfo::Passphrase(*costs),
+            Opener::Provider(name) => SlotInfo::Provider(name.clone()),
         },
         SlotLine::Unknown(line) => {
             SlotInfo::Unknown(line.split(' ').next().unwrap_or_default().to_owned())
@@ -111,10 +111,10 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// Fails like [`Inspection::read`].
-    pub fn inspect(at: impl Into<Location>) -> Result<Inspection> {
+    /// Fails like [`KeyFileInspection::read`].
+    pub fn inspect(at: impl Into<Location>) -> Result<KeyFileInspection> {
         let location = at.into();
         let (file, bytes) = read(&*location.fs, &location.file())?;
-        Ok(Inspection::of(&file, bytes.len()))
+        Ok(KeyFileInspection::of(&file, bytes.len()))
     }
 }

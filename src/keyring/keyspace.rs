@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Keyring;
-use super::shared::{Change, Shared};
+use super::shared::{Edits, Shared};
 use crate::crypto::random;
 use crate::error::{Error, Misuse, Result};
-use crate::key::{Event, valid_name};
+use crate::key::{KeyEvent, valid_name};
 
 /// The maximum number of keyspaces in a key file.
 pub(super) const MAX_KEYSPACES: usize = 4096;
@@ -281,13 +281,13 @@ impl Shared {
                     Misuse::TooManyKeyspaces(set.keyspaces.keys().cloned().collect()).into()
                 );
             }
-            let edit = Change::edit(move |set| {
+            let edit = Edits::edit(move |set| {
                 set.keyspaces.insert(entered, registered);
             });
             // A file rolled back to before this point cannot open the new store, so the other stores need not record
             // the change.
             let unrecorded = registered.owner != Owner::Caller;
-            Ok((Event::Settle, Change { unrecorded, ..edit }))
+            Ok((KeyEvent::Settle, Edits { unrecorded, ..edit }))
         })
         .map(drop)
     }
@@ -336,10 +336,10 @@ impl Keyring {
         let found = claim.registered().is_some();
         if found {
             let forgotten = name.to_owned();
-            let edit = Change::edit(move |set| {
+            let edit = Edits::edit(move |set| {
                 set.keyspaces.remove(&forgotten);
             });
-            self.shared().drive(|_| Ok((Event::Settle, edit)))?;
+            self.shared().drive(|_| Ok((KeyEvent::Settle, edit)))?;
         }
         Ok(found)
     }

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::set::KeySet;
-use super::shared::{Change, first_reserve};
-use super::slot::Kind;
+use super::shared::{Edits, first_reserve};
+use super::slot::Opener;
 use super::{PEER_SHARES, PEERS};
-use crate::key::{Dek, Effect, Step};
+use crate::key::{Dek, Effect, Successor};
 
 /// A pending change to the key set.
 pub(super) struct Next {
-    pub(super) step: Step,
-    pub(super) change: Change,
+    pub(super) step: Successor,
+    pub(super) change: Edits,
     pub(super) fresh: Dek,
 }
 
@@ -53,7 +53,7 @@ fn forget_exposed_peers(set: &mut KeySet) {
         lifecycle.attachments.remove(PEER_SHARES);
         attachments.remove(PEER_SHARES);
     }
-    let peers = Kind::Provider(PEERS.to_owned());
+    let peers = Opener::Provider(PEERS.to_owned());
     slots.retain(|slot| {
         let exposed = slot.head.kind == peers && lifecycle.slots.get(&slot.head.id) == Some(&true);
         if exposed {

@@ -5,17 +5,17 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::inspect::Inspection;
+use super::inspect::KeyFileInspection;
 use super::set::KeySet;
-use super::shared::{Access, READ_ONLY, Shared, Writer, destroy, encode, live};
-use super::slot::{Kind, Slot, With};
+use super::shared::{Access, KeyFileWriter, READ_ONLY, Shared, destroy, encode, live};
+use super::slot::{Opener, Slot, With};
 use super::text::{Header, KeyFile, MAX_FILE, Slots};
 use super::{Keyring, Location};
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Unreplaced};
 use crate::grant::Time;
-use crate::key::{Costs, Credential, Identity, Secret, SlotId};
+use crate::key::{Costs, Credential, CredentialRef, Identity, SlotId};
 use crate::secret::{self, SecretBytes, SecretKey};
 
 /// The policy for key files that are not locked.
@@ -40,7 +40,7 @@ pub enum Opened {
 }
 
 impl Opened {
-    /// Rejects a key file that is older than the [`Keyring::anchor`] that the caller kept elsewhere.
+    /// Rejects a key file that is older than the [`Keyring::epoch`] that the caller kept elsewhere.
     ///
     /// Until the file is unlocked, its epoch is only a claim. A file whose epoch was altered does not unlock.
     ///
@@ -50,7 +50,7 @@ impl Opened {
     pub fn not_before(self, anchor: u64) -> Result<Self> {
         let found = match &self {
             Self::Locked(locked) => locked.0.file.header.epoch,
-            Self::Unlocked(keyring) => keyring.anchor(),
+            Self::Unlocked(keyring) => keyring.epoch(),
         };
         if found < anchor {
             return Err(Error::RolledBack { what: "key file", found, expected: anchor });
@@ -236,8 +236,8 @@ impl LockedKeyring {
 
     /// Returns the information that can be read without a key.
     #[must_use]
-    pub fn inspection(&self) -> Inspection {
-        Inspection::of(&self.0.file, self.0.bytes)
+    pub fn inspection(&self) -> KeyFileInspection {
+        KeyFileInspection::of(&self.0.file, self.0.bytes)
     }
 
     /// Overwrites and removes the key file, as [`Keyring::destroy`] does.
@@ -289,7 +289,7 @@ impl LockedFile {
             Ok((live, set)) => {
                 let later = self.file.is_later();
                 let Self { location, access, file, .. } = *self;
-                let writer = Writer::new(set, later, access);
+                let writer = KeyFileWriter::new(set, later, access);
                 Ok(Keyring::new(Shared::new(file.header.identity, location, live, writer)))
             }
         }
@@ -304,7 +304,7 @@ impl LockedFile {
     ) -> Result<(KeySet, u64)> {
         let Header { identity, epoch, .. } = &self.file.header;
         set.proven.extend(with.map(|(id, _)| id));
-        let Some((id, With::Secret(Secret::Passphrase(passphrase)))) = with else {
+        let Some((id, With::Secret(CredentialRef::Passphrase(passphrase)))) = with else {
             return Ok((set, *epoch));
         };
         let at = set.slots.iter().position(|slot| slot.head.id == id);
@@ -315,7 +315,7 @@ impl LockedFile {
             return Ok((set, *epoch));
         };
         let old = set.slots.get(at).and_then(|slot| match slot.head.kind {
-            Kind::Passphrase(costs) => Some(costs),
+            Opener::Passphrase(costs) => Some(costs),
             _ => None,
         });
         let old = old.filter(|costs| Costs::FLOOR.are_within(costs));

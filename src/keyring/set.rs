@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::check_attachment;
 use super::keyspace::{Fence, KeyspaceId, MAX_KEYSPACES, Owner, Registered};
 use super::live::LiveDek;
-use super::slot::{Kind, Slot};
+use super::slot::{Opener, Slot};
 use crate::crypto::xchacha;
 use crate::crypto::xwing::PUBLIC_LEN;
 use crate::error::{Error, Result};
@@ -71,7 +71,7 @@ pub(super) struct StoredDek {
 impl KeySet {
     /// Returns the slots of unlock keys: the current one's, and after it the pending one's.
     pub(super) fn unlock_slots(&self) -> impl Iterator<Item = &Arc<Slot>> {
-        self.slots.iter().filter(|slot| slot.head.kind == Kind::Unlock)
+        self.slots.iter().filter(|slot| slot.head.kind == Opener::Unlock)
     }
 
     /// Returns the slots that do not follow the lock record.

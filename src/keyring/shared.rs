@@ -19,7 +19,7 @@ use super::text::{Header, KeyFile, MAX_FILE, SlotLine, Slots};
 use crate::crypto::{random, xchacha};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Lock, Unreplaced};
-use crate::key::{Dek, DekId, Event, Identity, Mode, Offer, Reconciled, RotateDek};
+use crate::key::{Dek, DekId, Identity, KeyEvent, Mode, Offer, Reconciled, RotateDek};
 use crate::process::Process;
 use crate::secret::SecretBytes;
 use crate::threads::Pools;
@@ -31,7 +31,7 @@ pub(crate) struct Shared {
     identity: Identity,
     location: Location,
     live: Striped<RwLock<Live>>,
-    writer: Mutex<Writer>,
+    writer: Mutex<KeyFileWriter>,
     poison: Poison,
     /// The process that may write.
     process: Process,
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     pools: Arc<Pools>,
 }
 
-pub(super) struct Writer {
+pub(super) struct KeyFileWriter {
     pub(super) set: KeySet,
     /// Stores that may be left out when a DEK is exposed.
     pub(super) unfenced: BTreeSet<String>,
@@ -68,7 +68,7 @@ pub(super) struct Held {
 
 pub(super) const READ_ONLY: &str = "the key file is open read-only";
 
-impl Writer {
+impl KeyFileWriter {
     pub(super) const fn new(set: KeySet, later: bool, access: Access) -> Self {
         Self { set, unfenced: BTreeSet::new(), later, access }
     }
@@ -76,7 +76,7 @@ impl Writer {
 
 /// The edits that a change adds to the effects of its event.
 #[derive(Default)]
-pub(super) struct Change {
+pub(super) struct Edits {
     /// The slots of the lock record that the file is wrapped for, if the event asks for it.
     pub(super) record: Vec<Arc<Slot>>,
     pub(super) edit: Option<Edit>,
@@ -86,7 +86,7 @@ pub(super) struct Change {
 
 type Edit = Box<dyn FnOnce(&mut KeySet)>;
 
-impl Change {
+impl Edits {
     pub(super) fn edit(edit: impl FnOnce(&mut KeySet) + 'static) -> Self {
         Self { edit: Some(Box::new(edit)), ..Self::default() }
     }
@@ -99,7 +99,12 @@ impl Shared {
         Arc::clone(&self.location.fs)
     }
 
-    pub(super) fn new(identity: Identity, location: Location, live: Live, writer: Writer) -> Self {
+    pub(super) fn new(
+        identity: Identity,
+        location: Location,
+        live: Live,
+        writer: KeyFileWriter,
+    ) -> Self {
         let process = match &writer.access {
             Access::Write(held) => held.process,
             Access::Read { .. } => Process::current(),
@@ -159,7 +164,7 @@ impl Shared {
         if self.is_poisoned() { Err(Error::Poisoned) } else { Ok(()) }
     }
 
-    pub(super) fn writer(&self) -> MutexGuard<'_, Writer> {
+    pub(super) fn writer(&self) -> MutexGuard<'_, KeyFileWriter> {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -231,7 +236,7 @@ impl Shared {
     }
 
     /// Allows a few more uses of a DEK although the file could not be written. Returns `false` once they are used up.
-    fn overdraw(&self, writer: &Writer, id: DekId, uses: u64) -> bool {
+    fn overdraw(&self, writer: &KeyFileWriter, id: DekId, uses: u64) -> bool {
         let Some(stored) = writer.set.stored(id).filter(|_| !self.is_poisoned()) else {
             return false;
         };
@@ -291,7 +296,7 @@ impl Shared {
     /// `plan` derives the event and any other edits from the current key set.
     pub(super) fn drive<'a>(
         &self,
-        plan: impl FnOnce(&KeySet) -> Result<(Event<'a>, Change)>,
+        plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
     ) -> Result<(Reconciled, RotateDek)> {
         // Before the lock, which another thread may have held when this process was forked.
         self.process.check()?;
@@ -320,7 +325,7 @@ impl Shared {
     /// Like [`Shared::drive`], for an event that may expose a DEK: waits for stores that are being opened.
     pub(super) fn drive_once_open<'a>(
         &self,
-        plan: impl Fn(&KeySet) -> Result<(Event<'a>, Change)>,
+        plan: impl Fn(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
     ) -> Result<(Reconciled, RotateDek)> {
         loop {
             let before = self.followers.openings();
@@ -334,7 +339,7 @@ impl Shared {
 
     fn change<'a>(
         &self,
-        plan: impl FnOnce(&KeySet) -> Result<(Event<'a>, Change)>,
+        plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
     ) -> Result<(Reconciled, RotateDek)> {
         let mut writer = self.writer();
         // Even if nothing would change, because the state on disk is no longer known.
@@ -366,7 +371,7 @@ impl Shared {
     }
 
     /// Replaces the key file by one that holds `set`, and only then lets it take effect.
-    pub(super) fn write(&self, writer: &mut Writer, mut set: KeySet) -> Result<()> {
+    pub(super) fn write(&self, writer: &mut KeyFileWriter, mut set: KeySet) -> Result<()> {
         self.intact()?;
         if matches!(writer.access, Access::Read { .. }) {
             return Err(Misuse::State(READ_ONLY).into());
@@ -422,7 +427,7 @@ impl Shared {
 }
 
 /// Returns the retiring DEKs. Fails if in-flight sealed data references one of them.
-pub(super) fn settled(writer: &Writer) -> Result<Vec<DekId>> {
+pub(super) fn idle_retiring(writer: &KeyFileWriter) -> Result<Vec<DekId>> {
     let ids: Vec<DekId> = writer.set.lifecycle.retiring.iter().map(|dek| dek.id).collect();
     let pinned = |id: &DekId| writer.set.stored(*id).is_some_and(|stored| stored.live.is_pinned());
     if ids.iter().any(pinned) { Err(Misuse::InFlight.into()) } else { Ok(ids) }

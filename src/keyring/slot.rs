@@ -11,7 +11,7 @@ use crate::crypto::xwing::Share;
 use crate::crypto::{TAG_LEN, hkdf, random, verdict};
 use crate::error::{Error, Result};
 use crate::key::{
-    Card, Costs, Identity, Passphrase, RECOVERY, Secret, SlotId, UNLOCK, auth, psk, seed,
+    Card, Costs, CredentialRef, Identity, Passphrase, RECOVERY, SlotId, UNLOCK, auth, psk, seed,
 };
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
@@ -22,7 +22,7 @@ pub const MAX_BLOB: usize = 4 << 10;
 
 /// The kind of secret that opens a slot, with its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum Opener {
     /// An unlock key of the lock record.
     Unlock,
     /// A recovery key: that of the lock record, or one for this node only.
@@ -33,7 +33,7 @@ pub(super) enum Kind {
     Provider(String),
 }
 
-impl Kind {
+impl Opener {
     /// Returns the word that is stored in the key file and in derivations.
     pub(super) const fn word(&self) -> &'static str {
         match self {
@@ -66,7 +66,7 @@ impl Kind {
 /// The fields of a slot's line that precede the wrapped key.
 #[derive(Clone)]
 pub(super) struct Head {
-    pub(super) kind: Kind,
+    pub(super) kind: Opener,
     /// Random, generated when the slot is made; a passphrase's salt.
     pub(super) id: SlotId,
     /// The provider's blob.
@@ -92,13 +92,13 @@ pub(super) struct WrappedSlot {
 #[derive(Clone, Copy)]
 pub(super) enum With<'a> {
     /// A secret, forevery slot of its kind.
-    Secret(Secret<'a>),
+    Secret(CredentialRef<'a>),
     /// The secret that the provider of this slot returned.
     Provided(SlotId, &'a SecretKey),
 }
 
 impl Slot {
-    pub(super) fn for_card(kind: Kind, card: Card) -> Result<Self> {
+    pub(super) fn for_card(kind: Opener, card: Card) -> Result<Self> {
         card.auth.check()?;
         Ok(Self { head: Head { kind, id: random::array()?, blob: Vec::new() }, card })
     }
@@ -109,7 +109,7 @@ impl Slot {
         name: &str,
         wrap: impl FnOnce(&[u8], &SecretKey) -> Result<Vec<u8>, E>,
     ) -> Result<Self, E> {
-        let (kind, id) = (Kind::Provider(name.to_owned()), random::array()?);
+        let (kind, id) = (Opener::Provider(name.to_owned()), random::array()?);
         let mut head = Head { kind, id, blob: Vec::new() };
         let secret = random::key()?;
         head.blob = wrap(&head.bound_to(identity), &secret)?;
@@ -125,7 +125,7 @@ impl Slot {
         passphrase: &Passphrase,
         costs: Costs,
     ) -> Result<Self> {
-        let kind = Kind::Passphrase(costs);
+        let kind = Opener::Passphrase(costs);
         let head = Head { kind, id: random::array()?, blob: Vec::new() };
         let secret = passphrase.stretch(&head.id, costs)?;
         let card = Card::of(&secret, &Context::new(identity, &head).of_card());
@@ -166,16 +166,16 @@ impl WrappedSlot {
     /// corruption.
     pub(super) fn unwrap(&self, identity: &Identity, with: With<'_>) -> Result<Option<SecretKey>> {
         match (with, &self.head.kind) {
-            (With::Secret(Secret::UnlockKey(key)), Kind::Unlock) => {
+            (With::Secret(CredentialRef::UnlockKey(key)), Opener::Unlock) => {
                 self.open(identity, key.secret())
             }
-            (With::Secret(Secret::RecoveryKey(key)), Kind::Recovery { .. }) => {
+            (With::Secret(CredentialRef::RecoveryKey(key)), Opener::Recovery { .. }) => {
                 self.open(identity, key.secret())
             }
-            (With::Secret(Secret::Passphrase(passphrase)), Kind::Passphrase(costs)) => {
+            (With::Secret(CredentialRef::Passphrase(passphrase)), Opener::Passphrase(costs)) => {
                 self.open(identity, &passphrase.stretch(&self.head.id, *costs)?)
             }
-            (With::Provided(slot, secret), Kind::Provider(_)) if slot == self.head.id => {
+            (With::Provided(slot, secret), Opener::Provider(_)) if slot == self.head.id => {
                 self.open(identity, secret)
             }
             _ => Ok(None),
@@ -239,8 +239,8 @@ impl<'a> Context<'a> {
     /// derives the same card.
     fn of_card(&self) -> Vec<&[u8]> {
         match self.head.kind {
-            Kind::Unlock | Kind::Recovery { .. } => vec![self.head.kind.word().as_bytes()],
-            Kind::Passphrase(_) | Kind::Provider(_) => self.whole().to_vec(),
+            Opener::Unlock | Opener::Recovery { .. } => vec![self.head.kind.word().as_bytes()],
+            Opener::Passphrase(_) | Opener::Provider(_) => self.whole().to_vec(),
         }
     }
 
@@ -278,9 +278,9 @@ pub(crate) fn wrap_unwrap(
     other: &SecretKey,
 ) -> Result<Option<SecretKey>> {
     let identity = Identity::new("cluster", "node")?;
-    let slot = Slot::for_card(Kind::Unlock, Card::of_unlock_key(key))?;
+    let slot = Slot::for_card(Opener::Unlock, Card::of_unlock_key(key))?;
     let mut wrapped = slot.wrap(&identity, file_key)?;
     alter(&mut wrapped.wrapped);
     let other = crate::key::UnlockKey::from_key(other.duplicate());
-    wrapped.unwrap(&identity, With::Secret(Secret::UnlockKey(&other)))
+    wrapped.unwrap(&identity, With::Secret(CredentialRef::UnlockKey(&other)))
 }

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::set::KeySet;
-use super::shared::Change;
-use super::slot::{Kind, Slot};
+use super::shared::Edits;
+use super::slot::{Opener, Slot};
 use super::status::SlotStatus;
 use super::ways::{self, Provider, Way, WayError};
 use super::{Keyring, valid_name};
 use crate::error::{Error, Misuse, Result};
-use crate::key::{Costs, Event, MAX_PASSPHRASES, MAX_PROVIDERS, Passphrase, RecoveryCard, SlotIds};
+use crate::key::{
+    Costs, KeyEvent, MAX_PASSPHRASES, MAX_PROVIDERS, Passphrase, RecoveryCard, SlotIds,
+};
 
 const NOT_LOCKED: Misuse = Misuse::State("the key file is not locked");
 const ENROLLED: Misuse =
@@ -54,7 +56,7 @@ impl Keyring {
     /// - Any error of [`Keyring::rotate_dek`].
     pub fn add_recovery(&self, card: &RecoveryCard) -> Result<()> {
         card.card().auth.check()?;
-        let kind = Kind::Recovery { of_cluster: false };
+        let kind = Opener::Recovery { of_cluster: false };
         self.add_slot(Slot::for_card(kind, card.card().duplicate())?, false)
     }
 
@@ -118,15 +120,15 @@ impl Keyring {
         let replace = |set: &KeySet| {
             let old = set.own_slots().find(|old| old.head.kind == slot.head.kind);
             let Some(old) = old.map(|old| old.head.id) else {
-                return Ok((Event::Settle, Change::default()));
+                return Ok((KeyEvent::Settle, Edits::default()));
             };
             let new = slot.head.id;
-            let edit = Change::edit(move |set| {
+            let edit = Edits::edit(move |set| {
                 set.slots.retain(|slot| slot.head.id != old);
                 set.slots.push(slot);
                 set.proven.insert(new);
             });
-            Ok((Event::SlotReplaced { old, new, rekey }, edit))
+            Ok((KeyEvent::SlotReplaced { old, new, rekey }, edit))
         };
         Ok(self.shared().drive(replace).map(drop)?)
     }
@@ -156,13 +158,13 @@ impl Keyring {
             if set.slots.is_empty() {
                 return Err(NOT_LOCKED.into());
             }
-            let is_provider = matches!(slot.head.kind, Kind::Provider(_));
+            let is_provider = matches!(slot.head.kind, Opener::Provider(_));
             if is_provider && set.own_slots().any(|held| held.head.kind == slot.head.kind) {
                 return Err(ENROLLED.into());
             }
             let (what, limit) = match slot.head.kind {
-                Kind::Provider(_) => ("providers", MAX_PROVIDERS),
-                Kind::Passphrase(_) => ("passphrases", MAX_PASSPHRASES),
+                Opener::Provider(_) => ("providers", MAX_PROVIDERS),
+                Opener::Passphrase(_) => ("passphrases", MAX_PASSPHRASES),
                 _ => ("recovery keys", 1),
             };
             let kind = discriminant(&slot.head.kind);
@@ -172,11 +174,11 @@ impl Keyring {
                 return Err(Error::too_large(what, count, limit));
             }
             let new = slot.head.id;
-            let edit = Change::edit(move |set| {
+            let edit = Edits::edit(move |set| {
                 set.slots.push(slot);
                 set.proven.extend(proven.then_some(new));
             });
-            Ok((Event::SlotAdded(new), edit))
+            Ok((KeyEvent::SlotAdded(new), edit))
         };
         self.shared().drive(add).map(drop)
     }
@@ -223,7 +225,7 @@ impl Keyring {
     pub(crate) fn provider_blob(&self, name: &str) -> Option<Vec<u8>> {
         let writer = self.shared().writer();
         let mut slots = writer.set.own_slots();
-        let slot = slots.find(|slot| matches!(&slot.head.kind, Kind::Provider(n) if n == name));
+        let slot = slots.find(|slot| matches!(&slot.head.kind, Opener::Provider(n) if n == name));
         slot.map(|slot| slot.head.blob.clone())
     }
 
@@ -232,15 +234,15 @@ impl Keyring {
             let named = set.own_slots().filter(|slot| which(&set.slot_status(slot)));
             let removed: SlotIds = named.map(|slot| slot.head.id).collect();
             if removed.is_empty() {
-                return Ok((Event::Settle, Change::default()));
+                return Ok((KeyEvent::Settle, Edits::default()));
             }
             let stays = move |slot: &Arc<Slot>| removed.iter().all(|id| id != slot.head.id);
             let opened = |slot: &&Arc<Slot>| set.proven.contains(&slot.head.id);
             if proven && !set.slots.iter().filter(opened).any(stays) {
                 return Err(NOT_PROVEN.into());
             }
-            let edit = Change::edit(move |set| set.slots.retain(stays));
-            Ok((Event::SlotsRemoved(removed), edit))
+            let edit = Edits::edit(move |set| set.slots.retain(stays));
+            Ok((KeyEvent::SlotsRemoved(removed), edit))
         };
         self.shared().drive_once_open(remove).map(drop)
     }

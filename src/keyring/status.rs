@@ -4,7 +4,7 @@ use core::fmt;
 
 use super::keyspace::Owner;
 use super::set::KeySet;
-use super::slot::{Kind, Slot};
+use super::slot::{Opener, Slot};
 use super::{Keyring, KeyspaceId};
 use crate::key::{DekId, Protection, Reasons};
 
@@ -188,12 +188,12 @@ impl KeySet {
     pub(super) fn slot_status(&self, slot: &Slot) -> SlotStatus {
         let current = self.unlock_slots().next().map(|slot| slot.head.id);
         let (kind, provider) = match &slot.head.kind {
-            Kind::Unlock if Some(slot.head.id) == current => (SlotKind::UnlockKey, None),
-            Kind::Unlock => (SlotKind::PendingUnlockKey, None),
-            Kind::Recovery { of_cluster: true } => (SlotKind::RecoveryKey, None),
-            Kind::Recovery { of_cluster: false } => (SlotKind::OwnRecoveryKey, None),
-            Kind::Passphrase(_) => (SlotKind::Passphrase, None),
-            Kind::Provider(name) => (SlotKind::Provider, Some(name.clone())),
+            Opener::Unlock if Some(slot.head.id) == current => (SlotKind::UnlockKey, None),
+            Opener::Unlock => (SlotKind::PendingUnlockKey, None),
+            Opener::Recovery { of_cluster: true } => (SlotKind::RecoveryKey, None),
+            Opener::Recovery { of_cluster: false } => (SlotKind::OwnRecoveryKey, None),
+            Opener::Passphrase(_) => (SlotKind::Passphrase, None),
+            Opener::Provider(name) => (SlotKind::Provider, Some(name.clone())),
         };
         let exposed = self.lifecycle.slots.get(&slot.head.id).copied().unwrap_or(true);
         SlotStatus { kind, provider, exposed }

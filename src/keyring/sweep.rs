@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::KeyspaceId;
-use super::shared::{Change, Shared, settled};
+use super::shared::{Edits, Shared, idle_retiring};
 use crate::error::{Error, Misuse, Result};
-use crate::key::{DekId, Event};
+use crate::key::{DekId, KeyEvent};
 
 /// A [sweep](crate::glossary#sweep): a pass over all sealed data that finds the DEKs that are no longer referenced.
 ///
@@ -51,7 +51,10 @@ impl Sweep {
         let (retiring, hidden) = {
             let writer = shared.writer();
             let keyspaces = writer.set.keyspaces.iter();
-            (settled(&writer)?, keyspaces.map(|(name, found)| (name.clone(), found.id)).collect())
+            (
+                idle_retiring(&writer)?,
+                keyspaces.map(|(name, found)| (name.clone(), found.id)).collect(),
+            )
         };
         Ok(Self { shared, named: retiring.into_iter().map(|id| (id, 0)).collect(), hidden })
     }
@@ -99,7 +102,7 @@ impl Sweep {
             if !hidden.is_empty() {
                 return Err(Misuse::NotShown(hidden).into());
             }
-            Ok((Event::Unreferenced(&unnamed), Change::default()))
+            Ok((KeyEvent::Unreferenced(&unnamed), Edits::default()))
         })?;
         Ok(self.named.into_iter().filter(|(_, count)| *count != 0).collect())
     }

@@ -6,7 +6,7 @@ use core::str::{FromStr, Split};
 use base64ct::{Base64Unpadded, Encoding};
 use sha2::{Digest, Sha256};
 
-use super::slot::{CONFIRM_LEN, Head, Kind, MAX_BLOB, WrappedSlot, commitment};
+use super::slot::{CONFIRM_LEN, Head, MAX_BLOB, Opener, WrappedSlot, commitment};
 use crate::error::{Error, Result};
 use crate::key::{Costs, Identity, MAX_PASSPHRASES, MAX_PROVIDERS, RECOVERY, UNLOCK, valid_name};
 use crate::secret::{SecretBytes, SecretKey};
@@ -173,14 +173,15 @@ fn too_many(slots: &[SlotLine]) -> bool {
             SlotLine::Unknown(_) => None,
         })
     };
-    let count = |of: fn(&Kind) -> bool| kinds().filter(|kind| of(kind)).count();
+    let count = |of: fn(&Opener) -> bool| kinds().filter(|kind| of(kind)).count();
     // A recovery key and a provider have one slot each.
-    let twice = |kind: &Kind| kinds().filter(|other| *other == kind).count() > 1;
-    count(|kind| *kind == Kind::Unlock) > MAX_UNLOCK
-        || count(|kind| matches!(kind, Kind::Passphrase(_))) > MAX_PASSPHRASES
-        || count(|kind| matches!(kind, Kind::Provider(_))) > MAX_PROVIDERS
-        || kinds()
-            .any(|kind| matches!(kind, Kind::Recovery { .. } | Kind::Provider(_)) && twice(kind))
+    let twice = |kind: &Opener| kinds().filter(|other| *other == kind).count() > 1;
+    count(|kind| *kind == Opener::Unlock) > MAX_UNLOCK
+        || count(|kind| matches!(kind, Opener::Passphrase(_))) > MAX_PASSPHRASES
+        || count(|kind| matches!(kind, Opener::Provider(_))) > MAX_PROVIDERS
+        || kinds().any(|kind| {
+            matches!(kind, Opener::Recovery { .. } | Opener::Provider(_)) && twice(kind)
+        })
 }
 
 fn parse_slot(line: &str) -> Result<SlotLine> {
@@ -196,11 +197,13 @@ fn parse_slot(line: &str) -> Result<SlotLine> {
     };
     let id = base64(field()?)?;
     let kind = match (word, field()?) {
-        (UNLOCK, NOTHING) => Kind::Unlock,
-        (RECOVERY, of @ (OF_CLUSTER | OF_NODE)) => Kind::Recovery { of_cluster: of == OF_CLUSTER },
-        ("passphrase", costs) => Kind::Passphrase(parse_costs(costs)?),
+        (UNLOCK, NOTHING) => Opener::Unlock,
+        (RECOVERY, of @ (OF_CLUSTER | OF_NODE)) => {
+            Opener::Recovery { of_cluster: of == OF_CLUSTER }
+        }
+        ("passphrase", costs) => Opener::Passphrase(parse_costs(costs)?),
         ("provider", name) if valid_name("provider", name).is_ok() => {
-            Kind::Provider(name.to_owned())
+            Opener::Provider(name.to_owned())
         }
         _ => return Err(malformed()),
     };
@@ -316,14 +319,14 @@ impl Text {
                 self.push(&format!("slot {} ", head.kind.word()));
                 self.base64(&head.id);
                 let parameters = match &head.kind {
-                    Kind::Unlock => NOTHING.to_owned(),
-                    Kind::Recovery { of_cluster } => {
+                    Opener::Unlock => NOTHING.to_owned(),
+                    Opener::Recovery { of_cluster } => {
                         if *of_cluster { OF_CLUSTER } else { OF_NODE }.to_owned()
                     }
-                    Kind::Passphrase(c) => {
+                    Opener::Passphrase(c) => {
                         format!("{},{},{}", c.memory_kib(), c.passes(), c.lanes())
                     }
-                    Kind::Provider(name) => name.clone(),
+                    Opener::Provider(name) => name.clone(),
                 };
                 self.push(&format!(" {parameters} "));
                 if head.blob.is_empty() {

@@ -7,7 +7,7 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::Duration;
 
-use super::slot::{Head, Kind, With};
+use super::slot::{Head, Opener, With};
 use super::text::{KeyFile, SlotLine, Slots};
 use crate::error::Error;
 use crate::key::{Credential, SlotId};
@@ -197,7 +197,8 @@ fn slot_of<'a>(file: &'a KeyFile, name: &str) -> Option<&'a Head> {
     let Slots::Wrapped(slots) = &file.header.slots else { return None };
     slots.iter().find_map(|line| match line {
         SlotLine::Known(slot) => {
-            matches!(&slot.head.kind, Kind::Provider(known) if known == name).then_some(&slot.head)
+            matches!(&slot.head.kind, Opener::Provider(known) if known == name)
+                .then_some(&slot.head)
         }
         SlotLine::Unknown(_) => None,
     })

@@ -27,11 +27,11 @@ struct Owner {
     /// Distinguishes the node's key file from a recreated one, whose epochs restart.
     file: FileId,
     /// The generation that the key file has at least.
-    settled: u64,
+    confirmed: u64,
     shares: BTreeMap<u64, Arc<Share>>,
 }
 
-record!(Owner { file, settled, shares });
+record!(Owner { file, confirmed, shares });
 
 pub(super) struct Share {
     pub(super) share: SecretKey,
@@ -74,7 +74,7 @@ impl Held {
     }
 
     fn owner(&mut self, node: &NodeId, file: FileId) -> &mut Owner {
-        let new = || Owner { file, settled: 0, shares: BTreeMap::new() };
+        let new = || Owner { file, confirmed: 0, shares: BTreeMap::new() };
         let owner = self.0.entry(node.clone()).or_insert_with(new);
         if owner.file != file {
             *owner = new();
@@ -83,7 +83,7 @@ impl Held {
     }
 
     /// Takes a share of a new generation. The node's key file has the generation `current` when it sends this, and
-    /// perhaps the new one soon, so that both are given back until [`Held::settle`].
+    /// perhaps the new one soon, so that both are given back until [`Held::confirm`].
     pub(super) fn offer(
         &mut self,
         node: &NodeId,
@@ -97,7 +97,7 @@ impl Held {
             let same = held.share.ct_eq(share) & held.auth.ct_eq(auth);
             return if same { Ok(()) } else { Err(Refusal::Older) };
         }
-        if generation <= owner.settled {
+        if generation <= owner.confirmed {
             return Err(Refusal::Older);
         }
         // Generations between the two belong to failed enrollments.
@@ -111,11 +111,11 @@ impl Held {
     /// Records that the key file of a node has the slot of this generation: earlier ones are forgotten. Returns how
     /// many answers the node cannot account for, if there is a share of this generation: an earlier one was answered
     /// once for its start.
-    pub(super) fn settle(&mut self, node: &NodeId, file: FileId, generation: u64) -> Option<u64> {
+    pub(super) fn confirm(&mut self, node: &NodeId, file: FileId, generation: u64) -> Option<u64> {
         let owner = self.owner(node, file);
         let mut answers = 0;
-        if generation > owner.settled {
-            owner.settled = generation;
+        if generation > owner.confirmed {
+            owner.confirmed = generation;
             let kept = owner.shares.split_off(&generation);
             let forgotten = mem::replace(&mut owner.shares, kept);
             let more = |share: &Arc<Share>| share.answered.len().saturating_sub(1);
@@ -131,7 +131,7 @@ impl Held {
     pub(super) fn check(&self, ask: &Ask) -> Result<&Arc<Share>, Refusal> {
         let owner = self.0.get(&ask.question.node).ok_or(Refusal::NoShare)?;
         let Some(share) = owner.shares.get(&ask.question.generation) else {
-            let older = ask.question.generation < owner.settled;
+            let older = ask.question.generation < owner.confirmed;
             return Err(if older { Refusal::Older } else { Refusal::NoShare });
         };
         if ask.is_from_holder_of(&share.auth) { Ok(share) } else { Err(Refusal::NoShare) }

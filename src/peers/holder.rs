@@ -142,8 +142,8 @@ impl Holder {
                 let taken = held.offer(from, *file, generations, share, auth);
                 taken.map(|()| Reply::Done(0)).map_err(why)
             }
-            Message::Settle { file, generation } => {
-                let has = held.settle(from, *file, *generation);
+            Message::Confirm { file, generation } => {
+                let has = held.confirm(from, *file, *generation);
                 Ok(has.map_or(Reply::Missing, Reply::Done))
             }
             Message::Ask(_) => Err(why(Refusal::NoShare)),

@@ -18,11 +18,11 @@ pub(super) type FileId = [u8; 16];
 /// A message from a manager to a holder.
 pub(super) enum Message {
     Offer { file: FileId, current: u64, generation: u64, share: SecretKey, auth: SecretKey },
-    Settle { file: FileId, generation: u64 },
+    Confirm { file: FileId, generation: u64 },
     Ask(Arc<Ask>),
 }
 
-choice!(Message { 0 => Offer { file, current, generation, share, auth }, 1 => Settle { file, generation }, 2 => Ask(ask) });
+choice!(Message { 0 => Offer { file, current, generation, share, auth }, 1 => Confirm { file, generation }, 2 => Ask(ask) });
 
 /// The question of a locked manager.
 pub(super) struct Ask {

@@ -319,7 +319,7 @@ fn whoever_answers_in_the_place_of_a_manager_or_asks_in_that_of_a_node_gains_not
     let (file, current, generation) = ([0; 16], 0, 99);
     let offer = Message::Offer { file, current, generation, share: share(), auth: share() };
     assert!(refused(offer.encode().expose()));
-    assert!(refused(Message::Settle { file, generation }.encode().expose()));
+    assert!(refused(Message::Confirm { file, generation }.encode().expose()));
     drop(net.restart(&a).unwrap());
 }
 
@@ -419,8 +419,8 @@ fn messages_and_slots_have_these_bytes() {
     let offer = Message::Offer { file, current, generation, share: key(1), auth: key(2) };
     let expected = [&[1, 0][..], &[7; 16], &[5, 0xac, 2], &[1; 32], &[2; 32]].concat();
     assert_eq!(offer.encode().expose(), expected);
-    let settle = Message::Settle { file, generation }.encode();
-    assert_eq!(settle.expose(), [&[1, 1][..], &[7; 16], &[0xac, 2]].concat());
+    let confirm = Message::Confirm { file, generation }.encode();
+    assert_eq!(confirm.expose(), [&[1, 1][..], &[7; 16], &[0xac, 2]].concat());
     assert_eq!(Reply::Done(2).encode(), [1, 0, 2]);
     assert_eq!(Reply::Missing.encode(), [1, 1]);
     assert_eq!(Reply::Refused("no".to_owned()).encode(), [1, 3, 2, b'n', b'o']);

@@ -21,10 +21,10 @@ const RESERVED: &str = "nodeseal/";
 /// `HKDF(DEK, "cell", 0x03, cluster, node, keyspace id)`, the AAD being table and row, each after its
 /// length (u64 little-endian). A cell opens only in its own table and row of its own keyspace.
 ///
-/// An older value of the same cell also opens. Data that must not be rolled back belongs in [`State`], or must be
+/// An older value of the same cell also opens. Data that must not be rolled back belongs in [`LogState`], or must be
 /// referenced from there.
 ///
-/// [`State`]: super::State
+/// [`LogState`]: super::LogState
 ///
 /// # Examples
 ///

@@ -22,7 +22,7 @@ pub(crate) fn ordered<J: Default, E: Send>(
 ) -> Result<(), E> {
     let source = Mutex::new(Source { next, taken: 0, over: false });
     let turns = Turns {
-        state: Mutex::new(Turn { now: 0, over: false, error: None }),
+        state: Mutex::new(Sequencer { now: 0, over: false, error: None }),
         done: Mutex::new(done),
         changed: Condvar::new(),
     };
@@ -80,13 +80,13 @@ fn take<J, E>(
 
 /// Tracks which job may finish next.
 struct Turns<D, E> {
-    state: Mutex<Turn<E>>,
+    state: Mutex<Sequencer<E>>,
     /// Held only by the one whose turn it is.
     done: Mutex<D>,
     changed: Condvar,
 }
 
-struct Turn<E> {
+struct Sequencer<E> {
     now: u64,
     over: bool,
     error: Option<E>,

@@ -28,7 +28,7 @@ const MAX_VOTE: usize = 4096;
 /// none, else `0x01` and the stream's id.
 #[derive(Clone, PartialEq, Eq, Default)]
 #[expect(clippy::exhaustive_structs, reason = "its fields are the format's")]
-pub struct State {
+pub struct LogState {
     /// The last entry of the log.
     pub last: LogId,
     /// The last entry that is known to be committed.
@@ -50,12 +50,12 @@ impl Cells {
     ///
     /// Fails with [`Misuse::TooLarge`](crate::Misuse::TooLarge) for a vote over 4096 bytes, or with any error of
     /// [`Cells::seal`].
-    pub fn seal_state(&self, state: &State) -> Result<SealedCell> {
+    pub fn seal_state(&self, state: &LogState) -> Result<SealedCell> {
         self.seal_state_with(state, &[])
     }
 
     /// Like [`Cells::seal_state`], with `extra` before the vote, of which it counts as a part.
-    pub(crate) fn seal_state_with(&self, state: &State, extra: &[u8]) -> Result<SealedCell> {
+    pub(crate) fn seal_state_with(&self, state: &LogState, extra: &[u8]) -> Result<SealedCell> {
         let vote_len = extra.len() + state.vote.len();
         if vote_len > MAX_VOTE {
             return Err(Error::too_large("a vote", vote_len, MAX_VOTE));
@@ -88,12 +88,12 @@ impl Cells {
     /// Fails with [`Error::RolledBack`] if the key file is older than the one with which the cell was written
     /// ([`Error::UnknownDek`] if it is so old that it does not hold the cell's DEK), or with any error of
     /// [`Cells::open`].
-    pub fn open_state(&self, sealed: &[u8]) -> Result<State> {
+    pub fn open_state(&self, sealed: &[u8]) -> Result<LogState> {
         self.open_state_at(sealed).map(|(state, _)| state)
     }
 
     /// Like [`Cells::open_state`], with the epoch of the key file when the cell was sealed.
-    pub(crate) fn open_state_at(&self, sealed: &[u8]) -> Result<(State, u64)> {
+    pub(crate) fn open_state_at(&self, sealed: &[u8]) -> Result<(LogState, u64)> {
         let plain = self.open_any(TABLE, &[], sealed)?;
         let (state, epoch) = decode(plain.expose())?;
         let found = self.shared().epoch();
@@ -104,9 +104,9 @@ impl Cells {
     }
 }
 
-impl fmt::Debug for State {
+impl fmt::Debug for LogState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("State")
+        f.debug_struct("LogState")
             .field("last", &self.last)
             .field("committed", &self.committed)
             .field("purged", &self.purged)
@@ -117,7 +117,7 @@ impl fmt::Debug for State {
     }
 }
 
-fn decode(plain: &[u8]) -> Result<(State, u64)> {
+fn decode(plain: &[u8]) -> Result<(LogState, u64)> {
     let damaged = || Error::damaged("a state cell is malformed");
     let (format, rest) = plain.split_first().ok_or_else(damaged)?;
     if *format != FORMAT {
@@ -141,5 +141,5 @@ fn decode(plain: &[u8]) -> Result<(State, u64)> {
     if vote.len() > MAX_VOTE {
         return Err(damaged());
     }
-    Ok((State { last, committed, purged, snapshot, sequence, vote: vote.to_vec() }, epoch))
+    Ok((LogState { last, committed, purged, snapshot, sequence, vote: vote.to_vec() }, epoch))
 }

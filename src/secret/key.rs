@@ -5,7 +5,7 @@ use core::fmt;
 use secrecy::{ExposeSecret, ExposeSecretMut, SecretBox};
 use subtle::ConstantTimeEq;
 
-use super::memory::Slot;
+use super::memory::KeyCell;
 use super::report::{KEYS_AT_RISK, ORDINARY};
 use crate::error::{Misuse, Result};
 
@@ -42,7 +42,7 @@ pub(crate) const KEY_LEN: usize = 32;
 pub struct SecretKey(Memory);
 
 enum Memory {
-    Guarded(Slot),
+    Guarded(KeyCell),
     Ordinary(SecretBox<[u8; KEY_LEN]>),
 }
 
@@ -50,7 +50,7 @@ impl SecretKey {
     /// Creates a key by calling `fill` on its zeroed memory.
     #[must_use]
     pub fn init(fill: impl FnOnce(&mut [u8; KEY_LEN])) -> Self {
-        let mut key = Self(Slot::take().map_or_else(Memory::ordinary, Memory::Guarded));
+        let mut key = Self(KeyCell::take().map_or_else(Memory::ordinary, Memory::Guarded));
         fill(key.expose_mut());
         key
     }

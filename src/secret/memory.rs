@@ -50,17 +50,17 @@ struct Cell {
 }
 
 /// Memory for one key.
-pub(super) struct Slot {
+pub(super) struct KeyCell {
     cell: NonNull<Cell>,
     region: Region,
 }
 
 // SAFETY: a slot is the only way to its cell, and what all share in the region is atomic.
-unsafe impl Send for Slot {}
+unsafe impl Send for KeyCell {}
 // SAFETY: as above; a shared slot only reads.
-unsafe impl Sync for Slot {}
+unsafe impl Sync for KeyCell {}
 
-impl Slot {
+impl KeyCell {
     /// Takes a free slot, which holds zeros. `None`: the system gives no more memory of this kind.
     pub(super) fn take() -> Option<Self> {
         let first = FIRST_FREE.load(Ordering::Relaxed);
@@ -102,7 +102,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for KeyCell {
     fn drop(&mut self) {
         wipe(self.get_mut());
         if self.region.is_at_risk() {

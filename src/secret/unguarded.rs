@@ -1,12 +1,12 @@
 //! Stubs for platforms without guarded memory.
 
 /// Memory for one key. Never constructed.
-pub(super) enum Slot {}
+pub(super) enum KeyCell {}
 
 /// Pages for a payload. Never constructed.
 pub(super) enum Pages {}
 
-impl Slot {
+impl KeyCell {
     pub(super) const fn take() -> Option<Self> {
         None
     }

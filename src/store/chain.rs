@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use super::format::{RECORD, RECORD_HEAD, STATE};
 use crate::crypto::TAG_LEN;
 use crate::seal::RECORD_OVERHEAD;
-use crate::wal::Kind;
+use crate::wal::RecordType;
 
 const LABEL: &[u8] = b"nodeseal/v1/segment";
 /// The number of bytes hashed per entry frame (kind, ids and tag). Less than one SHA-256 block.
@@ -54,7 +54,7 @@ impl Heads {
         let tag = record.get(RECORD_OVERHEAD - TAG_LEN..).and_then(<[u8]>::first_chunk);
         let tag = tag.unwrap_or(&[0; TAG_LEN]);
         if self.len + ENTRY > WAITING {
-            self.settle();
+            self.flush();
         }
         if *ids == self.next {
             self.wait([NEXT]);
@@ -77,17 +77,17 @@ impl Heads {
         }
     }
 
-    fn settle(&mut self) {
+    fn flush(&mut self) {
         self.hash.update(&self.waiting[..self.len]);
         self.len = 0;
     }
 
     /// Adds a frame that is no entry and whose data is `parts`, joined.
-    pub(super) fn frame(&mut self, kind: Kind, parts: &[&[u8]]) {
-        if matches!(kind, Kind::Crc | STATE) {
+    pub(super) fn frame(&mut self, kind: RecordType, parts: &[&[u8]]) {
+        if matches!(kind, RecordType::Crc | STATE) {
             return;
         }
-        self.settle();
+        self.flush();
         let len: usize = parts.iter().map(|part| part.len()).sum();
         self.hash.update(&kind.number().to_le_bytes()[..1]);
         self.hash.update(u64::try_from(len).unwrap_or(u64::MAX).to_le_bytes());
@@ -95,7 +95,7 @@ impl Heads {
     }
 
     /// Adds a frame as it was read.
-    pub(super) fn stored(&mut self, kind: Kind, data: &[u8]) {
+    pub(super) fn stored(&mut self, kind: RecordType, data: &[u8]) {
         match data.split_first_chunk() {
             Some((ids, record)) if kind == RECORD => self.entry(ids, record),
             _ => self.frame(kind, &[data]),

@@ -6,7 +6,7 @@ use core::ops::Range;
 use super::format::ENTRY_HEAD;
 use super::index::Index;
 use crate::error::{Error, Misuse, Result};
-use crate::seal::{Entry, Era, LogId, Plaintext, RECORD_OVERHEAD, State};
+use crate::seal::{Entry, Era, LogId, LogState, Plaintext, RECORD_OVERHEAD};
 use crate::secret::SecretBytes;
 use crate::wal::Use;
 
@@ -236,10 +236,10 @@ impl Change {
     /// snapshot covers after the change.
     pub(super) fn plan(
         &self,
-        state: &State,
+        state: &LogState,
         snapshot: Option<LogId>,
         index: &Index,
-    ) -> Result<(LogId, State)> {
+    ) -> Result<(LogId, LogState)> {
         let mut next = state.clone();
         if let Some(from) = self.truncate {
             next.last = before(from, state, index)?;
@@ -251,7 +251,7 @@ impl Change {
         if let Some((last, _)) = self.entries.last() {
             next.last = *last;
         }
-        let held = |id: LogId, next: &State| {
+        let held = |id: LogId, next: &LogState| {
             let mut new = self.entries.iter().map(|(id, _)| *id);
             match new.find(|entry| entry.index == id.index) {
                 Some(entry) => entry == id,
@@ -340,7 +340,7 @@ impl Change {
     }
 
     /// Empties the log and continues it after `id`.
-    fn all_go(&self, next: &mut State, id: LogId) -> Result<()> {
+    fn all_go(&self, next: &mut LogState, id: LogId) -> Result<()> {
         if !self.entries.is_empty() {
             return Err(Misuse::State("the purge would drop entries of the same change").into());
         }
@@ -356,7 +356,7 @@ impl Change {
 
 /// Refuses a gap before the entry `first`. A new log may begin at any index, and everything before
 /// that counts as purged.
-fn follow(first: u64, next: &mut State, snapshot: Option<LogId>) -> Result<()> {
+fn follow(first: u64, next: &mut LogState, snapshot: Option<LogId>) -> Result<()> {
     let hole = Misuse::State("the first new entry does not follow the log's last entry");
     if next.last != LogId::START {
         let follows = next.last.index.checked_add(1) == Some(first);
@@ -373,7 +373,7 @@ fn follow(first: u64, next: &mut State, snapshot: Option<LogId>) -> Result<()> {
 }
 
 /// Returns the entry before `from`, where the log ends after a truncation.
-fn before(from: u64, state: &State, index: &Index) -> Result<LogId> {
+fn before(from: u64, state: &LogState, index: &Index) -> Result<LogId> {
     let outside = Error::from(Misuse::OutOfBounds("truncation"));
     if from > state.last.index {
         // Nothing to remove.

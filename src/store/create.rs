@@ -10,7 +10,7 @@ use super::{Inner, Store, names};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs};
 use crate::keyring::{Follower, Keyring, Location};
-use crate::seal::State;
+use crate::seal::LogState;
 use crate::wal::Appender;
 
 impl Store {
@@ -54,7 +54,7 @@ impl Store {
         let keyspace = claim.register_store()?;
         let cells = keyspace.cells();
         remove_temps(&*fs, &dir)?;
-        let state = State { sequence: 1, ..State::default() };
+        let state = LogState { sequence: 1, ..LogState::default() };
         // Create this first: a log without a high-water mark looks tampered with.
         let high_water = HighWater::create(&*fs, &dir, &cells, state.sequence)?;
         let looked = Looked::empty(state, keyring.shared().epoch());

@@ -19,12 +19,12 @@ use super::options::Options;
 use super::read::read_exact;
 use super::replay::Found;
 use super::sync::Synced;
-use super::write::Writer;
+use super::write::LogWriter;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::key::DekId;
 use crate::keyring::{Fence, Keyspace, KeyspaceId, Quiet};
-use crate::seal::{Cells, State, StreamId, Streams};
+use crate::seal::{Cells, LogState, StreamId, Streams};
 use crate::secret::SecretBytes;
 
 /// SHA-256 over a file.
@@ -103,7 +103,7 @@ impl Found {
         &mut self,
         (fs, dir): (&dyn Fs, &Path),
         keyspace: &Keyspace,
-        (state, extra): (&State, &Extra),
+        (state, extra): (&LogState, &Extra),
         options: &Options<'_>,
         needed: &mut Accepted,
     ) -> Result<Standing> {
@@ -197,7 +197,7 @@ fn accept(options: &Options<'_>, needed: &mut Accepted, path: &Path) -> Result<(
 pub(super) struct Held<'a> {
     inner: &'a Inner,
     synced: MutexGuard<'a, Synced>,
-    writer: MutexGuard<'a, Writer>,
+    writer: MutexGuard<'a, LogWriter>,
     fence: Fence,
     /// The hash of the last segment.
     last: FileHash,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::Inner;
-use super::index::Place;
+use super::index::SegmentVersion;
 use crate::error::{Error, Result};
 use crate::fs::File;
 
@@ -13,14 +13,14 @@ const HELD: usize = 16;
 
 /// The most recently read segments, in order of use.
 #[derive(Debug, Default)]
-pub(super) struct Files(Mutex<Vec<(Place, Arc<dyn File>)>>);
+pub(super) struct Files(Mutex<Vec<(SegmentVersion, Arc<dyn File>)>>);
 
 impl Files {
-    fn held(&self) -> MutexGuard<'_, Vec<(Place, Arc<dyn File>)>> {
+    fn held(&self) -> MutexGuard<'_, Vec<(SegmentVersion, Arc<dyn File>)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn get(&self, place: Place) -> Option<Arc<dyn File>> {
+    fn get(&self, place: SegmentVersion) -> Option<Arc<dyn File>> {
         let mut held = self.held();
         let at = held.iter().rposition(|(other, _)| *other == place)?;
         let last = held.len() - 1;
@@ -29,7 +29,7 @@ impl Files {
     }
 
     /// Holds a file that was opened elsewhere.
-    pub(super) fn put(&self, place: Place, file: Arc<dyn File>) {
+    pub(super) fn put(&self, place: SegmentVersion, file: Arc<dyn File>) {
         let mut held = self.held();
         if held.len() == HELD {
             held.remove(0);
@@ -50,7 +50,11 @@ impl Files {
 
 impl Inner {
     /// Opens a segment; `None` if another file has its name by now, or it is gone.
-    pub(super) fn open_segment(&self, place: Place, path: &Path) -> Result<Option<Arc<dyn File>>> {
+    pub(super) fn open_segment(
+        &self,
+        place: SegmentVersion,
+        path: &Path,
+    ) -> Result<Option<Arc<dyn File>>> {
         if let Some(file) = self.files.get(place) {
             return Ok(Some(file));
         }

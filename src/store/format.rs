@@ -8,22 +8,22 @@ use super::chain::Chain;
 use super::frames::Header;
 use crate::error::{Error, Misuse, Result};
 use crate::keyring::KeyspaceId;
-use crate::seal::{Era, LogId, RECORD_OVERHEAD, STREAM_HEADER_LEN, State};
+use crate::seal::{Era, LogId, LogState, RECORD_OVERHEAD, STREAM_HEADER_LEN};
 use crate::secret::SecretBytes;
-use crate::wal::{self, Kind};
+use crate::wal::{self, RecordType};
 
 /// An entry: `index 8 · era 8 · era of the entry before 8 · sealed record`.
-pub(super) const RECORD: Kind = Kind::Own(16);
+pub(super) const RECORD: RecordType = RecordType::Own(16);
 /// The end of a change: `sequence 8 · durable 8 · sealed state cell`. Only frames that precede a
 /// complete state frame take effect. `durable` is the sequence up to which changes were known to be
 /// durable when it was written.
-pub(super) const STATE: Kind = Kind::Own(17);
+pub(super) const STATE: RecordType = RecordType::Own(17);
 /// All metadata: `sequence 8 · sealed cell`, the sequence being that of the change it came with.
-pub(super) const META: Kind = Kind::Own(18);
+pub(super) const META: RecordType = RecordType::Own(18);
 /// The header of the snapshot's stream 4096, and if its content key was exposed SHA-256 of its file 32.
-pub(super) const SNAPSHOT: Kind = Kind::Own(19);
+pub(super) const SNAPSHOT: RecordType = RecordType::Own(19);
 /// The list of live earlier segments ([`super::table`]).
-pub(super) const TABLE: Kind = Kind::Own(20);
+pub(super) const TABLE: RecordType = RecordType::Own(20);
 
 /// The start of every segment's opening record, followed by the store's keyspace id.
 pub(super) const MAGIC: &[u8] = b"nodeseal store 1\n";
@@ -66,7 +66,7 @@ pub(super) fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
     bytes.split_first_chunk().map(|(number, rest)| (u64::from_le_bytes(*number), rest))
 }
 
-/// The store's additions to [`State`] in the state cell, stored before the vote.
+/// The store's additions to [`LogState`] in the state cell, stored before the vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Extra {
     /// The last entry that the snapshot covers.
@@ -96,7 +96,7 @@ impl Extra {
 }
 
 /// Takes [`Extra`] off the front of the vote.
-pub(super) fn without_extra(mut state: State) -> Result<(State, Extra)> {
+pub(super) fn without_extra(mut state: LogState) -> Result<(LogState, Extra)> {
     let damaged = || Error::damaged("the state cell does not belong to a store");
     let (index, rest) = number(&state.vote).ok_or_else(damaged)?;
     let (era, rest) = number(rest).ok_or_else(damaged)?;

@@ -9,13 +9,13 @@ use super::fence::FileHash;
 use super::format::{
     self, Extra, META, Meta, RECORD, SNAPSHOT, STATE, SnapshotHeader, TABLE, meta_row, record_head,
 };
-use super::index::Slot;
+use super::index::FrameRef;
 use super::table::{self, Part};
-use super::write::Writer;
+use super::write::LogWriter;
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
-use crate::seal::{Cells, InFlight, LogId, SealedCell, State, Streams};
-use crate::wal::{Frames, Kind};
+use crate::seal::{Cells, InFlight, LogId, LogState, SealedCell, Streams};
+use crate::wal::{Frames, RecordType};
 
 const META_TABLE: &str = "nodeseal/meta";
 
@@ -25,9 +25,9 @@ pub(super) type Header = (SnapshotHeader, Option<FileHash>);
 /// A change in its stored form, with the state that results from it.
 pub(super) struct Sealed {
     pub(super) frames: Frames,
-    pub(super) slots: Vec<Slot>,
+    pub(super) slots: Vec<FrameRef>,
     pub(super) entries: Option<InFlight>,
-    pub(super) state: State,
+    pub(super) state: LogState,
     pub(super) state_cell: SealedCell,
     pub(super) extra: Extra,
     /// The chain, with these frames.
@@ -42,10 +42,10 @@ impl Inner {
     /// Seals a change and builds its frames. Writes nothing, so a failure has no effect.
     pub(super) fn seal(
         &self,
-        writer: &Writer,
+        writer: &LogWriter,
         after: LogId,
         change: &mut Change,
-        (state, mut extra, meta, header): (State, Extra, Option<Meta>, Option<Header>),
+        (state, mut extra, meta, header): (LogState, Extra, Option<Meta>, Option<Header>),
         parts: Option<&[Part]>,
     ) -> Result<Sealed> {
         let entries = self.seal_entries(after, change)?;
@@ -111,7 +111,7 @@ impl Inner {
     pub(super) fn put_state(
         &self,
         frames: &mut Frames,
-        state: &State,
+        state: &LogState,
         extra: &Extra,
         durable: u64,
     ) -> Result<SealedCell> {
@@ -126,7 +126,7 @@ impl Inner {
 pub(super) fn put(
     frames: &mut Frames,
     heads: &mut Heads,
-    kind: Kind,
+    kind: RecordType,
     parts: &[&[u8]],
 ) -> Result<Range<usize>> {
     heads.frame(kind, parts);
@@ -148,13 +148,13 @@ pub(super) fn open_meta(cells: &Cells, sequence: u64, sealed: &[u8]) -> Result<M
     format::decode_meta(cells.open_any(META_TABLE, &meta_row(sequence), sealed)?.expose())
 }
 
-impl Writer {
+impl LogWriter {
     /// Returns the slot of a frame that begins `start` bytes past the current end.
-    fn slot(&self, id: LogId, start: usize, len: usize) -> Result<Slot> {
+    fn slot(&self, id: LogId, start: usize, len: usize) -> Result<FrameRef> {
         let too_large = || Error::from(Misuse::OutOfBounds("a segment"));
         let start = u64::try_from(start).map_err(|_| too_large())?;
         let place = self.out.end().checked_add(start).ok_or_else(too_large)? / 8;
-        Ok(Slot {
+        Ok(FrameRef {
             era: id.era.get(),
             segment: self.segment,
             place: u32::try_from(place).map_err(|_| too_large())?,

@@ -15,7 +15,7 @@ const CHUNK: usize = 1024;
 
 /// The location of an entry's frame. Frames begin at multiples of 8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Slot {
+pub(super) struct FrameRef {
     pub(super) era: u64,
     pub(super) segment: u32,
     /// Offset of the frame, in units of 8 bytes.
@@ -24,7 +24,7 @@ pub(super) struct Slot {
     pub(super) len: u32,
 }
 
-impl Slot {
+impl FrameRef {
     pub(super) fn offset(&self) -> u64 {
         u64::from(self.place) * 8
     }
@@ -33,7 +33,7 @@ impl Slot {
 /// One version of a segment, by its number in the index. Re-sealing replaces the file but keeps its
 /// name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct SegmentVersion {
     pub(super) segment: u32,
     /// The number of times its file was replaced.
     pub(super) version: u32,
@@ -105,7 +105,7 @@ impl Segment {
 #[derive(Debug, Default)]
 pub(super) struct Index {
     first: u64,
-    slots: Slots,
+    slots: FrameRefs,
     /// The entry before the first one.
     pub(super) purged: LogId,
     pub(super) segments: BTreeMap<u32, Segment>,
@@ -141,9 +141,9 @@ impl Truncations {
 
 impl Index {
     /// Returns the segment's file as it is now.
-    pub(super) fn place(&self, segment: u32) -> Option<Place> {
+    pub(super) fn place(&self, segment: u32) -> Option<SegmentVersion> {
         let version = self.segments.get(&segment)?.version;
-        Some(Place { segment, version })
+        Some(SegmentVersion { segment, version })
     }
 
     /// Returns the number of truncations so far.
@@ -201,7 +201,7 @@ impl Index {
         self.segments.values().map(|segment| segment.live_bytes).sum()
     }
 
-    pub(super) fn get(&self, index: u64) -> Option<Slot> {
+    pub(super) fn get(&self, index: u64) -> Option<FrameRef> {
         self.slots.get(index.checked_sub(self.first)?)
     }
 
@@ -237,7 +237,7 @@ impl Index {
     }
 
     /// Takes the entries from `first` on; there are none yet.
-    pub(super) fn adopt(&mut self, first: u64, slots: Slots) {
+    pub(super) fn adopt(&mut self, first: u64, slots: FrameRefs) {
         for of_one in slots.chunks.iter().flat_map(|chunk| chunk.chunk_by(same_segment)) {
             self.add_live(of_one);
         }
@@ -245,7 +245,7 @@ impl Index {
     }
 
     /// Adds entries of one segment after the last; the first one of all may have any index.
-    pub(super) fn extend(&mut self, first: u64, slots: &[Slot]) {
+    pub(super) fn extend(&mut self, first: u64, slots: &[FrameRef]) {
         if self.slots.len() == 0 {
             self.first = first;
         }
@@ -279,7 +279,7 @@ impl Index {
     }
 
     /// Updates an entry's location within its segment.
-    pub(super) fn replace(&mut self, index: u64, slot: Slot) {
+    pub(super) fn replace(&mut self, index: u64, slot: FrameRef) {
         if let Some(place) = index.checked_sub(self.first).and_then(|n| self.slots.get_mut(n)) {
             debug_assert!(same_segment(place, &slot), "an entry stays in its segment");
             let old = core::mem::replace(place, slot);
@@ -289,7 +289,7 @@ impl Index {
     }
 
     /// Counts entries of one segment.
-    fn add_live(&mut self, slots: &[Slot]) {
+    fn add_live(&mut self, slots: &[FrameRef]) {
         if let Some(first) = slots.first()
             && let Some(segment) = self.segments.get_mut(&first.segment)
         {
@@ -298,7 +298,7 @@ impl Index {
         }
     }
 
-    fn remove_live(&mut self, slot: Slot) {
+    fn remove_live(&mut self, slot: FrameRef) {
         if let Some(segment) = self.segments.get_mut(&slot.segment) {
             segment.live = segment.live.saturating_sub(1);
             segment.live_bytes = segment.live_bytes.saturating_sub(slot.len.into());
@@ -306,25 +306,25 @@ impl Index {
     }
 }
 
-const fn same_segment(one: &Slot, other: &Slot) -> bool {
+const fn same_segment(one: &FrameRef, other: &FrameRef) -> bool {
     one.segment == other.segment
 }
 
 /// A sequence of slots.
 #[derive(Debug, Default)]
-pub(super) struct Slots {
-    chunks: VecDeque<Vec<Slot>>,
+pub(super) struct FrameRefs {
+    chunks: VecDeque<Vec<FrameRef>>,
     /// The number of slots removed from the first chunk.
     gone: usize,
     len: u64,
 }
 
-impl Slots {
+impl FrameRefs {
     pub(super) const fn len(&self) -> u64 {
         self.len
     }
 
-    pub(super) fn last(&self) -> Option<Slot> {
+    pub(super) fn last(&self) -> Option<FrameRef> {
         self.chunks.back()?.last().copied()
     }
 
@@ -357,17 +357,17 @@ impl Slots {
         Some((n / CHUNK, n % CHUNK))
     }
 
-    pub(super) fn get(&self, n: u64) -> Option<Slot> {
+    pub(super) fn get(&self, n: u64) -> Option<FrameRef> {
         let (chunk, at) = self.place(n)?;
         self.chunks.get(chunk)?.get(at).copied()
     }
 
-    fn get_mut(&mut self, n: u64) -> Option<&mut Slot> {
+    fn get_mut(&mut self, n: u64) -> Option<&mut FrameRef> {
         let (chunk, at) = self.place(n)?;
         self.chunks.get_mut(chunk)?.get_mut(at)
     }
 
-    pub(super) fn push(&mut self, slot: Slot) {
+    pub(super) fn push(&mut self, slot: FrameRef) {
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK => chunk.push(slot),
             _ => {
@@ -379,7 +379,7 @@ impl Slots {
         self.len += 1;
     }
 
-    fn pop(&mut self) -> Option<Slot> {
+    fn pop(&mut self) -> Option<FrameRef> {
         if self.len == 0 {
             return None;
         }
@@ -392,7 +392,7 @@ impl Slots {
         slot
     }
 
-    fn pop_front(&mut self) -> Option<Slot> {
+    fn pop_front(&mut self) -> Option<FrameRef> {
         if self.len == 0 {
             return None;
         }
@@ -421,13 +421,13 @@ mod tests {
 
     use super::*;
 
-    fn slot(era: u64) -> Slot {
-        Slot { era, segment: 0, place: 0, len: 8 }
+    fn slot(era: u64) -> FrameRef {
+        FrameRef { era, segment: 0, place: 0, len: 8 }
     }
 
     #[test]
     fn an_entry_takes_24_bytes() {
-        assert_eq!(size_of::<Slot>(), 24);
+        assert_eq!(size_of::<FrameRef>(), 24);
         let mut index = Index::default();
         (1..=100_000).for_each(|n| index.extend(n, &[slot(n)]));
         let held: usize = index.slots.chunks.iter().map(|chunk| chunk.capacity() * 24).sum();
@@ -445,7 +445,7 @@ mod tests {
                 let first = model.front().map_or(0, |(index, _)| *index);
                 match step {
                     0 | 1 => {
-                        let slots: Vec<Slot> = (era + 1..=era + n).map(slot).collect();
+                        let slots: Vec<FrameRef> = (era + 1..=era + n).map(slot).collect();
                         index.extend(next, &slots);
                         for at in next..next + n {
                             era += 1;

@@ -15,12 +15,12 @@ use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::keyring::{Keyring, Keyspace, Location};
 use crate::seal::{Cells, Log, LogId, StreamId, Streams};
-use crate::wal::{self, Check, Kind as Frame, SegmentReader, Step, Tail};
+use crate::wal::{self, Check, RecordType as Frame, SegmentItem, SegmentReader, Tail};
 
 /// The kind of a file in a store's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Kind {
+pub enum StoreFileKind {
     /// A part of the log.
     Segment,
     /// A snapshot.
@@ -77,7 +77,7 @@ pub struct FileReport {
     /// The path of the file.
     pub path: PathBuf,
     /// The kind of file.
-    pub kind: Kind,
+    pub kind: StoreFileKind,
     /// The worst result for any part of the file.
     pub verdict: Verdict,
     /// The number of frames found.
@@ -87,7 +87,7 @@ pub struct FileReport {
 /// The findings of [`Store::inspect`].
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Inspection {
+pub struct StoreInspection {
     /// The files in name order, and any missing files.
     pub files: Vec<FileReport>,
     /// The error that [`Store::open`] would return with these options. `None` if the store would
@@ -119,7 +119,7 @@ impl Store {
         keyring: Option<&Keyring>,
         options: &Options<'_>,
         mut each: impl FnMut(&FrameReport<'_>),
-    ) -> Result<Inspection> {
+    ) -> Result<StoreInspection> {
         options.check()?;
         let (fs, dir) = location.into().into_parts();
         let keyspace = keyring.map(|keyring| keyring.keyspace_to_read(&options.name));
@@ -147,7 +147,7 @@ impl Store {
         }
         for path in [HighWater::path(&dir)].into_iter().filter(|_| count > 0) {
             if files.iter().all(|file| file.path != path) {
-                files.push(FileReport::of(path, Kind::HighWater, Verdict::Missing));
+                files.push(FileReport::of(path, StoreFileKind::HighWater, Verdict::Missing));
             }
         }
         if let Some(keyspace) = keyspace {
@@ -158,7 +158,7 @@ impl Store {
                         if files.iter().all(|known| known.path != path) {
                             files.push(FileReport::of(
                                 path.clone(),
-                                Kind::Snapshot,
+                                StoreFileKind::Snapshot,
                                 Verdict::Missing,
                             ));
                         }
@@ -175,7 +175,7 @@ impl Store {
             }
         }
         files.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(Inspection { files, refusal })
+        Ok(StoreInspection { files, refusal })
     }
 }
 
@@ -189,12 +189,12 @@ struct Looking<'a> {
 
 impl Looking<'_> {
     fn segment(&mut self, path: &Path, last: bool) -> Result<FileReport> {
-        let mut report = FileReport::of(path.to_owned(), Kind::Segment, Verdict::Good);
+        let mut report = FileReport::of(path.to_owned(), StoreFileKind::Segment, Verdict::Good);
         let file = self.fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
         let mut reader = SegmentReader::new(&*file, path, last, Some(0))?;
         while let Some(step) = reader.next()? {
             let (offset, entry, verdict) = match step {
-                Step::Record(record) => {
+                SegmentItem::Record(record) => {
                     let (entry, opened) = self.frame(record.kind, reader.data());
                     let verdict = match record.check {
                         Check::DataAltered | Check::Unfollowed => {
@@ -205,11 +205,13 @@ impl Looking<'_> {
                     };
                     (record.offset, entry, verdict)
                 }
-                Step::ChainBroken { offset } => {
+                SegmentItem::ChainBroken { offset } => {
                     (offset, None, Verdict::Corrupted("a broken chain of CRCs"))
                 }
-                Step::Damage { offset, what, .. } => (offset, None, Verdict::Corrupted(what)),
-                Step::End { offset, tail } => match tail {
+                SegmentItem::Damage { offset, what, .. } => {
+                    (offset, None, Verdict::Corrupted(what))
+                }
+                SegmentItem::End { offset, tail } => match tail {
                     Tail::Clean => continue,
                     Tail::Torn(what) => (offset, None, Verdict::Torn(what)),
                     Tail::Damaged(what) => (offset, None, Verdict::Corrupted(what)),
@@ -304,10 +306,10 @@ impl Looking<'_> {
             return self.high_water(dir, path);
         }
         if names::is_temp(&path) || path == dir.join("store.lock") {
-            return Ok(FileReport::of(path, Kind::Temporary, Verdict::Unused));
+            return Ok(FileReport::of(path, StoreFileKind::Temporary, Verdict::Unused));
         }
         if !names::is_snapshot(&path) {
-            return Ok(FileReport::of(path, Kind::Foreign, Verdict::Unused));
+            return Ok(FileReport::of(path, StoreFileKind::Foreign, Verdict::Unused));
         }
         let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
         let named = self.headers.iter().find(|(id, _)| id.to_string() == stem);
@@ -320,11 +322,11 @@ impl Looking<'_> {
             (None, _) => Verdict::Unopened,
             (Some(_), None) => Verdict::Unused,
         };
-        Ok(FileReport::of(path, Kind::Snapshot, verdict))
+        Ok(FileReport::of(path, StoreFileKind::Snapshot, verdict))
     }
 
     fn high_water(&mut self, dir: &Path, path: PathBuf) -> Result<FileReport> {
-        let mut report = FileReport::of(path, Kind::HighWater, Verdict::Good);
+        let mut report = FileReport::of(path, StoreFileKind::HighWater, Verdict::Good);
         let mut verdicts = Vec::new();
         for cell in HighWater::sealed(self.fs, dir)? {
             verdicts.push(Verdict::of(match &self.keys {
@@ -344,7 +346,7 @@ impl Looking<'_> {
 }
 
 impl FileReport {
-    const fn of(path: PathBuf, kind: Kind, verdict: Verdict) -> Self {
+    const fn of(path: PathBuf, kind: StoreFileKind, verdict: Verdict) -> Self {
         Self { path, kind, verdict, frames: 0 }
     }
 }

@@ -49,7 +49,7 @@ impl Named {
         };
         let same = |seen: &&mut Seen| seen.file == file && Some(seen.changed) == changed;
         match self.seen.as_mut().filter(same) {
-            Some(seen) if seen.is_settled() && within(seen.looked_up) => Ok(()),
+            Some(seen) if seen.is_conclusive() && within(seen.looked_up) => Ok(()),
             Some(seen) => {
                 seen.looked_up = now;
                 look_up(fs, file, path)
@@ -65,7 +65,7 @@ impl Named {
 
 impl Seen {
     /// Returns `true` if a change after the last lookup has a later time.
-    fn is_settled(&self) -> bool {
+    fn is_conclusive(&self) -> bool {
         self.looked_up.duration_since(self.since) >= TICK
     }
 }

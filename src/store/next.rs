@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::Inner;
-use super::write::Writer;
+use super::write::LogWriter;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, File, Fs};
 use crate::process::Process;
@@ -32,7 +32,7 @@ pub(super) struct Prepared {
 }
 
 pub(super) struct Next {
-    place: Arc<Place>,
+    place: Arc<Handoff>,
     /// A thread may make the file.
     ahead: bool,
     /// The process that has the threads: a forked child does not.
@@ -40,7 +40,7 @@ pub(super) struct Next {
 }
 
 /// The state shared by the background thread and the writer.
-struct Place {
+struct Handoff {
     fs: Arc<dyn Fs>,
     temp: PathBuf,
     size: u64,
@@ -50,13 +50,13 @@ struct Place {
 
 #[derive(Debug, Default)]
 struct Shared {
-    state: State,
+    state: Readiness,
     /// The thread is working on the file.
     busy: bool,
 }
 
 #[derive(Debug, Default)]
-enum State {
+enum Readiness {
     #[default]
     Unwanted,
     Wanted,
@@ -71,15 +71,15 @@ impl Next {
     /// preparation.
     pub(super) fn new(fs: Arc<dyn Fs>, dir: &Path, size: u64, ahead: bool) -> Self {
         let (shared, changed) = (Mutex::default(), Condvar::new());
-        let place = Arc::new(Place { fs, temp: dir.join(FILE), size, shared, changed });
+        let place = Arc::new(Handoff { fs, temp: dir.join(FILE), size, shared, changed });
         Self { place, ahead, process: Process::current() }
     }
 
     /// Requests a file, if there is none and a thread can create it.
     pub(super) fn want(&self, threads: &Threads) {
         let mut shared = self.place.shared();
-        if self.ahead && matches!(shared.state, State::Unwanted) {
-            shared.state = State::Wanted;
+        if self.ahead && matches!(shared.state, Readiness::Unwanted) {
+            shared.state = Readiness::Wanted;
             drop(shared);
             let place = Arc::clone(&self.place);
             threads.run(Box::new(move || place.serve()));
@@ -90,8 +90,8 @@ impl Next {
     pub(super) fn take(&self) -> Option<Prepared> {
         let mut shared = self.place.shared();
         match core::mem::take(&mut shared.state) {
-            State::Ready(prepared) => Some(prepared),
-            State::Refused => None,
+            Readiness::Ready(prepared) => Some(prepared),
+            Readiness::Refused => None,
             other => {
                 shared.state = other;
                 None
@@ -103,9 +103,9 @@ impl Next {
     /// file.
     pub(super) fn give_back(&self) -> bool {
         let mut shared = self.place.shared();
-        match core::mem::replace(&mut shared.state, State::Refused) {
-            State::Ready(_) => {}
-            State::Wanted => {
+        match core::mem::replace(&mut shared.state, Readiness::Refused) {
+            Readiness::Ready(_) => {}
+            Readiness::Wanted => {
                 while shared.busy {
                     let waited = self.place.changed.wait(shared);
                     shared = waited.unwrap_or_else(PoisonError::into_inner);
@@ -132,15 +132,15 @@ impl Next {
         while shared.busy {
             shared = self.place.changed.wait(shared).unwrap_or_else(PoisonError::into_inner);
         }
-        if !matches!(shared.state, State::Ready(_)) {
-            shared.state = State::Ready(self.place.make(least, || true)?);
+        if !matches!(shared.state, Readiness::Ready(_)) {
+            shared.state = Readiness::Ready(self.place.make(least, || true)?);
         }
         Ok(())
     }
 
     #[cfg(test)]
     pub(super) fn is_ready(&self) -> bool {
-        matches!(self.place.shared().state, State::Ready(_))
+        matches!(self.place.shared().state, Readiness::Ready(_))
     }
 
     /// Makes the file now, as the thread would.
@@ -158,7 +158,7 @@ impl Inner {
     }
 
     /// Makes sure that the next segment can be begun, whatever else fills the disk.
-    pub(super) fn make_room_for_next(&self, writer: &Writer) -> Result<()> {
+    pub(super) fn make_room_for_next(&self, writer: &LogWriter) -> Result<()> {
         let Some(next) = &self.next else { return Ok(()) };
         let meta = writer.meta.iter().map(|(name, value)| name.len() + value.len() + 8);
         let listed = self.index().segments.len() * 128;
@@ -176,7 +176,7 @@ impl Inner {
     }
 }
 
-impl Place {
+impl Handoff {
     fn shared(&self) -> MutexGuard<'_, Shared> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -185,21 +185,21 @@ impl Place {
     fn serve(&self) {
         let mut shared = self.shared();
         // An earlier job may still be working on it.
-        if shared.busy || !matches!(shared.state, State::Wanted) {
+        if shared.busy || !matches!(shared.state, Readiness::Wanted) {
             return;
         }
         shared.busy = true;
         drop(shared);
         // The append that needs the file will hit the same error and report it.
-        let wanted = || matches!(self.shared().state, State::Wanted);
+        let wanted = || matches!(self.shared().state, Readiness::Wanted);
         // A panic in the file system must not keep the store from closing.
         let made = catch_unwind(AssertUnwindSafe(|| self.make(self.size, wanted)));
         let made = made.unwrap_or(Err(Error::Poisoned));
         shared = self.shared();
         shared.busy = false;
         match (made, &shared.state) {
-            (Ok(prepared), State::Wanted) => shared.state = State::Ready(prepared),
-            (Err(_), State::Wanted) => shared.state = State::Refused,
+            (Ok(prepared), Readiness::Wanted) => shared.state = Readiness::Ready(prepared),
+            (Err(_), Readiness::Wanted) => shared.state = Readiness::Refused,
             _ => {}
         }
         self.changed.notify_all();
@@ -239,14 +239,14 @@ impl Drop for Next {
             return;
         }
         let mut shared = self.place.shared();
-        let before = core::mem::replace(&mut shared.state, State::Closed);
+        let before = core::mem::replace(&mut shared.state, Readiness::Closed);
         // The directory's lock is released after this: nothing is written without it.
         while shared.busy {
             shared = self.place.changed.wait(shared).unwrap_or_else(PoisonError::into_inner);
         }
         drop(shared);
         // If this fails, the next open removes it.
-        if !matches!(before, State::Unwanted | State::Refused) {
+        if !matches!(before, Readiness::Unwanted | Readiness::Refused) {
             let _ = self.place.fs.remove(&self.place.temp);
         }
     }

@@ -12,7 +12,7 @@ use super::format::{self, Extra, Meta, SnapshotHeader};
 use super::high_water::HighWater;
 use super::named::Named;
 use super::next::Next;
-use super::options::{Options, Progress};
+use super::options::{Options, VerifyProgress};
 use super::queue::Queue;
 use super::replay::{self, Damage, Found, Reading};
 use super::settle::{settle, settle_replaced};
@@ -20,20 +20,20 @@ use super::spare::Spare;
 use super::stats::Counters;
 use super::sync::Synced;
 use super::view::View;
-use super::write::Writer;
+use super::write::LogWriter;
 use super::{Inner, Store, names, read_only};
 use crate::error::{Error, Place, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::keyring::{Follower, Following, Keyring, Keyspace, Location};
 use crate::process::Process;
-use crate::seal::{Cells, LogId, State, StreamId};
+use crate::seal::{Cells, LogId, LogState, StreamId};
 use crate::secret::SecretBytes;
 use crate::wal::{self, Appender, RESERVE};
 
 /// A store directory that was examined and is either intact or accepted as it is.
 pub(super) struct Looked {
     pub(super) found: Found,
-    state: State,
+    state: LogState,
     extra: Extra,
     meta: Meta,
     /// The sequence number was raised past the highest known one, and no state records that yet.
@@ -45,7 +45,7 @@ pub(super) struct Looked {
     epoch: u64,
 }
 
-type Verify<'a> = Option<Box<dyn FnMut(Progress) + Send + 'a>>;
+type Verify<'a> = Option<Box<dyn FnMut(VerifyProgress) + Send + 'a>>;
 
 impl Store {
     /// Opens the store in a directory.
@@ -167,7 +167,7 @@ impl Store {
 
 impl Looked {
     /// Describes a new store that has only its initial state.
-    pub(super) fn empty(state: State, epoch: u64) -> Self {
+    pub(super) fn empty(state: LogState, epoch: u64) -> Self {
         Self {
             found: Found::default(),
             state,
@@ -251,7 +251,7 @@ pub(super) fn look(
     }
     let (mut state, mut extra, sealed_at) = found.state(&cells)?;
     found.hold_to(&state, options, known, &mut needed)?;
-    let epoch = options.not_before.unwrap_or_default().0;
+    let epoch = options.not_before.unwrap_or_default().epoch;
     let key_file = keyspace.shared().epoch();
     if key_file < epoch {
         return Err(Error::RolledBack { what: "key file", found: key_file, expected: epoch });
@@ -261,7 +261,7 @@ pub(super) fn look(
     if !found.damages.is_empty() && !accept {
         return Err(first(&found.damages));
     }
-    found.settle_on(&state, &reading)?;
+    found.trim_to(&state, &reading)?;
     if !found.damages.is_empty() {
         needed.add(Accept::Damage);
     }
@@ -318,7 +318,7 @@ fn first(damages: &[Damage]) -> Error {
 impl Found {
     /// Opens the state cell of the last change: the state, and the epoch of the key file that it was
     /// sealed with.
-    fn state(&mut self, cells: &Cells) -> Result<(State, Extra, u64)> {
+    fn state(&mut self, cells: &Cells) -> Result<(LogState, Extra, u64)> {
         if self.state.is_empty() {
             return Err(match self.torn.take() {
                 Some(damage) => Error::Damaged { what: damage.what, place: damage.place },
@@ -336,14 +336,14 @@ impl Found {
     /// Refuses a log that ends too early.
     fn hold_to(
         &mut self,
-        state: &State,
+        state: &LogState,
         options: &Options<'_>,
         known: [(u64, Accept); 2],
         needed: &mut Accepted,
     ) -> Result<()> {
         let rolled_back =
             |expected| Err(Error::RolledBack { what: "log", found: state.sequence, expected });
-        let anchored = options.not_before.unwrap_or_default().1;
+        let anchored = options.not_before.unwrap_or_default().sequence;
         if state.sequence < anchored {
             return rolled_back(anchored);
         }
@@ -418,7 +418,7 @@ impl Inner {
         let before = extra.accepted;
         extra.accepted = before.union(needed);
         let unsaved = raised || extra.accepted != before;
-        let writer = Writer {
+        let writer = LogWriter {
             out,
             segment: found.last,
             named: found.named,

@@ -4,6 +4,7 @@ use core::fmt;
 use core::num::NonZeroUsize;
 use core::ops::RangeInclusive;
 
+use super::StoreAnchor;
 use super::accept::{Accept, Accepted};
 use crate::error::{Misuse, Result};
 use crate::key::valid_name;
@@ -15,7 +16,7 @@ const SEGMENTS: RangeInclusive<u64> = 512..=1 << 30;
 /// The progress of verification while a store opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Progress {
+pub struct VerifyProgress {
     /// The number of entries verified so far.
     pub entries: u64,
     /// The total number of entries.
@@ -48,9 +49,9 @@ pub struct Options<'a> {
     pub(super) prepare_ahead: bool,
     pub(super) read_only: bool,
     pub(super) accept: Accepted,
-    pub(super) not_before: Option<(u64, u64)>,
+    pub(super) not_before: Option<StoreAnchor>,
     pub(super) threads: NonZeroUsize,
-    pub(super) verify: Option<Box<dyn FnMut(Progress) + Send + 'a>>,
+    pub(super) verify: Option<Box<dyn FnMut(VerifyProgress) + Send + 'a>>,
 }
 
 impl<'a> Options<'a> {
@@ -119,7 +120,7 @@ impl<'a> Options<'a> {
 
     /// Refuses a log, or a key file, that is older than this [`Store::anchor`](super::Store::anchor).
     #[must_use]
-    pub const fn not_before(mut self, anchor: (u64, u64)) -> Self {
+    pub const fn not_before(mut self, anchor: StoreAnchor) -> Self {
         self.not_before = Some(anchor);
         self
     }
@@ -131,7 +132,7 @@ impl<'a> Options<'a> {
     /// a bad entry is listed in [`Store::damages`](super::Store::damages) and still fails when it
     /// is read.
     #[must_use]
-    pub fn verify(mut self, progress: impl FnMut(Progress) + Send + 'a) -> Self {
+    pub fn verify(mut self, progress: impl FnMut(VerifyProgress) + Send + 'a) -> Self {
         self.verify = Some(Box::new(progress));
         self
     }

@@ -138,7 +138,7 @@ impl Store {
     }
 
     fn add(&self, made: Made) -> Queued {
-        let progress = Arc::new(Progress::new(self.inner.process));
+        let progress = Arc::new(Completion::new(self.inner.process));
         let (queued, ticket) = (Queued(Arc::clone(&progress)), Ticket(progress));
         if let Err(error) = self.inner.writable() {
             // A forked child has no worker threads.
@@ -267,12 +267,12 @@ fn join(
 /// A change queued with [`Store::queue`]. As a future, it resolves to the result of
 /// [`Queued::wait`].
 #[must_use = "the change is not known to be durable until this completes"]
-pub struct Queued(Arc<Progress>);
+pub struct Queued(Arc<Completion>);
 
 /// The writer's end of a [`Queued`].
-struct Ticket(Arc<Progress>);
+struct Ticket(Arc<Completion>);
 
-struct Progress {
+struct Completion {
     told: Mutex<Told>,
     changed: Condvar,
     /// The process whose threads report progress.
@@ -365,7 +365,7 @@ impl Drop for Queued {
 /// If the change is not written, the future resolves to an [`Error::Stream`] with the text of the
 /// error that the [`Queued`] returns.
 #[derive(Debug)]
-pub struct Written(Arc<Progress>);
+pub struct Written(Arc<Completion>);
 
 impl Future for Written {
     type Output = Result<()>;
@@ -390,9 +390,9 @@ impl fmt::Debug for Queued {
     }
 }
 
-impl fmt::Debug for Progress {
+impl fmt::Debug for Completion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Progress").finish_non_exhaustive()
+        f.debug_struct("Completion").finish_non_exhaustive()
     }
 }
 
@@ -409,7 +409,7 @@ impl Told {
     }
 }
 
-impl Progress {
+impl Completion {
     fn new(process: Process) -> Self {
         Self { told: Mutex::default(), changed: Condvar::new(), process }
     }

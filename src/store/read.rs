@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::cursor::Span;
 use super::format::{self, RECORD};
-use super::index::{Index, Place, Slot};
+use super::index::{FrameRef, Index, SegmentVersion};
 use super::{Inner, Store};
 use crate::error::{Error, Result};
 use crate::fs::File;
@@ -20,14 +20,14 @@ pub(super) const BLOCK: u64 = 256 << 10;
 
 /// Entries that follow each other and are stored one after the other in one file.
 pub(super) struct Run {
-    pub(super) place: Place,
+    pub(super) place: SegmentVersion,
     file: Option<Arc<dyn File>>,
     path: PathBuf,
     start: u64,
     len: usize,
     /// The era of the entry before the first, if that one is known.
     prev: Option<Era>,
-    pub(super) entries: Vec<(LogId, Slot)>,
+    pub(super) entries: Vec<(LogId, FrameRef)>,
 }
 
 /// Records in a block of memory.
@@ -165,7 +165,7 @@ impl Inner {
 }
 
 impl Run {
-    fn begin(index: &Index, id: LogId, slot: Slot) -> Option<Self> {
+    fn begin(index: &Index, id: LogId, slot: FrameRef) -> Option<Self> {
         let prev = match id.index.checked_sub(1).and_then(|before| index.get(before)) {
             None => Some(index.purged.era),
             // The previous entry is lost, so use the era that this entry names.
@@ -184,7 +184,7 @@ impl Run {
     }
 
     /// Adds an entry if it is stored after the current ones and within `limit` bytes.
-    fn add(&mut self, id: LogId, slot: Slot, limit: u64) -> bool {
+    fn add(&mut self, id: LogId, slot: FrameRef, limit: u64) -> bool {
         let same = self
             .entries
             .first()
@@ -230,7 +230,7 @@ impl Run {
     }
 
     /// Splits off the frame of entry `id` and returns its previous era and its record.
-    fn take<'a>(rest: &mut &'a mut [u8], id: LogId, slot: Slot) -> Result<(Era, &'a mut [u8])> {
+    fn take<'a>(rest: &mut &'a mut [u8], id: LogId, slot: FrameRef) -> Result<(Era, &'a mut [u8])> {
         let len = usize::try_from(slot.len).map_err(|_| other())?;
         let (frame, behind) = core::mem::take(rest).split_at_mut_checked(len).ok_or_else(other)?;
         *rest = behind;

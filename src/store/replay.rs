@@ -20,19 +20,19 @@ use std::path::{Path, PathBuf};
 use super::chain::Heads;
 use super::fence::FileHash;
 use super::format::SnapshotHeader;
-use super::index::{Index, Segment, Slot, Slots};
+use super::index::{FrameRef, FrameRefs, Index, Segment};
 use super::names;
 use super::table::Table;
 use crate::error::{Error, Place, Result};
 use crate::fs::Fs;
 use crate::key::DekId;
 use crate::keyring::KeyspaceId;
-use crate::seal::{Era, LogId, State};
+use crate::seal::{Era, LogId, LogState};
 use crate::wal;
 
 mod change;
 
-use change::Change;
+use change::StoredChange;
 
 /// Corruption that was skipped when a log was opened, and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,7 +135,7 @@ struct Run {
     first: u64,
     /// The era that the first one names as that of the entry before it.
     prev: Era,
-    slots: Slots,
+    slots: FrameRefs,
 }
 
 impl Run {
@@ -144,14 +144,14 @@ impl Run {
     }
 
     /// Returns the last entry; `left`: the last one that is not lost.
-    fn last(&self, left: bool) -> Option<Slot> {
+    fn last(&self, left: bool) -> Option<FrameRef> {
         let slots = (0..self.slots.len()).rev().filter_map(|n| self.slots.get(n));
         slots.into_iter().find(|slot| !left || slot.len != 0)
     }
 
     /// Adds entries that are lost.
     fn lose(&mut self, count: u64, segment: u32) {
-        let lost = Slot { era: 0, segment, place: 0, len: 0 };
+        let lost = FrameRef { era: 0, segment, place: 0, len: 0 };
         (0..count).for_each(|_| self.slots.push(lost));
     }
 }
@@ -291,7 +291,7 @@ impl Found {
         }
     }
 
-    fn take(&mut self, segment: u32, change: Change, reading: &Reading<'_>) {
+    fn take(&mut self, segment: u32, change: StoredChange, reading: &Reading<'_>) {
         let under = self.under.entry(segment).or_default();
         for dek in change.under {
             if !under.contains(&dek) {
@@ -338,7 +338,7 @@ impl Found {
 
     /// Adds an entry, in place of those from its index on. Returns where something contradicts what is
     /// stored before it.
-    fn entry(&mut self, id: LogId, prev: Era, slot: Slot) -> Option<u64> {
+    fn entry(&mut self, id: LogId, prev: Era, slot: FrameRef) -> Option<u64> {
         while self.runs.pop_if(|run| run.first >= id.index).is_some() {}
         if let Some(run) = self.runs.last_mut() {
             run.slots.truncate(id.index.saturating_sub(run.first));
@@ -349,7 +349,7 @@ impl Found {
         let before = self.runs.last().filter(|_| !explained);
         let before = before.and_then(|run| Some((run.end(), run.last(self.missed)?)));
         self.missed = false;
-        let other = |last: Slot| last.len != 0 && last.era != prev.get();
+        let other = |last: FrameRef| last.len != 0 && last.era != prev.get();
         let contradicted = before.filter(|(_, last)| other(*last)).map(|(end, _)| end);
         match self.runs.last_mut() {
             Some(run) if run.end() >= id.index => {}
@@ -358,7 +358,7 @@ impl Found {
                 let before = run.slots.last().map_or(0, |slot| slot.segment);
                 run.lose(id.index - run.end(), lost_in(&self.index, before, slot.segment));
             }
-            _ => self.runs.push(Run { first: id.index, prev, slots: Slots::default() }),
+            _ => self.runs.push(Run { first: id.index, prev, slots: FrameRefs::default() }),
         }
         let run = self.runs.last_mut()?;
         if let Some(at) = contradicted {
@@ -438,7 +438,7 @@ impl Found {
     /// # Errors
     ///
     /// Fails with [`Error::Damaged`] if they are not all there, or do not follow each other.
-    pub(super) fn settle_on(&mut self, state: &State, reading: &Reading<'_>) -> Result<()> {
+    pub(super) fn trim_to(&mut self, state: &LogState, reading: &Reading<'_>) -> Result<()> {
         let accept = reading.accept;
         let (last, purged) = (state.last, state.purged);
         self.index.purged = purged;
@@ -497,7 +497,7 @@ impl Found {
         if whole {
             return;
         }
-        let mut joined = Run { first: start, prev: Era::NONE, slots: Slots::default() };
+        let mut joined = Run { first: start, prev: Era::NONE, slots: FrameRefs::default() };
         let mut lost = Vec::new();
         for run in core::mem::take(&mut self.runs) {
             if run.end() <= start {
@@ -550,7 +550,7 @@ mod tests {
         let era = Era::term(1);
         let mut ends = Vec::new();
         for index in [1, 5, 13, 15, 1 << 40] {
-            let slot = Slot { era: 1, segment: 0, place: 0, len: 80 };
+            let slot = FrameRef { era: 1, segment: 0, place: 0, len: 80 };
             found.entry(LogId::new(index, era), era, slot);
             ends.push((found.runs.len(), found.runs.last().unwrap().end(), found.room));
         }

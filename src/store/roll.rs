@@ -12,11 +12,11 @@ use super::index::Segment;
 use super::snapshot::STREAM;
 use super::sync::Synced;
 use super::table::{self, Part};
-use super::write::Writer;
+use super::write::LogWriter;
 use crate::error::{Error, Misuse, Result};
 use crate::fs;
 use crate::seal::{InFlight, Streams};
-use crate::wal::{Appender, Frames, Kind, SegmentName, Use};
+use crate::wal::{Appender, Frames, RecordType, SegmentName, Use};
 
 /// A new segment whose contents are complete and durable, but whose name is not yet.
 struct Begun {
@@ -53,7 +53,7 @@ impl Inner {
 
     /// Returns `true` if `change` clears the overrides while the last segment is corrupted. It then
     /// needs a new one: the last segment is never removed, and the next open would refuse it.
-    pub(super) fn leaves_damage(&self, writer: &Writer, change: &Change) -> bool {
+    pub(super) fn leaves_damage(&self, writer: &LogWriter, change: &Change) -> bool {
         change.clear_accepted
             && self.index().segments.get(&writer.segment).is_some_and(|last| last.damaged)
     }
@@ -62,7 +62,7 @@ impl Inner {
     /// entries, so only entries are read from earlier ones.
     ///
     /// If it fails without poisoning the store, the last segment is still in use.
-    pub(super) fn roll(&self, synced: &mut Synced, writer: &mut Writer) -> Result<()> {
+    pub(super) fn roll(&self, synced: &mut Synced, writer: &mut LogWriter) -> Result<()> {
         let named = writer.named.checked_add(1).ok_or(Misuse::OutOfBounds("segments"))?;
         let segment = writer.segment.checked_add(1).ok_or(Misuse::OutOfBounds("segments"))?;
         let first_index = writer.state.last.index.saturating_add(1);
@@ -87,7 +87,7 @@ impl Inner {
     }
 
     /// Creates the first segment from the initial state.
-    pub(super) fn first_segment(&self, writer: &mut Writer) -> Result<()> {
+    pub(super) fn first_segment(&self, writer: &mut LogWriter) -> Result<()> {
         let path = self.dir.join(SegmentName { sequence: 1, first_index: 1 }.to_string());
         let begun = self.begin_segment(writer, (path, 1), &[])?;
         self.name_segment(writer, (writer.segment, 1), begun)
@@ -97,14 +97,14 @@ impl Inner {
     /// name.
     fn begin_segment(
         &self,
-        writer: &Writer,
+        writer: &LogWriter,
         (path, named): (PathBuf, u64),
         parts: &[Part],
     ) -> Result<Begun> {
         let (mut frames, mut heads) = (Frames::new(0), Heads::new(named));
         let mut in_flight = Vec::new();
         frames.put_crc()?;
-        put(&mut frames, &mut heads, Kind::Metadata, &[MAGIC, self.keyspace.id_bytes()])?;
+        put(&mut frames, &mut heads, RecordType::Metadata, &[MAGIC, self.keyspace.id_bytes()])?;
         put(&mut frames, &mut heads, TABLE, &[&table::encode(parts)?])?;
         if writer.extra.meta != 0 {
             let cell = self.put_meta(&mut frames, &mut heads, &writer.meta, writer.extra.meta)?;
@@ -160,7 +160,7 @@ impl Inner {
     /// Gives a new segment its name, durably: from then on it is the last.
     fn name_segment(
         &self,
-        writer: &mut Writer,
+        writer: &mut LogWriter,
         (segment, named): (u32, u64),
         begun: Begun,
     ) -> Result<()> {

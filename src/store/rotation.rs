@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The outcome of one step of a [`Rotation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Step {
+pub enum RotationStep {
     /// The step re-sealed entries.
     Resealed {
         /// The number of entries re-sealed.
@@ -92,11 +92,11 @@ pub enum Step {
 /// # let store = Store::create(dir.path().join("raft"), &keyring, Options::new("raft"))?;
 /// use std::ops::ControlFlow;
 ///
-/// use nodeseal::{Reason, store::Step};
+/// use nodeseal::{Reason, store::RotationStep};
 ///
 /// keyring.rotate_dek(Reason::Age)?;
 /// let done = store.rotation().run(|step| {
-///     if let Step::Resealed { left, .. } = step {
+///     if let RotationStep::Resealed { left, .. } = step {
 ///         println!("{left} entries to go");
 ///     }
 ///     ControlFlow::Continue(())
@@ -141,7 +141,7 @@ impl Store {
     ///
     /// Fails with [`Error::Damaged`] if some data cannot be read, or with [`Error::Io`].
     pub fn show(&self, sweep: &mut Sweep) -> Result<()> {
-        self.inner.settle_high_water()?;
+        self.inner.sync_high_water()?;
         let mut count = Count::new(&self.inner);
         while count.go_on(&self.inner, u64::MAX, sweep)? {}
         count.finish(&self.inner, sweep)?;
@@ -185,20 +185,25 @@ impl Rotation {
     /// # Errors
     ///
     /// Fails like [`Rotation::step`].
-    pub fn run(&mut self, mut progress: impl FnMut(Step) -> ControlFlow<()>) -> Result<bool> {
+    pub fn run(
+        &mut self,
+        mut progress: impl FnMut(RotationStep) -> ControlFlow<()>,
+    ) -> Result<bool> {
         let pause = pause(self.budget, self.rate);
         loop {
             let begun = Instant::now();
             let step = self.step()?;
-            if progress(step).is_break() || step == Step::Done {
-                return Ok(step == Step::Done);
+            if progress(step).is_break() || step == RotationStep::Done {
+                return Ok(step == RotationStep::Done);
             }
             match step {
-                Step::Resealed { .. } | Step::Rewritten { .. } | Step::Counted => {
+                RotationStep::Resealed { .. }
+                | RotationStep::Rewritten { .. }
+                | RotationStep::Counted => {
                     thread::sleep(pause.saturating_sub(begun.elapsed()));
                 }
-                Step::Waiting => thread::sleep(PAUSE),
-                Step::Dropped | Step::Done => {}
+                RotationStep::Waiting => thread::sleep(PAUSE),
+                RotationStep::Dropped | RotationStep::Done => {}
             }
         }
     }
@@ -213,12 +218,12 @@ impl Rotation {
     ///   keyspaces that [`Rotation::also`] did not show.
     /// - [`Error::Damaged`] if corruption keeps the sweep from completing.
     /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
-    pub fn step(&mut self) -> Result<Step> {
+    pub fn step(&mut self) -> Result<RotationStep> {
         let work = core::mem::replace(&mut self.work, Work::Nothing);
         self.next(work).inspect_err(|e| self.store.inner.stats.failed(e))
     }
 
-    fn next(&mut self, work: Work) -> Result<Step> {
+    fn next(&mut self, work: Work) -> Result<RotationStep> {
         let inner = Arc::clone(&self.store.inner);
         inner.writable()?;
         match work {
@@ -229,7 +234,7 @@ impl Rotation {
         }
         let retiring = inner.retiring();
         if retiring.is_empty() {
-            return Ok(Step::Done);
+            return Ok(RotationStep::Done);
         }
         // Before the last segment is left: the next one begins with the header.
         if let Some(rewrite) = Rewrite::begin(&self.store)? {
@@ -240,19 +245,21 @@ impl Rotation {
         if let Some(segment) = inner.to_reseal(&retiring).0 {
             return match Reseal::begin(&self.store, segment)? {
                 Some(reseal) => self.reseal(&inner, Box::new(reseal)),
-                None => Ok(Step::Resealed { entries: 0, left: inner.to_reseal(&retiring).1 }),
+                None => {
+                    Ok(RotationStep::Resealed { entries: 0, left: inner.to_reseal(&retiring).1 })
+                }
             };
         }
-        inner.settle_high_water()?;
+        inner.sync_high_water()?;
         match inner.keyring.sweep() {
             Ok(sweep) => self.work = Work::Count(Count::new(&inner), sweep),
-            Err(Error::Misuse(Misuse::InFlight)) => return Ok(Step::Waiting),
+            Err(Error::Misuse(Misuse::InFlight)) => return Ok(RotationStep::Waiting),
             Err(other) => return Err(other),
         }
-        Ok(Step::Counted)
+        Ok(RotationStep::Counted)
     }
 
-    fn rewrite(&mut self, mut rewrite: Box<Rewrite>) -> Result<Step> {
+    fn rewrite(&mut self, mut rewrite: Box<Rewrite>) -> Result<RotationStep> {
         let bytes = rewrite.go_on(self.budget)?;
         let left = rewrite.left();
         if rewrite.is_read_back() {
@@ -260,10 +267,10 @@ impl Rotation {
         } else {
             self.work = Work::Rewrite(rewrite);
         }
-        Ok(Step::Rewritten { bytes, left })
+        Ok(RotationStep::Rewritten { bytes, left })
     }
 
-    fn reseal(&mut self, inner: &Inner, mut reseal: Box<Reseal>) -> Result<Step> {
+    fn reseal(&mut self, inner: &Inner, mut reseal: Box<Reseal>) -> Result<RotationStep> {
         let entries = reseal.go_on(self.budget)?;
         let copied = if entries == 0 { (0, 0) } else { reseal.copied() };
         if entries == 0 {
@@ -275,13 +282,13 @@ impl Rotation {
         let (left, bytes) = (left.saturating_sub(copied.0), bytes.saturating_sub(copied.1));
         let mut stats = inner.stats.add();
         (stats.entries_to_reseal, stats.bytes_to_reseal) = (left, bytes);
-        Ok(Step::Resealed { entries, left })
+        Ok(RotationStep::Resealed { entries, left })
     }
 
-    fn count(&mut self, inner: &Inner, mut count: Count, mut sweep: Sweep) -> Result<Step> {
+    fn count(&mut self, inner: &Inner, mut count: Count, mut sweep: Sweep) -> Result<RotationStep> {
         if count.go_on(inner, self.budget, &mut sweep)? {
             self.work = Work::Count(count, sweep);
-            return Ok(Step::Counted);
+            return Ok(RotationStep::Counted);
         }
         count.finish(inner, &mut sweep)?;
         inner.shown_to(&mut sweep);
@@ -289,7 +296,7 @@ impl Rotation {
             also(&mut sweep)?;
         }
         let left = sweep.finish()?;
-        Ok(if left.is_empty() { Step::Dropped } else { Step::Waiting })
+        Ok(if left.is_empty() { RotationStep::Dropped } else { RotationStep::Waiting })
     }
 }
 
@@ -354,7 +361,7 @@ impl Inner {
     }
 
     /// Rewrites the high-water mark and makes it and all in-flight data durable.
-    fn settle_high_water(&self) -> Result<()> {
+    fn sync_high_water(&self) -> Result<()> {
         if self.next.is_some() {
             self.process.check()?;
         }

@@ -10,7 +10,7 @@ use crate::seal::Log;
 /// A store's activity counters since it was opened.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
-pub struct Stats {
+pub struct StoreStats {
     /// The counters for each DEK.
     pub deks: BTreeMap<DekId, DekStats>,
     /// The number of times the log was synced.
@@ -46,12 +46,12 @@ pub struct DekStats {
     pub bytes_opened: u64,
 }
 
-/// The counters for [`Stats`], locked once per batch.
+/// The counters for [`StoreStats`], locked once per batch.
 #[derive(Debug, Default)]
-pub(super) struct Counters(Mutex<Stats>);
+pub(super) struct Counters(Mutex<StoreStats>);
 
 impl Counters {
-    pub(super) fn add(&self) -> MutexGuard<'_, Stats> {
+    pub(super) fn add(&self) -> MutexGuard<'_, StoreStats> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -72,7 +72,7 @@ impl Counters {
     }
 }
 
-impl Stats {
+impl StoreStats {
     pub(super) fn sealed(&mut self, dek: DekId, records: u64, bytes: u64) {
         let stats = self.deks.entry(dek).or_default();
         stats.records_sealed += records;

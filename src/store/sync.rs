@@ -12,7 +12,7 @@ use super::change::Change;
 use super::high_water::HighWater;
 use super::named::Named;
 use super::table::Part;
-use super::write::Writer;
+use super::write::LogWriter;
 use crate::error::{Error, Result};
 use crate::fs::{self, File, FileId};
 use crate::keyring::{Follower, Quiet};
@@ -102,7 +102,7 @@ impl Inner {
     }
 
     /// Makes everything durable that is written.
-    pub(super) fn sync_held(&self, synced: &mut Synced, writer: &mut Writer) -> Result<()> {
+    pub(super) fn sync_held(&self, synced: &mut Synced, writer: &mut LogWriter) -> Result<()> {
         synced.in_flight.append(&mut writer.in_flight);
         synced.replaced.append(&mut writer.replaced);
         let out = &writer.out;
@@ -134,7 +134,7 @@ impl Inner {
 
     /// Unlists empty segments in the table. Returns all unlisted segments, to be removed once that
     /// is durable. Without free space, they stay listed.
-    pub(super) fn unlist_dead(&self, writer: &mut Writer) -> Result<Vec<u32>> {
+    pub(super) fn unlist_dead(&self, writer: &mut LogWriter) -> Result<Vec<u32>> {
         let (mut unlisted, mut listed, mut parts) = (Vec::new(), Vec::new(), Vec::<Part>::new());
         {
             let index = self.index();

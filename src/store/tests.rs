@@ -145,7 +145,7 @@ fn read_snapshot(store: &Store) -> Result<Option<(LogId, Vec<u8>)>> {
 fn rotate(store: &Store) {
     let mut rotation = store.rotation().budget(1000);
     for _ in 0..10_000 {
-        if rotation.step().unwrap() == Step::Done {
+        if rotation.step().unwrap() == RotationStep::Done {
             return;
         }
     }

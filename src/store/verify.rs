@@ -4,7 +4,7 @@ use core::num::NonZeroUsize;
 use core::ops::Range;
 
 use super::cursor::Span;
-use super::options::Progress;
+use super::options::VerifyProgress;
 use super::read::BLOCK;
 use super::replay::Damage;
 use super::{Inner, Store};
@@ -28,7 +28,7 @@ impl Store {
     /// Opens every entry; with `skip`, returns those that do not open.
     pub(super) fn verify(
         &self,
-        mut progress: Box<dyn FnMut(Progress) + Send + '_>,
+        mut progress: Box<dyn FnMut(VerifyProgress) + Send + '_>,
         threads: NonZeroUsize,
         skip: bool,
     ) -> Result<Vec<Damage>> {
@@ -45,7 +45,7 @@ impl Store {
             |job| self.inner.verify(job, skip),
             |job| {
                 lost.append(&mut job.lost);
-                progress(Progress { entries: job.range.end - held.start, of });
+                progress(VerifyProgress { entries: job.range.end - held.start, of });
                 Ok(())
             },
         )?;

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::accept::Accepted;
 use super::format::{Meta, SnapshotHeader};
-use super::write::Writer;
-use crate::seal::{LogId, State};
+use super::write::LogWriter;
+use crate::seal::{LogId, LogState};
 
 pub(super) struct View {
     seen: Mutex<Seen>,
@@ -17,7 +17,7 @@ pub(super) struct View {
 
 #[derive(Clone, Default)]
 pub(super) struct Seen {
-    pub(super) state: State,
+    pub(super) state: LogState,
     pub(super) snapshot_at: LogId,
     pub(super) accepted: Accepted,
     pub(super) meta: Arc<Meta>,
@@ -26,7 +26,7 @@ pub(super) struct Seen {
 }
 
 impl View {
-    pub(super) fn of(writer: &Writer) -> Self {
+    pub(super) fn of(writer: &LogWriter) -> Self {
         let durable = Arc::new(AtomicU64::new(writer.state.sequence));
         let view = Self { seen: Mutex::default(), durable };
         view.show(writer, true, true);
@@ -52,7 +52,7 @@ impl View {
 
     /// Publishes the writer's state, including the metadata and snapshot header only if they
     /// changed.
-    pub(super) fn show(&self, writer: &Writer, meta: bool, header: bool) {
+    pub(super) fn show(&self, writer: &LogWriter, meta: bool, header: bool) {
         let mut seen = self.seen();
         seen.state.clone_from(&writer.state);
         seen.snapshot_at = writer.extra.snapshot_at;

@@ -12,17 +12,17 @@ use super::frames::{Header, Sealed};
 use super::table::Part;
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
-use crate::seal::{Era, InFlight, LogId, SealedCell, State, StreamId};
+use crate::seal::{Era, InFlight, LogId, LogState, SealedCell, StreamId};
 use crate::secret::SecretBytes;
 use crate::wal::{Appender, Frames, Unwritten, Use};
 
 /// The writer's state.
-pub(super) struct Writer {
+pub(super) struct LogWriter {
     pub(super) out: Appender,
     /// The last segment: its number in the index, and in its name.
     pub(super) segment: u32,
     pub(super) named: u64,
-    pub(super) state: State,
+    pub(super) state: LogState,
     pub(super) extra: Extra,
     /// The chain of the last segment.
     pub(super) heads: Heads,
@@ -138,7 +138,7 @@ impl Inner {
     }
 
     /// Writes a change that adds `parts` to the table.
-    pub(super) fn write_table(&self, writer: &mut Writer, parts: &[Part]) -> Result<u64> {
+    pub(super) fn write_table(&self, writer: &mut LogWriter, parts: &[Part]) -> Result<u64> {
         let change = Change::new();
         let plan = self.plan(writer, &change, None)?;
         self.write_planned(writer, change, None, plan, Some(parts))
@@ -146,10 +146,10 @@ impl Inner {
 
     fn write_planned(
         &self,
-        writer: &mut Writer,
+        writer: &mut LogWriter,
         mut change: Change,
         snapshot: Option<Installed>,
-        (after, mut state): (LogId, State),
+        (after, mut state): (LogId, LogState),
         parts: Option<&[Part]>,
     ) -> Result<u64> {
         state.sequence =
@@ -178,10 +178,10 @@ impl Inner {
     /// Validates a change against the current log.
     fn plan(
         &self,
-        writer: &Writer,
+        writer: &LogWriter,
         change: &Change,
         installed: Option<&Installed>,
-    ) -> Result<(LogId, State)> {
+    ) -> Result<(LogId, LogState)> {
         let state = &writer.state;
         let copied = installed.and_then(|installed| installed.copy_of);
         if copied.is_some() && copied != state.snapshot {
@@ -236,7 +236,7 @@ impl Inner {
     }
 
     /// Makes a written change visible to readers and to the next change.
-    fn take_effect(&self, writer: &mut Writer, change: &Change, sealed: Sealed) {
+    fn take_effect(&self, writer: &mut LogWriter, change: &Change, sealed: Sealed) {
         let mut index = self.index_mut();
         if let Some(from) = change.truncate {
             index.truncate(from);

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use super::ec_key;
 use super::finding::{FindingKind, Findings, at};
-use super::folder::{Folder, Kind, names};
+use super::folder::{Layout, NodeKind, names};
 use super::objects::ClusterFacts;
 use super::pem::Block;
 use crate::error::{Error, Result};
@@ -37,8 +37,8 @@ const BACKDATED: Duration = Duration::from_secs(3600);
 /// Fails on an I/O error.
 pub(crate) fn check_place(
     fs: &dyn Fs,
-    folder: &Folder,
-    kind: Kind,
+    folder: &Layout,
+    kind: NodeKind,
     findings: &mut Findings,
 ) -> Result<()> {
     let there = names(fs, &folder.certificates)?.unwrap_or_default();
@@ -60,7 +60,7 @@ pub(crate) fn check_place(
         ),
     ] {
         if !there.iter().any(|name| path.ends_with(name)) {
-            let remedy = if kind == Kind::Worker { REJOIN } else { remedy };
+            let remedy = if kind == NodeKind::Worker { REJOIN } else { remedy };
             let text = format!("do not start dockerd: it would {harm}: {remedy}");
             findings.error(FindingKind::HarmfulStart, at(&path, None, None), text, None);
         }
@@ -68,7 +68,7 @@ pub(crate) fn check_place(
     Ok(())
 }
 
-fn is_there(fs: &dyn Fs, folder: &Folder) -> Result<bool> {
+fn is_there(fs: &dyn Fs, folder: &Layout) -> Result<bool> {
     Ok(names(fs, &folder.certificates)?
         .is_some_and(|names| names.iter().any(|name| name == "swarm-node.crt")))
 }
@@ -80,7 +80,7 @@ fn is_there(fs: &dyn Fs, folder: &Folder) -> Result<bool> {
 /// Returns [`Error::Damaged`] if no certificate matches the node's key: dockerd would delete the directory.
 pub(crate) fn misplaced(
     fs: &dyn Fs,
-    folder: &Folder,
+    folder: &Layout,
     tls_key: &SecretBytes,
 ) -> Result<Option<PathBuf>> {
     if is_there(fs, folder)? {
@@ -101,7 +101,7 @@ pub(crate) fn misplaced(
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn put_in_place(fs: &dyn Fs, folder: &Folder, from: &Path) -> Result<()> {
+pub(crate) fn put_in_place(fs: &dyn Fs, folder: &Layout, from: &Path) -> Result<()> {
     fs.rename(from, &folder.certificate()).map_err(|e| Error::io("rename", from, e))?;
     fs.sync_dir(&folder.certificates).map_err(|e| Error::io("sync", &folder.certificates, e))
 }
@@ -119,7 +119,7 @@ fn is_other_root(der: &[u8], cluster: &ClusterFacts) -> bool {
 /// Fails on an I/O error.
 pub(crate) fn unfit_root(
     fs: &dyn Fs,
-    folder: &Folder,
+    folder: &Layout,
     cluster: &ClusterFacts,
 ) -> Result<Option<PathBuf>> {
     let path = folder.root_certificate();
@@ -166,7 +166,7 @@ pub(crate) fn issue(
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn is_workers(fs: &dyn Fs, folder: &Folder) -> Result<bool> {
+pub(crate) fn is_workers(fs: &dyn Fs, folder: &Layout) -> Result<bool> {
     let held = of_key(fs, folder, None)?;
     Ok(held.is_some_and(|held| held.is_workers()))
 }
@@ -207,7 +207,7 @@ fn is_signed_by(der: &[u8], root: &[u8]) -> bool {
 /// Fails on an I/O error.
 pub(crate) fn of_key(
     fs: &dyn Fs,
-    folder: &Folder,
+    folder: &Layout,
     tls_key: Option<&SecretBytes>,
 ) -> Result<Option<Held>> {
     let point = tls_key.and_then(|key| ec_key::point(key.expose()));
@@ -227,7 +227,7 @@ pub(crate) fn of_key(
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn root(fs: &dyn Fs, folder: &Folder) -> Result<Option<Vec<u8>>> {
+pub(crate) fn root(fs: &dyn Fs, folder: &Layout) -> Result<Option<Vec<u8>>> {
     Ok(read(fs, &folder.root_certificate())?.ok())
 }
 

@@ -30,9 +30,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use keys::KeyState;
-pub use report::{Progress, Report};
+pub use report::{ChangeReport, ChangeStage};
 use rewrite::{Edit, Reading, Rewrite};
-use turn::{Turn, again};
+use turn::{ResolvedChange, again};
 
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Lock};
@@ -42,7 +42,7 @@ use crate::secret::SecretBytes;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE, of_key};
 use crate::swarm::clean;
 use crate::swarm::finding::{Finding, Findings};
-use crate::swarm::folder::{Folder, Kind};
+use crate::swarm::folder::{Layout, NodeKind};
 use crate::swarm::start;
 use crate::swarm::state::{is_old_key, read_key_file};
 use crate::wal::etcd::SEGMENT_SIZE;
@@ -50,13 +50,13 @@ use crate::wal::etcd::SEGMENT_SIZE;
 /// A change to a manager's directory.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
-pub enum Change<'a> {
+pub enum ManagerChange<'a> {
     /// Finishes interrupted key changes.
     ///
     /// - Completes a DEK rotation that dockerd or an earlier run left unfinished.
     /// - Stores the unlock key of an interrupted change in the cluster object.
     /// - Rotates a DEK that is marked as having been stored unencrypted.
-    /// - Corrects a `kek-version` beyond the end of the log, if the unlock key is the cluster's. [`Change::RotateDek`]
+    /// - Corrects a `kek-version` beyond the end of the log, if the unlock key is the cluster's. [`ManagerChange::RotateDek`]
     ///   does this too.
     FinishRotation,
     /// Repairs faults that keep dockerd from starting although no data is lost.
@@ -68,7 +68,7 @@ pub enum Change<'a> {
     /// - a missing, empty or torn `docker-state.json` or `state.json`
     /// - a certificate that is missing, has expired or was issued by another CA
     ///
-    /// It also finishes interrupted changes, like [`Change::FinishRotation`], and removes files that a crash left
+    /// It also finishes interrupted changes, like [`ManagerChange::FinishRotation`], and removes files that a crash left
     /// half-written.
     Repair,
     /// Rotates the DEK. This also works on one of several managers, because only this node's own files change.
@@ -111,7 +111,7 @@ enum Certificate {
 /// A stopped manager's directory, held for a change. Etcd's own locks keep dockerd from opening the log.
 pub(crate) struct Manager {
     fs: Arc<dyn Fs>,
-    folder: Folder,
+    folder: Layout,
     state: KeyState,
     locks: Vec<Box<dyn Lock>>,
     /// The log and snapshots as read during planning. They have been locked since, so they are unchanged.
@@ -131,7 +131,7 @@ impl Manager {
     /// - [`Error::Damaged`] if the key file is corrupted or has no DEK.
     /// - [`Error::Io`] if an I/O operation fails, and on systems other than Linux, which lack these locks.
     pub(crate) fn open(fs: Arc<dyn Fs>, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
-        let folder = Folder::new(dir);
+        let folder = Layout::new(dir);
         let locks = folder.lock(&*fs)?;
         if locks.is_empty() {
             return Err(Error::Missing(folder.log()));
@@ -148,7 +148,7 @@ impl Manager {
     /// # Errors
     ///
     /// Fails like [`Manager::apply`].
-    pub(crate) fn plan(&mut self, change: Change<'_>) -> Result<Report> {
+    pub(crate) fn plan(&mut self, change: ManagerChange<'_>) -> Result<ChangeReport> {
         let mut reading = self.read()?;
         let certificate = self.certificate(change, &reading)?;
         // Finish any interrupted rotation before giving the state machine a new event.
@@ -159,10 +159,10 @@ impl Manager {
             reading.index = reading.last_index_after(reading.index);
         }
         let change = again(change, &reading, &self.state);
-        if matches!(change, Change::ForceNewCluster { .. }) {
+        if matches!(change, ManagerChange::ForceNewCluster { .. }) {
             reading.commit_all();
         }
-        let turn = Turn::of(change, &reading, &next)?;
+        let turn = ResolvedChange::of(change, &reading, &next)?;
         let last = turn.apply(&next)?;
         let needed = turn.is_needed(&next, &last);
         let last = if last.is_rotating() { last.without_retiring()? } else { last };
@@ -175,12 +175,12 @@ impl Manager {
         }
         report.keys(&self.state, &last);
         report.restores_certificate = certificate.is_some();
-        if matches!(change, Change::Repair) {
+        if matches!(change, ManagerChange::Repair) {
             report.start_files = start::unfit(&*self.fs, self.folder.path())?;
             report.start_files.extend(self.unfit_root(&reading)?);
             report.leftovers = clean::half_written(&*self.fs, &self.folder)?;
         }
-        let altered = finished.is_some() || matches!(change, Change::ForceNewCluster { .. });
+        let altered = finished.is_some() || matches!(change, ManagerChange::ForceNewCluster { .. });
         self.reading = (!altered).then_some(reading);
         Ok(report)
     }
@@ -189,7 +189,7 @@ impl Manager {
     /// stage.
     ///
     /// After a failure the directory is either unchanged or opens with the new unlock key. A second run or
-    /// [`Change::FinishRotation`] finishes the change.
+    /// [`ManagerChange::FinishRotation`] finishes the change.
     ///
     /// # Errors
     ///
@@ -200,18 +200,18 @@ impl Manager {
     /// - [`Error::Io`] if an I/O operation fails.
     pub(crate) fn apply(
         mut self,
-        change: Change<'_>,
-        progress: &mut dyn FnMut(Progress),
-    ) -> Result<Report> {
+        change: ManagerChange<'_>,
+        progress: &mut dyn FnMut(ChangeStage),
+    ) -> Result<ChangeReport> {
         let before = self.state.duplicate();
-        progress(Progress::Reading);
+        progress(ChangeStage::Reading);
         let mut reading = match self.reading.take() {
             Some(reading) => reading,
             None => self.read()?,
         };
         let change = again(change, &reading, &before);
         // Refused before anything is changed.
-        Turn::of(change, &reading, &before)?;
+        ResolvedChange::of(change, &reading, &before)?;
         let remarks = self.remarks(change, &reading, &before)?;
         let certificate = self.certificate(change, &reading)?;
         match &certificate {
@@ -224,7 +224,7 @@ impl Manager {
             }
         }
         let (mut start_files, mut leftovers) = (Vec::new(), Vec::new());
-        if matches!(change, Change::Repair) {
+        if matches!(change, ManagerChange::Repair) {
             // List them first: the following steps may remove some.
             leftovers = clean::half_written(&*self.fs, &self.folder)?;
             start_files = start::mend(&*self.fs, self.folder.path(), &reading.me().address)?;
@@ -242,11 +242,11 @@ impl Manager {
             self.rewrite(Edit::Nothing, next, reading, progress)?;
             reading = self.read()?;
         }
-        if matches!(change, Change::ForceNewCluster { .. }) {
+        if matches!(change, ManagerChange::ForceNewCluster { .. }) {
             reading.commit_all();
         }
         let state = self.state.duplicate();
-        let turn = Turn::of(change, &reading, &state)?;
+        let turn = ResolvedChange::of(change, &reading, &state)?;
         let next = turn.apply(&state)?;
         let mut report = turn.report(&reading);
         if turn.is_needed(&self.state, &next) {
@@ -256,7 +256,7 @@ impl Manager {
             report.snapshot_index = index;
         }
         // This comes last: the node keeps its old address until the log has the new one.
-        if let Change::ForceNewCluster { address: Some(address) } = change {
+        if let ManagerChange::ForceNewCluster { address: Some(address) } = change {
             start::move_to(&*self.fs, self.folder.path(), address)?;
         }
         for path in &leftovers {
@@ -298,14 +298,20 @@ impl Manager {
 
     /// Returns the certificate to install if the node's is missing. `Repair` and `ForceNewCluster` issue a new one,
     /// which also replaces an expired one.
-    fn certificate(&self, change: Change<'_>, reading: &Reading) -> Result<Option<Certificate>> {
+    fn certificate(
+        &self,
+        change: ManagerChange<'_>,
+        reading: &Reading,
+    ) -> Result<Option<Certificate>> {
         let tls_key = self.state.node_keys().tls_key;
-        if matches!(change, Change::ForceNewCluster { .. } | Change::Repair) {
+        if matches!(change, ManagerChange::ForceNewCluster { .. } | ManagerChange::Repair) {
             let (held, now) = (of_key(&*self.fs, &self.folder, Some(&tls_key))?, Time::now());
             let ca = reading.image.cluster().and_then(|cluster| Ca::of(cluster.expose())).ok();
             let signs = match held {
                 // Only a node that is to be the only manager stops being a worker.
-                Some(held) if held.is_workers() => matches!(change, Change::ForceNewCluster { .. }),
+                Some(held) if held.is_workers() => {
+                    matches!(change, ManagerChange::ForceNewCluster { .. })
+                }
                 held => !held.is_some_and(|held| held.is_fit(ca.as_ref(), now)),
             };
             if signs && let Ok((text, _)) = self.sign(reading, now) {
@@ -319,22 +325,24 @@ impl Manager {
     /// Reports problems outside the log and snapshots that the change does not resolve.
     fn remarks(
         &self,
-        change: Change<'_>,
+        change: ManagerChange<'_>,
         reading: &Reading,
         state: &KeyState,
     ) -> Result<Vec<Finding>> {
         let mut findings = Findings::default();
         let cluster = reading.image.parsed_cluster()?;
-        if !matches!(change, Change::Repair | Change::ForceNewCluster { .. }) {
+        if !matches!(change, ManagerChange::Repair | ManagerChange::ForceNewCluster { .. }) {
             let (fs, folder, tls_key) = (&*self.fs, &self.folder, state.node_keys().tls_key);
             let clusters = Some(vec![&cluster.facts]);
-            start::check(fs, folder.path(), Kind::Manager, &mut findings)?;
+            start::check(fs, folder.path(), NodeKind::Manager, &mut findings)?;
             let member = Some(&reading.member);
             certificate::check(fs, folder, Some(&tls_key), member, clusters, &mut findings)?;
         }
         let replaces = matches!(
             change,
-            Change::RotateUnlockKey { .. } | Change::Lock { .. } | Change::AutolockOff
+            ManagerChange::RotateUnlockKey { .. }
+                | ManagerChange::Lock { .. }
+                | ManagerChange::AutolockOff
         );
         if !replaces {
             let version = state.lifecycle.kek_version;
@@ -358,7 +366,7 @@ impl Manager {
         edit: Edit<'_>,
         next: KeyState,
         reading: Reading,
-        progress: &mut dyn FnMut(Progress),
+        progress: &mut dyn FnMut(ChangeStage),
     ) -> Result<()> {
         let (fs, path) = (Arc::clone(&self.fs), self.folder.key_file());
         let mut next = next;
@@ -370,7 +378,7 @@ impl Manager {
             keep_torn: !next.is_rotating(),
         };
         let prepared = reading.prepare(&*fs, &self.folder, &with, progress)?;
-        progress(Progress::KeyFile);
+        progress(ChangeStage::KeyFile);
         // Write it even if unchanged: the existing file may not be durable.
         if let Err(error) = next.write(&*fs, &path) {
             prepared.discard();

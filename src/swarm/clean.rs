@@ -8,10 +8,10 @@ use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::swarm::finding::{Finding, FindingKind};
-use crate::swarm::folder::{Folder, names};
-use crate::swarm::inspect::{Inspection, inspect};
+use crate::swarm::folder::{Layout, names};
+use crate::swarm::inspect::{ManagerInspection, inspect};
 use crate::swarm::log::Entry;
-use crate::wal::{Kind, Record, SegmentReader, Step};
+use crate::wal::{Record, RecordType, SegmentItem, SegmentReader};
 
 /// The number of bytes overwritten at a time.
 const BLOCK: usize = 64 << 10;
@@ -34,7 +34,7 @@ pub struct Leftover {
 ///
 /// See [`Directory::clean`](super::Directory::clean) for the rules and errors.
 pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Vec<Leftover>> {
-    let (folder, found) = (Folder::new(dir), inspect(fs, dir, key)?);
+    let (folder, found) = (Layout::new(dir), inspect(fs, dir, key)?);
     if let Some(error) = found.key_error {
         return Err(error);
     }
@@ -81,7 +81,7 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
 }
 
 /// Returns `true` if a segment that was set aside has entries that are neither in the log nor in the snapshot.
-fn has_more(fs: &dyn Fs, log: &Path, aside: &Path, found: &Inspection) -> Result<bool> {
+fn has_more(fs: &dyn Fs, log: &Path, aside: &Path, found: &ManagerInspection) -> Result<bool> {
     if fs::folder(aside) != log {
         return Ok(false);
     }
@@ -100,7 +100,7 @@ fn entries(fs: &dyn Fs, path: &Path) -> Result<Vec<(u64, u64)>> {
     let mut reader = SegmentReader::new(&*file, path, true, None)?;
     let mut entries = Vec::new();
     while let Some(step) = reader.next()? {
-        if let Step::Record(Record { kind: Kind::Entry, .. }) = step
+        if let SegmentItem::Record(Record { kind: RecordType::Entry, .. }) = step
             && let Ok(entry) = Entry::parse(reader.data())
         {
             entries.push((entry.index, entry.term));
@@ -113,7 +113,7 @@ fn entries(fs: &dyn Fs, path: &Path) -> Result<Vec<(u64, u64)>> {
 ///
 /// See [`Directory::clean`](super::Directory::clean) for the errors and the limits of overwriting.
 pub(crate) fn clean(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Vec<Leftover>> {
-    let _locks = Folder::new(dir).lock(fs)?;
+    let _locks = Layout::new(dir).lock(fs)?;
     let left = leftovers(fs, dir, key)?;
     for Leftover { path, .. } in left.iter().filter(|one| one.kept.is_none()) {
         wipe(fs, path)?;
@@ -126,7 +126,7 @@ pub(crate) fn clean(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn half_written(fs: &dyn Fs, folder: &Folder) -> Result<Vec<PathBuf>> {
+pub(crate) fn half_written(fs: &dyn Fs, folder: &Layout) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for dir in [folder.certificates.clone(), folder.log(), folder.snapshots()] {
         let names = names(fs, &dir)?.unwrap_or_default();

@@ -11,20 +11,20 @@ use crate::grant::Time;
 use crate::key::UnlockKey;
 use crate::keyring::Location;
 use crate::secret::SecretBytes;
-use crate::swarm::change::{Change, Manager, Report};
+use crate::swarm::change::{ChangeReport, Manager, ManagerChange};
 use crate::swarm::clean::{self, Leftover};
 use crate::swarm::doctor::{self, Diagnosis};
 use crate::swarm::finding::Finding;
-use crate::swarm::folder::{Folder, names};
-use crate::swarm::inspect::{self, Inspection};
+use crate::swarm::folder::{Layout, names};
+use crate::swarm::inspect::{self, ManagerInspection};
 use crate::swarm::listing::{self, Listing};
 use crate::swarm::manifest::{self, Manifest, Verification};
 use crate::swarm::migrate::{self, Migrated};
-use crate::swarm::objects::ObjectKind;
+use crate::swarm::objects::SwarmObjectKind;
 use crate::swarm::plan::Plan;
 use crate::swarm::redact::{self, Redacted};
 use crate::swarm::salvage::{Salvage, SalvageReport, Source};
-use crate::swarm::state::State;
+use crate::swarm::state::ManagerState;
 use crate::swarm::table::{self, Table};
 
 /// A Swarm manager's state directory.
@@ -37,7 +37,7 @@ use crate::swarm::table::{self, Table};
 /// # Examples
 ///
 /// ```no_run
-/// use nodeseal::swarm::{Change, Directory};
+/// use nodeseal::swarm::{ManagerChange, Directory};
 /// use nodeseal::{Rekey, UnlockKey};
 ///
 /// let key = UnlockKey::from_text("SWMKEY-1-Lh2nIahpm1gNl17yUYIEjb90rMgvE9CS+rrp/d1nquo")?;
@@ -49,7 +49,7 @@ use crate::swarm::table::{self, Table};
 /// let new = UnlockKey::generate()?;
 /// // Store the new key safely first: partway through the change, the old one stops working.
 /// println!("{}", &*new.to_text());
-/// let plan = directory.change(Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek })?;
+/// let plan = directory.change(ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek })?;
 /// println!("{} files will be replaced", plan.report().replaced.len());
 /// plan.apply()?;
 /// # Ok::<(), nodeseal::Error>(())
@@ -98,15 +98,15 @@ impl Directory {
     /// - [`Error::Missing`] if there is neither a key file nor a log.
     /// - [`Error::Io`] if an I/O operation fails.
     ///
-    /// A wrong key and corruption are not errors here: see [`Inspection::key_error`] and [`Inspection::findings`].
-    pub fn inspect(&self) -> Result<Inspection> {
+    /// A wrong key and corruption are not errors here: see [`ManagerInspection::key_error`] and [`ManagerInspection::findings`].
+    pub fn inspect(&self) -> Result<ManagerInspection> {
         inspect::inspect(&*self.fs, &self.path, self.key())
     }
 
     /// Reports the status of every file and every record.
     ///
     /// For a locked directory without its unlock key, sealed data is reported as
-    /// [`Status::Sealed`](super::Status::Sealed).
+    /// [`Status::Sealed`](super::Health::Sealed).
     ///
     /// # Errors
     ///
@@ -125,9 +125,9 @@ impl Directory {
     /// - [`Error::Missing`] if there is no key file, or neither a log nor a snapshot.
     /// - [`Misuse::State`](crate::Misuse::State) for a worker's directory or a log in an older format.
     /// - [`Error::Io`] if an I/O operation fails.
-    pub fn state(&self) -> Result<State> {
+    pub fn state(&self) -> Result<ManagerState> {
         self.has_store()?;
-        State::read(&*self.fs, &self.path, self.key())
+        ManagerState::read(&*self.fs, &self.path, self.key())
     }
 
     /// Reads all objects of one kind, with every field that Swarm stores.
@@ -135,7 +135,7 @@ impl Directory {
     /// # Errors
     ///
     /// Fails like [`Directory::state`].
-    pub fn table(&self, kind: ObjectKind) -> Result<Table> {
+    pub fn table(&self, kind: SwarmObjectKind) -> Result<Table> {
         self.has_store()?;
         table::read(&*self.fs, &self.path, self.key(), kind)
     }
@@ -212,7 +212,7 @@ impl Directory {
     /// Plans a key change, a membership change or a repair.
     ///
     /// Any change that dockerd or an earlier run left unfinished is finished first. If applying the plan fails, the
-    /// directory is either unchanged or opens with the new unlock key. A second run or [`Change::FinishRotation`]
+    /// directory is either unchanged or opens with the new unlock key. A second run or [`ManagerChange::FinishRotation`]
     /// finishes the change.
     ///
     /// # Errors
@@ -224,7 +224,7 @@ impl Directory {
     /// - [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, such as locking a locked
     ///   manager, or if one of several managers cannot make it alone.
     /// - [`Error::Io`] if an I/O operation fails.
-    pub fn change<'a>(&self, change: Change<'a>) -> Result<Plan<'a, Report>> {
+    pub fn change<'a>(&self, change: ManagerChange<'a>) -> Result<Plan<'a, ChangeReport>> {
         let mut manager = self.manager()?;
         let report = manager.plan(change)?;
         Ok(Plan::new(report, move |progress| manager.apply(change, progress)))
@@ -402,7 +402,7 @@ impl Directory {
 
     /// Fails with [`Misuse::State`] if the directory has no store that this crate can read.
     fn has_store(&self) -> Result<()> {
-        match Folder::new(&self.path).kind(&*self.fs)?.without_store() {
+        match Layout::new(&self.path).kind(&*self.fs)?.without_store() {
             Some(why) => Err(Misuse::State(why).into()),
             None => Ok(()),
         }

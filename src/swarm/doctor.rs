@@ -7,11 +7,11 @@ use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::swarm::finding::{Finding, FindingKind, Severity};
-use crate::swarm::folder::Folder;
-use crate::swarm::inspect::{Inspection, inspect_watched};
+use crate::swarm::folder::Layout;
+use crate::swarm::inspect::{ManagerInspection, inspect_observed};
 use crate::swarm::log::{Entry, Seen, Unopened, Visit};
-use crate::swarm::state::Watch;
-use crate::wal::Kind;
+use crate::swarm::state::Observer;
+use crate::wal::RecordType;
 
 /// The result of [`Directory::diagnose`](super::Directory::diagnose). It contains no secrets.
 #[derive(Debug)]
@@ -19,9 +19,9 @@ use crate::wal::Kind;
 #[non_exhaustive]
 pub struct Diagnosis {
     /// The result of [`Directory::inspect`](super::Directory::inspect), whose findings report any losses.
-    pub inspection: Inspection,
+    pub inspection: ManagerInspection,
     /// The key file and certificates, the log segments in order, the snapshots, and then other or missing files.
-    pub files: Vec<FileReport>,
+    pub files: Vec<FileDiagnosis>,
 }
 
 /// The kind of a file.
@@ -45,7 +45,7 @@ pub enum FileKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
-pub enum Status {
+pub enum Health {
     /// Unaltered, and opened successfully if sealed.
     Good,
     /// Superseded by a later entry or a snapshot. It may still be sealed under a retired key.
@@ -75,14 +75,14 @@ pub enum Status {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
-pub struct FileReport {
+pub struct FileDiagnosis {
     /// The path of the file or directory.
     #[cfg_attr(feature = "serde", serde(serialize_with = "path_text"))]
     pub path: PathBuf,
     /// The kind of file.
     pub kind: FileKind,
     /// The worst status of the file or any of its records.
-    pub status: Status,
+    pub status: Health,
     /// A human-readable explanation, unless the records carry it.
     pub text: Option<String>,
     /// The records in order, if the file is a segment.
@@ -104,7 +104,7 @@ pub struct RecordReport {
     /// The term that the entry claims, if the record is an entry.
     pub term: Option<u64>,
     /// The status.
-    pub status: Status,
+    pub status: Health,
     /// A human-readable explanation.
     pub text: Option<String>,
 }
@@ -112,8 +112,8 @@ pub struct RecordReport {
 impl Diagnosis {
     /// Returns `true` if nothing is wrong. Leftovers, and sealed data for which no key was given, are not faults.
     #[must_use]
-    pub fn is_well(&self) -> bool {
-        self.files.iter().all(|file| file.status < Status::Foreign)
+    pub fn is_healthy(&self) -> bool {
+        self.files.iter().all(|file| file.status < Health::Foreign)
     }
 }
 
@@ -121,8 +121,8 @@ impl Diagnosis {
 /// unlock key.
 pub(crate) fn doctor(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Diagnosis> {
     let mut records = Records::default();
-    let inspection = inspect_watched(fs, dir, key, &mut records)?;
-    let mut files = Files::new(&inspection, records.segments, &Folder::new(dir));
+    let inspection = inspect_observed(fs, dir, key, &mut records)?;
+    let mut files = Files::new(&inspection, records.segments, &Layout::new(dir));
     for finding in &inspection.findings {
         files.add(finding);
     }
@@ -136,27 +136,27 @@ struct Records {
     segments: Vec<BTreeMap<u64, RecordReport>>,
 }
 
-impl Watch for Records {
+impl Observer for Records {
     fn record(&mut self, seen: &Seen<'_>) {
         while self.segments.len() <= seen.segment {
             self.segments.push(BTreeMap::new());
         }
         let Some(segment) = self.segments.get_mut(seen.segment) else { return };
         let kind = match seen.record.kind {
-            Kind::Metadata => "metadata",
-            Kind::Entry => "entry",
-            Kind::State => "state",
-            Kind::Crc => "crc",
-            Kind::Snapshot => "snapshot",
-            Kind::Own(_) | Kind::Other(_) => "unknown",
+            RecordType::Metadata => "metadata",
+            RecordType::Entry => "entry",
+            RecordType::State => "state",
+            RecordType::Crc => "crc",
+            RecordType::Snapshot => "snapshot",
+            RecordType::Own(_) | RecordType::Other(_) => "unknown",
         };
-        let entry = Entry::parse(seen.data).ok().filter(|_| seen.record.kind == Kind::Entry);
+        let entry = Entry::parse(seen.data).ok().filter(|_| seen.record.kind == RecordType::Entry);
         let record = RecordReport {
             offset: seen.record.offset,
             kind,
             index: entry.map(|entry| entry.index),
             term: entry.map(|entry| entry.term),
-            status: Status::Good,
+            status: Health::Good,
             text: None,
         };
         segment.insert(record.offset, record);
@@ -168,14 +168,14 @@ impl Watch for Records {
             return;
         };
         let (status, text) = match (visit.opened, visit.counts) {
-            (None, _) if !visit.entry.sound => (Status::Corrupted, None),
-            _ if !visit.entry.live => (Status::Replaced, Some("superseded by a later entry")),
+            (None, _) if !visit.entry.sound => (Health::Corrupted, None),
+            _ if !visit.entry.live => (Health::Replaced, Some("superseded by a later entry")),
             (Some(Err(Unopened::NoKeyOpens)), false) => (
-                Status::Replaced,
+                Health::Replaced,
                 Some("superseded by the snapshot, and sealed under a retired key"),
             ),
-            (None, _) => (Status::Sealed, None),
-            (Some(_), _) => (Status::Good, None),
+            (None, _) => (Health::Sealed, None),
+            (Some(_), _) => (Health::Good, None),
         };
         record.status = status;
         record.text = text.map(str::to_owned);
@@ -184,45 +184,49 @@ impl Watch for Records {
 
 /// The status of files, as findings are added.
 struct Files {
-    files: Vec<FileReport>,
+    files: Vec<FileDiagnosis>,
     records: BTreeMap<PathBuf, BTreeMap<u64, RecordReport>>,
 }
 
 impl Files {
-    fn new(found: &Inspection, segments: Vec<BTreeMap<u64, RecordReport>>, at: &Folder) -> Self {
+    fn new(
+        found: &ManagerInspection,
+        segments: Vec<BTreeMap<u64, RecordReport>>,
+        at: &Layout,
+    ) -> Self {
         let mut files = Self { files: Vec::new(), records: BTreeMap::new() };
         let key = match &found.key_error {
-            None => Status::Good,
-            Some(Error::KeyRequired) => Status::Sealed,
-            Some(Error::WrongKey) => Status::WrongKey,
-            Some(Error::Missing(_)) => Status::Missing,
-            Some(_) => Status::Corrupted,
+            None => Health::Good,
+            Some(Error::KeyRequired) => Health::Sealed,
+            Some(Error::WrongKey) => Health::WrongKey,
+            Some(Error::Missing(_)) => Health::Missing,
+            Some(_) => Health::Corrupted,
         };
         files.put(at.key_file(), FileKind::Key, key);
-        files.put(at.certificate(), FileKind::Certificate, Status::Good);
-        files.put(at.root_certificate(), FileKind::Certificate, Status::Good);
+        files.put(at.certificate(), FileKind::Certificate, Health::Good);
+        files.put(at.root_certificate(), FileKind::Certificate, Health::Good);
         let mut segments = segments.into_iter();
         for segment in &found.raft.segments {
             let path = at.log().join(&segment.name);
             files.records.insert(path.clone(), segments.next().unwrap_or_default());
-            files.put(path, FileKind::Segment, Status::Good);
+            files.put(path, FileKind::Segment, Health::Good);
         }
         let opened = found.objects.is_some();
         for snapshot in &found.raft.snapshots {
             let path = at.snapshots().join(&snapshot.name);
             // Only one snapshot is opened.
             let status = match (snapshot.used, opened) {
-                (true, _) => Status::Good,
-                (false, true) => Status::Replaced,
-                (false, false) => Status::Sealed,
+                (true, _) => Health::Good,
+                (false, true) => Health::Replaced,
+                (false, false) => Health::Sealed,
             };
             files.put(path, FileKind::Snapshot, status);
         }
         files
     }
 
-    fn put(&mut self, path: PathBuf, kind: FileKind, status: Status) {
-        self.files.push(FileReport { path, kind, status, text: None, records: Vec::new() });
+    fn put(&mut self, path: PathBuf, kind: FileKind, status: Health) {
+        self.files.push(FileDiagnosis { path, kind, status, text: None, records: Vec::new() });
     }
 
     fn add(&mut self, finding: &Finding) {
@@ -246,22 +250,22 @@ impl Files {
             self.put(path.clone(), FileKind::Other, status);
         }
         let Some(file) = self.files.iter_mut().find(|file| file.path == *path) else { return };
-        if status > Status::Good {
+        if status > Health::Good {
             file.status = file.status.max(status);
         }
         add_text(&mut file.text, &finding.text);
     }
 
-    fn finish(self) -> Vec<FileReport> {
+    fn finish(self) -> Vec<FileDiagnosis> {
         let Self { mut files, mut records } = self;
         for file in &mut files {
             let records = records.remove(&file.path).unwrap_or_default();
             file.records = records.into_values().collect();
-            let statuses: BTreeSet<Status> =
+            let statuses: BTreeSet<Health> =
                 file.records.iter().map(|record| record.status).collect();
             // Superseded entries do not affect a segment's status.
-            let worst = statuses.into_iter().rfind(|status| *status != Status::Replaced);
-            file.status = file.status.max(worst.unwrap_or(Status::Good));
+            let worst = statuses.into_iter().rfind(|status| *status != Health::Replaced);
+            file.status = file.status.max(worst.unwrap_or(Health::Good));
         }
         files
     }
@@ -278,16 +282,16 @@ fn add_text(text: &mut Option<String>, more: &str) {
 }
 
 /// Returns the status that a finding implies for its location, if any.
-const fn status(finding: &Finding) -> Option<Status> {
+const fn status(finding: &Finding) -> Option<Health> {
     Some(match finding.kind {
         // Anomalies in a key file that still opens.
         FindingKind::KeyFile | FindingKind::KekVersionAhead
             if !matches!(finding.severity, Severity::Error) =>
         {
-            Status::Good
+            Health::Good
         }
         FindingKind::CertificateDates if matches!(finding.severity, Severity::Error) => {
-            Status::Expired
+            Health::Expired
         }
         FindingKind::DaemonRuns
         | FindingKind::NoStore
@@ -296,24 +300,24 @@ const fn status(finding: &Finding) -> Option<Status> {
         | FindingKind::UnlockKeyAhead
         | FindingKind::UnlockKeyBehind
         | FindingKind::CertificateDates
-        | FindingKind::Uncommitted => Status::Good,
+        | FindingKind::Uncommitted => Health::Good,
         FindingKind::StaleKeyFile | FindingKind::LegacyDirectory | FindingKind::Leftover => {
-            Status::Leftover
+            Health::Leftover
         }
         FindingKind::UnknownFile
         | FindingKind::Owner
         | FindingKind::MetadataDiffers
         | FindingKind::EntryPlaintext
-        | FindingKind::RecordCopied => Status::Foreign,
-        FindingKind::TornTail | FindingKind::LogBehind => Status::Truncated,
+        | FindingKind::RecordCopied => Health::Foreign,
+        FindingKind::TornTail | FindingKind::LogBehind => Health::Truncated,
         FindingKind::SnapshotName
         | FindingKind::SnapshotUnknown
         | FindingKind::SegmentGap
         | FindingKind::ChainBroken
         | FindingKind::IndexGap
         | FindingKind::RaftViolated
-        | FindingKind::ChangeConflict => Status::OutOfChain,
-        FindingKind::SnapshotUnopened | FindingKind::EntryUnopened => Status::WrongKey,
+        | FindingKind::ChangeConflict => Health::OutOfChain,
+        FindingKind::SnapshotUnopened | FindingKind::EntryUnopened => Health::WrongKey,
         FindingKind::KeyFile
         | FindingKind::KekVersionAhead
         | FindingKind::Certificate
@@ -328,11 +332,11 @@ const fn status(finding: &Finding) -> Option<Status> {
         | FindingKind::ContentCorrupted
         | FindingKind::AlteredSinceManifest
         | FindingKind::InsertedSinceManifest
-        | FindingKind::KeyFileChangedSinceManifest => Status::Corrupted,
+        | FindingKind::KeyFileChangedSinceManifest => Health::Corrupted,
         FindingKind::HarmfulStart
         | FindingKind::SnapshotMissing
         | FindingKind::LogMissing
-        | FindingKind::MissingSinceManifest => Status::Missing,
+        | FindingKind::MissingSinceManifest => Health::Missing,
         // Already reported on the entries themselves, or on the unusable snapshot.
         FindingKind::RetiredKey | FindingKind::SnapshotFallback | FindingKind::Omitted => {
             return None;

@@ -132,7 +132,7 @@ pub enum FindingKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
-pub enum Loss {
+pub enum DataLoss {
     /// The log entries from `first` to `last`, inclusive.
     Entries {
         /// The index of the first lost entry.
@@ -161,7 +161,7 @@ pub struct Finding {
     /// A human-readable description. Its wording is not part of the API.
     pub text: String,
     /// The lost data, or `None` if nothing is lost.
-    pub loss: Option<Loss>,
+    pub loss: Option<DataLoss>,
 }
 
 impl fmt::Display for Finding {
@@ -174,17 +174,17 @@ impl fmt::Display for Finding {
         write!(f, "{severity}{}: {}", self.location, self.text)?;
         match self.loss {
             None => Ok(()),
-            Some(Loss::Entries { first, last: Some(last) }) if first == last => {
+            Some(DataLoss::Entries { first, last: Some(last) }) if first == last => {
                 write!(f, "; lost: entry {first}")
             }
-            Some(Loss::Entries { first, last: Some(last) }) => {
+            Some(DataLoss::Entries { first, last: Some(last) }) => {
                 write!(f, "; lost: entries {first} to {last}")
             }
-            Some(Loss::Entries { first, last: None }) => {
+            Some(DataLoss::Entries { first, last: None }) => {
                 write!(f, "; lost: any entries from {first} onward")
             }
-            Some(Loss::Content) => f.write_str("; lost: that change or object"),
-            Some(Loss::Unknown) => f.write_str("; the extent of the loss is unknown"),
+            Some(DataLoss::Content) => f.write_str("; lost: that change or object"),
+            Some(DataLoss::Unknown) => f.write_str("; the extent of the loss is unknown"),
         }
     }
 }
@@ -219,13 +219,13 @@ impl Findings {
         kind: FindingKind,
         place: Place,
         text: impl Into<String>,
-        loss: Option<Loss>,
+        loss: Option<DataLoss>,
     ) -> Option<usize> {
         self.push(Severity::Error, kind, place, text.into(), loss)
     }
 
     /// Updates the loss of an earlier finding.
-    pub(crate) fn set_loss(&mut self, finding: Option<usize>, loss: Option<Loss>) {
+    pub(crate) fn set_loss(&mut self, finding: Option<usize>, loss: Option<DataLoss>) {
         match finding.and_then(|number| self.kept.get_mut(number)) {
             Some(finding) => finding.loss = loss,
             None => self.omitted_loss |= loss.is_some(),
@@ -257,7 +257,7 @@ impl Findings {
                 kind: FindingKind::Omitted,
                 location: Place::default(),
                 text: format!("{} more findings are not listed", self.omitted),
-                loss: self.omitted_loss.then_some(Loss::Unknown),
+                loss: self.omitted_loss.then_some(DataLoss::Unknown),
             });
         }
         self.kept
@@ -269,7 +269,7 @@ impl Findings {
         kind: FindingKind,
         location: Place,
         text: String,
-        loss: Option<Loss>,
+        loss: Option<DataLoss>,
     ) -> Option<usize> {
         if self.kept.len() >= MAX_KEPT {
             self.omitted = self.omitted.saturating_add(1);

@@ -17,14 +17,14 @@ const UNFINISHED: [&str; 2] = ["wal-v3-encrypted.tmp", "snap-v3-encrypted.tmp"];
 
 /// The kind of a directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum NodeKind {
     Manager,
     /// A manager whose log has an older format.
     Plaintext,
     Worker,
 }
 
-impl Kind {
+impl NodeKind {
     /// Returns why it has no store that can be read here, or `None` if it should have one.
     pub(crate) const fn without_store(self) -> Option<&'static str> {
         match self {
@@ -40,14 +40,14 @@ impl Kind {
 }
 
 /// The parts of a manager's directory.
-pub(crate) struct Folder {
+pub(crate) struct Layout {
     pub(crate) certificates: PathBuf,
     pub(crate) raft: PathBuf,
     /// `true` if snapshots that Swarm set aside as corrupted are read too.
     pub(crate) set_aside: bool,
 }
 
-impl Folder {
+impl Layout {
     pub(crate) fn new(dir: &Path) -> Self {
         let (certificates, raft) = (dir.join("certificates"), dir.join("raft"));
         Self { certificates, raft, set_aside: false }
@@ -83,18 +83,18 @@ impl Folder {
     /// # Errors
     ///
     /// Fails on an I/O error.
-    pub(crate) fn kind(&self, fs: &dyn Fs) -> Result<Kind> {
+    pub(crate) fn kind(&self, fs: &dyn Fs) -> Result<NodeKind> {
         for sealed in [self.log(), self.snapshots()] {
             if names(fs, &sealed)?.is_some() {
-                return Ok(Kind::Manager);
+                return Ok(NodeKind::Manager);
             }
         }
         for legacy in LEGACY {
             if names(fs, &self.raft.join(legacy))?.is_some_and(|names| !names.is_empty()) {
-                return Ok(Kind::Plaintext);
+                return Ok(NodeKind::Plaintext);
             }
         }
-        Ok(if certificate::is_workers(fs, self)? { Kind::Worker } else { Kind::Manager })
+        Ok(if certificate::is_workers(fs, self)? { NodeKind::Worker } else { NodeKind::Manager })
     }
 
     /// Takes the locks on all segments, which a running dockerd holds. Returns no locks if there is no log.
@@ -120,11 +120,11 @@ impl Folder {
         }
     }
 
-    /// Locks like [`Folder::lock`], for reading. No dockerd runs on an unwritable directory, so that is not locked.
+    /// Locks like [`Layout::lock`], for reading. No dockerd runs on an unwritable directory, so that is not locked.
     ///
     /// # Errors
     ///
-    /// Fails like [`Folder::lock`].
+    /// Fails like [`Layout::lock`].
     pub(crate) fn lock_to_read(&self, fs: &dyn Fs) -> Result<Vec<Box<dyn Lock>>> {
         match self.lock(fs) {
             Err(Error::Io { source, .. })

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 use crate::swarm::log::{EntryRecord, RaftMember};
-use crate::swarm::objects::{Cluster, ObjectKind, id};
+use crate::swarm::objects::{SwarmCluster, SwarmObjectKind, id};
 use crate::swarm::replay::Replay;
 use crate::wal::encode::{Message, field_len};
 
@@ -31,7 +31,7 @@ impl Image {
     ///
     /// Fails with [`Error::Damaged`] if there is not exactly one.
     pub(crate) fn cluster(&self) -> Result<&SecretBytes> {
-        let table = self.table(ObjectKind::Cluster).into_iter().flatten();
+        let table = self.table(SwarmObjectKind::Cluster).into_iter().flatten();
         let mut objects = table.map(|(_, object)| object);
         match (objects.next(), objects.next()) {
             (Some(object), None) => Ok(object),
@@ -45,27 +45,27 @@ impl Image {
     /// # Errors
     ///
     /// Fails like [`Image::cluster`], or if the object is malformed.
-    pub(crate) fn parsed_cluster(&self) -> Result<Cluster> {
-        Cluster::parse(self.cluster()?.expose())
+    pub(crate) fn parsed_cluster(&self) -> Result<SwarmCluster> {
+        SwarmCluster::parse(self.cluster()?.expose())
     }
 
     /// Returns the number of objects of each kind, omitting kinds that have none.
-    pub(crate) fn counts(&self) -> BTreeMap<ObjectKind, usize> {
+    pub(crate) fn counts(&self) -> BTreeMap<SwarmObjectKind, usize> {
         let tables = self.tables.iter().filter(|(_, table)| !table.is_empty());
         tables
-            .map(|(field, table)| (ObjectKind::in_store(u64::from(*field)), table.len()))
+            .map(|(field, table)| (SwarmObjectKind::in_store(u64::from(*field)), table.len()))
             .collect()
     }
 
     /// Returns the encoded objects of one kind.
     pub(crate) fn objects(
         &self,
-        kind: ObjectKind,
+        kind: SwarmObjectKind,
     ) -> impl Iterator<Item = (&String, &SecretBytes)> {
         self.table(kind).into_iter().flatten()
     }
 
-    fn table(&self, kind: ObjectKind) -> Option<&BTreeMap<String, SecretBytes>> {
+    fn table(&self, kind: SwarmObjectKind) -> Option<&BTreeMap<String, SecretBytes>> {
         self.tables.get(&kind.store_field()?)
     }
 
@@ -98,13 +98,13 @@ impl Image {
 }
 
 impl Replay for Image {
-    fn put(&mut self, kind: ObjectKind, object: &[u8]) -> Result<bool> {
+    fn put(&mut self, kind: SwarmObjectKind, object: &[u8]) -> Result<bool> {
         let field = kind.store_field().ok_or_else(|| Error::unsupported("kind of object", kind))?;
         let table = self.tables.entry(field).or_default();
         Ok(table.insert(id(object)?, SecretBytes::from(object)).is_some())
     }
 
-    fn remove(&mut self, kind: ObjectKind, id: &str) -> bool {
+    fn remove(&mut self, kind: SwarmObjectKind, id: &str) -> bool {
         let table = kind.store_field().and_then(|field| self.tables.get_mut(&field));
         table.is_some_and(|table| table.remove(id).is_some())
     }

@@ -7,14 +7,14 @@ use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::swarm::certificate;
-use crate::swarm::finding::{Finding, FindingKind, Findings, Loss, at};
-use crate::swarm::folder::{Folder, Kind};
+use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
+use crate::swarm::folder::{Layout, NodeKind};
 use crate::swarm::key_file::{DekHeader, DekSlot, KeyFile, KeyForm};
-use crate::swarm::objects::ObjectKind;
+use crate::swarm::objects::SwarmObjectKind;
 use crate::swarm::replay::Objects;
 use crate::swarm::state::{
-    RaftFacts, Unwatched, Watch, check_cluster, compare_key, compare_unlock_key, gather_watched,
-    read_key_file,
+    Observer, RaftFacts, Unobserved, check_cluster, compare_key, compare_unlock_key,
+    gather_observed, read_key_file,
 };
 use crate::swarm::{daemon, owner, start};
 
@@ -22,7 +22,7 @@ use crate::swarm::{daemon, owner, start};
 #[derive(Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
-pub struct Inspection {
+pub struct ManagerInspection {
     /// The key file's metadata, or `None` if the file cannot be read.
     pub key: Option<KeyFacts>,
     /// The reason why the keys could not be used, including [`Error::KeyRequired`]. `None` if they could, and the log
@@ -32,7 +32,7 @@ pub struct Inspection {
     /// Metadata of the log and snapshots. Empty for a worker.
     pub raft: RaftFacts,
     /// The number of objects of each kind, or `None` without keys.
-    pub objects: Option<BTreeMap<ObjectKind, usize>>,
+    pub objects: Option<BTreeMap<SwarmObjectKind, usize>>,
     /// The findings, in order of discovery. Some corruption can only be detected with the keys.
     pub findings: Vec<Finding>,
 }
@@ -72,18 +72,22 @@ impl KeyFacts {
 
 /// Implements [`Directory::inspect`](super::Directory::inspect). Even a sealed log reveals sizes, positions and
 /// algorithms.
-pub(crate) fn inspect(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Inspection> {
-    inspect_watched(fs, dir, key, &mut Unwatched)
-}
-
-/// Runs [`inspect`] with an observer.
-pub(crate) fn inspect_watched(
+pub(crate) fn inspect(
     fs: &dyn Fs,
     dir: &Path,
     key: Option<&UnlockKey>,
-    watch: &mut dyn Watch,
-) -> Result<Inspection> {
-    let folder = Folder::new(dir);
+) -> Result<ManagerInspection> {
+    inspect_observed(fs, dir, key, &mut Unobserved)
+}
+
+/// Runs [`inspect`] with an observer.
+pub(crate) fn inspect_observed(
+    fs: &dyn Fs,
+    dir: &Path,
+    key: Option<&UnlockKey>,
+    observer: &mut dyn Observer,
+) -> Result<ManagerInspection> {
+    let folder = Layout::new(dir);
     let path = folder.key_file();
     let mut findings = Findings::default();
     let kind = folder.kind(fs)?;
@@ -93,7 +97,7 @@ pub(crate) fn inspect_watched(
     daemon::check(fs, dir, &mut findings)?;
     let (file, keys) = match read_key_file(fs, &path) {
         Ok(file) => {
-            if kind != Kind::Worker {
+            if kind != NodeKind::Worker {
                 report(&file, &path, &mut findings);
             }
             let keys = file.unlock(key).map_err(|error| error.in_file(&path));
@@ -113,14 +117,14 @@ pub(crate) fn inspect_watched(
     let mut objects = Objects::default();
     let opened = keys.as_ref().ok().filter(|keys| keys.current.is_some());
     let facts = file.as_ref().map(KeyFacts::of);
-    let gathered = gather_watched(fs, &folder, opened, &mut objects, watch, &mut findings);
+    let gathered = gather_observed(fs, &folder, opened, &mut objects, observer, &mut findings);
     let mut raft = match (gathered, &facts) {
         (Err(Error::Missing(log)), Some(_)) => {
             if let Some(why) = kind.without_store() {
                 findings.note(FindingKind::NoStore, at(dir, None, None), why);
             } else {
                 let text = "there is neither a log nor a snapshot";
-                let loss = Loss::Entries { first: 1, last: None };
+                let loss = DataLoss::Entries { first: 1, last: None };
                 findings.error(FindingKind::LogMissing, at(&log, None, None), text, Some(loss));
             }
             RaftFacts::default()
@@ -147,7 +151,7 @@ pub(crate) fn inspect_watched(
         let key = key.filter(|_| opened.is_some());
         compare_unlock_key(&file, key, &path, &raft, &objects, &mut findings);
     }
-    Ok(Inspection {
+    Ok(ManagerInspection {
         key: facts,
         raft,
         objects: opened.is_some().then(|| objects.counts()),

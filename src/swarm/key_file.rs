@@ -13,7 +13,7 @@ use super::record::{Algorithm, Cipher, Record};
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 
-pub use facts::{DekHeader, DekSlot, Finding, KeyForm};
+pub use facts::{DekHeader, DekSlot, KeyFileFinding, KeyForm};
 pub use unlock::NodeKeys;
 pub(crate) use write::Contents;
 
@@ -69,7 +69,7 @@ pub struct KeyFile {
     pending: DekValue,
     kek_version: Option<u64>,
     needs_rotation: bool,
-    findings: Vec<Finding>,
+    findings: Vec<KeyFileFinding>,
 }
 
 /// A DEK header's value.
@@ -154,9 +154,9 @@ impl KeyFile {
 
     /// Returns the anomalies in the file, in a fixed order.
     ///
-    /// A file that Docker wrote for a manager has none, and a worker's has only [`Finding::NoDek`].
+    /// A file that Docker wrote for a manager has none, and a worker's has only [`KeyFileFinding::NoDek`].
     #[must_use]
-    pub fn findings(&self) -> &[Finding] {
+    pub fn findings(&self) -> &[KeyFileFinding] {
         &self.findings
     }
 
@@ -183,7 +183,7 @@ impl KeyFile {
         }
     }
 
-    fn judge(&self) -> Vec<Finding> {
+    fn judge(&self) -> Vec<KeyFileFinding> {
         let mut findings = Vec::new();
         let mut note = |holds: bool, finding| {
             if holds {
@@ -191,25 +191,28 @@ impl KeyFile {
             }
         };
         let version = self.block.header(KEK_VERSION);
-        note(version.is_none(), Finding::NoKekVersion);
-        note(version.is_some() && self.kek_version.is_none(), Finding::KekVersionUnreadable);
+        note(version.is_none(), KeyFileFinding::NoKekVersion);
+        note(version.is_some() && self.kek_version.is_none(), KeyFileFinding::KekVersionUnreadable);
         let absent = |slot| self.dek(slot) == DekHeader::Absent;
-        note(absent(DekSlot::Current) && absent(DekSlot::Pending), Finding::NoDek);
-        note(absent(DekSlot::Current) && !absent(DekSlot::Pending), Finding::PendingWithoutCurrent);
+        note(absent(DekSlot::Current) && absent(DekSlot::Pending), KeyFileFinding::NoDek);
+        note(
+            absent(DekSlot::Current) && !absent(DekSlot::Pending),
+            KeyFileFinding::PendingWithoutCurrent,
+        );
         for slot in [DekSlot::Current, DekSlot::Pending] {
             let header = self.dek(slot);
-            note(header == DekHeader::NotBase64, Finding::NotBase64(slot));
-            note(header == DekHeader::NotARecord, Finding::NotARecord(slot));
-            note(self.locked() && header.is_clear(), Finding::ClearDekInLockedFile(slot));
+            note(header == DekHeader::NotBase64, KeyFileFinding::NotBase64(slot));
+            note(header == DekHeader::NotARecord, KeyFileFinding::NotARecord(slot));
+            note(self.locked() && header.is_clear(), KeyFileFinding::ClearDekInLockedFile(slot));
             note(
                 !self.form.is_encrypted() && header.is_sealed(),
-                Finding::SealedDekBesideClearKey(slot),
+                KeyFileFinding::SealedDekBesideClearKey(slot),
             );
         }
-        note(self.block.label != self.form.label(), Finding::OtherLabel);
-        note(self.block.repeated, Finding::RepeatedHeader);
-        note(self.unknown_headers().next().is_some(), Finding::UnknownHeader);
-        note(self.block.surrounded, Finding::TextAroundBlock);
+        note(self.block.label != self.form.label(), KeyFileFinding::OtherLabel);
+        note(self.block.repeated, KeyFileFinding::RepeatedHeader);
+        note(self.unknown_headers().next().is_some(), KeyFileFinding::UnknownHeader);
+        note(self.block.surrounded, KeyFileFinding::TextAroundBlock);
         findings
     }
 }

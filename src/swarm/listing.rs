@@ -8,10 +8,10 @@ use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{Finding, Findings};
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::log::{EntryKind, MembershipChange, Visit};
 use crate::swarm::replay::Objects;
-use crate::swarm::state::{Watch, gather_watched, read_key_file};
+use crate::swarm::state::{Observer, gather_observed, read_key_file};
 use crate::swarm::table;
 
 /// An entry of the log.
@@ -47,7 +47,7 @@ struct Lister {
     entries: Vec<LoggedEntry>,
 }
 
-impl Watch for Lister {
+impl Observer for Lister {
     fn entry(&mut self, visit: &Visit<'_>) {
         let entry = visit.entry;
         if !self.indices.contains(&entry.index) {
@@ -80,11 +80,11 @@ pub(crate) fn read(
     key: Option<&UnlockKey>,
     indices: RangeInclusive<u64>,
 ) -> Result<Listing> {
-    let folder = Folder::new(dir);
+    let folder = Layout::new(dir);
     let path = folder.key_file();
     let keys = read_key_file(fs, &path)?.unlock(key).map_err(|error| error.in_file(&path))?;
     let mut lister = Lister { indices, entries: Vec::new() };
     let (mut objects, mut findings) = (Objects::default(), Findings::default());
-    gather_watched(fs, &folder, Some(&keys), &mut objects, &mut lister, &mut findings)?;
+    gather_observed(fs, &folder, Some(&keys), &mut objects, &mut lister, &mut findings)?;
     Ok(Listing { entries: lister.entries, findings: findings.finish() })
 }

@@ -15,4 +15,4 @@ pub(crate) use open::{Keys, Unopened, Visit, algorithm_name, open_entries};
 pub use scan::SegmentFacts;
 #[cfg(test)]
 pub(crate) use scan::scan;
-pub(crate) use scan::{EntryRecord, LogScan, Seen, scan_watched};
+pub(crate) use scan::{EntryRecord, LogScan, Seen, scan_observed};

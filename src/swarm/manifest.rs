@@ -20,8 +20,8 @@ use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::key::valid_name;
 use crate::swarm::finding::Finding;
-use crate::swarm::folder::Folder;
-use crate::swarm::inspect::Inspection;
+use crate::swarm::folder::Layout;
+use crate::swarm::inspect::ManagerInspection;
 
 /// Length of a record's digest, a truncated SHA-256, in bytes.
 const DIGEST: usize = 16;
@@ -136,7 +136,7 @@ pub struct Verification {
     /// Mismatches with the manifest, and changes that a running dockerd may have made.
     pub findings: Vec<Finding>,
     /// The inspection of the directory, independent of the manifest. Its findings can be faults too.
-    pub inspection: Inspection,
+    pub inspection: ManagerInspection,
 }
 
 impl Verification {
@@ -190,7 +190,7 @@ pub(crate) fn create_manifest(
     dir: &Path,
     key: Option<&UnlockKey>,
 ) -> Result<Manifest> {
-    let _locks = Folder::new(dir).lock_to_read(fs)?;
+    let _locks = Layout::new(dir).lock_to_read(fs)?;
     let seen = See::folder(fs, dir, key)?;
     if let Some(fault) = seen.inspection.findings.iter().find(|finding| finding.is_damage()) {
         let what = "the directory is not intact: repair or salvage it before creating a manifest";
@@ -213,7 +213,7 @@ pub(crate) fn verify(
     key: Option<&UnlockKey>,
     manifest: &Manifest,
 ) -> Result<Verification> {
-    let folder = Folder::new(dir);
+    let folder = Layout::new(dir);
     let _locks = folder.lock_to_read(fs)?;
     tags::check(&manifest.tags, &tags::of_folder(fs, dir, key, &manifest.body)?)?;
     let seen = See::folder(fs, dir, key)?;

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 pub(crate) use export::{export, plan_export};
 pub(crate) use import::{import, plan_import};
 
-use crate::swarm::objects::ObjectKind;
+use crate::swarm::objects::SwarmObjectKind;
 
 const LOG: &str = "raft";
 const TLS_KEY: &str = "tls-key";
@@ -39,7 +39,7 @@ const FILES: [(&str, &str); 2] =
 #[non_exhaustive]
 pub struct Migrated {
     /// The number of objects of each kind, omitting kinds that have none.
-    pub objects: BTreeMap<ObjectKind, usize>,
+    pub objects: BTreeMap<SwarmObjectKind, usize>,
     /// Index of the last entry that the snapshot covers, if there is a snapshot.
     pub snapshot: Option<u64>,
     /// The number of entries after the snapshot.

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::secret::SecretBytes;
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::log::{Entry, EntryKind, HardState, Members, SnapshotPoint};
 use crate::swarm::record::{self, Sealer};
 use crate::swarm::snapshot;
-use crate::wal::etcd::{SEGMENT_SIZE, Writer};
+use crate::wal::etcd::{EtcdWriter, SEGMENT_SIZE};
 
 /// The subdirectories of a manager's directory, parents first.
 const MANAGER: &[&str] = &["", "certificates", "raft", "raft/snap-v3-encrypted", "worker"];
@@ -32,7 +32,7 @@ const ALL: [&str; 7] = [
 pub(crate) const SIZE: u64 = if cfg!(test) { 64 << 10 } else { SEGMENT_SIZE };
 
 /// A directory under its temporary name. Dropping it removes it.
-pub(crate) struct NewFolder<'a> {
+pub(crate) struct Staging<'a> {
     fs: &'a dyn Fs,
     to: PathBuf,
     temp: PathBuf,
@@ -40,7 +40,7 @@ pub(crate) struct NewFolder<'a> {
     finished: bool,
 }
 
-impl<'a> NewFolder<'a> {
+impl<'a> Staging<'a> {
     /// Starts a manager's directory that will become `to`, which must be empty or not exist. Removes the remains of an
     /// earlier attempt.
     ///
@@ -51,11 +51,11 @@ impl<'a> NewFolder<'a> {
         Self::with(fs, to, MANAGER)
     }
 
-    /// Starts a directory like [`NewFolder::begin`], for a native keyring and store.
+    /// Starts a directory like [`Staging::begin`], for a native keyring and store.
     ///
     /// # Errors
     ///
-    /// Fails like [`NewFolder::begin`].
+    /// Fails like [`Staging::begin`].
     pub(crate) fn begin_native(fs: &'a dyn Fs, to: &Path) -> Result<Self> {
         Self::with(fs, to, NATIVE)
     }
@@ -81,8 +81,8 @@ impl<'a> NewFolder<'a> {
         &self.temp
     }
 
-    pub(crate) fn folder(&self) -> Folder {
-        Folder::new(&self.temp)
+    pub(crate) fn folder(&self) -> Layout {
+        Layout::new(&self.temp)
     }
 
     /// Writes a file, `name` being relative to the directory.
@@ -107,7 +107,7 @@ impl<'a> NewFolder<'a> {
     }
 
     /// Writes a snapshot and a log that continues from it. A single manager's log gets one empty entry, as after a
-    /// [change](crate::swarm::Change).
+    /// [change](crate::swarm::ManagerChange).
     ///
     /// # Errors
     ///
@@ -120,7 +120,7 @@ impl<'a> NewFolder<'a> {
         with: Sealer<'_>,
         content: SecretBytes,
     ) -> Result<()> {
-        let mut log = Writer::create(self.fs, &self.folder().log(), metadata, SIZE)?;
+        let mut log = EtcdWriter::create(self.fs, &self.folder().log(), metadata, SIZE)?;
         log.snapshot(point.index, &point.encode_record(Members::Voters))?;
         if point.voters.len() == 1 {
             let index = point.index.saturating_add(1);
@@ -175,7 +175,7 @@ impl<'a> NewFolder<'a> {
     }
 }
 
-impl Drop for NewFolder<'_> {
+impl Drop for Staging<'_> {
     fn drop(&mut self) {
         if !self.finished {
             // If this fails, the next one removes it.

@@ -18,18 +18,18 @@ mod task;
 mod time;
 
 pub(crate) use cluster::certificate_seconds;
-pub use cluster::{Cluster, ClusterFacts, ClusterUnlockKey};
+pub use cluster::{ClusterFacts, ClusterUnlockKey, SwarmCluster};
 pub(crate) use edit::{update_request, with_unlock_key};
 pub use node::{Node, NodeRole};
 pub use secret::{Driver, Secret, SecretFacts};
 pub use service::{FileTarget, SecretReference, Service};
-pub use task::{Task, TaskState};
+pub use task::{SwarmTaskState, Task};
 pub use time::Timestamp;
 
 /// A kind of object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
-pub enum ObjectKind {
+pub enum SwarmObjectKind {
     /// A machine in the cluster.
     Node,
     /// A service.
@@ -54,7 +54,7 @@ pub enum ObjectKind {
     Other(u64),
 }
 
-impl ObjectKind {
+impl SwarmObjectKind {
     /// Returns the kind for a field number in a log action.
     pub(crate) const fn in_action(field: u64) -> Self {
         match field {
@@ -107,7 +107,7 @@ impl ObjectKind {
     }
 }
 
-impl fmt::Display for ObjectKind {
+impl fmt::Display for SwarmObjectKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Node => "node",
@@ -126,7 +126,7 @@ impl fmt::Display for ObjectKind {
 }
 
 #[cfg(feature = "serde")]
-impl serde::Serialize for ObjectKind {
+impl serde::Serialize for SwarmObjectKind {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::swarm::finding::{FindingKind, Findings, at};
-use crate::swarm::folder::{Folder, names};
+use crate::swarm::folder::{Layout, names};
 
 /// Reports files that do not belong to the directory's user, unless that is root.
 ///
@@ -22,7 +22,7 @@ pub(crate) fn check(fs: &dyn Fs, dir: &Path, findings: &mut Findings) -> Result<
         found => found,
     };
     let Some((user, group)) = owner(dir)?.filter(|(user, _)| *user != 0) else { return Ok(()) };
-    let folder = Folder::new(dir);
+    let folder = Layout::new(dir);
     let folders = [dir, &folder.certificates, &folder.raft, &folder.log(), &folder.snapshots()]
         .map(Path::to_owned);
     let mut others = 0_usize;

@@ -3,9 +3,9 @@
 use core::fmt;
 
 use crate::error::Result;
-use crate::swarm::change::Progress;
+use crate::swarm::change::ChangeStage;
 
-type Apply<'a, T> = Box<dyn FnOnce(&mut dyn FnMut(Progress)) -> Result<T> + 'a>;
+type Apply<'a, T> = Box<dyn FnOnce(&mut dyn FnMut(ChangeStage)) -> Result<T> + 'a>;
 
 /// A write operation that has been prepared but not yet applied.
 ///
@@ -15,10 +15,10 @@ type Apply<'a, T> = Box<dyn FnOnce(&mut dyn FnMut(Progress)) -> Result<T> + 'a>;
 /// # Examples
 ///
 /// ```no_run
-/// use nodeseal::swarm::{Change, Directory};
+/// use nodeseal::swarm::{ManagerChange, Directory};
 ///
 /// let directory = Directory::open("/var/lib/docker/swarm", None)?;
-/// let plan = directory.change(Change::RotateDek)?;
+/// let plan = directory.change(ManagerChange::RotateDek)?;
 /// println!("{} files will be replaced", plan.report().replaced.len());
 /// assert!(plan.apply()?.new_dek);
 /// # Ok::<(), nodeseal::Error>(())
@@ -32,7 +32,7 @@ pub struct Plan<'a, T> {
 impl<'a, T> Plan<'a, T> {
     pub(super) fn new(
         report: T,
-        apply: impl FnOnce(&mut dyn FnMut(Progress)) -> Result<T> + 'a,
+        apply: impl FnOnce(&mut dyn FnMut(ChangeStage)) -> Result<T> + 'a,
     ) -> Self {
         Self { report, apply: Box::new(apply) }
     }
@@ -51,12 +51,12 @@ impl<'a, T> Plan<'a, T> {
         self.apply_with(&mut |_| {})
     }
 
-    /// Applies the plan like [`Plan::apply`]. A [`Change`](super::Change) calls `progress` at each stage.
+    /// Applies the plan like [`Plan::apply`]. A [`ManagerChange`](super::ManagerChange) calls `progress` at each stage.
     ///
     /// # Errors
     ///
     /// Fails like [`Plan::apply`].
-    pub fn apply_with(self, progress: &mut dyn FnMut(Progress)) -> Result<T> {
+    pub fn apply_with(self, progress: &mut dyn FnMut(ChangeStage)) -> Result<T> {
         (self.apply)(progress)
     }
 }

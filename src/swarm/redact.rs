@@ -12,16 +12,16 @@ use crate::secret::{SecretBytes, SecretKey};
 use crate::swarm::certificate::{self, MAX_CERTIFICATE};
 use crate::swarm::ec_key;
 use crate::swarm::finding::Finding;
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::inspect::inspect;
 use crate::swarm::key_file::Contents;
 use crate::swarm::log::{Entry, EntryKind, Keys};
-use crate::swarm::new_folder::{NewFolder, check_free};
+use crate::swarm::new_folder::{Staging, check_free};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::snapshot;
 use crate::swarm::state::read_key_file;
 use crate::wal::etcd::Draft;
-use crate::wal::{self, Kind, Segment, SegmentReader, Step};
+use crate::wal::{self, RecordType, Segment, SegmentItem, SegmentReader};
 
 /// The file that lists the findings about the original.
 const NOTES: &str = "redacted.txt";
@@ -51,8 +51,8 @@ pub(crate) fn redact(
     to: &Path,
     key: Option<&UnlockKey>,
 ) -> Result<Redacted> {
-    let _locks = Folder::new(dir).lock_to_read(fs)?;
-    let new = NewFolder::begin(fs, to)?;
+    let _locks = Layout::new(dir).lock_to_read(fs)?;
+    let new = Staging::begin(fs, to)?;
     let report = copy(fs, dir, key, Some(&new))?;
     new.finish()?;
     Ok(report)
@@ -69,7 +69,7 @@ pub(crate) fn plan_redact(
     to: &Path,
     key: Option<&UnlockKey>,
 ) -> Result<Redacted> {
-    let _locks = Folder::new(dir).lock_to_read(fs)?;
+    let _locks = Layout::new(dir).lock_to_read(fs)?;
     check_free(fs, to)?;
     copy(fs, dir, key, None)
 }
@@ -79,9 +79,9 @@ fn copy(
     fs: &dyn Fs,
     dir: &Path,
     key: Option<&UnlockKey>,
-    new: Option<&NewFolder<'_>>,
+    new: Option<&Staging<'_>>,
 ) -> Result<Redacted> {
-    let folder = Folder::new(dir);
+    let folder = Layout::new(dir);
     let path = folder.key_file();
     let file = read_key_file(fs, &path)?;
     let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
@@ -115,7 +115,7 @@ fn copy(
 struct Copy<'a> {
     fs: &'a dyn Fs,
     /// `None` in a dry run, which only counts.
-    new: Option<&'a NewFolder<'a>>,
+    new: Option<&'a Staging<'a>>,
     keys: Keys<'a>,
     dek: &'a SecretKey,
     report: Redacted,
@@ -151,7 +151,7 @@ impl Copy<'_> {
     }
 
     /// Writes the certificates, the address files and the findings.
-    fn files(&self, dir: &Path, folder: &Folder, tls_key: &SecretBytes) -> Result<()> {
+    fn files(&self, dir: &Path, folder: &Layout, tls_key: &SecretBytes) -> Result<()> {
         let held = certificate::of_key(self.fs, folder, Some(tls_key))?;
         let certificates =
             [folder.certificate(), folder.root_certificate()].map(|path| (path, MAX_CERTIFICATE));
@@ -200,36 +200,39 @@ impl Copy<'_> {
         let mut draft: Option<Option<Draft<'_>>> = None;
         while let Some(step) = reader.next()? {
             let record = match step {
-                Step::Record(record) => record,
-                Step::Damage { .. } => {
+                SegmentItem::Record(record) => record,
+                SegmentItem::Damage { .. } => {
                     self.report.left_out += 1;
                     continue;
                 }
-                Step::ChainBroken { .. } | Step::End { .. } => continue,
+                SegmentItem::ChainBroken { .. } | SegmentItem::End { .. } => continue,
             };
             let data = reader.data();
             match (record.kind, &mut draft) {
-                (Kind::Crc, _) => {}
-                (Kind::Metadata, None) => {
+                (RecordType::Crc, _) => {}
+                (RecordType::Metadata, None) => {
                     let begin = |log| Draft::begin(self.fs, log, segment.name, chain, data, 0);
                     draft = Some(log.map(begin).transpose()?);
                 }
                 // Swarm's segments have no records before the metadata.
                 (_, None) => self.report.left_out += 1,
-                (Kind::Entry, Some(draft)) => match Entry::parse(data) {
+                (RecordType::Entry, Some(draft)) => match Entry::parse(data) {
                     Ok(entry) => {
                         let sealed = self.entry(&entry)?;
                         if let Some(draft) = draft {
                             let head = entry.head(sealed.len());
-                            draft.put(Kind::Entry, &[&head, sealed.expose()])?;
+                            draft.put(RecordType::Entry, &[&head, sealed.expose()])?;
                         }
                     }
                     Err(_) => self.report.left_out += 1,
                 },
-                (kind @ (Kind::Metadata | Kind::State | Kind::Snapshot), Some(draft)) => {
+                (
+                    kind @ (RecordType::Metadata | RecordType::State | RecordType::Snapshot),
+                    Some(draft),
+                ) => {
                     draft.as_mut().map_or(Ok(()), |draft| draft.put(kind, &[data]))?;
                 }
-                (Kind::Own(_) | Kind::Other(_), Some(_)) => self.report.left_out += 1,
+                (RecordType::Own(_) | RecordType::Other(_), Some(_)) => self.report.left_out += 1,
             }
         }
         let Some(mut draft) = draft.flatten() else { return Ok(chain) };

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::{Error, Place, Result};
 use crate::secret::SecretBytes;
-use crate::swarm::finding::{FindingKind, Findings, Loss};
+use crate::swarm::finding::{DataLoss, FindingKind, Findings};
 use crate::swarm::log::{EntryRecord, MembershipChange, RaftMember};
-use crate::swarm::objects::{Cluster, Node, ObjectKind, Secret, Service, Task, id};
+use crate::swarm::objects::{Node, Secret, Service, SwarmCluster, SwarmObjectKind, Task, id};
 use crate::wal::proto::Fields;
 
 /// The objects of a cluster, by id.
@@ -24,9 +24,9 @@ pub struct Objects {
     /// The nodes.
     pub nodes: BTreeMap<String, Node>,
     /// The cluster object, including its unlock keys. A complete state has exactly one.
-    pub clusters: BTreeMap<String, Cluster>,
+    pub clusters: BTreeMap<String, SwarmCluster>,
     /// Ids of all other objects.
-    pub others: BTreeMap<ObjectKind, BTreeSet<String>>,
+    pub others: BTreeMap<SwarmObjectKind, BTreeSet<String>>,
     /// The members of the raft group by their raft ids.
     pub members: BTreeMap<u64, RaftMember>,
 }
@@ -53,13 +53,13 @@ impl Action {
 impl Objects {
     /// Returns the number of objects of each kind, omitting kinds that have none.
     #[must_use]
-    pub fn counts(&self) -> BTreeMap<ObjectKind, usize> {
+    pub fn counts(&self) -> BTreeMap<SwarmObjectKind, usize> {
         let mut counts = BTreeMap::from([
-            (ObjectKind::Secret, self.secrets.len()),
-            (ObjectKind::Service, self.services.len()),
-            (ObjectKind::Task, self.tasks.len()),
-            (ObjectKind::Node, self.nodes.len()),
-            (ObjectKind::Cluster, self.clusters.len()),
+            (SwarmObjectKind::Secret, self.secrets.len()),
+            (SwarmObjectKind::Service, self.services.len()),
+            (SwarmObjectKind::Task, self.tasks.len()),
+            (SwarmObjectKind::Node, self.nodes.len()),
+            (SwarmObjectKind::Cluster, self.clusters.len()),
         ]);
         counts.extend(self.others.iter().map(|(kind, ids)| (*kind, ids.len())));
         counts.retain(|_, count| *count > 0);
@@ -70,10 +70,10 @@ impl Objects {
 /// A consumer of a state: first the content of a snapshot, then the entries after it.
 pub(crate) trait Replay {
     /// Inserts or replaces an object. Returns `true` if its id already existed.
-    fn put(&mut self, kind: ObjectKind, object: &[u8]) -> Result<bool>;
+    fn put(&mut self, kind: SwarmObjectKind, object: &[u8]) -> Result<bool>;
 
     /// Removes an object. Returns `true` if it existed.
-    fn remove(&mut self, kind: ObjectKind, id: &str) -> bool;
+    fn remove(&mut self, kind: SwarmObjectKind, id: &str) -> bool;
 
     /// Adds a member of the raft group, or changes it.
     fn put_member(&mut self, member: RaftMember);
@@ -149,7 +149,7 @@ fn try_load<R: Replay + ?Sized>(
             (3, value) => {
                 for field in Fields::of(value.bytes()?) {
                     let (table, object) = field?;
-                    let kind = ObjectKind::in_store(table);
+                    let kind = SwarmObjectKind::in_store(table);
                     let loaded = object.bytes().and_then(|object| to.put(kind, object));
                     if let Err(error) = loaded {
                         content_damaged(findings, place, "an object in the snapshot", &error);
@@ -175,7 +175,7 @@ fn act<R: Replay + ?Sized>(
     for field in Fields::of(action) {
         match field? {
             (1, value) => what = value.uint()?,
-            (number, value) => target = Some((ObjectKind::in_action(number), value.bytes()?)),
+            (number, value) => target = Some((SwarmObjectKind::in_action(number), value.bytes()?)),
         }
     }
     let action = Action::of(what)?;
@@ -198,39 +198,39 @@ fn act<R: Replay + ?Sized>(
 }
 
 impl Replay for Objects {
-    fn put(&mut self, kind: ObjectKind, object: &[u8]) -> Result<bool> {
+    fn put(&mut self, kind: SwarmObjectKind, object: &[u8]) -> Result<bool> {
         Ok(match kind {
-            ObjectKind::Secret => {
+            SwarmObjectKind::Secret => {
                 let secret = Secret::parse(object)?;
                 self.secrets.insert(secret.facts.id.clone(), secret).is_some()
             }
-            ObjectKind::Service => {
+            SwarmObjectKind::Service => {
                 let service = Service::parse(object)?;
                 self.services.insert(service.id.clone(), service).is_some()
             }
-            ObjectKind::Task => {
+            SwarmObjectKind::Task => {
                 let task = Task::parse(object)?;
                 self.tasks.insert(task.id.clone(), task).is_some()
             }
-            ObjectKind::Node => {
+            SwarmObjectKind::Node => {
                 let node = Node::parse(object)?;
                 self.nodes.insert(node.id.clone(), node).is_some()
             }
-            ObjectKind::Cluster => {
-                let cluster = Cluster::parse(object)?;
+            SwarmObjectKind::Cluster => {
+                let cluster = SwarmCluster::parse(object)?;
                 self.clusters.insert(cluster.facts.id.clone(), cluster).is_some()
             }
             _ => !self.others.entry(kind).or_default().insert(id(object)?),
         })
     }
 
-    fn remove(&mut self, kind: ObjectKind, id: &str) -> bool {
+    fn remove(&mut self, kind: SwarmObjectKind, id: &str) -> bool {
         match kind {
-            ObjectKind::Secret => self.secrets.remove(id).is_some(),
-            ObjectKind::Service => self.services.remove(id).is_some(),
-            ObjectKind::Task => self.tasks.remove(id).is_some(),
-            ObjectKind::Node => self.nodes.remove(id).is_some(),
-            ObjectKind::Cluster => self.clusters.remove(id).is_some(),
+            SwarmObjectKind::Secret => self.secrets.remove(id).is_some(),
+            SwarmObjectKind::Service => self.services.remove(id).is_some(),
+            SwarmObjectKind::Task => self.tasks.remove(id).is_some(),
+            SwarmObjectKind::Node => self.nodes.remove(id).is_some(),
+            SwarmObjectKind::Cluster => self.clusters.remove(id).is_some(),
             _ => self.others.get_mut(&kind).is_some_and(|ids| ids.remove(id)),
         }
     }
@@ -278,11 +278,11 @@ impl Passing {
 }
 
 impl Replay for Passing {
-    fn put(&mut self, _: ObjectKind, _: &[u8]) -> Result<bool> {
+    fn put(&mut self, _: SwarmObjectKind, _: &[u8]) -> Result<bool> {
         Ok(true)
     }
 
-    fn remove(&mut self, _: ObjectKind, _: &str) -> bool {
+    fn remove(&mut self, _: SwarmObjectKind, _: &str) -> bool {
         true
     }
 
@@ -302,7 +302,7 @@ impl Replay for Passing {
 
 fn content_damaged(findings: &mut Findings, place: &Place, what: &str, error: &Error) {
     let text = format!("{what} opens, but cannot be read: {error}");
-    findings.error(FindingKind::ContentCorrupted, place.clone(), text, Some(Loss::Content));
+    findings.error(FindingKind::ContentCorrupted, place.clone(), text, Some(DataLoss::Content));
 }
 
 #[cfg(test)]
@@ -336,8 +336,8 @@ mod tests {
         assert_eq!(objects.secrets["a"].payload.expose(), b"two");
         assert!(apply(&mut objects, &request(1, 10, &f(1, b"c"))).is_empty());
         assert!(apply(&mut objects, &request(1, 14, &f(1, b"x"))).is_empty());
-        assert_eq!(objects.counts()[&ObjectKind::Config], 1);
-        assert_eq!(objects.counts()[&ObjectKind::Other(14)], 1);
+        assert_eq!(objects.counts()[&SwarmObjectKind::Config], 1);
+        assert_eq!(objects.counts()[&SwarmObjectKind::Other(14)], 1);
         assert!(apply(&mut objects, &request(3, 7, &secret("a", b"two"))).is_empty());
         assert!(objects.secrets.is_empty());
         assert!(apply(&mut objects, b"").is_empty());

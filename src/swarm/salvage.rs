@@ -18,12 +18,12 @@ use crate::key::UnlockKey;
 use crate::secret::SecretKey;
 use crate::swarm::certificate::{self, Ca};
 use crate::swarm::finding::Finding;
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::image::Image;
 use crate::swarm::key_file::{Contents, NodeKeys};
 use crate::swarm::log::{HardState, RaftMember, SnapshotPoint};
-use crate::swarm::new_folder::NewFolder;
-use crate::swarm::objects::{ObjectKind, with_unlock_key};
+use crate::swarm::new_folder::Staging;
+use crate::swarm::objects::{SwarmObjectKind, with_unlock_key};
 use crate::swarm::record::{Cipher, Sealer};
 use crate::swarm::state::{Gathered, PLAUSIBLE_LAG};
 
@@ -36,7 +36,7 @@ pub(crate) struct Source<'a> {
 
 impl Source<'_> {
     fn lock(&self) -> Result<Vec<Box<dyn Lock>>> {
-        Folder::new(self.dir).lock_to_read(self.fs)
+        Layout::new(self.dir).lock_to_read(self.fs)
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Salvage {
 #[non_exhaustive]
 pub struct SalvageReport {
     /// The number of recovered objects of each kind, omitting kinds that have none.
-    pub objects: BTreeMap<ObjectKind, usize>,
+    pub objects: BTreeMap<SwarmObjectKind, usize>,
     /// Raft index that the new directory begins with.
     pub index: u64,
     /// The findings about the original directory. [`Finding::loss`] describes any lost data.
@@ -114,7 +114,7 @@ impl Salvage {
     /// See [`Directory::salvage`](super::Directory::salvage) for the choice of key file and the errors.
     pub(crate) fn read(own: &Source<'_>, others: &[Source<'_>]) -> Result<Self> {
         let Source { fs, dir, key } = *own;
-        let folder = Folder::new(dir);
+        let folder = Layout::new(dir);
         let mut locks = own.lock()?;
         let mut notes = Vec::new();
         let (opening, reach) = if others.is_empty() {
@@ -187,7 +187,7 @@ impl Salvage {
     ///
     /// Fails with [`Error::Exists`], [`Error::Io`] or [`Error::Random`], leaving nothing at `to`.
     pub(crate) fn write(self, fs: &dyn Fs, to: &Path) -> Result<SalvageReport> {
-        let new = NewFolder::begin(fs, to)?;
+        let new = Staging::begin(fs, to)?;
         self.files.write(&self.dir, &new)?;
         let dek = random::key()?;
         let contents = Contents {
@@ -212,7 +212,7 @@ impl Salvage {
 /// The inputs from which the new directory is assembled.
 struct Parts<'a> {
     fs: &'a dyn Fs,
-    folder: &'a Folder,
+    folder: &'a Layout,
     found: &'a Gathered,
     notes: &'a mut Vec<String>,
 }

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::certificate::REJOIN;
 use super::finding::{FindingKind, Findings, at};
-use super::folder::Kind;
+use super::folder::NodeKind;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 
@@ -99,8 +99,13 @@ pub(crate) fn mend(fs: &dyn Fs, dir: &Path, address: &str) -> Result<Vec<PathBuf
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn check(fs: &dyn Fs, dir: &Path, kind: Kind, findings: &mut Findings) -> Result<()> {
-    let remedy = if kind == Kind::Worker { REJOIN } else { "`repair`" };
+pub(crate) fn check(
+    fs: &dyn Fs,
+    dir: &Path,
+    kind: NodeKind,
+    findings: &mut Findings,
+) -> Result<()> {
+    let remedy = if kind == NodeKind::Worker { REJOIN } else { "`repair`" };
     for path in unfit(fs, dir)? {
         let missing = look(fs, dir, ADDRESSES)? == Found::Missing && path.ends_with(ADDRESSES);
         let what = if missing {

@@ -8,8 +8,8 @@ use crate::error::{Error, Place, Result};
 use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
-use crate::swarm::finding::{Finding, FindingKind, Findings, Loss, at};
-use crate::swarm::folder::{Folder, report_others};
+use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
+use crate::swarm::folder::{Layout, report_others};
 use crate::swarm::key_file::{KeyFile, NodeKeys};
 use crate::swarm::log::{
     self, EntryFacts, EntryKind, EntryRecord, HardState, Keys, LogScan, RaftMember, Seen,
@@ -32,7 +32,7 @@ const MAX_KEY_FILE: usize = 1 << 20;
 /// # Corruption
 ///
 /// Everything readable is read. The rest is reported as a [`Finding`] with its file, offset and index. Check
-/// [`State::is_complete`] before relying on the *absence* of an object.
+/// [`ManagerState::is_complete`] before relying on the *absence* of an object.
 ///
 /// Some changes cannot be detected. Swarm does not bind records to their positions, and nothing outside the directory
 /// records the length of the log. A rollback to an older copy, or a truncation exactly between two frames, is detected
@@ -60,7 +60,7 @@ const MAX_KEY_FILE: usize = 1 << 20;
 /// ```
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct State {
+pub struct ManagerState {
     /// Secrets, services and all other objects.
     pub objects: Objects,
     /// Metadata of a manager's log and snapshots.
@@ -100,10 +100,10 @@ impl RaftFacts {
     }
 }
 
-impl State {
+impl ManagerState {
     /// Implements [`Directory::state`](super::Directory::state). The key is ignored if the key file is not locked.
     pub(crate) fn read(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
-        let folder = Folder::new(dir);
+        let folder = Layout::new(dir);
         let path = folder.key_file();
         let file = read_key_file(fs, &path)?;
         let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
@@ -135,7 +135,7 @@ impl State {
 
 /// Reports a log that starts at the first entry but never creates the cluster object.
 pub(crate) fn check_cluster(
-    folder: &Folder,
+    folder: &Layout,
     raft: &RaftFacts,
     objects: &Objects,
     findings: &mut Findings,
@@ -143,7 +143,7 @@ pub(crate) fn check_cluster(
     if objects.clusters.is_empty() && raft.snapshots.is_empty() && !findings.has_loss() {
         let text = "the state has no cluster object, and dockerd starts an empty swarm: the log was truncated";
         let place = at(&folder.log(), None, None);
-        findings.error(FindingKind::LogBehind, place, text, Some(Loss::Unknown));
+        findings.error(FindingKind::LogBehind, place, text, Some(DataLoss::Unknown));
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) fn read_key_file(fs: &dyn Fs, path: &Path) -> Result<KeyFile> {
 }
 
 /// An observer that is called while a state is read.
-pub(crate) trait Watch {
+pub(crate) trait Observer {
     /// Receives each log record, in on-disk order.
     fn record(&mut self, _: &Seen<'_>) {}
     /// Receives the snapshot that the state starts from.
@@ -163,9 +163,9 @@ pub(crate) trait Watch {
 }
 
 /// An observer that does nothing.
-pub(crate) struct Unwatched;
+pub(crate) struct Unobserved;
 
-impl Watch for Unwatched {}
+impl Observer for Unobserved {}
 
 /// The result of scanning the log and snapshots, without their contents.
 #[derive(Debug)]
@@ -218,21 +218,21 @@ fn cipher(entries: &EntryFacts, snapshots: &[SnapshotFacts]) -> Cipher {
 /// Scans the snapshots and the log, and replays their contents if keys are given.
 pub(crate) fn gather(
     fs: &dyn Fs,
-    folder: &Folder,
+    folder: &Layout,
     keys: Option<&NodeKeys>,
     objects: &mut dyn Replay,
     findings: &mut Findings,
 ) -> Result<Gathered> {
-    gather_watched(fs, folder, keys, objects, &mut Unwatched, findings)
+    gather_observed(fs, folder, keys, objects, &mut Unobserved, findings)
 }
 
 /// Runs [`gather`] with an observer.
-pub(crate) fn gather_watched(
+pub(crate) fn gather_observed(
     fs: &dyn Fs,
-    folder: &Folder,
+    folder: &Layout,
     keys: Option<&NodeKeys>,
     objects: &mut dyn Replay,
-    watch: &mut dyn Watch,
+    observer: &mut dyn Observer,
     findings: &mut Findings,
 ) -> Result<Gathered> {
     let keys =
@@ -243,8 +243,8 @@ pub(crate) fn gather_watched(
     let mut snapshots = snapshots.unwrap_or_default();
     report_others(&snapshots.others, findings);
     let base = snapshots.base(keys.is_some());
-    let mut seen = |seen: &Seen<'_>| watch.record(seen);
-    let log = optional(log::scan_watched(fs, &folder.log(), base, findings, &mut seen))?;
+    let mut seen = |seen: &Seen<'_>| observer.record(seen);
+    let log = optional(log::scan_observed(fs, &folder.log(), base, findings, &mut seen))?;
     if log.is_none() && snapshots.files.is_empty() {
         return Err(Error::Missing(folder.log()));
     }
@@ -255,7 +255,7 @@ pub(crate) fn gather_watched(
         } else {
             "there is no log; Swarm would start an empty cluster and not look at the snapshot"
         };
-        let loss = Loss::Entries { first: base.saturating_add(1), last: None };
+        let loss = DataLoss::Entries { first: base.saturating_add(1), last: None };
         let place = at(&folder.log(), None, None);
         findings.error(FindingKind::LogMissing, place, text, Some(loss));
         LogScan::default()
@@ -264,7 +264,7 @@ pub(crate) fn gather_watched(
     let cut_short = !log.segments.is_empty() && (log.member.is_none() || log.hard_state.is_none());
     if let Some(path) = log.paths.last().filter(|_| cut_short && !findings.has_loss()) {
         let text = "the log ends before its first state, and dockerd does not start with it: it was truncated";
-        let loss = Loss::Entries { first: base.saturating_add(1), last: None };
+        let loss = DataLoss::Entries { first: base.saturating_add(1), last: None };
         findings.error(FindingKind::LogBehind, at(path, None, None), text, Some(loss));
     }
     compare(&log, &snapshots, base, folder, findings);
@@ -272,7 +272,7 @@ pub(crate) fn gather_watched(
     if let Some(loaded) = snapshots.loaded.take() {
         let place = at(&loaded.path, None, Some(loaded.point.index));
         objects.load(loaded.content.expose(), &place, findings);
-        watch.snapshot(&loaded);
+        observer.snapshot(&loaded);
     }
     let mut applier = Applier::new(&log, base, objects);
     let entries = log::open_entries(fs, &log, keys, base, findings, |visit, findings| {
@@ -281,7 +281,7 @@ pub(crate) fn gather_watched(
             Some(Err(_)) => applier.members_lost |= visit.entry.kind == EntryKind::Membership,
             None => {}
         }
-        watch.entry(visit);
+        observer.entry(visit);
     })?;
     let commit = applier.commit;
     let end = log.last_index().unwrap_or(0).max(base);
@@ -295,7 +295,7 @@ fn compare(
     log: &LogScan,
     snapshots: &SnapshotScan,
     base: u64,
-    folder: &Folder,
+    folder: &Layout,
     findings: &mut Findings,
 ) {
     let commit = log.committed;
@@ -308,7 +308,7 @@ fn compare(
     if reach > end {
         let text =
             format!("the log ends at entry {end}, but the node knew of entries up to {reach}");
-        let loss = Loss::Entries { first: end.saturating_add(1), last: Some(reach) };
+        let loss = DataLoss::Entries { first: end.saturating_add(1), last: Some(reach) };
         findings.error(FindingKind::LogBehind, at(&folder.log(), None, None), text, Some(loss));
     } else if named_to > end {
         let text = format!(
@@ -337,7 +337,7 @@ fn compare(
     if !log.snapshots.iter().any(known) {
         let text =
             "the log does not record this snapshot: the log is older, or belongs to another node";
-        let loss = Loss::Entries { first: base.saturating_add(1), last: None };
+        let loss = DataLoss::Entries { first: base.saturating_add(1), last: None };
         findings.error(FindingKind::SnapshotUnknown, place, text, Some(loss));
     } else if commit < base {
         // A crash between writing a snapshot and writing its state leaves this.
@@ -409,7 +409,7 @@ impl<'a> Applier<'a> {
             }
             EntryKind::Other(number) => {
                 let text = format!("an entry of unknown type {number}");
-                let loss = Some(Loss::Content);
+                let loss = Some(DataLoss::Content);
                 findings.error(FindingKind::ContentCorrupted, place.clone(), text, loss);
             }
         }
@@ -421,14 +421,14 @@ impl<'a> Applier<'a> {
         !self.members_lost && self.raft_id.is_some_and(|id| self.objects.is_sole_member(id))
     }
 
-    fn report(self, folder: &Folder, findings: &mut Findings) {
+    fn report(self, folder: &Layout, findings: &mut Findings) {
         let place = |index| at(&folder.log(), None, Some(index));
         if let Some((first, last)) = self.doubtful {
             let text = format!(
                 "entries {first} to {last} are not applied: the corrupted range after them may \
                  hold the ones that replaced them"
             );
-            let loss = Loss::Entries { first, last: Some(last) };
+            let loss = DataLoss::Entries { first, last: Some(last) };
             findings.error(FindingKind::IndexGap, place(first), text, Some(loss));
         }
         if let Some((first, last)) = self.applied {

@@ -6,7 +6,7 @@ mod schema;
 
 use std::path::Path;
 
-use schema::{Kind, Message};
+use schema::{FieldType, Message};
 use serde_json::{Map, Value as Json};
 
 use crate::error::{Error, Result};
@@ -14,9 +14,9 @@ use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{Finding, FindingKind, Findings, at};
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::image::Image;
-use crate::swarm::objects::{ObjectKind, Timestamp, id, last_bytes, map_entry};
+use crate::swarm::objects::{SwarmObjectKind, Timestamp, id, last_bytes, map_entry};
 use crate::swarm::state::{gather, read_key_file};
 use crate::wal::proto::{Fields, Value};
 
@@ -50,7 +50,7 @@ pub(crate) fn read(
     fs: &dyn Fs,
     dir: &Path,
     key: Option<&UnlockKey>,
-    kind: ObjectKind,
+    kind: SwarmObjectKind,
 ) -> Result<Table> {
     let (image, mut findings) = image(fs, dir, key)?;
     let mut objects = Vec::new();
@@ -80,7 +80,7 @@ pub(crate) fn config(
     let (mut image, findings) = image(fs, dir, key)?;
     // If two configs share a name, the removal of the older one was lost.
     image.drop_namesakes();
-    let payload = config_payload(image.objects(ObjectKind::Config), wanted)?;
+    let payload = config_payload(image.objects(SwarmObjectKind::Config), wanted)?;
     Ok((payload, findings.finish()))
 }
 
@@ -91,7 +91,7 @@ fn config_payload<'a>(
 ) -> Result<Option<SecretBytes>> {
     let mut unread = None;
     for (id, object) in configs {
-        let named = name(ObjectKind::Config, object.expose());
+        let named = name(SwarmObjectKind::Config, object.expose());
         if id == wanted || named.as_ref().is_ok_and(|name| name == wanted) {
             let payload = last_bytes(last_bytes(object.expose(), 3)?, 2)?;
             return Ok(Some(SecretBytes::from(payload)));
@@ -102,7 +102,7 @@ fn config_payload<'a>(
 }
 
 fn image(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<(Image, Findings)> {
-    let folder = Folder::new(dir);
+    let folder = Layout::new(dir);
     let path = folder.key_file();
     let keys = read_key_file(fs, &path)?.unlock(key).map_err(|error| error.in_file(&path))?;
     let (mut findings, mut image) = (Findings::default(), Image::default());
@@ -110,28 +110,28 @@ fn image(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<(Image, Fin
     Ok((image, findings))
 }
 
-const fn message(kind: ObjectKind) -> Message {
+const fn message(kind: SwarmObjectKind) -> Message {
     match kind {
-        ObjectKind::Node => schema::NODE,
-        ObjectKind::Service => schema::SERVICE,
-        ObjectKind::Task => schema::TASK,
-        ObjectKind::Network => schema::NETWORK,
-        ObjectKind::Cluster => schema::CLUSTER,
-        ObjectKind::Secret => schema::SECRET,
-        ObjectKind::Resource => schema::RESOURCE,
-        ObjectKind::Extension => schema::EXTENSION,
-        ObjectKind::Config => schema::CONFIG,
-        ObjectKind::Volume => schema::VOLUME,
-        ObjectKind::Other(_) => &[],
+        SwarmObjectKind::Node => schema::NODE,
+        SwarmObjectKind::Service => schema::SERVICE,
+        SwarmObjectKind::Task => schema::TASK,
+        SwarmObjectKind::Network => schema::NETWORK,
+        SwarmObjectKind::Cluster => schema::CLUSTER,
+        SwarmObjectKind::Secret => schema::SECRET,
+        SwarmObjectKind::Resource => schema::RESOURCE,
+        SwarmObjectKind::Extension => schema::EXTENSION,
+        SwarmObjectKind::Config => schema::CONFIG,
+        SwarmObjectKind::Volume => schema::VOLUME,
+        SwarmObjectKind::Other(_) => &[],
     }
 }
 
 /// Returns the name in an object's annotations, which two kinds keep outside a spec. For a node it is the host name.
-pub(super) fn name(kind: ObjectKind, object: &[u8]) -> Result<String> {
+pub(super) fn name(kind: SwarmObjectKind, object: &[u8]) -> Result<String> {
     let annotations = match kind {
-        ObjectKind::Resource | ObjectKind::Extension => last_bytes(object, 3)?,
-        ObjectKind::Task | ObjectKind::Other(_) => return Ok(String::new()),
-        ObjectKind::Node => last_bytes(object, 4)?,
+        SwarmObjectKind::Resource | SwarmObjectKind::Extension => last_bytes(object, 3)?,
+        SwarmObjectKind::Task | SwarmObjectKind::Other(_) => return Ok(String::new()),
+        SwarmObjectKind::Node => last_bytes(object, 4)?,
         _ => last_bytes(last_bytes(object, 3)?, 1)?,
     };
     Ok(String::from_utf8_lossy(last_bytes(annotations, 1)?).into_owned())
@@ -147,14 +147,14 @@ fn json(message: Message, bytes: &[u8]) -> Result<Map<String, Json>> {
             continue;
         };
         match kind {
-            Kind::Hidden => {
+            FieldType::Hidden => {
                 let len = match value {
                     Value::Bytes(bytes) => bytes.len(),
                     _ => 0,
                 };
                 fields.insert(format!("{name}_len"), len.into());
             }
-            Kind::Map => {
+            FieldType::Map => {
                 let (key, text) = map_entry(value.bytes()?)?;
                 let map = fields.entry(*name).or_insert_with(|| Map::new().into());
                 if let Json::Object(map) = map {
@@ -174,7 +174,7 @@ fn json(message: Message, bytes: &[u8]) -> Result<Map<String, Json>> {
     }
     // An enum always has a value: protobuf omits the first variant.
     for (_, name, _, kind) in message {
-        if let Kind::One([(0, first), ..]) = kind {
+        if let FieldType::One([(0, first), ..]) = kind {
             fields.entry(*name).or_insert_with(|| (*first).into());
         }
     }
@@ -184,21 +184,21 @@ fn json(message: Message, bytes: &[u8]) -> Result<Map<String, Json>> {
     Ok(fields)
 }
 
-fn one(kind: &Kind, value: Value<'_>) -> Result<Json> {
+fn one(kind: &FieldType, value: Value<'_>) -> Result<Json> {
     Ok(match kind {
-        Kind::Text => String::from_utf8_lossy(value.bytes()?).into(),
-        Kind::Bytes => {
+        FieldType::Text => String::from_utf8_lossy(value.bytes()?).into(),
+        FieldType::Bytes => {
             value.bytes()?.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into()
         }
-        Kind::Uint => value.uint()?.into(),
-        Kind::Int => value.uint()?.cast_signed().into(),
-        Kind::Bool => (value.uint()? != 0).into(),
-        Kind::Float => match value {
+        FieldType::Uint => value.uint()?.into(),
+        FieldType::Int => value.uint()?.cast_signed().into(),
+        FieldType::Bool => (value.uint()? != 0).into(),
+        FieldType::Float => match value {
             Value::Fixed32(bits) => f32::from_bits(bits).into(),
             _ => return Err(Error::damaged("a protobuf field of another type")),
         },
-        Kind::Time => Timestamp::parse(value.bytes()?)?.to_string().into(),
-        Kind::Span => {
+        FieldType::Time => Timestamp::parse(value.bytes()?)?.to_string().into(),
+        FieldType::Span => {
             let (mut seconds, mut nanos) = (0_i64, 0_i64);
             for field in Fields::of(value.bytes()?) {
                 match field? {
@@ -209,12 +209,12 @@ fn one(kind: &Kind, value: Value<'_>) -> Result<Json> {
             }
             seconds.saturating_mul(1_000_000_000).saturating_add(nanos).into()
         }
-        Kind::One(names) => {
+        FieldType::One(names) => {
             let number = value.uint()?;
             let known = names.iter().find(|(known, _)| *known == number);
             known.map_or_else(|| number.into(), |(_, name)| (*name).into())
         }
-        Kind::Boxed(kind) => {
+        FieldType::Boxed(kind) => {
             let mut found = one(kind, Value::Varint(0))?;
             for field in Fields::of(value.bytes()?) {
                 if let (1, value) = field? {
@@ -223,9 +223,9 @@ fn one(kind: &Kind, value: Value<'_>) -> Result<Json> {
             }
             found
         }
-        Kind::In(message) => json(message, value.bytes()?)?.into(),
+        FieldType::In(message) => json(message, value.bytes()?)?.into(),
         // Both are handled per field, in `json`.
-        Kind::Hidden | Kind::Map => Json::Null,
+        FieldType::Hidden | FieldType::Map => Json::Null,
     })
 }
 
@@ -245,7 +245,9 @@ pub(crate) fn changes(request: &[u8]) -> Result<Vec<String>> {
                         _ => "?",
                     };
                 }
-                (number, value) => object = Some((ObjectKind::in_action(number), value.bytes()?)),
+                (number, value) => {
+                    object = Some((SwarmObjectKind::in_action(number), value.bytes()?))
+                }
             }
         }
         if let Some((kind, object)) = object {

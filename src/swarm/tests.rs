@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use capture::Capture;
 
-use super::folder::Folder;
+use super::folder::Layout;
 use super::image::Image;
 use super::key_file::NodeKeys;
 use super::log::{Entry, HardState, Keys, Members, RaftMember, SnapshotPoint};
@@ -19,12 +19,12 @@ use crate::error::Place;
 use crate::fs::{Fs, RealFs, SimFs};
 use crate::secret::SecretKey;
 use crate::swarm::finding::Findings;
-use crate::wal::etcd::{Draft, SEGMENT_SIZE, Writer};
-use crate::wal::{self, Kind, SegmentName, SegmentReader, Step};
+use crate::wal::etcd::{Draft, EtcdWriter, SEGMENT_SIZE};
+use crate::wal::{self, RecordType, SegmentItem, SegmentName, SegmentReader};
 
 struct Opened {
     capture: Capture,
-    folder: Folder,
+    folder: Layout,
     text: Vec<u8>,
     file: KeyFile,
     keys: NodeKeys,
@@ -33,7 +33,7 @@ struct Opened {
 fn each(mut test: impl FnMut(&str, &Opened)) {
     for name in capture::all() {
         let capture = Capture::unpack(&name);
-        let folder = Folder::new(&capture.dir());
+        let folder = Layout::new(&capture.dir());
         let text = std::fs::read(folder.key_file()).unwrap();
         let file = KeyFile::parse(&text).unwrap();
         let keys = file.unlock(capture.key().as_ref()).unwrap();
@@ -56,7 +56,7 @@ impl Opened {
 }
 
 /// A record's kind and data.
-type Raw = (Kind, Option<Vec<u8>>);
+type Raw = (RecordType, Option<Vec<u8>>);
 
 /// Returns the records of a segment, and where its frames end.
 fn records(path: &std::path::Path) -> (Vec<Raw>, u64) {
@@ -65,9 +65,13 @@ fn records(path: &std::path::Path) -> (Vec<Raw>, u64) {
     let mut records = Vec::new();
     loop {
         match reader.next().unwrap().unwrap() {
-            Step::Record(record) if record.kind == Kind::Crc => records.push((Kind::Crc, None)),
-            Step::Record(record) => records.push((record.kind, Some(reader.data().to_vec()))),
-            Step::End { offset, .. } => return (records, offset),
+            SegmentItem::Record(record) if record.kind == RecordType::Crc => {
+                records.push((RecordType::Crc, None))
+            }
+            SegmentItem::Record(record) => {
+                records.push((record.kind, Some(reader.data().to_vec())))
+            }
+            SegmentItem::End { offset, .. } => return (records, offset),
             other => panic!("{other:?}"),
         }
     }
@@ -128,9 +132,9 @@ fn segments_are_written_as_dockerd_writes_them() {
             let end = usize::try_from(end).unwrap();
             let original = std::fs::read(&segment.path).unwrap();
             let mut records = records.into_iter();
-            assert_eq!(records.next(), Some((Kind::Crc, None)));
+            assert_eq!(records.next(), Some((RecordType::Crc, None)));
             let (kind, metadata) = records.next().unwrap();
-            assert_eq!(kind, Kind::Metadata);
+            assert_eq!(kind, RecordType::Metadata);
             let metadata = metadata.unwrap();
             assert_eq!(RaftMember::parse(&metadata).unwrap().encode(), metadata, "{name}");
 
@@ -147,7 +151,7 @@ fn segments_are_written_as_dockerd_writes_them() {
                 let data = data.unwrap();
                 draft.put(kind, &[&data]).unwrap();
                 match kind {
-                    Kind::Entry => {
+                    RecordType::Entry => {
                         let entry = Entry::parse(&data).unwrap();
                         let head = entry.head(entry.data.len());
                         assert_eq!([&head, entry.data].concat(), data, "{name}");
@@ -155,10 +159,10 @@ fn segments_are_written_as_dockerd_writes_them() {
                         let again = record::again(entry.data, Some(key));
                         assert_eq!(again.expose(), entry.data, "{name}");
                     }
-                    Kind::State => {
+                    RecordType::State => {
                         assert_eq!(HardState::parse(&data).unwrap().encode(), data, "{name}");
                     }
-                    Kind::Snapshot => {
+                    RecordType::Snapshot => {
                         let point = SnapshotPoint::parse_record(&data).unwrap();
                         let newer = name.starts_with("docker-26") && point.index > 0;
                         let members = if newer { Members::VotersSettled } else { Members::Voters };
@@ -239,7 +243,7 @@ fn a_new_log_grows_over_segments() {
     disk.create_dir_all("/raft".as_ref()).unwrap();
     let dir = PathBuf::from("/raft/wal");
     let member = RaftMember { raft_id: 5, node_id: "n".into(), address: "a:1".into() };
-    let mut writer = Writer::create(&disk, &dir, &member.encode(), 4096).unwrap();
+    let mut writer = EtcdWriter::create(&disk, &dir, &member.encode(), 4096).unwrap();
     for index in 1..=40 {
         let data = vec![7; 300];
         let entry = Entry { kind: super::log::EntryKind::Normal, term: 1, index, data: &data };
@@ -265,7 +269,7 @@ fn a_new_log_grows_over_segments() {
         assert_eq!(facts.size, facts.used, "a segment that is followed ends with its last frame");
         assert!(facts.used >= 4096);
     }
-    assert!(Writer::create(&disk, &dir, b"", 4096).is_err());
+    assert!(EtcdWriter::create(&disk, &dir, b"", 4096).is_err());
     let name = SegmentName { sequence: 9, first_index: 50 };
     let draft = Draft::begin(&disk, &dir, name, 0, b"", 4096).unwrap();
     draft.discard();

@@ -174,23 +174,23 @@ impl Appender {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Kind, Record, SegmentReader, Step, Tail, take_frame};
+    use super::super::{Record, RecordType, SegmentItem, SegmentReader, Tail, take_frame};
     use super::*;
     use crate::fs::{Fs, SimFs};
 
     /// Returns the kinds and data of a segment's records, and what its end is.
-    fn read(disk: &SimFs, chain: u32) -> (Vec<(Kind, Vec<u8>)>, Tail) {
+    fn read(disk: &SimFs, chain: u32) -> (Vec<(RecordType, Vec<u8>)>, Tail) {
         let path = Path::new("/seg");
         let file = disk.open_read(path).unwrap();
         let mut reader = SegmentReader::new(&*file, path, true, Some(chain)).unwrap();
         let mut records = Vec::new();
         loop {
             match reader.next().unwrap().unwrap() {
-                Step::Record(Record { kind, check, odd_word, .. }) => {
+                SegmentItem::Record(Record { kind, check, odd_word, .. }) => {
                     assert!(check.is_sound() && !odd_word);
                     records.push((kind, reader.data().to_vec()));
                 }
-                Step::End { tail, .. } => return (records, tail),
+                SegmentItem::End { tail, .. } => return (records, tail),
                 other => panic!("{other:?}"),
             }
         }
@@ -206,11 +206,11 @@ mod tests {
             let mut frames = Frames::new(out.chain());
             if n == 0 {
                 frames.put_crc().unwrap();
-                expected.push((Kind::Crc, Vec::new()));
+                expected.push((RecordType::Crc, Vec::new()));
             }
             let data = vec![n + 1; usize::from(n) * 9];
             let (one, two) = data.split_at(data.len() / 3);
-            let kind = if n % 2 == 0 { Kind::Own(16 + n % 4) } else { Kind::Entry };
+            let kind = if n % 2 == 0 { RecordType::Own(16 + n % 4) } else { RecordType::Entry };
             let range = frames.put(kind, &[one, two]).unwrap();
             let (found, at) = take_frame(&frames.bytes()[range.clone()]).unwrap();
             assert_eq!((found, &frames.bytes()[range][at]), (kind, &data[..]));
@@ -234,7 +234,7 @@ mod tests {
             let large = n >= 10;
             let mut frames = Frames::new(out.chain());
             let size = if large { 300 << 10 } else { 40 };
-            frames.put(Kind::Own(16), &[&vec![n; size]]).unwrap();
+            frames.put(RecordType::Own(16), &[&vec![n; size]]).unwrap();
             out.append(&frames, 16 << 20, Use::Entries).unwrap();
             assert_eq!(
                 len(),

@@ -6,15 +6,15 @@ use core::fmt;
 use std::path::{Path, PathBuf};
 
 use super::block::wide;
-use super::frame::Kind;
+use super::frame::RecordType;
 use super::frames::Frames;
 use super::name::SegmentName;
-use super::segment::{SegmentReader, Step, Tail};
+use super::segment::{SegmentItem, SegmentReader, Tail};
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs, Lock};
 
 #[allow(unused_imports, reason = "for whole logs: what is salvaged or imported")]
-pub(crate) use writer::Writer;
+pub(crate) use writer::EtcdWriter;
 
 /// The size in bytes to which a segment is preallocated, and at which it is rolled.
 pub(crate) const SEGMENT_SIZE: u64 = 64_000_000;
@@ -61,13 +61,13 @@ impl<'a> Draft<'a> {
         // Etcd's own names, which alternate.
         let temp = dir.join(format!("{}.tmp", name.sequence % 2));
         fs::remove_if_there(fs, &temp)?;
-        let file = fs::create_in_folder(fs, &temp)?;
+        let file = fs::create_in_dir(fs, &temp)?;
         // Not `allocate`, which writes zeros: dockerd reserves the blocks itself when it opens.
         file.set_len(size).map_err(|e| Error::io("allocate", &temp, e))?;
         let path = dir.join(name.to_string());
         let mut out = Segment { name, path, file, frames: Frames::new(chain), written: 0 };
         out.frames.put_crc()?;
-        out.put(Kind::Metadata, &[metadata])?;
+        out.put(RecordType::Metadata, &[metadata])?;
         Ok(Self { fs, dir: dir.to_owned(), temp, out })
     }
 
@@ -76,7 +76,7 @@ impl<'a> Draft<'a> {
     /// # Errors
     ///
     /// Returns any I/O error, or [`Misuse::TooLarge`](crate::Misuse::TooLarge).
-    pub(crate) fn put(&mut self, kind: Kind, parts: &[&[u8]]) -> Result<()> {
+    pub(crate) fn put(&mut self, kind: RecordType, parts: &[&[u8]]) -> Result<()> {
         self.out.put(kind, parts)
     }
 
@@ -117,9 +117,9 @@ impl<'a> Draft<'a> {
         let mut sound = true;
         while let Some(step) = reader.next()? {
             sound &= match step {
-                Step::Record(record) => record.check.is_sound(),
-                Step::End { tail, .. } => tail == Tail::Clean,
-                Step::Damage { .. } | Step::ChainBroken { .. } => false,
+                SegmentItem::Record(record) => record.check.is_sound(),
+                SegmentItem::End { tail, .. } => tail == Tail::Clean,
+                SegmentItem::Damage { .. } | SegmentItem::ChainBroken { .. } => false,
             };
         }
         if sound && reader.chain() == Some(self.chain()) {
@@ -152,7 +152,7 @@ impl<'a> Draft<'a> {
 }
 
 impl Segment {
-    fn put(&mut self, kind: Kind, parts: &[&[u8]]) -> Result<()> {
+    fn put(&mut self, kind: RecordType, parts: &[&[u8]]) -> Result<()> {
         self.frames.put(kind, parts)?;
         if self.frames.bytes().len() >= BUFFER { self.flush() } else { Ok(()) }
     }

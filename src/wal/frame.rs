@@ -18,7 +18,7 @@ const SECTOR: u64 = 512;
 
 /// The type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum RecordType {
     Metadata,
     Entry,
     State,
@@ -29,7 +29,7 @@ pub(crate) enum Kind {
     Other(u64),
 }
 
-impl Kind {
+impl RecordType {
     const fn of(number: u64) -> Self {
         match number {
             1 => Self::Metadata,
@@ -60,7 +60,7 @@ impl Kind {
 /// A stored frame whose CRC has not been checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frame {
-    pub(crate) kind: Kind,
+    pub(crate) kind: RecordType,
     /// The CRC that the record states.
     pub(crate) crc: u32,
     /// The range of the record's data in the buffer, or `None` if it has none.
@@ -239,11 +239,11 @@ pub(crate) const fn plausible(word: u64, rest: u64) -> bool {
     !size.odd && size.record >= 4 && size.record <= MAX_RECORD && size.frame() <= rest
 }
 
-pub(super) fn parse(record: &[u8]) -> Result<(Kind, u32, Option<Range<usize>>)> {
+pub(super) fn parse(record: &[u8]) -> Result<(RecordType, u32, Option<Range<usize>>)> {
     let (mut kind, mut crc, mut data) = (None, None, None);
     for field in Fields::of(record) {
         match field? {
-            (1, value) => kind = Some(Kind::of(value.uint()?)),
+            (1, value) => kind = Some(RecordType::of(value.uint()?)),
             (2, value) => {
                 let value = u32::try_from(value.uint()?);
                 crc = Some(value.map_err(|_| Error::damaged("a CRC of more than 32 bits"))?);
@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn a_record_needs_type_and_crc() {
         let record = [0x08, 2, 0x10, 5, 0x1a, 2, 7, 8];
-        assert_eq!(parse(&record).unwrap(), (Kind::Entry, 5, Some(6..8)));
+        assert_eq!(parse(&record).unwrap(), (RecordType::Entry, 5, Some(6..8)));
         assert!(parse(&record[..2]).is_err());
         assert!(parse(&record[2..]).is_err());
         assert!(parse(&record[..7]).is_err());

@@ -3,7 +3,7 @@
 use core::ops::Range;
 
 use super::block::wide;
-use super::frame::{Kind, MAX_RECORD, Size, parse};
+use super::frame::{MAX_RECORD, RecordType, Size, parse};
 use crate::error::{Error, Misuse, Result};
 
 /// The bytes reserved for a frame's head when the data is placed before its length and CRC are
@@ -49,7 +49,7 @@ impl Frames {
     /// Fails like [`Frames::put`], or with [`Misuse::Buffer`] if there is no space.
     pub(crate) fn put_around(
         &mut self,
-        kind: Kind,
+        kind: RecordType,
         start: &[u8],
         rest: Range<usize>,
     ) -> Result<Range<usize>> {
@@ -70,7 +70,7 @@ impl Frames {
 
     /// Adds the record that opens a segment and states the chain's value.
     pub(crate) fn put_crc(&mut self) -> Result<()> {
-        self.put_record(Kind::Crc, None).map(drop)
+        self.put_record(RecordType::Crc, None).map(drop)
     }
 
     /// Adds a record whose data is the concatenation of `parts`, and returns its frame's range.
@@ -78,14 +78,14 @@ impl Frames {
     /// # Errors
     ///
     /// Fails with [`Misuse::TooLarge`] for a record that no reader would take.
-    pub(crate) fn put(&mut self, kind: Kind, parts: &[&[u8]]) -> Result<Range<usize>> {
+    pub(crate) fn put(&mut self, kind: RecordType, parts: &[&[u8]]) -> Result<Range<usize>> {
         for part in parts {
             self.chain = crc32c::crc32c_append(self.chain, part);
         }
         self.put_record(kind, Some(parts))
     }
 
-    fn put_record(&mut self, kind: Kind, data: Option<&[&[u8]]>) -> Result<Range<usize>> {
+    fn put_record(&mut self, kind: RecordType, data: Option<&[&[u8]]>) -> Result<Range<usize>> {
         let mut head = Varints::default();
         head.tagged(0x08, kind.number());
         head.tagged(0x10, u64::from(self.chain));
@@ -131,7 +131,7 @@ fn checked(len: usize) -> Result<u64> {
 }
 
 /// Returns the head of a frame whose data has `len` bytes.
-fn head_of(kind: Kind, crc: u32, len: usize) -> Result<[u8; HEAD]> {
+fn head_of(kind: RecordType, crc: u32, len: usize) -> Result<[u8; HEAD]> {
     let (word, _) = Size::for_record(checked(HEAD - WORD_LEN + len)?);
     let [w0, w1, w2, w3, w4, w5, w6, w7] = word.to_le_bytes();
     // The types that are written so are below 128.
@@ -186,7 +186,7 @@ impl Varints {
 /// # Errors
 ///
 /// Fails with [`Error::Damaged`] if no frame of exactly this length is stored there.
-pub(crate) fn take_frame(bytes: &[u8]) -> Result<(Kind, Range<usize>)> {
+pub(crate) fn take_frame(bytes: &[u8]) -> Result<(RecordType, Range<usize>)> {
     let damaged = || Error::damaged("no frame where one was written");
     let (word, rest) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;
     let word = u64::from_le_bytes(*word);
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn a_frame_is_taken_whole_or_not_at_all() {
         let mut frames = Frames::new(0);
-        frames.put(Kind::Own(16), &[b"some data"]).unwrap();
+        frames.put(RecordType::Own(16), &[b"some data"]).unwrap();
         let whole = frames.bytes();
         for cut in 0..whole.len() - 7 {
             assert!(take_frame(&whole[..cut]).is_err(), "{cut}");
@@ -228,10 +228,10 @@ mod tests {
             bytes.resize(bytes.len().next_multiple_of(8), 0);
             let mut frames = Frames::over(bytes, chain);
             let rest = HEAD + 3..HEAD + 3 + len;
-            let around = frames.put_around(Kind::Own(16), &[1, 2, 3], rest).unwrap();
+            let around = frames.put_around(RecordType::Own(16), &[1, 2, 3], rest).unwrap();
             assert_eq!(around, 0..frames.bytes().len());
             let mut copied = Frames::new(chain);
-            copied.put(Kind::Own(16), &[&[1, 2, 3], &content]).unwrap();
+            copied.put(RecordType::Own(16), &[&[1, 2, 3], &content]).unwrap();
             let [one, other] = [&frames, &copied].map(|frames| {
                 let (kind, data) = take_frame(frames.bytes()).unwrap();
                 (kind, frames.bytes()[data].to_vec(), frames.chain())
@@ -245,9 +245,9 @@ mod tests {
     fn a_frame_needs_room_around_its_data() {
         let mut frames = Frames::over(vec![0; HEAD + 10], 0);
         for rest in [HEAD..HEAD + 1, HEAD + 1..HEAD + 11, HEAD + 3..HEAD + 4] {
-            let refused = frames.put_around(Kind::Own(16), &[1], rest);
+            let refused = frames.put_around(RecordType::Own(16), &[1], rest);
             assert!(matches!(refused, Err(Error::Misuse(Misuse::Buffer))));
         }
-        frames.put_around(Kind::Own(16), &[1], HEAD + 1..HEAD + 2).unwrap();
+        frames.put_around(RecordType::Own(16), &[1], HEAD + 1..HEAD + 2).unwrap();
     }
 }

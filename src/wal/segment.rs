@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::block::{BlockFile, wide};
-use super::frame::{Frame, Kind, Raw, WORD, plausible, read_raw, read_stated, torn};
+use super::frame::{Frame, Raw, RecordType, WORD, plausible, read_raw, read_stated, torn};
 use crate::error::Result;
 use crate::fs::File;
 use crate::secret::SecretBytes;
@@ -27,7 +27,7 @@ pub(crate) enum Check {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Record {
     pub(crate) offset: u64,
-    pub(crate) kind: Kind,
+    pub(crate) kind: RecordType,
     pub(crate) check: Check,
     /// The length word has bits that do not fit.
     pub(crate) odd_word: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Record {
 
 /// The next item in a segment.
 #[derive(Debug)]
-pub(crate) enum Step {
+pub(crate) enum SegmentItem {
     Record(Record),
     /// The chain does not continue from the segment before: another one belongs between them.
     ChainBroken {
@@ -153,12 +153,12 @@ impl<'a> SegmentReader<'a> {
         self.file.len()
     }
 
-    /// Returns the next item, or `None` after [`Step::End`].
+    /// Returns the next item, or `None` after [`SegmentItem::End`].
     ///
     /// # Errors
     ///
     /// Returns any I/O error.
-    pub(crate) fn next(&mut self) -> Result<Option<Step>> {
+    pub(crate) fn next(&mut self) -> Result<Option<SegmentItem>> {
         if self.ended {
             return Ok(None);
         }
@@ -171,30 +171,30 @@ impl<'a> SegmentReader<'a> {
                 let cuttable = self.last && torn(offset, self.body.expose());
                 self.unreadable(offset, what, cuttable).map(Some)
             }
-            Raw::Frame(frame) if frame.kind == Kind::Crc && frame.data.is_none() => {
+            Raw::Frame(frame) if frame.kind == RecordType::Crc && frame.data.is_none() => {
                 self.crc_record(offset, &frame)
             }
             Raw::Frame(frame) => self.data_record(offset, frame).map(Some),
         }
     }
 
-    fn crc_record(&mut self, offset: u64, frame: &Frame) -> Result<Option<Step>> {
+    fn crc_record(&mut self, offset: u64, frame: &Frame) -> Result<Option<SegmentItem>> {
         self.offset = frame.end;
         // A zero chain adopts any value, which is how the oldest remaining segment begins.
         let broken = self.chain.is_some_and(|chain| chain != 0 && chain != frame.crc);
         self.chain = Some(frame.crc);
         if broken {
-            return Ok(Some(Step::ChainBroken { offset }));
+            return Ok(Some(SegmentItem::ChainBroken { offset }));
         }
-        Ok(Some(Step::Record(Record {
+        Ok(Some(SegmentItem::Record(Record {
             offset,
-            kind: Kind::Crc,
+            kind: RecordType::Crc,
             check: Check::Good,
             odd_word: frame.odd_word,
         })))
     }
 
-    fn data_record(&mut self, offset: u64, frame: Frame) -> Result<Step> {
+    fn data_record(&mut self, offset: u64, frame: Frame) -> Result<SegmentItem> {
         self.data = frame.data.clone().unwrap_or(0..0);
         let computed = self.chain.map(|chain| crc32c::crc32c_append(chain, self.data()));
         let check = match computed {
@@ -221,7 +221,12 @@ impl<'a> SegmentReader<'a> {
             Check::Good | Check::DataAltered | Check::Unverified => Some(frame.crc),
         };
         self.offset = frame.end;
-        Ok(Step::Record(Record { offset, kind: frame.kind, check, odd_word: frame.odd_word }))
+        Ok(SegmentItem::Record(Record {
+            offset,
+            kind: frame.kind,
+            check,
+            odd_word: frame.odd_word,
+        }))
     }
 
     /// Determines the value from which the record at `offset` continues the chain.
@@ -260,11 +265,16 @@ impl<'a> SegmentReader<'a> {
     }
 
     /// Continues where frames are found again, or ends.
-    fn unreadable(&mut self, offset: u64, what: &'static str, cuttable: bool) -> Result<Step> {
+    fn unreadable(
+        &mut self,
+        offset: u64,
+        what: &'static str,
+        cuttable: bool,
+    ) -> Result<SegmentItem> {
         // Each of the two reads counts, or forged records would take more than linear time.
         self.budget = self.budget.saturating_sub(wide(self.body.len()));
         if let Some(record) = self.by_own_length(offset)? {
-            return Ok(Step::Record(record));
+            return Ok(SegmentItem::Record(record));
         }
         self.data = 0..0;
         self.budget = self.budget.saturating_sub(wide(self.body.len()));
@@ -272,31 +282,31 @@ impl<'a> SegmentReader<'a> {
             && let Some(end) = self.scan(offset.saturating_add(WORD))?
         {
             self.resume(end);
-            return Ok(Step::Damage { offset, end, what, cuttable });
+            return Ok(SegmentItem::Damage { offset, end, what, cuttable });
         }
         self.ended = true;
         // After a torn write, which is cut off, the log continues where it began.
         self.chain = self.chain.filter(|_| cuttable);
         let tail = if cuttable { Tail::Torn(what) } else { Tail::Damaged(what) };
-        Ok(Step::End { offset, tail })
+        Ok(SegmentItem::End { offset, tail })
     }
 
-    fn end_of_frames(&mut self, offset: u64) -> Result<Step> {
+    fn end_of_frames(&mut self, offset: u64) -> Result<SegmentItem> {
         let Some(at) = self.file.find_nonzero(offset)? else {
             self.ended = true;
-            return Ok(Step::End { offset, tail: Tail::Clean });
+            return Ok(SegmentItem::End { offset, tail: Tail::Clean });
         };
         if let Some(end) = self.scan(at - at % 8)? {
             self.resume(end);
             let what = "zeros where a frame should be";
-            return Ok(Step::Damage { offset, end, what, cuttable: false });
+            return Ok(SegmentItem::Damage { offset, end, what, cuttable: false });
         }
         self.ended = true;
         let frame = match read_raw(&mut self.file, at - at % 8, &mut self.body)? {
-            Raw::Frame(frame) => !matches!(frame.kind, Kind::Other(_)),
+            Raw::Frame(frame) => !matches!(frame.kind, RecordType::Other(_)),
             Raw::End | Raw::Short(_) | Raw::Bad(_) => false,
         };
-        Ok(Step::End { offset, tail: Tail::Garbage { at, frame } })
+        Ok(SegmentItem::End { offset, tail: Tail::Garbage { at, frame } })
     }
 
     fn resume(&mut self, offset: u64) {
@@ -336,7 +346,7 @@ impl<'a> SegmentReader<'a> {
         let first = read_raw(&mut self.file, offset, body)?;
         self.budget = self.budget.saturating_sub(wide(body.len()));
         let Raw::Frame(first) = first else { return Ok(false) };
-        if matches!(first.kind, Kind::Other(_)) {
+        if matches!(first.kind, RecordType::Other(_)) {
             return Ok(false);
         }
         let second = read_raw(&mut self.file, first.end, body)?;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use nodeseal::delivery::{Deliveries, Options};
+use nodeseal::delivery::{Deliveries, DeliveryOptions};
 
 use crate::namespace::{child, in_namespaces, role};
 use crate::support::{
@@ -24,7 +24,7 @@ fn living_tasks_keep_their_files_over_a_restart() {
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         assign(&mut assigned, "t2", 1, &[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         for task in ["t1", "t2"] {
             folder.deliver(&assigned.task(&task_id(task)).unwrap()).unwrap().detach();
         }
@@ -33,7 +33,7 @@ fn living_tasks_keep_their_files_over_a_restart() {
         let mut open = File::open(dir.join("t1/a")).unwrap();
         let mut ended = File::open(dir.join("t2/a")).unwrap();
 
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let mut found = folder.recover([task_id("t1"), task_id("t3")]).unwrap();
         assert_eq!(found.removed, ["t2"]);
         assert_eq!(found.lost, [task_id("t3")]);
@@ -68,7 +68,7 @@ fn what_another_mounted_is_left_alone() {
     in_namespaces("crash::what_another_mounted_is_left_alone", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        drop(Deliveries::open(&dir, &me(), Options::new()).unwrap());
+        drop(Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap());
         fs::create_dir(dir.join("t1")).unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "other"])
@@ -77,7 +77,7 @@ fn what_another_mounted_is_left_alone() {
             .unwrap();
         assert!(mounted.success());
         File::create(dir.join("t1/file")).unwrap();
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let found = folder.recover([]).unwrap();
         assert!(found.removed.is_empty() && found.failed.len() == 1);
         assert!(dir.join("t1/file").exists());
@@ -90,7 +90,7 @@ fn files_that_something_was_bound_over_are_reported() {
     in_namespaces("crash::files_that_something_was_bound_over_are_reported", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
         let mount = |words: &[&Path]| {
@@ -121,7 +121,8 @@ fn many_tasks_are_recovered_and_removed_in_linear_time() {
         let read_for = |tasks: usize| {
             let disk = on_disk();
             let folder =
-                Deliveries::open(disk.path().join("secrets"), &me(), Options::new()).unwrap();
+                Deliveries::open(disk.path().join("secrets"), &me(), DeliveryOptions::new())
+                    .unwrap();
             let names: Vec<_> = (0..tasks).map(|n| task_id(&format!("t{n}"))).collect();
             let mut assigned = with_task(&[]);
             for name in &names {
@@ -259,8 +260,8 @@ fn plain_files_of_two_versions_never_stay_after_a_kill() {
     });
 }
 
-fn options(plain: bool) -> Options {
-    if plain { Options::new().plain_files() } else { Options::new() }
+fn options(plain: bool) -> DeliveryOptions {
+    if plain { DeliveryOptions::new().plain_files() } else { DeliveryOptions::new() }
 }
 
 /// Checks that every file is whole, and gives the versions there are.
@@ -277,7 +278,7 @@ fn whole(dir: &Path) -> BTreeSet<u8> {
     versions
 }
 
-fn deliver_for_ever(dir: &Path, options: Options) -> ! {
+fn deliver_for_ever(dir: &Path, options: DeliveryOptions) -> ! {
     let payload = |n: u64| vec![b'a' + u8::try_from(n % 20).unwrap(); 100_000];
     let folder = Deliveries::open(dir, &me(), options).unwrap();
     let mut assigned = with_task(&[]);

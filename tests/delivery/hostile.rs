@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nodeseal::Error;
-use nodeseal::delivery::{Deliveries, Options};
+use nodeseal::delivery::{Deliveries, DeliveryOptions};
 use nodeseal::grant::Target;
 
 use crate::namespace::{As, child, in_namespaces, role};
@@ -27,7 +27,7 @@ fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
     in_namespaces("hostile::names_that_lead_elsewhere_are_refused_and_leave_nothing", |who| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let refused = |targets: &[&str], uid: u32| {
             let files: Vec<_> =
                 targets.iter().map(|target| (*target, uid, 0, 0o444, PAYLOAD)).collect();
@@ -63,7 +63,7 @@ fn a_process_that_may_not_mount_is_told_so() {
         let (uid, gid) = (owner.uid(), owner.gid());
         let assigned = with_task(&[("a", uid, gid, 0o040, PAYLOAD)]);
         let secrets = assigned.task(&task_id("t1")).unwrap();
-        let folder = Deliveries::open(dir.join("mounted"), &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(dir.join("mounted"), &me(), DeliveryOptions::new()).unwrap();
         let refused = folder.deliver(&secrets).unwrap_err();
         let Error::Io { op: "mount a tmpfs for", source, .. } = refused else {
             panic!("{refused}")
@@ -72,7 +72,7 @@ fn a_process_that_may_not_mount_is_told_so() {
         assert_empty(&dir.join("mounted"));
 
         let folder =
-            Deliveries::open(dir.join("placed"), &me(), Options::new().in_place()).unwrap();
+            Deliveries::open(dir.join("placed"), &me(), DeliveryOptions::new().in_place()).unwrap();
         let delivery = folder.deliver(&secrets).unwrap();
         assert_eq!(fs::metadata(delivery.path().join("a")).unwrap().mode() & 0o7777, 0o040);
         // Overwritten although its mode lets not even its owner write.
@@ -112,7 +112,7 @@ fn a_name_that_is_taken_is_refused() {
         let (dir, outside) = (disk.path().join("secrets"), disk.path().join("outside"));
         fs::create_dir(&outside).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let again = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(matches!(again, Error::Exists(_)), "{again}");
@@ -138,7 +138,7 @@ fn the_longest_and_deepest_targets_are_delivered() {
         let files: Vec<_> =
             names.iter().map(|name: &String| (&**name, 0, 0, 0o444, PAYLOAD)).collect();
         let assigned = with_task(&files);
-        for options in [Options::new(), Options::new().plain_files()] {
+        for options in [DeliveryOptions::new(), DeliveryOptions::new().plain_files()] {
             let disk = on_disk();
             let folder = Deliveries::open(disk.path().join("secrets"), &me(), options).unwrap();
             let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
@@ -157,7 +157,7 @@ fn a_link_in_a_files_place_is_replaced() {
         let (dir, outside) = (memory.path().join("secrets"), memory.path().join("outside"));
         let assigned = with_task(&[("a", 0, 0, 0o400, PAYLOAD)]);
         let folder =
-            Deliveries::open(&dir, &me(), Options::new().in_place().plain_files()).unwrap();
+            Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place().plain_files()).unwrap();
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let file = delivery.path().join("a");
         #[expect(clippy::disallowed_methods, reason = "an attacker's")]
@@ -182,9 +182,9 @@ fn what_others_mounted_there_is_left_alone() {
         let disk = on_disk();
         let (theirs, ours) = (disk.path().join("theirs"), disk.path().join("ours"));
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        let other = Deliveries::open(&theirs, &me(), Options::new()).unwrap();
+        let other = Deliveries::open(&theirs, &me(), DeliveryOptions::new()).unwrap();
         let delivery = other.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-        let folder = Deliveries::open(&ours, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&ours, &me(), DeliveryOptions::new()).unwrap();
         fs::create_dir(ours.join("x")).unwrap();
         let path = |path: &Path| path.to_str().unwrap().to_owned();
         mount(&["--bind", &path(delivery.path()), &path(&ours.join("x"))]);
@@ -205,14 +205,14 @@ fn what_was_revoked_goes_from_a_read_only_folder_too() {
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).unwrap();
         let path = dir.to_str().unwrap();
         mount(&["--bind", path, path]);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
         drop(folder);
         mount(&["-o", "remount,bind,ro", path]);
         assert!(fs::create_dir(dir.join("new")).is_err(), "it is not read-only");
 
         assign(&mut assigned, "t1", 1, &[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let mut found = folder.recover([task_id("t1")]).unwrap();
         let mut delivery = found.kept.pop().unwrap();
         assert_eq!(delivery.withdraw(&assigned.task(&task_id("t1")).unwrap()).unwrap().gone, ["b"]);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodeseal::Error;
-use nodeseal::delivery::{Deliveries, Missing, Options};
+use nodeseal::delivery::{Deliveries, DeliveryOptions, Missing};
 use rustix::fs::StatVfsMountFlags;
 
 use crate::namespace::{As, in_namespaces};
@@ -33,7 +33,7 @@ fn files_have_owner_and_mode_and_their_mount_its_flags() {
             ("nobody", 0, 0, 0, b"x"),
         ];
         let assigned = with_task(&files);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         assert_eq!(delivery.path(), dir.join("t1"));
         for (target, uid, gid, mode, payload) in files {
@@ -100,7 +100,8 @@ fn a_folder_on_a_shared_mount_is_reported() {
             assert!(done.success(), "{args:?}");
         };
         mount(&["--bind", disk.path().to_str().unwrap()]);
-        let folder = Deliveries::open(disk.path().join("secrets"), &me(), Options::new()).unwrap();
+        let folder =
+            Deliveries::open(disk.path().join("secrets"), &me(), DeliveryOptions::new()).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let report = || {
             let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
@@ -118,7 +119,8 @@ fn noswap_can_be_required() {
         let dir = on_disk();
         let dir = dir.path().join("secrets");
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), Options::new().require_no_swap()).unwrap();
+        let folder =
+            Deliveries::open(&dir, &me(), DeliveryOptions::new().require_no_swap()).unwrap();
         match folder.deliver(&assigned.task(&task_id("t1")).unwrap()) {
             Ok(delivery) => {
                 assert_eq!(who, As::Root);
@@ -142,7 +144,8 @@ fn a_full_tmpfs_is_an_error_and_changes_nothing() {
             ("c", 0, 0, 0o444, &page),
             ("d", 0, 0, 0o444, &page),
         ]);
-        let folder = Deliveries::open(&dir, &me(), Options::new().size_limit(8192)).unwrap();
+        let folder =
+            Deliveries::open(&dir, &me(), DeliveryOptions::new().size_limit(8192)).unwrap();
         let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         let Error::Io { op: "write", source, .. } = refused else { panic!("{refused}") };
         assert_eq!(source.kind(), io::ErrorKind::StorageFull);
@@ -183,7 +186,8 @@ fn an_update_changes_what_is_other_and_takes_away_what_is_not_granted() {
             let mut assigned = with_task(&files);
             let events = Arc::new(Events::default());
             let sink = Arc::clone(&events) as Arc<_>;
-            let folder = Deliveries::open_audited(&dir, &me(), Options::new(), sink).unwrap();
+            let folder =
+                Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
             let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             assert_eq!(
                 events.take(),
@@ -251,7 +255,7 @@ fn a_reader_sees_the_old_version_or_the_new_one_whole() {
         // Also when another secret takes the place: Docker's recipe for a rotation.
         let mut assigned = with_task(&[]);
         give(&mut assigned, "t1", vec![file("a", "s0", 0)]);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let path = delivery.path().join("a");
         let (done, reads) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -286,7 +290,7 @@ fn what_cannot_be_recorded_is_not_delivered() {
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let events = Arc::new(Events::default());
         let sink = Arc::clone(&events) as Arc<_>;
-        let folder = Deliveries::open_audited(&dir, &me(), Options::new(), sink).unwrap();
+        let folder = Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
         events.refuse(true);
         let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(matches!(refused, Error::Poisoned));
@@ -308,10 +312,10 @@ fn a_folder_that_is_not_in_memory_is_refused_unless_told_otherwise() {
     in_namespaces("life::a_folder_that_is_not_in_memory_is_refused_unless_told_otherwise", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let refused = Deliveries::open(&dir, &me(), Options::new().in_place()).unwrap_err();
+        let refused = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap_err();
         assert!(matches!(refused, Error::NotInMemory(path) if path == dir));
         let assigned = with_task(&[("d/a", 0, 0, 0o400, PAYLOAD)]);
-        let deliver = |dir: &Path, options: Options| {
+        let deliver = |dir: &Path, options: DeliveryOptions| {
             let folder = Deliveries::open(dir, &me(), options).unwrap();
             let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             assert_eq!(fs::read(delivery.path().join("d/a")).unwrap(), PAYLOAD);
@@ -321,10 +325,10 @@ fn a_folder_that_is_not_in_memory_is_refused_unless_told_otherwise() {
             assert_empty(dir);
             missing
         };
-        let missing = deliver(&dir, Options::new().in_place().allow_disk());
+        let missing = deliver(&dir, DeliveryOptions::new().in_place().allow_disk());
         assert!(missing.contains(&Missing::Memory) && missing.contains(&Missing::OwnMount));
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
-        let missing = deliver(&memory.path().join("s"), Options::new().in_place());
+        let missing = deliver(&memory.path().join("s"), DeliveryOptions::new().in_place());
         assert!(!missing.contains(&Missing::Memory) && missing.contains(&Missing::Flag("ro")));
         assert!(missing.iter().any(|missing| matches!(missing, Missing::NoSwap { .. })));
     });
@@ -335,25 +339,40 @@ fn a_folder_has_one_owner_and_holds_nothing_else() {
     in_namespaces("life::a_folder_has_one_owner_and_holds_nothing_else", |who| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
-        assert!(matches!(Deliveries::open(&dir, &me(), Options::new()), Err(Error::Busy(_))));
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        assert!(matches!(
+            Deliveries::open(&dir, &me(), DeliveryOptions::new()),
+            Err(Error::Busy(_))
+        ));
         drop(folder);
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
-        assert!(matches!(Deliveries::open(&dir, &me(), Options::new()), Err(Error::Misuse(_))));
+        assert!(matches!(
+            Deliveries::open(&dir, &me(), DeliveryOptions::new()),
+            Err(Error::Misuse(_))
+        ));
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).unwrap();
         // A link to it is not it; and a stranger's folder is not ours, whoever gave it to us.
         let link = disk.path().join("link");
         std::os::unix::fs::symlink(&dir, &link).unwrap();
-        assert!(matches!(Deliveries::open(&link, &me(), Options::new()), Err(Error::Io { .. })));
+        assert!(matches!(
+            Deliveries::open(&link, &me(), DeliveryOptions::new()),
+            Err(Error::Io { .. })
+        ));
         if who == As::Root {
             std::os::unix::fs::chown(&dir, Some(7), None).unwrap();
-            assert!(matches!(Deliveries::open(&dir, &me(), Options::new()), Err(Error::Misuse(_))));
+            assert!(matches!(
+                Deliveries::open(&dir, &me(), DeliveryOptions::new()),
+                Err(Error::Misuse(_))
+            ));
         }
         let home = disk.path().join("home");
         fs::create_dir(&home).unwrap();
         fs::set_permissions(&home, fs::Permissions::from_mode(0o700)).unwrap();
         fs::create_dir(home.join("letters")).unwrap();
-        assert!(matches!(Deliveries::open(&home, &me(), Options::new()), Err(Error::Misuse(_))));
+        assert!(matches!(
+            Deliveries::open(&home, &me(), DeliveryOptions::new()),
+            Err(Error::Misuse(_))
+        ));
         assert!(home.join("letters").exists());
     });
 }
@@ -378,7 +397,7 @@ fn no_byte_of_a_payload_is_on_the_disk_afterwards() {
         let dir = mount.join("secrets");
         let long = PAYLOAD.repeat(4000);
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD), ("d/b", 0, 0, 0o400, &long)]);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         assign(&mut assigned, "t1", 2, &[("a", 0, 0, 0o444, &long), ("d/b", 0, 0, 0o400, PAYLOAD)]);
         delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();

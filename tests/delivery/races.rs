@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use nodeseal::delivery::{Deliveries, Options};
+use nodeseal::delivery::{Deliveries, DeliveryOptions};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::namespace::in_namespaces;
@@ -20,7 +20,7 @@ fn swapped_names_lead_nowhere() {
         let (dir, outside) = (memory.path().join("secrets"), memory.path().join("outside"));
         let mut assigned = with_task(&[("d/key", 0, 0, 0o400, PAYLOAD)]);
         let folder =
-            Deliveries::open(&dir, &me(), Options::new().in_place().plain_files()).unwrap();
+            Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place().plain_files()).unwrap();
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let (real, away) = (delivery.path().join("d"), memory.path().join("away"));
         let done = AtomicBool::new(false);
@@ -79,7 +79,7 @@ fn swapped_names_lead_nowhere_when_they_are_removed() {
         let dir = memory.path().join("secrets");
         let mut assigned = with_task(&[("stays", 0, 0, 0o400, PAYLOAD)]);
         let folder =
-            Deliveries::open(&dir, &me(), Options::new().in_place().plain_files()).unwrap();
+            Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place().plain_files()).unwrap();
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let task = delivery.path().to_owned();
         let done = AtomicBool::new(false);
@@ -129,7 +129,7 @@ fn nothing_is_written_through_a_name_that_was_there_first() {
         for plain in [false, true] {
             let (memory, key) = outside();
             let dir = memory.path().join("secrets");
-            let options = Options::new().in_place();
+            let options = DeliveryOptions::new().in_place();
             let options = if plain { options.plain_files() } else { options };
             let mut assigned = with_task(&[("a", 0, 0, 0o400, PAYLOAD)]);
             let folder = Deliveries::open(&dir, &me(), options).unwrap();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use nodeseal::delivery::{Deliveries, Delivery, Options};
+use nodeseal::delivery::{Deliveries, Delivery, DeliveryOptions};
 use oci_spec::runtime::{Mount, Spec};
 
 use crate::namespace::{As, in_namespaces};
@@ -24,7 +24,7 @@ fn deliver_to(container: impl FnOnce(&Delivery) -> Child) -> String {
     let disk = on_disk();
     let dir = disk.path().join("secrets");
     let mut assigned = with_task(&[("d/a", 0, 0, 0o444, b"one")]);
-    let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+    let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
     let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
     let mut child = container(&delivery);
     let mut out = BufReader::new(child.stdout.take().unwrap());

@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nodeseal::delivery::{Deliveries, Options};
+use nodeseal::delivery::{Deliveries, DeliveryOptions};
 use nodeseal::{Error, Identity};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::fs::{Mode, OFlags};
@@ -33,7 +33,7 @@ fn files_that_belong_together_are_never_mixed() {
         };
         let mut assigned =
             with_task(&files(&cert, &key).each_ref().map(|(t, p)| (*t, 0, 0, 0o444, &p[..])));
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let path = delivery.path().to_owned();
         let (done, reads) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -83,7 +83,8 @@ fn a_watch_on_the_folder_sees_every_update() {
         for plain in [false, true] {
             let disk = on_disk();
             let dir = disk.path().join("secrets");
-            let options = if plain { Options::new().plain_files() } else { Options::new() };
+            let options =
+                if plain { DeliveryOptions::new().plain_files() } else { DeliveryOptions::new() };
             let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
             let folder = Deliveries::open(&dir, &me(), options).unwrap();
             let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
@@ -130,7 +131,7 @@ fn a_node_that_comes_back_from_a_reboot_delivers_anew() {
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         assign(&mut assigned, "t2", 1, &[("d/b", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let tasks = ["t1", "t2"].map(task_id);
         for task in &tasks {
             folder.deliver(&assigned.task(task).unwrap()).unwrap().detach();
@@ -143,7 +144,7 @@ fn a_node_that_comes_back_from_a_reboot_delivers_anew() {
         assert_eq!(mounts(&dir), Vec::<String>::new());
         assert!(!contains(&all_bytes(&dir).concat(), PAYLOAD), "nothing reached the disk below");
 
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let found = folder.recover(tasks.clone()).unwrap();
         assert_eq!(found.lost, tasks);
         assert!(found.kept.is_empty() && found.failed.is_empty(), "{found:?}");
@@ -163,7 +164,9 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
         for in_place in [false, true] {
             let memory = tempfile::tempdir_in("/dev/shm").unwrap();
             let dir = memory.path().join("secrets");
-            let options = || if in_place { Options::new().in_place() } else { Options::new() };
+            let options = || {
+                if in_place { DeliveryOptions::new().in_place() } else { DeliveryOptions::new() }
+            };
             let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
             let secrets = assigned.task(&task_id("t1")).unwrap();
             let folder = Deliveries::open(&dir, &me(), options()).unwrap();
@@ -215,7 +218,8 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
 fn a_failed_update_leaves_no_new_certificate_beside_an_old_key() {
     in_namespaces("sets::a_failed_update_leaves_no_new_certificate_beside_an_old_key", |_| {
         let disk = on_disk();
-        let folder = Deliveries::open(disk.path().join("s"), &me(), Options::new().plain_files());
+        let folder =
+            Deliveries::open(disk.path().join("s"), &me(), DeliveryOptions::new().plain_files());
         let mut assigned =
             with_task(&[("cert", 0, 0, 0o444, b"cert 1"), ("key", 0, 0, 0o444, b"key 1")]);
         let secrets = assigned.task(&task_id("t1")).unwrap();
@@ -249,7 +253,9 @@ fn a_failed_update_leaves_no_new_certificate_beside_an_old_key() {
 #[test]
 fn what_is_mounted_over_files_is_neither_read_nor_written() {
     in_namespaces("sets::what_is_mounted_over_files_is_neither_read_nor_written", |_| {
-        for options in [Options::new().in_place(), Options::new().in_place().plain_files()] {
+        for options in
+            [DeliveryOptions::new().in_place(), DeliveryOptions::new().in_place().plain_files()]
+        {
             let memory = tempfile::tempdir_in("/dev/shm").unwrap();
             let (dir, home) = (memory.path().join("secrets"), memory.path().join("home"));
             fs::create_dir(&home).unwrap();
@@ -307,7 +313,7 @@ fn an_selinux_context_that_the_kernel_refuses_is_reported() {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let context = "system_u:object_r:container_file_t:s0";
-        let options = Options::new().selinux_context(context);
+        let options = DeliveryOptions::new().selinux_context(context);
         let folder = Deliveries::open(&dir, &me(), options).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();

@@ -8,7 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use nodeseal::audit::{Event, Sink};
 use nodeseal::delivery::Assigned;
 use nodeseal::grant::{
-    Assignment, Change, Grant, Incarnation, Mode, NodeId, Position, Scope, SecretId, Target, TaskId,
+    Assignment, AssignmentChange, Grant, Incarnation, Mode, NodeId, Position, Scope, SecretId,
+    Target, TaskId,
 };
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Identity, Result};
@@ -40,12 +41,12 @@ pub(crate) fn give(assigned: &mut Assigned, task: &str, files: Vec<(Grant, Optio
     for (grant, payload) in files {
         let (secret, version) = (grant.secret.clone(), grant.version);
         changes.push(match payload {
-            Some(bytes) => Change::secret(secret, version, SecretBytes::from(&*bytes)),
-            None => Change::secret_removed(secret, version),
+            Some(bytes) => AssignmentChange::secret(secret, version, SecretBytes::from(&*bytes)),
+            None => AssignmentChange::secret_removed(secret, version),
         });
         grants.push(grant);
     }
-    changes.push(Change::task(task_id(task), grants));
+    changes.push(AssignmentChange::task(task_id(task), grants));
     let scope = assigned.sequence().map_or(Scope::Complete, Scope::Since);
     let sequence = assigned.sequence().unwrap_or(0) + 1;
     let (node, position) = (node(), Position::new(Incarnation::default(), sequence));

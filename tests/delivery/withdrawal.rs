@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use nodeseal::Error;
-use nodeseal::delivery::{Assigned, Deliveries, Delivery, Options};
+use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryOptions};
 use nodeseal::grant::{Grant, Mode, SecretId, Target};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
@@ -46,7 +46,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
             let disk = on_disk();
             let events = Arc::new(Events::default());
             let sink = Arc::clone(&events) as Arc<_>;
-            let options = Options::new().size_limit(40 << 10);
+            let options = DeliveryOptions::new().size_limit(40 << 10);
             let options = if plain { options.plain_files() } else { options };
             let dir = disk.path().join("secrets");
             let folder = Deliveries::open_audited(&dir, &me(), options, sink).unwrap();
@@ -131,7 +131,7 @@ fn permissions_are_withdrawn_too() {
         let events = Arc::new(Events::default());
         let sink = Arc::clone(&events) as Arc<_>;
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open_audited(&dir, &me(), Options::new(), sink).unwrap();
+        let folder = Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
         let mut assigned = Assigned::new(crate::support::node());
         give(&mut assigned, "t1", vec![file("a", "s", 1)]);
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
@@ -153,13 +153,13 @@ fn a_running_task_is_lost_whatever_the_sink_says() {
     in_namespaces("withdrawal::a_running_task_is_lost_whatever_the_sink_says", |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let dir = memory.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), Options::new().in_place()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
         drop(folder);
         let events = Arc::new(Events::default());
         events.refuse(true);
-        let folder = Deliveries::open_audited(&dir, &me(), Options::new(), events).unwrap();
+        let folder = Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), events).unwrap();
         let found = folder.recover([task_id("t1")]).unwrap();
         assert_eq!(found.lost, [task_id("t1")]);
         assert!(matches!(&found.failed[..], [(name, Error::Poisoned)] if name == "t1"));
@@ -173,7 +173,7 @@ fn a_delivery_in_use_takes_many_more_files() {
     in_namespaces("withdrawal::a_delivery_in_use_takes_many_more_files", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), Options::new()).unwrap();
+        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let mut assigned = Assigned::new(crate::support::node());
         let files = |count: usize| {
             let mut files: Vec<_> =
@@ -244,7 +244,7 @@ fn only_what_is_granted_is_readable_after_any_update() {
         let how = (any::<bool>(), any::<bool>(), prop::option::of(12u64..60));
         runner
             .run(&(steps, how), |(steps, (in_place, plain, kilobytes))| {
-                let mut options = Options::new();
+                let mut options = DeliveryOptions::new();
                 options = if in_place { options.in_place() } else { options };
                 options = if plain { options.plain_files() } else { options };
                 if let Some(size) = kilobytes {
@@ -263,7 +263,7 @@ fn only_what_is_granted_is_readable_after_any_update() {
     });
 }
 
-fn run(dir: &std::path::Path, options: &Options, steps: &[Step]) -> (u32, u32) {
+fn run(dir: &std::path::Path, options: &DeliveryOptions, steps: &[Step]) -> (u32, u32) {
     let events = Arc::new(Events::default());
     let open = || {
         let sink = Arc::clone(&events) as Arc<_>;
@@ -360,7 +360,7 @@ fn what_does_not_change_is_not_reported() {
         let dir = disk.path().join("secrets");
         let open = || {
             let sink = Arc::clone(&events) as Arc<_>;
-            Deliveries::open_audited(&dir, &me(), Options::new(), sink).unwrap()
+            Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap()
         };
         let mut assigned = Assigned::new(crate::support::node());
         give(&mut assigned, "t1", vec![file("a", "s", 1), file("b", "r", 1)]);

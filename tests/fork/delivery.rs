@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use nodeseal::delivery::{Assigned, Deliveries, Options};
+use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions};
 use nodeseal::grant::{
-    Assignment, Change, Grant, Mode, NodeId, Position, Scope, SecretId, Target, TaskId,
+    Assignment, AssignmentChange, Grant, Mode, NodeId, Position, Scope, SecretId, Target, TaskId,
 };
 use nodeseal::secret::SecretBytes;
 
@@ -20,7 +20,10 @@ fn assigned() -> Assigned {
     let mode = Mode::new(0o400).unwrap();
     let grant = Grant::new(secret.clone(), 1, target).owned_by(uid, gid).with_mode(mode);
     let payload = SecretBytes::from(&b"hunter2"[..]);
-    let changes = vec![Change::secret(secret, 1, payload), Change::task(task, vec![grant])];
+    let changes = vec![
+        AssignmentChange::secret(secret, 1, payload),
+        AssignmentChange::task(task, vec![grant]),
+    ];
     let mut assigned = Assigned::new(node.clone());
     let (scope, position) = (Scope::Complete, Position::default());
     assigned.take(Assignment::new(node, scope, position, changes)).unwrap();
@@ -34,7 +37,7 @@ fn a_child_cannot_withdraw_or_deliver() {
     let folder = Deliveries::open(
         dir.path().join("secrets"),
         &me(),
-        Options::new().in_place().allow_disk().plain_files(),
+        DeliveryOptions::new().in_place().allow_disk().plain_files(),
     )
     .unwrap();
     let assigned = assigned();

@@ -13,7 +13,7 @@ use nodeseal::key::LockRecord;
 use nodeseal::keyring::SlotKind;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::SecretBytes;
-use nodeseal::store::{Change, Options, Step};
+use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::{
     Costs, Error, Identity, Keyring, LockPolicy, Misuse, Opened, Passphrase, Protector, Reason,
     Rekey, Result, Store, UnlockKey,
@@ -256,14 +256,14 @@ fn a_child_leaves_a_rotation_alone() {
     let store = node.store();
     node.keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation().budget(1);
-    while !matches!(rotation.step().unwrap(), Step::Resealed { entries: 1.., .. }) {}
+    while !matches!(rotation.step().unwrap(), RotationStep::Resealed { entries: 1.., .. }) {}
     let is_temp = |path: &PathBuf| path.extension().is_some_and(|end| end == "tmp");
     assert!(files(node.dir.path()).keys().any(is_temp));
     let mut rotation = child_leaves(node.dir.path(), rotation, |mut rotation| {
         refused("rotation", rotation.step());
         drop(rotation);
     });
-    while rotation.step().unwrap() != Step::Done {}
+    while rotation.step().unwrap() != RotationStep::Done {}
     drop(rotation);
     assert_eq!(node.keyring.status().deks.len(), 1);
     drop(store);

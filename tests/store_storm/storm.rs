@@ -7,7 +7,7 @@ use std::sync::{Mutex, RwLock};
 use std::thread;
 use std::time::Duration;
 
-use nodeseal::store::{Change, Step};
+use nodeseal::store::{Change, RotationStep};
 use nodeseal::{Error, Keyring, Misuse, Store};
 
 use crate::keys;
@@ -223,7 +223,8 @@ fn rotate(places: &[Place; 3], mut draw: Draw) {
             .also(move |sweep| stores.iter().try_for_each(|store| store.show(sweep)));
         for _ in 0..draw.below(80) {
             match rotation.step() {
-                Ok(Step::Waiting | Step::Done) | Err(Error::Misuse(Misuse::NotShown(_))) => break,
+                Ok(RotationStep::Waiting | RotationStep::Done)
+                | Err(Error::Misuse(Misuse::NotShown(_))) => break,
                 Ok(_) => {}
                 Err(error) if is_short(&error) => break,
                 Err(error) => fail("rotation", &error),

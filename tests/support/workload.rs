@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
-use nodeseal::store::Step;
+use nodeseal::store::RotationStep;
 use nodeseal::{Error, Keyring, Reason, Store};
 
 use crate::model::{self, ERA, Model, NAMES, Op};
@@ -240,7 +240,7 @@ impl Work {
         let mut rotate = || {
             keyring.rotate_dek(reasons.next().unwrap_or(Reason::Leaked))?;
             let mut rotation = self.store.rotation().budget(16 << 10);
-            while !self.stopped() && rotation.step()? != Step::Done {
+            while !self.stopped() && rotation.step()? != RotationStep::Done {
                 thread::sleep(Duration::from_millis(1));
             }
             Ok::<(), Error>(())

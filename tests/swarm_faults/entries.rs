@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use nodeseal::swarm::{Directory, FindingKind, State};
+use nodeseal::swarm::{Directory, FindingKind, ManagerState};
 
 use crate::segment::{self, ENTRY, Frame, STATE};
 use crate::{AUTOLOCKED, Patient, find, has, names, only_entry};
@@ -90,7 +90,8 @@ fn an_entry_that_damage_may_have_seen_replaced_is_lost_and_not_served() {
     *state.data.last_mut().unwrap() = u8::try_from(index + 1).unwrap();
     patient.frames.extend([replaced, after, state]);
     patient.rewrite();
-    let served = |state: &State| ["s31", "s32", "s33"].map(|name| names(state).contains(&name));
+    let served =
+        |state: &ManagerState| ["s31", "s32", "s33"].map(|name| names(state).contains(&name));
     let whole = patient.read();
     assert_eq!(served(&whole), [false, true, true], "{:?}", whole.findings);
 

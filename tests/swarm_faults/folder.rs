@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nodeseal::swarm::{self, Change, Directory, FindingKind};
+use nodeseal::swarm::{self, Directory, FindingKind, ManagerChange};
 use nodeseal::{Error, Misuse, UnlockKey};
 
 use crate::segment;
@@ -47,7 +47,7 @@ fn without_the_key_the_outside_is_still_told() {
     let with_key =
         Directory::open(&dir, patient.capture.key().as_ref()).and_then(|it| it.inspect()).unwrap();
     assert!(with_key.key_error.is_none());
-    assert_eq!(with_key.objects.unwrap()[&swarm::objects::ObjectKind::Secret], 10);
+    assert_eq!(with_key.objects.unwrap()[&swarm::objects::SwarmObjectKind::Secret], 10);
     assert!(with_key.findings.iter().any(|finding| finding.kind == FindingKind::RetiredKey));
 
     segment::replace(&dir.join("certificates/swarm-node.key"), b"");
@@ -135,7 +135,7 @@ fn a_workers_folder_is_told_from_a_managers_that_lost_its_log() {
     let refused = [
         directory.state().map(drop).unwrap_err(),
         directory.salvage(dir.path().join("new"), &[]).map(drop).unwrap_err(),
-        directory.change(Change::Repair).map(drop).unwrap_err(),
+        directory.change(ManagerChange::Repair).map(drop).unwrap_err(),
     ];
     assert!(refused.iter().all(|error| matches!(error, Error::Misuse(_))), "{refused:?}");
 
@@ -172,9 +172,9 @@ fn nothing_changes_under_a_dockerd_that_waits_for_its_key() {
     };
     let held = hold(&dir.with_file_name("volumes").join("metadata.db"));
     assert!(runs().unwrap().contains("is waiting for `docker swarm unlock`"));
-    assert!(matches!(directory.change(Change::RotateDek), Err(Error::Busy(_))));
+    assert!(matches!(directory.change(ManagerChange::RotateDek), Err(Error::Busy(_))));
     drop(held);
-    drop(directory.change(Change::RotateDek).unwrap());
+    drop(directory.change(ManagerChange::RotateDek).unwrap());
     let _held = hold(&dir.join("worker/tasks.db"));
     assert!(runs().unwrap().contains("may look torn"));
 }

@@ -1,6 +1,6 @@
 //! Faults within a segment.
 
-use nodeseal::swarm::{FindingKind, State};
+use nodeseal::swarm::{FindingKind, ManagerState};
 
 use crate::segment::{self, CRC, ENTRY, Frame, METADATA, STATE};
 use crate::{AUTOLOCKED, Patient, find, from, has, names, only_entry};
@@ -49,7 +49,7 @@ fn a_file_cut_inside_the_last_entry_is_torn() {
     }
 }
 
-/// What `State` says that it cannot tell.
+/// What `ManagerState` says that it cannot tell.
 #[test]
 fn a_cut_between_frames_shows_only_by_the_commit_index() {
     let patient = Patient::new(AUTOLOCKED);
@@ -217,7 +217,7 @@ fn no_altered_byte_loses_anything_in_silence() {
     let end = patient.end();
     // The zeros behind it would only be read again and again.
     segment::cut(&patient.wal, end + 64);
-    let payloads = |state: &State| -> Vec<(String, Vec<u8>)> {
+    let payloads = |state: &ManagerState| -> Vec<(String, Vec<u8>)> {
         let secrets = state.objects.secrets.iter();
         secrets.map(|(id, secret)| (id.clone(), secret.payload.expose().to_vec())).collect()
     };

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use nodeseal::swarm::{FindingKind, Loss};
+use nodeseal::swarm::{DataLoss, FindingKind};
 
 use crate::segment::{self, CRC, ENTRY, Frame, METADATA, STATE};
 use crate::{AUTOLOCKED, Patient, find, has, names};
@@ -52,7 +52,7 @@ fn a_log_of_several_segments() {
         frames.iter().filter(|frame| frame.kind == ENTRY).map(Frame::index).collect()
     };
     let lost = indices(&paths[gone]);
-    let loss = Some(Loss::Entries { first: lost[0], last: lost.last().copied() });
+    let loss = Some(DataLoss::Entries { first: lost[0], last: lost.last().copied() });
     fs::remove_file(&paths[gone]).unwrap();
     let state = patient.read();
     let gap = find(&state, FindingKind::SegmentGap);
@@ -65,7 +65,7 @@ fn a_log_of_several_segments() {
         fs::remove_file(path).unwrap();
     }
     let state = patient.read();
-    let loss = Some(Loss::Entries { first: 1, last: lost.last().copied() });
+    let loss = Some(DataLoss::Entries { first: 1, last: lost.last().copied() });
     assert_eq!(find(&state, FindingKind::IndexGap).loss, loss);
 }
 

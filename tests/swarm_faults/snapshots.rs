@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use nodeseal::Error;
-use nodeseal::swarm::{Directory, FindingKind, Status};
+use nodeseal::swarm::{Directory, FindingKind, Health};
 
 use crate::segment::{self, ENTRY};
 use crate::{Patient, ROTATED, SNAPSHOTS, find, from, has, names, only_entry};
@@ -113,7 +113,7 @@ fn a_missing_log_is_told_and_the_snapshot_read() {
     assert!(
         matches!(refused, Error::Misuse(_)) && refused.to_string().contains("plaintext format")
     );
-    assert!(!directory.diagnose().unwrap().files.iter().any(|file| file.status == Status::Missing));
+    assert!(!directory.diagnose().unwrap().files.iter().any(|file| file.status == Health::Missing));
     fs::remove_dir_all(legacy).unwrap();
     match directory.state() {
         Err(Error::Missing(path)) => assert_eq!(Some(path.as_path()), patient.wal.parent()),

@@ -1,6 +1,6 @@
 //! Damage is told from a wrong key wherever the format allows it.
 
-use nodeseal::swarm::{DekHeader, DekSlot, KeyFile, KeyFileFinding as Finding, NodeKeys};
+use nodeseal::swarm::{DekHeader, DekSlot, KeyFile, KeyFileFinding, NodeKeys};
 use nodeseal::{Error, UnlockKey};
 use proptest::prelude::*;
 
@@ -17,7 +17,7 @@ fn damage(text: &[u8], key: Option<&UnlockKey>) -> &'static str {
     }
 }
 
-fn findings(text: &[u8]) -> Vec<Finding> {
+fn findings(text: &[u8]) -> Vec<KeyFileFinding> {
     KeyFile::parse(text).unwrap().findings().to_vec()
 }
 
@@ -98,7 +98,7 @@ fn a_flipped_bit_anywhere_in_the_file_is_no_wrong_key() {
                 Err(Error::Damaged { .. } | Error::Unsupported { .. }) => (),
                 Ok(keys) if keys.current.is_none() => {
                     let findings = findings(&text);
-                    assert!(findings.contains(&Finding::NoDek), "{name} bit {bit}");
+                    assert!(findings.contains(&KeyFileFinding::NoDek), "{name} bit {bit}");
                 }
                 Ok(keys) => assert!(same_deks(&keys, &original), "{name} bit {bit}"),
                 Err(other) => panic!("{name} bit {bit}: {other:?}"),
@@ -145,23 +145,23 @@ fn strange_files_are_told_apart() {
 
     let not_base64 = parts().with("raft-dek", "%").text();
     assert_eq!(damage(&not_base64, key), "header raft-dek is not base64");
-    assert_eq!(findings(&not_base64), [Finding::NotBase64(current)]);
+    assert_eq!(findings(&not_base64), [KeyFileFinding::NotBase64(current)]);
     let not_a_record = parts().with_record("raft-dek", b"\xff").text();
     assert_eq!(damage(&not_a_record, key), "header raft-dek is not a record");
-    assert_eq!(findings(&not_a_record), [Finding::NotARecord(current)]);
+    assert_eq!(findings(&not_a_record), [KeyFileFinding::NotARecord(current)]);
 
     let clear = parts().with_record("raft-dek", &[&[0x12, 32][..], &[5; 32]].concat()).text();
     assert_eq!(damage(&clear, key), "the current DEK is unencrypted in a locked file");
-    assert_eq!(findings(&clear), [Finding::ClearDekInLockedFile(current)]);
+    assert_eq!(findings(&clear), [KeyFileFinding::ClearDekInLockedFile(current)]);
 
     let missing = parts().without("raft-dek").text();
-    assert_eq!(findings(&missing), [Finding::NoDek]);
+    assert_eq!(findings(&missing), [KeyFileFinding::NoDek]);
     assert!(open(&missing, key).unwrap().current.is_none());
 
     let record = parts().record("raft-dek");
     let pending = parts().without("raft-dek").with_record("raft-dek-pending", &record).text();
     assert_eq!(damage(&pending, key), "a pending DEK without a current one");
-    assert_eq!(findings(&pending), [Finding::PendingWithoutCurrent]);
+    assert_eq!(findings(&pending), [KeyFileFinding::PendingWithoutCurrent]);
     for strange in [not_base64, not_a_record, clear, missing, pending] {
         assert!(matches!(open(&strange, None), Err(Error::KeyRequired)));
     }
@@ -231,8 +231,8 @@ fn kek_version_is_a_decimal_number_or_ignored() {
         assert_eq!(version(bad), None, "{bad}");
     }
     let unreadable = findings(&parts.clone().with("kek-version", "x").text());
-    assert_eq!(unreadable, [Finding::KekVersionUnreadable]);
-    assert_eq!(findings(&parts.without("kek-version").text()), [Finding::NoKekVersion]);
+    assert_eq!(unreadable, [KeyFileFinding::KekVersionUnreadable]);
+    assert_eq!(findings(&parts.without("kek-version").text()), [KeyFileFinding::NoKekVersion]);
 }
 
 #[test]
@@ -243,7 +243,11 @@ fn leftovers_are_named() {
     parts.headers.push(("proxy".to_owned(), "x: y".to_owned()));
     let text = [b"junk\n", &parts.text()[..]].concat();
     let file = KeyFile::parse(&text).unwrap();
-    let expected = [Finding::RepeatedHeader, Finding::UnknownHeader, Finding::TextAroundBlock];
+    let expected = [
+        KeyFileFinding::RepeatedHeader,
+        KeyFileFinding::UnknownHeader,
+        KeyFileFinding::TextAroundBlock,
+    ];
     assert_eq!(file.findings(), expected);
     assert_eq!(file.unknown_headers().collect::<Vec<_>>(), [b"proxy"]);
     assert!(file.unlock(case.key.as_ref()).is_ok());

@@ -1,6 +1,6 @@
 use std::fs;
 
-use nodeseal::keyring::Inspection;
+use nodeseal::keyring::KeyFileInspection;
 use nodeseal::swarm::{Directory, KeyFile, Plan};
 use nodeseal::{Error, UnlockKey};
 
@@ -26,7 +26,7 @@ fn every_capture_goes_into_the_native_store_and_back() {
         assert_eq!(Some(out.last_index), original.raft.last_index, "{name}");
         assert_eq!(out.locked, key.is_some(), "{name}");
 
-        let facts = Inspection::read(native.join("node.keys")).unwrap();
+        let facts = KeyFileInspection::read(native.join("node.keys")).unwrap();
         assert_eq!(facts.is_locked(), key.is_some());
         assert_eq!(facts.identity.node(), original.raft.member.as_ref().unwrap().node_id);
         assert!(original.objects.clusters.contains_key(facts.identity.cluster()));
@@ -47,7 +47,7 @@ fn every_capture_goes_into_the_native_store_and_back() {
         assert_eq!(again.raft.last_index, original.raft.last_index);
         assert_eq!(again.raft.uncommitted, original.raft.uncommitted);
         let found = Directory::open(&back, key.as_ref()).and_then(|it| it.diagnose()).unwrap();
-        assert!(found.is_well(), "{name}: {:?}", found.inspection.findings);
+        assert!(found.is_healthy(), "{name}: {:?}", found.inspection.findings);
         assert_eq!(snapshot_of(&capture.dir()), before, "{name} is as it was");
 
         // The same keys for the node, another DEK.

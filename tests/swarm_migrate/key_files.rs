@@ -39,7 +39,9 @@ impl Patient {
             .unwrap();
         assert_eq!(content(&read(&to, &self.capture)), self.content, "{:?}", report.findings);
         assert!(report.startable);
-        assert!(Directory::open(&to, key.as_ref()).and_then(|it| it.diagnose()).unwrap().is_well());
+        assert!(
+            Directory::open(&to, key.as_ref()).and_then(|it| it.diagnose()).unwrap().is_healthy()
+        );
         (report, to)
     }
 }

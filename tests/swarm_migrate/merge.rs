@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use nodeseal::swarm::{Change, Directory, Loss, Plan, SalvageReport, State};
+use nodeseal::swarm::{DataLoss, Directory, ManagerChange, ManagerState, Plan, SalvageReport};
 use nodeseal::{Error, UnlockKey};
 
 use crate::segment::{self, ENTRY, Frame, only};
@@ -31,7 +31,7 @@ impl Managers {
     }
 
     /// Saves the first with the others.
-    fn save(&self) -> (SalvageReport, State) {
+    fn save(&self) -> (SalvageReport, ManagerState) {
         let others: Vec<_> = (1..self.all.len()).map(|one| self.directory(one)).collect();
         let capture = &self.all[0].0;
         let to = beside(capture, "saved");
@@ -49,7 +49,7 @@ impl Managers {
     }
 }
 
-fn objects(state: &State) -> String {
+fn objects(state: &ManagerState) -> String {
     let mut text = content(state);
     text.truncate(text.find("members: {").unwrap());
     text
@@ -75,7 +75,7 @@ fn an_entry_is_lost_where_no_manager_has_it() {
     damage(15, 1);
     let (report, _) = managers.save();
     let lost: Vec<_> = report.losses().map(|finding| finding.loss).collect();
-    let only = Some(Loss::Entries { first: 15, last: Some(15) });
+    let only = Some(DataLoss::Entries { first: 15, last: Some(15) });
     assert!(!lost.is_empty() && lost.iter().all(|loss| *loss == only), "{lost:?}");
 }
 
@@ -116,7 +116,7 @@ fn a_cluster_that_went_its_own_way_gives_nothing_new() {
     let before = read(&managers.all[0].0.dir(), &managers.all[0].0);
     // An older copy, made a cluster of its own.
     segment::cut(&managers.all[1].1, managers.entries(1)[&34]);
-    let change = Change::ForceNewCluster { address: None };
+    let change = ManagerChange::ForceNewCluster { address: None };
     managers.directory(1).change(change).and_then(Plan::apply).unwrap();
     let (report, state) = managers.save();
     assert_eq!(content(&state), content(&before), "{:?}", report.notes);

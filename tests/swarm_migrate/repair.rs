@@ -3,16 +3,16 @@
 use std::fs;
 use std::path::Path;
 
-use nodeseal::swarm::{Change, Directory, Plan, State};
+use nodeseal::swarm::{Directory, ManagerChange, ManagerState, Plan};
 
 use super::capture::Capture;
 use super::segment::{self, ENTRY, only};
 
-fn read(capture: &Capture) -> State {
+fn read(capture: &Capture) -> ManagerState {
     Directory::open(capture.dir(), capture.key().as_ref()).unwrap().state().unwrap()
 }
 
-fn secrets(state: &State) -> Vec<(&str, Vec<u8>)> {
+fn secrets(state: &ManagerState) -> Vec<(&str, Vec<u8>)> {
     let secrets = state.objects.secrets.values();
     secrets.map(|one| (&*one.facts.name, one.payload.expose().to_vec())).collect()
 }
@@ -69,13 +69,13 @@ fn one_repair_mends_what_is_corrupted_and_not_lost() {
         let before = read(&capture);
         damage(&capture.dir());
         let directory = Directory::open(capture.dir(), capture.key().as_ref()).unwrap();
-        assert!(!directory.diagnose().unwrap().is_well(), "{what}");
+        assert!(!directory.diagnose().unwrap().is_healthy(), "{what}");
         directory
-            .change(Change::Repair)
+            .change(ManagerChange::Repair)
             .and_then(Plan::apply)
             .unwrap_or_else(|e| panic!("{what}: {e}"));
         let after = directory.diagnose().unwrap();
-        assert!(after.is_well(), "{what}: {:#?}", after.inspection.findings);
+        assert!(after.is_healthy(), "{what}: {:#?}", after.inspection.findings);
         assert_eq!(secrets(&before), secrets(&read(&capture)), "{what}");
     }
 }
@@ -91,7 +91,9 @@ fn a_log_that_was_truncated_is_not_well() {
         segment::cut(&wal, len);
         let directory = Directory::open(capture.dir(), None).unwrap();
         let found = directory.diagnose().unwrap();
-        assert!(!found.is_well() && found.inspection.findings.iter().any(|one| one.loss.is_some()));
+        assert!(
+            !found.is_healthy() && found.inspection.findings.iter().any(|one| one.loss.is_some())
+        );
         assert!(!directory.state().unwrap().is_complete(), "{len}");
         directory.clean().and_then(Plan::apply).unwrap();
         assert!(aside.exists(), "it may hold what is missing");

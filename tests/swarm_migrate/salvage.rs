@@ -1,8 +1,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nodeseal::swarm::objects::ObjectKind;
-use nodeseal::swarm::{self, Directory, FindingKind, KeyFile, Plan, SalvageReport, State};
+use nodeseal::swarm::objects::SwarmObjectKind;
+use nodeseal::swarm::{self, Directory, FindingKind, KeyFile, ManagerState, Plan, SalvageReport};
 use nodeseal::{Error, UnlockKey};
 
 use crate::segment::{self, ENTRY, Frame, STATE, only};
@@ -46,7 +46,7 @@ impl Patient {
     }
 
     /// Saves it; what is written must be well, and the folder as it was.
-    fn save(&self) -> (SalvageReport, State) {
+    fn save(&self) -> (SalvageReport, ManagerState) {
         let (dir, key) = (self.capture.dir(), self.capture.key());
         let to = beside(&self.capture, "saved");
         let before = snapshot_of(&dir);
@@ -58,7 +58,7 @@ impl Patient {
         let state = read(&to, &self.capture);
         assert!(state.is_complete(), "{:?}", state.findings);
         let found = Directory::open(&to, key.as_ref()).and_then(|it| it.diagnose()).unwrap();
-        assert!(found.is_well(), "{:?}", found.inspection.findings);
+        assert!(found.is_healthy(), "{:?}", found.inspection.findings);
         assert_eq!(state.objects.counts(), report.objects);
         // Behind it there is the entry with which a sole manager begins.
         let behind = u64::from(state.objects.members.len() == 1);
@@ -68,7 +68,7 @@ impl Patient {
     }
 
     /// The names of secrets that are not there any more.
-    fn lost(&self, state: &State) -> Vec<String> {
+    fn lost(&self, state: &ManagerState) -> Vec<String> {
         let secrets = self.capture.expected["secrets"].as_array().unwrap();
         let there = |name: &str| state.objects.secrets.values().any(|one| one.facts.name == name);
         let names = secrets.iter().map(|one| one["name"].as_str().unwrap());
@@ -320,7 +320,7 @@ fn nothing_is_written_where_something_stands_or_nothing_opens() {
     let (dir, key) = (patient.capture.dir(), patient.capture.key());
     let directory = Directory::open(&dir, key.as_ref()).unwrap();
     let salvage = directory.salvage(&dir, &[]).unwrap();
-    assert_eq!(salvage.report().objects[&ObjectKind::Secret], 3);
+    assert_eq!(salvage.report().objects[&SwarmObjectKind::Secret], 3);
     assert!(matches!(salvage.apply(), Err(Error::Exists(_))));
     assert_eq!(fs::read_dir(dir.parent().unwrap()).unwrap().count(), 1);
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use nodeseal::grant::Time;
-use nodeseal::swarm::{Change, Directory, FindingKind, Plan};
+use nodeseal::swarm::{Directory, FindingKind, ManagerChange, Plan};
 
 use super::capture::Capture;
 use super::segment;
@@ -71,7 +71,7 @@ fn files_that_dockerd_needs_are_missed_and_made_anew() {
         }
         assert_eq!(told().len(), 2, "{torn:?}");
         assert!(
-            !Directory::open(&dir, key.as_ref()).and_then(|it| it.diagnose()).unwrap().is_well()
+            !Directory::open(&dir, key.as_ref()).and_then(|it| it.diagnose()).unwrap().is_healthy()
         );
         let saved = beside(&capture, "saved");
         let report = Directory::open(&dir, key.as_ref())
@@ -89,7 +89,8 @@ fn files_that_dockerd_needs_are_missed_and_made_anew() {
         assert!(!saved.join("state.json").exists());
         fs::remove_dir_all(&saved).unwrap();
 
-        let plan = Directory::open(&dir, key.as_ref()).unwrap().change(Change::Repair).unwrap();
+        let plan =
+            Directory::open(&dir, key.as_ref()).unwrap().change(ManagerChange::Repair).unwrap();
         assert_eq!(told().len(), 2, "only planned");
         let planned = plan.report().clone();
         let report = plan.apply().unwrap();
@@ -105,7 +106,7 @@ fn a_repair_gives_the_node_a_certificate_and_removes_what_is_half_written() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, key) = (capture.dir(), capture.key());
     let directory = Directory::open(&dir, key.as_ref()).unwrap();
-    let repair = || directory.change(Change::Repair).unwrap();
+    let repair = || directory.change(ManagerChange::Repair).unwrap();
     let renew = |now| directory.renew_certificate(now).and_then(Plan::apply).unwrap();
     renew(Time::from_seconds(1_000_000_000));
     let stale = dir.join("certificates/.tmp-swarm-node.key7");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use nodeseal::Error;
 use nodeseal::grant::Time;
-use nodeseal::swarm::{self, Change, Directory, FindingKind, Plan, Severity};
+use nodeseal::swarm::{self, Directory, FindingKind, ManagerChange, Plan, Severity};
 
 use crate::{Capture, beside, segment};
 
@@ -37,7 +37,7 @@ fn the_certificate_of_the_key_is_used_where_a_crash_left_it() {
         assert_eq!(certificate_errors(&dir, &capture), [""; 0]);
         // Without any dockerd would delete the folder.
         assert_eq!(
-            Directory::open(&dir, key.as_ref()).and_then(|it| it.diagnose()).unwrap().is_well(),
+            Directory::open(&dir, key.as_ref()).and_then(|it| it.diagnose()).unwrap().is_healthy(),
             old.is_some()
         );
         match Directory::open(&dir, key.as_ref()).and_then(|it| it.manifest()) {
@@ -76,27 +76,27 @@ fn a_folder_that_dockerd_would_delete_is_mended_or_not_touched() {
     fs::remove_file(dir.join(OWN)).unwrap();
     assert!(erased(&dir));
     let directory = Directory::open(&dir, key.as_ref()).unwrap();
-    let plan = directory.change(Change::RotateDek).unwrap();
+    let plan = directory.change(ManagerChange::RotateDek).unwrap();
     assert!(plan.report().restores_certificate && erased(&dir));
     assert!(plan.apply().unwrap().restores_certificate);
     assert_eq!(fs::read(dir.join(OWN)).unwrap(), certificate);
     assert!(!erased(&dir));
 
     fs::remove_file(dir.join(OWN)).unwrap();
-    assert!(matches!(directory.change(Change::RotateDek), Err(Error::Damaged { .. })));
+    assert!(matches!(directory.change(ManagerChange::RotateDek), Err(Error::Damaged { .. })));
     // The cluster's own CA signs a new one.
     let whole = |dir: &Path| !erased(dir) && certificate_errors(dir, &capture).is_empty();
     let saved = beside(&capture, "saved");
     assert!(directory.salvage(&saved, &[]).and_then(Plan::apply).unwrap().startable);
     assert!(whole(&saved));
     let address = Some("10.0.0.9:2377".parse().unwrap());
-    let forced = directory.change(Change::ForceNewCluster { address }).unwrap();
+    let forced = directory.change(ManagerChange::ForceNewCluster { address }).unwrap();
     assert!(forced.report().restores_certificate && erased(&dir));
     assert!(forced.apply().unwrap().restores_certificate && whole(&dir));
     fs::remove_file(dir.join(OWN)).unwrap();
     directory.renew_certificate(Time::now()).and_then(Plan::apply).unwrap();
     assert!(whole(&dir));
-    directory.change(Change::RotateDek).and_then(Plan::apply).unwrap();
+    directory.change(ManagerChange::RotateDek).and_then(Plan::apply).unwrap();
 }
 
 /// The CA's key was in the snapshot: nobody signs, and dockerd deletes nothing.

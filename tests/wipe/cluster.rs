@@ -2,7 +2,7 @@
 
 use nodeseal::audit::{Event, Sink};
 use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
-use nodeseal::grant::{NodeId, Progress, Reference, SecretId, ServiceId, TaskId, Time};
+use nodeseal::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
 use nodeseal::key::{Identity, NodeKey};
 use nodeseal::secret::SecretBytes;
 
@@ -73,7 +73,7 @@ fn no_payload_is_in_the_state_machines_memory() {
     let (found, cluster) = live(&SECRETS, || {
         let cluster = history();
         let node = NodeId::new("w1").unwrap();
-        let dispatch = cluster.dispatch(&node, &Progress::default()).unwrap();
+        let dispatch = cluster.dispatch(&node, &NodeProgress::default()).unwrap();
         (cluster.clone(), dispatch, cluster.encode(), cluster)
     });
     assert!(found.is_empty(), "alive: {found:?}");
@@ -88,7 +88,7 @@ fn payloads_on_their_way_to_a_node() {
     let node = NodeId::new("w1").unwrap();
     wiped("applied", &SECRETS, || drop(history()));
     wiped("opened, encoded and sealed to the node", &SECRETS, || {
-        let dispatch = cluster.dispatch(&node, &Progress::default()).unwrap();
+        let dispatch = cluster.dispatch(&node, &NodeProgress::default()).unwrap();
         let (assignment, _) = dispatch.open(Time::default(), "", &Ignore);
         drop(nodeseal::grant::Assignment::decode(assignment.encode().expose()).unwrap());
         let (key, me) = (NodeKey::generate().unwrap(), Identity::new("prod", "w1").unwrap());

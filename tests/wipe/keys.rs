@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use base64ct::{Base64Unpadded, Encoding};
 use nodeseal::key::{Costs, Passphrase, Rekey};
 use nodeseal::keyring::{SlotKind, Way};
-use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD, State};
+use nodeseal::seal::{Era, LogId, LogState, RECORD_OVERHEAD};
 use nodeseal::secret::{SecretBytes, SecretKey};
 use nodeseal::{
     Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, UnlockKey,
@@ -252,7 +252,7 @@ fn deks_and_what_is_derived_from_them() {
         let mut sealed = [0; RECORD_OVERHEAD + 5];
         log.seal_in_place(LogId::new(1, Era::NONE), Era::NONE, &mut sealed).unwrap().durable();
         log.open_in_place(LogId::new(1, Era::NONE), Era::NONE, &mut sealed).unwrap();
-        let state = raft.cells().seal_state(&State::default()).unwrap();
+        let state = raft.cells().seal_state(&LogState::default()).unwrap();
         raft.cells().open_state(state.bytes()).unwrap();
         let streams = raft.streams();
         let writer = streams.create("s", std::io::Cursor::new(Vec::new())).unwrap();

@@ -2,7 +2,7 @@
 
 use std::io::{self, Cursor, Read, Seek, SeekFrom, Write};
 
-use nodeseal::seal::{Era, LogId, STREAM_HEADER_LEN, State};
+use nodeseal::seal::{Era, LogId, LogState, STREAM_HEADER_LEN};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Identity, Keyring, Protector, Reason};
 
@@ -103,7 +103,7 @@ fn cells_that_are_sealed_opened_or_refused() {
         let sealed = cells.seal("t", b"r", &PLAIN).unwrap();
         assert_eq!(cells.open("t", b"r", sealed.bytes()).unwrap().expose(), PLAIN);
         assert!(cells.open("t", b"other", sealed.bytes()).is_err());
-        let state = State { vote: b"v".to_vec(), ..State::default() };
+        let state = LogState { vote: b"v".to_vec(), ..LogState::default() };
         cells.seal_state(&state).unwrap().durable();
     });
     wiped("re-sealed, or not", &SECRETS, || {

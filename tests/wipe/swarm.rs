@@ -1,6 +1,6 @@
 //! A change of a Swarm manager's folder: everything in it passes through the memory.
 
-use nodeseal::swarm::{Change, Directory, KeyFile};
+use nodeseal::swarm::{Directory, KeyFile, ManagerChange};
 use nodeseal::{Rekey, UnlockKey};
 
 use super::capture::Capture;
@@ -31,12 +31,12 @@ fn a_folder_whose_keys_change() {
     wiped("another unlock key", &watched, || {
         let old = capture.key().unwrap();
         let directory = Directory::open(&*dir, Some(&old)).unwrap();
-        let change = Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek };
+        let change = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek };
         directory.change(change).unwrap().apply().unwrap();
     });
     wiped("autolock off, refused and done", &watched, || {
         let directory = Directory::open(&*dir, Some(&new)).unwrap();
-        directory.change(Change::Lock { new: &new }).unwrap_err();
-        directory.change(Change::AutolockOff).unwrap().apply().unwrap();
+        directory.change(ManagerChange::Lock { new: &new }).unwrap_err();
+        directory.change(ManagerChange::AutolockOff).unwrap().apply().unwrap();
     });
 }

@@ -92,12 +92,13 @@ fn batch(key: &SecretKey, text: &mut [u8], count: usize) {
     }
     let mut messages: Vec<_> =
         (0..).map(u64::to_le_bytes).zip(text.chunks_exact_mut(len)).collect();
-    hazmat::secretbox_batch(key, &[7; 16], &mut messages, hazmat::Way::Seal);
+    hazmat::secretbox_batch(key, &[7; 16], &mut messages, hazmat::BatchOperation::Seal);
     for (n, (_, sealed)) in messages.iter_mut().enumerate() {
         crate::memcheck::defined(sealed);
         sealed[n % len] ^= u8::from(n % 3 == 0);
     }
-    let opened = hazmat::secretbox_batch(key, &[7; 16], &mut messages, hazmat::Way::Open);
+    let opened =
+        hazmat::secretbox_batch(key, &[7; 16], &mut messages, hazmat::BatchOperation::Open);
     let expected: Vec<_> = (0..messages.len()).map(|n| n % 3 != 0).collect();
     assert_eq!(opened, expected);
 }

@@ -1,7 +1,7 @@
 //! The top-level command line, and the arguments of `swarm` and `keys`.
 
 use core::net::{AddrParseError, IpAddr, SocketAddr};
-use nodeseal::swarm::objects::ObjectKind;
+use nodeseal::swarm::objects::SwarmObjectKind;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
@@ -121,7 +121,7 @@ pub(crate) enum Swarm {
     Objects {
         /// node, service, task, network, cluster, secret, resource, extension, config or volume.
         #[arg(value_parser = crate::swarm::kind)]
-        kind: ObjectKind,
+        kind: SwarmObjectKind,
         /// Shows only the object with this name or ID.
         object: Option<String>,
         #[command(flatten)]

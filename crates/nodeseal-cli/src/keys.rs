@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use nodeseal::audit::Sink;
 use nodeseal::key::Credential;
-use nodeseal::keyring::{Inspection, SlotInfo};
+use nodeseal::keyring::{KeyFileInspection, SlotInfo};
 use nodeseal::{Keyring, LockPolicy, Opened, RecoveryKey, UnlockKey};
 
 use crate::args::Keys;
@@ -18,7 +18,7 @@ use crate::stdio;
 
 pub(crate) fn run(command: &Keys) -> Result<ExitCode> {
     let Keys::Inspect { file, json } = command;
-    let found = Inspection::read(file)?;
+    let found = KeyFileInspection::read(file)?;
     if *json {
         stdio::write_json(&found)?;
     } else {
@@ -55,7 +55,8 @@ impl Key {
 /// Reads the unlock key or recovery key from `file`. Without a file, prompts on a terminal if the key file in `dir` is
 /// locked.
 pub(crate) fn key(file: Option<&Path>, dir: &Path) -> Result<Option<Key>> {
-    let is_locked = || Inspection::read(dir.join("node.keys")).is_ok_and(|found| found.is_locked());
+    let is_locked =
+        || KeyFileInspection::read(dir.join("node.keys")).is_ok_and(|found| found.is_locked());
     let typed = || (io::stdin().is_terminal() && is_locked()).then_some(Path::new("-"));
     file.or_else(typed).map(stdio::key).transpose()
 }
@@ -67,7 +68,7 @@ pub(crate) fn open(
     access: Access,
     sink: Option<Arc<dyn Sink>>,
 ) -> Result<Keyring> {
-    let identity = Inspection::read(dir.join("node.keys"))?.identity;
+    let identity = KeyFileInspection::read(dir.join("node.keys"))?.identity;
     // An operator who has an unlock key expects a locked file.
     let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
     let opened = match access {
@@ -87,7 +88,7 @@ pub(crate) fn open(
     }
 }
 
-fn text(found: &Inspection) -> String {
+fn text(found: &KeyFileInspection) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: &dyn core::fmt::Display| {
         // Writing to a string does not fail.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use nodeseal::store::{FileReport, FrameReport, Kind, Options, Verdict};
+use nodeseal::store::{FileReport, FrameReport, Options, StoreFileKind, Verdict};
 use nodeseal::{Error, ErrorKind, Keyring, Store as Native};
 
 use crate::fail::{DAMAGED, Failure, KEY, Result};
@@ -115,8 +115,8 @@ fn inspect(place: &Place, frames: bool) -> Result<ExitCode> {
     let mut text = String::new();
     for FileReport { path, kind, verdict, frames, .. } in &found.files {
         let status = match kind {
-            Kind::Foreign => "foreign",
-            Kind::Temporary if path.ends_with("store.lock") => "lock",
+            StoreFileKind::Foreign => "foreign",
+            StoreFileKind::Temporary if path.ends_with("store.lock") => "lock",
             _ => status(verdict),
         };
         // Writing to a string does not fail.

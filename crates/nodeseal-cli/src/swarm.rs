@@ -122,7 +122,7 @@ fn unlock_key(state: &State) -> Result<Option<UnlockKey>> {
     state.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()
 }
 
-fn read(state: &State) -> Result<swarm::State> {
+fn read(state: &State) -> Result<swarm::ManagerState> {
     let key = unlock_key(state)?;
     let work = Work::new(state);
     Ok(work.open(state, key.as_ref())?.state()?)

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use capture::Capture;
 use nodeseal::keyring::Location;
-use nodeseal::swarm::{Change, Directory};
+use nodeseal::swarm::{Directory, ManagerChange};
 use nodeseal::{Error, UnlockKey};
 use tempfile::TempDir;
 
@@ -137,7 +137,7 @@ impl Work {
         let half = states::half_done(&states::load(&self.capture.dir()), |disk| {
             let location = Location::on(states::shared(disk), states::SOURCE);
             let directory = Directory::open(location, key.as_ref());
-            let _ = directory.and_then(|it| it.change(Change::RotateDek)?.apply());
+            let _ = directory.and_then(|it| it.change(ManagerChange::RotateDek)?.apply());
         });
         states::store(&half, Path::new(states::SOURCE), &self.capture.dir());
     }

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::Path;
 
 use daemon::Docker;
-use nodeseal::keyring::Inspection;
+use nodeseal::keyring::KeyFileInspection;
 use nodeseal::store::{Change, Options};
 use nodeseal::swarm::{self, Algorithm, DekHeader, DekSlot, Directory, KeyFile, Plan};
 use nodeseal::{Keyring, LockPolicy, Opened, Store, UnlockKey};
@@ -47,7 +47,7 @@ fn dockerd_starts_from_what_is_sealed_as_in_fips_mode() {
     let native = dir.with_file_name("native");
     Directory::open(&dir, Some(&key)).and_then(|it| it.export(&native)?.apply()).unwrap();
     {
-        let identity = Inspection::read(native.join("node.keys")).unwrap().identity;
+        let identity = KeyFileInspection::read(native.join("node.keys")).unwrap().identity;
         let opened = Keyring::open(&native, &identity, LockPolicy::Locked).unwrap();
         let Opened::Locked(locked) = opened else { panic!("it is locked") };
         let keyring = locked.unlock(&key).unwrap();
@@ -77,7 +77,7 @@ fn dockerd_starts_from_what_is_sealed_as_in_fips_mode() {
     assert!(sealed > 5 && sealed < all);
     // A change, and a salvage, are fernet again: snapshot, entries and key file.
     let directory = Directory::open(&dir, Some(&key)).unwrap();
-    directory.change(swarm::Change::RotateDek).and_then(Plan::apply).unwrap();
+    directory.change(swarm::ManagerChange::RotateDek).and_then(Plan::apply).unwrap();
     let state = Directory::open(&dir, Some(&key)).and_then(|it| it.state()).unwrap();
     assert_eq!(state.raft.snapshots[0].algorithm, Some("fernet"));
     assert_eq!(wrapped(&dir), fernet);

@@ -44,7 +44,7 @@ use cluster::{Cluster, Content};
 use daemon::Docker;
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
-use nodeseal::swarm::{Change, Directory};
+use nodeseal::swarm::{Directory, ManagerChange};
 use nodeseal::{Error, Rekey, UnlockKey};
 use states::{Distinct, SOURCE, TARGET};
 
@@ -169,7 +169,7 @@ impl Case {
     }
 }
 
-fn change(disk: &SimFs, old: Option<&UnlockKey>, change: Change<'_>) -> Result<(), Error> {
+fn change(disk: &SimFs, old: Option<&UnlockKey>, change: ManagerChange<'_>) -> Result<(), Error> {
     open(disk, old)?.change(change)?.apply().map(drop)
 }
 
@@ -180,7 +180,7 @@ fn open(disk: &SimFs, key: Option<&UnlockKey>) -> Result<Directory, Error> {
 #[test]
 fn rotate_unlock_key() {
     Case::change(Kind::Locked, |disk, keys| {
-        let new = Change::RotateUnlockKey { new: &keys.new, rekey: Rekey::NewDek };
+        let new = ManagerChange::RotateUnlockKey { new: &keys.new, rekey: Rekey::NewDek };
         change(disk, keys.old.as_ref(), new)
     })
     .test();
@@ -189,7 +189,7 @@ fn rotate_unlock_key() {
 #[test]
 fn rotate_unlock_key_keep_dek() {
     Case::change(Kind::Locked, |disk, keys| {
-        let new = Change::RotateUnlockKey { new: &keys.new, rekey: Rekey::KeepDek };
+        let new = ManagerChange::RotateUnlockKey { new: &keys.new, rekey: Rekey::KeepDek };
         change(disk, keys.old.as_ref(), new)
     })
     .test();
@@ -197,20 +197,26 @@ fn rotate_unlock_key_keep_dek() {
 
 #[test]
 fn rotate_dek() {
-    Case::change(Kind::Locked, |disk, keys| change(disk, keys.old.as_ref(), Change::RotateDek))
-        .test();
+    Case::change(Kind::Locked, |disk, keys| {
+        change(disk, keys.old.as_ref(), ManagerChange::RotateDek)
+    })
+    .test();
 }
 
 #[test]
 fn lock() {
-    Case::change(Kind::Unlocked, |disk, keys| change(disk, None, Change::Lock { new: &keys.new }))
-        .test();
+    Case::change(Kind::Unlocked, |disk, keys| {
+        change(disk, None, ManagerChange::Lock { new: &keys.new })
+    })
+    .test();
 }
 
 #[test]
 fn autolock_off() {
-    Case::change(Kind::Locked, |disk, keys| change(disk, keys.old.as_ref(), Change::AutolockOff))
-        .test();
+    Case::change(Kind::Locked, |disk, keys| {
+        change(disk, keys.old.as_ref(), ManagerChange::AutolockOff)
+    })
+    .test();
 }
 
 /// Of a rotation that was interrupted when the key file had two DEKs.
@@ -219,11 +225,11 @@ fn finish_rotation() {
     Case {
         before: |disk, keys| {
             states::half_done(disk, |disk| {
-                let _ = change(disk, keys.old.as_ref(), Change::RotateDek);
+                let _ = change(disk, keys.old.as_ref(), ManagerChange::RotateDek);
             })
         },
         ..Case::change(Kind::Locked, |disk, keys| {
-            change(disk, keys.old.as_ref(), Change::FinishRotation)
+            change(disk, keys.old.as_ref(), ManagerChange::FinishRotation)
         })
     }
     .test();
@@ -233,13 +239,15 @@ fn finish_rotation() {
 /// runs again.
 #[test]
 fn force_new_cluster() {
-    let run: Run =
-        |disk, keys| change(disk, keys.old.as_ref(), Change::ForceNewCluster { address: None });
+    let run: Run = |disk, keys| {
+        change(disk, keys.old.as_ref(), ManagerChange::ForceNewCluster { address: None })
+    };
     Case {
         after: |disk, keys| {
             let state = open(disk, keys.old.as_ref()).unwrap().state().unwrap();
             if state.objects.members.len() > 1 {
-                change(disk, keys.old.as_ref(), Change::ForceNewCluster { address: None }).unwrap();
+                change(disk, keys.old.as_ref(), ManagerChange::ForceNewCluster { address: None })
+                    .unwrap();
             }
             SOURCE
         },

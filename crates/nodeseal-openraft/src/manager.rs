@@ -11,7 +11,7 @@ use futures_util::future::Either;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use nodeseal::Store;
 use nodeseal::cluster::{Cluster, Engine, NotDispatched, Outcome, Replica, Request, Unopened};
-use nodeseal::grant::{Assignment, NodeId, Progress};
+use nodeseal::grant::{Assignment, NodeId, NodeProgress};
 use nodeseal_raft::format::{LeaderId, Vote};
 use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
 use openraft::error::{ClientWriteError, RaftError};
@@ -133,7 +133,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     pub async fn dispatch(
         &self,
         node: NodeId,
-        progress: Progress,
+        progress: NodeProgress,
     ) -> io::Result<Result<(Assignment, Vec<Unopened>), NotDispatched>> {
         self.replica.dispatch(node, progress).await
     }

@@ -16,7 +16,9 @@ use std::time::Duration;
 use network::{Network, Types};
 use nodeseal::cluster::{Labels, NewSecret, Request, TaskState, UnlockKeyTask};
 use nodeseal::fs::{Loss, SimFs};
-use nodeseal::grant::{Change, NodeId, Progress, Reference, SecretId, ServiceId, TaskId};
+use nodeseal::grant::{
+    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
+};
 use nodeseal::keyring::Location;
 use nodeseal::secret::SecretKey;
 use nodeseal::store::Options;
@@ -111,10 +113,10 @@ fn protection(manager: &Manager) -> impl Future<Output = Protection> {
 async fn sent(manager: &Manager, worker: &NodeId) -> Vec<u8> {
     manager.sync().await.unwrap();
     let worker = worker.clone();
-    let dispatch = manager.dispatch(worker, Progress::default());
+    let dispatch = manager.dispatch(worker, NodeProgress::default());
     let (assignment, _) = dispatch.await.unwrap().unwrap();
-    let payload = |change: &Change| match change {
-        Change::Secret { payload, .. } => Some(payload.expose().to_vec()),
+    let payload = |change: &AssignmentChange| match change {
+        AssignmentChange::Secret { payload, .. } => Some(payload.expose().to_vec()),
         _ => None,
     };
     assignment.changes.iter().find_map(payload).unwrap()

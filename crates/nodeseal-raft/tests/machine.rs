@@ -13,7 +13,9 @@ use std::sync::{Arc, Mutex, mpsc};
 use nodeseal::Error;
 use nodeseal::cluster::{Labels, NewSecret, NotDispatched, Request, TaskState};
 use nodeseal::fs::{Loss, SimFs};
-use nodeseal::grant::{Change, NodeId, Progress, Reference, SecretId, ServiceId, TaskId};
+use nodeseal::grant::{
+    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
+};
 use nodeseal_raft::Log;
 use nodeseal_raft::format::{Entry, LeaderId, LogId, Membership, Payload};
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome, Machine, restart_audit, restore};
@@ -253,7 +255,7 @@ async fn nodes_that_ask_at_the_same_time_get_their_own_assignments() {
     for name in names.iter().chain([&stranger]).cloned() {
         let replica = node.machine.replica().clone();
         asking.spawn(async move {
-            let sent = replica.dispatch(name.clone(), Progress::default()).await.unwrap();
+            let sent = replica.dispatch(name.clone(), NodeProgress::default()).await.unwrap();
             (name, sent)
         });
     }
@@ -265,7 +267,8 @@ async fn nodes_that_ask_at_the_same_time_get_their_own_assignments() {
         }
         let (assignment, unopened) = sent.unwrap();
         assert!(assignment.node == name && unopened.is_empty());
-        let [Change::Secret { payload, .. }, Change::Task { task, .. }] = &assignment.changes[..]
+        let [AssignmentChange::Secret { payload, .. }, AssignmentChange::Task { task, .. }] =
+            &assignment.changes[..]
         else {
             panic!("{assignment:?}")
         };

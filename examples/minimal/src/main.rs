@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use network::{Network, Types};
 use nodeseal::cluster::{Labels, NewSecret, Request, TaskState};
-use nodeseal::grant::{Change, NodeId, Progress, Reference, SecretId, ServiceId, TaskId};
+use nodeseal::grant::{
+    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
+};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
 use openraft::Config;
@@ -121,10 +123,10 @@ async fn restart(dir: &Path, id: u64, key: &UnlockKey, network: &Network) -> Res
 async fn check(manager: &Manager, worker: &NodeId, expected: &[u8]) -> Result<()> {
     manager.sync().await?;
     let worker = worker.clone(); // a new one, which has nothing yet
-    let dispatch = manager.dispatch(worker, Progress::default());
+    let dispatch = manager.dispatch(worker, NodeProgress::default());
     let (assignment, _) = dispatch.await??;
     let sent = assignment.changes.iter().find_map(|change| match change {
-        Change::Secret { payload, .. } => Some(payload.expose()),
+        AssignmentChange::Secret { payload, .. } => Some(payload.expose()),
         _ => None,
     });
     if sent != Some(expected) {

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodeseal::delivery::{Assigned, Deliveries, Options};
-use nodeseal::grant::{Assignment, Progress, TaskId};
+use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions};
+use nodeseal::grant::{Assignment, NodeProgress, TaskId};
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::block_in_place;
@@ -81,9 +81,9 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
     let Opened::Unlocked(keyring) = Keyring::open(dir.join("keys"), &me, LockPolicy::Any)? else {
         return Err("the worker's keys are locked, which they must not be".into());
     };
-    let progress = keyring.attachment(PROGRESS).map(|bytes| Progress::decode(bytes.expose()));
+    let progress = keyring.attachment(PROGRESS).map(|bytes| NodeProgress::decode(bytes.expose()));
     let progress = progress.transpose()?.unwrap_or_default();
-    let deliveries = Deliveries::open(dir.join(SECRETS), &me, Options::new())?;
+    let deliveries = Deliveries::open(dir.join(SECRETS), &me, DeliveryOptions::new())?;
     // Its tasks ended with the previous process.
     if let Some((task, error)) = deliveries.recover([])?.failed.into_iter().next() {
         return Err(format!("the secrets of {task} are still there: {error}").into());

@@ -13,7 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{Cluster, Labels, NewSecret, Request, TaskState};
-use nodeseal::grant::{Change, NodeId, Progress, Reference, SecretId, ServiceId, TaskId, Time};
+use nodeseal::grant::{
+    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time,
+};
 use nodeseal::{LockRecord, Store, UnlockKey};
 use nodeseal_example_raft_rs::home;
 use nodeseal_example_raft_rs::node::{Handle, Node, Unanswered};
@@ -60,9 +62,9 @@ fn main() -> Result<()> {
     cluster.start(leader, &dir(leader), home::open(&dir(leader), leader, &key)?)?;
     for (id, node) in &cluster.nodes {
         let state = node.handle().read()?;
-        let dispatch = state.dispatch(&worker, &Progress::default())?;
+        let dispatch = state.dispatch(&worker, &NodeProgress::default())?;
         let (assignment, _) = dispatch.open(Time::now(), "m1", &**node.replica().audit());
-        let given = |change: &Change| matches!(change, Change::Secret { payload, .. } if payload.expose() == PAYLOAD);
+        let given = |change: &AssignmentChange| matches!(change, AssignmentChange::Secret { payload, .. } if payload.expose() == PAYLOAD);
         check(assignment.changes.iter().any(given), "a node gives the secret's payload")?;
         println!("node {id} gives the task the secret's payload");
     }

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nodeseal::Store;
-use nodeseal::audit::Anchor;
+use nodeseal::audit::AuditAnchor;
 use nodeseal::cluster::{Cluster, Command, Engine, Outcome, Refusal, Replica, Request};
 use nodeseal::grant::Time;
 use nodeseal::store::Change;
@@ -85,7 +85,7 @@ impl Node {
         logger: &Logger,
         send: impl FnMut(Message) + Send + 'static,
     ) -> Result<Self, Failed> {
-        let anchor = store.meta(AUDIT).map(|bytes| Anchor::from_bytes(bytes.expose()));
+        let anchor = store.meta(AUDIT).map(|bytes| AuditAnchor::from_bytes(bytes.expose()));
         let last = store.state().last.index;
         let anchor = anchor.transpose()?;
         let replica = Replica::with_engine(store.keyring(), audit, anchor.as_ref(), last)?;

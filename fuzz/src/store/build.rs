@@ -3,8 +3,8 @@
 use std::io::Write as _;
 
 use nodeseal::fs::SimFs;
-use nodeseal::seal::{Era, LogId, State};
-use nodeseal::store::{Change, Options, Step};
+use nodeseal::seal::{Era, LogId, LogState};
+use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::{Keyring, Reason, Store};
 
 use super::{File, Frames, Kind, Point, Scene, files, kind_of, open, place, push};
@@ -133,7 +133,7 @@ impl Log {
         keyring.forget(KEYSPACE).expect("it is not open");
         let store = Store::create(place(&disk), &keyring, options(segment_size));
         let store = store.expect("a new store");
-        let state = State { sequence: 1, ..State::default() };
+        let state = LogState { sequence: 1, ..LogState::default() };
         let now = Point { state, meta: None, snapshot: None, entries: Vec::new() };
         let history = vec![now.clone()];
         Self { disk, keyring, segment_size, store, now, history, older: Vec::new() }
@@ -264,8 +264,8 @@ impl Log {
         // A DEK may be retiring already: then the one asked for is made in the write that drops it.
         while !enough() {
             match rotation.step().expect("a step") {
-                Step::Done => break,
-                Step::Dropped => self.changed(),
+                RotationStep::Done => break,
+                RotationStep::Dropped => self.changed(),
                 _ => self.own_changes(),
             }
         }

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::path::PathBuf;
 
 use nodeseal::fs::SimFs;
-use nodeseal::seal::{Era, LogId, State};
+use nodeseal::seal::{Era, LogId, LogState};
 use nodeseal::store::{Accept, Change, Options, Verdict};
 use nodeseal::{Error, ErrorKind, Result, Store};
 
@@ -31,7 +31,7 @@ pub struct Trial<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct View {
     /// Its sequence is 0: opening may write a change of its own.
-    state: State,
+    state: LogState,
     meta: Option<Vec<u8>>,
     entries: Vec<LogId>,
 }
@@ -305,8 +305,8 @@ impl Trial<'_> {
     }
 }
 
-fn unnumbered(state: &State) -> State {
-    State { sequence: 0, ..state.clone() }
+fn unnumbered(state: &LogState) -> LogState {
+    LogState { sequence: 0, ..state.clone() }
 }
 
 fn names(disk: &SimFs) -> BTreeSet<PathBuf> {

@@ -42,16 +42,16 @@ const TAKEN: &str = "the NV index is in use: choose another, or remove it with t
 ///
 /// /// Once, with the key file open.
 /// fn set_up(keyring: &Keyring) -> Result<(), Box<dyn std::error::Error>> {
-///     let anchor = TpmAnchor::create(TPM, 0x0180_0123, keyring.anchor())?;
+///     let anchor = TpmAnchor::create(TPM, 0x0180_0123, keyring.epoch())?;
 ///     keyring.attach_public("anchor", &anchor.to_bytes())?;
-///     Ok(keyring.hold_to(Arc::new(anchor), PATIENCE)?)
+///     Ok(keyring.set_anchor(Arc::new(anchor), PATIENCE)?)
 /// }
 ///
 /// /// At every later start, before a store is opened.
 /// fn start(keyring: &Keyring) -> Result<(), Box<dyn std::error::Error>> {
 ///     let anchor = keyring.attachment("anchor").ok_or("the key file is older than its anchor")?;
 ///     let anchor = TpmAnchor::from_bytes(TPM, anchor.expose())?;
-///     Ok(keyring.hold_to(Arc::new(anchor), PATIENCE)?)
+///     Ok(keyring.set_anchor(Arc::new(anchor), PATIENCE)?)
 /// }
 /// ```
 ///

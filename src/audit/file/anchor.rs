@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 
 /// An audit file's [anchor](crate::glossary#anchor): the position of its end at some point, kept to detect a rollback.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Anchor {
+pub struct AuditAnchor {
     /// The number of the file that it is in.
     pub(super) file: u64,
     /// The number of its last line.
@@ -13,7 +13,7 @@ pub struct Anchor {
     pub(super) chain: [u8; 32],
 }
 
-impl Anchor {
+impl AuditAnchor {
     pub(super) const START: Self = Self { file: 1, lines: 0, chain: [0; 32] };
 
     /// Returns the number of the last line. Line numbers continue across files.
@@ -37,7 +37,7 @@ impl Anchor {
         bytes
     }
 
-    /// Decodes the output of [`Anchor::to_bytes`].
+    /// Decodes the output of [`AuditAnchor::to_bytes`].
     ///
     /// # Errors
     ///

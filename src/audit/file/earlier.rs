@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use super::line::{self, Line};
 use super::read::{ANOTHER, Found, Reader};
 use super::tail::sha256;
-use super::{Anchor, beside};
+use super::{AuditAnchor, beside};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 
@@ -46,7 +46,7 @@ pub(super) fn check(
     path: &Path,
     current: &Found,
     oldest: u64,
-    anchor: Option<&Anchor>,
+    anchor: Option<&AuditAnchor>,
     each: &mut dyn FnMut(&Line<'_>),
 ) -> Result<Earlier> {
     let mut found = Earlier { first: current.first, deleted: 0 };

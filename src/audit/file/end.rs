@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::Anchor;
+use super::AuditAnchor;
 use crate::crypto::hmac;
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
@@ -26,7 +26,12 @@ pub(super) fn path(log: &Path) -> PathBuf {
 
 impl End {
     /// Creates or replaces the file durably.
-    pub(super) fn create(fs: &dyn Fs, log: &Path, key: SecretKey, at: &Anchor) -> Result<Self> {
+    pub(super) fn create(
+        fs: &dyn Fs,
+        log: &Path,
+        key: SecretKey,
+        at: &AuditAnchor,
+    ) -> Result<Self> {
         let path = path(log);
         let mark = mark(&key, at);
         replace(fs, &path, &mark, &mark)?;
@@ -39,28 +44,28 @@ impl End {
     pub(super) fn share(
         &self,
         fs: &dyn Fs,
-        at: &Anchor,
+        at: &AuditAnchor,
         key: &SecretKey,
-        next: &Anchor,
+        next: &AuditAnchor,
     ) -> Result<()> {
         replace(fs, &self.path, &mark(&self.key, at), &mark(key, next))
     }
 
     /// Returns the newest authentic mark in the file.
-    pub(super) fn read(fs: &dyn Fs, log: &Path, key: &SecretKey) -> Result<Anchor> {
+    pub(super) fn read(fs: &dyn Fs, log: &Path, key: &SecretKey) -> Result<AuditAnchor> {
         let path = path(log);
         let bytes = fs::read(fs, &path, 2 * PLACE)?;
         let marks = [0, PLACE].map(|at| {
             let (anchor, code) = bytes.get(at..at + MARK)?.split_at(48);
             let whole = hmac::is_code(key, &[anchor], code);
-            whole.then(|| Anchor::from_bytes(anchor).ok()).flatten()
+            whole.then(|| AuditAnchor::from_bytes(anchor).ok()).flatten()
         });
-        let latest = marks.into_iter().flatten().max_by_key(Anchor::place);
+        let latest = marks.into_iter().flatten().max_by_key(AuditAnchor::place);
         let what = "the audit file's end mark was altered, or is under another key";
         latest.ok_or_else(|| Error::damaged(what).in_file(&path))
     }
 
-    pub(super) fn write(&mut self, at: &Anchor) -> Result<()> {
+    pub(super) fn write(&mut self, at: &AuditAnchor) -> Result<()> {
         let place = if self.second { 512 } else { 0 };
         let written = self.file.write_all_at(&mark(&self.key, at), place);
         self.second = !self.second;
@@ -75,7 +80,7 @@ fn replace(fs: &dyn Fs, path: &Path, first: &[u8; MARK], second: &[u8; MARK]) ->
     fs::replace(fs, path, &bytes)
 }
 
-fn mark(key: &SecretKey, at: &Anchor) -> [u8; MARK] {
+fn mark(key: &SecretKey, at: &AuditAnchor) -> [u8; MARK] {
     let anchor = at.to_bytes();
     let mut mark = [0; MARK];
     mark[..48].copy_from_slice(&anchor);

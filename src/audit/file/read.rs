@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::line::{self, Before, Line, MAX_LINE};
-use super::{Anchor, Tail};
+use super::{AuditAnchor, Tail};
 use crate::error::{Error, Place, Result};
 use crate::fs::{File, Fs};
 use crate::secret::SecretKey;
@@ -32,8 +32,8 @@ pub(super) fn check(
     fs: &dyn Fs,
     path: &Path,
     key: &SecretKey,
-    marked: &Anchor,
-    anchor: Option<&Anchor>,
+    marked: &AuditAnchor,
+    anchor: Option<&AuditAnchor>,
     each: &mut dyn FnMut(&Line<'_>),
 ) -> Result<Found> {
     let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
@@ -51,7 +51,7 @@ pub(super) fn check(
         });
         keyed |= authentic;
         // The mark is also under `key`, so the key's first line cannot come after the mark.
-        let earlier = |at: &Anchor| at.file == marked.file && at.lines < marked.lines;
+        let earlier = |at: &AuditAnchor| at.file == marked.file && at.lines < marked.lines;
         let Some((at, line)) = next.filter(|(at, _)| authentic || !keyed && earlier(at)) else {
             if tail.at.place() >= marked.place() {
                 break;

@@ -2,14 +2,14 @@
 
 use sha2::{Digest, Sha256};
 
-use super::Anchor;
+use super::AuditAnchor;
 use super::line::{self, Applied, Before, Line};
 use crate::audit::Event;
 use crate::secret::SecretKey;
 
 #[derive(Clone)]
 pub(super) struct Tail {
-    pub(super) at: Anchor,
+    pub(super) at: AuditAnchor,
     /// The file's length, in bytes.
     pub(super) len: u64,
     pub(super) applied: Applied,
@@ -24,7 +24,7 @@ impl Tail {
     /// Returns the beginning of the first file.
     pub(super) fn start() -> Self {
         Self {
-            at: Anchor::START,
+            at: AuditAnchor::START,
             len: 0,
             applied: Applied::default(),
             since: String::new(),
@@ -34,12 +34,12 @@ impl Tail {
 
     /// Returns the beginning of file number `file`, whose first line binds the hash `before`.
     pub(super) fn begin(file: u64, before: Sha256) -> Self {
-        Self { at: Anchor { file, ..Anchor::START }, digest: before, ..Self::start() }
+        Self { at: AuditAnchor { file, ..AuditAnchor::START }, digest: before, ..Self::start() }
     }
 
     /// Ends the file, so that the next line starts a new one.
     pub(super) fn turn(&mut self) {
-        self.at = Anchor { file: self.at.file + 1, chain: [0; 32], ..self.at };
+        self.at = AuditAnchor { file: self.at.file + 1, chain: [0; 32], ..self.at };
         self.len = 0;
     }
 
@@ -61,12 +61,12 @@ impl Tail {
         if self.len == 0 {
             self.since = event.time.to_string();
         }
-        let at = Anchor { file: self.at.file, lines, chain };
+        let at = AuditAnchor { file: self.at.file, lines, chain };
         self.add(at, event.index, out.get(start..).unwrap_or_default());
     }
 
     /// Returns the position of `line`, or `None` if it is out of sequence or does not match the preceding lines.
-    pub(super) fn next(&self, line: &Line<'_>) -> Option<Anchor> {
+    pub(super) fn next(&self, line: &Line<'_>) -> Option<AuditAnchor> {
         let begins = self.len == 0;
         let file = match &line.before {
             Some(Before { file, sha256: said, .. }) => {
@@ -78,11 +78,11 @@ impl Tail {
         };
         // A file's first line sets the starting line number.
         let follows = begins || line.n == self.at.lines + 1;
-        follows.then_some(Anchor { file, lines: line.n, chain: line.chain })
+        follows.then_some(AuditAnchor { file, lines: line.n, chain: line.chain })
     }
 
     /// Advances past a line with the bytes `text`, to the position returned by [`Tail::next`].
-    pub(super) fn read(&mut self, line: &Line<'_>, at: Anchor, text: &[u8]) {
+    pub(super) fn read(&mut self, line: &Line<'_>, at: AuditAnchor, text: &[u8]) {
         if let Some(before) = line.before.as_ref().filter(|_| self.len == 0) {
             self.applied = before.applied;
             line.time.clone_into(&mut self.since);
@@ -90,7 +90,7 @@ impl Tail {
         self.add(at, line.index, text);
     }
 
-    fn add(&mut self, at: Anchor, index: Option<u64>, text: &[u8]) {
+    fn add(&mut self, at: AuditAnchor, index: Option<u64>, text: &[u8]) {
         if self.len == 0 {
             self.digest = Sha256::new();
         }

@@ -35,7 +35,7 @@ fn open(disk: &SimFs) -> Result<FileSink> {
     FileSink::open_on(Arc::new(disk.clone()), log(), &key(), None)
 }
 
-fn check(disk: &SimFs, anchor: Option<&Anchor>) -> Result<read::Found> {
+fn check(disk: &SimFs, anchor: Option<&AuditAnchor>) -> Result<read::Found> {
     let marked = End::read(disk, &log(), &key().for_end()?)?;
     read::check(disk, &log(), &key().for_lines()?, &marked, anchor, &mut |_| ())
 }
@@ -96,7 +96,7 @@ fn it_goes_on_after_a_restart() {
     let anchor = sink.anchor();
     drop(sink);
     assert_eq!(check(&disk, Some(&anchor)).unwrap().tail.at, anchor);
-    assert_eq!(Anchor::from_bytes(&anchor.to_bytes()).unwrap(), anchor);
+    assert_eq!(AuditAnchor::from_bytes(&anchor.to_bytes()).unwrap(), anchor);
     assert!(FileSink::create_on(Arc::new(disk.clone()), log(), &key()).is_err());
     let other = AuditKey::generate().unwrap();
     assert!(FileSink::open_on(Arc::new(disk), log(), &other, None).is_err());
@@ -181,7 +181,7 @@ fn what_is_put_back_with_its_end_mark_shows_by_the_anchor() {
     let whole = [&b"{\"n\":"[..], &[b'9'; 2 << 20]].concat();
     drop(with_lines(0));
     disk.write_file(&log(), &whole).unwrap();
-    drop(End::create(&disk, &log(), key().for_end().unwrap(), &Anchor::START).unwrap());
+    drop(End::create(&disk, &log(), key().for_end().unwrap(), &AuditAnchor::START).unwrap());
     assert_eq!(check(&disk, None).unwrap().unfinished, whole.len() as u64);
 }
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use super::Step;
+use super::Applier;
 use crate::audit::Action;
 use crate::cluster::Cluster;
-use crate::cluster::few::Few;
+use crate::cluster::few::SmallMap;
 use crate::cluster::node::Touched;
 use crate::cluster::object::Task;
 use crate::grant::{Follow, Grant, NodeId, Reference, SecretId, TaskId};
@@ -65,7 +65,7 @@ impl Cluster {
         if node.held.is_some() {
             return;
         }
-        let mut held = Few::new();
+        let mut held = SmallMap::new();
         for task in node.tasks.keys().filter_map(|task| self.tasks.get(task)) {
             let grants = self.effective(task);
             for (secret, version) in needed(grants.as_deref()) {
@@ -78,15 +78,15 @@ impl Cluster {
     }
 }
 
-impl Step<'_> {
-    /// Captures the grants of `task` on `node` before a change. Pass the result to `settle_all` afterwards.
+impl Applier<'_> {
+    /// Captures the grants of `task` on `node` before a change. Pass the result to `record_differences` afterwards.
     pub(super) fn look(&mut self, task: &TaskId, node: &NodeId) -> Seen {
         self.state.count_held(node);
         let grants = self.state.tasks.get(task).and_then(|task| self.state.effective(task));
         Seen { task: task.clone(), node: node.clone(), grants }
     }
 
-    /// Like [`Step::look`], for those of `tasks` that have a node.
+    /// Like [`Applier::look`], for those of `tasks` that have a node.
     pub(super) fn look_at_all(&mut self, tasks: Vec<TaskId>) -> Vec<Seen> {
         let mut seen = Vec::new();
         for task in tasks {
@@ -98,11 +98,11 @@ impl Step<'_> {
     }
 
     /// Compares the captured grants with the current ones and records the differences for the nodes.
-    pub(super) fn settle_all(&mut self, seen: impl IntoIterator<Item = Seen>) {
-        seen.into_iter().for_each(|seen| self.settle(&seen));
+    pub(super) fn record_differences(&mut self, seen: impl IntoIterator<Item = Seen>) {
+        seen.into_iter().for_each(|seen| self.record_difference(&seen));
     }
 
-    fn settle(&mut self, seen: &Seen) {
+    fn record_difference(&mut self, seen: &Seen) {
         let Seen { task, node: id, grants: before } = seen;
         let after = self.state.tasks.get(task).and_then(|task| self.state.effective(task));
         if *before == after {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Done, Step};
+use super::{Applier, Done};
 use crate::audit::Action;
 use crate::cluster::keys::{HeldKey, MAX_KEYS};
 use crate::cluster::map::Map;
@@ -16,7 +16,7 @@ use crate::key::LockRecord;
 use crate::keyring::MAX_STEP;
 use crate::secret::SecretBytes;
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn set_lock(&mut self, record: Arc<LockRecord>, rotation: bool) -> Done {
         let lock = self.state.keys.lock.as_deref();
         let both_locked = lock.is_some_and(LockRecord::is_locked) && record.is_locked();

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Done, Step};
-use crate::cluster::few::Few;
+use super::{Applier, Done};
+use crate::cluster::few::SmallMap;
 use crate::cluster::node::{Journal, KeyReport, Node};
 use crate::cluster::object::Referrer;
-use crate::cluster::outcome::{Kind, Refusal, User};
+use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
 use crate::grant::{Incarnation, NodeId, SecretId};
 use crate::key::NodeCard;
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn put_node(&mut self, id: NodeId, labels: Labels, card: Option<NodeCard>) -> Done {
         if card.as_ref().is_some_and(|card| card.check().is_err()) {
             return Err(Refusal::invalid("the node's card is not valid for sealing"));
@@ -25,7 +25,7 @@ impl Step<'_> {
                 meta: self.created(),
                 keys: None,
                 sequence: self.index,
-                tasks: Few::new(),
+                tasks: SmallMap::new(),
                 held: None,
                 journal: Journal::new(self.index),
             };
@@ -42,26 +42,27 @@ impl Step<'_> {
             node.card = card.or_else(|| node.card.take());
             node.meta = meta;
         }
-        self.settle_all(seen);
+        self.record_differences(seen);
         Ok(())
     }
 
     pub(super) fn report_keys(&mut self, id: &NodeId, report: KeyReport) -> Done {
         let Some(node) = self.state.node_mut(id) else {
-            return Err(Refusal::not_found(Kind::Node, id));
+            return Err(Refusal::not_found(ObjectKind::Node, id));
         };
         node.keys = Some(report);
         Ok(())
     }
 
     pub(super) fn remove_node(&mut self, id: &NodeId) -> Done {
-        let node = self.state.nodes.get(id).ok_or_else(|| Refusal::not_found(Kind::Node, id))?;
+        let node =
+            self.state.nodes.get(id).ok_or_else(|| Refusal::not_found(ObjectKind::Node, id))?;
         if !node.tasks.is_empty() {
             let tasks = node.tasks.keys().filter_map(|task| self.state.tasks.get(task));
             let services: BTreeSet<_> = tasks.map(|task| &task.service).collect();
             let services = services.into_iter().filter_map(|id| self.state.services.get(id));
             let by = services.map(|service| User::Tasks(service.name.to_string()));
-            return Err(Refusal::in_use(Kind::Node, id, by));
+            return Err(Refusal::in_use(ObjectKind::Node, id, by));
         }
         self.state.nodes.remove(id);
         Ok(())
@@ -95,7 +96,7 @@ impl Step<'_> {
     pub(super) fn remove_referrer(&mut self, referrer: &Referrer) -> Done {
         if !self.state.referrers.contains(referrer) {
             let Referrer { kind, id } = referrer;
-            return Err(Refusal::not_found(Kind::Referrer, format_args!("{kind} {id}")));
+            return Err(Refusal::not_found(ObjectKind::Referrer, format_args!("{kind} {id}")));
         }
         self.forget(referrer);
         Ok(())

@@ -2,30 +2,30 @@
 
 use std::sync::Arc;
 
-use super::{Done, Step, check_name, expect_version};
+use super::{Applier, Done, check_name, expect_version};
 use crate::audit::Action;
-use crate::cluster::few::Few;
+use crate::cluster::few::SmallMap;
 use crate::cluster::object::{Secret, Users, Version};
-use crate::cluster::outcome::{Kind, Refusal, User};
+use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::payload::SealedPayload;
 use crate::cluster::request::{NewSecret, SecretChange};
 use crate::grant::{Folded, Follow, Reference, SecretId, TaskId};
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn create_secret(&mut self, secret: NewSecret, payload: SealedPayload) -> Done {
         let NewSecret { id, name, labels, internal, dates, selector } = secret;
         let folded = check_name(&name)?;
         let name: Arc<str> = name.into();
         if self.state.secret_names.contains(&folded) {
-            return Err(Refusal::exists(Kind::Secret, name));
+            return Err(Refusal::exists(ObjectKind::Secret, name));
         }
         if self.state.secrets.contains(&id) {
-            return Err(Refusal::exists(Kind::Secret, id));
+            return Err(Refusal::exists(ObjectKind::Secret, id));
         }
         self.check_payload(&id, 1, &payload)?;
         self.sealed(&id, 1, &payload);
         let meta = self.created();
-        let versions = Few::one(1, Version { created: self.at, payload });
+        let versions = SmallMap::one(1, Version { created: self.at, payload });
         self.state.secret_names.insert(folded, id.clone());
         let event = self.event(Action::SecretCreated);
         event.secret = Some(id.clone());
@@ -72,7 +72,7 @@ impl Step<'_> {
             }
             SecretChange::Current(number) => {
                 if !secret.versions.contains(number) {
-                    return Err(Refusal::not_found(Kind::Version, number));
+                    return Err(Refusal::not_found(ObjectKind::Version, number));
                 }
                 action = Action::SecretRotated;
             }
@@ -92,7 +92,7 @@ impl Step<'_> {
             event.secret = Some(id.clone());
             event.version = current;
         }
-        self.settle_all(seen);
+        self.record_differences(seen);
         Ok(())
     }
 
@@ -129,7 +129,7 @@ impl Step<'_> {
     pub(super) fn remove_version(&mut self, id: &SecretId, number: u64) -> Done {
         let secret = self.secret(id)?;
         let Some(version) = secret.versions.get(&number) else {
-            return Err(Refusal::not_found(Kind::Version, number));
+            return Err(Refusal::not_found(ObjectKind::Version, number));
         };
         if secret.current == number {
             let text = format!("version {number} of secret '{}' is the current one", secret.name);
@@ -138,7 +138,7 @@ impl Step<'_> {
         let mut by = self.users(secret, Some(number)).peekable();
         if by.peek().is_some() {
             let name = format!("{} version {number}", secret.name);
-            return Err(Refusal::in_use(Kind::Secret, name, by));
+            return Err(Refusal::in_use(ObjectKind::Secret, name, by));
         }
         drop(by);
         let (payload, mut meta) = (version.payload.clone(), secret.meta);
@@ -158,7 +158,11 @@ impl Step<'_> {
     pub(super) fn remove_secret(&mut self, id: &SecretId) -> Done {
         let secret = Arc::clone(self.secret(id)?);
         if !secret.users.is_empty() {
-            return Err(Refusal::in_use(Kind::Secret, &secret.name, self.users(&secret, None)));
+            return Err(Refusal::in_use(
+                ObjectKind::Secret,
+                &secret.name,
+                self.users(&secret, None),
+            ));
         }
         if let Some(folded) = Folded::new(&secret.name) {
             self.state.secret_names.remove(&folded);

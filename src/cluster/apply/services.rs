@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Done, Step, check_name, expect_version};
+use super::{Applier, Done, check_name, expect_version};
 use crate::audit::Action;
-use crate::cluster::few::Few;
+use crate::cluster::few::SmallMap;
 use crate::cluster::map::Map;
 use crate::cluster::object::Service;
-use crate::cluster::outcome::{Kind, Refusal, User};
+use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
 use crate::grant::{Folded, Follow, Reference, SecretId, ServiceId, check_references};
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn create_service(
         &mut self,
         id: ServiceId,
@@ -24,10 +24,10 @@ impl Step<'_> {
         self.check_grants(name, &labels, &references)?;
         let name: Arc<str> = name.into();
         if self.state.service_names.contains(&folded) {
-            return Err(Refusal::exists(Kind::Service, name));
+            return Err(Refusal::exists(ObjectKind::Service, name));
         }
         if self.state.services.contains(&id) {
-            return Err(Refusal::exists(Kind::Service, id));
+            return Err(Refusal::exists(ObjectKind::Service, id));
         }
         self.state.service_names.insert(folded, id.clone());
         let service = Service {
@@ -37,7 +37,7 @@ impl Step<'_> {
             meta: self.created(),
             spec: references.into(),
             previous: None,
-            generations: Few::new(),
+            generations: SmallMap::new(),
             last_generation: 0,
             tasks: Map::new(),
         };
@@ -66,7 +66,7 @@ impl Step<'_> {
         };
         let seen = self.look_at_all(affected);
         self.replace(id, references.into(), Some(labels));
-        self.settle_all(seen);
+        self.record_differences(seen);
         Ok(())
     }
 
@@ -86,7 +86,7 @@ impl Step<'_> {
         let service = Arc::clone(self.service(id)?);
         if !service.tasks.is_empty() {
             let by = [User::Tasks(service.name.to_string())];
-            return Err(Refusal::in_use(Kind::Service, &service.name, by));
+            return Err(Refusal::in_use(ObjectKind::Service, &service.name, by));
         }
         self.tell_grants(id, &service.spec, &[]);
         let mentions = service.mentions().into_iter().cloned().collect();
@@ -149,11 +149,11 @@ impl Step<'_> {
             if let Follow::Pinned(number) = reference.follow
                 && !secret.versions.contains(&number)
             {
-                return Err(Refusal::not_found(Kind::Version, number));
+                return Err(Refusal::not_found(ObjectKind::Version, number));
             }
             if !secret.selector.allows_service(labels) {
                 let (secret, name) = (secret.name.to_string(), name.to_owned());
-                return Err(Refusal::Denied { secret, kind: Kind::Service, name });
+                return Err(Refusal::Denied { secret, kind: ObjectKind::Service, name });
             }
         }
         Ok(())

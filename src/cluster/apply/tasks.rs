@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::assign::Seen;
-use super::{Done, Step};
+use super::{Applier, Done};
 use crate::cluster::Cluster;
 use crate::cluster::object::{Generation, Service, Task, TaskState};
-use crate::cluster::outcome::{Kind, Refusal};
+use crate::cluster::outcome::{ObjectKind, Refusal};
 use crate::grant::{Grant, NodeId, ServiceId, TaskId};
 
-impl Step<'_> {
+impl Applier<'_> {
     pub(super) fn create_task(
         &mut self,
         id: TaskId,
@@ -18,7 +18,7 @@ impl Step<'_> {
         state: TaskState,
     ) -> Done {
         if self.state.tasks.contains(&id) {
-            return Err(Refusal::exists(Kind::Task, id));
+            return Err(Refusal::exists(ObjectKind::Task, id));
         }
         if state.has_ended() {
             return Err(Refusal::invalid("cannot create a task that has already ended"));
@@ -34,7 +34,7 @@ impl Step<'_> {
         let node = node.and_then(|node| self.state.join(node, &id));
         let task = Task { service, node, state, generation, index: self.index };
         self.state.tasks.insert(id, task);
-        self.settle_all(seen);
+        self.record_differences(seen);
         Ok(())
     }
 
@@ -73,7 +73,7 @@ impl Step<'_> {
         } else if let Some(node) = node
             && !self.state.nodes.contains(node)
         {
-            return Err(Refusal::not_found(Kind::Node, node));
+            return Err(Refusal::not_found(ObjectKind::Node, node));
         }
         let seen = node.map(|node| self.look(id, node));
         let joined = match (&task.node, node) {
@@ -88,7 +88,7 @@ impl Step<'_> {
         if state.has_ended() {
             self.leave_generation(id);
         }
-        self.settle_all(seen);
+        self.record_differences(seen);
         Ok(())
     }
 
@@ -108,7 +108,7 @@ impl Step<'_> {
             task.generation = generation;
             task.index = index;
         }
-        self.settle_all(seen);
+        self.record_differences(seen);
         Ok(())
     }
 
@@ -123,7 +123,7 @@ impl Step<'_> {
         if let Some(node) = task.node.as_ref().and_then(|node| self.state.node_mut(node)) {
             node.tasks.remove(id);
         }
-        self.settle_all(seen);
+        self.record_differences(seen);
         Ok(())
     }
 
@@ -141,13 +141,14 @@ impl Step<'_> {
             }
             return Ok(());
         };
-        let node = self.state.nodes.get(id).ok_or_else(|| Refusal::not_found(Kind::Node, id))?;
+        let node =
+            self.state.nodes.get(id).ok_or_else(|| Refusal::not_found(ObjectKind::Node, id))?;
         for grant in grants {
             let secret = self.secret(&grant.secret)?;
             let denied = if !secret.selector.allows_service(&service.labels) {
-                (Kind::Service, service.name.to_string())
+                (ObjectKind::Service, service.name.to_string())
             } else if !secret.selector.allows_node(&node.labels) {
-                (Kind::Node, id.to_string())
+                (ObjectKind::Node, id.to_string())
             } else {
                 continue;
             };

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::audit::{Action, Anchor, AuditKey, Event, FileSink};
+use crate::audit::{Action, AuditAnchor, AuditKey, Event, FileSink};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs};
 use crate::grant::Time;
@@ -18,7 +18,7 @@ pub(super) fn open(
     fs: Arc<dyn Fs>,
     keyring: &Keyring,
     path: PathBuf,
-    anchor: Option<&Anchor>,
+    anchor: Option<&AuditAnchor>,
 ) -> Result<FileSink> {
     let Some(key) = keyring.attachment(KEY) else {
         forget_unused(&*fs, &path)?;

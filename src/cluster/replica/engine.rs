@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Cluster, Command, Outcome, Replica, audit};
-use crate::audit::Anchor;
+use crate::audit::AuditAnchor;
 use crate::error::{Misuse, Result};
 use crate::keyring::Keyring;
 
@@ -33,7 +33,7 @@ impl Replica<Engine> {
     pub fn with_engine(
         keyring: &Keyring,
         audit: impl Into<PathBuf>,
-        anchor: Option<&Anchor>,
+        anchor: Option<&AuditAnchor>,
         last: u64,
     ) -> Result<Self> {
         let audit = audit::open(keyring.shared().fs(), keyring, audit.into(), anchor)?;

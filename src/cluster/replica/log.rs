@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::{Cluster, Command, Order, Replica, audit};
-use crate::audit::{Action, Anchor, AuditKey, Event, Sink};
+use crate::audit::{Action, AuditAnchor, AuditKey, Event, Sink};
 use crate::cluster::Request;
 use crate::error::{Error, ErrorKind, Misuse, Result};
 use crate::fs;
@@ -70,7 +70,7 @@ impl Replica {
     /// # Errors
     ///
     /// Fails with [`Misuse::State`] if `store` is not a replica's.
-    pub fn audit_key(store: &Store) -> Result<(AuditKey, Option<Anchor>)> {
+    pub fn audit_key(store: &Store) -> Result<(AuditKey, Option<AuditAnchor>)> {
         Ok((audit::key(store.keyring())?, Self::audit_anchor(store)?))
     }
 
@@ -79,8 +79,8 @@ impl Replica {
     /// # Errors
     ///
     /// Fails with [`Error::Damaged`] if the saved anchor is malformed.
-    pub fn audit_anchor(store: &Store) -> Result<Option<Anchor>> {
-        store.meta(ANCHOR).map(|bytes| Anchor::from_bytes(bytes.expose())).transpose()
+    pub fn audit_anchor(store: &Store) -> Result<Option<AuditAnchor>> {
+        store.meta(ANCHOR).map(|bytes| AuditAnchor::from_bytes(bytes.expose())).transpose()
     }
 
     /// Starts a cluster from the state in a [backup](super::super::Backup).

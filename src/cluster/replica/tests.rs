@@ -10,7 +10,7 @@ use crate::cluster::{
 };
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{Loss, SimFs};
-use crate::grant::{NodeId, Progress, Reference, SecretId, ServiceId, TaskId, Time};
+use crate::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
 use crate::key::{Identity, LockRecord, Protection, Reason, UnlockKey};
 use crate::keyring::{Keyring, Location, LockPolicy, Opened, Protector};
 use crate::secret::SecretKey;
@@ -403,9 +403,10 @@ fn a_backup_becomes_a_cluster_that_nodes_follow() {
         .unwrap()
         .result
         .unwrap();
-    let (seen, _) = replica.dispatch(&node, &Progress::default()).unwrap();
+    let (seen, _) = replica.dispatch(&node, &NodeProgress::default()).unwrap();
     assert!(seen.changes.is_empty());
-    let mut shown = Progress { seen: Some(seen.position), holds: true, ..Progress::default() };
+    let mut shown =
+        NodeProgress { seen: Some(seen.position), holds: true, ..NodeProgress::default() };
 
     let state = Backup::open_on(&disk, path).unwrap().unlock(&key(1)).unwrap();
     assert_eq!(state.encode().expose(), saved.encode().expose());

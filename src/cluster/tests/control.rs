@@ -46,7 +46,7 @@ fn a_created_secret_is_inspected_without_its_payload() {
     let refusal = bench.refused(bench.create(other, b"p"));
     assert_eq!(refusal.to_string(), "secret db_passWORD already exists");
     let refusal = bench.refused(named(&bench, "another"));
-    assert_eq!(refusal, Refusal::Exists { kind: Kind::Secret, name: "s1".to_owned() });
+    assert_eq!(refusal, Refusal::Exists { kind: ObjectKind::Secret, name: "s1".to_owned() });
 }
 
 /// TestGetSecret, and how the engine finds one: whole id, else name, else the beginning of an id.
@@ -278,7 +278,7 @@ fn services_and_nodes_with_tasks_are_not_removed() {
     bench.ok(Request::RemoveTask { task: task("t1") });
     bench.ok(Request::RemoveService { service });
     bench.ok(Request::RemoveNode { node: node.clone() });
-    let refused = bench.cluster.dispatch(&node, &Progress::default()).unwrap_err();
+    let refused = bench.cluster.dispatch(&node, &NodeProgress::default()).unwrap_err();
     assert_eq!(refused, NotDispatched::UnknownNode);
 }
 

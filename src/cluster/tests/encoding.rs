@@ -49,7 +49,7 @@ fn a_state_that_is_read_goes_on_as_the_one_that_was_written() {
     }
     assert_eq!(again.encode().expose(), bench.cluster.encode().expose());
     let sent = |cluster: &Cluster| {
-        texts(&opened(cluster.dispatch(&node("w1"), &Progress::default()).unwrap()))
+        texts(&opened(cluster.dispatch(&node("w1"), &NodeProgress::default()).unwrap()))
     };
     assert_eq!(sent(&again), sent(&bench.cluster));
 }

@@ -11,8 +11,10 @@ fn what_is_due_expired_or_unused_is_found() {
     let dates = |bench: &mut Bench, id: &str, expires: u64, rotate_by: u64| {
         let version = bench.cluster.secret(&secret(id)).unwrap().index;
         let (expires, rotate_by) = (Time::from_seconds(expires), Time::from_seconds(rotate_by));
-        let change =
-            SecretChange::Dates(Dates { expires: Some(expires), rotate_by: Some(rotate_by) });
+        let change = SecretChange::Dates(RotationSchedule {
+            expires: Some(expires),
+            rotate_by: Some(rotate_by),
+        });
         bench.ok(Request::UpdateSecret { secret: secret(id), version, change });
     };
     dates(&mut bench, "s1", 200, 100);

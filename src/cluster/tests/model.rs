@@ -32,17 +32,17 @@ impl Holder {
         self.sequence = Some(assignment.position.sequence);
         for change in assignment.changes {
             match change {
-                Change::Secret { secret, version, payload } => {
+                AssignmentChange::Secret { secret, version, payload } => {
                     assert_eq!(payload.expose(), format!("{secret} {version}").as_bytes());
                     self.secrets.insert((secret, version));
                 }
-                Change::Task { task, grants } => {
+                AssignmentChange::Task { task, grants } => {
                     let here = |g: &Grant| self.secrets.contains(&(g.secret.clone(), g.version));
                     assert!(grants.iter().all(here), "a task came before its payloads");
                     self.tasks.insert(task, grants);
                 }
-                Change::TaskRemoved { task } => drop(self.tasks.remove(&task)),
-                Change::SecretRemoved { secret, version } => {
+                AssignmentChange::TaskRemoved { task } => drop(self.tasks.remove(&task)),
+                AssignmentChange::SecretRemoved { secret, version } => {
                     self.secrets.remove(&(secret, version));
                 }
             }
@@ -103,7 +103,7 @@ impl Run {
     fn poll(&mut self, id: &str, follows: bool) {
         let id = node(id);
         let Some(_) = self.model.nodes.get(&id) else {
-            assert!(self.bench.cluster.dispatch(&id, &Progress::default()).is_err());
+            assert!(self.bench.cluster.dispatch(&id, &NodeProgress::default()).is_err());
             self.holders.remove(&id);
             return;
         };
@@ -133,7 +133,7 @@ impl Run {
         }
         assert!(again.encode().expose() == self.bench.cluster.encode().expose());
         let numbers = |cluster: &Cluster| {
-            let Stats { secrets, versions, payload_bytes, to_reseal, .. } = cluster.stats();
+            let ClusterStats { secrets, versions, payload_bytes, to_reseal, .. } = cluster.stats();
             (secrets, versions, payload_bytes, to_reseal)
         };
         assert_eq!(numbers(&again), numbers(&self.bench.cluster));

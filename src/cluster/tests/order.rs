@@ -78,7 +78,7 @@ impl World {
                 self.take(branch, &bytes);
             }
             22 => {
-                let kept = Progress::decode(&self.node.progress().encode()).unwrap();
+                let kept = NodeProgress::decode(&self.node.progress().encode()).unwrap();
                 self.node = Assigned::resume(node("w1"), &kept);
             }
             23 if self.branches.len() < 6 => self.restore(a % self.managers.len()),
@@ -225,7 +225,7 @@ fn a_lagging_manager_sends_nothing_and_its_old_assignment_is_not_taken() {
     world.propose(0, 0);
     world.advance(0, 9);
     world.advance(1, 9);
-    let old = opened(world.managers[1].1.dispatch(&node("w1"), &Progress::default()).unwrap());
+    let old = opened(world.managers[1].1.dispatch(&node("w1"), &NodeProgress::default()).unwrap());
     world.propose(0, 1);
     world.advance(0, 9);
     world.ask(0);
@@ -238,7 +238,7 @@ fn a_lagging_manager_sends_nothing_and_its_old_assignment_is_not_taken() {
     assert!(matches!(world.node.take(old), Err(Error::Stale { .. })));
     assert_eq!(world.node.tasks().len(), 0);
     world.node.clear();
-    assert_eq!(world.node.progress(), Progress::default());
+    assert_eq!(world.node.progress(), NodeProgress::default());
 }
 
 /// Only the incarnation that comes next begins.

@@ -120,7 +120,7 @@ fn a_sink_that_refuses_keeps_back_payloads_only() {
     bench.add_service("v2", &[reference("s3", "c")]);
     bench.run("t2", "v2", "w1");
     bench.end("t1", TaskState::Shutdown);
-    let open = |progress: &Progress, sink: &dyn Sink| {
+    let open = |progress: &NodeProgress, sink: &dyn Sink| {
         let dispatch = bench.cluster.dispatch(&node("w1"), progress).unwrap();
         let (assignment, unopened) = dispatch.open(Time::default(), "m1", sink);
         (texts(&assignment), names(&unopened), assignment.position.sequence)
@@ -131,14 +131,14 @@ fn a_sink_that_refuses_keeps_back_payloads_only() {
 
     // The node gets only the payloads that it reports missing and was granted.
     let missing = vec![(secret("s1"), 1), (secret("s3"), 1), (secret("s3"), 9)];
-    let progress = Progress { missing, ..since_then(Some(sequence)) };
+    let progress = NodeProgress { missing, ..since_then(Some(sequence)) };
     assert!(bench.cluster.dispatch(&node("w1"), &progress).unwrap().is_empty(), "nothing changed");
     assert_eq!(
         open(&progress, &Refuses(Some(secret("s3")))),
         (vec![], vec!["s3:1".into()], sequence)
     );
     assert_eq!(open(&progress, &Told::default()), (vec!["+s3:1".into()], vec![], sequence));
-    assert_eq!(Progress::decode(&progress.encode()).unwrap(), progress);
+    assert_eq!(NodeProgress::decode(&progress.encode()).unwrap(), progress);
 }
 
 #[test]

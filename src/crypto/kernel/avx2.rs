@@ -9,7 +9,7 @@ use self::lanes::EIGHT;
 use self::poly::Powers;
 use self::rows::{FEW, few};
 use self::stream::Stream;
-use super::many::{self, ABREAST, Way};
+use super::many::{self, ABREAST, Direction};
 use super::poly64::Poly64;
 use super::vector::Avx2;
 use super::words;
@@ -146,7 +146,7 @@ fn open_long(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [
 
 /// Seals or opens `messages`. Here, so that all of it may use the features.
 #[target_feature(enable = "avx2")]
-pub(super) fn many(lanes: Avx2, way: Way, key: &[u8; 32], messages: &mut [Message<'_>]) {
+pub(super) fn many(lanes: Avx2, way: Direction, key: &[u8; 32], messages: &mut [Message<'_>]) {
     many::run(lanes, way, key, messages);
 }
 

@@ -14,7 +14,7 @@ use core::arch::x86_64::*;
 
 use self::poly::{HighPowers, Powers, Sums};
 use self::rows::Key;
-use super::many::{self, ABREAST, LANES, Way};
+use super::many::{self, ABREAST, Direction, LANES};
 use super::memory::{load_part, load512, store_part, store512};
 use super::poly64::Poly64;
 use super::vector::Avx512;
@@ -174,7 +174,7 @@ pub(super) fn xor(data: &mut [u8], block: &[u8; 64]) {
 
 /// Seals or opens `messages`. Here, so that all of it may use the features.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
-pub(super) fn many(lanes: Avx512, way: Way, key: &[u8; 32], messages: &mut [Message<'_>]) {
+pub(super) fn many(lanes: Avx512, way: Direction, key: &[u8; 32], messages: &mut [Message<'_>]) {
     many::run(lanes, way, key, messages);
 }
 

@@ -35,14 +35,19 @@ pub(super) trait Lanes: Copy {
 
 /// What is done to the messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     Seal,
     Open,
 }
 
 /// Seals or opens all `messages`.
 #[inline(always)]
-pub(super) fn run<L: Lanes>(lanes: L, way: Way, key: &[u8; 32], messages: &mut [Message<'_>]) {
+pub(super) fn run<L: Lanes>(
+    lanes: L,
+    way: Direction,
+    key: &[u8; 32],
+    messages: &mut [Message<'_>],
+) {
     let mut pass = Pass::new();
     let (mut firsts, mut stream) = ([[0; 64]; LANES], [[0; 64]; LANES]);
     for group in messages.chunks_mut(LANES) {
@@ -57,7 +62,7 @@ pub(super) fn run<L: Lanes>(lanes: L, way: Way, key: &[u8; 32], messages: &mut [
         pass.fill(&mut shared, group);
         // Blocks 0 of the group, and what else there is room for.
         lanes.at(key, &pass.places, pass.used, &mut firsts);
-        if way == Way::Open {
+        if way == Direction::Open {
             authenticate(lanes, &firsts, group, |tag, made| equal(tag, made));
         }
         for ((message, plan), first) in group.iter_mut().zip(&plans).zip(&firsts) {
@@ -70,7 +75,7 @@ pub(super) fn run<L: Lanes>(lanes: L, way: Way, key: &[u8; 32], messages: &mut [
             lanes.at(key, &pass.places, pass.used, &mut stream);
             pass.finish(lanes, &stream, 0, group);
         }
-        if way == Way::Seal {
+        if way == Direction::Seal {
             authenticate(lanes, &firsts, group, |tag, made| {
                 *tag = made;
                 true

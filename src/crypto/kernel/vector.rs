@@ -5,7 +5,7 @@ use core::arch::x86_64::__cpuid;
 
 use super::avx512::basic;
 use super::family::Family;
-use super::many::{ABREAST, LANES, Lanes, Way};
+use super::many::{ABREAST, Direction, LANES, Lanes};
 use super::words;
 use super::{Message, Places, avx2, avx512};
 use crate::crypto::TAG_LEN;
@@ -205,12 +205,12 @@ macro_rules! batches {
         impl $token {
             pub(super) fn seal_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
                 // SAFETY: as in `methods`.
-                unsafe { $kernel::many(self, Way::Seal, key, messages) }
+                unsafe { $kernel::many(self, Direction::Seal, key, messages) }
             }
 
             pub(super) fn open_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
                 // SAFETY: as in `methods`.
-                unsafe { $kernel::many(self, Way::Open, key, messages) }
+                unsafe { $kernel::many(self, Direction::Open, key, messages) }
             }
         }
 

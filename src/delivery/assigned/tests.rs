@@ -27,16 +27,16 @@ fn grant(secret: &str, version: u64) -> Grant {
     }
 }
 
-fn secret(name: &str, version: u64) -> Change {
+fn secret(name: &str, version: u64) -> AssignmentChange {
     let payload = SecretBytes::from(format!("{name} {version}").as_bytes());
-    Change::Secret { secret: id(name), version, payload }
+    AssignmentChange::Secret { secret: id(name), version, payload }
 }
 
-fn gives(name: &str, grants: &[Grant]) -> Change {
-    Change::Task { task: task(name), grants: grants.to_vec() }
+fn gives(name: &str, grants: &[Grant]) -> AssignmentChange {
+    AssignmentChange::Task { task: task(name), grants: grants.to_vec() }
 }
 
-fn assignment(scope: Scope, sequence: u64, changes: Vec<Change>) -> Assignment {
+fn assignment(scope: Scope, sequence: u64, changes: Vec<AssignmentChange>) -> Assignment {
     let position = Position { sequence, ..Position::default() };
     Assignment { node: node(), scope, position, changes }
 }
@@ -66,7 +66,7 @@ fn in_another_incarnation_every_task_is_another() {
     let mut assigned = assigned();
     let payload = SecretBytes::from(b"another".as_slice());
     let changes = vec![
-        Change::Secret { secret: id("a"), version: 1, payload },
+        AssignmentChange::Secret { secret: id("a"), version: 1, payload },
         gives("t2", &[grant("a", 1)]),
     ];
     let mut next = assignment(Scope::Complete, 1, changes);
@@ -120,10 +120,10 @@ fn changes_are_made_in_their_order() {
     let changes = vec![
         secret("a", 2),
         gives("t1", &[grant("a", 2)]),
-        Change::TaskRemoved { task: task("t2") },
-        Change::TaskRemoved { task: task("t9") },
-        Change::SecretRemoved { secret: id("a"), version: 1 },
-        Change::SecretRemoved { secret: id("b"), version: 1 },
+        AssignmentChange::TaskRemoved { task: task("t2") },
+        AssignmentChange::TaskRemoved { task: task("t9") },
+        AssignmentChange::SecretRemoved { secret: id("a"), version: 1 },
+        AssignmentChange::SecretRemoved { secret: id("b"), version: 1 },
     ];
     let changed = assigned.take(assignment(Scope::Since(7), 8, changes)).unwrap();
     assert_eq!(changed, Changed { tasks: vec![task("t1")], gone: vec![task("t2")] });
@@ -136,7 +136,7 @@ fn changes_are_made_in_their_order() {
 fn a_gap_or_another_nodes_assignment_changes_nothing() {
     let mut assigned = assigned();
     for from in [6, 8] {
-        let changes = vec![Change::TaskRemoved { task: task("t1") }];
+        let changes = vec![AssignmentChange::TaskRemoved { task: task("t1") }];
         let refused = assigned.take(assignment(Scope::Since(from), 9, changes)).unwrap_err();
         assert!(matches!(refused, Error::Gap { at: Some(7), .. }), "{refused}");
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::journal::State;
+use super::journal::Journaled;
 
 /// The size of an atomic disk write, in bytes.
 const SECTOR: usize = 512;
@@ -62,7 +62,7 @@ impl Content {
     }
 }
 
-impl State for Content {
+impl Journaled for Content {
     type Change = Write;
 
     fn units(change: &Write) -> u64 {

@@ -4,7 +4,7 @@ use super::Loss;
 use super::prng::Prng;
 
 /// The contents of a file or directory.
-pub(super) trait State: Clone + Default {
+pub(super) trait Journaled: Clone + Default {
     type Change: Clone;
 
     /// Returns the maximum number of times that [`apply`](Self::apply) calls `keep`.
@@ -27,14 +27,14 @@ enum Mark {
 
 /// A state as programs see it, and what of it a power cut leaves.
 #[derive(Clone)]
-pub(super) struct Journal<S: State> {
+pub(super) struct Journal<S: Journaled> {
     live: S,
     /// Durable; the changes in `log`, in order, make it `live`.
     base: S,
     log: Vec<(S::Change, Mark)>,
 }
 
-impl<S: State> Journal<S> {
+impl<S: Journaled> Journal<S> {
     /// A state that is durable.
     pub(super) fn new(state: S) -> Self {
         Self { live: state.clone(), base: state, log: Vec::new() }
@@ -55,7 +55,7 @@ impl<S: State> Journal<S> {
         if let Some((_, mark)) = self.log.last_mut() {
             *mark = Mark::Durable;
         }
-        self.settle();
+        self.compact();
     }
 
     pub(super) fn sync(&mut self) {
@@ -64,10 +64,10 @@ impl<S: State> Journal<S> {
                 *mark = Mark::Durable;
             }
         }
-        self.settle();
+        self.compact();
     }
 
-    fn settle(&mut self) {
+    fn compact(&mut self) {
         let settled = self.log.iter().take_while(|(_, mark)| *mark == Mark::Durable).count();
         for (change, _) in self.log.drain(..settled) {
             self.base.apply(&change, &mut || true);

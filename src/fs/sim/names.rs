@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-use super::journal::State;
+use super::journal::Journaled;
 
 /// Number of a file or directory on the disk.
 pub(super) type Inode = u64;
@@ -33,7 +33,7 @@ impl Names {
     }
 }
 
-impl State for Names {
+impl Journaled for Names {
     type Change = NameChange;
 
     fn units(_: &NameChange) -> u64 {

@@ -13,19 +13,19 @@ fn first(mode: Mode) -> Lifecycle {
     Lifecycle::first(mode, 5, offer(1))
 }
 
-fn step(state: &Lifecycle, event: Event<'_>, n: u64) -> Step {
+fn step(state: &Lifecycle, event: KeyEvent<'_>, n: u64) -> Successor {
     state.apply(event, offer(n)).unwrap()
 }
 
-fn lock(version: u64, wanted: Wanted, rekey: Rekey) -> Event<'static> {
-    Event::Lock { version, leaked: 0, wanted, slots: SlotChange::default(), rekey }
+fn lock(version: u64, wanted: Wanted, rekey: Rekey) -> KeyEvent<'static> {
+    KeyEvent::Lock { version, leaked: 0, wanted, slots: SlotChange::default(), rekey }
 }
 
 /// Returns a record with a leak that was declared at `leaked`, and with other slots.
-fn leaky(version: u64, leaked: u64, wanted: Wanted, added: u8, dropped: u8) -> Event<'static> {
+fn leaky(version: u64, leaked: u64, wanted: Wanted, added: u8, dropped: u8) -> KeyEvent<'static> {
     let some = |n: u8| (n != 0).then(|| slot(n)).into_iter().collect();
     let slots = SlotChange { added: some(added), dropped: some(dropped) };
-    Event::Lock { version, leaked, wanted, slots, rekey: Rekey::NewDek }
+    KeyEvent::Lock { version, leaked, wanted, slots, rekey: Rekey::NewDek }
 }
 
 fn slot(n: u8) -> SlotId {
@@ -53,17 +53,17 @@ fn the_first_dek_is_exposed_only_in_the_clear() {
 
 #[test]
 fn locking_makes_a_new_dek_and_ends_when_nothing_exposed_is_left() {
-    let clear = step(&first(Mode::Clear), Event::Attached("tls"), 2).next;
+    let clear = step(&first(Mode::Clear), KeyEvent::Attached("tls"), 2).next;
     let locking = step(&clear, lock(6, Wanted::OtherKey, Rekey::KeepDek), 3);
     assert_eq!(locking.effects, [Effect::WrapForRecord, Effect::NewDek(id(3))]);
     let locking = locking.next;
     assert_eq!(locking.protection(), Protection::Locking);
     assert_eq!(locking.kek_version, 6);
 
-    let resealed = step(&locking, Event::Unreferenced(&[id(1)]), 4);
+    let resealed = step(&locking, KeyEvent::Unreferenced(&[id(1)]), 4);
     assert_eq!(resealed.effects, [Effect::DropDek(id(1))]);
     assert_eq!(resealed.next.protection(), Protection::Locking, "the TLS key is exposed still");
-    let locked = step(&resealed.next, Event::Attached("tls"), 5).next;
+    let locked = step(&resealed.next, KeyEvent::Attached("tls"), 5).next;
     assert_eq!(locked.protection(), Protection::Locked);
 }
 
@@ -74,7 +74,7 @@ fn autolock_off_stands_in_the_clear_only_with_a_dek_of_its_own() {
     assert_eq!(off.next.protection(), Protection::Unlocking);
     assert_eq!((off.next.kek_version, off.next.applied_version()), (5, 6));
 
-    let clear = step(&off.next, Event::Unreferenced(&[id(1)]), 3);
+    let clear = step(&off.next, KeyEvent::Unreferenced(&[id(1)]), 3);
     assert_eq!(clear.effects, [Effect::DropDek(id(1)), Effect::StandInClear]);
     assert_eq!(clear.next.protection(), Protection::Clear);
     assert_eq!(clear.next.kek_version, 6);
@@ -162,14 +162,14 @@ fn a_declared_leak_is_acted_on_once_also_by_a_node_that_was_away() {
 
 #[test]
 fn slots_stay_exposed_until_they_are_replaced() {
-    let leaked = step(&with_slots(), Event::Rotate(Reason::Leaked), 2).next;
-    let swept = step(&leaked, Event::Unreferenced(&[id(1)]), 3).next;
+    let leaked = step(&with_slots(), KeyEvent::Rotate(Reason::Leaked), 2).next;
+    let swept = step(&leaked, KeyEvent::Unreferenced(&[id(1)]), 3).next;
     assert_eq!(swept.protection(), Protection::Locking, "the slots are exposed");
     // A slot that is dropped takes what it opened until now with it.
     let changed = step(&swept, leaky(6, 0, Wanted::OtherKey, 2, 1), 4).next;
     assert!(changed.retiring[0].exposed && !changed.active.exposed);
     assert_eq!(changed.slots, [(slot(2), false), (slot(8), true)].into());
-    let mut swept = step(&changed, Event::Unreferenced(&[id(2)]), 5).next;
+    let mut swept = step(&changed, KeyEvent::Unreferenced(&[id(2)]), 5).next;
     assert_eq!(swept.protection(), Protection::Locking);
     swept.replace_slot(&slot(8), slot(9));
     assert_eq!(swept.protection(), Protection::Locked);
@@ -179,14 +179,14 @@ fn slots_stay_exposed_until_they_are_replaced() {
 
 #[test]
 fn removing_exposed_passphrases_exposes_what_they_opened() {
-    let leaked = step(&with_slots(), Event::Rotate(Reason::Leaked), 2).next;
+    let leaked = step(&with_slots(), KeyEvent::Rotate(Reason::Leaked), 2).next;
     let ids: SlotIds = [slot(8)].into_iter().collect();
-    let removed = step(&leaked, Event::SlotsRemoved(ids), 3).next;
+    let removed = step(&leaked, KeyEvent::SlotsRemoved(ids), 3).next;
     assert!(removed.retiring.iter().all(|dek| dek.exposed) && removed.active.id == id(3));
-    let removed = step(&with_slots(), Event::SlotsRemoved(ids), 3).next;
+    let removed = step(&with_slots(), KeyEvent::SlotsRemoved(ids), 3).next;
     assert!(!removed.retiring[0].exposed);
     assert_eq!(removed.slots, [(slot(1), false)].into());
-    let added = step(&removed, Event::SlotAdded(slot(9)), 4).next;
+    let added = step(&removed, KeyEvent::SlotAdded(slot(9)), 4).next;
     assert_eq!(added.slots, [(slot(1), false), (slot(9), false)].into());
 }
 
@@ -211,7 +211,7 @@ fn a_pending_key_changes_no_dek_until_it_is_confirmed() {
     let leaked = step(&locked, pending(6, Wanted::SameKey, 2, 0, 6), 2);
     assert_eq!(leaked.effects, [Effect::WrapForRecord, Effect::NewDek(id(2))]);
     assert_eq!(leaked.next.slots, [(slot(1), true), (slot(2), false), (slot(8), true)].into());
-    let swept = step(&leaked.next, Event::Unreferenced(&[id(1)]), 3).next;
+    let swept = step(&leaked.next, KeyEvent::Unreferenced(&[id(1)]), 3).next;
     assert_eq!(swept.protection(), Protection::Locking);
     let confirmed = step(&swept, pending(7, Wanted::OtherKey, 0, 1, 6), 4).next;
     assert!(confirmed.retiring[0].exposed, "the leaked key opened the file that held it");
@@ -221,16 +221,16 @@ fn a_pending_key_changes_no_dek_until_it_is_confirmed() {
 
 #[test]
 fn requests_coalesce_into_one_more_round() {
-    let one = step(&first(Mode::Locked), Event::Rotate(Reason::Requested), 2).next;
-    let two = step(&one, Event::Rotate(Reason::Age), 3).next;
-    let three = step(&two, Event::Rotate(Reason::Uses), 4);
+    let one = step(&first(Mode::Locked), KeyEvent::Rotate(Reason::Requested), 2).next;
+    let two = step(&one, KeyEvent::Rotate(Reason::Age), 3).next;
+    let three = step(&two, KeyEvent::Rotate(Reason::Uses), 4);
     assert!(three.effects.is_empty());
     assert_eq!(three.next.active.id, id(2));
 
-    let next = step(&three.next, Event::Unreferenced(&[id(1)]), 5);
+    let next = step(&three.next, KeyEvent::Unreferenced(&[id(1)]), 5);
     assert_eq!(next.effects, [Effect::DropDek(id(1)), Effect::NewDek(id(5))]);
     assert!(next.next.running.contains(Reason::Age) && next.next.running.contains(Reason::Uses));
-    let done = step(&next.next, Event::Unreferenced(&[id(2)]), 6);
+    let done = step(&next.next, KeyEvent::Unreferenced(&[id(2)]), 6);
     assert_eq!(done.effects, [Effect::DropDek(id(2))]);
     assert!(done.next.running.is_empty() && done.next.queued.is_empty());
 }
@@ -238,14 +238,14 @@ fn requests_coalesce_into_one_more_round() {
 #[test]
 fn the_active_dek_cannot_be_dropped() {
     let state = first(Mode::Locked);
-    assert_eq!(step(&state, Event::Unreferenced(&[id(1)]), 2).next, state);
+    assert_eq!(step(&state, KeyEvent::Unreferenced(&[id(1)]), 2).next, state);
 }
 
 /// Returns a locked state in which only a leak or a lock has room.
 fn full() -> Lifecycle {
     let mut state = first(Mode::Locked);
     for n in 2.. {
-        let next = step(&state, Event::Rotate(Reason::UnlockKeyChanged), n);
+        let next = step(&state, KeyEvent::Rotate(Reason::UnlockKeyChanged), n);
         if next.rotate_dek() == RotateDek::Queued {
             assert_eq!(state.deks().count(), MAX_DEKS - RESERVED_DEKS);
             break;
@@ -258,7 +258,7 @@ fn full() -> Lifecycle {
 #[test]
 fn an_urgent_request_begins_as_soon_as_there_is_room() {
     let urgent = [
-        Event::Rotate(Reason::UnlockKeyChanged),
+        KeyEvent::Rotate(Reason::UnlockKeyChanged),
         lock(6, Wanted::OtherKey, Rekey::NewDek),
         lock(6, Wanted::Off, Rekey::NewDek),
     ];
@@ -266,7 +266,7 @@ fn an_urgent_request_begins_as_soon_as_there_is_room() {
         let waiting = step(&full(), event, 100);
         assert_eq!(waiting.rotate_dek(), RotateDek::Queued);
         let dropped = [waiting.next.retiring[7].id];
-        let next = step(&waiting.next, Event::Unreferenced(&dropped), 101);
+        let next = step(&waiting.next, KeyEvent::Unreferenced(&dropped), 101);
         assert_eq!(
             next.effects,
             [Effect::DropDek(dropped[0]), Effect::NewDek(id(101))],
@@ -275,8 +275,8 @@ fn an_urgent_request_begins_as_soon_as_there_is_room() {
         assert!(next.next.queued.is_empty());
     }
     // Others wait for the round.
-    let waiting = step(&full(), Event::Rotate(Reason::Age), 100).next;
-    let next = step(&waiting, Event::Unreferenced(&[waiting.retiring[7].id]), 101);
+    let waiting = step(&full(), KeyEvent::Rotate(Reason::Age), 100).next;
+    let next = step(&waiting, KeyEvent::Unreferenced(&[waiting.retiring[7].id]), 101);
     assert_eq!(next.rotate_dek(), RotateDek::Queued);
 }
 
@@ -284,11 +284,11 @@ fn an_urgent_request_begins_as_soon_as_there_is_room() {
 fn a_leak_or_a_lock_never_waits() {
     let mut state = full();
     for n in 100..102 {
-        let next = step(&state, Event::Rotate(Reason::Leaked), n);
+        let next = step(&state, KeyEvent::Rotate(Reason::Leaked), n);
         assert_eq!(next.rotate_dek(), RotateDek::Rotated);
         state = next.next;
     }
-    let error = state.apply(Event::Rotate(Reason::Leaked), offer(102)).unwrap_err();
+    let error = state.apply(KeyEvent::Rotate(Reason::Leaked), offer(102)).unwrap_err();
     assert!(error.to_string().contains("Store::rotation"), "{error}");
     let record = lock(6, Wanted::SameKey, Rekey::Leaked);
     assert!(state.apply(record, offer(102)).is_err());

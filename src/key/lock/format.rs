@@ -3,7 +3,7 @@
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::{Holder, Lock, LockRecord, MAX_VERSION};
+use super::{Holder, LockRecord, LockSetting, MAX_VERSION};
 use crate::crypto::xwing::PUBLIC_LEN;
 use crate::crypto::{hkdf, verdict};
 use crate::error::{Error, Result};
@@ -27,8 +27,8 @@ impl LockRecord {
             Some(holder) => 1 + CARD_LEN + holder.key.as_ref().map_or(0, |_| KEY_LEN),
         };
         let (current, pending, recovery) = match &self.lock {
-            Lock::Off => (None, None, None),
-            Lock::On { current, pending, recovery } => {
+            LockSetting::Off => (None, None, None),
+            LockSetting::On { current, pending, recovery } => {
                 (Some(current), pending.as_ref(), recovery.as_ref())
             }
         };
@@ -74,13 +74,13 @@ impl LockRecord {
         };
         let (version, leaked) = (number(1)?, number(9)?);
         let lock = match (current, pending) {
-            (None, None) if recovery.is_none() => Lock::Off,
+            (None, None) if recovery.is_none() => LockSetting::Off,
             (Some(current), pending) => {
                 let same = |one: &Holder| one.card.same(&current.card);
                 if pending.as_ref().is_some_and(same) {
                     return Err(malformed());
                 }
-                Lock::On { current, pending, recovery }
+                LockSetting::On { current, pending, recovery }
             }
             (None, _) => return Err(malformed()),
         };

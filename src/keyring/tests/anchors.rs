@@ -35,7 +35,7 @@ impl Anchor for Elsewhere {
 
 fn hold(keyring: &Keyring, anchor: &Arc<Elsewhere>) -> Result<()> {
     let anchor: Arc<dyn Anchor> = Arc::<Elsewhere>::clone(anchor);
-    keyring.hold_to(anchor, PATIENCE)
+    keyring.set_anchor(anchor, PATIENCE)
 }
 
 fn log(disk: &SimFs) -> Location {
@@ -89,15 +89,15 @@ fn an_anchor_that_hangs_costs_its_time_once_and_the_change_stands() {
     let keyring = create(&disk, Protector::unlock_key(&key(1)));
     hold(&keyring, &anchor).unwrap();
     *anchor.hangs.lock().unwrap() = true;
-    let before = keyring.anchor();
+    let before = keyring.epoch();
     assert!(matches!(keyring.rotate_dek(Reason::Requested), Err(Error::Unanchored(_))));
-    assert_eq!((keyring.anchor(), keyring.status().deks.len()), (before + 1, 2));
+    assert_eq!((keyring.epoch(), keyring.status().deks.len()), (before + 1, 2));
     let error = keyring.checkpoint().unwrap_err();
     assert!(error.to_string().contains("an earlier call has not returned"), "{error}");
     *anchor.hangs.lock().unwrap() = false;
     std::thread::sleep(4 * PATIENCE);
     keyring.checkpoint().unwrap();
-    assert_eq!(anchor.epoch().unwrap(), keyring.anchor());
+    assert_eq!(anchor.epoch().unwrap(), keyring.epoch());
 }
 
 #[test]

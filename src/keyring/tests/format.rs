@@ -20,7 +20,7 @@ fn damaged(disk: &SimFs, what: &str) {
     }
 }
 
-fn inspect(disk: &SimFs) -> Result<Inspection> {
+fn inspect(disk: &SimFs) -> Result<KeyFileInspection> {
     Keyring::inspect(place(disk))
 }
 

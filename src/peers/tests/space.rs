@@ -16,7 +16,7 @@ const FILE: [u8; 16] = [7; 16];
 enum Sent {
     /// The generation in the key file, and the new one.
     Offer(u64, u64),
-    Settle(u64),
+    Confirm(u64),
 }
 
 /// The activity of the restarting node.
@@ -83,7 +83,7 @@ impl World {
                             by.insert(to);
                         }
                     }
-                    Sent::Settle(generation) => drop(held.settle(&node(), FILE, generation)),
+                    Sent::Confirm(generation) => drop(held.confirm(&node(), FILE, generation)),
                 }
             });
         }
@@ -100,7 +100,7 @@ impl World {
                     step(&|next| {
                         next.slot = Some((*generation, by.clone()));
                         if doing == Doing::Nothing {
-                            next.sent.insert(Sent::Settle(*generation));
+                            next.sent.insert(Sent::Confirm(*generation));
                         }
                         next.doing = doing.clone();
                     });
@@ -133,7 +133,7 @@ impl Known {
         *self.0.entry(name).or_insert_with(|| {
             // A thief with an older disk gets nothing, once the holder knows of a newer one.
             let mut later = holder.clone();
-            later.settle(&node(), FILE, generation + 1);
+            later.confirm(&node(), FILE, generation + 1);
             let refused = later.release(&question(generation), true, true).err();
             assert!(matches!(refused, Some(Refusal::Older | Refusal::NoShare)));
             holder.clone().release(&question(generation), true, true).is_ok()

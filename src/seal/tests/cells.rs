@@ -38,8 +38,8 @@ fn a_cell_is_resealed_under_the_active_dek() {
     assert_eq!(cells.open("t", b"r", new.bytes()).unwrap().expose(), b"plain");
 }
 
-fn state() -> State {
-    State {
+fn state() -> LogState {
+    LogState {
         last: entry(u64::MAX, 7),
         committed: entry(8, 6),
         purged: entry(3, 2),
@@ -52,12 +52,12 @@ fn state() -> State {
 #[test]
 fn the_state_cell_comes_back_as_it_was() {
     let cells = raft(&keyring()).cells();
-    let bare = State { snapshot: None, vote: Vec::new(), ..state() };
-    for state in [State::default(), state(), bare] {
+    let bare = LogState { snapshot: None, vote: Vec::new(), ..state() };
+    for state in [LogState::default(), state(), bare] {
         let sealed = cells.seal_state(&state).unwrap();
         assert_eq!(cells.open_state(sealed.bytes()).unwrap(), state);
     }
-    let large = State { vote: vec![0; 4097], ..State::default() };
+    let large = LogState { vote: vec![0; 4097], ..LogState::default() };
     assert!(matches!(cells.seal_state(&large), Err(Error::Misuse(crate::Misuse::TooLarge { .. }))));
 }
 
@@ -80,7 +80,7 @@ fn the_state_cell_has_its_documented_bytes() {
 fn a_state_of_another_form_is_damaged_or_unsupported() {
     let keyring = keyring();
     let (cells, by_hand) = (raft(&keyring).cells(), node(&keyring));
-    let sealed = cells.seal_state(&State { vote: Vec::new(), ..state() }).unwrap();
+    let sealed = cells.seal_state(&LogState { vote: Vec::new(), ..state() }).unwrap();
     let plain = by_hand.open_cell("nodeseal/state", b"", sealed.bytes()).unwrap();
     let open = |plain: &[u8]| {
         let cell = by_hand.cell("nodeseal/state", b"", [1; 24], plain);
@@ -111,12 +111,12 @@ fn an_older_state_opens_and_an_older_key_file_does_not() {
     };
     let file = Path::new("/keys/node.keys");
     let keyring = Keyring::create(place(), &me, Protector::none(), &[]).unwrap();
-    let older = raft(&keyring).cells().seal_state(&State::default()).unwrap().bytes().to_vec();
+    let older = raft(&keyring).cells().seal_state(&LogState::default()).unwrap().bytes().to_vec();
     let old_file = disk.read_file(file).unwrap();
     keyring.attach("tls", b"new key").unwrap();
     let newer = raft(&keyring).cells().seal_state(&state()).unwrap().bytes().to_vec();
     // The older one opens: what must not be rolled back is found out only by what it names.
-    assert_eq!(raft(&keyring).cells().open_state(&older).unwrap(), State::default());
+    assert_eq!(raft(&keyring).cells().open_state(&older).unwrap(), LogState::default());
     keyring.rotate_dek(crate::Reason::Requested).unwrap();
     let newest = raft(&keyring).cells().seal_state(&state()).unwrap().bytes().to_vec();
     drop(keyring);

@@ -97,7 +97,7 @@ fn cells_are_opened_as_ever() {
     assert_eq!(by_hand().cell("membership", b"last", [0x24; 24], CELL_PLAIN), sealed);
     assert_eq!(cells.open("membership", b"last", &sealed).unwrap().expose(), CELL_PLAIN);
     let state = cells.open_state(&golden("state")).unwrap();
-    let expected = State {
+    let expected = LogState {
         last: entry(12, 3),
         committed: entry(11, 3),
         purged: entry(4, 2),

@@ -37,7 +37,7 @@ fn what_is_in_flight_holds_its_dek() {
     let cell = || cells.seal("t", b"r", b"cell").unwrap();
     holds("a cell", &keyring, cell(), SealedCell::durable);
     holds("a cell that is dropped", &keyring, cell(), drop);
-    let state = cells.seal_state(&State::default()).unwrap();
+    let state = cells.seal_state(&LogState::default()).unwrap();
     holds("a state", &keyring, state, SealedCell::durable);
     let stream = || {
         let mut writer = streams.create("s", Cursor::new(Vec::new())).unwrap();

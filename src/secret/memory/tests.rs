@@ -168,7 +168,7 @@ fn a_read_that_runs_over_the_arenas_end_kills_the_process() {
         return assert_eq!(command.output().unwrap().status.signal(), Some(libc::SIGSEGV));
     }
     set_limit(libc::RLIMIT_CORE, 0);
-    let start = Slot::take().unwrap().region.0.as_ptr().cast::<u8>();
+    let start = KeyCell::take().unwrap().region.0.as_ptr().cast::<u8>();
     let all = maps::of(std::process::id());
     let arena = all.iter().find(|mapping| mapping.range.start == start.addr()).unwrap();
     let end = start.wrapping_add(arena.range.len());
@@ -182,7 +182,7 @@ fn a_read_that_runs_over_the_arenas_end_kills_the_process() {
 fn freed_slots_are_zero_and_used_again() {
     with_limit(64 << 10, || {
         let round = || {
-            let mut slots: Vec<_> = (0..1000).map(|_| Slot::take().unwrap()).collect();
+            let mut slots: Vec<_> = (0..1000).map(|_| KeyCell::take().unwrap()).collect();
             assert!(slots.iter().all(|slot| *slot.get() == [0; KEY_LEN]));
             slots.iter_mut().for_each(|slot| slot.get_mut().fill(0xee));
             slots.iter().map(|slot| slot.cell).collect::<BTreeSet<_>>()
@@ -196,7 +196,7 @@ fn freed_slots_are_zero_and_used_again() {
 fn threads_get_slots_of_their_own() {
     let work = |mark: u8| {
         for _ in 0..500 {
-            let mut slots: Vec<_> = (0..200).map(|_| Slot::take().unwrap()).collect();
+            let mut slots: Vec<_> = (0..200).map(|_| KeyCell::take().unwrap()).collect();
             slots.iter_mut().for_each(|slot| slot.get_mut().fill(mark));
             assert!(slots.iter().all(|slot| *slot.get() == [mark; KEY_LEN]));
         }
@@ -207,12 +207,12 @@ fn threads_get_slots_of_their_own() {
 #[test]
 fn a_slot_that_was_overrun_is_not_used_again() {
     with_limit(64 << 10, || {
-        let slot = Slot::take().unwrap();
+        let slot = KeyCell::take().unwrap();
         let cell = slot.cell;
         // SAFETY: the cell is mapped, and this test's own.
         unsafe { (*cell.as_ptr()).canary[0] ^= 1 };
         assert!(!slot.is_kept());
         drop(slot);
-        assert_ne!(Slot::take().unwrap().cell, cell);
+        assert_ne!(KeyCell::take().unwrap().cell, cell);
     });
 }

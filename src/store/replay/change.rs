@@ -11,14 +11,14 @@ use crate::seal::{Cells, Era, Log, LogId, Streams};
 use crate::store::chain::{Chain, Heads};
 use crate::store::format::{self, META, RECORD, SNAPSHOT, STATE, TABLE};
 use crate::store::frames::Header;
-use crate::store::index::Slot;
+use crate::store::index::FrameRef;
 use crate::store::table::{self, Part, Table};
-use crate::wal::{Check, Kind, Record, SegmentReader, Step, Tail};
+use crate::wal::{Check, Record, RecordType, SegmentItem, SegmentReader, Tail};
 
 /// One change as it is stored.
 #[derive(Default)]
-pub(super) struct Change {
-    pub(super) records: Vec<(LogId, Era, Slot)>,
+pub(super) struct StoredChange {
+    pub(super) records: Vec<(LogId, Era, FrameRef)>,
     pub(super) deks: Vec<DekId>,
     /// The DEKs that its entries name.
     pub(super) under: Vec<DekId>,
@@ -51,7 +51,7 @@ pub(super) struct Gap {
 /// A segment's changes, and what follows them.
 pub(super) struct Segment {
     /// The last one has no state if none is behind it.
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<StoredChange>,
     /// Only zeros follow the last frame.
     pub(super) clean: bool,
     /// The chain of all of it.
@@ -67,19 +67,19 @@ pub(super) fn read(
 ) -> Result<Segment> {
     let mut reader = SegmentReader::new(file, path, last, Some(0))?;
     let (mut changes, mut clean, mut owned) = (Vec::new(), false, false);
-    let (mut change, mut heads) = (Change::default(), Heads::new(number));
-    let note = |change: &mut Change, offset, what| {
+    let (mut change, mut heads) = (StoredChange::default(), Heads::new(number));
+    let note = |change: &mut StoredChange, offset, what| {
         let place = Place { file: Some(path.to_owned()), offset: Some(offset), index: None };
         change.damage.get_or_insert(Damage { what, place });
     };
-    let lose = |change: &mut Change, offset, end: Option<u64>, what| {
+    let lose = |change: &mut StoredChange, offset, end: Option<u64>, what| {
         note(change, offset, what);
         let room = end.map_or(u64::MAX, |end| end.saturating_sub(offset) / LEAST);
         change.gaps.push(Gap { before: change.records.len(), room });
     };
     while let Some(step) = reader.next()? {
         match step {
-            Step::Record(record) => {
+            SegmentItem::Record(record) => {
                 if matches!(record.check, Check::DataAltered | Check::Unfollowed) {
                     // Where nothing follows, more may be gone.
                     let followed = record.check == Check::DataAltered;
@@ -88,9 +88,9 @@ pub(super) fn read(
                     continue;
                 }
                 hold(record, &reader, reading.keyspace).map_err(|e| e.in_file(path))?;
-                if !owned && record.kind != Kind::Crc {
+                if !owned && record.kind != RecordType::Crc {
                     owned = true;
-                    if record.kind != Kind::Metadata {
+                    if record.kind != RecordType::Metadata {
                         note(&mut change, record.offset, "a segment without a valid keyspace id");
                     }
                 }
@@ -116,13 +116,13 @@ pub(super) fn read(
                     Err(other) => return Err(other),
                 }
             }
-            Step::ChainBroken { offset } => {
+            SegmentItem::ChainBroken { offset } => {
                 lose(&mut change, offset, None, "a broken chain of CRCs");
             }
-            Step::Damage { offset, end, what, .. } => {
+            SegmentItem::Damage { offset, end, what, .. } => {
                 lose(&mut change, offset, Some(end), what);
             }
-            Step::End { offset, tail } => match tail {
+            SegmentItem::End { offset, tail } => match tail {
                 Tail::Clean => clean = true,
                 Tail::Torn(what) | Tail::Damaged(what) => {
                     lose(&mut change, offset, None, what);
@@ -157,7 +157,7 @@ impl Segment {
     pub(super) fn counted(&self, mut sequence: u64, reading: &Reading<'_>) -> usize {
         let durable = self.changes.iter().map(|change| change.durable);
         let durable = durable.fold(reading.reached, u64::max);
-        let counts = |change: &&Change| {
+        let counts = |change: &&StoredChange| {
             let damaged = change.damage.is_some() && sequence >= durable;
             let behind = reading.beside && change.sequence > durable;
             sequence = change.sequence;
@@ -181,9 +181,9 @@ impl Segment {
 /// Refuses a segment that begins with the id of another keyspace.
 pub(super) fn hold_to_keyspace(file: &dyn File, path: &Path, keyspace: KeyspaceId) -> Result<()> {
     let mut reader = SegmentReader::new(file, path, true, Some(0))?;
-    while let Some(Step::Record(record)) = reader.next()? {
+    while let Some(SegmentItem::Record(record)) = reader.next()? {
         match record.kind {
-            Kind::Crc => {}
+            RecordType::Crc => {}
             _ if record.check != Check::Good => break,
             _ => return hold(record, &reader, keyspace).map_err(|e| e.in_file(path)),
         }
@@ -195,7 +195,7 @@ pub(super) fn hold_to_keyspace(file: &dyn File, path: &Path, keyspace: KeyspaceI
 fn hold(record: Record, reader: &SegmentReader<'_>, keyspace: KeyspaceId) -> Result<()> {
     match format::parse_owner(reader.data()) {
         Ok(owner)
-            if record.kind == Kind::Metadata
+            if record.kind == RecordType::Metadata
                 && record.check == Check::Good
                 && owner != keyspace =>
         {
@@ -205,7 +205,7 @@ fn hold(record: Record, reader: &SegmentReader<'_>, keyspace: KeyspaceId) -> Res
     }
 }
 
-impl Change {
+impl StoredChange {
     /// Adds a frame, and returns `true` if it ends the change.
     fn take(
         &mut self,
@@ -217,8 +217,8 @@ impl Change {
         let data = reader.data();
         let short = || Error::damaged("the frame is too short");
         match record.kind {
-            Kind::Crc => {}
-            Kind::Metadata => drop(format::parse_owner(data)?),
+            RecordType::Crc => {}
+            RecordType::Metadata => drop(format::parse_owner(data)?),
             RECORD => {
                 let (id, prev, sealed) = format::parse_record(data)?;
                 let dek = Log::dek_of(sealed)?;
@@ -232,7 +232,7 @@ impl Change {
                     return Err(Error::damaged("an altered frame"));
                 }
                 let out_of_range = || Error::damaged("a frame out of range");
-                let slot = Slot {
+                let slot = FrameRef {
                     era: id.era.get(),
                     segment,
                     place: u32::try_from(record.offset / 8).map_err(|_| out_of_range())?,

@@ -9,7 +9,7 @@ use crate::keyring::Sweep;
 use crate::store::Inner;
 use crate::store::format::{META, RECORD, RECORD_HEAD, SNAPSHOT, STATE, SnapshotHeader};
 use crate::store::high_water::HighWater;
-use crate::wal::{Record, SegmentReader, Step, Tail};
+use crate::wal::{Record, SegmentItem, SegmentReader, Tail};
 
 /// A segment that is counted: its number, its file and name.
 type Counted = (u32, Arc<dyn File>, PathBuf);
@@ -56,18 +56,18 @@ impl Count {
         let stop = self.offset.saturating_add(budget);
         while reader.position() < stop && !(open && reader.position() >= self.end) {
             match reader.next()? {
-                Some(Step::Record(record)) => {
+                Some(SegmentItem::Record(record)) => {
                     see(&reader, record, sweep)
                         .map_err(|e| e.in_file(&path).at_offset(record.offset))?;
                     self.header.take_if(|header| reader.data().starts_with(&header[..]));
                 }
-                None | Some(Step::End { tail: Tail::Clean, .. }) => {
+                None | Some(SegmentItem::End { tail: Tail::Clean, .. }) => {
                     return Ok(self.go_to(id.saturating_add(1)));
                 }
                 Some(
-                    Step::End { offset, .. }
-                    | Step::Damage { offset, .. }
-                    | Step::ChainBroken { offset },
+                    SegmentItem::End { offset, .. }
+                    | SegmentItem::Damage { offset, .. }
+                    | SegmentItem::ChainBroken { offset },
                 ) => {
                     let what = "part of the segment is unreadable";
                     return Err(Error::damaged(what).in_file(&path).at_offset(offset));

@@ -12,10 +12,10 @@ use crate::store::chain::{Chain, Heads};
 use crate::store::cursor::Span;
 use crate::store::format::{MAGIC, RECORD, record_head};
 use crate::store::frames::put;
-use crate::store::index::{Place, Slot};
+use crate::store::index::{FrameRef, SegmentVersion};
 use crate::store::read::Records;
 use crate::store::{Inner, Store};
-use crate::wal::{Appender, Frames, Kind, Unwritten, Use};
+use crate::wal::{Appender, Frames, RecordType, Unwritten, Use};
 
 /// A segment that is being rewritten. The copy contains only its entries, under the active DEK.
 ///
@@ -23,7 +23,7 @@ use crate::wal::{Appender, Frames, Kind, Unwritten, Use};
 /// the segment is started over.
 pub(super) struct Reseal {
     store: Store,
-    old: Place,
+    old: SegmentVersion,
     out: Appender,
     heads: Heads,
     temp: PathBuf,
@@ -42,8 +42,8 @@ pub(super) struct Reseal {
 /// An entry of the segment: where it was, and where it will be.
 struct Moved {
     id: LogId,
-    old: Slot,
-    new: Slot,
+    old: FrameRef,
+    new: FrameRef,
 }
 
 impl Reseal {
@@ -82,7 +82,12 @@ impl Reseal {
         };
         let mut frames = Frames::new(0);
         frames.put_crc()?;
-        put(&mut frames, &mut begun.heads, Kind::Metadata, &[MAGIC, inner.keyspace.id_bytes()])?;
+        put(
+            &mut frames,
+            &mut begun.heads,
+            RecordType::Metadata,
+            &[MAGIC, inner.keyspace.id_bytes()],
+        )?;
         append(&mut begun.out, &frames)?;
         Ok(Some(begun))
     }
@@ -139,7 +144,7 @@ impl Reseal {
             let frame = frames.put(RECORD, &[&head, record])?;
             let out_of_range = || Error::damaged("a segment that is too long");
             let start = self.out.end() + u64::try_from(frame.start).unwrap_or(u64::MAX);
-            let new = Slot {
+            let new = FrameRef {
                 place: u32::try_from(start / 8).map_err(|_| out_of_range())?,
                 len: u32::try_from(frame.len()).map_err(|_| out_of_range())?,
                 ..*old
@@ -228,7 +233,7 @@ impl Reseal {
         entry.chains.retain(|other| *other != chain);
         let chains = entry.chains.clone();
         entry.chains.insert(0, chain);
-        let place = Place { segment, version: entry.version };
+        let place = SegmentVersion { segment, version: entry.version };
         inner.files.forget(segment);
         inner.files.put(place, Arc::clone(self.out.file()));
         for moved in &self.moved {
@@ -242,7 +247,7 @@ impl Reseal {
 
 /// A copy that took a segment's place.
 struct Replaced {
-    place: Place,
+    place: SegmentVersion,
     /// The chains of the files that it may have replaced.
     chains: Vec<Chain>,
 }

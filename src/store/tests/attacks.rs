@@ -3,9 +3,9 @@
 use super::super::format::{META, RECORD, RECORD_HEAD, SNAPSHOT, STATE};
 use super::*;
 use crate::fs::Fs;
-use crate::wal::{Frames, Kind, SegmentReader, Step as Read};
+use crate::wal::{Frames, RecordType, SegmentItem as Read, SegmentReader};
 
-pub(super) type Frame = (Kind, Vec<u8>);
+pub(super) type Frame = (RecordType, Vec<u8>);
 
 pub(super) fn frames_of(disk: &SimFs, path: &Path) -> Vec<Frame> {
     let file = disk.open_read(path).unwrap();
@@ -21,7 +21,7 @@ pub(super) fn forge(disk: &SimFs, path: &Path, frames: &[Frame]) {
     let mut out = Frames::new(0);
     for (kind, data) in frames {
         match kind {
-            Kind::Crc => out.put_crc().unwrap(),
+            RecordType::Crc => out.put_crc().unwrap(),
             kind => drop(out.put(*kind, &[data]).unwrap()),
         }
     }
@@ -32,7 +32,7 @@ pub(super) fn last_segment(disk: &SimFs) -> PathBuf {
     segments(disk).pop().unwrap()
 }
 
-pub(super) fn of_kind(frames: &[Frame], kind: Kind) -> Vec<usize> {
+pub(super) fn of_kind(frames: &[Frame], kind: RecordType) -> Vec<usize> {
     (0..frames.len()).filter(|n| frames[*n].0 == kind).collect()
 }
 
@@ -202,6 +202,11 @@ fn an_older_log_alone_is_found_out_and_all_of_it_with_an_anchor() {
     let error = Store::open(place(&old), &keyring, options().not_before(anchor)).unwrap_err();
     assert!(matches!(error, Error::RolledBack { .. }), "{error}");
 
+    // Each counter is checked on its own.
+    let newer_keys = StoreAnchor { epoch: keyring.epoch() + 1, sequence: 0 };
+    let error = Store::open(place(&old), &keyring, options().not_before(newer_keys)).unwrap_err();
+    assert!(matches!(error, Error::RolledBack { what: "key file", .. }), "{error}");
+
     disk.remove(high_water).unwrap();
     assert!(matches!(opened(&disk), Err(Error::Missing(path)) if path == high_water));
 }
@@ -219,7 +224,7 @@ fn an_anchor_is_not_ahead_of_what_is_durable() {
         Store::open(place(&cut), &open_keyring(&cut).unwrap(), options().not_before(anchor));
     assert_eq!(opened.unwrap().state().last.index, 3);
     pending.wait().unwrap();
-    assert!(store.anchor() > before);
+    assert!(store.anchor().sequence > before.sequence);
     drop(keyring);
 }
 

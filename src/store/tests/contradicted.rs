@@ -38,7 +38,7 @@ fn holding(disk: &SimFs, segments: &[PathBuf], wanted: &[LogId]) -> Vec<PathBuf>
         let mut reader = crate::wal::SegmentReader::new(&*file, path, false, Some(0)).unwrap();
         let mut found = false;
         while let Some(step) = reader.next().unwrap() {
-            if let crate::wal::Step::Record(record) = step
+            if let crate::wal::SegmentItem::Record(record) = step
                 && record.kind == format::RECORD
             {
                 found |= wanted.contains(&format::parse_record(reader.data()).unwrap().0);

@@ -43,7 +43,7 @@ fn roll(store: &Store) -> Result<()> {
 fn whole_rotation(store: &Store) -> Result<()> {
     // Less than a segment a step.
     let mut rotation = store.rotation().budget(700);
-    while rotation.step()? != Step::Done {}
+    while rotation.step()? != RotationStep::Done {}
     Ok(())
 }
 
@@ -289,7 +289,7 @@ fn every_step_of_copying_a_snapshot_can_be_its_last() {
     let call = |_: &Keyring, store: &Store| {
         let mut rotation = store.rotation().budget(700);
         while store.stats().snapshots_rewritten == 0 {
-            assert!(matches!(rotation.step()?, Step::Rewritten { .. }));
+            assert!(matches!(rotation.step()?, RotationStep::Rewritten { .. }));
         }
         Ok(())
     };

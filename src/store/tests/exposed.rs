@@ -199,7 +199,7 @@ fn no_crash_of_the_defender_leaves_a_snapshot_that_can_be_forged() {
     let deal = |keyring: &Keyring, store: &Store| {
         keyring.reconcile_with(&record, Rekey::Leaked)?;
         let mut rotation = store.rotation().budget(1000);
-        while rotation.step()? != Step::Done {}
+        while rotation.step()? != RotationStep::Done {}
         Ok::<(), Error>(())
     };
     let started = |disk: &SimFs| {
@@ -326,7 +326,7 @@ fn a_copy_is_made_in_steps_beside_appends_and_readers() {
     let mut rotation = store.rotation().budget(2 * CHUNK);
     let (mut next, mut done) = (10, 0);
     while store.stats().snapshots_rewritten == 0 {
-        let Step::Rewritten { bytes, left } = rotation.step().unwrap() else {
+        let RotationStep::Rewritten { bytes, left } = rotation.step().unwrap() else {
             panic!("copied first")
         };
         assert!(bytes <= 2 * CHUNK);
@@ -358,7 +358,7 @@ fn a_copy_that_was_broken_off_is_begun_again() {
     for steps in [1, 4, 6, 9] {
         let mut rotation = store.rotation().budget(CHUNK);
         for _ in 0..steps {
-            assert!(matches!(rotation.step().unwrap(), Step::Rewritten { bytes: 1.., .. }));
+            assert!(matches!(rotation.step().unwrap(), RotationStep::Rewritten { bytes: 1.., .. }));
         }
         assert_eq!(temps(&disk), 1);
         drop(rotation);
@@ -382,12 +382,12 @@ fn a_copy_gives_way_to_a_snapshot_that_is_installed_meanwhile() {
         let (disk, keyring, store, _) = leaked(300_000);
         let mut rotation = store.rotation().budget(CHUNK);
         for _ in 0..steps {
-            assert!(matches!(rotation.step().unwrap(), Step::Rewritten { bytes: 1.., .. }));
+            assert!(matches!(rotation.step().unwrap(), RotationStep::Rewritten { bytes: 1.., .. }));
         }
         let newer = take_snapshot(&store, id(8, 1), b"newer");
         let installed = newer.info().id;
         store.install(newer, Change::new()).unwrap();
-        while rotation.step().unwrap() != Step::Done {}
+        while rotation.step().unwrap() != RotationStep::Done {}
         assert_eq!(keyring.status().deks.len(), 1, "{steps}");
         assert_eq!(store.stats().snapshots_rewritten, 0, "{steps}");
         assert_eq!(store.state().snapshot, Some(installed), "its content key is its own");
@@ -420,13 +420,13 @@ fn a_snapshot_that_was_ended_before_the_leak_is_copied_too() {
     keyring.reconcile_with(&LockRecord::locked(1, &key(2)), Rekey::Leaked).unwrap();
     let mut rotation = store.rotation();
     let mut step = rotation.step().unwrap();
-    while step != Step::Waiting {
+    while step != RotationStep::Waiting {
         step = rotation.step().unwrap();
     }
     store.install(ended, Change::new()).unwrap();
     // With the DEK that leaked it opens.
     let thief = Thief::steal(&disk, &keyring);
-    while rotation.step().unwrap() != Step::Done {}
+    while rotation.step().unwrap() != RotationStep::Done {}
     assert_eq!(keyring.status().protection, Protection::Locked);
     assert_eq!(store.stats().snapshots_rewritten, 2);
     drop((rotation, store, keyring));

@@ -127,7 +127,7 @@ fn a_log_from_before_the_last_write_of_the_key_file_is_not_put_back() {
     let old = disk.after_kill();
     store.apply(entries(4..=6, 1)).unwrap();
     keyring.attach("tls", b"pem").unwrap();
-    let now = store.anchor().1;
+    let now = store.anchor().sequence;
     drop((store, keyring));
     let raft = |disk: &SimFs| disk.paths().into_iter().filter(|path| path.starts_with("/raft"));
     raft(&disk).for_each(|path| disk.remove(&path).unwrap());
@@ -138,7 +138,7 @@ fn a_log_from_before_the_last_write_of_the_key_file_is_not_put_back() {
     assert_eq!(store.accepted(), [Accept::Floor]);
     assert_eq!(all(&store).unwrap(), ids(1..=3, 1));
     // What was there before is not taken for newer.
-    assert!(store.anchor().1 >= now);
+    assert!(store.anchor().sequence >= now);
     drop((store, keyring));
     assert_eq!(reopen(&disk).unwrap().1.accepted(), [Accept::Floor]);
 }
@@ -219,7 +219,7 @@ fn a_replaced_segment_that_comes_back_locks_nobody_out() {
         let (keyring, store) = reopen(&disk).unwrap();
         let mut rotation = store.rotation().budget(1000);
         disk.fail_at(at, io::ErrorKind::Other);
-        while rotation.step().is_ok_and(|step| step != Step::Done) {}
+        while rotation.step().is_ok_and(|step| step != RotationStep::Done) {}
         drop((rotation, store, keyring));
         let disk = disk.after_kill();
         let (keyring, store) = reopen(&disk).unwrap();
@@ -281,7 +281,7 @@ fn a_declaration_that_is_refused_leaves_the_high_water_mark_behind_nothing() {
     keyring.rotate_dek(Reason::Leaked).unwrap_err();
     pending.wait().unwrap();
     let mark = HighWater::read(&disk, Path::new("/raft"), &store.inner.cells).unwrap();
-    assert_eq!(mark, store.anchor().1);
+    assert_eq!(mark, store.anchor().sequence);
 }
 
 /// A sector of the snapshot that cannot be read keeps no leak from being declared.

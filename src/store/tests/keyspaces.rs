@@ -4,7 +4,7 @@
 use super::attacks::{Frame, forge, frames_of};
 use super::*;
 use crate::fs::{Fs, Loss};
-use crate::wal::Kind as FrameKind;
+use crate::wal::RecordType as FrameKind;
 
 const OTHER: &str = "a segment of another keyspace";
 

@@ -79,7 +79,7 @@ pub(super) fn frames(disk: &SimFs) -> (PathBuf, Vec<(u64, u64)>) {
     let file = disk.open_read(&path).unwrap();
     let mut reader = crate::wal::SegmentReader::new(&*file, &path, true, Some(0)).unwrap();
     let mut found = Vec::new();
-    while let Some(crate::wal::Step::Record(record)) = reader.next().unwrap() {
+    while let Some(crate::wal::SegmentItem::Record(record)) = reader.next().unwrap() {
         if record.kind == format::RECORD {
             let (id, _, _) = format::parse_record(reader.data()).unwrap();
             found.push((id.index, record.offset));
@@ -181,7 +181,7 @@ fn one_lost_entry_takes_no_other_with_it() {
         let file = disk.open_read(&path).unwrap();
         let mut reader = crate::wal::SegmentReader::new(&*file, &path, !rotated, Some(0)).unwrap();
         let mut tried = 0;
-        while let Some(crate::wal::Step::Record(record)) = reader.next().unwrap() {
+        while let Some(crate::wal::SegmentItem::Record(record)) = reader.next().unwrap() {
             if record.kind != format::RECORD {
                 continue;
             }
@@ -567,12 +567,15 @@ fn an_inspection_names_what_is_wrong_and_writes_nothing() {
     assert!(frames.iter().all(|(.., verdict)| *verdict == Verdict::Good));
     for file in &found.files {
         let expected = match file.kind {
-            Kind::Segment | Kind::Snapshot | Kind::HighWater => Verdict::Good,
+            StoreFileKind::Segment | StoreFileKind::Snapshot | StoreFileKind::HighWater => {
+                Verdict::Good
+            }
             _ => Verdict::Unused,
         };
         assert_eq!(file.verdict, expected, "{file:?}");
     }
-    let foreign: Vec<_> = found.files.iter().filter(|file| file.kind == Kind::Foreign).collect();
+    let foreign: Vec<_> =
+        found.files.iter().filter(|file| file.kind == StoreFileKind::Foreign).collect();
     assert_eq!(foreign.len(), 1, "mine.tmp");
     let (found, frames) = inspect(None);
     assert!(found.refusal.is_none());

@@ -31,7 +31,7 @@ fn everything_is_resealed_while_the_log_is_in_use() {
     loop {
         let step = rotation.step().unwrap();
         steps.push(step);
-        if step == Step::Done {
+        if step == RotationStep::Done {
             break;
         }
         // In use meanwhile: appended, truncated, purged, and the DEK rotated again.
@@ -54,7 +54,7 @@ fn everything_is_resealed_while_the_log_is_in_use() {
         }
         assert_eq!(*all(&store).unwrap().last().unwrap(), id(next - 1, 1));
     }
-    assert!(steps.contains(&Step::Dropped));
+    assert!(steps.contains(&RotationStep::Dropped));
     assert_eq!(keyring.status().deks.len(), 1);
     assert_ne!(keyring.status().deks[0].id, old);
     assert_eq!(named(&disk, old), 0);
@@ -81,17 +81,17 @@ fn a_dek_stays_as_long_as_something_elsewhere_names_it() {
         Ok(())
     });
     for _ in 0..20 {
-        assert!(!matches!(rotation.step().unwrap(), Step::Dropped | Step::Done));
+        assert!(!matches!(rotation.step().unwrap(), RotationStep::Dropped | RotationStep::Done));
     }
     cell.durable();
     for _ in 0..20 {
-        assert!(!matches!(rotation.step().unwrap(), Step::Dropped | Step::Done));
+        assert!(!matches!(rotation.step().unwrap(), RotationStep::Dropped | RotationStep::Done));
     }
     let sealed = bytes.lock().unwrap().clone();
     let resealed = cells.reseal("mine", b"row", &sealed).unwrap().unwrap();
     *bytes.lock().unwrap() = resealed.bytes().to_vec();
     resealed.durable();
-    while rotation.step().unwrap() != Step::Done {}
+    while rotation.step().unwrap() != RotationStep::Done {}
     assert_eq!(keyring.status().deks.len(), 1);
 }
 
@@ -105,7 +105,7 @@ fn a_rotation_that_was_interrupted_is_gone_on_with() {
     keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation().budget(900);
     for _ in 0..8 {
-        assert!(matches!(rotation.step().unwrap(), Step::Resealed { .. }));
+        assert!(matches!(rotation.step().unwrap(), RotationStep::Resealed { .. }));
     }
     drop((rotation, store, keyring));
     let (keyring, store) = reopen(&disk).unwrap();
@@ -159,7 +159,7 @@ fn a_step_is_bounded_and_tells_what_is_left() {
         let len = |index| u64::from(store.inner.index().get(index).unwrap().len);
         let step = rotation.step().unwrap();
         match step {
-            Step::Resealed { entries, left } => {
+            RotationStep::Resealed { entries, left } => {
                 let lens: u64 = (resealed + 1..=resealed + entries).map(len).sum();
                 assert!(entries == 1 || lens <= budget, "{entries} entries of {lens} bytes");
                 resealed += entries;
@@ -171,11 +171,11 @@ fn a_step_is_bounded_and_tells_what_is_left() {
                 );
                 before = left;
             }
-            Step::Counted => counted += 1,
-            Step::Dropped => {}
-            Step::Done => break,
-            Step::Waiting => panic!("nothing is on its way"),
-            Step::Rewritten { .. } => panic!("nothing was exposed"),
+            RotationStep::Counted => counted += 1,
+            RotationStep::Dropped => {}
+            RotationStep::Done => break,
+            RotationStep::Waiting => panic!("nothing is on its way"),
+            RotationStep::Rewritten { .. } => panic!("nothing was exposed"),
         }
     }
     assert_eq!(resealed, 80);

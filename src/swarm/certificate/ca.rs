@@ -86,7 +86,7 @@ impl Ca {
 #[cfg(test)]
 mod tests {
     use crate::swarm::tests::capture::Capture;
-    use crate::swarm::{Directory, State};
+    use crate::swarm::{Directory, ManagerState};
 
     /// Made by OpenSSL, on P-384.
     const OTHER: &str = "\
@@ -107,7 +107,8 @@ Ojn2BUKbTwnRAX2N
     #[test]
     fn only_an_own_ca_on_p256_signs() {
         let capture = Capture::unpack("3-unlocked");
-        let State { objects, .. } = Directory::open(capture.dir(), None).unwrap().state().unwrap();
+        let ManagerState { objects, .. } =
+            Directory::open(capture.dir(), None).unwrap().state().unwrap();
         let mut facts = objects.clusters.into_values().next().unwrap().facts;
         assert_eq!(facts.cannot_sign(), None);
         facts.root_ca_certificate = OTHER.to_owned();

@@ -10,7 +10,7 @@ use crate::fs::Fs;
 use crate::grant::Time;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{FindingKind, Findings, at};
-use crate::swarm::folder::{Folder, Kind};
+use crate::swarm::folder::{Layout, NodeKind};
 use crate::swarm::log::RaftMember;
 use crate::swarm::objects::ClusterFacts;
 
@@ -27,7 +27,7 @@ pub(crate) const REJOIN: &str = "`docker swarm leave --force`, and join again";
 /// Fails on an I/O error.
 pub(crate) fn check(
     fs: &dyn Fs,
-    folder: &Folder,
+    folder: &Layout,
     tls_key: Option<&SecretBytes>,
     member: Option<&RaftMember>,
     clusters: Option<Vec<&ClusterFacts>>,
@@ -38,7 +38,7 @@ pub(crate) fn check(
         clusters => clusters.iter().flatten().find_map(|cluster| cluster.cannot_sign()),
     };
     let remedy = match why {
-        _ if folder.kind(fs)? == Kind::Worker => REJOIN.to_owned(),
+        _ if folder.kind(fs)? == NodeKind::Worker => REJOIN.to_owned(),
         None => "`renew-certificate`".to_owned(),
         Some(why) => format!("install another one ({why})"),
     };

@@ -261,7 +261,7 @@ fn encoded(time: Duration) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
     use crate::swarm::certificate::read;
-    use crate::swarm::folder::Folder;
+    use crate::swarm::folder::Layout;
     use crate::swarm::tests::capture::{self, Capture};
 
     /// Compares the signed part of each capture's certificate, byte for byte.
@@ -269,7 +269,7 @@ mod tests {
     fn a_certificate_is_what_swarm_makes() {
         for name in capture::all() {
             let capture = Capture::unpack(&name);
-            let folder = Folder::new(&capture.dir());
+            let folder = Layout::new(&capture.dir());
             let open = |path| read(&crate::fs::RealFs::default(), path).unwrap().unwrap();
             let (der, root) = (open(&folder.certificate()), open(&folder.root_certificate()));
             let whole = sequence(&der).unwrap();

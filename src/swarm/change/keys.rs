@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::Fs;
 use crate::key::{
-    Dek, DekFacts, DekId, Effect, Event, Lifecycle, Mode, Offer, Reason, Reasons, UnlockKey,
+    Dek, DekFacts, DekId, Effect, KeyEvent, Lifecycle, Mode, Offer, Reason, Reasons, UnlockKey,
 };
 use crate::secret::SecretBytes;
 use crate::swarm::key_file::{Contents, KeyFile, NodeKeys};
@@ -86,7 +86,7 @@ impl KeyState {
     /// # Errors
     ///
     /// Fails if the state machine rejects the event, or with [`Error::Random`].
-    pub(super) fn after(&self, event: Event<'_>, key: Option<&UnlockKey>) -> Result<Self> {
+    pub(super) fn after(&self, event: KeyEvent<'_>, key: Option<&UnlockKey>) -> Result<Self> {
         let known = |id| self.lifecycle.deks().any(|dek| dek.id == id);
         let fresh = Dek::generate(known)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
@@ -116,7 +116,7 @@ impl KeyState {
     /// Returns the state once nothing references the retiring DEK.
     pub(super) fn without_retiring(&self) -> Result<Self> {
         let ids: Vec<_> = self.retiring.iter().map(Dek::id).collect();
-        self.after(Event::Unreferenced(&ids), None)
+        self.after(KeyEvent::Unreferenced(&ids), None)
     }
 
     /// Returns the DEKs as the key file has them.

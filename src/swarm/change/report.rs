@@ -7,22 +7,22 @@ use super::keys::KeyState;
 use crate::key::Protection;
 use crate::swarm::finding::Finding;
 use crate::swarm::log::RaftMember;
-use crate::swarm::objects::ObjectKind;
+use crate::swarm::objects::SwarmObjectKind;
 
 /// The effects of an applied or planned change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
-pub struct Report {
+pub struct ChangeReport {
     /// `true` if the node's certificate is restored first, because dockerd deletes the whole directory without it.
     ///
-    /// It is the certificate that a crash left under a temporary name. [`Change::Repair`](super::Change::Repair) and
-    /// [`Change::ForceNewCluster`](super::Change::ForceNewCluster) issue a new one if it is missing or has expired.
+    /// It is the certificate that a crash left under a temporary name. [`ManagerChange::Repair`](super::ManagerChange::Repair) and
+    /// [`ManagerChange::ForceNewCluster`](super::ManagerChange::ForceNewCluster) issue a new one if it is missing or has expired.
     pub restores_certificate: bool,
     /// The startup files (`docker-state.json`, `state.json`, the CA's certificate) that are recreated, or removed if
     /// dockerd does not need them.
     pub start_files: Vec<PathBuf>,
-    /// Files that a crash left half-written, which [`Change::Repair`](super::Change::Repair) removes.
+    /// Files that a crash left half-written, which [`ManagerChange::Repair`](super::ManagerChange::Repair) removes.
     pub leftovers: Vec<PathBuf>,
     /// `true` if an interrupted rotation is finished first.
     pub finishes_rotation: bool,
@@ -37,7 +37,7 @@ pub struct Report {
     /// Index of the last entry that the new snapshot covers.
     pub snapshot_index: u64,
     /// The number of objects of each kind in the new snapshot.
-    pub objects: BTreeMap<ObjectKind, usize>,
+    pub objects: BTreeMap<SwarmObjectKind, usize>,
     /// Segments and snapshots that the new ones replace.
     pub replaced: Vec<PathBuf>,
     /// The number of bytes in use in the replaced files.
@@ -56,7 +56,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
 }
 
-impl Report {
+impl ChangeReport {
     /// Records how the keys change.
     pub(super) fn keys(&mut self, before: &KeyState, after: &KeyState) {
         self.finishes_rotation = before.is_rotating();
@@ -66,7 +66,7 @@ impl Report {
     }
 }
 
-impl Default for Report {
+impl Default for ChangeReport {
     fn default() -> Self {
         Self {
             restores_certificate: false,
@@ -92,7 +92,7 @@ impl Default for Report {
 /// The stage that a change has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Progress {
+pub enum ChangeStage {
     /// The log and snapshots are being read and opened.
     Reading,
     /// The state is being sealed and written under temporary names.

@@ -10,27 +10,27 @@
 use core::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::report::{Progress, Report};
+use super::report::{ChangeReport, ChangeStage};
 use crate::crypto::random;
 use crate::error::{Error, Place, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{Finding, FindingKind, Findings, Severity};
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::image::Image;
 use crate::swarm::key_file::NodeKeys;
 use crate::swarm::log::{
     Entry, EntryKind, HardState, Members, MembershipChange, RaftMember, SnapshotPoint,
 };
-use crate::swarm::objects::{ObjectKind, update_request, with_unlock_key};
+use crate::swarm::objects::{SwarmObjectKind, update_request, with_unlock_key};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::Replay;
 use crate::swarm::snapshot;
 use crate::swarm::state::{Gathered, gather};
 use crate::swarm::table;
 use crate::wal::etcd::{self, cut_off};
-use crate::wal::{Kind, SegmentName};
+use crate::wal::{RecordType, SegmentName};
 
 /// A change to the state, apart from the DEK.
 #[derive(Clone, Copy)]
@@ -73,7 +73,7 @@ impl Reading {
     /// # Errors
     ///
     /// Fails with [`Error::Damaged`] if anything is lost, or a record of the log is corrupted or violates raft's rules.
-    pub(super) fn of(fs: &dyn Fs, folder: &Folder, keys: &NodeKeys) -> Result<Self> {
+    pub(super) fn of(fs: &dyn Fs, folder: &Layout, keys: &NodeKeys) -> Result<Self> {
         let (mut findings, mut image) = (Findings::default(), Image::default());
         let gathered = gather(fs, folder, Some(keys), &mut image, &mut findings)?;
         let findings = findings.finish();
@@ -189,7 +189,7 @@ impl Reading {
     }
 
     /// Returns the report for an edit.
-    pub(super) fn report(&self, edit: Edit<'_>) -> Report {
+    pub(super) fn report(&self, edit: Edit<'_>) -> ChangeReport {
         let alone = matches!(edit, Edit::Alone(_));
         let appended = match edit {
             Edit::Nothing => 0,
@@ -197,7 +197,7 @@ impl Reading {
             Edit::Alone(_) => self.others().len(),
         };
         let log = &self.gathered.log;
-        Report {
+        ChangeReport {
             objects: self.image.counts(),
             members_removed: if alone { self.others() } else { Vec::new() },
             entries_committed: self.committed.0,
@@ -207,7 +207,7 @@ impl Reading {
             bytes_read: log.segments.iter().map(|segment| segment.used).sum::<u64>()
                 + self.gathered.snapshots.files.iter().map(|file| file.size).sum::<u64>(),
             findings: self.findings.clone(),
-            ..Report::default()
+            ..ChangeReport::default()
         }
     }
 
@@ -229,9 +229,9 @@ impl Reading {
     pub(super) fn prepare<'a>(
         mut self,
         fs: &'a dyn Fs,
-        folder: &Folder,
+        folder: &Layout,
         with: &Rewrite<'_>,
-        progress: &mut dyn FnMut(Progress),
+        progress: &mut dyn FnMut(ChangeStage),
     ) -> Result<Prepared<'a>> {
         let Rewrite { edit, sealer, segment_size, keep_torn } = *with;
         let entries = self.entries(edit)?;
@@ -274,8 +274,8 @@ impl Reading {
                 let (kind, empty) = (EntryKind::Normal, SecretBytes::new());
                 put_entry(&mut draft, sealer, kind, self.state.term, commit, empty)?;
             }
-            draft.put(Kind::State, &[&state.encode()])?;
-            draft.put(Kind::Snapshot, &[&point.encode_record(members)])?;
+            draft.put(RecordType::State, &[&state.encode()])?;
+            draft.put(RecordType::Snapshot, &[&point.encode_record(members)])?;
             for (entry, content) in tail {
                 put_entry(&mut draft, sealer, entry.kind, entry.term, entry.index, content)?;
             }
@@ -284,7 +284,7 @@ impl Reading {
         })();
         let drafted = filled.and(lock).and_then(|lock| {
             let content = self.image.into_snapshot();
-            progress(Progress::Sealing { bytes: wide(content.len()) });
+            progress(ChangeStage::Sealing { bytes: wide(content.len()) });
             let dir = folder.snapshots();
             let made = fs.create_dir_all(&dir).map_err(|e| Error::io("create", &dir, e));
             made?;
@@ -306,7 +306,7 @@ impl Reading {
             Edit::Nothing => Ok(Vec::new()),
             Edit::UnlockKey(key) => {
                 let cluster = with_unlock_key(self.image.cluster()?.expose(), self.index, key)?;
-                self.image.put(ObjectKind::Cluster, cluster.expose())?;
+                self.image.put(SwarmObjectKind::Cluster, cluster.expose())?;
                 let request = update_request(u64::from_le_bytes(random::array()?), &cluster);
                 Ok(vec![(EntryKind::Normal, request)])
             }
@@ -356,7 +356,7 @@ fn put_entry(
 ) -> Result<()> {
     let sealed = record::seal(Some(sealer), content)?;
     let head = Entry { kind, term, index, data: &[] }.head(sealed.len());
-    draft.put(Kind::Entry, &[&head, sealed.expose()])
+    draft.put(RecordType::Entry, &[&head, sealed.expose()])
 }
 
 /// The existing files.
@@ -410,11 +410,11 @@ impl Prepared<'_> {
     /// Puts the new files in place and removes the old ones, durably.
     pub(super) fn publish(
         self,
-        folder: &Folder,
-        progress: &mut dyn FnMut(Progress),
+        folder: &Layout,
+        progress: &mut dyn FnMut(ChangeStage),
     ) -> Result<Box<dyn Lock>> {
         let fs = self.fs;
-        progress(Progress::Replacing);
+        progress(ChangeStage::Replacing);
         self.files.cut.as_ref().map_or(Ok(()), |cut| cut.make(fs))?;
         let segment = self.segment.publish()?;
         let snapshot = self.snapshot.publish(fs)?;

@@ -18,9 +18,9 @@ use super::*;
 use crate::fs::SimFs;
 use crate::key::Protection;
 use crate::secret::SecretKey;
-use crate::swarm::objects::{ObjectKind, Secret};
+use crate::swarm::objects::{Secret, SwarmObjectKind};
 use crate::swarm::tests::capture::Capture;
-use crate::swarm::{FindingKind, KeyFile, State};
+use crate::swarm::{FindingKind, KeyFile, ManagerState};
 use crate::wal::proto::Fields;
 
 const DIR: &str = "/swarm";
@@ -71,7 +71,7 @@ pub(super) fn secrets(
     disk: &SimFs,
     key: Option<&UnlockKey>,
 ) -> Result<BTreeMap<String, Vec<u8>>, Error> {
-    let state = State::read(disk, Path::new(DIR), key)?;
+    let state = ManagerState::read(disk, Path::new(DIR), key)?;
     let lost = state.losses().find(|finding| finding.kind != FindingKind::TornTail);
     assert!(lost.is_none(), "{lost:?}");
     let secrets = state.objects.secrets.into_values();
@@ -84,7 +84,11 @@ pub(super) fn open(disk: &SimFs, key: Option<&UnlockKey>) -> Result<Manager> {
     Ok(manager)
 }
 
-pub(super) fn apply(disk: &SimFs, key: Option<&UnlockKey>, change: Change<'_>) -> Result<Report> {
+pub(super) fn apply(
+    disk: &SimFs,
+    key: Option<&UnlockKey>,
+    change: ManagerChange<'_>,
+) -> Result<ChangeReport> {
     open(disk, key)?.apply(change, &mut |_| {})
 }
 
@@ -140,7 +144,7 @@ fn record_at(rest: &[u8], key: &SecretKey) -> Option<Vec<u8>> {
 
 /// Returns the unlock key that the cluster object has.
 fn cluster_key(disk: &SimFs, key: Option<&UnlockKey>) -> (Option<UnlockKey>, u64, bool) {
-    let state = State::read(disk, Path::new(DIR), key).unwrap();
+    let state = ManagerState::read(disk, Path::new(DIR), key).unwrap();
     let mut cluster = state.objects.clusters.into_values().next().unwrap();
     let key = cluster.unlock_keys.pop().map(|entry| entry.key);
     (key, cluster.facts.meta.version, cluster.facts.autolock)
@@ -148,16 +152,16 @@ fn cluster_key(disk: &SimFs, key: Option<&UnlockKey>) -> (Option<UnlockKey>, u64
 
 /// Applies a change and checks it against its plan, which treats an interrupted rotation as part of the change.
 #[track_caller]
-fn as_planned(folder: &Folder, change: Change<'_>) -> (Report, Report) {
+fn as_planned(folder: &Folder, change: ManagerChange<'_>) -> (ChangeReport, ChangeReport) {
     let key = folder.key.as_ref();
     let planned = open(&folder.disk, key).unwrap().plan(change).unwrap();
     let report = apply(&folder.disk, key, change).unwrap();
     assert_eq!(planned.snapshot_index, report.snapshot_index);
     let after = match change {
-        Change::RotateUnlockKey { new, .. } | Change::Lock { new } => Some(new),
+        ManagerChange::RotateUnlockKey { new, .. } | ManagerChange::Lock { new } => Some(new),
         _ => key,
     };
-    let state = State::read(&folder.disk, Path::new(DIR), after).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), after).unwrap();
     assert_eq!(state.raft.snapshots[0].index, Some(report.snapshot_index));
     // It is followed by a single manager's empty entry.
     let behind = u64::from(state.objects.members.len() == 1);
@@ -168,7 +172,7 @@ fn as_planned(folder: &Folder, change: Change<'_>) -> (Report, Report) {
 impl Folder {
     /// Applies a change and checks that everything is present and sealed only under new keys.
     #[track_caller]
-    fn check(&self, change: Change<'_>, after: Option<&UnlockKey>) -> Report {
+    fn check(&self, change: ManagerChange<'_>, after: Option<&UnlockKey>) -> ChangeReport {
         let old = dek(&self.disk, self.key.as_ref());
         let was_empty = opened_by(&self.disk, &old).is_empty();
         assert!(!was_empty, "the search finds what is there");
@@ -183,13 +187,15 @@ impl Folder {
         let (cluster, version, autolock) = cluster_key(&self.disk, after);
         if !matches!(
             change,
-            Change::RotateDek | Change::ForceNewCluster { .. } | Change::FinishRotation
+            ManagerChange::RotateDek
+                | ManagerChange::ForceNewCluster { .. }
+                | ManagerChange::FinishRotation
         ) {
             assert_eq!(cluster.is_some(), after.is_some());
             assert!(cluster.zip(after).is_none_or(|(one, other)| one.ct_eq(other)));
             assert_eq!((autolock, version), (after.is_some(), report.kek_version));
         }
-        let state = State::read(&self.disk, Path::new(DIR), after).unwrap();
+        let state = ManagerState::read(&self.disk, Path::new(DIR), after).unwrap();
         assert_eq!((state.raft.segments.len(), state.raft.snapshots.len()), (1, 1));
         report
     }
@@ -200,13 +206,13 @@ fn the_unlock_key_changes_with_and_without_the_dek() {
     for name in ["1-autolocked", "2-snapshots", "5-kek-rotated-killed", "docker-26-2-snapshots"] {
         let folder = load(name);
         let new = key(9);
-        let change = Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek };
+        let change = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek };
         let report = folder.check(change, Some(&new));
         assert!(report.new_dek && !report.finishes_rotation, "{name}");
         assert_eq!(report.protection, Protection::Locked);
         // Once more, without anything in between.
         let newer = key(10);
-        let change = Change::RotateUnlockKey { new: &newer, rekey: Rekey::KeepDek };
+        let change = ManagerChange::RotateUnlockKey { new: &newer, rekey: Rekey::KeepDek };
         let folder = Folder { key: Some(new), ..folder };
         let again = folder.check(change, Some(&newer));
         assert!(!again.new_dek && again.kek_version > report.kek_version, "{name}");
@@ -218,9 +224,9 @@ fn the_unlock_key_changes_with_and_without_the_dek() {
 fn the_dek_changes_in_any_cluster() {
     for name in ["1-autolocked", "3-unlocked", "4-dek-rotated", "three-managers-m1"] {
         let folder = load(name);
-        let report = folder.check(Change::RotateDek, folder.key.as_ref());
+        let report = folder.check(ManagerChange::RotateDek, folder.key.as_ref());
         assert!(report.new_dek && report.members_removed.is_empty(), "{name}");
-        folder.check(Change::RotateDek, folder.key.as_ref());
+        folder.check(ManagerChange::RotateDek, folder.key.as_ref());
     }
 }
 
@@ -251,7 +257,7 @@ fn what_was_removed_is_gone() {
         all.iter().filter(|one| one.windows(removed.len()).any(|part| part == removed)).count()
     };
     assert!(holds(&old) >= 2, "its creation and its removal");
-    apply(&folder.disk, folder.key.as_ref(), Change::RotateDek).unwrap();
+    apply(&folder.disk, folder.key.as_ref(), ManagerChange::RotateDek).unwrap();
     assert_eq!((holds(&old), holds(&dek(&folder.disk, folder.key.as_ref()))), (0, 0));
 }
 
@@ -259,10 +265,10 @@ fn what_was_removed_is_gone() {
 fn a_manager_is_locked_and_unlocked_again() {
     let folder = load("3-unlocked");
     let new = key(9);
-    let report = folder.check(Change::Lock { new: &new }, Some(&new));
+    let report = folder.check(ManagerChange::Lock { new: &new }, Some(&new));
     assert_eq!(report.protection, Protection::Locked);
     let folder = Folder { key: Some(new), ..folder };
-    let report = folder.check(Change::AutolockOff, None);
+    let report = folder.check(ManagerChange::AutolockOff, None);
     assert!(report.new_dek);
     assert_eq!(report.protection, Protection::Clear);
 }
@@ -270,16 +276,17 @@ fn a_manager_is_locked_and_unlocked_again() {
 #[test]
 fn the_membership_is_cut_to_one() {
     let folder = load("three-managers-m2");
-    let report = folder.check(Change::ForceNewCluster { address: None }, folder.key.as_ref());
+    let report =
+        folder.check(ManagerChange::ForceNewCluster { address: None }, folder.key.as_ref());
     assert_eq!(report.members_removed.len(), 2);
     assert!(!report.new_dek);
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let own = state.raft.member.unwrap().raft_id;
     assert_eq!(state.objects.members.keys().copied().collect::<Vec<_>>(), [own]);
-    assert!(report.objects[&ObjectKind::Node] == 3, "the nodes' objects stay");
+    assert!(report.objects[&SwarmObjectKind::Node] == 3, "the nodes' objects stay");
     // Alone, it may have an unlock key of its own.
     let new = key(9);
-    folder.check(Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
+    folder.check(ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
 }
 
 /// Leaves a rotation unfinished, with or without the rotation mark.
@@ -304,7 +311,7 @@ fn what_is_half_done_is_finished() {
     let folder = load("1-autolocked");
     let first = dek(&folder.disk, folder.key.as_ref());
     begin(&folder, false);
-    let (_, report) = as_planned(&folder, Change::FinishRotation);
+    let (_, report) = as_planned(&folder, ManagerChange::FinishRotation);
     assert!(report.finishes_rotation && report.new_dek);
     let second = dek(&folder.disk, folder.key.as_ref());
     assert!(second.ct_eq(&SecretKey::init(|bytes| bytes.fill(7))), "the pending one");
@@ -317,19 +324,19 @@ fn what_is_half_done_is_finished() {
         disk.paths().into_iter().map(|path| (disk.read_file(&path), path)).collect()
     };
     let before = files(&folder.disk);
-    let report = apply(&folder.disk, folder.key.as_ref(), Change::FinishRotation).unwrap();
+    let report = apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     assert!(!report.new_dek && report.replaced.is_empty());
     assert!(files(&folder.disk) == before);
 
     // The mark alone asks for a new DEK.
     begin(&folder, true);
-    let report = apply(&folder.disk, folder.key.as_ref(), Change::FinishRotation).unwrap();
+    let report = apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     assert!(report.new_dek);
     assert!(opened_by(&folder.disk, &second).is_empty());
 
     // A change finishes first, too.
     begin(&folder, false);
-    let (_, report) = as_planned(&folder, Change::RotateDek);
+    let (_, report) = as_planned(&folder, ManagerChange::RotateDek);
     assert!(report.finishes_rotation && report.new_dek);
     let last = dek(&folder.disk, folder.key.as_ref());
     assert!(!last.ct_eq(&SecretKey::init(|bytes| bytes.fill(7))), "one more round");
@@ -345,15 +352,15 @@ fn a_forged_version_does_not_keep_a_key_away() {
     assert_ne!(forged, text);
     folder.disk.write_file(&path, forged.as_bytes()).unwrap();
     let new = key(9);
-    let report =
-        folder.check(Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
+    let report = folder
+        .check(ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
     assert!(report.kek_version < 1000);
 }
 
 #[test]
 fn a_forged_version_does_not_outlive_a_rotation() {
     for name in ["1-autolocked", "3-unlocked", "three-managers-m1"] {
-        for change in [Change::RotateDek, Change::FinishRotation] {
+        for change in [ManagerChange::RotateDek, ManagerChange::FinishRotation] {
             let folder = load(name);
             let path = Path::new(DIR).join("certificates/swarm-node.key");
             let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
@@ -367,14 +374,14 @@ fn a_forged_version_does_not_outlive_a_rotation() {
             assert_eq!(report.kek_version, version, "{name} {change:?}");
             let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
             assert_eq!(file.kek_version(), Some(version), "{name} {change:?}");
-            assert_eq!(report.new_dek, matches!(change, Change::RotateDek));
+            assert_eq!(report.new_dek, matches!(change, ManagerChange::RotateDek));
         }
     }
 }
 
 /// Ends the log with a torn write. Returns the segment's path and bytes.
 fn tear(folder: &Folder) -> (PathBuf, Vec<u8>) {
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let segment = state.raft.segments.last().unwrap();
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(&segment.name);
     let mut bytes = folder.disk.read_file(&path).unwrap();
@@ -389,7 +396,7 @@ fn a_torn_tail_is_cut_off() {
     let folder = load("5-kek-rotated-killed");
     let (path, bytes) = tear(&folder);
     let torn = folder.disk.after_kill();
-    folder.check(Change::RotateDek, folder.key.as_ref());
+    folder.check(ManagerChange::RotateDek, folder.key.as_ref());
     let mut aside = path.clone().into_os_string();
     aside.push(".broken");
     let aside = PathBuf::from(aside);
@@ -397,7 +404,7 @@ fn a_torn_tail_is_cut_off() {
 
     // Under a DEK that stays it is kept aside, as dockerd does it.
     let new = key(9);
-    let keep = Change::RotateUnlockKey { new: &new, rekey: Rekey::KeepDek };
+    let keep = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::KeepDek };
     apply(&torn, folder.key.as_ref(), keep).unwrap();
     assert_eq!(torn.read_file(&aside).unwrap(), bytes);
     assert_eq!(secrets(&torn, Some(&new)).unwrap(), folder.secrets);

@@ -2,9 +2,9 @@
 
 use super::keys::KeyState;
 use super::rewrite::{Edit, Reading};
-use super::{Change, Report};
+use super::{ChangeReport, ManagerChange};
 use crate::error::{Error, Misuse, Result};
-use crate::key::{Event, Mode, Reason, Rekey, SlotChange, UnlockKey, Wanted};
+use crate::key::{KeyEvent, Mode, Reason, Rekey, SlotChange, UnlockKey, Wanted};
 
 /// Returns the key file's unlock key if a run was interrupted before storing it in the cluster object. dockerd would
 /// restore the cluster's key at its next change.
@@ -31,13 +31,17 @@ fn mended(reading: &Reading, state: &KeyState) -> Option<u64> {
 }
 
 /// Returns the lock event for the cluster. Swarm has a single key and does not record leaks.
-fn lock(version: u64, wanted: Wanted, rekey: Rekey) -> Event<'static> {
-    Event::Lock { version, leaked: 0, wanted, slots: SlotChange::default(), rekey }
+fn lock(version: u64, wanted: Wanted, rekey: Rekey) -> KeyEvent<'static> {
+    KeyEvent::Lock { version, leaked: 0, wanted, slots: SlotChange::default(), rekey }
 }
 
 /// Returns the remainder of an interrupted change that is requested again.
-pub(super) fn again<'a>(change: Change<'a>, reading: &Reading, state: &KeyState) -> Change<'a> {
-    let (Change::RotateUnlockKey { new, .. } | Change::Lock { new }) = change else {
+pub(super) fn again<'a>(
+    change: ManagerChange<'a>,
+    reading: &Reading,
+    state: &KeyState,
+) -> ManagerChange<'a> {
+    let (ManagerChange::RotateUnlockKey { new, .. } | ManagerChange::Lock { new }) = change else {
         return change;
     };
     let begun = state.is_rotating() || owed(reading, state).is_some();
@@ -45,18 +49,18 @@ pub(super) fn again<'a>(change: Change<'a>, reading: &Reading, state: &KeyState)
         return change;
     }
     match change {
-        Change::RotateUnlockKey { rekey, .. }
+        ManagerChange::RotateUnlockKey { rekey, .. }
             if rekey != Rekey::KeepDek && !state.is_rotating() =>
         {
-            Change::RotateDek
+            ManagerChange::RotateDek
         }
-        _ => Change::FinishRotation,
+        _ => ManagerChange::FinishRotation,
     }
 }
 
 /// A change, resolved against the current state.
-pub(super) struct Turn<'a> {
-    event: Option<Event<'static>>,
+pub(super) struct ResolvedChange<'a> {
+    event: Option<KeyEvent<'static>>,
     key: Option<&'a UnlockKey>,
     pub(super) edit: Edit<'a>,
     /// `true` if the edit completes an earlier run.
@@ -67,8 +71,12 @@ pub(super) struct Turn<'a> {
     rewrites: bool,
 }
 
-impl<'a> Turn<'a> {
-    pub(super) fn of(change: Change<'a>, reading: &Reading, state: &'a KeyState) -> Result<Self> {
+impl<'a> ResolvedChange<'a> {
+    pub(super) fn of(
+        change: ManagerChange<'a>,
+        reading: &Reading,
+        state: &'a KeyState,
+    ) -> Result<Self> {
         let alone = || {
             let what = "one of several managers cannot change the cluster's unlock key on its \
                         own: use rotate-dek, or force-new-cluster first";
@@ -81,13 +89,13 @@ impl<'a> Turn<'a> {
             Ok(Self { event, key, edit, owed: false, version: None, rewrites: false })
         };
         match change {
-            Change::FinishRotation | Change::RotateDek | Change::Repair => {
-                let new_dek = matches!(change, Change::RotateDek);
+            ManagerChange::FinishRotation | ManagerChange::RotateDek | ManagerChange::Repair => {
+                let new_dek = matches!(change, ManagerChange::RotateDek);
                 let Some(kek) = owed(reading, state) else {
-                    let rotate = Event::Rotate(Reason::Requested);
-                    let event = if new_dek { rotate } else { Event::Settle };
+                    let rotate = KeyEvent::Rotate(Reason::Requested);
+                    let event = if new_dek { rotate } else { KeyEvent::Settle };
                     let version = mended(reading, state);
-                    let repairs = matches!(change, Change::Repair)
+                    let repairs = matches!(change, ManagerChange::Repair)
                         && (reading.is_torn() || reading.is_corrupted());
                     let rewrites = repairs || reading.lacks_snapshot();
                     let turn = turn(Some(event), None, Edit::Nothing)?;
@@ -101,7 +109,7 @@ impl<'a> Turn<'a> {
                 let edit = Edit::UnlockKey(Some(kek));
                 Ok(Self { owed: true, ..turn(Some(event), Some(kek), edit)? })
             }
-            Change::RotateUnlockKey { new, rekey } => {
+            ManagerChange::RotateUnlockKey { new, rekey } => {
                 state.accepts(new)?;
                 if !locked {
                     return Err(Misuse::State("the manager is not locked: lock it").into());
@@ -119,7 +127,7 @@ impl<'a> Turn<'a> {
                 }
                 turn(Some(event(Wanted::OtherKey, rekey)), Some(new), Edit::UnlockKey(Some(new)))
             }
-            Change::Lock { new } => {
+            ManagerChange::Lock { new } => {
                 alone()?;
                 // An interrupted run can leave the file locked while the cluster object has no key.
                 if locked && reading.image.parsed_cluster()?.unlock_key().is_some() {
@@ -130,14 +138,14 @@ impl<'a> Turn<'a> {
                 let event = event(Wanted::OtherKey, Rekey::NewDek);
                 turn(Some(event), Some(new), Edit::UnlockKey(Some(new)))
             }
-            Change::AutolockOff => {
+            ManagerChange::AutolockOff => {
                 alone()?;
                 if !locked {
                     return Err(Misuse::State("the manager is not locked").into());
                 }
                 turn(Some(event(Wanted::Off, Rekey::NewDek)), None, Edit::UnlockKey(None))
             }
-            Change::ForceNewCluster { address } => {
+            ManagerChange::ForceNewCluster { address } => {
                 if reading.is_alone() && address.is_none() && !reading.lacks_snapshot() {
                     return Err(Misuse::State("this node is already the only manager").into());
                 }
@@ -161,15 +169,15 @@ impl<'a> Turn<'a> {
         let Some(event) = self.event else { return Ok(state.duplicate()) };
         let mut state = state.duplicate();
         state.lifecycle.kek_version = self.version.unwrap_or(state.lifecycle.kek_version);
-        if let Event::Lock { version, .. } = event {
+        if let KeyEvent::Lock { version, .. } = event {
             let before = version.saturating_sub(1);
             state.lifecycle.kek_version = state.lifecycle.kek_version.min(before);
         }
         state.after(event, self.key)
     }
 
-    pub(super) fn report(&self, reading: &Reading) -> Report {
-        Report { finishes_unlock_key: self.owed, ..reading.report(self.edit) }
+    pub(super) fn report(&self, reading: &Reading) -> ChangeReport {
+        ChangeReport { finishes_unlock_key: self.owed, ..reading.report(self.edit) }
     }
 
     pub(super) fn is_needed(&self, before: &KeyState, after: &KeyState) -> bool {

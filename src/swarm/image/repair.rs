@@ -5,11 +5,15 @@ use std::collections::BTreeMap;
 use super::Image;
 use crate::error::Result;
 use crate::secret::SecretBytes;
-use crate::swarm::objects::{ObjectKind, id, last_bytes, last_uint};
+use crate::swarm::objects::{SwarmObjectKind, id, last_bytes, last_uint};
 
 /// The kinds whose names are unique, ignoring case.
-const NAMED: [ObjectKind; 4] =
-    [ObjectKind::Secret, ObjectKind::Config, ObjectKind::Service, ObjectKind::Network];
+const NAMED: [SwarmObjectKind; 4] = [
+    SwarmObjectKind::Secret,
+    SwarmObjectKind::Config,
+    SwarmObjectKind::Service,
+    SwarmObjectKind::Network,
+];
 
 impl Image {
     /// Returns the greatest version of any object.
@@ -20,7 +24,7 @@ impl Image {
 
     /// Replaces the cluster object.
     pub(crate) fn set_cluster(&mut self, object: SecretBytes) -> Result<()> {
-        let Some(field) = ObjectKind::Cluster.store_field() else { return Ok(()) };
+        let Some(field) = SwarmObjectKind::Cluster.store_field() else { return Ok(()) };
         let id = id(object.expose())?;
         self.tables.insert(field, BTreeMap::from([(id, object)]));
         Ok(())
@@ -91,14 +95,17 @@ mod tests {
         for (id, version, name) in
             [("a", 9, "one"), ("b", 12, "One"), ("c", 11, "ONE"), ("d", 1, "two")]
         {
-            image.put(ObjectKind::Secret, &secret(id, version, name)).unwrap();
-            image.put(ObjectKind::Task, &secret(id, version, name)).unwrap();
+            image.put(SwarmObjectKind::Secret, &secret(id, version, name)).unwrap();
+            image.put(SwarmObjectKind::Task, &secret(id, version, name)).unwrap();
         }
         assert_eq!(image.greatest_version(), 12);
         assert_eq!(image.drop_namesakes().len(), 2);
-        assert_eq!(image.counts()[&ObjectKind::Secret], 2);
-        assert_eq!(image.counts()[&ObjectKind::Task], 4);
-        assert!(image.remove(ObjectKind::Secret, "b") && image.remove(ObjectKind::Secret, "d"));
+        assert_eq!(image.counts()[&SwarmObjectKind::Secret], 2);
+        assert_eq!(image.counts()[&SwarmObjectKind::Task], 4);
+        assert!(
+            image.remove(SwarmObjectKind::Secret, "b")
+                && image.remove(SwarmObjectKind::Secret, "d")
+        );
         assert!(image.drop_namesakes().is_empty());
     }
 }

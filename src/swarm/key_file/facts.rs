@@ -76,7 +76,7 @@ impl DekHeader {
 /// An anomaly in a key file: something that Docker would not write, or that indicates a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Finding {
+pub enum KeyFileFinding {
     /// `kek-version` is missing. Docker continues with the version that it has in memory.
     NoKekVersion,
     /// `kek-version` is not a decimal number below 2^64. Docker ignores it.
@@ -113,7 +113,7 @@ impl fmt::Display for DekSlot {
     }
 }
 
-impl fmt::Display for Finding {
+impl fmt::Display for KeyFileFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NoKekVersion => "no kek-version",

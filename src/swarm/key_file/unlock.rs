@@ -13,9 +13,9 @@ use crate::swarm::{ec_key, pkcs8};
 /// The keys of an unlocked file.
 #[non_exhaustive]
 pub struct NodeKeys {
-    /// The DEK in use. A worker has none; for a manager see [`Finding::NoDek`].
+    /// The DEK in use. A worker has none; for a manager see [`KeyFileFinding::NoDek`].
     ///
-    /// [`Finding::NoDek`]: super::Finding::NoDek
+    /// [`KeyFileFinding::NoDek`]: super::KeyFileFinding::NoDek
     pub current: Option<SecretKey>,
     /// The target DEK of a rotation. Records on disk may be sealed with either DEK.
     pub pending: Option<SecretKey>,

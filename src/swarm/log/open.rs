@@ -9,7 +9,7 @@ use crate::crypto::TAG_LEN;
 use crate::error::{Error, Place, Result};
 use crate::fs::Fs;
 use crate::secret::{SecretBytes, SecretKey};
-use crate::swarm::finding::{FindingKind, Findings, Loss, at};
+use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
 use crate::swarm::record::{self, Algorithm, Record};
 use crate::wal::{BlockFile, Raw, read_raw, read_stated};
 
@@ -227,7 +227,7 @@ fn copied(
         entry.index
     );
     if live && entry.live {
-        let loss = Some(Loss::Unknown);
+        let loss = Some(DataLoss::Unknown);
         findings.error(FindingKind::RecordCopied, place.clone(), text, loss);
     } else {
         findings.warn(FindingKind::RecordCopied, place.clone(), text);
@@ -256,7 +256,7 @@ fn report(findings: &mut Findings, place: Place, index: u64, reason: Unopened, c
         }
     };
     if counts {
-        let loss = Loss::Entries { first: index, last: Some(index) };
+        let loss = DataLoss::Entries { first: index, last: Some(index) };
         findings.error(kind, place, text, Some(loss));
     } else {
         findings.warn(kind, place, text);

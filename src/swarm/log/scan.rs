@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use super::message::{Entry, EntryKind, HardState, RaftMember, SnapshotPoint};
 use crate::error::{Error, Place, Result};
 use crate::fs::Fs;
-use crate::swarm::finding::{FindingKind, Findings, Loss, at};
-use crate::wal::{self, Check, Kind, Record, Segment, SegmentReader, Step, Tail};
+use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
+use crate::wal::{self, Check, Record, RecordType, Segment, SegmentItem, SegmentReader, Tail};
 
 /// A segment of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,10 +87,10 @@ impl LogScan {
     }
 }
 
-/// Runs [`scan_watched`] without an observer.
+/// Runs [`scan_observed`] without an observer.
 #[cfg(test)]
 pub(crate) fn scan(fs: &dyn Fs, dir: &Path, base: u64, findings: &mut Findings) -> Result<LogScan> {
-    scan_watched(fs, dir, base, findings, &mut |_| {})
+    scan_observed(fs, dir, base, findings, &mut |_| {})
 }
 
 /// Scans the log in `dir` and passes every readable record to `seen`. Entries up to `base` are in the snapshot, so they
@@ -99,7 +99,7 @@ pub(crate) fn scan(fs: &dyn Fs, dir: &Path, base: u64, findings: &mut Findings) 
 /// # Errors
 ///
 /// Fails with [`Error::Missing`] when there is no such directory, or an I/O error. Corruption is reported as a finding.
-pub(crate) fn scan_watched(
+pub(crate) fn scan_observed(
     fs: &dyn Fs,
     dir: &Path,
     base: u64,
@@ -178,26 +178,26 @@ impl Scanner<'_> {
         };
         while let Some(step) = reader.next()? {
             match step {
-                Step::Record(record) => {
+                SegmentItem::Record(record) => {
                     facts.records += 1;
-                    facts.entries += u64::from(record.kind == Kind::Entry);
+                    facts.entries += u64::from(record.kind == RecordType::Entry);
                     let segment = self.log.paths.len();
                     (self.seen)(&Seen { segment, record, data: reader.data() });
                     self.record(path, &record, reader.data());
                 }
-                Step::ChainBroken { offset } => {
+                SegmentItem::ChainBroken { offset } => {
                     let text = "the segment does not continue the one before it: one of the two \
                                 was replaced or truncated";
                     self.doubt(FindingKind::ChainBroken, at(path, Some(offset), None), text);
                 }
-                Step::Damage { offset, end, what, cuttable } => {
+                SegmentItem::Damage { offset, end, what, cuttable } => {
                     let mut text = format!("{what}, unreadable up to offset {end}");
                     if cuttable {
                         text.push_str("; Swarm would truncate the file here and lose what follows");
                     }
                     self.doubt(FindingKind::FrameCorrupted, at(path, Some(offset), None), text);
                 }
-                Step::End { offset, tail } => {
+                SegmentItem::End { offset, tail } => {
                     facts.used = offset;
                     self.tail(path, offset, tail);
                 }
@@ -248,11 +248,11 @@ impl Scanner<'_> {
             }
             Check::DataAltered | Check::Unfollowed => {
                 let text = match record.kind {
-                    Kind::Entry => "an entry was altered: its CRC is wrong",
+                    RecordType::Entry => "an entry was altered: its CRC is wrong",
                     _ => "a record was altered: its CRC is wrong",
                 };
                 let index = Entry::parse(data).ok().map(|entry| entry.index);
-                let index = index.filter(|_| record.kind == Kind::Entry);
+                let index = index.filter(|_| record.kind == RecordType::Entry);
                 self.doubt(FindingKind::RecordCorrupted, Place { index, ..place.clone() }, text);
             }
             // It follows corruption, which was reported, and says nothing of its own.
@@ -260,19 +260,19 @@ impl Scanner<'_> {
         }
         let sound = record.check.is_sound();
         let parsed = match record.kind {
-            Kind::Entry => self.entry(path, record, data, sound),
+            RecordType::Entry => self.entry(path, record, data, sound),
             _ if !sound => Ok(()),
-            Kind::Metadata => self.metadata(&place, data),
-            Kind::State => HardState::parse(data).map(|state| self.state(&place, state)),
-            Kind::Snapshot => SnapshotPoint::parse_record(data).map(|point| {
+            RecordType::Metadata => self.metadata(&place, data),
+            RecordType::State => HardState::parse(data).map(|state| self.state(&place, state)),
+            RecordType::Snapshot => SnapshotPoint::parse_record(data).map(|point| {
                 if point.index > 0 {
                     self.log.snapshots.push(point);
                 }
             }),
-            Kind::Crc if data.is_empty() => Ok(()),
-            Kind::Crc => Err(Error::damaged("a CRC record with data")),
-            Kind::Own(number) => Err(Error::unsupported("type of a log record", number)),
-            Kind::Other(number) => Err(Error::unsupported("type of a log record", number)),
+            RecordType::Crc if data.is_empty() => Ok(()),
+            RecordType::Crc => Err(Error::damaged("a CRC record with data")),
+            RecordType::Own(number) => Err(Error::unsupported("type of a log record", number)),
+            RecordType::Other(number) => Err(Error::unsupported("type of a log record", number)),
         };
         if let Err(error) = parsed {
             let text = format!("a record is malformed although its CRC matches: {error}");
@@ -351,8 +351,9 @@ impl Scanner<'_> {
         // Before `base` nothing can be lost, and a follower's log has a gap where it was sent a
         // snapshot.
         let missing = entry.index > reach + 1;
-        let loss = missing.then(|| Loss::Entries { first: reach + 1, last: Some(entry.index - 1) });
-        self.settle_doubts(loss, entry.term);
+        let loss =
+            missing.then(|| DataLoss::Entries { first: reach + 1, last: Some(entry.index - 1) });
+        self.record_loss(loss, entry.term);
         if missing {
             let text = match (reach + 1, entry.index - 1) {
                 (first, last) if first == last => format!("entry {first} is missing"),
@@ -379,7 +380,7 @@ impl Scanner<'_> {
     }
 
     /// Records the loss caused by the corruption after the last entry. `term` is the term of the data that follows.
-    fn settle_doubts(&mut self, loss: Option<Loss>, term: u64) {
+    fn record_loss(&mut self, loss: Option<DataLoss>, term: u64) {
         if self.doubts.is_empty() {
             return;
         }
@@ -416,7 +417,7 @@ impl Scanner<'_> {
     /// No entry follows, so whatever came after the last one may be lost.
     fn end(&mut self) {
         let reach = self.last().unwrap_or(0).max(self.base);
-        let loss = Some(Loss::Entries { first: reach + 1, last: None });
-        self.settle_doubts(loss, self.log.hard_state.map_or(0, |state| state.term));
+        let loss = Some(DataLoss::Entries { first: reach + 1, last: None });
+        self.record_loss(loss, self.log.hard_state.map_or(0, |state| state.term));
     }
 }

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use super::see::{Placed, See};
 use super::{Body, DIGEST, Manifest, RecordDigest, RecordKind, SegmentDigest, Verification};
 use crate::error::Result;
-use crate::swarm::finding::{FindingKind, Findings, Loss, at};
-use crate::swarm::folder::Folder;
+use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
+use crate::swarm::folder::Layout;
 
 /// Compares a manifest with the directory's current contents.
-pub(super) fn compare(manifest: &Manifest, seen: See, folder: &Folder) -> Result<Verification> {
+pub(super) fn compare(manifest: &Manifest, seen: See, folder: &Layout) -> Result<Verification> {
     let mut compared = Compared {
         manifest: &manifest.body,
         seen: &seen,
@@ -39,7 +39,7 @@ pub(super) fn compare(manifest: &Manifest, seen: See, folder: &Folder) -> Result
 struct Compared<'a> {
     manifest: &'a Body,
     seen: &'a See,
-    folder: &'a Folder,
+    folder: &'a Layout,
     findings: Findings,
     unchanged: u64,
     compacted: u64,
@@ -61,7 +61,7 @@ impl Compared<'_> {
                 member.node_id, self.manifest.node
             );
             let place = at(&self.folder.log(), None, None);
-            self.findings.error(FindingKind::MetadataDiffers, place, text, Some(Loss::Unknown));
+            self.findings.error(FindingKind::MetadataDiffers, place, text, Some(DataLoss::Unknown));
         }
     }
 
@@ -180,7 +180,7 @@ impl Compared<'_> {
             for (old, new) in gone.iter().zip(there) {
                 let index = old.index();
                 let text = format!("{} is not the one in the manifest", name(old));
-                let loss = index.map(|index| Loss::Entries { first: index, last: Some(index) });
+                let loss = index.map(|index| DataLoss::Entries { first: index, last: Some(index) });
                 let place = at(path, Some(new.offset), index);
                 self.findings.error(FindingKind::AlteredSinceManifest, place, text, loss);
             }
@@ -212,7 +212,7 @@ impl Compared<'_> {
                 _ => String::new(),
             }
         );
-        let loss = first.map(|first| Loss::Entries { first, last });
+        let loss = first.map(|first| DataLoss::Entries { first, last });
         self.findings.error(FindingKind::MissingSinceManifest, at(path, None, first), text, loss);
     }
 
@@ -231,7 +231,7 @@ impl Compared<'_> {
                 Some((_, there)) if there == digest => {}
                 Some(_) => {
                     let text = "the snapshot is not the one in the manifest";
-                    let loss = Some(Loss::Unknown);
+                    let loss = Some(DataLoss::Unknown);
                     self.findings.error(FindingKind::AlteredSinceManifest, place, text, loss);
                 }
                 // Swarm removes snapshots that a newer one supersedes.
@@ -241,7 +241,7 @@ impl Compared<'_> {
                 }
                 None => {
                     let text = "the snapshot in the manifest is gone";
-                    let loss = Some(Loss::Unknown);
+                    let loss = Some(DataLoss::Unknown);
                     self.findings.error(FindingKind::MissingSinceManifest, place, text, loss);
                 }
             }

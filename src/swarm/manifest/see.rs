@@ -8,16 +8,16 @@ use super::{Body, DIGEST, RecordDigest, RecordKind, SegmentDigest};
 use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
-use crate::swarm::folder::Folder;
-use crate::swarm::inspect::{Inspection, inspect_watched};
+use crate::swarm::folder::Layout;
+use crate::swarm::inspect::{ManagerInspection, inspect_observed};
 use crate::swarm::log::{Entry, Seen};
 use crate::swarm::snapshot;
-use crate::swarm::state::Watch;
-use crate::wal::Kind;
+use crate::swarm::state::Observer;
+use crate::wal::RecordType;
 
 /// The digests of a directory's current contents.
 pub(super) struct See {
-    pub(super) inspection: Inspection,
+    pub(super) inspection: ManagerInspection,
     pub(super) records: Vec<Vec<Placed>>,
     pub(super) snapshots: Vec<(String, [u8; DIGEST])>,
 }
@@ -32,8 +32,8 @@ pub(super) struct Placed {
 impl See {
     pub(super) fn folder(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let mut records = Records::default();
-        let inspection = inspect_watched(fs, dir, key, &mut records)?;
-        let folder = Folder::new(dir).snapshots();
+        let inspection = inspect_observed(fs, dir, key, &mut records)?;
+        let folder = Layout::new(dir).snapshots();
         let mut snapshots = Vec::new();
         for facts in &inspection.raft.snapshots {
             snapshots.push((facts.name.clone(), snapshot::digest(fs, &folder.join(&facts.name))?));
@@ -66,24 +66,24 @@ impl See {
 #[derive(Default)]
 struct Records(Vec<Vec<Placed>>);
 
-impl Watch for Records {
+impl Observer for Records {
     fn record(&mut self, seen: &Seen<'_>) {
         while self.0.len() <= seen.segment {
             self.0.push(Vec::new());
         }
         let (number, kind) = match seen.record.kind {
-            Kind::Metadata => (1, RecordKind::Metadata),
-            Kind::State => (3, RecordKind::State),
-            Kind::Snapshot => (5, RecordKind::SnapshotPoint),
+            RecordType::Metadata => (1, RecordKind::Metadata),
+            RecordType::State => (3, RecordKind::State),
+            RecordType::Snapshot => (5, RecordKind::SnapshotPoint),
             // One that cannot be read is a finding, and so there is no manifest.
-            Kind::Entry => match Entry::parse(seen.data) {
+            RecordType::Entry => match Entry::parse(seen.data) {
                 Ok(entry) => {
                     let (index, term, kind) = (entry.index, entry.term, entry.kind.number());
                     (2, RecordKind::Entry { index, term, kind })
                 }
                 Err(_) => return,
             },
-            Kind::Crc | Kind::Own(_) | Kind::Other(_) => return,
+            RecordType::Crc | RecordType::Own(_) | RecordType::Other(_) => return,
         };
         let mut hash = Sha256::new_with_prefix([number]);
         hash.update(seen.data);

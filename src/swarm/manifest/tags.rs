@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretKey;
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::state::read_key_file;
 
 /// Length of a key's id, in bytes.
@@ -63,7 +63,7 @@ pub(super) fn of_folder(
     key: Option<&UnlockKey>,
     body: &Body,
 ) -> Result<Vec<Tag>> {
-    let path = Folder::new(dir).key_file();
+    let path = Layout::new(dir).key_file();
     let file = read_key_file(fs, &path)?;
     let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
     if keys.current.is_none() {

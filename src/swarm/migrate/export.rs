@@ -14,14 +14,14 @@ use crate::secret::SecretBytes;
 use crate::store::{Change, Options, Store};
 use crate::swarm::certificate::{self, MAX_CERTIFICATE};
 use crate::swarm::finding::Findings;
-use crate::swarm::folder::Folder;
+use crate::swarm::folder::Layout;
 use crate::swarm::key_file::{KeyFile, NodeKeys};
 use crate::swarm::log::{Entry, RaftMember, Visit};
-use crate::swarm::new_folder::{NewFolder, check_free};
+use crate::swarm::new_folder::{Staging, check_free};
 use crate::swarm::record::Cipher;
 use crate::swarm::replay::Passing;
 use crate::swarm::snapshot::Loaded;
-use crate::swarm::state::{RaftFacts, State, Watch, gather_watched, read_key_file};
+use crate::swarm::state::{ManagerState, Observer, RaftFacts, gather_observed, read_key_file};
 
 /// The longest of Docker's own files, in bytes.
 const MAX_FILE: usize = 256 << 10;
@@ -35,7 +35,7 @@ pub(crate) fn export(
     to: &Path,
     key: Option<&UnlockKey>,
 ) -> Result<Migrated> {
-    let folder = Folder::new(dir);
+    let folder = Layout::new(dir);
     let _locks = folder.lock_to_read(&**fs)?;
     check_free(&**fs, to)?;
     Source::read(&**fs, dir, key)?.write(fs, to, key)
@@ -52,7 +52,7 @@ pub(crate) fn plan_export(
     to: &Path,
     key: Option<&UnlockKey>,
 ) -> Result<Migrated> {
-    let _locks = Folder::new(dir).lock_to_read(fs)?;
+    let _locks = Layout::new(dir).lock_to_read(fs)?;
     check_free(fs, to)?;
     Ok(Source::read(fs, dir, key)?.migrated)
 }
@@ -60,7 +60,7 @@ pub(crate) fn plan_export(
 /// The metadata and keys of an intact directory, without its contents.
 struct Source<'a> {
     dir: &'a Path,
-    folder: Folder,
+    folder: Layout,
     file: KeyFile,
     keys: NodeKeys,
     identity: Identity,
@@ -71,8 +71,8 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn read(fs: &dyn Fs, dir: &'a Path, key: Option<&UnlockKey>) -> Result<Self> {
-        let folder = Folder::new(dir);
-        let state = State::read(fs, dir, key)?;
+        let folder = Layout::new(dir);
+        let state = ManagerState::read(fs, dir, key)?;
         if let Some(finding) = state.losses().next() {
             let what = "some of the state is lost; salvage what is left first";
             return Err(Error::Damaged { what, place: finding.location.clone() });
@@ -80,7 +80,7 @@ impl<'a> Source<'a> {
         let file = read_key_file(fs, &folder.key_file())?;
         let keys = file.unlock(key).map_err(|error| error.in_file(&folder.key_file()))?;
         let lost = |what| Error::damaged(what).in_file(&folder.log());
-        let State { objects, raft, .. } = state;
+        let ManagerState { objects, raft, .. } = state;
         let member = raft.member.clone().ok_or_else(|| lost("the log names no node"))?;
         let cluster = objects.clusters.keys().next();
         let cluster = cluster.ok_or_else(|| lost("the store has no cluster object"))?;
@@ -97,7 +97,7 @@ impl<'a> Source<'a> {
 
     fn write(self, fs: &Arc<dyn Fs>, to: &Path, key: Option<&UnlockKey>) -> Result<Migrated> {
         let disk = &**fs;
-        let new = NewFolder::begin_native(disk, to)?;
+        let new = Staging::begin_native(disk, to)?;
         let protector = match key.filter(|_| self.file.locked()) {
             Some(key) => {
                 let version = self.file.kek_version().unwrap_or(0);
@@ -116,7 +116,7 @@ impl<'a> Source<'a> {
         let mut members = Passing::default();
         let mut findings = Findings::default();
         let keys = Some(&self.keys);
-        gather_watched(disk, &self.folder, keys, &mut members, &mut writer, &mut findings)?;
+        gather_observed(disk, &self.folder, keys, &mut members, &mut writer, &mut findings)?;
         writer.flush();
         let (snapshot, entries) = (writer.base, writer.entries);
         if let Some(error) = writer.failed {
@@ -232,7 +232,7 @@ impl EntryParts {
     }
 }
 
-impl Watch for IntoStore<'_> {
+impl Observer for IntoStore<'_> {
     fn snapshot(&mut self, loaded: &Loaded) {
         self.base = Some(loaded.point.index);
         let installed = self.install(loaded);

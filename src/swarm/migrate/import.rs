@@ -13,14 +13,14 @@ use crate::keyring::{self, Keyring, Location, LockPolicy, Opened};
 use crate::seal::LogId;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::store::{Options, Store};
-use crate::swarm::finding::{Findings, Loss};
+use crate::swarm::finding::{DataLoss, Findings};
 use crate::swarm::key_file::Contents;
 use crate::swarm::log::{Entry, EntryKind, HardState, Members, RaftMember, SnapshotPoint};
-use crate::swarm::new_folder::{NewFolder, SIZE, check_free};
+use crate::swarm::new_folder::{SIZE, Staging, check_free};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::{Objects, Replay};
-use crate::swarm::state::State;
-use crate::wal::etcd::Writer;
+use crate::swarm::state::ManagerState;
+use crate::wal::etcd::EtcdWriter;
 
 /// Implements [`Directory::import`](crate::swarm::Directory::import).
 pub(crate) fn import(
@@ -51,7 +51,7 @@ pub(crate) fn plan_import(
 /// An opened export.
 struct Native<'a> {
     from: &'a Path,
-    facts: keyring::Inspection,
+    facts: keyring::KeyFileInspection,
     keyring: Keyring,
     store: Store,
     member: RaftMember,
@@ -62,7 +62,7 @@ struct Native<'a> {
 impl<'a> Native<'a> {
     fn open(fs: Arc<dyn Fs>, from: &'a Path, key: Option<&UnlockKey>) -> Result<Self> {
         let at = |dir: &Path| Location::on(Arc::clone(&fs), dir);
-        let facts = keyring::Inspection::read_in(&*fs, &at(from).file())?;
+        let facts = keyring::KeyFileInspection::read_in(&*fs, &at(from).file())?;
         let keyring = match Keyring::open_read_only(at(from), &facts.identity, LockPolicy::Any)? {
             Opened::Unlocked(keyring) => keyring,
             Opened::Locked(locked) => locked.unlock(key.ok_or(Error::KeyRequired)?)?,
@@ -132,7 +132,7 @@ impl<'a> Native<'a> {
             }
             Ok(())
         })?;
-        if findings.finish().iter().any(|finding| finding.loss == Some(Loss::Content)) {
+        if findings.finish().iter().any(|finding| finding.loss == Some(DataLoss::Content)) {
             return Err(self.damaged("an object or a change that cannot be read"));
         }
         migrated.objects = objects.counts();
@@ -140,12 +140,12 @@ impl<'a> Native<'a> {
     }
 
     fn write(&self, fs: &dyn Fs, to: &Path, key: Option<&UnlockKey>) -> Result<Migrated> {
-        let new = NewFolder::begin(fs, to)?;
+        let new = Staging::begin(fs, to)?;
         let dek = random::key()?;
         let with = Sealer { cipher: self.cipher, key: &dek };
         self.files(&new, &dek, key)?;
         let mut migrated = Migrated { locked: self.facts.is_locked(), ..Migrated::default() };
-        let mut log = Writer::create(fs, &new.folder().log(), &self.member.encode(), SIZE)?;
+        let mut log = EtcdWriter::create(fs, &new.folder().log(), &self.member.encode(), SIZE)?;
         if let Some((at, content)) = self.snapshot()? {
             let point = SnapshotPoint {
                 index: at.index,
@@ -169,7 +169,7 @@ impl<'a> Native<'a> {
         }
         log.finish()?;
         // Check the result before renaming it into place.
-        let state = State::read(fs, new.path(), key)?;
+        let state = ManagerState::read(fs, new.path(), key)?;
         if !state.is_complete() {
             return Err(self.damaged("the store does not hold a complete manager state"));
         }
@@ -179,7 +179,7 @@ impl<'a> Native<'a> {
     }
 
     /// Writes the key file, the certificates and Docker's own files.
-    fn files(&self, new: &NewFolder<'_>, dek: &SecretKey, key: Option<&UnlockKey>) -> Result<()> {
+    fn files(&self, new: &Staging<'_>, dek: &SecretKey, key: Option<&UnlockKey>) -> Result<()> {
         let attachment = |name| {
             let found = self.keyring.attachment(name);
             found.ok_or_else(|| self.damaged("a Swarm attachment is missing"))

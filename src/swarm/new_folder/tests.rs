@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result};
 use crate::fs::{Fs, Loss, SimFs};
-use crate::swarm::State;
+use crate::swarm::ManagerState;
 use crate::swarm::clean::{clean, leftovers};
 use crate::swarm::manifest::{create_manifest, verify};
 use crate::swarm::migrate::{self, export, plan_export, plan_import};
@@ -52,7 +52,7 @@ fn with_snapshot() -> SimFs {
 }
 
 /// Returns the contents of a state, including payloads.
-fn content(state: &State) -> String {
+fn content(state: &ManagerState) -> String {
     let secrets = state.objects.secrets.values();
     let payloads: Vec<_> = secrets.map(|one| crc32c::crc32c(one.payload.expose())).collect();
     format!("{:?} {payloads:?}", state.objects)
@@ -109,8 +109,8 @@ fn at_every_operation(begin: &SimFs, make: Make, check: Check) {
 
 fn reads(disk: &SimFs) -> Result<()> {
     let key = None;
-    let one = State::read(disk, Path::new(TO), key)?;
-    let other = State::read(disk, Path::new(SOURCE), key)?;
+    let one = ManagerState::read(disk, Path::new(TO), key)?;
+    let other = ManagerState::read(disk, Path::new(SOURCE), key)?;
     assert!(one.is_complete(), "{:?}", one.findings);
     assert_eq!(content(&one), content(&other));
     Ok(())
@@ -133,7 +133,7 @@ fn a_redacted_copy_is_whole_or_not_there() {
             &begin,
             |disk| redact(disk, Path::new(SOURCE), Path::new(TO), None).map(drop),
             |disk| {
-                let state = State::read(disk, Path::new(TO), None)?;
+                let state = ManagerState::read(disk, Path::new(TO), None)?;
                 assert!(state.is_complete() && state.objects.secrets.len() == 2);
                 Ok(())
             },
@@ -156,7 +156,7 @@ fn an_export_and_an_import_are_whole_or_not_there() {
             |disk| {
                 let disk = disk.after_kill();
                 import(&disk, TO, "/d/back")?;
-                assert!(State::read(&disk, Path::new("/d/back"), None)?.is_complete());
+                assert!(ManagerState::read(&disk, Path::new("/d/back"), None)?.is_complete());
                 Ok(())
             },
         );
@@ -194,7 +194,7 @@ fn a_clean_up_that_was_cut_short_can_be_ended() {
             assert!(rest(&up) == rest(&begin), "operation {at}");
             clean(&up, source, None).unwrap();
             assert!(leftovers(&up, source, None).unwrap().is_empty());
-            assert!(State::read(&up, source, None).unwrap().is_complete());
+            assert!(ManagerState::read(&up, source, None).unwrap().is_complete());
         }
         at += 1;
     }

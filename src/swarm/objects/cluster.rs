@@ -14,7 +14,7 @@ pub(super) const MANAGER: &str = "swarm-manager";
 /// The cluster object, including its unlock keys.
 #[derive(Debug)]
 #[non_exhaustive]
-pub struct Cluster {
+pub struct SwarmCluster {
     /// Everything except the keys.
     pub facts: ClusterFacts,
     /// The unlock keys, in stored order.
@@ -60,7 +60,7 @@ pub struct ClusterUnlockKey {
     pub key: UnlockKey,
 }
 
-impl Cluster {
+impl SwarmCluster {
     /// Returns the key that unlocks the cluster's managers, or `None` if autolock is off.
     #[must_use]
     pub fn unlock_key(&self) -> Option<&UnlockKey> {

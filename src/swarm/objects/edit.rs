@@ -121,7 +121,7 @@ fn spec(message: &[u8], locked: bool) -> Result<Message> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Cluster;
+    use super::super::SwarmCluster;
     use super::*;
     use crate::secret::SecretKey;
 
@@ -156,9 +156,9 @@ mod tests {
 
     #[test]
     fn only_the_managers_key_its_switch_and_the_version_change() {
-        let old = Cluster::parse(&cluster()).unwrap();
+        let old = SwarmCluster::parse(&cluster()).unwrap();
         let locked = with_unlock_key(&cluster(), 300, Some(&key(1))).unwrap();
-        let new = Cluster::parse(locked.expose()).unwrap();
+        let new = SwarmCluster::parse(locked.expose()).unwrap();
         assert!(new.unlock_key().unwrap().ct_eq(&key(1)) && new.facts.autolock);
         assert_eq!(new.facts.meta.version, 300);
         assert_eq!(new.facts.meta.created, old.facts.meta.created);
@@ -168,7 +168,7 @@ mod tests {
         assert!(new.unlock_keys[0].key.ct_eq(&key(5)));
 
         let again = with_unlock_key(locked.expose(), 301, Some(&key(2))).unwrap();
-        let new = Cluster::parse(again.expose()).unwrap();
+        let new = SwarmCluster::parse(again.expose()).unwrap();
         assert_eq!(new.unlock_keys.len(), 2);
         assert!(new.unlock_key().unwrap().ct_eq(&key(2)));
 

@@ -23,9 +23,9 @@ pub struct Task {
     /// The id of the node that the task is assigned to. Empty until it is assigned.
     pub node_id: String,
     /// The observed state.
-    pub state: TaskState,
+    pub state: SwarmTaskState,
     /// The desired state.
-    pub desired_state: TaskState,
+    pub desired_state: SwarmTaskState,
     /// The secrets that it was granted.
     pub secrets: Vec<SecretReference>,
 }
@@ -33,9 +33,9 @@ pub struct Task {
 /// The lifecycle state of a task, ordered as in Swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(transparent))]
-pub struct TaskState(pub u64);
+pub struct SwarmTaskState(pub u64);
 
-impl TaskState {
+impl SwarmTaskState {
     /// Returns Swarm's name for the state, or `None` for a number that Swarm does not use.
     #[must_use]
     pub const fn name(self) -> Option<&'static str> {
@@ -59,7 +59,7 @@ impl TaskState {
     }
 }
 
-impl fmt::Display for TaskState {
+impl fmt::Display for SwarmTaskState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.name() {
             Some(name) => f.write_str(name),
@@ -79,8 +79,8 @@ impl Task {
                 (4, value) => task.service_id = value.text()?.to_owned(),
                 (5, value) => task.slot = value.uint()?,
                 (6, value) => task.node_id = value.text()?.to_owned(),
-                (9, value) => task.state = TaskState(last_uint(value.bytes()?, 2)?),
-                (10, value) => task.desired_state = TaskState(value.uint()?),
+                (9, value) => task.state = SwarmTaskState(last_uint(value.bytes()?, 2)?),
+                (10, value) => task.desired_state = SwarmTaskState(value.uint()?),
                 _ => {}
             }
         }

@@ -71,7 +71,7 @@ fn a_task_with_its_states() {
     assert_eq!((task.service_id.as_str(), task.node_id.as_str(), task.slot), ("s", "n", 3));
     assert_eq!(task.state.to_string(), "running");
     assert_eq!(task.desired_state.to_string(), "shutdown");
-    assert_eq!(TaskState(1).to_string(), "state 1");
+    assert_eq!(SwarmTaskState(1).to_string(), "state 1");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_cluster_tells_its_keys_to_who_asks_and_not_to_a_log() {
     let root = [f(1, b"secret-ca-key"), f(2, b"certificate")].concat();
     let parts = [f(1, b"id"), f(3, &spec), f(4, &root)].concat();
     let keys = [key("other", &[1; 32]), key("swarm-manager", &[0x61; 32])].concat();
-    let cluster = Cluster::parse(&[&parts[..], &keys].concat()).unwrap();
+    let cluster = SwarmCluster::parse(&[&parts[..], &keys].concat()).unwrap();
     assert_eq!(cluster.unlock_keys.len(), 2);
     assert_eq!(cluster.unlock_key().unwrap().secret().expose(), &[0x61; 32]);
     let facts = &cluster.facts;
@@ -93,9 +93,9 @@ fn a_cluster_tells_its_keys_to_who_asks_and_not_to_a_log() {
         assert!(!debug.contains(secret), "{debug}");
     }
 
-    assert!(Cluster::parse(&parts).unwrap().unlock_key().is_none());
+    assert!(SwarmCluster::parse(&parts).unwrap().unlock_key().is_none());
     // Swarm takes a key of any length.
-    let short = Cluster::parse(&key("swarm-manager", &[1; 31]));
+    let short = SwarmCluster::parse(&key("swarm-manager", &[1; 31]));
     assert!(matches!(short, Err(Error::Unsupported { found, .. }) if found == "31"));
 }
 
@@ -136,7 +136,7 @@ proptest! {
         let _ = Service::parse(&message);
         let _ = Task::parse(&message);
         let _ = Node::parse(&message);
-        let _ = Cluster::parse(&message);
+        let _ = SwarmCluster::parse(&message);
         let _ = id(&message);
         let _ = HardState::parse(&message);
         let _ = RaftMember::parse(&message);

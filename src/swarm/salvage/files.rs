@@ -6,10 +6,10 @@ use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::grant::Time;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE};
-use crate::swarm::folder::{Folder, names};
+use crate::swarm::folder::{Layout, names};
 use crate::swarm::key_file::NodeKeys;
 use crate::swarm::log::RaftMember;
-use crate::swarm::new_folder::NewFolder;
+use crate::swarm::new_folder::Staging;
 use crate::swarm::start;
 
 /// A placeholder for the certificate, without which dockerd deletes the whole directory at startup.
@@ -31,7 +31,7 @@ impl Files {
     pub(super) fn find(
         fs: &dyn Fs,
         dir: &Path,
-        folder: &Folder,
+        folder: &Layout,
         keys: &NodeKeys,
         member: &RaftMember,
         ca: Option<&Ca>,
@@ -99,7 +99,7 @@ impl Files {
         Ok((Self { copied, written }, startable))
     }
 
-    pub(super) fn write(&self, dir: &Path, new: &NewFolder<'_>) -> Result<()> {
+    pub(super) fn write(&self, dir: &Path, new: &Staging<'_>) -> Result<()> {
         for name in &self.copied {
             new.copy(name, &dir.join(name))?;
         }

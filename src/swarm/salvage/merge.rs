@@ -14,11 +14,11 @@ use crate::error::{Error, Place, Result};
 use crate::fs::Lock;
 use crate::secret::SecretBytes;
 use crate::swarm::certificate;
-use crate::swarm::finding::{Finding, FindingKind, Findings, Loss};
-use crate::swarm::folder::Folder;
+use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings};
+use crate::swarm::folder::Layout;
 use crate::swarm::image::Image;
 use crate::swarm::log::{EntryKind, EntryRecord, RaftMember};
-use crate::swarm::objects::ObjectKind;
+use crate::swarm::objects::SwarmObjectKind;
 use crate::swarm::replay::{Passing, Replay};
 
 /// A snapshot, and the entries after it.
@@ -58,11 +58,11 @@ impl Shared {
 }
 
 impl Replay for History {
-    fn put(&mut self, kind: ObjectKind, object: &[u8]) -> Result<bool> {
+    fn put(&mut self, kind: SwarmObjectKind, object: &[u8]) -> Result<bool> {
         self.members.put(kind, object)
     }
 
-    fn remove(&mut self, kind: ObjectKind, id: &str) -> bool {
+    fn remove(&mut self, kind: SwarmObjectKind, id: &str) -> bool {
         self.members.remove(kind, id)
     }
 
@@ -185,13 +185,13 @@ impl History {
         }
         let index = finding.location.index;
         let lost = match finding.loss {
-            Some(Loss::Entries { first, last: Some(last) }) => self.missing(first, last),
+            Some(DataLoss::Entries { first, last: Some(last) }) => self.missing(first, last),
             // Reported once for all directories.
-            Some(Loss::Entries { last: None, .. }) => None,
-            Some(Loss::Content) if index.is_some_and(|index| self.has(index)) => None,
+            Some(DataLoss::Entries { last: None, .. }) => None,
+            Some(DataLoss::Content) if index.is_some_and(|index| self.has(index)) => None,
             _ => return Some(finding),
         };
-        finding.loss = lost.map(|(first, last)| Loss::Entries { first, last: Some(last) });
+        finding.loss = lost.map(|(first, last)| DataLoss::Entries { first, last: Some(last) });
         Some(finding)
     }
 
@@ -237,7 +237,7 @@ struct Folio {
 
 impl Folio {
     fn open(source: &Source<'_>, locks: Vec<Box<dyn Lock>>) -> Result<Self> {
-        let folder = Folder::new(source.dir);
+        let folder = Layout::new(source.dir);
         let mut opening = read_best::<History>(source.fs, source.dir, &folder, source.key)?;
         let (history, found) = (&mut opening.taken, &opening.found);
         history.tail = history.entries.split_off(&found.commit.saturating_add(1));
@@ -252,7 +252,7 @@ impl Folio {
 
     /// Returns `true` if the end of the log is corrupted, so its contents are unknown.
     fn is_open(&self) -> bool {
-        let open = |loss| matches!(loss, Some(Loss::Entries { last: None, .. }));
+        let open = |loss| matches!(loss, Some(DataLoss::Entries { last: None, .. }));
         self.opening.findings.iter().any(|finding| open(finding.loss))
     }
 }
@@ -358,7 +358,7 @@ pub(super) fn read_merged(
     left.extend(findings.into_iter().filter_map(|finding| whole.still(finding)).collect());
     let taken = whole.into_image(raft_id, &mut left);
     if managers.miss(taken.members.len()) {
-        let loss = Loss::Entries { first: end.saturating_add(1), last: None };
+        let loss = DataLoss::Entries { first: end.saturating_add(1), last: None };
         let text = "the end of a log is corrupted, and there are too few other managers' logs to \
                     determine what it held";
         left.error(FindingKind::LogBehind, Place::default(), text, Some(loss));

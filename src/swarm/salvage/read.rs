@@ -8,7 +8,7 @@ use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
 use crate::swarm::certificate;
 use crate::swarm::finding::{Finding, FindingKind, Findings, at};
-use crate::swarm::folder::{Folder, names};
+use crate::swarm::folder::{Layout, names};
 use crate::swarm::image::Image;
 use crate::swarm::key_file::NodeKeys;
 use crate::swarm::record::Cipher;
@@ -37,7 +37,7 @@ fn read_all<T: Taken>(
     keys: &NodeKeys,
 ) -> Result<(T, Gathered, Vec<Finding>)> {
     let read = |set_aside| {
-        let folder = Folder { set_aside, ..Folder::new(dir) };
+        let folder = Layout { set_aside, ..Layout::new(dir) };
         let (mut taken, mut findings) = (T::default(), Findings::default());
         let found = gather(fs, &folder, Some(keys), &mut taken, &mut findings)?;
         Ok::<_, Error>((taken, found, findings.finish()))
@@ -90,7 +90,7 @@ struct Candidate {
 pub(super) fn read_best<T: Taken>(
     fs: &dyn Fs,
     dir: &Path,
-    folder: &Folder,
+    folder: &Layout,
     key: Option<&UnlockKey>,
 ) -> Result<Opening<T>> {
     let (candidates, unusable) = candidates(fs, folder, key)?;
@@ -139,7 +139,7 @@ pub(super) fn read_best<T: Taken>(
 /// Returns the node's key file followed by those left by crashes, and the error if the node's is unusable.
 fn candidates(
     fs: &dyn Fs,
-    folder: &Folder,
+    folder: &Layout,
     key: Option<&UnlockKey>,
 ) -> Result<(Vec<Candidate>, Option<Error>)> {
     let own = folder.key_file();

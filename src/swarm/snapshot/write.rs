@@ -40,7 +40,7 @@ impl Draft {
             PathBuf::from(temp)
         };
         fs::remove_if_there(fs, &temp)?;
-        let file = fs::create_in_folder(fs, &temp)?;
+        let file = fs::create_in_dir(fs, &temp)?;
         let draft = Self { dir: dir.to_owned(), temp, path };
         let written = Sealed::new(Some(with), content)
             .and_then(|sealed| draft.fill(&*file, &sealed, &point.encode_metadata(members)));

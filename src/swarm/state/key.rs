@@ -6,7 +6,7 @@ use super::RaftFacts;
 use crate::key::UnlockKey;
 use crate::swarm::finding::{FindingKind, Findings, at};
 use crate::swarm::key_file::KeyFile;
-use crate::swarm::objects::Cluster;
+use crate::swarm::objects::SwarmCluster;
 use crate::swarm::replay::{Objects, Replay};
 
 /// The maximum number of entries by which a manager's log can plausibly lag the cluster's.
@@ -72,7 +72,7 @@ pub(crate) fn compare_unlock_key(
 pub(crate) fn is_old_key(
     kek: Option<&UnlockKey>,
     version: u64,
-    cluster: &Cluster,
+    cluster: &SwarmCluster,
     path: &Path,
     findings: &mut Findings,
 ) -> bool {

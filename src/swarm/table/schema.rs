@@ -2,7 +2,7 @@
 //! Docker 29). Secret fields are hidden: payloads, keys, tokens, credentials.
 
 /// The type of a field.
-pub(super) enum Kind {
+pub(super) enum FieldType {
     Text,
     /// Bytes of which only the length is shown.
     Hidden,
@@ -21,17 +21,17 @@ pub(super) enum Kind {
     /// An enum.
     One(&'static [(u64, &'static str)]),
     /// A value in a wrapper message, so that it can be absent.
-    Boxed(&'static Kind),
+    Boxed(&'static FieldType),
     In(Message),
 }
 
 /// Each field's number, name, repeated flag and type.
-pub(super) type Message = &'static [(u64, &'static str, bool, Kind)];
+pub(super) type Message = &'static [(u64, &'static str, bool, FieldType)];
 
 const ONE: bool = false;
 const MANY: bool = true;
 
-use Kind::{Bool, Boxed, Bytes, Float, Hidden, In, Int, Map, One, Span, Text, Time, Uint};
+use FieldType::{Bool, Boxed, Bytes, Float, Hidden, In, Int, Map, One, Span, Text, Time, Uint};
 
 const VERSION: Message = &[(1, "index", ONE, Uint)];
 const META: Message = &[
@@ -46,7 +46,7 @@ const ANNOTATIONS: Message = &[
     (4, "indices", MANY, In(INDEX_ENTRY)),
 ];
 const DRIVER: Message = &[(1, "name", ONE, Text), (2, "options", MANY, Map)];
-const ROLE: Kind = One(&[(0, "worker"), (1, "manager")]);
+const ROLE: FieldType = One(&[(0, "worker"), (1, "manager")]);
 const ANY: Message = &[(1, "type_url", ONE, Text), (2, "value", ONE, Hidden)];
 
 const GENERIC_RESOURCE: Message = &[
@@ -315,7 +315,7 @@ const ATTACHMENT: Message = &[
     (4, "driver_attachment_opts", MANY, Map),
 ];
 
-const TASK_STATE: Kind = One(&[
+const TASK_STATE: FieldType = One(&[
     (0, "new"),
     (64, "pending"),
     (192, "assigned"),
@@ -386,8 +386,8 @@ const DESCRIPTION: Message = &[
         (4, "accessible_topology", ONE, In(TOPOLOGY)),
     ])),
 ];
-const REACHABILITY: Kind = One(&[(0, "unknown"), (1, "unreachable"), (2, "reachable")]);
-const AVAILABILITY: Kind = One(&[(0, "active"), (1, "pause"), (2, "drain")]);
+const REACHABILITY: FieldType = One(&[(0, "unknown"), (1, "unreachable"), (2, "reachable")]);
+const AVAILABILITY: FieldType = One(&[(0, "active"), (1, "pause"), (2, "drain")]);
 pub(super) const NODE: Message = &[
     (1, "id", ONE, Text),
     (2, "meta", ONE, In(META)),

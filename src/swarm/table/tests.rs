@@ -24,7 +24,7 @@ fn what_is_secret_is_told_by_its_length_and_what_is_new_by_its_number() {
         },
     });
     assert_eq!(found, expected);
-    assert_eq!(name(ObjectKind::Secret, &object).unwrap(), "one");
+    assert_eq!(name(SwarmObjectKind::Secret, &object).unwrap(), "one");
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn every_object_of_the_captures_is_read_whole() {
     for capture in ["2-snapshots", "three-managers-m1", "docker-26-2-snapshots"] {
         let capture = Capture::unpack(capture);
         let (fs, key) = (crate::fs::RealFs, capture.key());
-        for kind in (1..=10).map(ObjectKind::in_store) {
+        for kind in (1..=10).map(SwarmObjectKind::in_store) {
             let table = read(&fs, &capture.dir(), key.as_ref(), kind).unwrap();
             for object in table.objects {
                 assert!(!object.json.contains("unknown_fields"), "{kind}: {}", object.json);

@@ -4,7 +4,7 @@ use core::fmt;
 use std::path::{Path, PathBuf};
 
 use super::super::block::wide;
-use super::super::frame::Kind;
+use super::super::frame::RecordType;
 use super::super::name::SegmentName;
 use super::{Draft, Segment, cut_off};
 use crate::error::{Error, Result};
@@ -13,8 +13,8 @@ use crate::fs::{self, Fs};
 /// Writes a log from its beginning: one segment after the other, each as large as etcd's.
 ///
 /// Entries, states and snapshot points are etcd's, encoded, and whatever they seal is sealed. The
-/// directory gets its final name only after [`Writer::finish`].
-pub(crate) struct Writer<'a> {
+/// directory gets its final name only after [`EtcdWriter::finish`].
+pub(crate) struct EtcdWriter<'a> {
     fs: &'a dyn Fs,
     dir: PathBuf,
     temp: PathBuf,
@@ -26,7 +26,7 @@ pub(crate) struct Writer<'a> {
     out: Segment,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> EtcdWriter<'a> {
     /// Begins the log that will be stored in `dir`, which must not exist. It is made as
     /// `<dir>.tmp`; one that a crash left there is removed. `metadata` is the node's; `size` is
     /// [`SEGMENT_SIZE`], except in tests.
@@ -48,7 +48,7 @@ impl<'a> Writer<'a> {
         let first = SegmentName { sequence: 0, first_index: 0 };
         let mut draft = Draft::begin(fs, &temp, first, 0, metadata, size)?;
         // Every etcd log begins with an empty snapshot at index and term zero.
-        draft.put(Kind::Snapshot, &[&[8, 0, 16, 0]])?;
+        draft.put(RecordType::Snapshot, &[&[8, 0, 16, 0]])?;
         draft.sync()?;
         let out = draft.named()?;
         let metadata = metadata.to_vec();
@@ -62,7 +62,7 @@ impl<'a> Writer<'a> {
     /// Returns any I/O error.
     pub(crate) fn entry(&mut self, index: u64, entry: &[u8]) -> Result<()> {
         self.last_index = index;
-        self.put(Kind::Entry, entry)
+        self.put(RecordType::Entry, entry)
     }
 
     /// Adds a state.
@@ -72,7 +72,7 @@ impl<'a> Writer<'a> {
     /// Returns any I/O error.
     pub(crate) fn state(&mut self, state: &[u8]) -> Result<()> {
         self.state = Some(state.to_vec());
-        self.put(Kind::State, state)
+        self.put(RecordType::State, state)
     }
 
     /// Adds the point of a snapshot, whose file is written afterwards.
@@ -82,10 +82,10 @@ impl<'a> Writer<'a> {
     /// Returns any I/O error.
     pub(crate) fn snapshot(&mut self, index: u64, point: &[u8]) -> Result<()> {
         self.last_index = self.last_index.max(index);
-        self.put(Kind::Snapshot, point)
+        self.put(RecordType::Snapshot, point)
     }
 
-    fn put(&mut self, kind: Kind, data: &[u8]) -> Result<()> {
+    fn put(&mut self, kind: RecordType, data: &[u8]) -> Result<()> {
         self.out.put(kind, &[data])?;
         if self.end() >= self.size { self.cut() } else { Ok(()) }
     }
@@ -105,7 +105,7 @@ impl<'a> Writer<'a> {
         let chain = self.out.frames.chain();
         let mut next = Draft::begin(self.fs, &self.temp, name, chain, &self.metadata, self.size)?;
         if let Some(state) = &self.state {
-            next.put(Kind::State, &[state])?;
+            next.put(RecordType::State, &[state])?;
         }
         next.sync()?;
         self.out = next.named()?;
@@ -140,8 +140,8 @@ fn clear(fs: &dyn Fs, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-impl fmt::Debug for Writer<'_> {
+impl fmt::Debug for EtcdWriter<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Writer").field("dir", &self.dir).finish_non_exhaustive()
+        f.debug_struct("EtcdWriter").field("dir", &self.dir).finish_non_exhaustive()
     }
 }

@@ -62,20 +62,20 @@ fn read_file(file: &Bytes, last: bool) -> Outcome {
     let (mut sound, mut damages, mut reached) = (Vec::new(), Vec::new(), 0);
     loop {
         match reader.next().unwrap().expect("a segment ends with its tail") {
-            Step::Record(record) => {
+            SegmentItem::Record(record) => {
                 assert!(record.offset >= reached);
                 reached = record.offset + WORD;
-                if record.check.is_sound() && record.kind != Kind::Crc {
+                if record.check.is_sound() && record.kind != RecordType::Crc {
                     sound.push((record.offset, reader.data().to_vec()));
                 }
             }
-            Step::ChainBroken { offset } => assert!(offset >= reached),
-            Step::Damage { offset, end, .. } => {
+            SegmentItem::ChainBroken { offset } => assert!(offset >= reached),
+            SegmentItem::Damage { offset, end, .. } => {
                 assert!(offset >= reached && end > offset);
                 reached = end;
                 damages.push((offset, end));
             }
-            Step::End { offset, tail } => {
+            SegmentItem::End { offset, tail } => {
                 assert!(offset >= reached && offset <= wide(segment.len()));
                 assert!(reader.next().unwrap().is_none());
                 return Outcome { sound, damages, end: offset, tail };
@@ -226,7 +226,7 @@ fn the_chain_goes_on_from_segment_to_segment() {
         let mut reader = SegmentReader::new(&file, Path::new("x"), true, chain).unwrap();
         let mut broken = false;
         while let Some(step) = reader.next().unwrap() {
-            broken |= matches!(step, Step::ChainBroken { offset: 0 });
+            broken |= matches!(step, SegmentItem::ChainBroken { offset: 0 });
         }
         (reader.chain(), broken)
     };

@@ -10,9 +10,9 @@ use std::time::UNIX_EPOCH;
 
 use nodeseal::Identity;
 use nodeseal::cluster::{Cluster, Dispatch};
-use nodeseal::delivery::{Assigned, Deliveries, Delivery, Missing, Options};
+use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryOptions, Missing};
 use nodeseal::grant::{
-    Assignment, Change, Grant, Position, Progress, Scope, SecretId, TaskId, Time,
+    Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope, SecretId, TaskId, Time,
 };
 
 use super::args::Deliver;
@@ -33,7 +33,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     if is_removed(&session.cluster, &me, command) {
         return empty(&open()?, &session.cluster, command);
     }
-    let mut dispatch = granted(&session.cluster, &me, &Progress::default())?;
+    let mut dispatch = granted(&session.cluster, &me, &NodeProgress::default())?;
     let folder = open()?;
     let (before, same) = follow(&session.cluster, &me, command)?;
     let found = folder.recover(dispatch.tasks().map(|(task, _)| task.clone()))?;
@@ -104,7 +104,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
 
 /// Refuses an older or different copy of the store that delivered last, then records this delivery before anything is
 /// withdrawn. Returns the previous progress, and `true` if this store recorded it.
-fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(Progress, bool)> {
+fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(NodeProgress, bool)> {
     let before = Followed::read(&command.dir, &command.data.data_dir);
     let newer = before.check(cluster).and_then(|()| granted(cluster, me, before.progress()));
     let newer = newer.inspect_err(|_| {
@@ -136,7 +136,7 @@ fn empty(folder: &Deliveries, cluster: &Cluster, command: &Deliver) -> Result<Ex
 }
 
 /// Returns a node's grants. Fails if the node is unknown or has seen a newer state, so that it keeps its secrets.
-fn granted(cluster: &Cluster, me: &Identity, before: &Progress) -> Result<Dispatch> {
+fn granted(cluster: &Cluster, me: &Identity, before: &NodeProgress) -> Result<Dispatch> {
     let dispatch = cluster.dispatch(me.node_id(), before);
     let refused = |error| {
         format!("node {}: {error}; nothing was changed: check --node and --data-dir", me.node())
@@ -181,11 +181,12 @@ fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result
     if is_removed(cluster, &me, command) {
         return empty(&open()?, cluster, command).map(drop);
     }
-    let dispatch = granted(cluster, &me, &Progress::default())?;
+    let dispatch = granted(cluster, &me, &NodeProgress::default())?;
     let folder = open()?;
     follow(cluster, &me, command)?;
     let tasks = dispatch.tasks();
-    let changes = tasks.map(|(task, grants)| Change::task(task.clone(), grants.to_vec())).collect();
+    let changes =
+        tasks.map(|(task, grants)| AssignmentChange::task(task.clone(), grants.to_vec())).collect();
     let (node, position) = (me.node_id().clone(), Position::default());
     let mut assigned = Assigned::new(node.clone());
     assigned.take(Assignment::new(node, Scope::Complete, position, changes))?;
@@ -216,8 +217,8 @@ fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result
     Ok(())
 }
 
-fn options(command: &Deliver) -> Options {
-    let mut options = Options::new();
+fn options(command: &Deliver) -> DeliveryOptions {
+    let mut options = DeliveryOptions::new();
     if command.require_no_swap {
         options = options.require_no_swap();
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nodeseal::cluster::Cluster;
 use nodeseal::fs::{Fs, RealFs};
-use nodeseal::grant::{Position, Progress};
+use nodeseal::grant::{NodeProgress, Position};
 
 use crate::fail::{Failure, Result};
 
@@ -24,7 +24,7 @@ pub(super) struct Followed {
     file: PathBuf,
     marks: PathBuf,
     mark: Option<Mark>,
-    progress: Progress,
+    progress: NodeProgress,
 }
 
 impl Followed {
@@ -33,16 +33,16 @@ impl Followed {
         let (file, marks) = (folder.join(PROGRESS), data_dir.join(MARKS));
         let (mark, progress) = match read(&file) {
             Ok(Some((mark, progress))) => (Some(mark), progress),
-            Ok(None) => (None, Progress::default()),
+            Ok(None) => (None, NodeProgress::default()),
             Err(failure) => {
                 tell!("{failure}: another copy of the store would not be noticed");
-                (None, Progress::default())
+                (None, NodeProgress::default())
             }
         };
         Self { file, marks, mark, progress }
     }
 
-    pub(super) const fn progress(&self) -> &Progress {
+    pub(super) const fn progress(&self) -> &NodeProgress {
         &self.progress
     }
 
@@ -69,7 +69,7 @@ impl Followed {
         if self.progress.seen == Some(position) {
             return;
         }
-        let mut now = Progress::default();
+        let mut now = NodeProgress::default();
         now.seen = Some(position);
         // A store that cannot be written to keeps the mark that it has.
         let new = self.add_mark().ok();
@@ -107,14 +107,14 @@ impl Followed {
     }
 }
 
-fn read(path: &Path) -> Result<Option<(Mark, Progress)>> {
+fn read(path: &Path) -> Result<Option<(Mark, NodeProgress)>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read.map_err(Failure::io(path))?,
     };
     let form = || Failure::Refused(format!("{}: not a valid progress file", path.display()));
     let (mark, progress) = bytes.split_first_chunk().ok_or_else(form)?;
-    Ok(Some((*mark, Progress::decode(progress).map_err(|_| form())?)))
+    Ok(Some((*mark, NodeProgress::decode(progress).map_err(|_| form())?)))
 }
 
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {

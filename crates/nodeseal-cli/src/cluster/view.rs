@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nodeseal::audit::{Anchor, AuditKey, FileSink, Verified};
+use nodeseal::audit::{AuditAnchor, AuditKey, FileSink, Verified};
 use nodeseal::cluster::{Backup, Cluster, Replica};
 use nodeseal::store::Options;
 use nodeseal::{Identity, LockRecord, Status};
@@ -25,7 +25,7 @@ pub(super) struct View {
     pub(super) identity: Identity,
     files: Files,
     audit_key: AuditKey,
-    audit_anchor: Option<Anchor>,
+    audit_anchor: Option<AuditAnchor>,
 }
 
 impl View {

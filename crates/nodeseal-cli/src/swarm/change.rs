@@ -6,7 +6,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use nodeseal::swarm::{Change, Directory, Finding, FindingKind, Progress, Report, Severity};
+use nodeseal::swarm::{
+    ChangeReport, ChangeStage, Directory, Finding, FindingKind, ManagerChange, Severity,
+};
 use nodeseal::{Error, Protection, Rekey, UnlockKey};
 
 use super::progress::Work;
@@ -28,15 +30,15 @@ pub(crate) enum What {
 }
 
 impl What {
-    fn with(self, key: &UnlockKey) -> Change<'_> {
+    fn with(self, key: &UnlockKey) -> ManagerChange<'_> {
         match self {
-            Self::FinishRotation => Change::FinishRotation,
-            Self::Repair => Change::Repair,
-            Self::RotateDek => Change::RotateDek,
-            Self::AutolockOff => Change::AutolockOff,
-            Self::ForceNewCluster(address) => Change::ForceNewCluster { address },
-            Self::Lock => Change::Lock { new: key },
-            Self::RotateUnlockKey(rekey) => Change::RotateUnlockKey { new: key, rekey },
+            Self::FinishRotation => ManagerChange::FinishRotation,
+            Self::Repair => ManagerChange::Repair,
+            Self::RotateDek => ManagerChange::RotateDek,
+            Self::AutolockOff => ManagerChange::AutolockOff,
+            Self::ForceNewCluster(address) => ManagerChange::ForceNewCluster { address },
+            Self::Lock => ManagerChange::Lock { new: key },
+            Self::RotateUnlockKey(rekey) => ManagerChange::RotateUnlockKey { new: key, rekey },
         }
     }
 }
@@ -122,18 +124,18 @@ fn after_failure(
     }
 }
 
-fn tell(work: &Work, progress: Progress) {
+fn tell(work: &Work, progress: ChangeStage) {
     match progress {
-        Progress::Reading => work.phase("reading log and snapshots"),
-        Progress::Sealing { bytes } => work.phase(&format!("sealing {bytes} bytes of state")),
-        Progress::KeyFile => work.phase("replacing the key file"),
-        Progress::Replacing => work.phase("replacing log and snapshots"),
+        ChangeStage::Reading => work.phase("reading log and snapshots"),
+        ChangeStage::Sealing { bytes } => work.phase(&format!("sealing {bytes} bytes of state")),
+        ChangeStage::KeyFile => work.phase("replacing the key file"),
+        ChangeStage::Replacing => work.phase("replacing log and snapshots"),
         _ => {}
     }
 }
 
 /// Warns about findings from before the change.
-fn warn(report: &Report) {
+fn warn(report: &ChangeReport) {
     // Data under retired keys disappears with the replaced files.
     let told =
         |one: &&Finding| one.severity != Severity::Note && one.kind != FindingKind::RetiredKey;
@@ -142,7 +144,7 @@ fn warn(report: &Report) {
     }
 }
 
-fn text(report: &Report, planned: bool) -> String {
+fn text(report: &ChangeReport, planned: bool) -> String {
     let mut text = String::new();
     let mut line = |name: &str, value: &dyn core::fmt::Display| {
         // Writing to a string does not fail.

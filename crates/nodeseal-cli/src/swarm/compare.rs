@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use nodeseal::swarm::objects::ObjectKind;
-use nodeseal::swarm::{Directory, FindingKind, State};
+use nodeseal::swarm::objects::SwarmObjectKind;
+use nodeseal::swarm::{Directory, FindingKind, ManagerState};
 
 use crate::fail::{DAMAGED, Failure, Result};
 use crate::shown::Shown;
@@ -23,7 +23,7 @@ struct Manager<'a> {
     /// The file with its unlock key.
     key_file: Option<&'a Path>,
     directory: Directory,
-    state: State,
+    state: ManagerState,
 }
 
 impl Manager<'_> {
@@ -38,9 +38,11 @@ impl Manager<'_> {
     fn objects(&self) -> Named<'_> {
         let objects = &self.state.objects;
         let secrets = objects.secrets.values().map(|one| &one.facts);
-        let secrets = secrets.map(|one| ((ObjectKind::Secret, &*one.id), &*one.name));
+        let secrets = secrets.map(|one| ((SwarmObjectKind::Secret, &*one.id), &*one.name));
         let services = objects.services.values();
-        secrets.chain(services.map(|one| ((ObjectKind::Service, &*one.id), &*one.name))).collect()
+        secrets
+            .chain(services.map(|one| ((SwarmObjectKind::Service, &*one.id), &*one.name)))
+            .collect()
     }
 
     fn notes(&self) -> Vec<&'static str> {
@@ -143,7 +145,7 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
     Ok(ExitCode::from(DAMAGED))
 }
 
-type Named<'a> = BTreeMap<(ObjectKind, &'a str), &'a str>;
+type Named<'a> = BTreeMap<(SwarmObjectKind, &'a str), &'a str>;
 
 /// Lists the objects that are in `one` but not in `other`.
 fn difference(text: &mut String, said: &str, one: &Named<'_>, other: &Named<'_>) {

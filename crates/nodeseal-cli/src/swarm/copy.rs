@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use nodeseal::swarm::objects::ObjectKind;
+use nodeseal::swarm::objects::SwarmObjectKind;
 use nodeseal::swarm::{Directory, Migrated};
 
 use super::findings;
@@ -155,7 +155,7 @@ fn migrated(verb: &str, done: &Migrated) -> Result<()> {
     say!("locked: {}", if done.locked { "yes" } else { "NO" })
 }
 
-fn objects(verb: &str, counts: &BTreeMap<ObjectKind, usize>) -> Result<()> {
+fn objects(verb: &str, counts: &BTreeMap<SwarmObjectKind, usize>) -> Result<()> {
     let parts: Vec<_> = counts.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     say!("{verb}: {}", parts.join(", "))
 }

@@ -4,7 +4,7 @@ use core::fmt::Write as _;
 use std::process::ExitCode;
 
 use nodeseal::swarm::{
-    Diagnosis, FileReport, Finding, FindingKind, Leftover, RecordReport, Status,
+    Diagnosis, FileDiagnosis, Finding, FindingKind, Health, Leftover, RecordReport,
 };
 use nodeseal::{Error, ErrorKind};
 
@@ -39,7 +39,7 @@ pub(crate) fn doctor(state: &State, records: bool, json: bool) -> Result<ExitCod
         Some(error) if !matches!(error, Error::KeyRequired) && error.kind() == ErrorKind::Key => {
             ExitCode::from(KEY)
         }
-        _ if !found.is_well() => ExitCode::from(DAMAGED),
+        _ if !found.is_healthy() => ExitCode::from(DAMAGED),
         _ => ExitCode::SUCCESS,
     })
 }
@@ -58,7 +58,7 @@ fn text(found: &Diagnosis, records: bool) -> String {
             let _ = writeln!(text, "             {}", Shown(why));
         }
         counts(&mut text, file);
-        let wrong = |record: &&RecordReport| records || record.status >= Status::Leftover;
+        let wrong = |record: &&RecordReport| records || record.status >= Health::Leftover;
         for one in file.records.iter().filter(wrong) {
             let index = one.index.map_or_else(String::new, |index| format!(" {index}"));
             let why =
@@ -76,8 +76,8 @@ fn text(found: &Diagnosis, records: bool) -> String {
 }
 
 /// Counts the records of a segment by their status.
-fn counts(text: &mut String, file: &FileReport) {
-    let mut seen: Vec<(Status, usize)> = Vec::new();
+fn counts(text: &mut String, file: &FileDiagnosis) {
+    let mut seen: Vec<(Health, usize)> = Vec::new();
     for record in &file.records {
         match seen.iter_mut().find(|(status, _)| *status == record.status) {
             Some((_, count)) => *count += 1,
@@ -92,19 +92,19 @@ fn counts(text: &mut String, file: &FileReport) {
     }
 }
 
-fn status(status: Status) -> &'static str {
+fn status(status: Health) -> &'static str {
     match status {
-        Status::Good => "good",
-        Status::Replaced => "replaced",
-        Status::Sealed => "sealed",
-        Status::Leftover => "leftover",
-        Status::Foreign => "foreign",
-        Status::Expired => "expired",
-        Status::Truncated => "truncated",
-        Status::OutOfChain => "out of chain",
-        Status::WrongKey => "wrong key",
-        Status::Corrupted => "corrupted",
-        Status::Missing => "missing",
+        Health::Good => "good",
+        Health::Replaced => "replaced",
+        Health::Sealed => "sealed",
+        Health::Leftover => "leftover",
+        Health::Foreign => "foreign",
+        Health::Expired => "expired",
+        Health::Truncated => "truncated",
+        Health::OutOfChain => "out of chain",
+        Health::WrongKey => "wrong key",
+        Health::Corrupted => "corrupted",
+        Health::Missing => "missing",
         _ => "unknown",
     }
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nodeseal::swarm::{Finding, FindingKind, Loss};
+use nodeseal::swarm::{DataLoss, Finding, FindingKind};
 
 use crate::fail::DAMAGED;
 
@@ -41,9 +41,9 @@ pub(super) fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<
 }
 
 /// Returns `true` if all entries of `less` are among those of `loss`.
-fn covers(loss: Option<Loss>, less: Option<Loss>) -> bool {
+fn covers(loss: Option<DataLoss>, less: Option<DataLoss>) -> bool {
     let range = |loss| match loss {
-        Some(Loss::Entries { first, last }) => Some((first, last.unwrap_or(u64::MAX))),
+        Some(DataLoss::Entries { first, last }) => Some((first, last.unwrap_or(u64::MAX))),
         _ => None,
     };
     match (range(loss), range(less)) {

@@ -3,7 +3,7 @@
 use core::fmt::{self, Write as _};
 use std::process::ExitCode;
 
-use nodeseal::swarm::{FindingKind, Inspection, KeyFacts, RaftFacts, Severity};
+use nodeseal::swarm::{FindingKind, KeyFacts, ManagerInspection, RaftFacts, Severity};
 use nodeseal::{Error, ErrorKind};
 
 use super::findings;
@@ -37,7 +37,7 @@ pub(crate) fn run(state: &State, json: bool) -> Result<ExitCode> {
 }
 
 /// Returns the exit code. Omitting the key is not an error here: it only shortens the report.
-fn code(found: &Inspection) -> ExitCode {
+fn code(found: &ManagerInspection) -> ExitCode {
     let damaged = found.findings.iter().any(|finding| finding.severity == Severity::Error);
     match &found.key_error {
         Some(error) if !matches!(error, Error::KeyRequired) && error.kind() == ErrorKind::Key => {
@@ -48,7 +48,7 @@ fn code(found: &Inspection) -> ExitCode {
     }
 }
 
-fn text(found: &Inspection) -> String {
+fn text(found: &ManagerInspection) -> String {
     let mut text = Text::default();
     let (first, findings): (Vec<_>, Vec<_>) =
         found.findings.iter().partition(|one| one.kind == FindingKind::HarmfulStart);

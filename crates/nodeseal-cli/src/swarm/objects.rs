@@ -4,7 +4,7 @@ use core::fmt::Write as _;
 use std::process::ExitCode;
 
 use nodeseal::swarm::Listing;
-use nodeseal::swarm::objects::ObjectKind;
+use nodeseal::swarm::objects::SwarmObjectKind;
 use serde_json::Value;
 
 use super::findings;
@@ -14,21 +14,21 @@ use crate::fail::{DAMAGED, Failure, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
-const KINDS: [ObjectKind; 10] = [
-    ObjectKind::Node,
-    ObjectKind::Service,
-    ObjectKind::Task,
-    ObjectKind::Network,
-    ObjectKind::Cluster,
-    ObjectKind::Secret,
-    ObjectKind::Resource,
-    ObjectKind::Extension,
-    ObjectKind::Config,
-    ObjectKind::Volume,
+const KINDS: [SwarmObjectKind; 10] = [
+    SwarmObjectKind::Node,
+    SwarmObjectKind::Service,
+    SwarmObjectKind::Task,
+    SwarmObjectKind::Network,
+    SwarmObjectKind::Cluster,
+    SwarmObjectKind::Secret,
+    SwarmObjectKind::Resource,
+    SwarmObjectKind::Extension,
+    SwarmObjectKind::Config,
+    SwarmObjectKind::Volume,
 ];
 
 /// Reads a kind, in the singular or the plural.
-pub(crate) fn kind(text: &str) -> core::result::Result<ObjectKind, String> {
+pub(crate) fn kind(text: &str) -> core::result::Result<SwarmObjectKind, String> {
     let found = KINDS.into_iter().find(|kind| {
         let name = kind.to_string();
         text == name || text.strip_suffix('s') == Some(&*name)
@@ -38,7 +38,7 @@ pub(crate) fn kind(text: &str) -> core::result::Result<ObjectKind, String> {
 }
 
 pub(super) fn objects(
-    kind: ObjectKind,
+    kind: SwarmObjectKind,
     wanted: Option<&str>,
     state: &State,
     json: bool,

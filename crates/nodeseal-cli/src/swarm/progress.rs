@@ -45,7 +45,7 @@ impl Work {
             return Self { fs: Arc::new(RealFs::default()), meter: None };
         }
         let meter = Arc::new(Meter::new(terminal, Box::new(io::stderr())));
-        let fs = Watched { fs: RealFs::default(), meter: Arc::clone(&meter) };
+        let fs = Metered { fs: RealFs::default(), meter: Arc::clone(&meter) };
         Self { fs: Arc::new(fs), meter: Some(meter) }
     }
 
@@ -133,35 +133,35 @@ fn line(verb: &str, path: &Path, done: u64, total: Option<u64>) -> String {
 
 /// The real file system, with progress reporting for reads and writes.
 #[derive(Debug)]
-struct Watched {
+struct Metered {
     fs: RealFs,
     meter: Arc<Meter>,
 }
 
 #[derive(Debug)]
-struct WatchedFile {
+struct MeteredFile {
     file: Box<dyn File>,
     name: PathBuf,
     meter: Arc<Meter>,
 }
 
-impl Watched {
-    fn watch(&self, path: &Path, file: Box<dyn File>) -> Box<dyn File> {
-        Box::new(WatchedFile { file, name: path.to_owned(), meter: Arc::clone(&self.meter) })
+impl Metered {
+    fn meter(&self, path: &Path, file: Box<dyn File>) -> Box<dyn File> {
+        Box::new(MeteredFile { file, name: path.to_owned(), meter: Arc::clone(&self.meter) })
     }
 }
 
-impl Fs for Watched {
+impl Fs for Metered {
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.fs.create_new(path).map(|file| self.watch(path, file))
+        self.fs.create_new(path).map(|file| self.meter(path, file))
     }
 
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.fs.open_read(path).map(|file| self.watch(path, file))
+        self.fs.open_read(path).map(|file| self.meter(path, file))
     }
 
     fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.fs.open_write(path).map(|file| self.watch(path, file))
+        self.fs.open_write(path).map(|file| self.meter(path, file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -213,7 +213,7 @@ fn end(offset: u64, len: usize) -> u64 {
     offset.saturating_add(u64::try_from(len).unwrap_or(u64::MAX))
 }
 
-impl File for WatchedFile {
+impl File for MeteredFile {
     fn id(&self) -> io::Result<Option<FileId>> {
         self.file.id()
     }
@@ -286,7 +286,7 @@ mod tests {
     fn shown(terminal: bool, wait: [bool; 3]) -> String {
         let kept = Kept::default();
         let meter = Arc::new(Meter::new(terminal, Box::new(kept.clone())));
-        let fs = Watched { fs: RealFs::default(), meter: Arc::clone(&meter) };
+        let fs = Metered { fs: RealFs::default(), meter: Arc::clone(&meter) };
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.wal");
         fs.create_new(&path).unwrap().set_len(3 << 20).unwrap();

@@ -11,7 +11,7 @@ use std::process::{Command, Output};
 
 use nodeseal::UnlockKey;
 use nodeseal::secret::SecretKey;
-use nodeseal::swarm::{Directory, KeyFile, NodeKeys, State};
+use nodeseal::swarm::{Directory, KeyFile, ManagerState, NodeKeys};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -183,7 +183,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// What our own reader finds is what was stored.
-    pub(crate) fn holds_all(&self) -> State {
+    pub(crate) fn holds_all(&self) -> ManagerState {
         let state = Directory::open(self.dir(), self.parsed_key().as_ref())
             .and_then(|it| it.state())
             .unwrap();

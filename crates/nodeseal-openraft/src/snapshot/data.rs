@@ -77,6 +77,6 @@ impl AsyncSeek for SnapshotData {
     }
 
     fn poll_complete(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<u64>> {
-        self.transfer.poll_settled(context).map(Ok)
+        self.transfer.poll_drained(context).map(Ok)
     }
 }

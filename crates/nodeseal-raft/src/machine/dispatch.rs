@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_channel::oneshot;
 use nodeseal::cluster::{Engine, NotDispatched, Replica, Unopened};
-use nodeseal::grant::{Assignment, NodeId, Progress};
+use nodeseal::grant::{Assignment, NodeId, NodeProgress};
 
 /// Number of nodes whose assignments are in memory together.
 const TOGETHER: usize = 256;
@@ -19,13 +19,13 @@ pub(super) struct Asking(Arc<Mutex<VecDeque<Asked>>>);
 
 struct Asked {
     node: NodeId,
-    progress: Progress,
+    progress: NodeProgress,
     answer: oneshot::Sender<Sent>,
 }
 
 impl Asking {
     /// Adds a node. Call [`Asking::answer`] after it.
-    pub(super) fn ask(&self, node: NodeId, progress: Progress) -> oneshot::Receiver<Sent> {
+    pub(super) fn ask(&self, node: NodeId, progress: NodeProgress) -> oneshot::Receiver<Sent> {
         let (answer, answered) = oneshot::channel();
         self.queue().push_back(Asked { node, progress, answer });
         answered

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{Cluster, Engine, NotDispatched, Replica, Request, Unopened};
-use nodeseal::grant::{self, Assignment, Progress};
+use nodeseal::grant::{self, Assignment, NodeProgress};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 use nodeseal::{Error, Misuse};
@@ -97,7 +97,7 @@ impl AsyncReplica {
     pub async fn dispatch(
         &self,
         node: grant::NodeId,
-        progress: Progress,
+        progress: NodeProgress,
     ) -> io::Result<Result<(Assignment, Vec<Unopened>), NotDispatched>> {
         let (asking, answered) = (self.asking.clone(), self.asking.ask(node, progress));
         self.run(move |replica| asking.answer(replica)).await?;

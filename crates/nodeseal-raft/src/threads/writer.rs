@@ -57,7 +57,7 @@ impl Writer {
             let mut hold = lock(&self.hold);
             if hold.must_wait(&self.store, &job) {
                 hold.held.push_back((job, queued));
-                hold.settle(&self.store);
+                hold.resume(&self.store);
             } else {
                 queue(&self.store, job, queued);
             }
@@ -96,7 +96,7 @@ impl Coming {
         if let Err(error) = outcome {
             let mut hold = lock(&self.hold);
             hold.lost = Some(error.to_string());
-            hold.settle(&self.store);
+            hold.resume(&self.store);
         }
     }
 }
@@ -105,7 +105,7 @@ impl Drop for Coming {
     fn drop(&mut self) {
         let mut hold = lock(&self.hold);
         hold.coming -= 1;
-        hold.settle(&self.store);
+        hold.resume(&self.store);
     }
 }
 
@@ -119,7 +119,7 @@ impl Hold {
 
     /// Does the purge that waits, if a snapshot covers it now. The changes that wait for it
     /// continue, or fail if no snapshot can come anymore.
-    fn settle(&mut self, store: &Store) {
+    fn resume(&mut self, store: &Store) {
         if let Some((_, make)) = self.purge.take_if(|(to, _)| covered(store, *to)) {
             // Nobody waits for it. If it fails, what it was to make room for fails too.
             let (queued, _) = oneshot::channel();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use nodeseal::cluster::{
     Cluster, Found, Labels, NewSecret, NodeInfo, Request, SecretInfo, TaskState,
 };
-use nodeseal::grant::{Change, Progress, Reference, SecretId, ServiceId, TaskId};
+use nodeseal::grant::{AssignmentChange, NodeProgress, Reference, SecretId, ServiceId, TaskId};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -241,9 +241,9 @@ impl Running {
         if !granted.any(|grant| grant.secret == id && grant.version == current) {
             return Ok(None);
         }
-        let (assignment, _) = self.manager.dispatch(me, Progress::default()).await??;
+        let (assignment, _) = self.manager.dispatch(me, NodeProgress::default()).await??;
         let payload = assignment.changes.into_iter().find_map(|change| match change {
-            Change::Secret { secret, version, payload, .. } => {
+            AssignmentChange::Secret { secret, version, payload, .. } => {
                 (secret == id && version == current).then_some(payload)
             }
             _ => None,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::cluster::{Cluster, Request, TaskInfo, TaskState};
-use nodeseal::grant::{NodeId, Progress};
+use nodeseal::grant::{NodeId, NodeProgress};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -109,7 +109,7 @@ impl Running {
                 connection.send(&Work::Renew).await?;
             }
             (Role::Worker, Ask::Work { progress, tasks }) => {
-                let (node, progress) = (caller.node.parse()?, Progress::decode(progress)?);
+                let (node, progress) = (caller.node.parse()?, NodeProgress::decode(progress)?);
                 self.give_work(connection, &node, &progress, &tasks).await?;
             }
             (Role::Worker, Ask::Note { task, state }) => {
@@ -187,7 +187,7 @@ impl Running {
         &self,
         connection: &mut Connection,
         node: &NodeId,
-        progress: &Progress,
+        progress: &NodeProgress,
         has: &[&str],
     ) -> Result<()> {
         let until = Instant::now() + WAIT;

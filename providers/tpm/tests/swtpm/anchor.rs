@@ -97,16 +97,16 @@ fn start(node: &Path, device: &Device) -> nodeseal::Result<(Keyring, TpmAnchor)>
     let Opened::Unlocked(keyring) = Keyring::open(node, &me, LockPolicy::Any)? else { panic!() };
     let stored = keyring.attachment("anchor").unwrap();
     let anchor = TpmAnchor::from_bytes(&device.tcti(), stored.expose()).unwrap();
-    keyring.hold_to(Arc::new(anchor.clone()), PATIENCE)?;
+    keyring.set_anchor(Arc::new(anchor.clone()), PATIENCE)?;
     Ok((keyring, anchor))
 }
 
 fn set_up(node: &Path, device: &Device) {
     let me = Identity::new("prod", "m1").unwrap();
     let keyring = Keyring::create(node, &me, Protector::none(), &[]).unwrap();
-    let anchor = TpmAnchor::create(&device.tcti(), INDEX, keyring.anchor()).unwrap();
+    let anchor = TpmAnchor::create(&device.tcti(), INDEX, keyring.epoch()).unwrap();
     keyring.attach_public("anchor", &anchor.to_bytes()).unwrap();
-    keyring.hold_to(Arc::new(anchor), PATIENCE).unwrap();
+    keyring.set_anchor(Arc::new(anchor), PATIENCE).unwrap();
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_crash_before_the_tpm_was_reached_locks_nobody_out() {
     assert_eq!(anchor.epoch().unwrap(), before);
     let (keyring, _) = start(dir.path(), &device).unwrap();
     assert!(keyring.attachment("token").is_some());
-    assert_eq!(anchor.epoch().unwrap(), keyring.anchor());
+    assert_eq!(anchor.epoch().unwrap(), keyring.epoch());
 }
 
 #[test]

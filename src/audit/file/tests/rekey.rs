@@ -12,7 +12,7 @@ fn copy(key: &AuditKey) -> AuditKey {
     AuditKey::from_bytes(key.expose()).unwrap()
 }
 
-fn open_under(disk: &SimFs, key: &AuditKey, anchor: Option<&Anchor>) -> Result<FileSink> {
+fn open_under(disk: &SimFs, key: &AuditKey, anchor: Option<&AuditAnchor>) -> Result<FileSink> {
     FileSink::open_on(Arc::new(disk.clone()), log(), key, anchor)
 }
 
@@ -131,7 +131,7 @@ fn what_the_leaked_key_forged_earlier_shows_by_the_anchor_alone() {
     // It also holds under the new key.
     let (disk, new) = dealt_with();
     drop(open_under(&disk, &new, Some(&anchor)).unwrap());
-    let other = Anchor { chain: [7; 32], ..anchor };
+    let other = AuditAnchor { chain: [7; 32], ..anchor };
     assert!(matches!(open_under(&disk, &new, Some(&other)), Err(Error::Damaged { .. })));
 }
 

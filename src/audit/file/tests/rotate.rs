@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn verify(disk: &SimFs, key: &AuditKey, anchor: Option<&Anchor>) -> Result<Verified> {
+fn verify(disk: &SimFs, key: &AuditKey, anchor: Option<&AuditAnchor>) -> Result<Verified> {
     FileSink::verify_on(disk, &log(), key, anchor)
 }
 
@@ -128,12 +128,13 @@ fn a_file_that_is_put_in_the_place_of_the_current_one_shows() {
 #[test]
 fn an_anchor_in_an_earlier_file_still_holds() {
     let disk = row();
-    let open_with =
-        |anchor: &Anchor| FileSink::open_on(Arc::new(disk.clone()), log(), &key(), Some(anchor));
+    let open_with = |anchor: &AuditAnchor| {
+        FileSink::open_on(Arc::new(disk.clone()), log(), &key(), Some(anchor))
+    };
     let line = |n| line::read(bytes(&disk, &number(n)).trim_ascii_end()).unwrap().chain;
-    let anchor = Anchor { file: 3, lines: 3, chain: line(3) };
+    let anchor = AuditAnchor { file: 3, lines: 3, chain: line(3) };
     open_with(&anchor).unwrap();
-    assert!(open_with(&Anchor { chain: [7; 32], ..anchor.clone() }).is_err());
+    assert!(open_with(&AuditAnchor { chain: [7; 32], ..anchor.clone() }).is_err());
     let kept = bytes(&disk, &number(4));
     disk.write_file(&number(4), b"").unwrap();
     assert!(open_with(&anchor).is_err(), "what leads to it is checked");

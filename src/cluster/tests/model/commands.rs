@@ -41,7 +41,7 @@ impl Run {
             17..=19 => {
                 let change = match b % 8 {
                     0 => SecretChange::Labels(some),
-                    1 => SecretChange::Dates(Dates::default()),
+                    1 => SecretChange::Dates(RotationSchedule::default()),
                     2..=4 => SecretChange::Current(u64::from(b / 8 % 3) + 1),
                     _ => SecretChange::Selector(self.selector(b / 8)),
                 };

@@ -7,7 +7,7 @@ use self::poly::{Powers, Sums};
 use super::rows::Key;
 use super::{BEYOND_MEDIUM, MEDIUM, derived, lanes, short, split, xor_start};
 use crate::crypto::TAG_LEN;
-use crate::crypto::kernel::many::{self, ABREAST, Way};
+use crate::crypto::kernel::many::{self, ABREAST, Direction};
 use crate::crypto::kernel::poly64::Poly64;
 use crate::crypto::kernel::vector::Avx512f;
 use crate::crypto::kernel::{Call, Message};
@@ -124,7 +124,7 @@ fn open_long(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn many(
     lanes: Avx512f,
-    way: Way,
+    way: Direction,
     key: &[u8; 32],
     messages: &mut [Message<'_>],
 ) {

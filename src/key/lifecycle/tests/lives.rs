@@ -51,7 +51,7 @@ struct Node {
 }
 
 impl Node {
-    fn event(&mut self, event: Event<'_>, lost: bool) {
+    fn event(&mut self, event: KeyEvent<'_>, lost: bool) {
         self.next += 1;
         let Ok(step) = self.state.apply(event, offer(self.next)) else { return };
         if lost {
@@ -66,13 +66,13 @@ impl Node {
         let before: Vec<DekId> = self.state.deks().map(|dek| dek.id).collect();
         let wrapped = step.effects.contains(&Effect::WrapForRecord);
         let dropped = self.unlock.filter(|_| {
-            matches!(event, Event::Lock { slots, .. }
+            matches!(event, KeyEvent::Lock { slots, .. }
             if wrapped && !slots.dropped.is_empty())
         });
         let acted = step.reconciled == Reconciled::Applied;
         let leaked = match event {
-            Event::Rotate(reason) => reason == Reason::Leaked,
-            Event::Lock { rekey, .. } => rekey == Rekey::Leaked && acted,
+            KeyEvent::Rotate(reason) => reason == Reason::Leaked,
+            KeyEvent::Lock { rekey, .. } => rekey == Rekey::Leaked && acted,
             _ => false,
         };
         if leaked || dropped.is_some_and(|(_, exposed)| exposed) {
@@ -81,7 +81,7 @@ impl Node {
         if leaked && let Some((_, exposed)) = &mut self.unlock {
             *exposed = true;
         }
-        if let Event::Lock { slots, .. } = event
+        if let KeyEvent::Lock { slots, .. } = event
             && wrapped
             && let Some(added) = slots.added.iter().next()
         {
@@ -112,9 +112,9 @@ impl Node {
                     slots.dropped = self.unlock.map(|(id, _)| id).into_iter().collect();
                 }
                 let rekey = *rekey;
-                self.event(Event::Lock { version, leaked: 0, wanted, slots, rekey }, lost);
+                self.event(KeyEvent::Lock { version, leaked: 0, wanted, slots, rekey }, lost);
             }
-            Move::Rotate(reason) => self.event(Event::Rotate(*reason), lost),
+            Move::Rotate(reason) => self.event(KeyEvent::Rotate(*reason), lost),
             Move::Seal => self.sealed.push(self.state.active.id),
             Move::Reseal => {
                 if let Some(old) = self.sealed.iter_mut().find(|id| **id != self.state.active.id) {
@@ -129,12 +129,12 @@ impl Node {
                     .map(|dek| dek.id)
                     .filter(|id| !self.sealed.contains(id))
                     .collect();
-                self.event(Event::Unreferenced(&unnamed), lost);
+                self.event(KeyEvent::Unreferenced(&unnamed), lost);
             }
-            Move::Attach(n) => self.event(Event::Attached(&n.to_string()), lost),
-            Move::Detach(n) => self.event(Event::Detached(&n.to_string()), lost),
+            Move::Attach(n) => self.event(KeyEvent::Attached(&n.to_string()), lost),
+            Move::Detach(n) => self.event(KeyEvent::Detached(&n.to_string()), lost),
             Move::LostWrite(inner) => self.run(inner, true),
-            Move::Restart => self.event(Event::Settle, lost),
+            Move::Restart => self.event(KeyEvent::Settle, lost),
         }
     }
 
@@ -161,7 +161,7 @@ impl Node {
         }
         assert_eq!(state.retiring.is_empty(), state.running.is_empty());
         // Opening what was written brings nothing new: every write is settled.
-        let opened = state.apply(Event::Settle, offer(u64::MAX)).unwrap();
+        let opened = state.apply(KeyEvent::Settle, offer(u64::MAX)).unwrap();
         assert_eq!(opened.next, *state);
     }
 }
@@ -191,7 +191,7 @@ proptest! {
             prop_assert!(node.state.retiring.is_empty());
             let attached: Vec<String> = node.state.attachments.keys().cloned().collect();
             for name in &attached {
-                node.event(Event::Attached(name), false);
+                node.event(KeyEvent::Attached(name), false);
             }
             prop_assert!(matches!(node.state.protection(), Protection::Clear | Protection::Locked));
         }

@@ -158,26 +158,26 @@ impl Node {
                     File::Locked => wanted != Wanted::SameKey || !slots.is_empty(),
                     File::Clear | File::Unlocking => wanted != Wanted::Off,
                 };
-                Event::Lock { version, leaked, wanted, slots, rekey }
+                KeyEvent::Lock { version, leaked, wanted, slots, rekey }
             }
-            Action::Rotate(reason) => Event::Rotate(reason),
+            Action::Rotate(reason) => KeyEvent::Rotate(reason),
             Action::Unreferenced(bits) => {
                 if bits >> self.state.retiring.len() != 0 {
                     return None;
                 }
                 let named = self.state.retiring.iter().enumerate();
                 unnamed.extend(named.filter(|(at, _)| bits >> at & 1 == 1).map(|(_, dek)| dek.id));
-                Event::Unreferenced(&unnamed)
+                KeyEvent::Unreferenced(&unnamed)
             }
-            Action::Attach => Event::Attached(NAME),
-            Action::Detach => Event::Detached(NAME),
+            Action::Attach => KeyEvent::Attached(NAME),
+            Action::Detach => KeyEvent::Detached(NAME),
             Action::AddPassphrase if self.oracle.file == File::Clear || passphrase.is_some() => {
                 return None;
             }
-            Action::AddPassphrase => Event::SlotAdded(slot(FRESH[PASSPHRASE])),
+            Action::AddPassphrase => KeyEvent::SlotAdded(slot(FRESH[PASSPHRASE])),
             Action::RemovePassphrases => {
                 let ids = [slot(passphrase?.id)].into_iter().collect();
-                Event::SlotsRemoved(ids)
+                KeyEvent::SlotsRemoved(ids)
             }
             Action::EnrollAgain => {
                 let mut next = self.clone();
@@ -187,7 +187,7 @@ impl Node {
                 next.check(action);
                 return Some(next);
             }
-            Action::Settle => Event::Settle,
+            Action::Settle => KeyEvent::Settle,
         };
         let done = self.state.apply_within::<MAX>(event, FRESH_DEK);
         let answer = match &done {
@@ -215,14 +215,14 @@ impl Node {
         let oracle = self.oracle.after(action, &self.state, &step);
         let next = Self { state: step.next, oracle };
         let (version, leaked) = match event {
-            Event::Lock { version, leaked, .. } => (version, leaked),
+            KeyEvent::Lock { version, leaked, .. } => (version, leaked),
             _ => (APPLIED, LEAK),
         };
         assert_eq!((next.state.applied_version(), next.state.leak), (version, leaked));
         if next.oracle.file == File::Unlocking {
             assert_eq!(next.state.kek_version, self.state.kek_version, "the slots are the same");
         }
-        if let Event::Unreferenced(_) = event {
+        if let KeyEvent::Unreferenced(_) = event {
             assert!(
                 next.oracle.left() < self.oracle.left(),
                 "{action:?} brings nothing nearer to its end"

@@ -13,7 +13,7 @@ use std::{fs, io};
 
 use super::search::{self, Image, Secrets};
 use super::work::work;
-use super::{MARK, NOTED, Slot, child, maps, mask};
+use super::{KeyCell, MARK, NOTED, child, maps, mask};
 use crate::crypto::random;
 use crate::secret::SecretKey;
 
@@ -179,7 +179,7 @@ fn the_search_finds_keys_on_the_heap_on_the_stack_and_in_a_freed_slot() {
     let careless = |_: &Path| {
         leave_on_the_heap();
         leave_on_the_stack(&random::key().unwrap());
-        let mut slot = std::mem::ManuallyDrop::new(Slot::take().unwrap());
+        let mut slot = std::mem::ManuallyDrop::new(KeyCell::take().unwrap());
         random::fill(slot.get_mut()).unwrap();
         slot.region.give_back(slot.cell);
     };

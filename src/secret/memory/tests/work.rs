@@ -10,7 +10,7 @@ use crate::audit::{AuditKey, FileSink, Sink};
 use crate::cluster::{Backup, Labels, NewSecret, Replica, Request, TaskState};
 use crate::crypto::random;
 use crate::delivery::{Assigned, Deliveries};
-use crate::grant::{NodeId, Progress, Reference, SecretId, ServiceId, TaskId};
+use crate::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId};
 use crate::key::{Costs, Identity, NodeKey, Passphrase, RecoveryKey, UnlockKey};
 use crate::keyring::{Keyring, LockPolicy, LockedKeyring, Opened, Order, Protector, Way, WayError};
 use crate::peers::{self, Holder, Link, Peer, Standing};
@@ -124,11 +124,11 @@ pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     let identity = Identity::new("prod", "w1").unwrap();
     let mut inbox = worker.inbox(&identity).unwrap();
     let mut outbox = worker.card().outbox(&identity, inbox.session()).unwrap();
-    let (assignment, _) = replica.dispatch(&node, &Progress::default()).unwrap();
+    let (assignment, _) = replica.dispatch(&node, &NodeProgress::default()).unwrap();
     let mut assigned = Assigned::new(node);
     assigned.take(inbox.open(&outbox.seal(&assignment).unwrap()).unwrap()).unwrap();
     drop(assignment);
-    let options = crate::delivery::Options::new().in_place().allow_disk().plain_files();
+    let options = crate::delivery::DeliveryOptions::new().in_place().allow_disk().plain_files();
     let deliveries = Deliveries::open(dir.join("secrets"), &identity, options).unwrap();
     deliveries.deliver(&assigned.task(&task).unwrap()).unwrap().release().unwrap();
 

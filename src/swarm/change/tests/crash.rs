@@ -11,7 +11,7 @@ use crate::fs::Fault;
 /// A change, its new unlock key if it has one, and the one that opens the directory afterwards.
 struct Case {
     capture: &'static str,
-    change: fn(&UnlockKey) -> Change<'_>,
+    change: fn(&UnlockKey) -> ManagerChange<'_>,
     /// `true` if the directory ends up locked with the new key, or `None` if it ends up unlocked.
     new_key: Option<bool>,
     /// `true` if the log ends in a write that did not finish.
@@ -139,7 +139,7 @@ impl Case {
             return;
         }
         self.repeated(disk, opening, name);
-        let again = apply(disk, opening, Change::FinishRotation);
+        let again = apply(disk, opening, ManagerChange::FinishRotation);
         again.unwrap_or_else(|error| panic!("{name}: {error}"));
         self.agrees(disk, opening, name);
         // The membership is one or three, and the change is one that can be made again.
@@ -166,7 +166,7 @@ impl Case {
 fn a_change_of_the_unlock_key_outlives_any_cut() {
     Case {
         capture: "1-autolocked",
-        change: |new| Change::RotateUnlockKey { new, rekey: Rekey::NewDek },
+        change: |new| ManagerChange::RotateUnlockKey { new, rekey: Rekey::NewDek },
         new_key: Some(true),
         torn: false,
     }
@@ -178,7 +178,7 @@ fn a_change_of_the_unlock_key_outlives_any_cut() {
 fn a_change_without_a_new_dek_of_a_torn_log_outlives_any_cut() {
     Case {
         capture: "5-kek-rotated-killed",
-        change: |new| Change::RotateUnlockKey { new, rekey: Rekey::KeepDek },
+        change: |new| ManagerChange::RotateUnlockKey { new, rekey: Rekey::KeepDek },
         new_key: Some(true),
         torn: true,
     }
@@ -189,7 +189,7 @@ fn a_change_without_a_new_dek_of_a_torn_log_outlives_any_cut() {
 fn a_change_of_the_dek_outlives_any_cut() {
     Case {
         capture: "4-dek-rotated",
-        change: |_| Change::RotateDek,
+        change: |_| ManagerChange::RotateDek,
         new_key: Some(false),
         torn: false,
     }
@@ -200,7 +200,7 @@ fn a_change_of_the_dek_outlives_any_cut() {
 fn locking_outlives_any_cut() {
     Case {
         capture: "3-unlocked",
-        change: |new| Change::Lock { new },
+        change: |new| ManagerChange::Lock { new },
         new_key: Some(true),
         torn: false,
     }
@@ -209,15 +209,20 @@ fn locking_outlives_any_cut() {
 
 #[test]
 fn autolock_off_outlives_any_cut() {
-    Case { capture: "1-autolocked", change: |_| Change::AutolockOff, new_key: None, torn: false }
-        .run();
+    Case {
+        capture: "1-autolocked",
+        change: |_| ManagerChange::AutolockOff,
+        new_key: None,
+        torn: false,
+    }
+    .run();
 }
 
 #[test]
 fn a_cut_membership_outlives_any_cut() {
     Case {
         capture: "three-managers-m1",
-        change: |_| Change::ForceNewCluster { address: None },
+        change: |_| ManagerChange::ForceNewCluster { address: None },
         new_key: Some(false),
         torn: false,
     }

@@ -8,14 +8,14 @@ use crate::swarm::record::{Algorithm, Cipher, Record};
 use crate::swarm::redact::redact;
 use crate::swarm::salvage::{Salvage, Source};
 use crate::swarm::{DekHeader, DekSlot};
-use crate::wal::{self, Kind, SegmentReader, Step};
+use crate::wal::{self, RecordType, SegmentItem, SegmentReader};
 
 /// Returns a capture's directory as a node in FIPS mode would have it.
 fn load_fips(name: &str) -> Folder {
     let folder = load(name);
     let mut manager = open(&folder.disk, folder.key.as_ref()).unwrap();
     manager.state.cipher = Cipher::Fernet;
-    manager.apply(Change::RotateDek, &mut |_| {}).unwrap();
+    manager.apply(ManagerChange::RotateDek, &mut |_| {}).unwrap();
     folder
 }
 
@@ -35,7 +35,7 @@ fn algorithms(disk: &SimFs, dir: &Path) -> Vec<Algorithm> {
         let file = disk.open_read(&segment.path).unwrap();
         let mut reader = SegmentReader::new(&*file, &segment.path, true, None).unwrap();
         while let Some(step) = reader.next().unwrap() {
-            if matches!(step, Step::Record(record) if record.kind == Kind::Entry) {
+            if matches!(step, SegmentItem::Record(record) if record.kind == RecordType::Entry) {
                 let entry = Entry::parse(reader.data()).unwrap();
                 found.push(Record::parse(entry.data).unwrap().algorithm);
             }
@@ -49,7 +49,7 @@ fn check(folder: &Folder, dir: &str, key: Option<&UnlockKey>) {
     let dir = Path::new(dir);
     let found = algorithms(&folder.disk, dir);
     assert!(found.iter().all(|one| *one == Algorithm::Fernet), "{found:?}");
-    let state = State::read(&folder.disk, dir, key).unwrap();
+    let state = ManagerState::read(&folder.disk, dir, key).unwrap();
     assert!(state.is_complete(), "{:?}", state.findings);
     assert_eq!(state.raft.snapshots[0].algorithm, Some("fernet"));
     let secrets = state.objects.secrets.into_values();
@@ -64,19 +64,19 @@ fn what_was_sealed_with_fernet_is_sealed_with_it_again() {
         let folder = load_fips(name);
         check(&folder, DIR, folder.key.as_ref());
         let (one, other) = (key(9), key(10));
-        let rotate = |new| Change::RotateUnlockKey { new, rekey: Rekey::NewDek };
+        let rotate = |new| ManagerChange::RotateUnlockKey { new, rekey: Rekey::NewDek };
         folder.check(rotate(&one), Some(&one));
         check(&folder, DIR, Some(&one));
         // With an unlocked key file, only the sealed records reveal the cipher.
         let folder = Folder { key: Some(one), ..folder };
-        folder.check(Change::AutolockOff, None);
+        folder.check(ManagerChange::AutolockOff, None);
         check(&folder, DIR, None);
         let folder = Folder { key: None, ..folder };
-        folder.check(Change::Lock { new: &other }, Some(&other));
+        folder.check(ManagerChange::Lock { new: &other }, Some(&other));
         check(&folder, DIR, Some(&other));
     }
     let folder = load_fips("three-managers-m1");
-    folder.check(Change::ForceNewCluster { address: None }, folder.key.as_ref());
+    folder.check(ManagerChange::ForceNewCluster { address: None }, folder.key.as_ref());
     check(&folder, DIR, folder.key.as_ref());
     assert!(algorithms(&folder.disk, Path::new(DIR)).len() > 2, "the removals are entries");
 }

@@ -5,7 +5,7 @@ use crate::fs::Loss;
 use crate::swarm::finding::Severity;
 use crate::swarm::log::{HardState, Members, SnapshotPoint};
 use crate::wal::etcd::Draft;
-use crate::wal::{Kind, SegmentName};
+use crate::wal::{RecordType, SegmentName};
 
 fn snapshot_at(term: u64, index: u64) -> PathBuf {
     Path::new(DIR).join(format!("raft/snap-v3-encrypted/{term:016x}-{index:016x}.snap"))
@@ -13,7 +13,7 @@ fn snapshot_at(term: u64, index: u64) -> PathBuf {
 
 /// Appends the record of a snapshot at `index` to the log, and a state with `commit`.
 fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let before = state.raft.hard_state.unwrap();
     let last = state.raft.last_index.unwrap();
     let dir = Path::new(DIR).join("raft/wal-v3-encrypted");
@@ -29,12 +29,12 @@ fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
     let disk = &folder.disk;
     let mut draft =
         Draft::begin(disk, &dir, name, scan.chain.unwrap(), &metadata, 1 << 12).unwrap();
-    draft.put(Kind::State, &[&before.encode()]).unwrap();
+    draft.put(RecordType::State, &[&before.encode()]).unwrap();
     let voters = state.objects.members.keys().copied().collect();
     let point = SnapshotPoint { index, term: before.term, voters };
-    draft.put(Kind::Snapshot, &[&point.encode_record(Members::Voters)]).unwrap();
+    draft.put(RecordType::Snapshot, &[&point.encode_record(Members::Voters)]).unwrap();
     if let Some(commit) = commit {
-        draft.put(Kind::State, &[&HardState { commit, ..before }.encode()]).unwrap();
+        draft.put(RecordType::State, &[&HardState { commit, ..before }.encode()]).unwrap();
     }
     draft.sync().unwrap();
     draft.publish().unwrap();
@@ -45,7 +45,7 @@ fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
 fn killed_in_rotation() -> Folder {
     let folder = load("2-snapshots");
     begin(&folder, false);
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let half = name_snapshot(&folder, state.raft.last_index.unwrap(), None);
     folder.disk.write_file(&half, b"").unwrap();
     folder
@@ -54,21 +54,21 @@ fn killed_in_rotation() -> Folder {
 #[test]
 fn a_half_written_snapshot_keeps_no_change_away() {
     let folder = killed_in_rotation();
-    let (_, report) = as_planned(&folder, Change::FinishRotation);
+    let (_, report) = as_planned(&folder, ManagerChange::FinishRotation);
     assert!(report.finishes_rotation && report.new_dek);
     assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     assert_eq!(state.findings.iter().find(|one| one.severity == Severity::Error), None);
     assert_eq!((state.raft.segments.len(), state.raft.snapshots.len()), (1, 1));
 
     // Longer, and without its end.
     let folder = load("2-snapshots");
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let newest = Path::new(DIR).join("raft/snap-v3-encrypted").join(&state.raft.snapshots[0].name);
     let whole = folder.disk.read_file(&newest).unwrap();
     let half = name_snapshot(&folder, state.raft.last_index.unwrap(), None);
     folder.disk.write_file(&half, &whole[..whole.len() / 2]).unwrap();
-    folder.check(Change::RotateDek, folder.key.as_ref());
+    folder.check(ManagerChange::RotateDek, folder.key.as_ref());
 }
 
 /// dockerd from 25 on does not start from every log that 20.10 cuts itself.
@@ -76,10 +76,10 @@ fn a_half_written_snapshot_keeps_no_change_away() {
 fn a_repair_ends_a_log_behind_its_last_whole_record() {
     let folder = load("1-autolocked");
     let key = folder.key.as_ref();
-    let read = || State::read(&folder.disk, Path::new(DIR), key).unwrap();
+    let read = || ManagerState::read(&folder.disk, Path::new(DIR), key).unwrap();
     let has_torn =
-        |state: &State| state.findings.iter().any(|one| one.kind == FindingKind::TornTail);
-    let nothing = open(&folder.disk, key).unwrap().plan(Change::Repair).unwrap();
+        |state: &ManagerState| state.findings.iter().any(|one| one.kind == FindingKind::TornTail);
+    let nothing = open(&folder.disk, key).unwrap().plan(ManagerChange::Repair).unwrap();
     assert!(nothing.replaced.is_empty(), "{nothing:?}");
     let state = read();
     let segment = state.raft.segments.last().unwrap();
@@ -94,8 +94,8 @@ fn a_repair_ends_a_log_behind_its_last_whole_record() {
     bytes[used + 8..used + 15].copy_from_slice(&[8, 2, 16, 1, 26, 0xc9, 15]);
     folder.disk.write_file(&path, &bytes).unwrap();
     assert!(has_torn(&read()));
-    let planned = open(&folder.disk, key).unwrap().plan(Change::Repair).unwrap();
-    let report = apply(&folder.disk, key, Change::Repair).unwrap();
+    let planned = open(&folder.disk, key).unwrap().plan(ManagerChange::Repair).unwrap();
+    let report = apply(&folder.disk, key, ManagerChange::Repair).unwrap();
     assert_eq!(
         (planned.snapshot_index, &planned.replaced),
         (report.snapshot_index, &report.replaced)
@@ -110,16 +110,16 @@ fn a_change_over_a_half_written_snapshot_outlives_any_cut() {
     let folder = killed_in_rotation();
     let whole = folder.disk.after_kill();
     let from = whole.operations();
-    apply(&whole, folder.key.as_ref(), Change::FinishRotation).unwrap();
+    apply(&whole, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     let operations = whole.operations() - from;
     for n in (operations.saturating_sub(60))..operations {
         let disk = folder.disk.after_kill();
         disk.cut_at(n);
-        let _ = apply(&disk, folder.key.as_ref(), Change::FinishRotation);
+        let _ = apply(&disk, folder.key.as_ref(), ManagerChange::FinishRotation);
         let cuts = [Loss::Dropped, Loss::Kept].map(|loss| disk.after_power_cut(loss, 0));
         for left in cuts.into_iter().chain([disk.after_kill()]) {
             assert_eq!(secrets(&left, folder.key.as_ref()).unwrap(), folder.secrets, "{n}");
-            apply(&left, folder.key.as_ref(), Change::FinishRotation).unwrap();
+            apply(&left, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
             assert_eq!(secrets(&left, folder.key.as_ref()).unwrap(), folder.secrets, "{n}");
         }
     }
@@ -134,10 +134,10 @@ fn a_leaders_snapshot_that_did_not_come_through_is_not_lost() {
         if let Some(half) = half {
             folder.disk.write_file(&path, half).unwrap();
         }
-        let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+        let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
         assert!(state.is_complete(), "{:?}", state.findings);
         assert!(state.findings.iter().any(|one| one.kind == FindingKind::LogBehind));
-        let report = folder.check(Change::RotateDek, folder.key.as_ref());
+        let report = folder.check(ManagerChange::RotateDek, folder.key.as_ref());
         assert!(report.snapshot_index < 5000);
     }
 }
@@ -147,7 +147,7 @@ fn a_leaders_snapshot_that_did_not_come_through_is_not_lost() {
 fn a_snapshot_that_came_through_is_missed() {
     let lost = |folder: &Folder| {
         let before = folder.disk.paths();
-        let error = apply(&folder.disk, folder.key.as_ref(), Change::RotateDek).unwrap_err();
+        let error = apply(&folder.disk, folder.key.as_ref(), ManagerChange::RotateDek).unwrap_err();
         assert!(matches!(error, Error::Damaged { .. }), "{error}");
         assert_eq!(folder.disk.paths(), before);
     };

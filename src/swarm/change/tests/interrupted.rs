@@ -4,7 +4,7 @@ use super::*;
 use crate::fs::Loss;
 
 /// Returns the directory as it is left, locked with `new`.
-fn interrupted(name: &str, change: Change<'_>, new: &UnlockKey) -> Folder {
+fn interrupted(name: &str, change: ManagerChange<'_>, new: &UnlockKey) -> Folder {
     let folder = load(name);
     for n in 1.. {
         let disk = folder.disk.after_kill();
@@ -27,7 +27,7 @@ fn locked(disk: &SimFs) -> bool {
 }
 
 #[track_caller]
-fn is_settled(folder: &Folder, report: &Report) {
+fn is_settled(folder: &Folder, report: &ChangeReport) {
     let (cluster, version, autolock) = cluster_key(&folder.disk, folder.key.as_ref());
     let own = folder.key.as_ref().unwrap();
     assert!(cluster.unwrap().ct_eq(own) && autolock, "the cluster has the file's key");
@@ -38,7 +38,7 @@ fn is_settled(folder: &Folder, report: &Report) {
 
 fn is_found(folder: &Folder) -> bool {
     let found = crate::swarm::inspect::inspect(&folder.disk, Path::new(DIR), folder.key.as_ref());
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let ahead = |one: &Finding| one.kind == FindingKind::UnlockKeyAhead;
     let by_inspect = found.unwrap().findings.iter().any(ahead);
     assert_eq!(by_inspect, state.findings.iter().any(ahead));
@@ -55,7 +55,7 @@ fn a_forged_version_does_not_bring_an_old_key_back() {
     let forged = text.replacen("kek-version: 21", "kek-version: 22", 1);
     assert_ne!(forged, text);
     folder.disk.write_file(&path, forged.as_bytes()).unwrap();
-    let report = apply(&folder.disk, folder.key.as_ref(), Change::FinishRotation).unwrap();
+    let report = apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     assert!(report.replaced.is_empty());
     let (cluster, ..) = cluster_key(&folder.disk, folder.key.as_ref());
     assert!(!cluster.unwrap().ct_eq(&new));
@@ -68,10 +68,10 @@ const NAMES: [(&str, Option<Rekey>); 4] = [
     ("3-unlocked", None),
 ];
 
-fn change(rekey: Option<Rekey>, new: &UnlockKey) -> Change<'_> {
+fn change(rekey: Option<Rekey>, new: &UnlockKey) -> ManagerChange<'_> {
     match rekey {
-        Some(rekey) => Change::RotateUnlockKey { new, rekey },
-        None => Change::Lock { new },
+        Some(rekey) => ManagerChange::RotateUnlockKey { new, rekey },
+        None => ManagerChange::Lock { new },
     }
 }
 
@@ -81,17 +81,18 @@ fn the_cluster_gets_the_unlock_key_too() {
     for (name, rekey) in NAMES {
         let folder = interrupted(name, change(rekey, &new), &new);
         assert!(is_found(&folder), "{name}");
-        let (_, report) = as_planned(&folder, Change::FinishRotation);
+        let (_, report) = as_planned(&folder, ManagerChange::FinishRotation);
         assert!(!is_found(&folder), "{name}");
         is_settled(&folder, &report);
         // And nothing is left.
-        let report = apply(&folder.disk, folder.key.as_ref(), Change::FinishRotation).unwrap();
+        let report =
+            apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
         assert!(report.replaced.is_empty() && !report.finishes_unlock_key, "{name}");
 
         // A new DEK finishes it on its way.
         let folder = interrupted(name, change(rekey, &new), &new);
         let old = dek_so_far(&folder);
-        let (_, report) = as_planned(&folder, Change::RotateDek);
+        let (_, report) = as_planned(&folder, ManagerChange::RotateDek);
         assert!(report.new_dek);
         is_settled(&folder, &report);
         assert!(opened_by(&folder.disk, &old).is_empty(), "{name}");

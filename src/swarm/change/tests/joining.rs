@@ -9,7 +9,7 @@ use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::Objects;
 use crate::swarm::state::gather;
 use crate::wal::encode::Message;
-use crate::wal::{Frames, Kind};
+use crate::wal::{Frames, RecordType};
 
 /// Appends entries after the log's last one, that the last state does not know to be committed.
 fn append(folder: &Folder, entries: &[(EntryKind, Vec<u8>)]) {
@@ -19,7 +19,7 @@ fn append(folder: &Folder, entries: &[(EntryKind, Vec<u8>)]) {
         pending: None,
         tls_key: SecretBytes::new(),
     };
-    let at = crate::swarm::folder::Folder::new(Path::new(DIR));
+    let at = Layout::new(Path::new(DIR));
     let (mut objects, mut findings) = (Objects::default(), Findings::default());
     let log = gather(&folder.disk, &at, Some(&keys), &mut objects, &mut findings).unwrap().log;
     let HardState { term, .. } = log.hard_state.unwrap();
@@ -28,7 +28,7 @@ fn append(folder: &Folder, entries: &[(EntryKind, Vec<u8>)]) {
         let with = Sealer { cipher: Cipher::SecretBox, key: &dek };
         let sealed = record::seal(Some(with), SecretBytes::from(&content[..])).unwrap();
         let head = Entry { kind: *kind, term, index, data: &[] }.head(sealed.len());
-        frames.put(Kind::Entry, &[&head, sealed.expose()]).unwrap();
+        frames.put(RecordType::Entry, &[&head, sealed.expose()]).unwrap();
     }
     let path = log.paths.last().unwrap();
     let mut bytes = folder.disk.read_file(path).unwrap();
@@ -78,21 +78,23 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
         }
         let members = 1 + tail.iter().filter(|(kind, _)| *kind == EntryKind::Membership).count();
         assert_eq!(secrets(&folder.disk, None).unwrap(), folder.secrets);
-        let before = State::read(&folder.disk, Path::new(DIR), None).unwrap();
+        let before = ManagerState::read(&folder.disk, Path::new(DIR), None).unwrap();
         assert_eq!(before.objects.members.len(), members);
 
         // It can no longer make cluster-wide changes alone.
         let new = key(9);
-        let lock = apply(&folder.disk, None, Change::Lock { new: &new });
+        let lock = apply(&folder.disk, None, ManagerChange::Lock { new: &new });
         assert!(matches!(lock, Err(Error::Misuse(_))));
 
-        for change in
-            [Change::RotateDek, Change::RotateDek, Change::ForceNewCluster { address: None }]
-        {
+        for change in [
+            ManagerChange::RotateDek,
+            ManagerChange::RotateDek,
+            ManagerChange::ForceNewCluster { address: None },
+        ] {
             let (_, report) = as_planned(&folder, change);
             assert_eq!(secrets(&folder.disk, None).unwrap(), folder.secrets);
-            let state = State::read(&folder.disk, Path::new(DIR), None).unwrap();
-            let cut = matches!(change, Change::ForceNewCluster { .. });
+            let state = ManagerState::read(&folder.disk, Path::new(DIR), None).unwrap();
+            let cut = matches!(change, ManagerChange::ForceNewCluster { .. });
             assert_eq!(state.objects.members.len(), if cut { 1 } else { members });
             if !cut {
                 assert_eq!(Some(report.snapshot_index), before.raft.last_index);
@@ -107,7 +109,7 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
 #[test]
 fn a_tail_of_several_managers_does_not_make_itself_count() {
     let folder = load("three-managers-m1");
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let own = state.raft.member.unwrap().raft_id;
     let others = state.objects.members.keys().filter(|id| **id != own);
     let removal = |id: &u64| {
@@ -116,9 +118,9 @@ fn a_tail_of_several_managers_does_not_make_itself_count() {
     let tail: Vec<_> = others.map(removal).chain([create("a")]).collect();
     append(&folder, &tail);
     assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
-    as_planned(&folder, Change::RotateDek);
+    as_planned(&folder, ManagerChange::RotateDek);
     assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
-    let again = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let again = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     assert_eq!(again.objects.members.len(), 3);
     assert_eq!(again.raft.uncommitted, 3);
 }

@@ -7,7 +7,7 @@ use crate::swarm::log::{Entry, EntryKind, HardState, RaftMember};
 use crate::swarm::objects::update_request;
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::wal::encode::Message;
-use crate::wal::etcd::Writer;
+use crate::wal::etcd::EtcdWriter;
 
 /// The segment size, payload size and payload count.
 struct Size {
@@ -57,7 +57,7 @@ fn make(fs: &dyn Fs, dir: &Path, size: &Size, kek: &UnlockKey) {
 
     let member = RaftMember { raft_id: 7, node_id: "node".into(), address: "127.0.0.1:2".into() };
     let log = dir.join("raft/wal-v3-encrypted");
-    let mut writer = Writer::create(fs, &log, &member.encode(), size.segment).unwrap();
+    let mut writer = EtcdWriter::create(fs, &log, &member.encode(), size.segment).unwrap();
     let mut index = 0;
     let mut put = |kind, content: &[u8]| {
         index += 1;
@@ -93,8 +93,8 @@ fn with_key(cluster: &[u8], kek: &UnlockKey) -> SecretBytes {
     crate::swarm::objects::with_unlock_key(cluster, 1, Some(kek)).unwrap()
 }
 
-fn check(fs: &dyn Fs, dir: &Path, size: &Size, kek: &UnlockKey) -> State {
-    let state = State::read(fs, dir, Some(kek)).unwrap();
+fn check(fs: &dyn Fs, dir: &Path, size: &Size, kek: &UnlockKey) -> ManagerState {
+    let state = ManagerState::read(fs, dir, Some(kek)).unwrap();
     assert!(state.is_complete(), "{:?}", state.findings);
     assert_eq!(state.objects.secrets.len(), usize::try_from(size.count).unwrap());
     for n in 0..size.count {
@@ -104,10 +104,10 @@ fn check(fs: &dyn Fs, dir: &Path, size: &Size, kek: &UnlockKey) -> State {
     state
 }
 
-fn rotate(fs: Arc<dyn Fs>, dir: &Path, size: &Size, kek: &UnlockKey) -> Report {
+fn rotate(fs: Arc<dyn Fs>, dir: &Path, size: &Size, kek: &UnlockKey) -> ChangeReport {
     let mut manager = Manager::open(fs, dir, Some(kek)).unwrap();
     manager.segment_size = size.segment;
-    manager.apply(Change::RotateDek, &mut |_| {}).unwrap()
+    manager.apply(ManagerChange::RotateDek, &mut |_| {}).unwrap()
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::fs::Fs;
-use crate::wal::{Kind, SegmentReader, Step};
+use crate::wal::{RecordType, SegmentItem, SegmentReader};
 
 fn file(name: &str) -> PathBuf {
     Path::new(DIR).join(name)
@@ -18,8 +18,8 @@ fn a_manager_that_moved_gets_its_new_address() {
         folder.disk.write_file(&file("docker-state.json"), known).unwrap();
         folder.disk.write_file(&file("state.json"), b"[]").unwrap();
         let address = Some("192.0.2.7:2377".parse().unwrap());
-        folder.check(Change::ForceNewCluster { address }, folder.key.as_ref());
-        let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+        folder.check(ManagerChange::ForceNewCluster { address }, folder.key.as_ref());
+        let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
         let members: Vec<_> = state.objects.members.into_values().collect();
         assert_eq!((members.len(), &*members[0].address), (1, "192.0.2.7:2377"), "{name}");
         let told = folder.disk.read_file(&file("docker-state.json")).unwrap();
@@ -31,8 +31,8 @@ fn a_manager_that_moved_gets_its_new_address() {
         assert_eq!(told, expected, "{name}");
         assert!(folder.disk.read_file(&file("state.json")).is_none());
         // It stays there.
-        folder.check(Change::RotateDek, folder.key.as_ref());
-        let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+        folder.check(ManagerChange::RotateDek, folder.key.as_ref());
+        let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
         assert_eq!(state.objects.members.into_values().next(), members.into_iter().next());
     }
 }
@@ -41,19 +41,19 @@ fn a_manager_that_moved_gets_its_new_address() {
 #[test]
 fn a_cut_membership_keeps_what_may_have_been_acknowledged() {
     let folder = load("three-managers-m2");
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let segment = state.raft.segments.last().unwrap();
     let path = file("raft/wal-v3-encrypted").join(&segment.name);
     let mut bytes = folder.disk.read_file(&path).unwrap();
     let opened = folder.disk.open_read(&path).unwrap();
     let mut reader = SegmentReader::new(&*opened, &path, true, Some(0)).unwrap();
     let mut last = 0;
-    while let Some(Step::Record(record)) = reader.next().unwrap() {
-        last = if record.kind == Kind::State { record.offset } else { last };
+    while let Some(SegmentItem::Record(record)) = reader.next().unwrap() {
+        last = if record.kind == RecordType::State { record.offset } else { last };
     }
     bytes[usize::try_from(last).unwrap()..].fill(0);
     folder.disk.write_file(&path, &bytes).unwrap();
-    let change = Change::ForceNewCluster { address: None };
+    let change = ManagerChange::ForceNewCluster { address: None };
     let plan = open(&folder.disk, folder.key.as_ref()).unwrap().plan(change).unwrap();
     assert!(plan.entries_committed > 0 && !plan.changes_committed.is_empty(), "{plan:?}");
     assert_ne!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
@@ -78,18 +78,19 @@ fn an_unlock_key_that_is_older_than_the_store_is_told() {
         assert!(!behind(folder.key.as_ref()));
         let new = key(9);
         if change {
-            let change = Change::RotateUnlockKey { new: &new, rekey: Rekey::KeepDek };
+            let change = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::KeepDek };
             apply(&folder.disk, folder.key.as_ref(), change).unwrap();
             assert!(!behind(Some(&new)), "{name}");
             folder.disk.write_file(&file("certificates/swarm-node.key"), &before).unwrap();
             assert!(behind(folder.key.as_ref()), "{name}");
             // A change that keeps the old key says so too.
-            let plan = open(&folder.disk, folder.key.as_ref()).unwrap().plan(Change::RotateDek);
+            let plan =
+                open(&folder.disk, folder.key.as_ref()).unwrap().plan(ManagerChange::RotateDek);
             let told = plan.unwrap().findings;
             assert!(told.iter().any(|one| one.kind == FindingKind::UnlockKeyBehind), "{name}");
             // Another key ends it.
             let newer = key(10);
-            let change = Change::RotateUnlockKey { new: &newer, rekey: Rekey::KeepDek };
+            let change = ManagerChange::RotateUnlockKey { new: &newer, rekey: Rekey::KeepDek };
             apply(&folder.disk, folder.key.as_ref(), change).unwrap();
             assert!(!behind(Some(&newer)), "{name}");
         }

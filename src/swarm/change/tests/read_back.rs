@@ -98,7 +98,7 @@ fn what_does_not_read_back_replaces_nothing() {
         let fs = Flipping { disk: folder.disk.clone(), end };
         let mut manager = Manager::open(Arc::new(fs), Path::new(DIR), folder.key.as_ref()).unwrap();
         manager.segment_size = 1 << 16;
-        let error = manager.apply(Change::RotateDek, &mut |_| {}).unwrap_err();
+        let error = manager.apply(ManagerChange::RotateDek, &mut |_| {}).unwrap_err();
         assert!(matches!(error, Error::Damaged { .. }), "{error}");
         assert!(error.to_string().contains("just written"), "{error}");
         assert!(files(&folder.disk) == before, "{end}");

@@ -9,7 +9,7 @@ fn files(disk: &SimFs) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[track_caller]
-fn refused(folder: &Folder, change: Change<'_>) -> Error {
+fn refused(folder: &Folder, change: ManagerChange<'_>) -> Error {
     let before = files(&folder.disk);
     let error = apply(&folder.disk, folder.key.as_ref(), change).unwrap_err();
     assert!(files(&folder.disk) == before, "nothing is changed");
@@ -17,7 +17,7 @@ fn refused(folder: &Folder, change: Change<'_>) -> Error {
 }
 
 #[track_caller]
-fn misuse(folder: &Folder, change: Change<'_>) {
+fn misuse(folder: &Folder, change: ManagerChange<'_>) {
     let error = refused(folder, change);
     assert!(matches!(error, Error::Misuse(Misuse::State(_))), "{error}");
 }
@@ -25,20 +25,20 @@ fn misuse(folder: &Folder, change: Change<'_>) {
 #[test]
 fn a_change_that_does_not_fit_is_refused() {
     let new = key(9);
-    let rotate = Change::RotateUnlockKey { new: &new, rekey: Rekey::NewDek };
+    let rotate = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek };
     let locked = load("1-autolocked");
-    misuse(&locked, Change::Lock { new: &new });
-    misuse(&locked, Change::ForceNewCluster { address: None });
+    misuse(&locked, ManagerChange::Lock { new: &new });
+    misuse(&locked, ManagerChange::ForceNewCluster { address: None });
     let same = UnlockKey::from_key(locked.key.as_ref().unwrap().secret().duplicate());
-    misuse(&locked, Change::RotateUnlockKey { new: &same, rekey: Rekey::NewDek });
+    misuse(&locked, ManagerChange::RotateUnlockKey { new: &same, rekey: Rekey::NewDek });
     let clear = load("3-unlocked");
     misuse(&clear, rotate);
-    misuse(&clear, Change::AutolockOff);
+    misuse(&clear, ManagerChange::AutolockOff);
     // One member cannot make a cluster-wide change.
     let member = load("three-managers-m1");
     misuse(&member, rotate);
-    misuse(&member, Change::AutolockOff);
-    misuse(&member, Change::Lock { new: &new });
+    misuse(&member, ManagerChange::AutolockOff);
+    misuse(&member, ManagerChange::Lock { new: &new });
 }
 
 /// Returns a member's directory whose key file still has the key before the cluster's, and the cluster's key.
@@ -66,7 +66,7 @@ fn a_member_takes_the_key_that_the_cluster_has() {
     // A version beyond the log does not keep it away.
     for kek_version in [0, u64::MAX] {
         let (folder, cluster) = lagging(kek_version);
-        let change = Change::RotateUnlockKey { new: &cluster, rekey: Rekey::NewDek };
+        let change = ManagerChange::RotateUnlockKey { new: &cluster, rekey: Rekey::NewDek };
         let report = folder.check(change, Some(&cluster));
         assert!(report.new_dek && report.kek_version > 0);
     }
@@ -74,7 +74,7 @@ fn a_member_takes_the_key_that_the_cluster_has() {
     let (folder, cluster) = lagging(1);
     let version = cluster_key(&folder.disk, folder.key.as_ref()).1;
     let (folder, _) = lagging(version);
-    misuse(&folder, Change::RotateUnlockKey { new: &cluster, rekey: Rekey::NewDek });
+    misuse(&folder, ManagerChange::RotateUnlockKey { new: &cluster, rekey: Rekey::NewDek });
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_missing_key_file_or_dek_is_not_replaced() {
 #[test]
 fn damage_is_refused() {
     let folder = load("1-autolocked");
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let name = &state.raft.segments[0].name;
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(name);
     let whole = folder.disk.read_file(&path).unwrap();
@@ -122,12 +122,12 @@ fn damage_is_refused() {
         let mut bytes = whole.clone();
         bytes[at] ^= 4;
         folder.disk.write_file(&path, &bytes).unwrap();
-        let error = refused(&folder, Change::RotateDek);
+        let error = refused(&folder, ManagerChange::RotateDek);
         assert_eq!(error.kind(), ErrorKind::Damaged, "{at}: {error}");
     }
     // Cut off, with a state that knows of more.
     folder.disk.write_file(&path, &whole[..used / 2 / 8 * 8]).unwrap();
-    let error = apply(&folder.disk, folder.key.as_ref(), Change::RotateDek);
+    let error = apply(&folder.disk, folder.key.as_ref(), ManagerChange::RotateDek);
     assert!(error.is_err() || secrets(&folder.disk, folder.key.as_ref()).is_ok());
 }
 
@@ -150,7 +150,7 @@ fn what_makes_dockerd_panic_is_an_error() {
     assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
     folder.disk.write_file(&path, &text).unwrap();
 
-    let state = State::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
     let segment = &state.raft.segments[0];
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(&segment.name);
     let mut bytes = folder.disk.read_file(&path).unwrap();
@@ -159,11 +159,11 @@ fn what_makes_dockerd_panic_is_an_error() {
     bytes[at..at + 8].copy_from_slice(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0x81]);
     folder.disk.write_file(&path, &bytes).unwrap();
     // No write leaves such a length word; one that did not finish has written its record's beginning.
-    let refused = open(&folder.disk, folder.key.as_ref()).unwrap().plan(Change::Repair);
+    let refused = open(&folder.disk, folder.key.as_ref()).unwrap().plan(ManagerChange::Repair);
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::Damaged);
     let begun = [0x40, 0, 0, 0, 0, 0, 0, 0, 8, 2, 16, 1, 26, 0x3a, 8, 0];
     bytes.truncate(at);
     bytes.extend(begun);
     folder.disk.write_file(&path, &bytes).unwrap();
-    folder.check(Change::RotateDek, folder.key.as_ref());
+    folder.check(ManagerChange::RotateDek, folder.key.as_ref());
 }

@@ -22,7 +22,7 @@ impl Transfer {
     /// transfer must then restart at 0.
     pub async fn receive(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         poll_fn(|context| {
-            ready!(self.poll_settled(context));
+            ready!(self.poll_drained(context));
             self.at = at;
             self.poll_write(context, bytes)
         })
@@ -153,7 +153,7 @@ impl Transfer {
 
     /// Waits for the thread that works on the last piece, and returns the position. The next write
     /// reports a failure, unless it restarts the transfer.
-    pub fn poll_settled(&mut self, context: &mut Context<'_>) -> Poll<u64> {
+    pub fn poll_drained(&mut self, context: &mut Context<'_>) -> Poll<u64> {
         if let Kind::Receiving { incoming, .. } = &mut self.kind {
             let _ = ready!(incoming.poll(context));
         }

@@ -127,7 +127,7 @@ impl Oracle {
     }
 
     /// Returns the oracle after `action`, which acted, and the machine's `step` from `before`.
-    pub(super) fn after(&self, action: Action, before: &Lifecycle, step: &Step) -> Self {
+    pub(super) fn after(&self, action: Action, before: &Lifecycle, step: &Successor) -> Self {
         let mut next = self.clone();
         let leaked = action.leaks() || self.dropped(action).any(|slot| slot.exposed);
         if leaked {
@@ -172,7 +172,7 @@ impl Oracle {
     }
 
     /// Applies the write of the key file, and checks it against the rules.
-    fn write(&mut self, action: Action, need: Need, before: &Lifecycle, step: &Step) {
+    fn write(&mut self, action: Action, need: Need, before: &Lifecycle, step: &Successor) {
         let wraps = matches!(action, Action::Record { newer: 1, keys: Some(_), .. });
         assert_eq!(step.effects.contains(&Effect::WrapForRecord), wraps, "{action:?}");
 
