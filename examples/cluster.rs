@@ -5,9 +5,8 @@
 use std::error::Error;
 
 use nodeseal::cluster::{Labels, NewSecret, Replica, Request, TaskState};
-use nodeseal::grant::{
-    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
-};
+use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
 

@@ -2,23 +2,18 @@
 //!
 //! An [`Event`] is a flat record of who did what to which secret, task or node, and when. It has no field for a payload
 //! or a key. The state machine returns events in its outcomes. Opening a payload and unlocking a key file report to a
-//! [`Sink`] that the caller provides.
+//! [`Sink`] that the caller provides, such as the [audit file](crate::audit_file).
 
 use core::fmt;
 
 use crate::error::Result;
-use crate::grant::wire::{self, choice, record};
-use crate::grant::{NodeId, SecretId, ServiceId, TaskId, Time};
+use crate::id::{NodeId, SecretId, ServiceId, TaskId};
+use crate::time::Time;
+use crate::wire::{self, choice, record};
 
-mod file;
-mod key;
 #[cfg(feature = "tracing")]
 mod tracing;
 
-#[cfg(feature = "cluster")]
-pub(crate) use file::Line;
-pub use file::{AuditAnchor, FileSink, Verified};
-pub use key::AuditKey;
 #[cfg(feature = "tracing")]
 pub use tracing::TracingSink;
 
@@ -77,7 +72,8 @@ pub(crate) fn record_each(sink: &dyn Sink, events: &[Event]) -> Vec<Result<()>> 
 ///
 /// ```
 /// use nodeseal::audit::{Action, Event};
-/// use nodeseal::grant::{SecretId, Time};
+/// use nodeseal::time::Time;
+/// use nodeseal::id::SecretId;
 ///
 /// let mut event = Event::new(Action::SecretCreated, Time::from_seconds(951_782_400));
 /// event.secret = Some(SecretId::new("s1")?);

@@ -16,7 +16,9 @@
 //! ```
 //! use nodeseal::audit::{Event, Sink};
 //! use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
-//! use nodeseal::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
+//! use nodeseal::grant::{NodeProgress, Reference};
+//! use nodeseal::time::Time;
+//! use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
 //!
 //! struct Ignore; // an audit sink
 //! impl Sink for Ignore {
@@ -87,6 +89,8 @@ mod policy;
 mod replica;
 mod request;
 mod rotation;
+#[cfg(feature = "serde")]
+mod serialize;
 mod snapshot;
 mod stats;
 #[cfg(test)]
@@ -114,7 +118,8 @@ use stats::Counters;
 
 use crate::crypto::random;
 use crate::error::{Misuse, Result};
-use crate::grant::{Folded, Incarnation, NodeId, SecretId, ServiceId, TaskId};
+use crate::grant::Incarnation;
+use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
 
 /// The state of a cluster's secrets, built from a replicated log of [`Command`]s.
 ///
@@ -124,7 +129,7 @@ use crate::grant::{Folded, Incarnation, NodeId, SecretId, ServiceId, TaskId};
 ///
 /// ```
 /// use nodeseal::cluster::{Cluster, Command};
-/// use nodeseal::grant::Time;
+/// use nodeseal::time::Time;
 ///
 /// let mut cluster = Cluster::new();
 /// let view = cluster.clone();

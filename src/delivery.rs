@@ -66,9 +66,10 @@
 //! ```no_run
 //! use nodeseal::Identity;
 //! use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions};
-//! use nodeseal::grant::{Assignment, NodeId};
+//! use nodeseal::grant::Assignment;
+//! use nodeseal::id::NodeId;
 //!
-//! # fn on_a_node(received: Assignment) -> nodeseal::Result<()> {
+//! # fn on_a_node(received: Assignment) -> Result<(), Box<dyn std::error::Error>> {
 //! let mut assigned = Assigned::new(NodeId::new("w1")?);
 //! let me = Identity::new("prod", "w1")?;
 //! let deliveries = Deliveries::open("/run/prod/secrets", &me, DeliveryOptions::new())?;
@@ -102,10 +103,12 @@ use std::sync::Arc;
 
 use crate::audit::Sink;
 use crate::error::{Error, Result};
-use crate::grant::{Grant, NodeId, check_targets};
+use crate::grant::{Grant, check_targets};
+use crate::id::NodeId;
 use crate::key::Identity;
 
 mod assigned;
+mod error;
 mod folder;
 mod mount;
 mod mountinfo;
@@ -119,6 +122,7 @@ mod task;
 mod tree;
 
 pub use assigned::{Assigned, Changed, TaskSecrets};
+pub use error::DeliveryError;
 pub use options::DeliveryOptions;
 pub use recover::Recovered;
 pub use report::{DeliveryReport, Missing};
@@ -165,9 +169,13 @@ impl Deliveries {
     /// - [`Error::OtherIdentity`] if it belongs to another node or cluster.
     /// - [`Error::Busy`] if another process has it open.
     /// - [`Misuse::State`](crate::Misuse::State) if other users can access it or it contains unrelated files.
-    /// - [`Error::NotInMemory`] with [`DeliveryOptions::in_place`], if it is not memory-backed.
+    /// - [`DeliveryError::NotInMemory`] with [`DeliveryOptions::in_place`], if it is not memory-backed.
     /// - [`Error::Io`] if a file operation fails.
-    pub fn open(dir: impl Into<PathBuf>, me: &Identity, options: DeliveryOptions) -> Result<Self> {
+    pub fn open(
+        dir: impl Into<PathBuf>,
+        me: &Identity,
+        options: DeliveryOptions,
+    ) -> Result<Self, DeliveryError> {
         Self::with(dir.into(), me, options, None)
     }
 
@@ -189,7 +197,7 @@ impl Deliveries {
         me: &Identity,
         options: DeliveryOptions,
         sink: Arc<dyn Sink>,
-    ) -> Result<Self> {
+    ) -> Result<Self, DeliveryError> {
         Self::with(dir.into(), me, options, Some(sink))
     }
 
@@ -198,7 +206,7 @@ impl Deliveries {
         me: &Identity,
         options: DeliveryOptions,
         audit: Option<Arc<dyn Sink>>,
-    ) -> Result<Self> {
+    ) -> Result<Self, DeliveryError> {
         let folder = Root::open(dir, me, options)?;
         Ok(Self { inner: Arc::new(Inner { folder, node: NodeId::new(me.node())?, audit }) })
     }
@@ -208,14 +216,14 @@ impl Deliveries {
     /// # Errors
     ///
     /// - [`Error::OtherIdentity`] for another node's secrets.
-    /// - [`Error::NotAssigned`] if a payload is missing.
+    /// - [`DeliveryError::NotAssigned`] if a payload is missing.
     /// - [`Error::Exists`] if the task already has its files.
     /// - [`Error::Unsupported`] if an owner is not mapped in the user namespace, `noswap` is unavailable under
     ///   [`DeliveryOptions::require_no_swap`], or the kernel rejects the SELinux context.
     /// - [`Error::Io`], with `StorageFull` if the files do not fit and `PermissionDenied` if the process may not mount.
     /// - [`Misuse::Forked`](crate::Misuse::Forked) in a fork of the process that opened the directory.
     /// - The audit sink's error.
-    pub fn deliver(&self, secrets: &TaskSecrets<'_>) -> Result<Delivery> {
+    pub fn deliver(&self, secrets: &TaskSecrets<'_>) -> Result<Delivery, DeliveryError> {
         self.inner.check(secrets)?;
         Delivery::create(Arc::clone(&self.inner), secrets)
     }
@@ -240,12 +248,12 @@ impl fmt::Debug for Deliveries {
 }
 
 /// Returns the files for a task's grants.
-fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>> {
+fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>, DeliveryError> {
     let grants = secrets.grants();
     check_targets(grants.iter().map(|grant| &grant.target))?;
     let item = |grant: &'a Grant| {
         let content = match secrets.get(&grant.secret, grant.version) {
-            Err(Error::NotAssigned { .. }) => None,
+            Err(DeliveryError::NotAssigned { .. }) => None,
             found => Some(found?.expose()),
         };
         Ok(Item { grant, content, is_there: false })
@@ -254,7 +262,7 @@ fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>> {
 }
 
 /// Fails if a file that must be written has no payload.
-fn complete(secrets: &TaskSecrets<'_>, items: &[Item<'_>]) -> Result<()> {
+fn complete(secrets: &TaskSecrets<'_>, items: &[Item<'_>]) -> Result<(), DeliveryError> {
     let lacks = |item: &&Item<'_>| !item.is_there && item.content.is_none();
     items
         .iter()

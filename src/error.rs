@@ -93,35 +93,6 @@ pub enum Error {
     Exists(PathBuf),
     /// Another handle, perhaps in another process, holds the lock.
     Busy(PathBuf),
-    /// The task was not granted the secret.
-    NotGranted {
-        /// The task's id.
-        task: String,
-        /// The secret's id.
-        secret: String,
-    },
-    /// The task was granted the secret, but its node was not given it.
-    NotAssigned {
-        /// The task's id.
-        task: String,
-        /// The secret's id.
-        secret: String,
-    },
-    /// The assignment does not continue from the current sequence: changes are missing or were already applied.
-    Gap {
-        /// The current sequence, if there is one.
-        at: Option<u64>,
-        /// The sequence that the changes continue from.
-        from: u64,
-    },
-    /// The assignment is older than the one that the node has: nothing was changed. It comes from a
-    /// manager that is behind, or came late.
-    Stale {
-        /// The sequence of the rejected assignment.
-        found: u64,
-        /// The node's current sequence.
-        at: u64,
-    },
     /// A sealed assignment is not the next one in its session: some were lost, or it was repeated. Start a new session.
     OutOfOrder {
         /// The number that was received.
@@ -139,8 +110,6 @@ pub enum Error {
         /// The index of the first entry that was removed.
         from: u64,
     },
-    /// The directory for secrets is not on a memory-backed file system.
-    NotInMemory(PathBuf),
     /// Keys are in memory that lacks a protection, although all were [required](crate::secret::require_protection). The
     /// text says which ones the system refuses, and why.
     Unprotected(String),
@@ -351,14 +320,10 @@ impl Error {
             | Self::TooCostly { .. }
             | Self::OtherIdentity { .. }
             | Self::Exists(_)
-            | Self::NotGranted { .. }
-            | Self::Gap { .. }
-            | Self::Stale { .. }
             | Self::OutOfOrder { .. }
             | Self::Compacted { .. }
-            | Self::Truncated { .. }
-            | Self::NotInMemory(_) => ErrorKind::Expectation,
-            Self::Missing(_) | Self::NotAssigned { .. } => ErrorKind::Missing,
+            | Self::Truncated { .. } => ErrorKind::Expectation,
+            Self::Missing(_) => ErrorKind::Missing,
             Self::Busy(_) => ErrorKind::Busy,
             Self::Poisoned => ErrorKind::Poisoned,
             Self::Unprotected(_) => ErrorKind::Io,

@@ -37,7 +37,8 @@
 //! - [`peers`]: managers that unlock each other after a restart.
 //! - [`secret`]: memory that is locked, excluded from core dumps and forks, and wiped.
 //! - [`grant`]: references to secrets, and the assignments that nodes receive.
-//! - [`audit`]: audit events for secrets and keys, and the audit file.
+//! - [`audit`]: audit events for secrets and keys. [`audit_file`] stores them in a tamper-evident file.
+//! - [`id`] and [`time`]: object ids and timestamps.
 //! - [`fs`]: the file system interface, and a simulated file system that injects faults in tests.
 //! - [`hazmat`]: the raw secretbox. Most applications do not need it.
 //!
@@ -64,7 +65,7 @@
 //! | Module | Use | Reason |
 //! |---|---|---|
 //! | `crypto::kernel::memory` | vector loads and stores | the intrinsics take raw pointers |
-//! | `crypto::kernel::vector` | calls to functions that need CPU features | they are unsafe to call if the features are missing |
+//! | `crypto::kernel::vector`, `crypto::kernel::fours` | calls to functions that need CPU features | they are unsafe to call if the features are missing |
 //! | `secret::memory` (Linux) | mappings for keys and payloads, and slots in them | the allocator cannot lock pages or exclude them from dumps |
 //! | `secret::spare`, `seal::buf_mut` (feature `bytes`) | uninitialized memory for encoders | `bytes::BufMut` is unsafe to implement |
 
@@ -73,7 +74,7 @@
 extern crate self as nodeseal;
 
 pub mod audit;
-mod calendar;
+pub mod audit_file;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 mod crypto;
@@ -88,19 +89,20 @@ pub mod fuzzing;
 pub mod glossary {}
 pub mod grant;
 pub mod hazmat;
+pub mod id;
 pub mod key;
 pub mod keyring;
 pub mod peers;
 mod process;
 pub mod seal;
 pub mod secret;
-#[cfg(feature = "serde")]
-mod serialize;
 pub mod store;
 #[cfg(feature = "swarm")]
 pub mod swarm;
 mod threads;
+pub mod time;
 mod wal;
+mod wire;
 
 pub use error::{Error, ErrorKind, KeyTextFault, Misuse, Place, RecoveryFault, Result};
 pub use key::{

@@ -36,10 +36,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::Keyring;
 use crate::crypto::random;
 use crate::error::{Misuse, Result};
-use crate::grant::NodeId;
+use crate::id::NodeId;
+use crate::keyring::Keyring;
 use crate::keyring::{LockedKeyring, PEERS, Provider, WayError};
 
 mod asking;

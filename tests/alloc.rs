@@ -224,7 +224,9 @@ fn a_stream_of_64_mib_is_written_and_read_in_constant_memory() {
 #[test]
 fn the_clusters_objects_are_small() {
     use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
-    use nodeseal::grant::{NodeId, Reference, SecretId, ServiceId, TaskId, Time};
+    use nodeseal::grant::Reference;
+    use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
+    use nodeseal::time::Time;
 
     const COUNT: u64 = 2000;
     const PAYLOAD: [u8; 1024] = [7; 1024];

@@ -252,7 +252,8 @@ fn the_holder_of_an_old_key_set_forges_until_the_unlock_key_changes_and_the_stat
 #[test]
 fn the_first_lock_is_not_the_last_change_that_hygiene_asks_for() {
     use nodeseal::cluster::{Cluster, Command, KeyReport, Labels, Request, UnlockKeyTask};
-    use nodeseal::grant::{NodeId, Time};
+    use nodeseal::id::NodeId;
+    use nodeseal::time::Time;
 
     let mut cluster = Cluster::new();
     let apply = |cluster: &mut Cluster, request: Request| {

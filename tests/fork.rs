@@ -18,8 +18,9 @@ use std::os::fd::FromRawFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use nodeseal::grant::{Assignment, NodeId, Position, Scope};
-use nodeseal::key::NodeKey;
+use nodeseal::grant::NodeKey;
+use nodeseal::grant::{Assignment, Position, Scope};
+use nodeseal::id::NodeId;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::SecretKey;
 use nodeseal::{Keyring, LockPolicy, Opened, Protector, UnlockKey};

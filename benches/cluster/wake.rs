@@ -4,8 +4,10 @@ use nodeseal::cluster::{
     Cluster, Command, Engine, Labels, NewSecret, Replica, Request, SecretChange, Selector,
     TaskState,
 };
-use nodeseal::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
-use nodeseal::key::{NodeKey, Outbox};
+use nodeseal::grant::{NodeKey, Outbox};
+use nodeseal::grant::{NodeProgress, Reference};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
+use nodeseal::time::Time;
 use nodeseal::{Identity, Keyring, Protector};
 use tempfile::TempDir;
 

@@ -1,10 +1,9 @@
 use std::hint::black_box;
 
 use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
-use nodeseal::grant::{
-    Incarnation, NodeId, NodeProgress, Position, Reference, SecretId, ServiceId, Target, TaskId,
-    Time,
-};
+use nodeseal::grant::{Incarnation, NodeProgress, Position, Reference, Target};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
+use nodeseal::time::Time;
 
 /// Nodes of a part, and its secrets.
 const NODES: usize = 1000;

@@ -6,8 +6,9 @@
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
 use nodeseal::audit::Event;
+use nodeseal::grant::NodeKey;
 use nodeseal::grant::{Assignment, NodeProgress};
-use nodeseal::key::{Identity, NodeKey};
+use nodeseal::key::Identity;
 use nodeseal_fuzz::split_mode;
 
 fn known(error: &Error) -> bool {

@@ -6,7 +6,8 @@
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
 use nodeseal::cluster::{Cluster, Command, Filter, Outcome, Request};
-use nodeseal::grant::{NodeProgress, Position, Scope, Time};
+use nodeseal::grant::{NodeProgress, Position, Scope};
+use nodeseal::time::Time;
 
 /// Mostly the request, with a payload that opens.
 fn sealed(cluster: &Cluster, request: Request) -> Request {

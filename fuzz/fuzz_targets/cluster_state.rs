@@ -6,7 +6,8 @@ use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
 use nodeseal::audit::{Event, Sink};
 use nodeseal::cluster::{Cluster, Command, Filter, Request, TaskState};
-use nodeseal::grant::{NodeProgress, Time};
+use nodeseal::grant::NodeProgress;
+use nodeseal::time::Time;
 
 struct Ignore;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use libfuzzer_sys::fuzz_target;
 use nodeseal::audit::{Event, Sink};
 use nodeseal::fs::SimFs;
-use nodeseal::grant::NodeId;
+use nodeseal::id::NodeId;
 use nodeseal::keyring::{Location, Provider, WayError};
 use nodeseal::peers::{self, Holder, Link, Peer, Standing};
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};

@@ -2,7 +2,7 @@
 
 use nodeseal::LockRecord;
 use nodeseal::cluster::{Cluster, Command};
-use nodeseal::key::NodeKey;
+use nodeseal::grant::NodeKey;
 
 use crate::reference::{prefixed, xchacha};
 

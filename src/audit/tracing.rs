@@ -11,7 +11,7 @@ use crate::error::Result;
 ///
 /// ```
 /// use nodeseal::audit::{Action, Event, Sink, TracingSink};
-/// use nodeseal::grant::Time;
+/// use nodeseal::time::Time;
 ///
 /// TracingSink.record(&Event::new(Action::SecretCreated, Time::now()))?;
 /// # Ok::<(), nodeseal::Error>(())

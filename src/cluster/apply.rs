@@ -9,7 +9,8 @@ use super::object::{Meta, Secret, Service, Task};
 use super::outcome::{ObjectKind, Outcome, Refusal};
 use super::request::Request;
 use crate::audit::{Action, Event};
-use crate::grant::{Folded, NodeId, SecretId, ServiceId, TaskId, Time};
+use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
+use crate::time::Time;
 
 mod assign;
 mod keys;

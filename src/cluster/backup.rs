@@ -28,7 +28,7 @@ use super::Cluster;
 use crate::crypto::random;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Positioned, RealFs, SimFs};
-use crate::grant::{Incarnation, Time};
+use crate::grant::Incarnation;
 use crate::key::{Credential, Identity, LockRecord};
 use crate::keyring::{
     KeyFileInspection, Keyring, Location, LockPolicy, LockedKeyring, MAX_FILE, Opened, Protector,
@@ -36,6 +36,7 @@ use crate::keyring::{
 };
 use crate::seal::{Era, LogId};
 use crate::secret::SecretBytes;
+use crate::time::Time;
 
 #[cfg(test)]
 mod tests;

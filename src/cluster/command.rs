@@ -2,10 +2,10 @@
 
 use super::request::Request;
 use crate::error::Result;
-use crate::grant::Time;
-use crate::grant::wire::{self, Reader, Wire, record};
 use crate::key::LockRecord;
 use crate::secret::SecretBytes;
+use crate::time::Time;
+use crate::wire::{self, Reader, Wire, record};
 
 const FORMAT: u8 = 1;
 

@@ -10,11 +10,10 @@ use super::node::{Node, Touched};
 use super::payload::{PayloadKey, SealedPayload, Unopened};
 use crate::audit::{self, Action, Event, Sink};
 use crate::error::Result;
-use crate::grant::{
-    Assignment, AssignmentChange, Grant, NodeId, NodeProgress, Position, Scope, SecretId, TaskId,
-    Time,
-};
-use crate::key::NodeCard;
+use crate::grant::NodeCard;
+use crate::grant::{Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope};
+use crate::id::{NodeId, SecretId, TaskId};
+use crate::time::Time;
 
 /// An assignment whose payloads are still sealed. It does not borrow the state, so no lock on the state is needed while
 /// payloads are opened.

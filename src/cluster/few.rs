@@ -1,8 +1,8 @@
 //! A small sorted map backed by a single allocation.
 
 use crate::error::Result;
-use crate::grant::wire::{self, Reader, Wire};
 use crate::secret::SecretBytes;
+use crate::wire::{self, Reader, Wire};
 
 #[derive(Clone)]
 pub(super) struct SmallMap<K, V>(Vec<(K, V)>);

@@ -6,8 +6,9 @@ use super::node::KeyReport;
 use super::object::Secret;
 use super::request::Request;
 use crate::error::{Error, Misuse, Result};
-use crate::grant::{NodeId, SecretId, Time};
+use crate::id::{NodeId, SecretId};
 use crate::key::{RecoveryCard, UnlockKey};
+use crate::time::Time;
 
 /// A manager whose keys are outdated or exposed.
 #[derive(Debug, Clone, PartialEq, Eq)]

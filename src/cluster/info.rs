@@ -9,8 +9,10 @@ use super::map::{Key, Map};
 use super::node::{KeyReport, Node};
 use super::object::{RotationSchedule, Secret, Service, Task, TaskState};
 use super::policy::{Labels, Required, Selector, has};
-use crate::grant::{Folded, Grant, NodeId, Reference, SecretId, ServiceId, TaskId, Time};
+use crate::grant::{Grant, Reference};
+use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
 use crate::key::LockRecord;
+use crate::time::Time;
 
 #[cfg(feature = "serde")]
 mod docker;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::map::Map;
 use super::payload::PayloadKey;
-use crate::grant::wire::record;
-use crate::grant::{SecretId, Time};
+use crate::id::SecretId;
 use crate::key::LockRecord;
+use crate::time::Time;
+use crate::wire::record;
 
 /// Maximum number of payload keys at a time.
 pub(super) const MAX_KEYS: usize = 16;

@@ -4,7 +4,7 @@ use core::borrow::Borrow;
 use std::sync::Arc;
 
 use super::object::Referrer;
-use crate::grant::{Folded, NodeId, SecretId, ServiceId, TaskId};
+use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
 
 mod build;
 mod node;

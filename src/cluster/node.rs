@@ -5,10 +5,12 @@ use std::collections::VecDeque;
 use super::few::SmallMap;
 use super::object::Meta;
 use super::policy::Labels;
-use crate::grant::wire::record;
-use crate::grant::{NodeId, SecretId, TaskId, Time};
-use crate::key::{NodeCard, Protection};
+use crate::grant::NodeCard;
+use crate::id::{NodeId, SecretId, TaskId};
+use crate::key::Protection;
 use crate::keyring::{Exposed, Status};
+use crate::time::Time;
+use crate::wire::record;
 
 /// Maximum number of assignment changes kept per node. A node that has missed more gets a complete assignment.
 const JOURNAL: usize = 64;

@@ -7,8 +7,10 @@ use super::few::SmallMap;
 use super::map::Map;
 use super::payload::SealedPayload;
 use super::policy::{Labels, Selector};
-use crate::grant::wire::{choice, record};
-use crate::grant::{Follow, Grant, NodeId, Reference, SecretId, ServiceId, TaskId, Time};
+use crate::grant::{Follow, Grant, Reference};
+use crate::id::{NodeId, SecretId, ServiceId, TaskId};
+use crate::time::Time;
+use crate::wire::{choice, record};
 
 /// A secret's expiry time and rotation deadline.
 ///

@@ -4,8 +4,8 @@ use core::fmt;
 
 use crate::audit::Event;
 use crate::error::Result;
-use crate::grant::NodeId;
-use crate::grant::wire::{self, choice, record};
+use crate::id::NodeId;
+use crate::wire::{self, choice, record};
 
 use super::object::Referrer;
 

@@ -7,9 +7,9 @@ use super::request::{NewSecret, Request, Resealed};
 use crate::crypto::hkdf;
 use crate::crypto::{random, xchacha};
 use crate::error::{Error, Misuse, Result};
-use crate::grant::SecretId;
-use crate::grant::wire::{self, Reader, Wire};
+use crate::id::SecretId;
 use crate::secret::{SecretBytes, SecretKey};
+use crate::wire::{self, Reader, Wire};
 
 /// Largest payload, in bytes: Docker's limit of 500 KiB, which is exclusive.
 pub const MAX_PAYLOAD: usize = 511_999;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::grant::wire::record;
+use crate::wire::record;
 
 /// Labels of an object. An update replaces them all.
 pub type Labels = BTreeMap<String, String>;

@@ -5,12 +5,15 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Backup, BackupInfo, Cluster, Command, NotDispatched, Outcome, Unopened};
-use crate::audit::{FileSink, record_each};
+use crate::audit::record_each;
+use crate::audit_file::FileSink;
 use crate::error::{Error, Result};
-use crate::grant::{Assignment, NodeId, NodeProgress, Time};
+use crate::grant::{Assignment, NodeProgress};
+use crate::id::NodeId;
 use crate::keyring::{Keyring, Protector};
 use crate::seal::Era;
 use crate::store::Store;
+use crate::time::Time;
 
 mod audit;
 mod due;
@@ -53,7 +56,8 @@ pub use untrusted::Untrusted;
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, NewSecret, Replica, Request};
-/// use nodeseal::grant::{NodeId, NodeProgress, SecretId};
+/// use nodeseal::grant::NodeProgress;
+/// use nodeseal::id::{NodeId, SecretId};
 /// use nodeseal::store::Options;
 /// use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
 ///

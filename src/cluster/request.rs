@@ -7,9 +7,11 @@ use super::object::{Referrer, RotationSchedule, TaskState};
 use super::payload::{PayloadKey, SealedPayload};
 use super::policy::{Labels, Selector};
 use crate::crypto::xchacha;
-use crate::grant::wire::{choice, record};
-use crate::grant::{Incarnation, NodeId, Reference, SecretId, ServiceId, TaskId};
-use crate::key::{LockRecord, NodeCard};
+use crate::grant::NodeCard;
+use crate::grant::{Incarnation, Reference};
+use crate::id::{NodeId, SecretId, ServiceId, TaskId};
+use crate::key::LockRecord;
+use crate::wire::{choice, record};
 
 mod make;
 
@@ -24,7 +26,8 @@ mod make;
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, Request};
-/// use nodeseal::grant::{Reference, SecretId, ServiceId};
+/// use nodeseal::grant::Reference;
+/// use nodeseal::id::{SecretId, ServiceId};
 ///
 /// let password = Reference::new(SecretId::new("s1")?, "db_password")?;
 /// let web = Request::create_service(ServiceId::random()?, "web", Labels::new(), vec![password]);
@@ -288,7 +291,7 @@ impl Request {
 ///
 /// ```
 /// use nodeseal::cluster::{Labels, NewSecret};
-/// use nodeseal::grant::SecretId;
+/// use nodeseal::id::SecretId;
 ///
 /// let mut secret = NewSecret::new(SecretId::new("s1")?, "db_password");
 /// secret.labels = Labels::from([("team".to_owned(), "pay".to_owned())]);

@@ -7,8 +7,9 @@ use super::request::{Request, Resealed};
 use crate::audit::{self, Action, Event, Sink};
 use crate::crypto::verdict;
 use crate::error::{Error, Misuse, Result};
-use crate::grant::{SecretId, Time};
+use crate::id::SecretId;
 use crate::secret::SecretBytes;
+use crate::time::Time;
 
 /// Bytes after which a step takes no further payload.
 const STEP_BYTES: usize = 1 << 20;

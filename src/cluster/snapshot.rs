@@ -14,9 +14,11 @@ use super::map::{Builder, Key, Map};
 use super::node::{Journal, Node};
 use super::object::{Referrer, Secret, Service, Task, TaskState};
 use crate::error::Result;
-use crate::grant::wire::{self, Reader, Wire};
-use crate::grant::{Folded, Follow, Incarnation, NodeId, SecretId, ServiceId, TaskId, Time};
+use crate::grant::{Follow, Incarnation};
+use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
 use crate::secret::SecretBytes;
+use crate::time::Time;
+use crate::wire::{self, Reader, Wire};
 
 const FORMAT: u8 = 1;
 /// Minimum encoded size of an object, which bounds the count that the input may claim.

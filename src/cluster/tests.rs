@@ -5,12 +5,14 @@ use std::sync::Mutex;
 use super::*;
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Result};
+use crate::grant::NodeKey;
 use crate::grant::{
-    Assignment, AssignmentChange, Follow, NodeProgress, Position, Reference, Scope, Target, Time,
+    Assignment, AssignmentChange, Follow, NodeProgress, Position, Reference, Scope, Target,
     edit_references,
 };
-use crate::key::{LockRecord, NodeKey, UnlockKey};
+use crate::key::{LockRecord, UnlockKey};
 use crate::secret::SecretKey;
+use crate::time::Time;
 
 mod bounds;
 mod conformance;

@@ -4,10 +4,10 @@ use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::DeliveryError;
 use crate::error::{Error, Result};
-use crate::grant::{
-    Assignment, AssignmentChange, Grant, NodeId, NodeProgress, Position, Scope, SecretId, TaskId,
-};
+use crate::grant::{Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope};
+use crate::id::{NodeId, SecretId, TaskId};
 use crate::secret::GuardedBytes;
 
 /// A node's current assignment: the payloads and each task's grants. It is held only in memory.
@@ -18,7 +18,8 @@ use crate::secret::GuardedBytes;
 ///
 /// ```
 /// use nodeseal::delivery::Assigned;
-/// use nodeseal::grant::{Assignment, AssignmentChange, Grant, NodeId, Position, Scope, SecretId, Target, TaskId};
+/// use nodeseal::grant::{Assignment, AssignmentChange, Grant, Position, Scope, Target};
+/// use nodeseal::id::{NodeId, SecretId, TaskId};
 /// use nodeseal::secret::SecretBytes;
 ///
 /// let (node, task, secret) = (NodeId::new("w1")?, TaskId::new("t1")?, SecretId::new("s1")?);
@@ -82,7 +83,7 @@ impl Assigned {
     /// Returns the granted secret versions whose payloads have not arrived, in sorted order.
     ///
     /// A manager withholds a payload that it could not audit or open, and delivery for the affected tasks fails with
-    /// [`Error::NotAssigned`]. Keep polling as usual: each answer includes the payloads that can be opened by then, and
+    /// [`DeliveryError::NotAssigned`]. Keep polling as usual: each answer includes the payloads that can be opened by then, and
     /// [`Changed::tasks`] lists the tasks that received one.
     #[must_use]
     pub fn missing(&self) -> Vec<(SecretId, u64)> {
@@ -99,16 +100,16 @@ impl Assigned {
     ///
     /// On error, nothing changes.
     ///
-    /// - [`Error::Stale`]: it is older than the current one. This is harmless: it was delayed or came from a lagging
+    /// - [`DeliveryError::Stale`]: it is older than the current one. This is harmless: it was delayed or came from a lagging
     ///   manager.
-    /// - [`Error::Gap`]: it does not continue from the current sequence. Ask again.
+    /// - [`DeliveryError::Gap`]: it does not continue from the current sequence. Ask again.
     /// - [`Error::RolledBack`]: it predates a restore of the cluster.
     /// - [`Error::OtherIdentity`]: it is for another node, or from another cluster that was restored from the same
     ///   state. Only the node's operator can decide to follow that cluster ([`Assigned::clear`]).
-    pub fn take(&mut self, assignment: Assignment) -> Result<Changed> {
+    pub fn take(&mut self, assignment: Assignment) -> Result<Changed, DeliveryError> {
         let Assignment { node, scope, position, changes } = assignment;
         if node != self.node {
-            return Err(other("node", &self.node, &node));
+            return Err(other("node", &self.node, &node).into());
         }
         let same = self.follows(&position)?;
         let lacked = self.missing();
@@ -133,7 +134,7 @@ impl Assigned {
             Scope::Since(from) => {
                 let at = self.sequence().filter(|_| same);
                 if at != Some(from) {
-                    return Err(Error::Gap { at, from });
+                    return Err(DeliveryError::Gap { at, from });
                 }
                 self.make(changes, &mut changed);
             }
@@ -145,20 +146,20 @@ impl Assigned {
     }
 
     /// Rejects a position older than the last one seen. Returns `true` if it is in the same incarnation.
-    fn follows(&self, next: &Position) -> Result<bool> {
+    fn follows(&self, next: &Position) -> Result<bool, DeliveryError> {
         let Some(Position { incarnation, sequence }) = self.seen else { return Ok(false) };
         let (found, expected) = (next.incarnation.number(), incarnation.number());
         if found < expected {
-            return Err(Error::RolledBack { what: "cluster's incarnation", found, expected });
+            return Err(Error::RolledBack { what: "cluster's incarnation", found, expected }.into());
         }
         if found > expected {
             return Ok(false);
         }
         if next.incarnation != incarnation {
-            return Err(other("incarnation", &incarnation, &next.incarnation));
+            return Err(other("incarnation", &incarnation, &next.incarnation).into());
         }
         if next.sequence < sequence {
-            return Err(Error::Stale { found: next.sequence, at: sequence });
+            return Err(DeliveryError::Stale { found: next.sequence, at: sequence });
         }
         Ok(true)
     }
@@ -266,17 +267,17 @@ impl<'a> TaskSecrets<'a> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::NotGranted`] if the task was not granted it, whether or not it exists, and with
-    /// [`Error::NotAssigned`] if the node has not received it.
-    pub fn get(&self, secret: &SecretId, version: u64) -> Result<&'a GuardedBytes> {
+    /// Fails with [`DeliveryError::NotGranted`] if the task was not granted it, whether or not it exists, and with
+    /// [`DeliveryError::NotAssigned`] if the node has not received it.
+    pub fn get(&self, secret: &SecretId, version: u64) -> Result<&'a GuardedBytes, DeliveryError> {
         let granted =
             self.grants.iter().any(|grant| grant.secret == *secret && grant.version == version);
         let (task, name) = (self.task.to_string(), secret.to_string());
         if !granted {
-            return Err(Error::NotGranted { task, secret: name });
+            return Err(DeliveryError::NotGranted { task, secret: name });
         }
         let payload = self.payloads.get(&(secret.clone(), version));
-        let payload = payload.ok_or(Error::NotAssigned { task, secret: name })?;
+        let payload = payload.ok_or(DeliveryError::NotAssigned { task, secret: name })?;
         payload.check()?;
         Ok(payload)
     }

@@ -14,7 +14,7 @@ use super::mountinfo::{self, Mount, Mounts};
 use super::report::{DeliveryReport, Missing};
 use super::set::Set;
 use super::tree::{self, Item};
-use super::{DeliveryOptions, mount};
+use super::{DeliveryError, DeliveryOptions, mount};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self as files, File, Fs, Lock, RealFs};
 use crate::key::{Identity, valid_name};
@@ -56,7 +56,11 @@ pub(super) struct TaskDir {
 }
 
 impl Root {
-    pub(super) fn open(path: PathBuf, me: &Identity, options: DeliveryOptions) -> Result<Self> {
+    pub(super) fn open(
+        path: PathBuf,
+        me: &Identity,
+        options: DeliveryOptions,
+    ) -> Result<Self, DeliveryError> {
         RealFs.create_dir_all(&path).map_err(|e| Error::io("create", &path, e))?;
         let base = fs::open(&path, SEEN, Mode::empty()).map_err(failed("open", &path))?;
         let stat = fs::fstat(&base).map_err(failed("stat", &path))?;
@@ -74,7 +78,7 @@ impl Root {
             .into());
         }
         if options.in_place && !options.disk && !in_memory(&base).map_err(failed("stat", &path))? {
-            return Err(Error::NotInMemory(path));
+            return Err(DeliveryError::NotInMemory(path));
         }
         let lock = path.join(LOCK);
         let held = match RealFs.try_lock(&lock) {

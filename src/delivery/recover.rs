@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::mountinfo::Mounts;
 use super::{Deliveries, Delivery};
 use crate::error::{Error, Result};
-use crate::grant::TaskId;
+use crate::id::TaskId;
 
 /// The result of [`Deliveries::recover`].
 #[derive(Debug, Default)]

@@ -23,8 +23,9 @@ use rustix::io::Errno;
 
 use super::tree::{self, Item, Wiped};
 use crate::error::{Error, Result};
-use crate::grant::{Grant, Target, wire};
+use crate::grant::{Grant, Target};
 use crate::secret::SecretBytes;
+use crate::wire;
 
 const DATA: &str = "..data";
 const NEXT: &str = "..data.next";
@@ -450,7 +451,7 @@ fn is_link(folder: &OwnedFd, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grant::SecretId;
+    use crate::id::SecretId;
 
     /// The certificate has no predecessor, so its new file is removed whichever attempt the key fails on.
     #[test]

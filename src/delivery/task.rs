@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use super::folder::TaskDir;
 use super::tree::Item;
-use super::{DeliveryReport, Inner, TaskSecrets, complete, items};
+use super::{DeliveryError, DeliveryReport, Inner, TaskSecrets, complete, items};
 use crate::audit::{Action, Event};
 use crate::error::{Error, Misuse, Result};
-use crate::grant::{Grant, Target, TaskId, Time};
+use crate::grant::{Grant, Target};
+use crate::id::TaskId;
+use crate::time::Time;
 
 /// A guard that owns a task's files. Dropping it wipes and removes them.
 #[must_use = "dropping it takes the files away"]
@@ -46,12 +48,15 @@ impl Withdrawn {
 }
 
 impl Delivery {
-    pub(super) fn create(inner: Arc<Inner>, secrets: &TaskSecrets<'_>) -> Result<Self> {
+    pub(super) fn create(
+        inner: Arc<Inner>,
+        secrets: &TaskSecrets<'_>,
+    ) -> Result<Self, DeliveryError> {
         let mut delivery = Self { inner, task: secrets.task().clone(), place: None };
         let created = items(secrets).and_then(|items| {
             complete(secrets, &items)?;
             delivery.report_all(Action::Delivered, secrets.grants())?;
-            delivery.inner.folder.create(delivery.task.as_str(), &items)
+            Ok(delivery.inner.folder.create(delivery.task.as_str(), &items)?)
         });
         delivery.place = Some(created.map_err(|error| delivery.refused(error))?);
         Ok(delivery)
@@ -104,7 +109,7 @@ impl Delivery {
     /// Fails with [`Misuse::State`] for another task's secrets and [`Error::OtherIdentity`] for another node's.
     /// Otherwise returns the first error of [`Withdrawn::check`], or fails like
     /// [`Deliveries::deliver`](super::Deliveries::deliver). Call it again to finish the remaining work.
-    pub fn update(&mut self, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>> {
+    pub fn update(&mut self, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>, DeliveryError> {
         self.check(secrets)?;
         let Some(place) = &self.place else { return Ok(Vec::new()) };
         let withdrawn = self.take_away(place, secrets.grants(), Stays::Replaced).check();
@@ -113,7 +118,8 @@ impl Delivery {
             Ok(_) => Ok(()),
             Err(_) => self.take_away(place, secrets.grants(), Stays::SameSecret).check(),
         };
-        withdrawn.and(rest).and(put)
+        withdrawn.and(rest)?;
+        put
     }
 
     /// Overwrites and removes the files that the task is no longer granted, without adding any. It continues after
@@ -208,7 +214,11 @@ impl Delivery {
     }
 
     /// Writes the files that are missing or out of date.
-    fn put(&self, place: &TaskDir, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>> {
+    fn put(
+        &self,
+        place: &TaskDir,
+        secrets: &TaskSecrets<'_>,
+    ) -> Result<Vec<Target>, DeliveryError> {
         let mut items = items(secrets)?;
         let held = place.set.grants()?;
         let held: BTreeSet<&Grant> = held.iter().collect();
@@ -246,7 +256,7 @@ impl Delivery {
     }
 
     /// Reports an error to the audit sink and returns it.
-    fn refused(&self, error: Error) -> Error {
+    fn refused<E: fmt::Display>(&self, error: E) -> E {
         let mut event = self.event(Action::Refused);
         event.detail = Some(error.to_string());
         // Return the original error.

@@ -45,25 +45,6 @@ impl fmt::Display for Error {
             Self::Busy(path) => {
                 write!(f, "{} is locked by another process or handle", path.display())
             }
-            Self::NotGranted { task, secret } => {
-                write!(f, "task {task} not authorized to access secret {secret}")
-            }
-            Self::NotAssigned { task, secret } => {
-                write!(f, "secret {secret} of task {task} is not on this node")
-            }
-            Self::Gap { at: Some(at), from } => {
-                write!(f, "the changes continue from sequence {from}, but the node is at {at}")
-            }
-            Self::Gap { at: None, from } => write!(
-                f,
-                "the changes continue from sequence {from}, but the node has no assignment"
-            ),
-            Self::Stale { found, at } => {
-                write!(
-                    f,
-                    "the assignment is stale: its sequence is {found}, but the node is at {at}"
-                )
-            }
             Self::OutOfOrder { found, expected } => write!(
                 f,
                 "sealed assignment {found} arrived instead of {expected}: start a new session"
@@ -77,7 +58,6 @@ impl fmt::Display for Error {
                     "the entries from {from} on were replaced while they were read: read again"
                 )
             }
-            Self::NotInMemory(path) => write!(f, "{} is not memory-backed", path.display()),
             Self::Unprotected(report) => write!(f, "keys are not fully protected: {report}"),
             Self::Poisoned => f.write_str("an earlier write failed: reopen before continuing"),
             Self::Unrecorded { store, source } => write!(

@@ -1,11 +1,11 @@
 //! Grants, and the assignments that carry them to a node.
 
-use super::id::{NodeId, SecretId, TaskId};
 use super::position::Position;
 use super::target::{Mode, Target};
-use super::wire::{self, choice, record};
 use crate::error::Result;
+use crate::id::{NodeId, SecretId, TaskId};
 use crate::secret::SecretBytes;
+use crate::wire::{self, choice, record};
 
 const FORMAT: u8 = 1;
 const WHAT: &str = "an assignment";
@@ -148,7 +148,7 @@ impl Assignment {
     }
 
     /// Encodes the assignment with its payloads in plaintext, for a transport that is confidential all the way to the
-    /// node. For other transports, use [`NodeCard::outbox`](crate::key::NodeCard::outbox).
+    /// node. For other transports, use [`NodeCard::outbox`](crate::grant::NodeCard::outbox).
     #[must_use]
     pub fn encode(&self) -> SecretBytes {
         let payloads: usize = self.changes.iter().map(AssignmentChange::payload_len).sum();

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::wire::record;
+use crate::wire::record;
 
 /// The identifier of one lifetime of a cluster's state: a number and 16 random bytes.
 ///

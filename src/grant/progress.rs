@@ -1,9 +1,9 @@
 //! The progress that a node reports when it requests an assignment.
 
-use super::id::SecretId;
 use super::position::Position;
-use super::wire::{self, record};
 use crate::error::Result;
+use crate::id::SecretId;
+use crate::wire::{self, record};
 
 const FORMAT: u8 = 1;
 

@@ -1,9 +1,9 @@
 //! A service's references to secrets.
 
-use super::id::SecretId;
 use super::target::{Mode, Target, check_targets};
-use super::wire::{choice, record};
 use crate::error::{Misuse, Result};
+use crate::id::SecretId;
+use crate::wire::{choice, record};
 
 /// The version of a secret that a reference selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -24,7 +24,8 @@ choice!(Follow { 0 => Current, 1 => Pinned(number) });
 /// # Examples
 ///
 /// ```
-/// use nodeseal::grant::{Follow, Mode, Reference, SecretId, Target};
+/// use nodeseal::grant::{Follow, Mode, Reference, Target};
+/// use nodeseal::id::SecretId;
 ///
 /// let reference = Reference::new(SecretId::new("s1")?, "tls_key")?
 ///     .at(Target::new("tls/key.pem")?)

@@ -4,9 +4,9 @@ use core::fmt;
 use core::str::FromStr;
 use std::sync::Arc;
 
-use super::wire::{self, Reader, Wire};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretBytes;
+use crate::wire::{self, Reader, Wire};
 
 /// Maximum length of a target, in bytes: the file system's limit for one name.
 const MAX_LEN: usize = 255;

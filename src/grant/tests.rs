@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::error::Error;
+use crate::id::{NodeId, SecretId, TaskId};
 use crate::secret::SecretBytes;
 
 fn secret(text: &str) -> SecretId {

@@ -14,9 +14,9 @@ use super::{Keyring, Location};
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Unreplaced};
-use crate::grant::Time;
 use crate::key::{Costs, Credential, CredentialRef, Identity, SlotId};
 use crate::secret::{self, SecretBytes, SecretKey};
+use crate::time::Time;
 
 /// The policy for key files that are not locked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use crate::crypto::hpke::{Psk, Receiver as Opener};
 use crate::crypto::xwing::SHARE_LEN;
 use crate::crypto::{random, shamir, verdict, xwing};
 use crate::error::{Error, Result};
-use crate::grant::NodeId;
+use crate::id::NodeId;
 use crate::key::psk;
 use crate::keyring::{Provider, WayError};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};

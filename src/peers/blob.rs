@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::{HOLDERS, Peer};
 use crate::crypto::hkdf;
 use crate::error::{Error, Result};
-use crate::grant::wire::{self, record};
 use crate::secret::SecretKey;
+use crate::wire::{self, record};
 
 const FORMAT: u8 = 1;
 pub(super) const CONFIRM_LEN: usize = 16;

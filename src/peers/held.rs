@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 
 use super::message::{Ask, FileId};
 use crate::error::Result;
-use crate::grant::NodeId;
-use crate::grant::wire::{self, Wire, record};
+use crate::id::NodeId;
 use crate::secret::{SecretBytes, SecretKey};
+use crate::wire::{self, Wire, record};
 
 const FORMAT: u8 = 1;
 /// Questions of one generation that are answered without an operator. One is a restart; a second one is a crash soon

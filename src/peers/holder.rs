@@ -7,15 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::asking::PSK_ID;
 use super::held::{Held, Refusal, Share};
 use super::message::{Ask, Message, Reply};
-use crate::Keyring;
 use crate::audit::{Action, Event, Sink};
 use crate::crypto::hpke::{Psk, Sender};
 use crate::crypto::{TAG_LEN, xwing};
 use crate::error::Result;
-use crate::grant::{NodeId, Time};
+use crate::id::NodeId;
 use crate::key::{Protection, psk};
+use crate::keyring::Keyring;
 use crate::keyring::{PEER_SHARES, are_same};
 use crate::secret::{GuardedBytes, SecretBytes};
+use crate::time::Time;
 
 /// The status of a requesting node, as the answering manager knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use crate::crypto::hpke::SUITE;
 use crate::crypto::xwing::PUBLIC_LEN;
 use crate::crypto::{hkdf, hmac};
 use crate::error::Result;
-use crate::grant::NodeId;
-use crate::grant::wire::{self, Wire, choice, record};
+use crate::id::NodeId;
 use crate::secret::{SecretBytes, SecretKey};
+use crate::wire::{self, Wire, choice, record};
 
 const FORMAT: u8 = 1;
 

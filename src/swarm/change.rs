@@ -36,7 +36,6 @@ use turn::{ResolvedChange, again};
 
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Lock};
-use crate::grant::Time;
 use crate::key::{Rekey, UnlockKey};
 use crate::secret::SecretBytes;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE, of_key};
@@ -45,6 +44,7 @@ use crate::swarm::finding::{Finding, Findings};
 use crate::swarm::folder::{Layout, NodeKind};
 use crate::swarm::start;
 use crate::swarm::state::{is_old_key, read_key_file};
+use crate::time::Time;
 use crate::wal::etcd::SEGMENT_SIZE;
 
 /// A change to a manager's directory.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use crate::error::{Error, Misuse, Result};
 use crate::fs::Fs;
-use crate::grant::Time;
 use crate::key::UnlockKey;
 use crate::keyring::Location;
 use crate::secret::SecretBytes;
@@ -26,6 +25,7 @@ use crate::swarm::redact::{self, Redacted};
 use crate::swarm::salvage::{Salvage, SalvageReport, Source};
 use crate::swarm::state::ManagerState;
 use crate::swarm::table::{self, Table};
+use crate::time::Time;
 
 /// A Swarm manager's state directory.
 ///

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use nodeseal::Error;
-use nodeseal::delivery::{Deliveries, DeliveryOptions};
+use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions};
 use nodeseal::grant::Target;
 
 use crate::namespace::{As, child, in_namespaces, role};
@@ -36,19 +36,22 @@ fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
             assert_empty(&dir);
             refused
         };
-        assert!(matches!(refused(&["a", "a"], 0), Error::Misuse(_)));
+        assert!(matches!(refused(&["a", "a"], 0), DeliveryError::Other(Error::Misuse(_))));
         for targets in [["a", "a/b"], ["a/b", "a"]] {
-            assert!(matches!(refused(&targets, 0), Error::Misuse(_)));
+            assert!(matches!(refused(&targets, 0), DeliveryError::Other(Error::Misuse(_))));
         }
         if who == As::User {
             let refused = refused(&["a"], 7);
-            assert!(matches!(refused, Error::Unsupported { .. }), "{refused}");
+            assert!(
+                matches!(refused, DeliveryError::Other(Error::Unsupported { .. })),
+                "{refused}"
+            );
             assert!(refused.to_string().contains("uid 7"), "{refused}");
         }
         let mut assigned = with_task(&[]);
         assign(&mut assigned, "nodeseal.lock", 1, &[("a", 0, 0, 0o444, PAYLOAD)]);
         let refused = folder.deliver(&assigned.task(&task_id("nodeseal.lock")).unwrap());
-        assert!(matches!(refused, Err(Error::Misuse(_))));
+        assert!(matches!(refused, Err(DeliveryError::Other(Error::Misuse(_)))));
         assert_empty(&dir);
     });
 }
@@ -65,7 +68,8 @@ fn a_process_that_may_not_mount_is_told_so() {
         let secrets = assigned.task(&task_id("t1")).unwrap();
         let folder = Deliveries::open(dir.join("mounted"), &me(), DeliveryOptions::new()).unwrap();
         let refused = folder.deliver(&secrets).unwrap_err();
-        let Error::Io { op: "mount a tmpfs for", source, .. } = refused else {
+        let DeliveryError::Other(Error::Io { op: "mount a tmpfs for", source, .. }) = refused
+        else {
             panic!("{refused}")
         };
         assert_eq!(source.kind(), ErrorKind::PermissionDenied);
@@ -80,7 +84,10 @@ fn a_process_that_may_not_mount_is_told_so() {
         assert_empty(&dir.join("placed"));
         let others = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let refused = folder.deliver(&others.task(&task_id("t1")).unwrap()).unwrap_err();
-        assert!(matches!(refused, Error::Io { op: "chown", .. }), "{refused}");
+        assert!(
+            matches!(refused, DeliveryError::Other(Error::Io { op: "chown", .. })),
+            "{refused}"
+        );
         assert_empty(&dir.join("placed"));
         return;
     }
@@ -115,12 +122,12 @@ fn a_name_that_is_taken_is_refused() {
         let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let again = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
-        assert!(matches!(again, Error::Exists(_)), "{again}");
+        assert!(matches!(again, DeliveryError::Other(Error::Exists(_))), "{again}");
         assert_eq!(fs::read(delivery.path().join("a")).unwrap(), PAYLOAD, "the first one stays");
         drop(delivery);
         symlink(&outside, dir.join("t1")).unwrap();
         let through = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
-        assert!(matches!(through, Error::Exists(_)), "{through}");
+        assert!(matches!(through, DeliveryError::Other(Error::Exists(_))), "{through}");
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
         // What is no folder is not ours to remove.
         let found = folder.recover([]).unwrap();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodeseal::Error;
-use nodeseal::delivery::{Deliveries, DeliveryOptions, Missing};
+use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Missing};
 use rustix::fs::StatVfsMountFlags;
 
 use crate::namespace::{As, in_namespaces};
@@ -126,7 +126,10 @@ fn noswap_can_be_required() {
                 assert_eq!(who, As::Root);
                 assert_eq!(delivery.report().missing(), []);
             }
-            Err(error) => assert!(matches!(error, Error::Unsupported { what: "tmpfs", .. })),
+            Err(error) => assert!(matches!(
+                error,
+                DeliveryError::Other(Error::Unsupported { what: "tmpfs", .. })
+            )),
         }
         assert_empty(&dir);
     });
@@ -147,7 +150,9 @@ fn a_full_tmpfs_is_an_error_and_changes_nothing() {
         let folder =
             Deliveries::open(&dir, &me(), DeliveryOptions::new().size_limit(8192)).unwrap();
         let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
-        let Error::Io { op: "write", source, .. } = refused else { panic!("{refused}") };
+        let DeliveryError::Other(Error::Io { op: "write", source, .. }) = refused else {
+            panic!("{refused}")
+        };
         assert_eq!(source.kind(), io::ErrorKind::StorageFull);
         assert_empty(&dir);
 
@@ -158,7 +163,10 @@ fn a_full_tmpfs_is_an_error_and_changes_nothing() {
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         assign(&mut assigned, "t1", 3, &[("a", 0, 0, 0o444, &b), ("b", 0, 0, 0o444, &b)]);
         let refused = delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
-        assert!(matches!(refused, Error::Io { op: "write", .. }), "{refused}");
+        assert!(
+            matches!(refused, DeliveryError::Other(Error::Io { op: "write", .. })),
+            "{refused}"
+        );
         let there = tree(delivery.path());
         assert_eq!(there, [(delivery.path().join("a"), Some(a.to_vec()))]);
         assign(&mut assigned, "t1", 4, &[("a", 0, 0, 0o444, &b)]);
@@ -293,7 +301,7 @@ fn what_cannot_be_recorded_is_not_delivered() {
         let folder = Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
         events.refuse(true);
         let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
-        assert!(matches!(refused, Error::Poisoned));
+        assert!(matches!(refused, DeliveryError::Other(Error::Poisoned)));
         assert_empty(&dir);
         events.refuse(false);
         let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
@@ -313,7 +321,7 @@ fn a_folder_that_is_not_in_memory_is_refused_unless_told_otherwise() {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let refused = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap_err();
-        assert!(matches!(refused, Error::NotInMemory(path) if path == dir));
+        assert!(matches!(refused, DeliveryError::NotInMemory(path) if path == dir));
         let assigned = with_task(&[("d/a", 0, 0, 0o400, PAYLOAD)]);
         let deliver = |dir: &Path, options: DeliveryOptions| {
             let folder = Deliveries::open(dir, &me(), options).unwrap();
@@ -342,13 +350,13 @@ fn a_folder_has_one_owner_and_holds_nothing_else() {
         let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         assert!(matches!(
             Deliveries::open(&dir, &me(), DeliveryOptions::new()),
-            Err(Error::Busy(_))
+            Err(DeliveryError::Other(Error::Busy(_)))
         ));
         drop(folder);
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
         assert!(matches!(
             Deliveries::open(&dir, &me(), DeliveryOptions::new()),
-            Err(Error::Misuse(_))
+            Err(DeliveryError::Other(Error::Misuse(_)))
         ));
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).unwrap();
         // A link to it is not it; and a stranger's folder is not ours, whoever gave it to us.
@@ -356,13 +364,13 @@ fn a_folder_has_one_owner_and_holds_nothing_else() {
         std::os::unix::fs::symlink(&dir, &link).unwrap();
         assert!(matches!(
             Deliveries::open(&link, &me(), DeliveryOptions::new()),
-            Err(Error::Io { .. })
+            Err(DeliveryError::Other(Error::Io { .. }))
         ));
         if who == As::Root {
             std::os::unix::fs::chown(&dir, Some(7), None).unwrap();
             assert!(matches!(
                 Deliveries::open(&dir, &me(), DeliveryOptions::new()),
-                Err(Error::Misuse(_))
+                Err(DeliveryError::Other(Error::Misuse(_)))
             ));
         }
         let home = disk.path().join("home");
@@ -371,7 +379,7 @@ fn a_folder_has_one_owner_and_holds_nothing_else() {
         fs::create_dir(home.join("letters")).unwrap();
         assert!(matches!(
             Deliveries::open(&home, &me(), DeliveryOptions::new()),
-            Err(Error::Misuse(_))
+            Err(DeliveryError::Other(Error::Misuse(_)))
         ));
         assert!(home.join("letters").exists());
     });

@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nodeseal::delivery::{Deliveries, DeliveryOptions};
+use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions};
 use nodeseal::{Error, Identity};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::fs::{Mode, OFlags};
@@ -175,7 +175,8 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
             for (cluster, node) in [("prod", "w2"), ("test", "w1")] {
                 let other = Identity::new(cluster, node).unwrap();
                 let refused = Deliveries::open(&dir, &other, options()).unwrap_err();
-                let Error::OtherIdentity { expected, found, .. } = refused else {
+                let DeliveryError::Other(Error::OtherIdentity { expected, found, .. }) = refused
+                else {
                     panic!("{refused}")
                 };
                 assert_eq!((expected, found.as_str()), (format!("{cluster}/{node}"), "prod/w1"));
@@ -184,7 +185,10 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
             let elsewhere =
                 Deliveries::open(memory.path().join("other"), &other, options()).unwrap();
             let refused = elsewhere.deliver(&secrets).unwrap_err();
-            assert!(matches!(refused, Error::OtherIdentity { .. }), "{refused}");
+            assert!(
+                matches!(refused, DeliveryError::Other(Error::OtherIdentity { .. })),
+                "{refused}"
+            );
 
             // Somebody made folders of their own in it: with files, without, and under a task's name.
             for name in ["mydata", "empty", "t2"] {
@@ -317,7 +321,13 @@ fn an_selinux_context_that_the_kernel_refuses_is_reported() {
         let folder = Deliveries::open(&dir, &me(), options).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
-        assert!(matches!(refused, Error::Unsupported { what: "SELinux context", .. }), "{refused}");
+        assert!(
+            matches!(
+                refused,
+                DeliveryError::Other(Error::Unsupported { what: "SELinux context", .. })
+            ),
+            "{refused}"
+        );
         assert!(refused.to_string().contains(context), "{refused}");
         assert_empty(&dir);
     });

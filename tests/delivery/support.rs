@@ -8,9 +8,9 @@ use std::sync::{Mutex, PoisonError};
 use nodeseal::audit::{Event, Sink};
 use nodeseal::delivery::Assigned;
 use nodeseal::grant::{
-    Assignment, AssignmentChange, Grant, Incarnation, Mode, NodeId, Position, Scope, SecretId,
-    Target, TaskId,
+    Assignment, AssignmentChange, Grant, Incarnation, Mode, Position, Scope, Target,
 };
+use nodeseal::id::{NodeId, SecretId, TaskId};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Identity, Result};
 

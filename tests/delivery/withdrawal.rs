@@ -7,8 +7,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use nodeseal::Error;
-use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryOptions};
-use nodeseal::grant::{Grant, Mode, SecretId, Target};
+use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryError, DeliveryOptions};
+use nodeseal::grant::{Grant, Mode, Target};
+use nodeseal::id::SecretId;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
@@ -27,7 +28,7 @@ pub(crate) fn payload(secret: &str, version: u64) -> Vec<u8> {
     format!("payload of {secret} {version} ").repeat(100).into_bytes()
 }
 
-fn update(delivery: &mut Delivery, assigned: &Assigned) -> nodeseal::Result<Vec<Target>> {
+fn update(delivery: &mut Delivery, assigned: &Assigned) -> Result<Vec<Target>, DeliveryError> {
     delivery.update(&assigned.task(&task_id("t1")).unwrap())
 }
 
@@ -83,7 +84,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
             missing.1 = None;
             give(&mut assigned, "t1", vec![missing]);
             let error = update(&mut delivery, &assigned).unwrap_err();
-            assert!(matches!(error, Error::NotAssigned { .. }), "{error}");
+            assert!(matches!(error, DeliveryError::NotAssigned { .. }), "{error}");
             assert!(gone(&delivery));
             give(&mut assigned, "t1", first());
             update(&mut delivery, &assigned).unwrap();

@@ -2,10 +2,9 @@
 
 use std::fs;
 
-use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions};
-use nodeseal::grant::{
-    Assignment, AssignmentChange, Grant, Mode, NodeId, Position, Scope, SecretId, Target, TaskId,
-};
+use nodeseal::delivery::{Assigned, Deliveries, DeliveryError, DeliveryOptions};
+use nodeseal::grant::{Assignment, AssignmentChange, Grant, Mode, Position, Scope, Target};
+use nodeseal::id::{NodeId, SecretId, TaskId};
 use nodeseal::secret::SecretBytes;
 
 use super::alone;
@@ -46,9 +45,13 @@ fn a_child_cannot_withdraw_or_deliver() {
     let prepared = (folder.clone(), one);
     let (_, one) = child_leaves(dir.path(), prepared, |(folder, mut one)| {
         let secrets = assigned.task(&task).unwrap();
-        refused("deliver", folder.deliver(&secrets));
+        let cause = |error| match error {
+            DeliveryError::Other(error) => error,
+            other => panic!("{other}"),
+        };
+        refused("deliver", folder.deliver(&secrets).map_err(cause));
         refused("recover", folder.recover([]));
-        refused("update", one.update(&secrets));
+        refused("update", one.update(&secrets).map_err(cause));
         refused("release", one.release());
         drop(folder);
     });

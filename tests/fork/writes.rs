@@ -7,13 +7,14 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use nodeseal::audit::{Action, AuditKey, Event, FileSink, Sink};
-use nodeseal::grant::Time;
+use nodeseal::audit::{Action, Event, Sink};
+use nodeseal::audit_file::{AuditKey, FileSink};
 use nodeseal::key::LockRecord;
 use nodeseal::keyring::SlotKind;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::{Change, Options, RotationStep};
+use nodeseal::time::Time;
 use nodeseal::{
     Costs, Error, Identity, Keyring, LockPolicy, Misuse, Opened, Passphrase, Protector, Reason,
     Rekey, Result, Store, UnlockKey,

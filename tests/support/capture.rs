@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nodeseal::UnlockKey;
-use nodeseal::grant::Time;
 use nodeseal::swarm::{Directory, Plan};
+use nodeseal::time::Time;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use nodeseal::grant::Time;
 use nodeseal::swarm::{Directory, FindingKind, ManagerChange, Plan};
+use nodeseal::time::Time;
 
 use super::capture::Capture;
 use super::segment;

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use nodeseal::Error;
-use nodeseal::grant::Time;
 use nodeseal::swarm::{self, Directory, FindingKind, ManagerChange, Plan, Severity};
+use nodeseal::time::Time;
 
 use crate::{Capture, beside, segment};
 

@@ -2,9 +2,12 @@
 
 use nodeseal::audit::{Event, Sink};
 use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
-use nodeseal::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
-use nodeseal::key::{Identity, NodeKey};
+use nodeseal::grant::NodeKey;
+use nodeseal::grant::{NodeProgress, Reference};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
+use nodeseal::key::Identity;
 use nodeseal::secret::SecretBytes;
+use nodeseal::time::Time;
 
 use super::watch::{live, wiped};
 

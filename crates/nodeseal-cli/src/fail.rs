@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+#[cfg(target_os = "linux")]
+use nodeseal::delivery::DeliveryError;
 use nodeseal::{Error, ErrorKind, Misuse};
 
 use crate::cluster::Wait;
@@ -100,6 +102,16 @@ impl Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::Library(error)
+    }
+}
+
+#[cfg(target_os = "linux")]
+impl From<DeliveryError> for Failure {
+    fn from(error: DeliveryError) -> Self {
+        match error {
+            DeliveryError::Other(error) => Self::Library(error),
+            refused => Self::Refused(refused.to_string()),
+        }
     }
 }
 

@@ -16,9 +16,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use change::What;
-use nodeseal::grant::Time;
 use nodeseal::swarm::objects::{Secret, Timestamp};
 use nodeseal::swarm::{self, Directory, Finding, FindingKind, Severity};
+use nodeseal::time::Time;
 use nodeseal::{Error, Rekey, UnlockKey};
 pub(crate) use objects::kind;
 use progress::Work;

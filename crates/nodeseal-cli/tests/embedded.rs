@@ -33,7 +33,7 @@ use std::path::Path;
 use std::process::Output;
 
 use nodeseal::audit::{Action, Event};
-use nodeseal::grant::Time;
+use nodeseal::time::Time;
 use serde_json::Value;
 use support::run;
 

@@ -146,7 +146,7 @@ impl Made {
     fn words(&self, dir: &Path, line: &str) -> Vec<String> {
         let dir = dir.to_str().unwrap();
         let line = line.replace('@', dir).replace("TASK", &self.task);
-        let line = line.replace("NOW", &nodeseal::grant::Time::now().to_string());
+        let line = line.replace("NOW", &nodeseal::time::Time::now().to_string());
         let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         if words[0] == "recovery" && !["enroll", "drop"].contains(&&*words[1]) {
             return words; // offline

@@ -21,9 +21,9 @@ use std::path::Path;
 use cluster::{Cluster, payload};
 use daemon::{Daemon, Docker};
 use nodeseal::UnlockKey;
-use nodeseal::grant::Time;
 use nodeseal::secret::SecretKey;
 use nodeseal::swarm::{Directory, Plan};
+use nodeseal::time::Time;
 use segment::{ENTRY, Frame, STATE, only};
 
 /// A cluster that holds these secrets, a copy of its folder kept.

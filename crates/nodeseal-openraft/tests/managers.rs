@@ -16,9 +16,8 @@ use std::time::Duration;
 use network::{Network, Types};
 use nodeseal::cluster::{Labels, NewSecret, Request, TaskState, UnlockKeyTask};
 use nodeseal::fs::{Loss, SimFs};
-use nodeseal::grant::{
-    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
-};
+use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
 use nodeseal::keyring::Location;
 use nodeseal::secret::SecretKey;
 use nodeseal::store::Options;

@@ -13,9 +13,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use nodeseal::Error;
 use nodeseal::cluster::{Labels, NewSecret, NotDispatched, Request, TaskState};
 use nodeseal::fs::{Loss, SimFs};
-use nodeseal::grant::{
-    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
-};
+use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
 use nodeseal_raft::Log;
 use nodeseal_raft::format::{Entry, LeaderId, LogId, Membership, Payload};
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome, Machine, restart_audit, restore};

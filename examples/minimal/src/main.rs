@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use network::{Network, Types};
 use nodeseal::cluster::{Labels, NewSecret, Request, TaskState};
-use nodeseal::grant::{
-    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId,
-};
+use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
 use openraft::Config;

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use nodeseal::grant::NodeId;
+use nodeseal::id::NodeId;
 use nodeseal::secret::SecretBytes;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

@@ -7,10 +7,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nodeseal::cluster::{Backup, Cluster, Command, Found, Outcome, Request};
-use nodeseal::grant::{NodeId, Time};
+use nodeseal::id::NodeId;
 use nodeseal::peers::Holder;
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Options;
+use nodeseal::time::Time;
 use nodeseal::{
     Identity, Keyring, LockPolicy, LockRecord, LockedKeyring, Opened, Protector, Store, UnlockKey,
 };

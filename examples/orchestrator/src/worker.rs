@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions};
-use nodeseal::grant::{Assignment, NodeProgress, TaskId};
+use nodeseal::grant::{Assignment, NodeProgress};
+use nodeseal::id::TaskId;
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::block_in_place;

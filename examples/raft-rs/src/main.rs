@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{Cluster, Labels, NewSecret, Request, TaskState};
-use nodeseal::grant::{
-    AssignmentChange, NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time,
-};
+use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
+use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
+use nodeseal::time::Time;
 use nodeseal::{LockRecord, Store, UnlockKey};
 use nodeseal_example_raft_rs::home;
 use nodeseal_example_raft_rs::node::{Handle, Node, Unanswered};

@@ -10,10 +10,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nodeseal::Store;
-use nodeseal::audit::AuditAnchor;
+use nodeseal::audit_file::AuditAnchor;
 use nodeseal::cluster::{Cluster, Command, Engine, Outcome, Refusal, Replica, Request};
-use nodeseal::grant::Time;
 use nodeseal::store::Change;
+use nodeseal::time::Time;
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};

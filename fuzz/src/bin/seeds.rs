@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nodeseal::cluster::{self, Backup, Cluster};
-use nodeseal::grant::Time;
 use nodeseal::key::RecoveryKey;
 use nodeseal::secret::SecretKey;
 use nodeseal::swarm::Directory;
+use nodeseal::time::Time;
 use nodeseal::{LockRecord, Protector, UnlockKey};
 use nodeseal_fuzz::fixed::{self, ACTIVE, DEKS, KEK, RETIRING};
 use nodeseal_fuzz::key_file::Field;

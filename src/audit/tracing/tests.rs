@@ -9,7 +9,8 @@ use tracing::{Metadata, Subscriber};
 
 use super::*;
 use crate::audit::Action;
-use crate::grant::{TaskId, Time};
+use crate::id::TaskId;
+use crate::time::Time;
 
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<String>>>);

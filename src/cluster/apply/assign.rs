@@ -8,7 +8,8 @@ use crate::cluster::Cluster;
 use crate::cluster::few::SmallMap;
 use crate::cluster::node::Touched;
 use crate::cluster::object::Task;
-use crate::grant::{Follow, Grant, NodeId, Reference, SecretId, TaskId};
+use crate::grant::{Follow, Grant, Reference};
+use crate::id::{NodeId, SecretId, TaskId};
 
 /// A task's grants on its node before a change.
 pub(super) struct Seen {

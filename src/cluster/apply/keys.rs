@@ -11,7 +11,7 @@ use crate::cluster::payload::{PayloadKey, SealedPayload};
 use crate::cluster::request::Resealed;
 use crate::cluster::wide;
 use crate::error::{Error, Result};
-use crate::grant::SecretId;
+use crate::id::SecretId;
 use crate::key::LockRecord;
 use crate::keyring::MAX_STEP;
 use crate::secret::SecretBytes;

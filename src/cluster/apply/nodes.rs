@@ -9,8 +9,9 @@ use crate::cluster::node::{Journal, KeyReport, Node};
 use crate::cluster::object::Referrer;
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
-use crate::grant::{Incarnation, NodeId, SecretId};
-use crate::key::NodeCard;
+use crate::grant::Incarnation;
+use crate::grant::NodeCard;
+use crate::id::{NodeId, SecretId};
 
 impl Applier<'_> {
     pub(super) fn put_node(&mut self, id: NodeId, labels: Labels, card: Option<NodeCard>) -> Done {

@@ -9,7 +9,8 @@ use crate::cluster::object::{Secret, Users, Version};
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::payload::SealedPayload;
 use crate::cluster::request::{NewSecret, SecretChange};
-use crate::grant::{Folded, Follow, Reference, SecretId, TaskId};
+use crate::grant::{Follow, Reference};
+use crate::id::{Folded, SecretId, TaskId};
 
 impl Applier<'_> {
     pub(super) fn create_secret(&mut self, secret: NewSecret, payload: SealedPayload) -> Done {

@@ -10,7 +10,8 @@ use crate::cluster::map::Map;
 use crate::cluster::object::Service;
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
-use crate::grant::{Folded, Follow, Reference, SecretId, ServiceId, check_references};
+use crate::grant::{Follow, Reference, check_references};
+use crate::id::{Folded, SecretId, ServiceId};
 
 impl Applier<'_> {
     pub(super) fn create_service(

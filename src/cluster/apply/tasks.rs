@@ -7,7 +7,8 @@ use super::{Applier, Done};
 use crate::cluster::Cluster;
 use crate::cluster::object::{Generation, Service, Task, TaskState};
 use crate::cluster::outcome::{ObjectKind, Refusal};
-use crate::grant::{Grant, NodeId, ServiceId, TaskId};
+use crate::grant::Grant;
+use crate::id::{NodeId, ServiceId, TaskId};
 
 impl Applier<'_> {
     pub(super) fn create_task(

@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::audit::{Action, AuditAnchor, AuditKey, Event, FileSink};
+use crate::audit::{Action, Event};
+use crate::audit_file::{AuditAnchor, AuditKey, FileSink};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs};
-use crate::grant::Time;
 use crate::key::Protection;
 use crate::keyring::Keyring;
+use crate::time::Time;
 
 /// The attachment that holds the key.
 const KEY: &str = "audit-key";

@@ -7,7 +7,7 @@ use super::Replica;
 use crate::cluster::rotation::reseal_after;
 use crate::cluster::{Cluster, KeyReport, Request, Unopened};
 use crate::error::Result;
-use crate::grant::Time;
+use crate::time::Time;
 
 impl<L> Replica<L> {
     /// Returns the next request that the cluster needs from this manager, or `None` if nothing is left to do.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{Cluster, Command, Outcome, Replica, audit};
-use crate::audit::AuditAnchor;
+use crate::audit_file::AuditAnchor;
 use crate::error::{Misuse, Result};
 use crate::keyring::Keyring;
 
@@ -18,7 +18,7 @@ impl Replica<Engine> {
     ///
     /// `audit` is the path of the audit file, on the keyring's file system. The file is created on first start, and its
     /// key is attached to the keyring. `anchor` is the last value of
-    /// [`FileSink::anchor`](crate::audit::FileSink::anchor), and causes an older audit file to be refused.
+    /// [`FileSink::anchor`](crate::audit_file::FileSink::anchor), and causes an older audit file to be refused.
     /// [`Replica::note_audit`] saves it in the metadata of the engine's [`Store`](crate::Store), and
     /// [`Replica::audit_anchor`] returns it.
     ///
@@ -26,7 +26,7 @@ impl Replica<Engine> {
     ///
     /// # Errors
     ///
-    /// Fails like [`FileSink::open`](crate::audit::FileSink::open), or with
+    /// Fails like [`FileSink::open`](crate::audit_file::FileSink::open), or with
     /// [`Error::RolledBack`](crate::Error::RolledBack) if the audit file has events beyond `last`. In that case, either
     /// an older copy of the log was restored, or its tail was lost and the node needs a new audit file
     /// ([`Replica::with_new_audit`]).
@@ -50,7 +50,7 @@ impl Replica<Engine> {
     ///
     /// # Errors
     ///
-    /// Fails like [`FileSink::restart`](crate::audit::FileSink::restart).
+    /// Fails like [`FileSink::restart`](crate::audit_file::FileSink::restart).
     pub fn with_new_audit(
         keyring: &Keyring,
         audit: impl Into<PathBuf>,

@@ -6,14 +6,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::{Cluster, Command, Order, Replica, audit};
-use crate::audit::{Action, AuditAnchor, AuditKey, Event, Sink};
+use crate::audit::{Action, Event, Sink};
+use crate::audit_file::{AuditAnchor, AuditKey};
 use crate::cluster::Request;
 use crate::error::{Error, ErrorKind, Misuse, Result};
 use crate::fs;
-use crate::grant::Time;
 use crate::seal::{Era, LogId};
 use crate::secret::SecretBytes;
 use crate::store::{Change, Store};
+use crate::time::Time;
 
 /// Key of the audit anchor in the store's metadata.
 const ANCHOR: &str = "audit-anchor";
@@ -64,8 +65,8 @@ impl Replica {
         Ok((cluster, lost))
     }
 
-    /// Returns the audit file's key and last saved anchor, for [`FileSink::peek`](crate::audit::FileSink::peek) or
-    /// [`FileSink::verify`](crate::audit::FileSink::verify).
+    /// Returns the audit file's key and last saved anchor, for [`FileSink::peek`](crate::audit_file::FileSink::peek) or
+    /// [`FileSink::verify`](crate::audit_file::FileSink::verify).
     ///
     /// # Errors
     ///

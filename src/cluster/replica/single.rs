@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use super::log::replay;
 use super::{Command, Outcome, Replica, audit};
-use crate::audit::{Action, Event, FileSink, Sink};
+use crate::audit::{Action, Event, Sink};
+use crate::audit_file::FileSink;
 use crate::cluster::{Refusal, Request, Unopened};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{Fs, RealFs};
-use crate::grant::Time;
 use crate::seal::{Era, LogId};
 use crate::store::{Change, Store};
+use crate::time::Time;
 
 impl Replica {
     /// Opens the replica whose log is `store`, and replays the log. `audit` is the path of the audit file.

@@ -4,17 +4,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Engine, Replica};
-use crate::audit::{AuditKey, FileSink};
+use crate::audit_file::{AuditKey, FileSink};
 use crate::cluster::{
     Backup, Cluster, Command, Labels, NewSecret, NotDispatched, Request, TaskState, UnlockKeyTask,
 };
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{Loss, SimFs};
-use crate::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId, Time};
+use crate::grant::{NodeProgress, Reference};
+use crate::id::{NodeId, SecretId, ServiceId, TaskId};
 use crate::key::{Identity, LockRecord, Protection, Reason, UnlockKey};
 use crate::keyring::{Keyring, Location, LockPolicy, Opened, Protector};
 use crate::secret::SecretKey;
 use crate::store::{Options, Store};
+use crate::time::Time;
 
 mod faults;
 mod untrusted;

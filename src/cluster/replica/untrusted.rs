@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::Replica;
-use crate::audit::{Action, FileSink, Line};
+use crate::audit::Action;
+use crate::audit_file::{FileSink, Line};
 use crate::error::{Error, ErrorKind, Result};
-use crate::grant::{SecretId, ServiceId, TaskId};
+use crate::id::{SecretId, ServiceId, TaskId};
 use crate::store::Store;
 
 /// The objects that changed at or after a log's first corrupted entry.

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use super::{Request, SecretChange};
 use crate::cluster::{KeyReport, Labels, Referrer, TaskState};
-use crate::grant::{NodeId, Reference, SecretId, ServiceId, TaskId};
-use crate::key::{LockRecord, NodeCard};
+use crate::grant::NodeCard;
+use crate::grant::Reference;
+use crate::id::{NodeId, SecretId, ServiceId, TaskId};
+use crate::key::LockRecord;
 
 impl Request {
     /// Returns an [`UpdateSecret`](Self::UpdateSecret).

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::delivery::Assigned;
+use crate::delivery::{Assigned, DeliveryError};
 
 /// A history: what its commands were, and what they mean for the node.
 #[derive(Clone)]
@@ -157,10 +157,10 @@ impl World {
         let (seen, at) = self.took.unwrap_or((branch, 0));
         let (seen, next) = (self.branches[seen].name, self.branches[branch].name);
         let right = match error {
-            Error::RolledBack { .. } => next.0 < seen.0,
-            Error::OtherIdentity { .. } => next.0 == seen.0 && next != seen,
-            Error::Stale { .. } => next == seen && sequence < at,
-            Error::Gap { .. } => scope != Scope::Complete,
+            DeliveryError::Other(Error::RolledBack { .. }) => next.0 < seen.0,
+            DeliveryError::Other(Error::OtherIdentity { .. }) => next.0 == seen.0 && next != seen,
+            DeliveryError::Stale { .. } => next == seen && sequence < at,
+            DeliveryError::Gap { .. } => scope != Scope::Complete,
             _ => false,
         };
         assert!(right, "{error}: {next:?} {sequence} after {seen:?} {at}");
@@ -235,7 +235,7 @@ fn a_lagging_manager_sends_nothing_and_its_old_assignment_is_not_taken() {
     let lagging = &world.managers[1].1;
     let refused = lagging.dispatch(&node("w1"), &world.node.progress()).unwrap_err();
     assert_eq!(refused, NotDispatched::Behind);
-    assert!(matches!(world.node.take(old), Err(Error::Stale { .. })));
+    assert!(matches!(world.node.take(old), Err(DeliveryError::Stale { .. })));
     assert_eq!(world.node.tasks().len(), 0);
     world.node.clear();
     assert_eq!(world.node.progress(), NodeProgress::default());

@@ -55,7 +55,12 @@ fn assigned() -> Assigned {
     assigned
 }
 
-fn sees(assigned: &Assigned, name: &str, secret: &str, version: u64) -> Result<Vec<u8>> {
+fn sees(
+    assigned: &Assigned,
+    name: &str,
+    secret: &str,
+    version: u64,
+) -> Result<Vec<u8>, DeliveryError> {
     let secrets = assigned.task(&task(name)).unwrap();
     secrets.get(&id(secret), version).map(|payload| payload.expose().to_vec())
 }
@@ -87,7 +92,7 @@ fn a_task_sees_what_it_was_granted_and_nothing_else() {
     // The error does not reveal whether the secret or version exists.
     for (secret, version) in [("c", 1), ("a", 2)] {
         let refused = sees(&assigned, "t2", secret, version);
-        assert!(matches!(refused, Err(Error::NotGranted { .. })));
+        assert!(matches!(refused, Err(DeliveryError::NotGranted { .. })));
     }
     assert!(assigned.task(&task("t3")).is_none());
     let said = format!("{assigned:?} {:?}", assigned.task(&task("t1")));
@@ -128,7 +133,7 @@ fn changes_are_made_in_their_order() {
     let changed = assigned.take(assignment(Scope::Since(7), 8, changes)).unwrap();
     assert_eq!(changed, Changed { tasks: vec![task("t1")], gone: vec![task("t2")] });
     assert_eq!(sees(&assigned, "t1", "a", 2).unwrap(), b"a 2");
-    assert!(matches!(sees(&assigned, "t1", "b", 1), Err(Error::NotGranted { .. })));
+    assert!(matches!(sees(&assigned, "t1", "b", 1), Err(DeliveryError::NotGranted { .. })));
     assert_eq!(assigned.payloads.len(), 1, "what no task needs is gone");
 }
 
@@ -138,15 +143,18 @@ fn a_gap_or_another_nodes_assignment_changes_nothing() {
     for from in [6, 8] {
         let changes = vec![AssignmentChange::TaskRemoved { task: task("t1") }];
         let refused = assigned.take(assignment(Scope::Since(from), 9, changes)).unwrap_err();
-        assert!(matches!(refused, Error::Gap { at: Some(7), .. }), "{refused}");
+        assert!(matches!(refused, DeliveryError::Gap { at: Some(7), .. }), "{refused}");
     }
     let other = NodeId::new("w2").unwrap();
     let complete = Assignment { node: other, ..assignment(Scope::Complete, 9, Vec::new()) };
-    assert!(matches!(assigned.take(complete), Err(Error::OtherIdentity { .. })));
+    assert!(matches!(
+        assigned.take(complete),
+        Err(DeliveryError::Other(Error::OtherIdentity { .. }))
+    ));
     assert_eq!((assigned.sequence(), assigned.tasks().len()), (Some(7), 2));
     let mut fresh = Assigned::new(node());
     let changes = fresh.take(assignment(Scope::Since(7), 8, Vec::new()));
-    assert!(matches!(changes, Err(Error::Gap { at: None, from: 7 })));
+    assert!(matches!(changes, Err(DeliveryError::Gap { at: None, from: 7 })));
 }
 
 /// A manager withholds what it cannot record or open, and sends it later.
@@ -158,7 +166,7 @@ fn a_task_whose_payload_comes_later_is_named_again() {
     let changed = assigned.take(assignment(Scope::Since(7), 8, changes)).unwrap();
     assert_eq!(changed.tasks, [task("t1"), task("t3")]);
     assert_eq!(assigned.missing(), [(id("c"), 1)]);
-    assert!(matches!(sees(&assigned, "t3", "c", 1), Err(Error::NotAssigned { .. })));
+    assert!(matches!(sees(&assigned, "t3", "c", 1), Err(DeliveryError::NotAssigned { .. })));
     assert_eq!(assigned.progress().missing, [(id("c"), 1)]);
 
     let changed = assigned.take(assignment(Scope::Since(8), 8, vec![secret("c", 1)])).unwrap();

@@ -7,12 +7,12 @@ use super::x509::Certificate;
 use super::{Held, MISSING, contains, ec_key, is_other_root, is_signed_by, of_key, read};
 use crate::error::Result;
 use crate::fs::Fs;
-use crate::grant::Time;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{FindingKind, Findings, at};
 use crate::swarm::folder::{Layout, NodeKind};
 use crate::swarm::log::RaftMember;
 use crate::swarm::objects::ClusterFacts;
+use crate::time::Time;
 
 /// A certificate is reported this long before it expires.
 const SOON: Duration = Duration::from_secs(28 * 86_400);

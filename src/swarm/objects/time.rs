@@ -2,8 +2,8 @@
 
 use core::fmt;
 
-use crate::calendar::write_rfc3339;
 use crate::error::{Error, Result};
+use crate::time::rfc3339::write_rfc3339;
 use crate::wal::proto::Fields;
 
 /// A point in time, in seconds and nanoseconds since the Unix epoch.

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
-use crate::grant::Time;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE};
 use crate::swarm::folder::{Layout, names};
 use crate::swarm::key_file::NodeKeys;
 use crate::swarm::log::RaftMember;
 use crate::swarm::new_folder::Staging;
 use crate::swarm::start;
+use crate::time::Time;
 
 /// A placeholder for the certificate, without which dockerd deletes the whole directory at startup.
 const NO_CERTIFICATE: &[u8] =

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::fs::{Fs, RealFs};
-use nodeseal::grant::Time;
+use nodeseal::time::Time;
 
 use super::session::whoever;
 use crate::fail::{Failure, Result};

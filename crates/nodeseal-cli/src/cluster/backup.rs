@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use nodeseal::cluster::{Backup, BackupInfo, Cluster, Replica, Untrusted};
-use nodeseal::grant::SecretId;
+use nodeseal::id::SecretId;
 use nodeseal::store::{Accept, Options};
 use nodeseal::{Error, Identity, Keyring, LockRecord, Protector, Store};
 

@@ -11,9 +11,9 @@ use std::time::UNIX_EPOCH;
 use nodeseal::Identity;
 use nodeseal::cluster::{Cluster, Dispatch};
 use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryOptions, Missing};
-use nodeseal::grant::{
-    Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope, SecretId, TaskId, Time,
-};
+use nodeseal::grant::{Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope};
+use nodeseal::id::{SecretId, TaskId};
+use nodeseal::time::Time;
 
 use super::args::Deliver;
 use super::followed::Followed;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use nodeseal::fs::{Fs, Lock, RealFs};
-use nodeseal::grant::SecretId;
+use nodeseal::id::SecretId;
 use nodeseal::{Error, Identity, UnlockKey};
 use sha2::{Digest, Sha256};
 

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use nodeseal::cluster::{Cluster, PayloadKeyInfo, Request, UnlockKeyTask};
-use nodeseal::grant::Time;
 use nodeseal::key::RecoveryCard;
 use nodeseal::keyring::Exposed;
+use nodeseal::time::Time;
 use nodeseal::{LockRecord, Status, UnlockKey};
 use serde::Serialize;
 

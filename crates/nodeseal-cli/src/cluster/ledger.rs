@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use nodeseal::cluster::Filter;
-use nodeseal::grant::Time;
+use nodeseal::time::Time;
 use serde::Deserialize;
 
 use super::view::View;

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Cluster, NodeInfo, Request};
-use nodeseal::grant::NodeId;
+use nodeseal::id::NodeId;
 
 use super::args::{LabelChange, List};
 use super::list::{self, Field, column};

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Found, UnlockKeyTask};
-use nodeseal::grant::Time;
 use nodeseal::keyring::SlotKind;
+use nodeseal::time::Time;
 use serde::Serialize;
 
 use super::args::{Data, Leaked, Plan as Command};

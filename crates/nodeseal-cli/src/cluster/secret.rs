@@ -5,8 +5,10 @@ use std::process::ExitCode;
 use nodeseal::cluster::{
     Cluster, MAX_PAYLOAD, NewSecret, PayloadKey, Request, Required, SecretChange,
 };
-use nodeseal::grant::{Reference, SecretId, Time};
+use nodeseal::grant::Reference;
+use nodeseal::id::SecretId;
 use nodeseal::secret::SecretBytes;
+use nodeseal::time::Time;
 
 use super::args::{LabelChange, List, Policy};
 use super::list::{self, Field, column, hidden};

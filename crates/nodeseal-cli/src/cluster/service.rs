@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Cluster, Request, ServiceInfo};
-use nodeseal::grant::{ServiceId, edit_references};
+use nodeseal::grant::edit_references;
+use nodeseal::id::ServiceId;
 
 use super::args::{LabelChange, List};
 use super::list::{self, Field, column, hidden};

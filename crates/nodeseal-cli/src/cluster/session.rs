@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use nodeseal::audit::FileSink;
+use nodeseal::audit_file::FileSink;
 use nodeseal::cluster::{Cluster, Outcome, Replica, Request, Unopened};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::key::Protection;

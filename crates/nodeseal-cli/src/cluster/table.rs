@@ -3,7 +3,7 @@
 use core::cmp::Ordering;
 use core::fmt::Write as _;
 
-use nodeseal::grant::Time;
+use nodeseal::time::Time;
 
 /// The minimum column width and the gap between columns, in characters.
 const MIN: usize = 10;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Cluster, Filter, Labels, Request, ServiceInfo, TaskInfo, TaskState};
-use nodeseal::grant::{NodeId, SecretId, TaskId};
+use nodeseal::id::{NodeId, SecretId, TaskId};
 
 use super::args::List;
 use super::list::{self, Field, column};

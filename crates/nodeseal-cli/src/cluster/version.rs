@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Cluster, Request, SecretChange, SecretInfo};
-use nodeseal::grant::{Follow, Reference, SecretId, Time};
+use nodeseal::grant::{Follow, Reference};
+use nodeseal::id::SecretId;
 use nodeseal::secret::SecretBytes;
+use nodeseal::time::Time;
 
 use super::args::List;
 use super::list::{self, Field, column};

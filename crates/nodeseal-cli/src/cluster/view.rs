@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nodeseal::audit::{AuditAnchor, AuditKey, FileSink, Verified};
+use nodeseal::audit_file::{AuditAnchor, AuditKey, FileSink, Verified};
 use nodeseal::cluster::{Backup, Cluster, Replica};
 use nodeseal::store::Options;
 use nodeseal::{Identity, LockRecord, Status};

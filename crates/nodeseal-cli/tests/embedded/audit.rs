@@ -1,6 +1,7 @@
 //! The audit file over a store's life: what is in it, its row of files, and older copies.
 
-use nodeseal::audit::{FileSink, Sink};
+use nodeseal::audit::Sink;
+use nodeseal::audit_file::FileSink;
 
 use super::leak::{audit_key, keyring};
 use super::*;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nodeseal::cluster::{Cluster, Command, Replica, Request};
-use nodeseal::grant::Time;
 use nodeseal::seal::LogId;
 use nodeseal::store::Change;
+use nodeseal::time::Time;
 use nodeseal::{LockRecord, UnlockKey};
 use serde_json::Value;
 

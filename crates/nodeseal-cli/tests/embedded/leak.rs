@@ -1,6 +1,7 @@
 //! The key of the audit file was exposed. The attacker has it, and can write to the disk.
 
-use nodeseal::audit::{AuditKey, FileSink, Sink};
+use nodeseal::audit::Sink;
+use nodeseal::audit_file::{AuditKey, FileSink};
 use nodeseal::key::{LockRecord, RotateDek};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Reason, Store, UnlockKey};

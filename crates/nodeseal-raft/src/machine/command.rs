@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use nodeseal::cluster::{Command, Outcome, Refusal, Request};
-use nodeseal::grant::Time;
 use nodeseal::secret::SecretBytes;
+use nodeseal::time::Time;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

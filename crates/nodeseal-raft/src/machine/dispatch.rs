@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_channel::oneshot;
 use nodeseal::cluster::{Engine, NotDispatched, Replica, Unopened};
-use nodeseal::grant::{Assignment, NodeId, NodeProgress};
+use nodeseal::grant::{Assignment, NodeProgress};
+use nodeseal::id::NodeId;
 
 /// Number of nodes whose assignments are in memory together.
 const TOGETHER: usize = 256;

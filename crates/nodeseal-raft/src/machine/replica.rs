@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{Cluster, Engine, NotDispatched, Replica, Request, Unopened};
-use nodeseal::grant::{self, Assignment, NodeProgress};
+use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 use nodeseal::{Error, Misuse};
@@ -17,6 +17,7 @@ use super::dispatch::Asking;
 use super::{ClusterCommand, ClusterOutcome};
 use crate::threads::{Job, Make, Threads, Turns, panicked};
 use crate::{Log, NodeId, io_error};
+use nodeseal::id;
 
 /// The time after which re-sealing lets others use its thread.
 const TURN: Duration = Duration::from_millis(200);
@@ -96,7 +97,7 @@ impl AsyncReplica {
     /// Returns an error if a thread panics. [`NotDispatched`] means that there is nothing to send.
     pub async fn dispatch(
         &self,
-        node: grant::NodeId,
+        node: id::NodeId,
         progress: NodeProgress,
     ) -> io::Result<Result<(Assignment, Vec<Unopened>), NotDispatched>> {
         let (asking, answered) = (self.asking.clone(), self.asking.ask(node, progress));

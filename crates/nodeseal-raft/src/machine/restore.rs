@@ -3,9 +3,9 @@
 use std::io::Write;
 
 use nodeseal::cluster::{Cluster, Command};
-use nodeseal::grant::Time;
 use nodeseal::seal::LogId as SealedId;
 use nodeseal::store::Change;
+use nodeseal::time::Time;
 use nodeseal::{Error, Misuse, Store};
 
 use crate::format::{HardState, LeaderId, LogId, Membership, SnapshotMeta, Vote};

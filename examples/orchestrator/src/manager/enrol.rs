@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use nodeseal::cluster::{
     Cluster, Found, Labels, NewSecret, NodeInfo, Request, SecretInfo, TaskState,
 };
-use nodeseal::grant::{AssignmentChange, NodeProgress, Reference, SecretId, ServiceId, TaskId};
+use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
+use nodeseal::id::{SecretId, ServiceId, TaskId};
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};

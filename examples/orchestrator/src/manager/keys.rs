@@ -2,7 +2,7 @@
 
 use nodeseal::UnlockKey;
 use nodeseal::cluster::Request;
-use nodeseal::grant::NodeId;
+use nodeseal::id::NodeId;
 use nodeseal::{LockRecord, Protection};
 use tokio::time::{sleep, timeout};
 

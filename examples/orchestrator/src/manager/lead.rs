@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{Cluster, Request, ServiceInfo, TaskInfo, TaskState};
-use nodeseal::grant::{NodeId, ServiceId, TaskId};
+use nodeseal::id::{NodeId, ServiceId, TaskId};
 use openraft::ChangeMembers;
 use tokio::time::{sleep, timeout};
 

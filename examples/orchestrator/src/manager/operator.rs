@@ -3,7 +3,8 @@
 use nodeseal::cluster::{
     Backup, Cluster, Filter, Found, NewSecret, Request, SecretInfo, ServiceInfo, TaskState,
 };
-use nodeseal::grant::{Reference, SecretId, ServiceId};
+use nodeseal::grant::Reference;
+use nodeseal::id::{SecretId, ServiceId};
 use nodeseal::{Keyring, Protector, Reason};
 use sha2::{Digest, Sha256};
 

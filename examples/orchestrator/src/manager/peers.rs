@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::NodeInfo;
-use nodeseal::grant::NodeId;
+use nodeseal::id::NodeId;
 use nodeseal::keyring::{Order, Provider, Way, WayError};
 use nodeseal::peers::{self, Link, Peer, Standing};
 use nodeseal::secret::SecretBytes;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::cluster::{Cluster, Request, TaskInfo, TaskState};
-use nodeseal::grant::{NodeId, NodeProgress};
+use nodeseal::grant::NodeProgress;
+use nodeseal::id::NodeId;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use nodeseal::delivery::Delivery;
-use nodeseal::grant::TaskId;
+use nodeseal::id::TaskId;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use nodeseal::cluster::{Cluster, Filter, NewSecret, PayloadKey};
-use nodeseal::grant::SecretId;
+use nodeseal::id::SecretId;
 use nodeseal_example_raft_rs::node::{Handle, Unanswered};
 use nodeseal_testkit::{History, Random};
 

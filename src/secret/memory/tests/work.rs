@@ -6,12 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::audit::{AuditKey, FileSink, Sink};
+use crate::audit::Sink;
+use crate::audit_file::{AuditKey, FileSink};
 use crate::cluster::{Backup, Labels, NewSecret, Replica, Request, TaskState};
 use crate::crypto::random;
 use crate::delivery::{Assigned, Deliveries};
-use crate::grant::{NodeId, NodeProgress, Reference, SecretId, ServiceId, TaskId};
-use crate::key::{Costs, Identity, NodeKey, Passphrase, RecoveryKey, UnlockKey};
+use crate::grant::NodeKey;
+use crate::grant::{NodeProgress, Reference};
+use crate::id::{NodeId, SecretId, ServiceId, TaskId};
+use crate::key::{Costs, Identity, Passphrase, RecoveryKey, UnlockKey};
 use crate::keyring::{Keyring, LockPolicy, LockedKeyring, Opened, Order, Protector, Way, WayError};
 use crate::peers::{self, Holder, Link, Peer, Standing};
 use crate::seal::{Era, LogId, RECORD_OVERHEAD};

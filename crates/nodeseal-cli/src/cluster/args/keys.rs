@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use nodeseal::grant::Time;
+use nodeseal::time::Time;
 
 use super::Data;
 use crate::fail::Failure;

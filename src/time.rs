@@ -1,13 +1,15 @@
 //! Timestamps and their RFC 3339 form.
 
+pub(crate) mod rfc3339;
+
 use core::fmt;
 use core::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::wire::{self, Reader, Wire};
-use crate::calendar::{read_rfc3339, write_rfc3339};
+use self::rfc3339::{read_rfc3339, write_rfc3339};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretBytes;
+use crate::wire::{self, Reader, Wire};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -18,7 +20,7 @@ const SECOND: u64 = 1_000_000_000;
 /// # Examples
 ///
 /// ```
-/// use nodeseal::grant::Time;
+/// use nodeseal::time::Time;
 ///
 /// assert_eq!(Time::from_seconds(951_782_400).to_string(), "2000-02-29T00:00:00Z");
 /// ```

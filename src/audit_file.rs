@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{AuditKey, Event, Sink};
+use crate::audit::{Event, Sink};
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs, Lock, RealFs};
 use crate::process::Process;
@@ -14,6 +14,7 @@ use crate::secret::SecretKey;
 mod anchor;
 mod earlier;
 mod end;
+mod key;
 mod line;
 mod read;
 mod record;
@@ -25,6 +26,7 @@ mod tests;
 
 pub use anchor::AuditAnchor;
 use end::End;
+pub use key::AuditKey;
 pub(crate) use line::Line;
 use tail::Tail;
 
@@ -87,8 +89,9 @@ use tail::Tail;
 /// # Examples
 ///
 /// ```
-/// use nodeseal::audit::{Action, AuditKey, Event, FileSink, Sink};
-/// use nodeseal::grant::Time;
+/// use nodeseal::audit::{Action, Event, Sink};
+/// use nodeseal::audit_file::{AuditKey, FileSink};
+/// use nodeseal::time::Time;
 ///
 /// # let dir = tempfile::tempdir()?;
 /// let path = dir.path().join("audit.log");

@@ -1,7 +1,7 @@
 //! Strings of any length, which a refused requester can choose.
 
 use super::*;
-use crate::grant::{NodeId, ServiceId, TaskId};
+use crate::id::{NodeId, ServiceId, TaskId};
 
 #[test]
 fn every_line_that_is_written_is_read_whatever_its_texts() {

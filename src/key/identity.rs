@@ -3,7 +3,7 @@
 use core::fmt;
 
 use crate::error::{Misuse, Result};
-use crate::grant::{NodeId, is_name};
+use crate::id::{NodeId, is_name};
 
 /// The owner of a set of keys: one node of one cluster.
 ///

@@ -9,10 +9,11 @@ use sha2::{Digest, Sha256};
 
 use super::read::Reader;
 use super::{End, FileSink, Tail, beside, earlier, lock};
-use crate::audit::{AuditKey, Event};
+use crate::audit::Event;
+use crate::audit_file::AuditKey;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, RealFs};
-use crate::grant::Time;
+use crate::time::Time;
 
 /// The default rotation size, in bytes: about 4,500 lines, which take about 10 ms to verify.
 pub(super) const SIZE: u64 = 1 << 20;

@@ -3,16 +3,13 @@
 use core::fmt;
 use std::sync::Arc;
 
-use super::boxes::{Inbox, Outbox};
-use super::{Card, Identity};
+use super::session::{CONTEXT, Inbox, Outbox};
 use crate::crypto::random;
 use crate::crypto::xwing::PUBLIC_LEN;
 use crate::error::{Error, Result};
-use crate::grant::wire::{Reader, Wire};
+use crate::key::{Card, Identity};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
-
-/// The context in which a node's card and seed are derived from its key.
-pub(super) const CONTEXT: &[&[u8]] = &[b"node"];
+use crate::wire::{Reader, Wire};
 
 /// The key with which a node opens the assignments that managers seal for it.
 ///
@@ -24,7 +21,7 @@ pub(super) const CONTEXT: &[&[u8]] = &[b"node"];
 /// ```
 /// use nodeseal::Identity;
 /// use nodeseal::grant::{Assignment, Position, Scope};
-/// use nodeseal::key::{NodeCard, NodeKey};
+/// use nodeseal::grant::{NodeCard, NodeKey};
 ///
 /// // The node joins, and draws a session whenever it starts.
 /// let me = Identity::new("prod", "w1")?;

@@ -15,7 +15,7 @@ use crate::secret::SecretKey;
 /// # Examples
 ///
 /// ```
-/// use nodeseal::audit::AuditKey;
+/// use nodeseal::audit_file::AuditKey;
 ///
 /// let key = AuditKey::generate()?;
 /// let kept = AuditKey::from_bytes(key.expose())?;

@@ -3,7 +3,8 @@
 use super::*;
 use crate::audit::Action;
 use crate::fs::{Loss, SimFs};
-use crate::grant::{SecretId, Time};
+use crate::id::SecretId;
+use crate::time::Time;
 
 mod applied;
 mod long;

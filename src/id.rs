@@ -5,10 +5,10 @@ use core::fmt;
 use core::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use super::wire::{self, Reader, Wire};
 use crate::crypto::random;
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretBytes;
+use crate::wire::{self, Reader, Wire};
 
 /// Longest id, in bytes.
 const MAX_LEN: usize = 64;

@@ -1,7 +1,8 @@
 //! Key replacement for an audit file.
 
 use super::{End, FileSink};
-use crate::audit::{AuditKey, Event};
+use crate::audit::Event;
+use crate::audit_file::AuditKey;
 use crate::error::Result;
 
 impl FileSink {
@@ -30,8 +31,9 @@ impl FileSink {
     /// # Examples
     ///
     /// ```
-    /// use nodeseal::audit::{Action, AuditKey, Event, FileSink};
-    /// use nodeseal::grant::Time;
+    /// use nodeseal::audit::{Action, Event};
+    /// use nodeseal::audit_file::{AuditKey, FileSink};
+    /// use nodeseal::time::Time;
     /// # use nodeseal::{Identity, Keyring, Protector, Reason, UnlockKey};
     ///
     /// # let dir = tempfile::tempdir()?;

@@ -8,6 +8,9 @@
 //!
 //! The encoding is canonical: decoding and re-encoding yields the same bytes.
 
+#[cfg(feature = "serde")]
+pub(crate) mod serialize;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -318,14 +321,14 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
 /// to their defaults.
 macro_rules! record {
     ($name:ident { $($field:ident),* $(,)? $(; $($derived:ident),*)? }) => {
-        impl $crate::grant::wire::Wire for $name {
+        impl $crate::wire::Wire for $name {
             fn put(&self, out: &mut $crate::secret::SecretBytes) {
-                $($crate::grant::wire::Wire::put(&self.$field, out);)*
+                $($crate::wire::Wire::put(&self.$field, out);)*
             }
 
-            fn get(input: &mut $crate::grant::wire::Reader<'_>) -> $crate::error::Result<Self> {
+            fn get(input: &mut $crate::wire::Reader<'_>) -> $crate::error::Result<Self> {
                 Ok(Self {
-                    $($field: $crate::grant::wire::Wire::get(input)?,)*
+                    $($field: $crate::wire::Wire::get(input)?,)*
                     $($($derived: Default::default(),)*)?
                 })
             }
@@ -338,22 +341,22 @@ macro_rules! choice {
     ($name:ident {
         $($tag:literal => $variant:ident $({ $($field:ident),* $(,)? })? $(( $only:ident ))?),* $(,)?
     }) => {
-        impl $crate::grant::wire::Wire for $name {
+        impl $crate::wire::Wire for $name {
             fn put(&self, out: &mut $crate::secret::SecretBytes) {
                 match self {
                     $(Self::$variant $({ $($field),* })? $(( $only ))? => {
                         out.extend_from_slice(&[$tag]);
-                        $($($crate::grant::wire::Wire::put($field, out);)*)?
-                        $($crate::grant::wire::Wire::put($only, out);)?
+                        $($($crate::wire::Wire::put($field, out);)*)?
+                        $($crate::wire::Wire::put($only, out);)?
                     })*
                 }
             }
 
-            fn get(input: &mut $crate::grant::wire::Reader<'_>) -> $crate::error::Result<Self> {
+            fn get(input: &mut $crate::wire::Reader<'_>) -> $crate::error::Result<Self> {
                 Ok(match input.u8()? {
                     $($tag => {
-                        $($(let $field = $crate::grant::wire::Wire::get(input)?;)*)?
-                        $(let $only = $crate::grant::wire::Wire::get(input)?;)?
+                        $($(let $field = $crate::wire::Wire::get(input)?;)*)?
+                        $(let $only = $crate::wire::Wire::get(input)?;)?
                         Self::$variant $({ $($field),* })? $(( $only ))?
                     })*
                     _ => return Err(input.damaged()),

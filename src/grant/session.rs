@@ -5,18 +5,19 @@
 
 use core::fmt;
 
-use super::card::{Card, auth, psk, seed};
-use super::id::Identity;
-use super::node::CONTEXT;
+use super::Assignment;
 use crate::crypto::hpke::{Psk, Receiver, SUITE, Sender};
 use crate::crypto::xwing::{SHARE_LEN, Share};
 use crate::crypto::{TAG_LEN, hkdf};
 use crate::error::{Error, Misuse, Result};
-use crate::grant::{Assignment, NodeId};
+use crate::id::NodeId;
+use crate::key::{Card, Identity, auth, psk, seed};
 use crate::secret::{SecretBytes, SecretKey};
 
 /// Names the pre-shared key.
 const PSK_ID: &[u8] = b"node";
+/// The context in which a node's card and seed are derived from its key.
+pub(super) const CONTEXT: &[&[u8]] = &[b"node"];
 
 /// Seals a node's [assignments](crate::glossary#assignment) for one of its sessions. Created by
 /// [`NodeCard::outbox`](super::NodeCard::outbox).

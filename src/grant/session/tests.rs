@@ -6,8 +6,8 @@ use hpke::kem::{Kem, XWing};
 use hpke::{Deserializable, OpModeR, PskBundle};
 
 use super::*;
+use crate::grant::{NodeCard, NodeKey};
 use crate::grant::{Position, Scope};
-use crate::key::{NodeCard, NodeKey};
 
 fn me(cluster: &str, node: &str) -> Identity {
     Identity::new(cluster, node).unwrap()
