@@ -113,6 +113,9 @@ impl Root {
     }
 
     fn in_place(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
+        if self.options.no_swap && self.mount()?.swaps() {
+            return Err(Error::unsupported("tmpfs", "the directory is not mounted with noswap"));
+        }
         let path = self.path.join(name);
         let set = Set::new(self.make(name, &path, 0o755)?, &path, self.options.plain);
         let report = set.put(items).and_then(|()| {

@@ -26,7 +26,8 @@ impl DeliveryOptions {
         self
     }
 
-    /// Refuses to deliver if the kernel does not accept `noswap`.
+    /// Refuses to deliver if the kernel does not accept `noswap` or, with [`DeliveryOptions::in_place`], if the directory
+    /// is on a tmpfs that was mounted without it.
     pub const fn require_no_swap(mut self) -> Self {
         self.no_swap = true;
         self

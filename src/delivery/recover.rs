@@ -19,7 +19,8 @@ pub struct Recovered {
     pub lost: Vec<TaskId>,
     /// Tasks that are no longer running, whose files were wiped and removed.
     pub removed: Vec<String>,
-    /// Deliveries that could be neither kept nor removed, with their errors.
+    /// Tasks whose files could not be repaired or removed, with the errors. A running task can also be in `kept` or
+    /// `lost`.
     pub failed: Vec<(String, Error)>,
 }
 

@@ -114,6 +114,18 @@ fn a_folder_on_a_shared_mount_is_reported() {
 }
 
 #[test]
+fn noswap_can_be_required_in_place() {
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let dir = memory.path().join("secrets");
+    let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
+    let options = DeliveryOptions::new().in_place().require_no_swap();
+    let deliveries = Deliveries::open(&dir, &me(), options).unwrap();
+    let refused = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
+    assert!(matches!(refused, DeliveryError::Other(Error::Unsupported { what: "tmpfs", .. })));
+    assert_empty(&dir);
+}
+
+#[test]
 fn noswap_can_be_required() {
     in_namespaces("life::noswap_can_be_required", |who| {
         let dir = on_disk();
