@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::audit::{Event, Sink};
 use crate::error::{Error, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, File, Fs, Lock, RealFs};
 use crate::process::Process;
 use crate::secret::SecretKey;
@@ -241,10 +242,10 @@ impl FileSink {
             _ => {}
         }
         let end = End::create(&*fs, &path, key.for_end()?, &AuditAnchor::START)?;
-        let file = fs.create_new(&path).map_err(|e| Error::io("create", &path, e))?;
-        file.sync().map_err(|e| Error::io("sync", &path, e))?;
-        let dir = fs::folder(&path);
-        fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+        let file = fs.at(&path).create_new()?;
+        file.at(&path).sync()?;
+        let dir = fs::parent_dir(&path);
+        fs.at(dir).sync_dir()?;
         Self::new(fs, path, lock, key, file, end, Tail::start())
     }
 
@@ -266,14 +267,14 @@ impl FileSink {
         if marked.file < tail.at.file {
             fs::replace(&*fs, &path, &found.behind)?;
         }
-        let file = fs.open_write(&path).map_err(|e| Error::io("open", &path, e))?;
+        let file = fs.at(&path).open_write()?;
         if marked.file == tail.at.file {
             if found.unfinished > 0 {
-                file.set_len(tail.len).map_err(|e| Error::io("cut", &path, e))?;
+                file.at(&path).set_len(tail.len)?;
             }
             let from = tail.len - u64::try_from(found.behind.len()).unwrap_or(0);
-            file.write_all_at(&found.behind, from).map_err(|e| Error::io("write", &path, e))?;
-            file.sync().map_err(|e| Error::io("sync", &path, e))?;
+            file.at(&path).write_all_at(&found.behind, from)?;
+            file.at(&path).sync()?;
         }
         let end = End::create(&*fs, &path, key.for_end()?, &tail.at)?;
         Self::new(fs, path, lock, key, file, end, tail)
@@ -341,17 +342,5 @@ impl fmt::Debug for FileSink {
 }
 
 fn lock(fs: &dyn Fs, path: &Path) -> Result<Box<dyn Lock>> {
-    let lock = beside(path, ".lock");
-    match fs.try_lock(&lock) {
-        Ok(Some(held)) => Ok(held),
-        Ok(None) => Err(Error::Busy(lock)),
-        Err(e) => Err(Error::io("lock", &lock, e)),
-    }
-}
-
-/// Returns `path` with `suffix` appended.
-fn beside(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    name.into()
+    fs.at(&with_suffix(path, ".lock")).lock()
 }

@@ -215,7 +215,3 @@ impl fmt::Debug for Cluster {
             .finish_non_exhaustive()
     }
 }
-
-fn wide(n: usize) -> u64 {
-    u64::try_from(n).unwrap_or(u64::MAX)
-}

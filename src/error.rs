@@ -9,6 +9,8 @@ use core::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::length::wide;
+
 /// The result type of this crate's fallible calls.
 pub type Result<T, E = Error> = core::result::Result<T, E>;
 
@@ -353,7 +355,6 @@ impl Error {
     }
 
     pub(crate) fn too_large(what: &'static str, actual: usize, limit: usize) -> Self {
-        let wide = |n| u64::try_from(n).unwrap_or(u64::MAX);
         Self::Misuse(Misuse::TooLarge { what, actual: wide(actual), limit: wide(limit) })
     }
 

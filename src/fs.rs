@@ -21,7 +21,9 @@ use std::path::{Path, PathBuf};
 use zeroize::Zeroizing;
 
 use crate::error::{Error, Result};
+use crate::length::wide;
 
+mod at;
 #[cfg(feature = "cluster")]
 mod position;
 mod real;
@@ -117,11 +119,12 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// Returns any I/O error. A directory whose name could not be made durable is removed again,
     /// since after a failed sync a second one would succeed without it.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        let above = folder(dir);
-        let sync_found = |found: &Path| match found.parent().map(|_| self.sync_dir(folder(found))) {
-            Some(Err(e)) if e.kind() != io::ErrorKind::PermissionDenied => Err(e),
-            _ => Ok(()),
-        };
+        let above = parent_dir(dir);
+        let sync_found =
+            |found: &Path| match found.parent().map(|_| self.sync_dir(parent_dir(found))) {
+                Some(Err(e)) if e.kind() != io::ErrorKind::PermissionDenied => Err(e),
+                _ => Ok(()),
+            };
         match self.create_dir(dir) {
             Ok(()) => {}
             Err(e) if e.kind() == io::ErrorKind::NotFound && above != dir => {
@@ -373,8 +376,8 @@ pub(crate) fn is_exhausted(error: &io::Error) -> bool {
 ///
 /// The buffer is wiped on failure, because the file may hold an unencrypted key.
 pub(crate) fn read(fs: &dyn Fs, path: &Path, limit: usize) -> Result<Vec<u8>> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
-    let len = file.len().map_err(|e| Error::io("stat", path, e))?;
+    let file = fs.at(path).open_read()?;
+    let len = file.at(path).len()?;
     let len = usize::try_from(len)
         .ok()
         .filter(|len| *len <= limit)
@@ -387,7 +390,7 @@ pub(crate) fn read(fs: &dyn Fs, path: &Path, limit: usize) -> Result<Vec<u8>> {
             Ok(0) => break,
             Ok(n) => {
                 let read = n.min(rest.len());
-                offset += u64::try_from(read).unwrap_or(u64::MAX);
+                offset += wide(read);
                 rest = rest.split_at_mut(read).1;
             }
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -430,7 +433,7 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
     remove_stale(fs, path).map_err(Unreplaced::Unknown)?;
     let written = fs.create_new(&temp).map_err(|e| ("create", e)).and_then(|file| {
         match file.copy_owner_from(path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => file.copy_owner_from(folder(path)),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => file.copy_owner_from(parent_dir(path)),
             taken => taken,
         }
         .map_err(|e| ("chown", e))?;
@@ -446,14 +449,14 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
         let error = Error::io(op, &temp, e);
         return Err(if kept { Unreplaced::Kept(error) } else { Unreplaced::Unknown(error) });
     }
-    let dir = folder(path);
+    let dir = parent_dir(path);
     fs.sync_dir(dir).map_err(|e| Unreplaced::Unknown(Error::io("sync", dir, e)))
 }
 
 /// Creates a file that must not exist, with the owner of its directory.
 pub(crate) fn create_in_dir(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
-    let file = fs.create_new(path).map_err(|e| Error::io("create", path, e))?;
-    if let Err(error) = file.copy_owner_from(folder(path)) {
+    let file = fs.at(path).create_new()?;
+    if let Err(error) = file.copy_owner_from(parent_dir(path)) {
         // If this fails too, the caller removes the file on its next attempt.
         let _ = fs.remove(path);
         return Err(Error::io("chown", path, error));
@@ -464,8 +467,8 @@ pub(crate) fn create_in_dir(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
 /// Copies a file to a name that must not exist, and syncs the contents but not the name. Blocks of
 /// zeros are not written, so that a segment's preallocated end takes no space.
 pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<()> {
-    let source = fs.open_read(from).map_err(|e| Error::io("open", from, e))?;
-    let len = source.len().map_err(|e| Error::io("stat", from, e))?;
+    let source = fs.at(from).open_read()?;
+    let len = source.at(from).len()?;
     let copy = create_in_dir(fs, to)?;
     let mut block = Zeroizing::new(vec![0; COPIED]);
     let mut at = 0;
@@ -478,12 +481,12 @@ pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<()> {
         };
         let held = block.get(..read).unwrap_or_default();
         if held.iter().any(|byte| *byte != 0) {
-            copy.write_all_at(held, at).map_err(|e| Error::io("write", to, e))?;
+            copy.at(to).write_all_at(held, at)?;
         }
-        at = at.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
+        at = at.saturating_add(wide(read));
     }
-    copy.set_len(at).map_err(|e| Error::io("truncate", to, e))?;
-    copy.sync().map_err(|e| Error::io("sync", to, e))
+    copy.at(to).set_len(at)?;
+    copy.at(to).sync()
 }
 
 /// Removes the temporary file that a crash within [`replace`] left behind.
@@ -500,7 +503,7 @@ pub(crate) fn remove_if_there(fs: &dyn Fs, path: &Path) -> Result<()> {
 }
 
 /// Returns the directory that holds `path`.
-pub(crate) fn folder(path: &Path) -> &Path {
+pub(crate) fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
         _ => Path::new("."),
@@ -508,7 +511,12 @@ pub(crate) fn folder(path: &Path) -> &Path {
 }
 
 fn temp_name(path: &Path) -> PathBuf {
+    with_suffix(path, ".tmp")
+}
+
+/// Appends `suffix` to the file name, keeping any extension.
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    PathBuf::from(name)
+    name.push(suffix);
+    name.into()
 }

@@ -92,6 +92,7 @@ pub mod hazmat;
 pub mod id;
 pub mod key;
 pub mod keyring;
+mod length;
 pub mod peers;
 mod process;
 pub mod seal;

@@ -226,8 +226,8 @@ impl Store {
     pub(crate) fn sizes(&self) -> Result<(u64, u64)> {
         let Some(id) = self.state().snapshot else { return Ok((self.inner.index().bytes(), 0)) };
         let path = self.inner.snapshot_path(id);
-        let file = self.inner.fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
-        let len = file.len().map_err(|e| Error::io("stat", &path, e))?;
+        let file = self.inner.fs.at(&path).open_read()?;
+        let len = file.at(&path).len()?;
         Ok((self.inner.index().bytes(), len))
     }
 

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
+use crate::length::wide;
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
 /// A value with a canonical encoding.
@@ -122,7 +123,7 @@ pub(crate) fn put_u64(out: &mut SecretBytes, mut value: u64) {
 }
 
 pub(crate) fn put_len(out: &mut SecretBytes, len: usize) {
-    put_u64(out, u64::try_from(len).unwrap_or(u64::MAX));
+    put_u64(out, wide(len));
 }
 
 pub(crate) fn put_bytes(out: &mut SecretBytes, bytes: &[u8]) {

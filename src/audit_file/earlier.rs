@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
+use super::AuditAnchor;
 use super::line::{self, Line};
 use super::read::{ANOTHER, Found, Reader};
 use super::tail::sha256;
-use super::{AuditAnchor, beside};
 use crate::error::{Error, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, Fs};
 
 /// The result of verifying the earlier files.
@@ -24,13 +25,13 @@ pub(super) struct Earlier {
 
 /// Returns the name of an earlier file.
 pub(super) fn name(path: &Path, number: u64) -> PathBuf {
-    beside(path, &format!(".{number}"))
+    with_suffix(path, &format!(".{number}"))
 }
 
 /// Returns the numbers of the existing earlier files.
 pub(super) fn numbers(fs: &dyn Fs, path: &Path) -> Result<Vec<u64>> {
-    let dir = fs::folder(path);
-    let names = fs.list(dir).map_err(|e| Error::io("list", dir, e))?;
+    let dir = fs::parent_dir(path);
+    let names = fs.at(dir).list()?;
     let own = path.file_name().unwrap_or_default().as_encoded_bytes();
     let number = |name: &std::ffi::OsString| {
         let suffix = name.as_encoded_bytes().strip_prefix(own)?.strip_prefix(b".")?;

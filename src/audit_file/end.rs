@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use super::AuditAnchor;
 use crate::crypto::hmac;
 use crate::error::{Error, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, File, Fs};
 use crate::secret::SecretKey;
 
@@ -21,7 +22,7 @@ pub(super) struct End {
 }
 
 pub(super) fn path(log: &Path) -> PathBuf {
-    super::beside(log, ".end")
+    with_suffix(log, ".end")
 }
 
 impl End {
@@ -35,7 +36,7 @@ impl End {
         let path = path(log);
         let mark = mark(&key, at);
         replace(fs, &path, &mark, &mark)?;
-        let file = fs.open_write(&path).map_err(|e| Error::io("open", &path, e))?;
+        let file = fs.at(&path).open_write()?;
         Ok(Self { file, path, key, second: false })
     }
 

@@ -36,7 +36,7 @@ pub(super) fn check(
     anchor: Option<&AuditAnchor>,
     each: &mut dyn FnMut(&Line<'_>),
 ) -> Result<Found> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+    let file = fs.at(path).open_read()?;
     let mut reader = Reader::new(&*file, path);
     let mut found =
         Found { tail: Tail::start(), first: 1, before: None, behind: Vec::new(), unfinished: 0 };
@@ -88,7 +88,7 @@ pub(super) fn check(
             return Err(damaged(ANOTHER, path, &Tail::start()));
         }
     }
-    let len = file.len().map_err(|e| Error::io("stat", path, e))?;
+    let len = file.at(path).len()?;
     found.unfinished = len.saturating_sub(tail.len);
     Ok(found)
 }

@@ -70,7 +70,7 @@ impl FileSink {
 impl Inner {
     /// Appends `text` durably after the last line.
     pub(super) fn append(&mut self, text: &[u8], path: &Path) -> Result<()> {
-        self.file.write_all_at(text, self.tail.len).map_err(|e| Error::io("write", path, e))?;
-        self.file.sync_data().map_err(|e| Error::io("sync", path, e))
+        self.file.at(path).write_all_at(text, self.tail.len)?;
+        self.file.at(path).sync_data()
     }
 }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use sha2::{Digest, Sha256};
 
 use super::read::Reader;
-use super::{End, FileSink, Tail, beside, earlier, lock};
+use super::{End, FileSink, Tail, earlier, lock};
 use crate::audit::Event;
 use crate::audit_file::AuditKey;
 use crate::error::{Error, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, Fs, RealFs};
 use crate::time::Time;
 
@@ -71,8 +72,8 @@ impl FileSink {
         };
         last += u64::from(aside.is_some());
         // Sync before reusing the name: losing the rename afterwards would lose the file.
-        let dir = fs::folder(&path);
-        fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+        let dir = fs::parent_dir(&path);
+        fs.at(dir).sync_dir()?;
         let before = match last {
             0 => Sha256::new(),
             _ => digest(&*fs, &earlier::name(&path, last))?,
@@ -80,7 +81,7 @@ impl FileSink {
         let (mut tail, mut text) = (Tail::begin(last + 1, before), Vec::new());
         tail.write(event, false, &key.for_lines()?, &mut text);
         fs::replace(&*fs, &path, &text)?;
-        let file = fs.open_write(&path).map_err(|e| Error::io("open", &path, e))?;
+        let file = fs.at(&path).open_write()?;
         let end = End::create(&*fs, &path, key.for_end()?, &tail.at)?;
         Ok((Self::new(fs, path, lock, &key, file, end, tail)?, aside))
     }
@@ -101,7 +102,7 @@ impl FileSink {
     /// Copying lets the file be replaced atomically, so it is never missing.
     pub(super) fn keep(&self, number: u64) -> Result<bool> {
         let (fs, kept) = (&*self.fs, earlier::name(&self.path, number));
-        let temp = beside(&kept, ".tmp");
+        let temp = with_suffix(&kept, ".tmp");
         fs::remove_if_there(fs, &temp)?;
         match fs::copy(fs, &self.path, &temp) {
             Err(Error::Io { source, .. }) if fs::is_full(&source) => {
@@ -110,9 +111,9 @@ impl FileSink {
             }
             copied => copied?,
         }
-        fs.rename(&temp, &kept).map_err(|e| Error::io("rename", &temp, e))?;
-        let dir = fs::folder(&kept);
-        fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+        fs.at(&temp).rename(&kept)?;
+        let dir = fs::parent_dir(&kept);
+        fs.at(dir).sync_dir()?;
         Ok(true)
     }
 }
@@ -121,7 +122,7 @@ impl FileSink {
 const SECONDS: usize = "2026-11-24T23:26:50".len();
 
 fn digest(fs: &dyn Fs, path: &Path) -> Result<Sha256> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+    let file = fs.at(path).open_read()?;
     let (mut reader, mut digest) = (Reader::new(&*file, path), Sha256::new());
     while let Some(text) = reader.line()? {
         digest.update(text);

@@ -27,6 +27,7 @@ use sha2::{Digest, Sha256};
 use super::Cluster;
 use crate::crypto::random;
 use crate::error::{Error, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, Fs, Positioned, RealFs, SimFs};
 use crate::grant::Incarnation;
 use crate::key::{Credential, Identity, LockRecord};
@@ -175,9 +176,9 @@ impl Backup {
             let at = LogId::new(cluster.applied(), Era::NONE);
             let (file, sealed) = stream.finish(at, &hash).map_err(in_file)?;
             file.sync().map_err(|e| Error::io("sync", &temp, e))?;
-            fs.rename(&temp, path).map_err(|e| Error::io("rename", &temp, e))?;
-            let dir = fs::folder(path);
-            fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+            fs.at(&temp).rename(path)?;
+            let dir = fs::parent_dir(path);
+            fs.at(dir).sync_dir()?;
             sealed.durable();
             Ok(())
         };
@@ -199,7 +200,7 @@ impl Backup {
     }
 
     pub(crate) fn open_on(fs: &dyn Fs, path: &Path) -> Result<Self> {
-        let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+        let file = fs.at(path).open_read()?;
         Self::read(Positioned::new(file)).map_err(|error| match error {
             Error::Stream(source) => Error::io("read", path, source),
             other => other.in_file(path),
@@ -303,9 +304,7 @@ impl Backup {
 
 /// Returns a temporary name next to `path` that concurrent backups do not share.
 fn own_temp_name(path: &Path) -> Result<PathBuf> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{:08x}.tmp", u32::from_le_bytes(random::array()?)));
-    Ok(name.into())
+    Ok(with_suffix(path, &format!(".{:08x}.tmp", u32::from_le_bytes(random::array()?))))
 }
 
 /// Reads the line `name value`, adds it to `head`, and returns the value.

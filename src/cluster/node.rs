@@ -9,6 +9,7 @@ use crate::grant::NodeCard;
 use crate::id::{NodeId, SecretId, TaskId};
 use crate::key::Protection;
 use crate::keyring::{Exposed, Status};
+use crate::length::wide;
 use crate::time::Time;
 use crate::wire::record;
 
@@ -110,7 +111,7 @@ impl From<&Status> for KeyReport {
             epoch: status.epoch,
             kek_version: status.kek_version,
             dek_made_at: active.map_or(Time::default(), |dek| Time::from_seconds(dek.made_at)),
-            retiring: u64::try_from(retiring).unwrap_or(u64::MAX),
+            retiring: wide(retiring),
             exposed: !status.exposed().is_empty(),
             locked: is_locked(status),
         }

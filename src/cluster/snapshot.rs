@@ -16,6 +16,7 @@ use super::object::{Referrer, Secret, Service, Task, TaskState};
 use crate::error::Result;
 use crate::grant::{Follow, Incarnation};
 use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
+use crate::length::wide;
 use crate::secret::SecretBytes;
 use crate::time::Time;
 use crate::wire::{self, Reader, Wire};
@@ -95,7 +96,7 @@ impl Wire for Cluster {
         state.counters.payload_bytes = secrets
             .iter()
             .flat_map(|(_, secret)| secret.versions.values())
-            .map(|version| super::wide(version.payload.sealed_len()))
+            .map(|version| wide(version.payload.sealed_len()))
             .sum();
 
         let mut services = get_values(input, |service: &Service| &service.id)?;

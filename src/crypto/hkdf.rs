@@ -3,6 +3,7 @@
 use sha2::Sha256;
 
 use super::stack::wiped;
+use crate::length::wide;
 use crate::secret::{SecretBytes, SecretKey};
 
 /// Stack that one derivation may use, in bytes. Unoptimized builds use more.
@@ -79,7 +80,7 @@ pub(super) fn expand_prk<const N: usize>(prk: &SecretKey, info: &[&[u8]], out: &
 
 /// Returns the length prefix of `part` in an info or an AAD.
 pub(crate) fn len64(part: &[u8]) -> [u8; 8] {
-    u64::try_from(part.len()).unwrap_or(u64::MAX).to_le_bytes()
+    wide(part.len()).to_le_bytes()
 }
 
 #[cfg(test)]

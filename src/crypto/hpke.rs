@@ -12,6 +12,7 @@ use super::stack::wiped;
 use super::xwing::{self, PUBLIC_LEN, RANDOMNESS_LEN, SHARE_LEN, Share};
 use super::{TAG_LEN, hkdf, random, verdict};
 use crate::error::{Error, Misuse, Result};
+use crate::length::wide;
 use crate::secret::SecretKey;
 
 /// X-Wing's number among the KEMs.
@@ -86,7 +87,7 @@ impl Sender {
     /// 2^64 - 1 messages.
     pub(crate) fn seal(&mut self, aad: &[u8], message: &mut [u8]) -> Result<()> {
         let (body, tag) = split(message)?;
-        let actual = u64::try_from(body.len()).unwrap_or(u64::MAX);
+        let actual = wide(body.len());
         let nonce = self.0.nonce();
         let sealed = wiped::<STACK, _>(|| {
             let aead = ChaCha20Poly1305::new(self.0.key.expose().into());

@@ -11,6 +11,7 @@ use super::stack::wiped;
 use super::verdict::equal;
 use super::{TAG_LEN, random};
 use crate::error::{Error, Misuse, Result};
+use crate::length::wide;
 use crate::secret::KEY_LEN;
 
 /// Stack that one call may use, in bytes. Unoptimized builds use more.
@@ -139,7 +140,7 @@ fn parts(head: &[u8; OVERHEAD]) -> ([u8; NONCE_LEN], [u8; TAG_LEN]) {
 }
 
 fn length(bytes: &[u8]) -> u64 {
-    u64::try_from(bytes.len()).unwrap_or(u64::MAX)
+    wide(bytes.len())
 }
 
 fn split(message: &mut [u8]) -> Result<(&mut [u8; OVERHEAD], &mut [u8])> {

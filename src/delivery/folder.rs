@@ -18,6 +18,7 @@ use super::{DeliveryError, DeliveryOptions, mount};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self as files, File, Fs, Lock, RealFs};
 use crate::key::{Identity, valid_name};
+use crate::length::wide;
 use crate::process::Process;
 
 /// The lock file. It also identifies the owner: `cluster/node` and a newline.
@@ -185,7 +186,7 @@ impl Root {
 
     /// Returns space for two copies of every file, because old and new versions briefly coexist.
     fn room(&self, items: &[Item<'_>]) -> Room {
-        let count = |n: usize| u64::try_from(n).unwrap_or(u64::MAX);
+        let count = |n: usize| wide(n);
         let files = count(items.len()).max(1);
         let bytes = match self.options.size {
             // The grant list does not count toward the limit.

@@ -8,7 +8,7 @@ use std::os::unix::fs::{
 };
 use std::path::Path;
 
-use super::{ChangeTime, Dir, File, FileId, Fs, Lock, folder};
+use super::{ChangeTime, Dir, File, FileId, Fs, Lock, parent_dir};
 
 #[cfg(not(unix))]
 compile_error!("nodeseal requires a Unix system: other platforms cannot sync directories");
@@ -49,7 +49,7 @@ impl Fs for RealFs {
 
     #[expect(clippy::disallowed_methods, reason = "this is the seam")]
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if folder(from) != folder(to) {
+        if parent_dir(from) != parent_dir(to) {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
         fs::rename(from, to)

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{File, FileId, Fs, Lock, folder};
+use super::{File, FileId, Fs, Lock, parent_dir};
 
 mod content;
 mod disk;
@@ -289,7 +289,7 @@ impl Fs for SimFs {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.operation(|disk| {
-            if folder(from) != folder(to) {
+            if parent_dir(from) != parent_dir(to) {
                 return Err(io::ErrorKind::CrossesDevices.into());
             }
             disk.rename(from, to)
@@ -324,7 +324,7 @@ impl Fs for SimFs {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.operation(|disk| disk.create(dir, Node::folder()).map(drop))
+        self.operation(|disk| disk.create(dir, Node::parent_dir()).map(drop))
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {

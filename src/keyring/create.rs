@@ -113,10 +113,7 @@ impl Keyring {
             KeySet { lifecycle, deks, slots, attachments, keyspaces, kept: Vec::new(), proven };
 
         secret::check()?;
-        location
-            .fs
-            .create_dir_all(&location.dir)
-            .map_err(|e| Error::io("create", &location.dir, e))?;
+        location.fs.at(&location.dir).create_dir_all()?;
         let lock = location.lock()?;
         let path = location.file();
         match location.fs.open_read(&path) {

@@ -104,7 +104,7 @@ impl Keyring {
         let location = at.into();
         let path = location.file();
         // Before the lock file is created in a directory that may not even be ours.
-        location.fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
+        location.fs.at(&path).open_read()?;
         let lock = location.lock()?;
         let (file, bytes) = read(&*location.fs, &path)?;
         expect_identity(identity, &file.header.identity)?;
@@ -394,9 +394,9 @@ fn settle(location: &Location, bytes: &SecretBytes) -> Result<()> {
             if at != location.dir
                 && matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) =>
         {
-            let file = location.fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
-            file.sync().map_err(|e| Error::io("sync", &path, e))?;
-            location.fs.sync_dir(&location.dir).map_err(|e| Error::io("sync", &location.dir, e))
+            let file = location.fs.at(&path).open_read()?;
+            file.at(&path).sync()?;
+            location.fs.at(&location.dir).sync_dir()
         }
         settled => settled,
     }

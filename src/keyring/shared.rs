@@ -507,9 +507,7 @@ impl Location {
 
     /// Takes the lock that everything that writes the key file holds.
     pub(super) fn lock(&self) -> Result<Held> {
-        let path = self.dir.join("node.keys.lock");
-        let lock = self.fs.try_lock(&path).map_err(|e| Error::io("lock", &path, e))?;
-        let lock = lock.ok_or(Error::Busy(path))?;
+        let lock = self.fs.at(&self.dir.join("node.keys.lock")).lock()?;
         Ok(Held { process: Process::current(), _lock: lock })
     }
 }

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use super::message::{Ask, FileId};
 use crate::error::Result;
 use crate::id::NodeId;
+use crate::length::wide;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::wire::{self, Wire, record};
 
@@ -124,7 +125,7 @@ impl Held {
             answers = share.answered.len();
         }
         let has = owner.shares.contains_key(&generation);
-        has.then(|| u64::try_from(answers).unwrap_or(u64::MAX))
+        has.then(|| wide(answers))
     }
 
     /// Checks that a question is from a node whose key file has the slot of its generation.

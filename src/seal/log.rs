@@ -11,6 +11,7 @@ use crate::crypto::secretbox;
 use crate::error::{Error, Result};
 use crate::key::DekId;
 use crate::keyring::{Keyspace, LiveDek};
+use crate::length::wide;
 use crate::secret::KEY_LEN;
 
 /// Seals and opens the records of a keyspace's log.
@@ -110,7 +111,7 @@ impl Log {
         count: usize,
         seal: impl FnOnce(&Sealer<'_>) -> Result<()>,
     ) -> Result<InFlight> {
-        let pin = self.keyspace.shared().acquire(u64::try_from(count).unwrap_or(u64::MAX))?;
+        let pin = self.keyspace.shared().acquire(wide(count))?;
         let key = key(&self.keyspace, pin.dek(), RECORD);
         // Drawn here, where all plaintexts are at hand, and kept nowhere: neither a fork nor a
         // counter can repeat it.

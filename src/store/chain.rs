@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 
 use super::format::{RECORD, RECORD_HEAD, STATE};
 use crate::crypto::TAG_LEN;
+use crate::length::wide;
 use crate::seal::RECORD_OVERHEAD;
 use crate::wal::RecordType;
 
@@ -90,7 +91,7 @@ impl Heads {
         self.flush();
         let len: usize = parts.iter().map(|part| part.len()).sum();
         self.hash.update(&kind.number().to_le_bytes()[..1]);
-        self.hash.update(u64::try_from(len).unwrap_or(u64::MAX).to_le_bytes());
+        self.hash.update(wide(len).to_le_bytes());
         parts.iter().for_each(|part| self.hash.update(part));
     }
 

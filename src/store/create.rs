@@ -44,7 +44,7 @@ impl Store {
             return Err(Misuse::KeyspaceRegistered(options.name).into());
         }
         let (fs, dir) = location.into().into_parts();
-        fs.create_dir_all(&dir).map_err(|e| Error::io("create", &dir, e))?;
+        fs.at(&dir).create_dir_all()?;
         let lock = lock(&*fs, &dir)?;
         if let Some(segment) = names::segments(&*fs, &dir)?.into_iter().next() {
             return Err(Error::Exists(segment.path));
@@ -91,7 +91,7 @@ fn remove_unused_high_water(
         Err(Error::Missing(_)) => Ok(()),
         Ok(1) => {
             fs::remove_if_there(fs, &path)?;
-            fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))
+            fs.at(dir).sync_dir()
         }
         Err(error @ Error::Io { .. }) => Err(error),
         // It belongs to a log that is not visible here.

@@ -7,6 +7,7 @@ use super::Store;
 use super::index::Index;
 use super::read::BLOCK;
 use crate::error::{Error, Result};
+use crate::length::wide;
 use crate::seal::LogId;
 use crate::secret::SecretBytes;
 
@@ -173,7 +174,7 @@ impl Cursor {
             inner.load(&run, &mut self.block).map_err(|e| inner.read_failed(e))?;
             let (opened, failed) = inner.open_run(&run, &mut self.block);
             for (id, plain) in opened {
-                let len = u64::try_from(plain.len()).unwrap_or(u64::MAX);
+                let len = wide(plain.len());
                 if entries == 0 || (len > bytes && !first) {
                     return Ok(true);
                 }

@@ -36,7 +36,7 @@ const BLOCK: u64 = 1 << 20;
 
 /// Hashes a file, up to `end` if there is one.
 pub(super) fn hash_file(fs: &dyn Fs, path: &Path, end: Option<u64>) -> Result<FileHash> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+    let file = fs.at(path).open_read()?;
     let end = end.map_or_else(|| file.len(), Ok).map_err(|e| Error::io("stat", path, e))?;
     let (mut hash, mut block, mut at) = (Sha256::new(), SecretBytes::new(), 0);
     while at < end {

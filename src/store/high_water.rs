@@ -15,6 +15,7 @@ use std::sync::Arc;
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
 use crate::key::DekId;
+use crate::length::wide;
 use crate::seal::Cells;
 
 const TABLE: &str = "nodeseal/high-water";
@@ -45,7 +46,7 @@ impl HighWater {
         bytes.extend_from_slice(cell.bytes());
         fs::replace(fs, &path, &bytes)?;
         cell.durable();
-        let file = fs.open_write(&path).map_err(|e| Error::io("open", &path, e))?;
+        let file = fs.at(&path).open_write()?;
         Ok(Self { file: file.into(), path, second: false })
     }
 
@@ -62,9 +63,9 @@ impl HighWater {
         sequence: u64,
     ) -> Result<Self> {
         let path = Self::path(dir);
-        let whole = u64::try_from(PLACE + CELL).unwrap_or(u64::MAX);
+        let whole = wide(PLACE + CELL);
         let file = match fs.open_write(&path) {
-            Ok(file) if file.len().map_err(|e| Error::io("stat", &path, e))? >= whole => file,
+            Ok(file) if file.at(&path).len()? >= whole => file,
             _ => return Self::create(fs, dir, cells, sequence),
         };
         let [one, two] = Self::sealed(fs, dir)?.map(|cell| open(cells, &cell));
@@ -129,7 +130,7 @@ impl HighWater {
     pub(super) fn settle(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
         for _ in 0..2 {
             self.write(cells, sequence)?;
-            self.file.sync().map_err(|e| Error::io("sync", &self.path, e))?;
+            self.file.at(&self.path).sync()?;
         }
         Ok(())
     }

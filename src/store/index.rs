@@ -8,6 +8,7 @@ use super::chain::Chain;
 use super::fence::FileHash;
 use super::table::Part;
 use crate::key::DekId;
+use crate::length::wide;
 use crate::seal::{Era, LogId};
 
 /// The number of slots per allocation. A doubling vector would use twice the memory.
@@ -293,7 +294,7 @@ impl Index {
         if let Some(first) = slots.first()
             && let Some(segment) = self.segments.get_mut(&first.segment)
         {
-            segment.live += u64::try_from(slots.len()).unwrap_or(u64::MAX);
+            segment.live += wide(slots.len());
             segment.live_bytes += slots.iter().map(|slot| u64::from(slot.len)).sum::<u64>();
         }
     }

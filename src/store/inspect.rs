@@ -162,7 +162,7 @@ impl Store {
                                 Verdict::Missing,
                             ));
                         }
-                        let file = fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
+                        let file = fs.at(&path).open_read()?;
                         let header = header
                             .ok_or_else(|| Error::damaged("a snapshot without its header"))?;
                         open_stream(&keyspace.streams(), file.into(), header)
@@ -190,7 +190,7 @@ struct Looking<'a> {
 impl Looking<'_> {
     fn segment(&mut self, path: &Path, last: bool) -> Result<FileReport> {
         let mut report = FileReport::of(path.to_owned(), StoreFileKind::Segment, Verdict::Good);
-        let file = self.fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+        let file = self.fs.at(path).open_read()?;
         let mut reader = SegmentReader::new(&*file, path, last, Some(0))?;
         while let Some(step) = reader.next()? {
             let (offset, entry, verdict) = match step {
@@ -315,7 +315,7 @@ impl Looking<'_> {
         let named = self.headers.iter().find(|(id, _)| id.to_string() == stem);
         let verdict = match (&self.keys, named) {
             (Some(keys), Some((_, header))) => {
-                let file = self.fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
+                let file = self.fs.at(&path).open_read()?;
                 let reader = open_stream(&keys.streams, Arc::from(file), header.clone());
                 Verdict::of(Some(reader.and_then(|mut reader| reader.verify())))
             }

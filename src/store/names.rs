@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::error::Result;
 use crate::fs::Fs;
+use crate::fs::with_suffix;
 use crate::wal::{self, Segment, SegmentName};
 
 /// The prefix of every temporary name.
@@ -41,9 +42,7 @@ const SETTLING: &str = ".settle";
 
 /// Returns the name that a segment has for a moment while its own is made durable.
 pub(super) fn settling(segment: &Path) -> PathBuf {
-    let mut name = segment.as_os_str().to_owned();
-    name.push(SETTLING);
-    PathBuf::from(name)
+    with_suffix(segment, SETTLING)
 }
 
 /// Returns the name that a segment has once it is settled.

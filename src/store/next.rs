@@ -13,6 +13,7 @@ use super::Inner;
 use super::write::LogWriter;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, File, Fs};
+use crate::length::wide;
 use crate::process::Process;
 use crate::seal::STREAM_HEADER_LEN;
 use crate::threads::Threads;
@@ -163,7 +164,7 @@ impl Inner {
         let meta = writer.meta.iter().map(|(name, value)| name.len() + value.len() + 8);
         let listed = self.index().segments.len() * 128;
         let head = meta.sum::<usize>() + listed + 2 * STREAM_HEADER_LEN;
-        next.ready(u64::try_from(head).unwrap_or(u64::MAX).saturating_add(2 * RESERVE))
+        next.ready(wide(head).saturating_add(2 * RESERVE))
     }
 
     pub(super) fn take_next(&self) -> Option<Prepared> {
@@ -217,16 +218,15 @@ impl Handoff {
     fn fill(&self, size: u64, wanted: impl Fn() -> bool) -> Result<Prepared> {
         let (fs, temp) = (&*self.fs, &self.temp);
         fs::remove_if_there(fs, temp)?;
-        let file: Arc<dyn File> =
-            fs.create_new(temp).map_err(|e| Error::io("create", temp, e))?.into();
+        let file: Arc<dyn File> = fs.at(temp).create_new()?.into();
         let mut allocated = 0;
         while allocated < size {
             if !wanted() {
                 return Err(Misuse::State("the prepared segment is no longer needed").into());
             }
             allocated = size.min(allocated + PIECE);
-            file.allocate(allocated).map_err(|e| Error::io("allocate", temp, e))?;
-            file.sync().map_err(|e| Error::io("sync", temp, e))?;
+            file.at(temp).allocate(allocated)?;
+            file.at(temp).sync()?;
         }
         Ok(Prepared { file, temp: temp.clone(), allocated })
     }

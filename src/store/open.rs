@@ -485,8 +485,7 @@ impl Inner {
 }
 
 pub(super) fn lock(fs: &dyn Fs, dir: &Path) -> Result<Box<dyn Lock>> {
-    let path = dir.join("store.lock");
-    fs.try_lock(&path).map_err(|e| Error::io("lock", &path, e))?.ok_or(Error::Busy(path))
+    fs.at(&dir.join("store.lock")).lock()
 }
 
 /// Returns the error of a name that is not registered, unless there is no log either.

@@ -11,6 +11,7 @@ use super::index::{FrameRef, Index, SegmentVersion};
 use super::{Inner, Store};
 use crate::error::{Error, Result};
 use crate::fs::File;
+use crate::length::wide;
 use crate::seal::{Era, LogId, RECORD_OVERHEAD};
 use crate::secret::SecretBytes;
 use crate::wal;
@@ -272,7 +273,7 @@ pub(super) fn read_exact(
             }
             Ok(read) => {
                 let read = read.min(rest.len());
-                offset = offset.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
+                offset = offset.saturating_add(wide(read));
                 rest = rest.split_at_mut(read).1;
             }
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}

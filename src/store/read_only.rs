@@ -70,10 +70,10 @@ fn attempt_to_look(
     let looked = look(fs, dir, keyspace, options, beside)?;
     let found = &looked.found;
     let path = found.last_path().ok_or_else(|| Error::Missing(dir.to_owned()))?;
-    let file = fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
+    let file = fs.at(&path).open_read()?;
     if beside {
         for segment in found.index.segments.values() {
-            fs.open_read(&segment.path).map_err(|e| Error::io("open", &segment.path, e))?;
+            fs.at(&segment.path).open_read()?;
         }
         // The high-water mark is not older than what was read: that was durable.
         HighWater::read(fs, dir, &keyspace.cells())?;

@@ -165,7 +165,7 @@ fn lost_in(index: &Index, before: u32, behind: u32) -> u32 {
 
 /// Refuses a segment of another keyspace.
 pub(super) fn hold_to_keyspace(fs: &dyn Fs, segment: &Path, keyspace: KeyspaceId) -> Result<()> {
-    let file = fs.open_read(segment).map_err(|e| Error::io("open", segment, e))?;
+    let file = fs.at(segment).open_read()?;
     change::hold_to_keyspace(&*file, segment, keyspace)
 }
 
@@ -252,8 +252,8 @@ impl Found {
         reading: &Reading<'_>,
     ) -> Result<change::Segment> {
         let path = &segment.path;
-        let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
-        self.room += file.len().map_err(|e| Error::io("stat", path, e))? / LEAST;
+        let file = fs.at(path).open_read()?;
+        self.room += file.at(path).len()? / LEAST;
         change::read(&*file, path, (id, segment.name.sequence, last), reading)
     }
 

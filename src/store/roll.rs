@@ -133,7 +133,7 @@ impl Inner {
             }
             None => {
                 let temp = self.temp();
-                let file = self.fs.create_new(&temp).map_err(|e| Error::io("create", &temp, e))?;
+                let file = self.fs.at(&temp).create_new()?;
                 (Appender::new(file.into(), path, (0, 0), 0), temp)
             }
         };

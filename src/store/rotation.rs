@@ -16,6 +16,7 @@ use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
 use crate::keyring::Sweep;
+use crate::length::wide;
 
 mod count;
 mod reseal;

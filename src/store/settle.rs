@@ -18,6 +18,7 @@ use super::read::read_exact;
 use super::replay::Found;
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
+use crate::length::wide;
 use crate::secret::SecretBytes;
 use crate::wal::Appender;
 
@@ -29,8 +30,8 @@ const BLOCK: u64 = 1 << 20;
 pub(super) fn settle(fs: &dyn Fs, dir: &Path, found: &mut Found, keep: bool) -> Result<Appender> {
     let gone = || Error::damaged("no segment").in_file(dir);
     let path = found.last_path().ok_or_else(gone)?;
-    let file: Arc<dyn File> = fs.open_write(&path).map_err(|e| Error::io("open", &path, e))?.into();
-    let len = file.len().map_err(|e| Error::io("stat", &path, e))?;
+    let file: Arc<dyn File> = fs.at(&path).open_write()?.into();
+    let len = file.at(&path).len()?;
     if !found.clean && keep {
         keep_broken(fs, dir, &path)?;
     }
@@ -45,9 +46,9 @@ pub(super) fn settle(fs: &dyn Fs, dir: &Path, found: &mut Found, keep: bool) -> 
         Err(Error::Io { source, .. }) if fs::is_full(&source) => {}
         written => written?,
     }
-    file.sync().map_err(|e| Error::io("sync", &path, e))?;
+    file.at(&path).sync()?;
     let path = name_again(fs, path)?;
-    fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+    fs.at(dir).sync_dir()?;
     if let Some(segment) = found.index.segments.get_mut(&found.last) {
         segment.path.clone_from(&path);
     }
@@ -81,8 +82,8 @@ fn copy_again(fs: &dyn Fs, dir: &Path, path: &Path) -> Result<()> {
         let _ = fs.remove(&temp);
         return Err(error);
     }
-    fs.rename(&temp, path).map_err(|e| Error::io("rename", &temp, e))?;
-    fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))
+    fs.at(&temp).rename(path)?;
+    fs.at(dir).sync_dir()
 }
 
 /// Replaces the segment with a copy of its valid part. Returns `None`, and changes nothing, if
@@ -98,9 +99,9 @@ fn copy(
     fs::remove_if_there(fs, &temp)?;
     let name = names::settled(path).unwrap_or_else(|| path.to_owned());
     let renamed = || -> Result<Arc<dyn File>> {
-        let copy = fs.create_new(&temp).map_err(|e| Error::io("create", &temp, e))?;
+        let copy = fs.at(&temp).create_new()?;
         fill(file, path, &*copy, &temp, found.end)?;
-        fs.rename(&temp, &name).map_err(|e| Error::io("rename", &temp, e))?;
+        fs.at(&temp).rename(&name)?;
         Ok(copy.into())
     };
     let copy = match renamed() {
@@ -115,7 +116,7 @@ fn copy(
     if name != path {
         fs::remove_if_there(fs, path)?;
     }
-    fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+    fs.at(dir).sync_dir()?;
     Ok(Some((copy, name)))
 }
 
@@ -125,10 +126,10 @@ fn fill(file: &dyn File, path: &Path, copy: &dyn File, temp: &Path, end: u64) ->
     while at < end {
         block.resize(usize::try_from((end - at).min(BLOCK)).unwrap_or(0));
         read_exact(file, path, at, block.expose_mut())?;
-        copy.write_all_at(block.expose(), at).map_err(|e| Error::io("write", temp, e))?;
-        at += u64::try_from(block.len()).unwrap_or(u64::MAX);
+        copy.at(temp).write_all_at(block.expose(), at)?;
+        at += wide(block.len());
     }
-    copy.sync().map_err(|e| Error::io("sync", temp, e))
+    copy.at(temp).sync()
 }
 
 /// Rewrites the valid part in place and zeros the rest.
@@ -145,8 +146,8 @@ fn write_again(file: &dyn File, path: &Path, found: &Found, len: u64) -> Result<
         } else {
             block.expose_mut().fill(0);
         }
-        file.write_all_at(block.expose(), at).map_err(|e| Error::io("write", path, e))?;
-        at += u64::try_from(count).unwrap_or(u64::MAX);
+        file.at(path).write_all_at(block.expose(), at)?;
+        at += wide(count);
     }
     Ok(())
 }
@@ -165,7 +166,7 @@ fn name_again(fs: &dyn Fs, path: PathBuf) -> Result<PathBuf> {
             (settling, path)
         }
     };
-    fs.rename(&settling, &path).map_err(|e| Error::io("rename", &settling, e))?;
+    fs.at(&settling).rename(&path)?;
     Ok(path)
 }
 
@@ -194,8 +195,8 @@ fn keep_broken(fs: &dyn Fs, dir: &Path, path: &Path) -> Result<()> {
         let _ = fs.remove(&temp);
         return Err(error);
     }
-    fs.rename(&temp, &name(n)).map_err(|e| Error::io("rename", &temp, e))?;
-    fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))
+    fs.at(&temp).rename(&name(n))?;
+    fs.at(dir).sync_dir()
 }
 
 fn open_if_there(fs: &dyn Fs, path: &Path) -> Result<Option<Box<dyn File>>> {
@@ -206,9 +207,9 @@ fn open_if_there(fs: &dyn Fs, path: &Path) -> Result<Option<Box<dyn File>>> {
 }
 
 fn same_bytes(fs: &dyn Fs, path: &Path, other: &dyn File, other_path: &Path) -> Result<bool> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
-    let len = file.len().map_err(|e| Error::io("stat", path, e))?;
-    if other.len().map_err(|e| Error::io("stat", other_path, e))? != len {
+    let file = fs.at(path).open_read()?;
+    let len = file.at(path).len()?;
+    if other.at(other_path).len()? != len {
         return Ok(false);
     }
     let (mut one, mut two) = (SecretBytes::new(), SecretBytes::new());
@@ -223,7 +224,7 @@ fn same_bytes(fs: &dyn Fs, path: &Path, other: &dyn File, other_path: &Path) -> 
         if one.expose() != two.expose() {
             return Ok(false);
         }
-        at += u64::try_from(count).unwrap_or(u64::MAX);
+        at += wide(count);
     }
     Ok(true)
 }

@@ -102,8 +102,7 @@ impl Store {
     pub fn write_snapshot(&self) -> Result<SnapshotWriter> {
         self.inner.writable()?;
         let path = self.inner.temp();
-        let file: Arc<dyn File> =
-            self.inner.fs.create_new(&path).map_err(|e| Error::io("create", &path, e))?.into();
+        let file: Arc<dyn File> = self.inner.fs.at(&path).create_new()?.into();
         let temp = Temp { store: self.clone(), path, keep: false };
         let out = SnapshotFile::new(Arc::clone(&file), Box::new([0; STREAM_HEADER_LEN]));
         let stream = Some(self.inner.streams.create(STREAM, out)?);
@@ -207,8 +206,8 @@ impl SnapshotWriter {
         let (file, sealed) = stream.finish(at, meta)?;
         let SnapshotFile { file, header, .. } = file;
         let mark = mark(&inner.name);
-        file.write_all_at(&mark, 0).map_err(|e| Error::io("write", &self.temp.path, e))?;
-        file.sync().map_err(|e| Error::io("sync", &self.temp.path, e))?;
+        file.at(&self.temp.path).write_all_at(&mark, 0)?;
+        file.at(&self.temp.path).sync()?;
         let reader = inner.open_snapshot(file, header.clone())?;
         let info = reader.info().clone();
         Ok((Snapshot { info, header, sealed, temp: self.temp }, reader))
@@ -229,7 +228,7 @@ impl SnapshotWriter {
 
     /// Makes what was written durable, so that the end has less to do.
     pub(super) fn sync(&self) -> Result<()> {
-        self.file.sync_data().map_err(|e| Error::io("sync", &self.temp.path, e))
+        self.file.at(&self.temp.path).sync_data()
     }
 
     fn stream(&mut self) -> io::Result<&mut StreamWriter<SnapshotFile>> {
@@ -252,7 +251,7 @@ impl Snapshot {
     pub fn reader(&self) -> Result<SnapshotReader> {
         let inner = &self.temp.store.inner;
         let path = &self.temp.path;
-        let file = inner.fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+        let file = inner.fs.at(path).open_read()?;
         inner.open_snapshot(file.into(), self.header.clone())
     }
 }
@@ -289,7 +288,7 @@ impl Inner {
         header: SnapshotHeader,
     ) -> Result<SnapshotReader> {
         let path = self.snapshot_path(id);
-        let file = self.fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
+        let file = self.fs.at(&path).open_read()?;
         let reader = self.open_snapshot(file.into(), header).map_err(|e| e.in_file(&path))?;
         let found = reader.info();
         if found.id != id {
@@ -338,7 +337,7 @@ fn mark(name: &str) -> Vec<u8> {
 
 /// Returns `true` if a file is a snapshot of the log `name`.
 pub(super) fn is_marked(fs: &dyn Fs, path: &Path, name: &str) -> Result<bool> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+    let file = fs.at(path).open_read()?;
     let expected = mark(name);
     let mut found = vec![0; expected.len()];
     match read_exact(&*file, path, 0, &mut found) {
@@ -431,8 +430,7 @@ impl Write for SnapshotWriter {
 
 impl Temp {
     fn rename(&mut self, path: PathBuf) -> Result<()> {
-        let renamed = self.store.inner.fs.rename(&self.path, &path);
-        renamed.map_err(|e| Error::io("rename", &path, e))?;
+        self.store.inner.fs.rename(&self.path, &path).map_err(|e| Error::io("rename", &path, e))?;
         self.path = path;
         Ok(())
     }

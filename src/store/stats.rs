@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::error::{Error, ErrorKind};
 use crate::key::DekId;
+use crate::length::wide;
 use crate::seal::Log;
 
 /// A store's activity counters since it was opened.
@@ -67,7 +68,7 @@ impl Counters {
             let Ok(dek) = Log::dek_of(record) else { continue };
             let stats = stats.deks.entry(dek).or_default();
             stats.records_opened += 1;
-            stats.bytes_opened += u64::try_from(record.len()).unwrap_or(u64::MAX);
+            stats.bytes_opened += wide(record.len());
         }
     }
 }

@@ -115,7 +115,7 @@ impl Inner {
         (file, id, path): (&dyn File, Option<FileId>, &Path),
         sequence: u64,
     ) -> Result<()> {
-        file.sync_data().map_err(|e| Error::io("sync", path, e))?;
+        file.at(path).sync_data()?;
         synced.named.check(&*self.fs, id, path)?;
         synced.in_flight.drain(..).for_each(InFlight::durable);
         self.stats.add().fsyncs += 1;
@@ -166,7 +166,7 @@ impl Inner {
     pub(super) fn sync_dir(&self) -> Result<()> {
         let _names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         self.intact()?;
-        let synced = self.fs.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e));
+        let synced = self.fs.at(&self.dir).sync_dir();
         self.or_poison(synced)
     }
 

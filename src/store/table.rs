@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::chain::Chain;
 use super::fence::FileHash;
 use crate::error::{Error, Misuse, Result};
+use crate::length::wide;
 
 /// A segment's row in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,7 +97,7 @@ impl Table {
     /// Returns the number of listed segments between these two numbers.
     pub(super) fn between(&self, before: u64, behind: u64) -> u64 {
         let count = self.0.keys().filter(|number| before < **number && **number < behind).count();
-        u64::try_from(count).unwrap_or(u64::MAX)
+        wide(count)
     }
 }
 

@@ -9,6 +9,7 @@ use super::read::BLOCK;
 use super::replay::Damage;
 use super::{Inner, Store};
 use crate::error::{Error, ErrorKind, Place, Result};
+use crate::length::wide;
 use crate::seal::ordered;
 use crate::secret::SecretBytes;
 
@@ -83,7 +84,7 @@ impl Inner {
         };
         self.load(&run, block)?;
         let (opened, failed) = self.open_run(&run, block);
-        *from += u64::try_from(opened.count()).unwrap_or(u64::MAX);
+        *from += wide(opened.count());
         failed.map_or(Ok(()), Err)
     }
 }

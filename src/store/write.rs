@@ -12,6 +12,7 @@ use super::frames::{Header, Sealed};
 use super::table::Part;
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
+use crate::length::wide;
 use crate::seal::{Era, InFlight, LogId, LogState, SealedCell, StreamId};
 use crate::secret::SecretBytes;
 use crate::wal::{Appender, Frames, Unwritten, Use};
@@ -266,9 +267,9 @@ impl Inner {
         let mut stats = self.stats.add();
         stats.changes += 1;
         if let Some(entries) = &sealed.entries {
-            let count = u64::try_from(change.entries.len()).unwrap_or(u64::MAX);
+            let count = wide(change.entries.len());
             let bytes = change.entries.iter().map(|(_, range)| range.len()).sum::<usize>();
-            stats.sealed(entries.dek(), count, u64::try_from(bytes).unwrap_or(u64::MAX));
+            stats.sealed(entries.dek(), count, wide(bytes));
         }
         drop(stats);
         self.spare.put(sealed.frames);

@@ -102,8 +102,8 @@ pub(crate) fn misplaced(
 ///
 /// Fails on an I/O error.
 pub(crate) fn put_in_place(fs: &dyn Fs, folder: &Layout, from: &Path) -> Result<()> {
-    fs.rename(from, &folder.certificate()).map_err(|e| Error::io("rename", from, e))?;
-    fs.sync_dir(&folder.certificates).map_err(|e| Error::io("sync", &folder.certificates, e))
+    fs.at(from).rename(&folder.certificate())?;
+    fs.at(&folder.certificates).sync_dir()
 }
 
 /// Returns `true` if `der` is not the cluster's CA certificate. During a CA rotation there are two, so any is accepted.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
+use crate::length::wide;
 use crate::swarm::finding::{Finding, FindingKind};
 use crate::swarm::folder::{Layout, names};
 use crate::swarm::inspect::{ManagerInspection, inspect};
@@ -72,8 +73,8 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
             Err(_) => vec![path.clone()],
         };
         for path in files {
-            let file = fs.open_read(&path).map_err(|e| Error::io("open", &path, e))?;
-            let size = file.len().map_err(|e| Error::io("stat", &path, e))?;
+            let file = fs.at(&path).open_read()?;
+            let size = file.at(&path).len()?;
             left.push(Leftover { path, size, kept });
         }
     }
@@ -82,7 +83,7 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
 
 /// Returns `true` if a segment that was set aside has entries that are neither in the log nor in the snapshot.
 fn has_more(fs: &dyn Fs, log: &Path, aside: &Path, found: &ManagerInspection) -> Result<bool> {
-    if fs::folder(aside) != log {
+    if fs::parent_dir(aside) != log {
         return Ok(false);
     }
     let base = found.raft.snapshots.iter().filter(|one| one.used).filter_map(|one| one.index).max();
@@ -96,7 +97,7 @@ fn has_more(fs: &dyn Fs, log: &Path, aside: &Path, found: &ManagerInspection) ->
 
 /// Returns the index and term of each entry that can be read in a segment.
 fn entries(fs: &dyn Fs, path: &Path) -> Result<Vec<(u64, u64)>> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+    let file = fs.at(path).open_read()?;
     let mut reader = SegmentReader::new(&*file, path, true, None)?;
     let mut entries = Vec::new();
     while let Some(step) = reader.next()? {
@@ -148,18 +149,18 @@ fn is_half_written(name: &OsStr) -> bool {
 pub(crate) fn wipe(fs: &dyn Fs, path: &Path) -> Result<()> {
     overwrite(fs, path)?;
     fs::remove_if_there(fs, path)?;
-    let folder = fs::folder(path);
-    fs.sync_dir(folder).map_err(|e| Error::io("sync", folder, e))
+    let folder = fs::parent_dir(path);
+    fs.at(folder).sync_dir()
 }
 
 /// Writes zeros over all that is not zero, without filling the holes of a sparse file.
 fn overwrite(fs: &dyn Fs, path: &Path) -> Result<()> {
-    let file = match fs.open_write(path).map_err(|e| Error::io("open", path, e)) {
+    let file = match fs.at(path).open_write() {
         // Already removed with the replaced files.
         Err(Error::Missing(_)) => return Ok(()),
         opened => opened?,
     };
-    let len = file.len().map_err(|e| Error::io("stat", path, e))?;
+    let len = file.at(path).len()?;
     let (mut block, zeros) = (vec![0; BLOCK], vec![0; BLOCK]);
     let mut at = 0;
     while at < len {
@@ -171,9 +172,9 @@ fn overwrite(fs: &dyn Fs, path: &Path) -> Result<()> {
         };
         let (held, zeros) = (block.get(..read), zeros.get(..read).unwrap_or_default());
         if held != Some(zeros) {
-            file.write_all_at(zeros, at).map_err(|e| Error::io("write", path, e))?;
+            file.at(path).write_all_at(zeros, at)?;
         }
-        at = at.saturating_add(u64::try_from(read).unwrap_or(u64::MAX));
+        at = at.saturating_add(wide(read));
     }
-    file.sync().map_err(|e| Error::io("sync", path, e))
+    file.at(path).sync()
 }

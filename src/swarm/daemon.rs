@@ -27,7 +27,7 @@ impl Daemon {
         }
         // Beside the directory itself, and beside a link to it.
         for volumes in
-            [dir.join("../volumes/metadata.db"), fs::folder(dir).join("volumes/metadata.db")]
+            [dir.join("../volumes/metadata.db"), fs::parent_dir(dir).join("volumes/metadata.db")]
         {
             if is_held(fs, &volumes)? {
                 return Ok(Self::Waiting(volumes));

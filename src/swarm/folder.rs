@@ -55,7 +55,7 @@ impl Layout {
 
     /// Returns the directory itself.
     pub(crate) fn path(&self) -> &Path {
-        fs::folder(&self.raft)
+        fs::parent_dir(&self.raft)
     }
 
     pub(crate) fn key_file(&self) -> PathBuf {
@@ -108,11 +108,7 @@ impl Layout {
             Err(Error::Missing(_)) => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
-        let take = |path: &PathBuf| {
-            let lock = fs.try_lock_open(path).map_err(|e| Error::io("lock", path, e))?;
-            lock.ok_or_else(|| Error::Busy(path.clone()))
-        };
-        let locks = segments.iter().map(|segment| take(&segment.path)).collect();
+        let locks = segments.iter().map(|segment| fs.at(&segment.path).lock_open()).collect();
         // A dockerd that is waiting for the unlock key has not locked the log yet.
         match Daemon::of(fs, self.path())? {
             Daemon::Waiting(path) => Err(Error::Busy(path)),
@@ -191,7 +187,7 @@ pub(crate) fn report_others(others: &[PathBuf], findings: &mut Findings) {
 
 /// Returns the names in a directory, or `None` if there is no such directory.
 pub(crate) fn names(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<std::ffi::OsString>>> {
-    match fs.list(dir).map_err(|e| Error::io("list", dir, e)) {
+    match fs.at(dir).list() {
         Ok(names) => Ok(Some(names)),
         Err(Error::Missing(_)) => Ok(None),
         Err(error) => Err(error),

@@ -19,6 +19,7 @@ use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::key::valid_name;
+use crate::length::wide;
 use crate::swarm::finding::Finding;
 use crate::swarm::folder::Layout;
 use crate::swarm::inspect::ManagerInspection;
@@ -164,7 +165,7 @@ impl Manifest {
     #[must_use]
     pub fn records(&self) -> u64 {
         let count: usize = self.body.segments.iter().map(|segment| segment.records.len()).sum();
-        u64::try_from(count).unwrap_or(u64::MAX)
+        wide(count)
     }
 }
 

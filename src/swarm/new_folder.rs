@@ -66,12 +66,12 @@ impl<'a> Staging<'a> {
         let mut temp = OsString::from(".");
         temp.push(name);
         temp.push(".nodeseal-tmp");
-        let temp = fs::folder(to).join(temp);
+        let temp = fs::parent_dir(to).join(temp);
         remove(fs, &temp)?;
         let new = Self { fs, to: to.to_owned(), temp, folders, finished: false };
         for dir in folders {
             let dir = new.temp.join(dir);
-            fs.create_dir(&dir).map_err(|e| Error::io("create", &dir, e))?;
+            fs.at(&dir).create_dir()?;
         }
         Ok(new)
     }
@@ -92,9 +92,9 @@ impl<'a> Staging<'a> {
     /// Fails on an I/O error.
     pub(crate) fn file(&self, name: impl AsRef<Path>, bytes: &[u8]) -> Result<()> {
         let path = self.temp.join(name);
-        let file = self.fs.create_new(&path).map_err(|e| Error::io("create", &path, e))?;
-        file.write_all_at(bytes, 0).map_err(|e| Error::io("write", &path, e))?;
-        file.sync().map_err(|e| Error::io("sync", &path, e))
+        let file = self.fs.at(&path).create_new()?;
+        file.at(&path).write_all_at(bytes, 0)?;
+        file.at(&path).sync()
     }
 
     /// Copies a file, `name` being relative to the directory.
@@ -160,7 +160,7 @@ impl<'a> Staging<'a> {
     pub(crate) fn finish(mut self) -> Result<()> {
         for dir in self.folders.iter().rev() {
             let dir = self.temp.join(dir);
-            self.fs.sync_dir(&dir).map_err(|e| Error::io("sync", &dir, e))?;
+            self.fs.at(&dir).sync_dir()?;
         }
         check_free(self.fs, &self.to)?;
         self.fs.rename(&self.temp, &self.to).map_err(|e| match e.kind() {
@@ -170,8 +170,8 @@ impl<'a> Staging<'a> {
             _ => Error::io("rename", &self.temp, e),
         })?;
         self.finished = true;
-        let above = fs::folder(&self.to);
-        self.fs.sync_dir(above).map_err(|e| Error::io("sync", above, e))
+        let above = fs::parent_dir(&self.to);
+        self.fs.at(above).sync_dir()
     }
 }
 

@@ -102,7 +102,7 @@ fn copy(
     if !found.raft.segments.is_empty() {
         let log = new.map(|new| new.folder().log());
         if let Some(log) = &log {
-            fs.create_dir(log).map_err(|e| Error::io("create", log, e))?;
+            fs.at(log).create_dir()?;
         }
         let mut chain = 0;
         for segment in &wal::list(fs, &folder.log())?.0 {
@@ -194,7 +194,7 @@ impl Copy<'_> {
     /// Copies a segment's records into the directory `log` and returns the CRC after them.
     fn segment(&mut self, segment: &Segment, log: Option<&Path>, chain: u32) -> Result<u32> {
         let path = segment.path.as_path();
-        let file = self.fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+        let file = self.fs.at(path).open_read()?;
         let mut reader = SegmentReader::new(&*file, path, true, None)?;
         // `None` before the metadata record, then the draft, or `Some(None)` in a dry run.
         let mut draft: Option<Option<Draft<'_>>> = None;

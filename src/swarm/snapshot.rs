@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 
 use crate::error::{Error, Place, Result};
 use crate::fs::{self, Fs};
+use crate::length::wide;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{FindingKind, Findings, at};
 use crate::swarm::log::{Keys, SnapshotPoint, Unopened, algorithm_name};
@@ -129,7 +130,7 @@ pub(crate) fn scan(
 ) -> Result<SnapshotScan> {
     let mut scan = SnapshotScan::default();
     let mut names = Vec::new();
-    for file in fs.list(dir).map_err(|e| Error::io("list", dir, e))? {
+    for file in fs.at(dir).list()? {
         let wanted = |name: &&str| {
             name.ends_with(".snap") || set_aside && name.ends_with(&format!(".snap{BROKEN}"))
         };
@@ -218,7 +219,7 @@ pub(crate) fn scan(
 ///
 /// Fails on an I/O error.
 pub(crate) fn digest(fs: &dyn Fs, path: &Path) -> Result<[u8; 16]> {
-    let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+    let file = fs.at(path).open_read()?;
     let mut file = BlockFile::new(&*file, path)?;
     let (mut hash, mut block, mut at) = (Sha256::new(), vec![0; BLOCK], 0);
     while at < file.len() {
@@ -226,7 +227,7 @@ pub(crate) fn digest(fs: &dyn Fs, path: &Path) -> Result<[u8; 16]> {
         block.resize(len, 0);
         file.read(at, &mut block)?;
         hash.update(&block);
-        at = at.saturating_add(u64::try_from(len).unwrap_or(u64::MAX));
+        at = at.saturating_add(wide(len));
     }
     Ok(hash.finalize().first_chunk().copied().unwrap_or_default())
 }
@@ -237,7 +238,7 @@ fn read(
     facts: &mut SnapshotFacts,
 ) -> Result<(SecretBytes, SnapshotPoint)> {
     let file = SecretBytes::from_vec(fs::read(fs, path, MAX_SNAPSHOT)?);
-    facts.size = u64::try_from(file.len()).unwrap_or(u64::MAX);
+    facts.size = wide(file.len());
     let point = {
         let snapshot = checked(file.expose())?;
         let (sealed, metadata) = parts(snapshot)?;

@@ -90,7 +90,7 @@ pub(crate) fn mend(fs: &dyn Fs, dir: &Path, address: &str) -> Result<Vec<PathBuf
             fs::remove_if_there(fs, path)?;
         }
     }
-    fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+    fs.at(dir).sync_dir()?;
     Ok(unfit)
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::error::{Error, Place, Result};
 use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
+use crate::length::wide;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
 use crate::swarm::folder::{Layout, report_others};
@@ -109,7 +110,7 @@ impl ManagerState {
         let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
         if keys.current.is_none() {
             // A worker has none, but it has no log either.
-            fs.list(&folder.log()).map_err(|e| Error::io("list", &folder.log(), e))?;
+            fs.at(&folder.log()).list()?;
             return Err(Error::damaged("the key file has no DEK").in_file(&path));
         }
         let mut findings = Findings::default();
@@ -195,7 +196,7 @@ impl Gathered {
         RaftFacts {
             last_index: log.last_index(),
             last_term: last_term.or(used),
-            uncommitted: u64::try_from(beyond.count()).unwrap_or(u64::MAX),
+            uncommitted: wide(beyond.count()),
             member: log.member,
             hard_state: log.hard_state,
             segments: log.segments,

@@ -4,10 +4,10 @@ use core::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::block::wide;
 use super::frames::Frames;
 use crate::error::{Error, Result};
 use crate::fs::{File, FileId, is_full};
+use crate::length::wide;
 
 /// The bounds on preallocation past a segment's end, in bytes. An append within that space changes
 /// no file length and allocates no blocks. The amount follows the segment's length, so that a
@@ -130,7 +130,7 @@ impl Appender {
 
     /// Preallocates up to `len`. If that fails, the room is given back.
     fn allocate(&mut self, len: u64) -> Result<()> {
-        let allocated = self.file.allocate(len).map_err(|e| Error::io("allocate", &self.path, e));
+        let allocated = self.file.at(&self.path).allocate(len);
         match allocated {
             Ok(()) => self.allocated = len,
             // If this fails too, zeros are left, which the next append finds room in.
@@ -166,9 +166,9 @@ impl Appender {
     ///
     /// Returns any I/O error.
     pub(crate) fn close(&mut self) -> Result<()> {
-        self.file.set_len(self.end).map_err(|e| Error::io("truncate", &self.path, e))?;
+        self.file.at(&self.path).set_len(self.end)?;
         self.allocated = self.end;
-        self.file.sync_data().map_err(|e| Error::io("sync", &self.path, e))
+        self.file.at(&self.path).sync_data()
     }
 }
 

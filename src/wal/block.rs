@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::error::{Error, Result};
 use crate::fs::File;
+use crate::length::wide;
 use crate::secret::SecretBytes;
 
 /// The read size in bytes. It is small under a fuzzer, so that small inputs also cross block
@@ -29,7 +30,7 @@ impl<'a> BlockFile<'a> {
     ///
     /// Returns an error if the length cannot be read.
     pub(crate) fn new(file: &'a dyn File, path: &'a Path) -> Result<Self> {
-        let len = file.len().map_err(|e| Error::io("stat", path, e))?;
+        let len = file.at(path).len()?;
         Ok(Self { file, path, len, start: 0, block: SecretBytes::with_capacity(BLOCK) })
     }
 
@@ -116,8 +117,4 @@ impl<'a> BlockFile<'a> {
             .in_file(self.path)
             .at_offset(offset)
     }
-}
-
-pub(crate) fn wide(len: usize) -> u64 {
-    u64::try_from(len).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,7 @@
 //! An encoder for the protobuf wire format.
 
-use super::block::wide;
 use super::proto::Value;
+use crate::length::wide;
 use crate::secret::SecretBytes;
 
 /// A message under construction, with fields in call order. It is wiped on drop, because it holds

@@ -5,13 +5,13 @@ mod writer;
 use core::fmt;
 use std::path::{Path, PathBuf};
 
-use super::block::wide;
 use super::frame::RecordType;
 use super::frames::Frames;
 use super::name::SegmentName;
 use super::segment::{SegmentItem, SegmentReader, Tail};
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs, Lock};
+use crate::length::wide;
 
 #[allow(unused_imports, reason = "for whole logs: what is salvaged or imported")]
 pub(crate) use writer::EtcdWriter;
@@ -91,9 +91,7 @@ impl<'a> Draft<'a> {
     ///
     /// Fails with [`Error::Busy`], or any other I/O error.
     pub(crate) fn lock(&self) -> Result<Box<dyn Lock>> {
-        let lock =
-            self.fs.try_lock_open(&self.temp).map_err(|e| Error::io("lock", &self.temp, e))?;
-        lock.ok_or_else(|| Error::Busy(self.temp.clone()))
+        self.fs.at(&self.temp).lock_open()
     }
 
     /// Makes all of it durable, still under its temporary name.
@@ -103,7 +101,7 @@ impl<'a> Draft<'a> {
     /// Returns any I/O error.
     pub(crate) fn sync(&mut self) -> Result<()> {
         self.out.flush()?;
-        self.out.file.sync().map_err(|e| Error::io("sync", &self.temp, e))
+        self.out.file.at(&self.temp).sync()
     }
 
     /// Reads it again as it is on the disk: every frame, and that the chain ends where it should.
@@ -112,7 +110,7 @@ impl<'a> Draft<'a> {
     ///
     /// Fails with [`Error::Damaged`] if it does not, or any other I/O error.
     pub(crate) fn read_back(&self) -> Result<()> {
-        let file = self.fs.open_read(&self.temp).map_err(|e| Error::io("open", &self.temp, e))?;
+        let file = self.fs.at(&self.temp).open_read()?;
         let mut reader = SegmentReader::new(&*file, &self.temp, true, None)?;
         let mut sound = true;
         while let Some(step) = reader.next()? {
@@ -140,8 +138,8 @@ impl<'a> Draft<'a> {
 
     fn named(self) -> Result<Segment> {
         let path = &self.out.path;
-        self.fs.rename(&self.temp, path).map_err(|e| Error::io("rename", &self.temp, e))?;
-        self.fs.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))?;
+        self.fs.at(&self.temp).rename(path)?;
+        self.fs.at(&self.dir).sync_dir()?;
         Ok(self.out)
     }
 
@@ -161,9 +159,7 @@ impl Segment {
         let chain = self.frames.chain();
         let frames = core::mem::replace(&mut self.frames, Frames::new(chain));
         let bytes = frames.bytes();
-        self.file
-            .write_all_at(bytes, self.written)
-            .map_err(|e| Error::io("write", &self.path, e))?;
+        self.file.at(&self.path).write_all_at(bytes, self.written)?;
         self.written = self.written.saturating_add(wide(bytes.len()));
         self.frames = Frames::reuse(frames.into_bytes(), chain);
         Ok(())
@@ -177,8 +173,8 @@ impl Segment {
 ///
 /// Returns any I/O error.
 pub(crate) fn cut_off(file: &dyn File, path: &Path, end: u64) -> Result<()> {
-    file.set_len(end).map_err(|e| Error::io("truncate", path, e))?;
-    file.sync().map_err(|e| Error::io("sync", path, e))
+    file.at(path).set_len(end)?;
+    file.at(path).sync()
 }
 
 impl fmt::Debug for Draft<'_> {

@@ -2,9 +2,10 @@
 
 use core::ops::Range;
 
-use super::block::{BlockFile, wide};
+use super::block::BlockFile;
 use super::proto::Fields;
 use crate::error::{Error, Result};
+use crate::length::wide;
 use crate::secret::SecretBytes;
 
 /// Length of the length word, in bytes.

@@ -2,9 +2,9 @@
 
 use core::ops::Range;
 
-use super::block::wide;
 use super::frame::{MAX_RECORD, RecordType, Size, parse};
 use crate::error::{Error, Misuse, Result};
+use crate::length::wide;
 
 /// The bytes reserved for a frame's head when the data is placed before its length and CRC are
 /// known: the length word, the type, and the CRC and length as fixed-width integers.

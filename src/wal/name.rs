@@ -3,7 +3,7 @@
 use core::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::fs::Fs;
 
 /// A segment's name: `<sequence>-<first index>.wal`, both 16 lower-case hexadecimal digits.
@@ -55,7 +55,7 @@ pub(crate) struct Segment {
 pub(crate) fn list(fs: &dyn Fs, dir: &Path) -> Result<(Vec<Segment>, Vec<PathBuf>)> {
     let mut segments = Vec::new();
     let mut others = Vec::new();
-    for file in fs.list(dir).map_err(|e| Error::io("list", dir, e))? {
+    for file in fs.at(dir).list()? {
         let path = dir.join(&file);
         match file.to_str().and_then(SegmentName::parse) {
             Some(name) => segments.push(Segment { name, path }),

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use super::block::{BlockFile, wide};
+use super::block::BlockFile;
 use super::frame::{Frame, Raw, RecordType, WORD, plausible, read_raw, read_stated, torn};
 use crate::error::Result;
 use crate::fs::File;
+use crate::length::wide;
 use crate::secret::SecretBytes;
 
 /// The result of checking a record's CRC.

@@ -25,7 +25,8 @@ fn whole(lines: u64, deleted: u64) -> Verified {
 #[test]
 fn a_file_ends_at_a_size_or_an_age_and_lines_are_numbered_on() {
     let disk = row();
-    let names = ["", ".1", ".2", ".3", ".4", ".end", ".lock"].map(|suffix| beside(&log(), suffix));
+    let names =
+        ["", ".1", ".2", ".3", ".4", ".end", ".lock"].map(|suffix| with_suffix(&log(), suffix));
     assert_eq!(disk.paths(), names);
     for n in 1..=4 {
         let line: serde_json::Value = serde_json::from_slice(&bytes(&disk, &number(n))).unwrap();

@@ -9,11 +9,12 @@ use crate::cluster::map::Map;
 use crate::cluster::outcome::Refusal;
 use crate::cluster::payload::{PayloadKey, SealedPayload};
 use crate::cluster::request::Resealed;
-use crate::cluster::wide;
+
 use crate::error::{Error, Result};
 use crate::id::SecretId;
 use crate::key::LockRecord;
 use crate::keyring::MAX_STEP;
+use crate::length::wide;
 use crate::secret::SecretBytes;
 
 impl Applier<'_> {

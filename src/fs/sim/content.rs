@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::journal::Journaled;
+use crate::length::wide;
 
 /// The size of an atomic disk write, in bytes.
 const SECTOR: usize = 512;
@@ -110,10 +111,6 @@ impl Journaled for Content {
 fn place(offset: u64) -> (u64, usize) {
     let start = usize::try_from(offset % SECTOR_U64).unwrap_or_default();
     (offset / SECTOR_U64, start)
-}
-
-pub(super) fn wide(n: usize) -> u64 {
-    u64::try_from(n).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

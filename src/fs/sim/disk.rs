@@ -6,11 +6,12 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 
 use super::Loss;
-use super::content::{Content, wide};
+use super::content::Content;
 use super::fault::{Failure, Fault};
 use super::journal::Journal;
 use super::names::{Inode, NameChange, Names};
 use super::prng::Prng;
+use crate::length::wide;
 
 const ROOT: Inode = 0;
 
@@ -25,7 +26,7 @@ impl Node {
         Self::File(Journal::new(Content::new(bytes)))
     }
 
-    pub(super) fn folder() -> Self {
+    pub(super) fn parent_dir() -> Self {
         Self::Folder(Journal::new(Names::default()))
     }
 }
@@ -46,7 +47,7 @@ pub(super) struct Disk {
 impl Default for Disk {
     fn default() -> Self {
         Self {
-            nodes: BTreeMap::from([(ROOT, Node::folder())]),
+            nodes: BTreeMap::from([(ROOT, Node::parent_dir())]),
             locked: BTreeMap::new(),
             operations: 0,
             failures: BTreeMap::new(),
@@ -201,7 +202,7 @@ impl Disk {
         for name in names {
             folder = match self.get(folder, &name)? {
                 Some(inode) => inode,
-                None => self.add_durable(folder, name, Node::folder())?,
+                None => self.add_durable(folder, name, Node::parent_dir())?,
             };
         }
         match self.get(folder, &name)? {

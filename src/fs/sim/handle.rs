@@ -3,10 +3,11 @@
 use core::fmt;
 use std::io;
 
-use super::content::{Write, wide};
+use super::content::Write;
 use super::disk::Disk;
 use super::names::Inode;
 use super::{File, FileId, Lock, SimFs};
+use crate::length::wide;
 
 /// The longest file that a system takes, in bytes.
 const MAX_LEN: u64 = i64::MAX.unsigned_abs();

@@ -111,7 +111,7 @@ fn careless(fs: &dyn Fs, path: &Path, bytes: &[u8], skip: &str) -> Result<()> {
     step("write", &mut || file.write_all_at(bytes, 0))?;
     step("sync", &mut || file.sync())?;
     step("rename", &mut || fs.rename(&temp, path))?;
-    step("sync the directory", &mut || fs.sync_dir(folder(path)))
+    step("sync the directory", &mut || fs.sync_dir(parent_dir(path)))
 }
 
 /// Returns the first failure that `check` finds in a careless implementation.
@@ -165,7 +165,7 @@ fn a_sync_tried_again_is_caught() {
         file.write_all_at(bytes, 0).map_err(io)?;
         file.sync().or_else(|_| file.sync()).map_err(io)?;
         fs.rename(&temp, path).map_err(io)?;
-        fs.sync_dir(folder(path)).map_err(io)
+        fs.sync_dir(parent_dir(path)).map_err(io)
     });
     assert!(fault.starts_with("Full") && fault.contains("Dropped"), "{fault}");
 }

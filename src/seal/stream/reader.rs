@@ -10,6 +10,7 @@ use super::{
 };
 use crate::crypto::secretbox::{PREFIX_LEN, Subkey};
 use crate::error::{Error, Result};
+use crate::length::wide;
 use crate::seal::ordered::ordered;
 use crate::secret::SecretBytes;
 
@@ -126,7 +127,7 @@ impl<R: Read + Seek> StreamReader<R> {
             let within = usize::try_from(position - index * size).unwrap_or(usize::MAX);
             let rest = plain.get(within..).unwrap_or_default();
             out.write_all(rest).map_err(Error::Stream)?;
-            position += u64::try_from(rest.len()).unwrap_or(u64::MAX);
+            position += wide(rest.len());
             Ok(())
         });
         self.position = position;
@@ -173,7 +174,7 @@ impl<R: Read + Seek> StreamReader<R> {
         let within = usize::try_from(within).unwrap_or(usize::MAX);
         let rest = self.chunk.expose().get(CHUNK_OVERHEAD.saturating_add(within)..);
         let rest = rest.unwrap_or_default();
-        self.position += u64::try_from(rest.len()).unwrap_or(u64::MAX);
+        self.position += wide(rest.len());
         Ok(rest)
     }
 

@@ -11,6 +11,7 @@ use super::{
 use crate::crypto::random;
 use crate::crypto::secretbox::{PREFIX_LEN, Subkey};
 use crate::error::{Error, Misuse, Result};
+use crate::length::wide;
 use crate::seal::InFlight;
 use crate::seal::log_id::LogId;
 use crate::seal::ordered::ordered;
@@ -267,10 +268,6 @@ impl<W> fmt::Debug for StreamWriter<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StreamWriter").field("len", &self.len).finish_non_exhaustive()
     }
-}
-
-fn wide(len: usize) -> u64 {
-    u64::try_from(len).unwrap_or(u64::MAX)
 }
 
 fn chunk_len() -> usize {

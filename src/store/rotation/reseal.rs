@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::error::{Error, Result};
 use crate::fs;
 use crate::key::DekId;
+use crate::length::wide;
 use crate::seal::{InFlight, Log, LogId};
 use crate::secret::SecretBytes;
 use crate::store::chain::{Chain, Heads};
@@ -63,7 +64,7 @@ impl Reseal {
             (old, entry.number, index.first_in(segment))
         };
         let temp = inner.temp();
-        let file = inner.fs.create_new(&temp).map_err(|e| Error::io("create", &temp, e))?;
+        let file = inner.fs.at(&temp).create_new()?;
         let out = Appender::new(file.into(), temp.clone(), (0, 0), 0);
         let mut begun = Self {
             store: store.clone(),
@@ -94,7 +95,7 @@ impl Reseal {
 
     /// Returns the number of entries that were copied, and the length of their old frames.
     pub(super) fn copied(&self) -> (u64, u64) {
-        (u64::try_from(self.moved.len()).unwrap_or(u64::MAX), self.moved_bytes)
+        (wide(self.moved.len()), self.moved_bytes)
     }
 
     /// Writes the next entries, `budget` bytes of them or a single longer one, and makes them
@@ -125,7 +126,7 @@ impl Reseal {
             inner.stats.opened(records.iter().map(|(_, record)| &**record));
             let held = inner.log.seal_batch(after, &mut records)?;
             let bytes = records.iter().map(|(_, record)| len(record)).sum::<u64>();
-            let count = u64::try_from(records.len()).unwrap_or(u64::MAX);
+            let count = wide(records.len());
             inner.stats.add().sealed(held.dek(), count, bytes);
             self.bytes += bytes;
             if self.in_flight.iter().all(|other| other.dek() != held.dek()) {
@@ -143,7 +144,7 @@ impl Reseal {
             self.heads.entry(&head, record);
             let frame = frames.put(RECORD, &[&head, record])?;
             let out_of_range = || Error::damaged("a segment that is too long");
-            let start = self.out.end() + u64::try_from(frame.start).unwrap_or(u64::MAX);
+            let start = self.out.end() + wide(frame.start);
             let new = FrameRef {
                 place: u32::try_from(start / 8).map_err(|_| out_of_range())?,
                 len: u32::try_from(frame.len()).map_err(|_| out_of_range())?,
@@ -156,7 +157,7 @@ impl Reseal {
         append(&mut self.out, &frames)?;
         // Sync now, to bound the work of any later fsync.
         self.out.file().sync_data().map_err(|e| Error::io("sync", &self.temp, e))?;
-        Ok(u64::try_from(records.len()).unwrap_or(u64::MAX))
+        Ok(wide(records.len()))
     }
 
     /// Replaces the old file with the new one, unless the segment has been removed.
@@ -287,7 +288,7 @@ impl Drop for Reseal {
 }
 
 fn len(bytes: &[u8]) -> u64 {
-    u64::try_from(bytes.len()).unwrap_or(u64::MAX)
+    wide(bytes.len())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
+use crate::length::wide;
 use crate::seal::StreamId;
 use crate::store::change::Change;
 use crate::store::snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
@@ -78,7 +79,7 @@ impl Rewrite {
             if let Stage::Begun(writer) = &mut self.stage {
                 writer.put(chunk)?;
             }
-            done += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
+            done += wide(chunk.len());
             if done >= budget {
                 break false;
             }

@@ -13,8 +13,10 @@ use std::path::PathBuf;
 use super::report::{ChangeReport, ChangeStage};
 use crate::crypto::random;
 use crate::error::{Error, Place, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, Fs, Lock};
 use crate::key::UnlockKey;
+use crate::length::wide;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{Finding, FindingKind, Findings, Severity};
 use crate::swarm::folder::Layout;
@@ -286,7 +288,7 @@ impl Reading {
             let content = self.image.into_snapshot();
             progress(ChangeStage::Sealing { bytes: wide(content.len()) });
             let dir = folder.snapshots();
-            let made = fs.create_dir_all(&dir).map_err(|e| Error::io("create", &dir, e));
+            let made = fs.at(&dir).create_dir_all();
             made?;
             let snapshot = snapshot::Draft::write(fs, &dir, &point, members, sealer, content)?;
             Ok((lock, snapshot))
@@ -377,15 +379,13 @@ impl Cut {
     fn make(&self, fs: &dyn Fs) -> Result<()> {
         let Self { path, end, kept } = self;
         if *kept {
-            let mut copy = path.clone().into_os_string();
-            copy.push(".broken");
-            let copy = PathBuf::from(copy);
+            let copy = with_suffix(path, ".broken");
             fs::remove_if_there(fs, &copy)?;
             fs::copy(fs, path, &copy)?;
-            let dir = fs::folder(path);
-            fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))?;
+            let dir = fs::parent_dir(path);
+            fs.at(dir).sync_dir()?;
         }
-        let file = fs.open_write(path).map_err(|e| Error::io("open", path, e))?;
+        let file = fs.at(path).open_write()?;
         cut_off(&*file, path, *end)
     }
 }
@@ -422,12 +422,8 @@ impl Prepared<'_> {
             fs::remove_if_there(fs, path)?;
         }
         for dir in [folder.log(), folder.snapshots()] {
-            fs.sync_dir(&dir).map_err(|e| Error::io("sync", &dir, e))?;
+            fs.at(&dir).sync_dir()?;
         }
         Ok(self.lock)
     }
-}
-
-fn wide(n: usize) -> u64 {
-    u64::try_from(n).unwrap_or(u64::MAX)
 }

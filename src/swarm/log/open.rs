@@ -160,7 +160,7 @@ pub(crate) fn open_entries(
     let mut body = SecretBytes::new();
     let mut entries = log.entries.iter().peekable();
     for (number, path) in log.paths.iter().enumerate() {
-        let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+        let file = fs.at(path).open_read()?;
         let mut file = BlockFile::new(&*file, path)?;
         while let Some(entry) = entries.next_if(|entry| entry.segment == number) {
             facts.total += 1;

@@ -165,7 +165,7 @@ impl Scanner<'_> {
         chain: Option<u32>,
     ) -> Result<Option<u32>> {
         let path = segment.path.as_path();
-        let file = fs.open_read(path).map_err(|e| Error::io("open", path, e))?;
+        let file = fs.at(path).open_read()?;
         let mut reader = SegmentReader::new(&*file, path, last, chain)?;
         let mut facts = SegmentFacts {
             name: segment.name.to_string(),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::see::{Placed, See};
 use super::{Body, DIGEST, Manifest, RecordDigest, RecordKind, SegmentDigest, Verification};
 use crate::error::Result;
+use crate::length::wide;
 use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
 use crate::swarm::folder::Layout;
 
@@ -302,8 +303,4 @@ fn name(record: &RecordDigest) -> String {
         RecordKind::State => "a state record".to_owned(),
         RecordKind::SnapshotPoint => "a snapshot's record".to_owned(),
     }
-}
-
-fn wide(len: usize) -> u64 {
-    u64::try_from(len).unwrap_or(u64::MAX)
 }

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, File, Fs};
+use crate::length::wide;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::swarm::log::{Keys, Members, SnapshotPoint};
 use crate::swarm::record::{Sealed, Sealer};
@@ -34,11 +36,7 @@ impl Draft {
         content: SecretBytes,
     ) -> Result<Self> {
         let path = dir.join(format!("{:016x}-{:016x}.snap", point.term, point.index));
-        let temp = {
-            let mut temp = path.clone().into_os_string();
-            temp.push(".tmp");
-            PathBuf::from(temp)
-        };
+        let temp = with_suffix(&path, ".tmp");
         fs::remove_if_there(fs, &temp)?;
         let file = fs::create_in_dir(fs, &temp)?;
         let draft = Self { dir: dir.to_owned(), temp, path };
@@ -80,10 +78,10 @@ impl Draft {
         outer.head(2, field_len(1, sealed.len()) + field_len(2, metadata.len()));
         let mut at = 0;
         for part in [outer.as_bytes()].iter().chain(&parts) {
-            file.write_all_at(part, at).map_err(|e| Error::io("write", &self.temp, e))?;
-            at = at.saturating_add(u64::try_from(part.len()).unwrap_or(u64::MAX));
+            file.at(&self.temp).write_all_at(part, at)?;
+            at = at.saturating_add(wide(part.len()));
         }
-        file.sync().map_err(|e| Error::io("sync", &self.temp, e))
+        file.at(&self.temp).sync()
     }
 
     /// Renames the snapshot into place, replacing one for the same point. Unlike Swarm, it syncs the rename.
@@ -92,8 +90,8 @@ impl Draft {
     ///
     /// Fails on an I/O error.
     pub(crate) fn publish(self, fs: &dyn Fs) -> Result<PathBuf> {
-        fs.rename(&self.temp, &self.path).map_err(|e| Error::io("rename", &self.temp, e))?;
-        fs.sync_dir(&self.dir).map_err(|e| Error::io("sync", &self.dir, e))?;
+        fs.at(&self.temp).rename(&self.path)?;
+        fs.at(&self.dir).sync_dir()?;
         Ok(self.path)
     }
 

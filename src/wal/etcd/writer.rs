@@ -3,12 +3,13 @@
 use core::fmt;
 use std::path::{Path, PathBuf};
 
-use super::super::block::wide;
 use super::super::frame::RecordType;
 use super::super::name::SegmentName;
 use super::{Draft, Segment, cut_off};
 use crate::error::{Error, Result};
+use crate::fs::with_suffix;
 use crate::fs::{self, Fs};
+use crate::length::wide;
 
 /// Writes a log from its beginning: one segment after the other, each as large as etcd's.
 ///
@@ -38,9 +39,7 @@ impl<'a> EtcdWriter<'a> {
         if fs.list(dir).is_ok() {
             return Err(Error::Exists(dir.to_owned()));
         }
-        let mut temp = dir.as_os_str().to_owned();
-        temp.push(".tmp");
-        let temp = PathBuf::from(temp);
+        let temp = with_suffix(dir, ".tmp");
         match fs.create_dir(&temp) {
             Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => clear(fs, &temp)?,
             made => made.map_err(|e| Error::io("create", &temp, e))?,
@@ -125,16 +124,16 @@ impl<'a> EtcdWriter<'a> {
     /// Returns any I/O error.
     pub(crate) fn finish(mut self) -> Result<()> {
         self.out.flush()?;
-        self.out.file.sync().map_err(|e| Error::io("sync", &self.out.path, e))?;
-        self.fs.rename(&self.temp, &self.dir).map_err(|e| Error::io("rename", &self.temp, e))?;
-        let above = fs::folder(&self.dir);
-        self.fs.sync_dir(above).map_err(|e| Error::io("sync", above, e))
+        self.out.file.at(&self.out.path).sync()?;
+        self.fs.at(&self.temp).rename(&self.dir)?;
+        let above = fs::parent_dir(&self.dir);
+        self.fs.at(above).sync_dir()
     }
 }
 
 /// Removes the files of a directory that a crash left behind.
 fn clear(fs: &dyn Fs, dir: &Path) -> Result<()> {
-    for name in fs.list(dir).map_err(|e| Error::io("list", dir, e))? {
+    for name in fs.at(dir).list()? {
         fs::remove_if_there(fs, &dir.join(name))?;
     }
     Ok(())
