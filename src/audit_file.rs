@@ -14,7 +14,7 @@ use crate::secret::SecretKey;
 
 mod anchor;
 mod earlier;
-mod end;
+mod end_mark;
 mod key;
 mod line;
 mod read;
@@ -26,7 +26,7 @@ mod tail;
 mod tests;
 
 pub use anchor::AuditAnchor;
-use end::End;
+use end_mark::End;
 pub use key::AuditKey;
 pub(crate) use line::Line;
 use tail::Tail;
@@ -237,7 +237,7 @@ impl FileSink {
         // The end mark is created first, so a file without one was tampered with. A lone mark left by a crash records
         // zero lines.
         match End::read(&*fs, &path, &key.for_end()?) {
-            Ok(marked) if marked.lines > 0 => return Err(Error::Exists(end::path(&path))),
+            Ok(marked) if marked.lines > 0 => return Err(Error::Exists(end_mark::path(&path))),
             Err(error @ Error::Io { .. }) => return Err(error),
             _ => {}
         }
@@ -297,7 +297,7 @@ impl FileSink {
     /// Returns the path of the end mark.
     #[cfg(feature = "cluster")]
     pub(crate) fn end_path(path: &Path) -> PathBuf {
-        end::path(path)
+        end_mark::path(path)
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {

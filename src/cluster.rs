@@ -73,13 +73,12 @@ use std::sync::Arc;
 
 mod apply;
 mod backup;
-mod bounds;
 mod command;
 mod dispatch;
-mod few;
-mod hygiene;
 mod info;
 mod keys;
+mod limits;
+mod maintenance;
 mod map;
 mod node;
 mod object;
@@ -91,6 +90,7 @@ mod request;
 mod rotation;
 #[cfg(feature = "serde")]
 mod serialize;
+mod small_map;
 mod snapshot;
 mod stats;
 #[cfg(test)]
@@ -99,10 +99,10 @@ mod tests;
 pub use backup::{Backup, BackupInfo};
 pub use command::Command;
 pub use dispatch::{Dispatch, NotDispatched};
-pub use hygiene::{Lag, UnlockKeyTask};
 pub use info::{Filter, Found, NodeInfo, SecretInfo, ServiceInfo, TaskInfo, VersionInfo};
 use keys::Keys;
 pub use keys::PayloadKeyInfo;
+pub use maintenance::{Lag, UnlockKeyTask};
 use map::Map;
 pub use node::KeyReport;
 use node::Node;

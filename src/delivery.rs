@@ -109,7 +109,6 @@ use crate::key::Identity;
 
 mod assigned;
 mod error;
-mod folder;
 mod mount;
 mod mountinfo;
 #[cfg(feature = "oci")]
@@ -117,6 +116,7 @@ mod oci;
 mod options;
 mod recover;
 mod report;
+mod root;
 mod set;
 mod task;
 mod tree;
@@ -128,7 +128,7 @@ pub use recover::Recovered;
 pub use report::{DeliveryReport, Missing};
 pub use task::{Delivery, Withdrawn};
 
-use folder::Root;
+use root::Root;
 use tree::Item;
 
 /// The directory that holds the secret files of a node's tasks.

@@ -76,7 +76,7 @@ pub fn on_kernel<T>(name: &str, call: impl FnOnce() -> T) -> Option<T> {
 }
 
 #[cfg(nodeseal_ct)]
-mod watched;
+mod ct;
 #[cfg(nodeseal_ct)]
 #[doc(hidden)]
-pub use watched::*;
+pub use ct::*;

@@ -25,28 +25,30 @@ use crate::secret::GuardedBytes;
 mod anchor;
 mod contents;
 mod create;
+mod enroll;
 mod expose;
 mod follow;
+mod format;
 mod inspect;
 mod keyspace;
 mod live;
-mod next;
 mod open;
 mod set;
 mod shared;
 mod slot;
-mod slots;
 mod status;
 mod striped;
 mod sweep;
 #[cfg(test)]
 mod tests;
-mod text;
+mod transition;
 mod ways;
 
 pub use anchor::{Anchor, FileAnchor};
 pub use create::Protector;
 pub(crate) use follow::{Follower, Following, Quiet};
+#[cfg(feature = "cluster")]
+pub(crate) use format::MAX_FILE;
 pub use inspect::{KeyFileInspection, SlotInfo};
 pub(crate) use keyspace::Fence;
 pub use keyspace::{Keyspace, KeyspaceId};
@@ -61,8 +63,6 @@ pub(crate) use slot::wrap_unwrap;
 use slot::{Opener, Slot};
 pub use status::{DekStatus, Exposed, KeyspaceStatus, SlotKind, SlotStatus, Status};
 pub use sweep::Sweep;
-#[cfg(feature = "cluster")]
-pub(crate) use text::MAX_FILE;
 pub use ways::{Order, Provider, StillLocked, Tried, Unlocked, Way, WayError};
 
 /// The maximum amount by which a lock record's version may exceed the applied one.

@@ -149,7 +149,7 @@ fn lines_that_are_removed_moved_added_or_cut_show() {
 #[test]
 fn what_is_put_back_with_its_end_mark_shows_by_the_anchor() {
     let disk = with_lines(2);
-    let mark = end::path(&log());
+    let mark = end_mark::path(&log());
     let old = [log(), mark.clone()].map(|path| (path.clone(), bytes(&disk, &path)));
     let sink = open(&disk).unwrap();
     sink.record(&event(3)).unwrap();
@@ -176,7 +176,7 @@ fn what_is_put_back_with_its_end_mark_shows_by_the_anchor() {
     let sink = create(&other);
     (4..=6).for_each(|n| sink.record(&event(n)).unwrap());
     assert!(matches!(check(&other, Some(&anchor)), Err(Error::Damaged { .. })));
-    let at_end = disk.remove(&end::path(&log()));
+    let at_end = disk.remove(&end_mark::path(&log()));
     at_end.unwrap();
     assert!(matches!(check(&disk, None), Err(Error::Missing(_))));
     let whole = [&b"{\"n\":"[..], &[b'9'; 2 << 20]].concat();

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use super::few::SmallMap;
 use super::object::Meta;
 use super::policy::Labels;
+use super::small_map::SmallMap;
 use crate::grant::NodeCard;
 use crate::id::{NodeId, SecretId, TaskId};
 use crate::key::Protection;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::few::SmallMap;
 use super::map::Map;
 use super::payload::SealedPayload;
 use super::policy::{Labels, Selector};
+use super::small_map::SmallMap;
 use crate::grant::{Follow, Grant, Reference};
 use crate::id::{NodeId, SecretId, ServiceId, TaskId};
 use crate::time::Time;

@@ -13,7 +13,7 @@ use crate::id::{NodeId, SecretId, ServiceId, TaskId};
 use crate::key::LockRecord;
 use crate::wire::{choice, record};
 
-mod make;
+mod constructors;
 
 /// A requested change to the cluster.
 ///

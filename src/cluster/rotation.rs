@@ -1,7 +1,7 @@
 //! Payload key generation and re-sealing.
 
 use super::Cluster;
-use super::bounds::MAX_RESEALED;
+use super::limits::MAX_RESEALED;
 use super::payload::{PayloadKey, SealedPayload, Unopened};
 use super::request::{Request, Resealed};
 use crate::audit::{self, Action, Event, Sink};

@@ -8,11 +8,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::Cluster;
-use super::few::SmallMap;
 use super::keys::{HeldKey, Keys, MAX_KEYS, StoredKey};
 use super::map::{Builder, Key, Map};
 use super::node::{Journal, Node};
 use super::object::{Referrer, Secret, Service, Task, TaskState};
+use super::small_map::SmallMap;
 use crate::error::Result;
 use crate::grant::{Follow, Incarnation};
 use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};

@@ -14,13 +14,13 @@ use crate::key::{LockRecord, UnlockKey};
 use crate::secret::SecretKey;
 use crate::time::Time;
 
-mod bounds;
 mod conformance;
 mod control;
 mod dispatcher;
 mod encoding;
-mod hygiene;
 mod keys;
+mod limits;
+mod maintenance;
 mod model;
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 mod order;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::folder::TaskDir;
+use super::root::TaskDir;
 use super::tree::Item;
 use super::{DeliveryError, DeliveryReport, Inner, TaskSecrets, complete, items};
 use crate::audit::{Action, Event};

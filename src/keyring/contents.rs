@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use subtle::ConstantTimeEq;
 
+use super::format::{KeyFile, SlotLine, Slots};
 use super::set::KeySet;
 use super::slot::{Opener, Slot, With, commitment};
-use super::text::{KeyFile, SlotLine, Slots};
 use crate::crypto::{verdict, xchacha};
 use crate::error::{Error, Result};
 use crate::key::{Card, Costs, CredentialRef, Mode, SlotId};

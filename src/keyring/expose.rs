@@ -7,9 +7,9 @@
 
 use super::Keyring;
 use super::keyspace::{KeyspaceId, Owner};
-use super::next::Next;
 use super::set::KeySet;
 use super::shared::{KeyFileWriter, Shared};
+use super::transition::Next;
 use crate::error::{Error, Misuse, Result};
 use crate::key::valid_name;
 

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use super::format::{KeyFile, SlotLine, Slots};
 use super::open::read;
 use super::slot::Opener;
-use super::text::{KeyFile, SlotLine, Slots};
 use super::{Keyring, Location};
 use crate::error::Result;
 use crate::fs::{Fs, RealFs};

@@ -5,11 +5,11 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::format::{Header, KeyFile, MAX_FILE, Slots};
 use super::inspect::KeyFileInspection;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, READ_ONLY, Shared, destroy, encode, live};
 use super::slot::{Opener, Slot, With};
-use super::text::{Header, KeyFile, MAX_FILE, Slots};
 use super::{Keyring, Location};
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Misuse, Result};

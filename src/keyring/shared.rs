@@ -8,14 +8,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Location;
 use super::follow::{Followers, Following, Opening};
+use super::format::{Header, KeyFile, MAX_FILE, SlotLine, Slots};
 use super::keyspace::Names;
 use super::live::{DekHandle, Live, LiveDek, OVERDRAFT, Pin, Poison};
-use super::next::Next;
 use super::open::read;
 use super::set::{KeySet, StoredDek};
 use super::slot::Slot;
 use super::striped::Striped;
-use super::text::{Header, KeyFile, MAX_FILE, SlotLine, Slots};
+use super::transition::Next;
 use crate::crypto::{random, xchacha};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Lock, Unreplaced};

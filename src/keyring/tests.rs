@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-use super::text::{Header, KeyFile, SlotLine, Slots};
+use super::format::{Header, KeyFile, SlotLine, Slots};
 use super::*;
 use crate::crypto::{random, xchacha};
 use crate::fs::SimFs;

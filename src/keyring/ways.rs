@@ -7,8 +7,8 @@ use std::sync::mpsc::{self, Sender};
 use std::thread;
 use std::time::Duration;
 
+use super::format::{KeyFile, SlotLine, Slots};
 use super::slot::{Head, Opener, With};
-use super::text::{KeyFile, SlotLine, Slots};
 use crate::error::Error;
 use crate::key::{Credential, SlotId};
 use crate::secret::SecretKey;

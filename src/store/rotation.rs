@@ -16,7 +16,6 @@ use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
 use crate::keyring::Sweep;
-use crate::length::wide;
 
 mod count;
 mod reseal;

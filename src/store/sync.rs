@@ -10,7 +10,7 @@ use std::sync::{Arc, PoisonError};
 use super::Inner;
 use super::change::Change;
 use super::high_water::HighWater;
-use super::named::Named;
+use super::path_check::Named;
 use super::table::Part;
 use super::write::LogWriter;
 use crate::error::{Error, Result};

@@ -4,7 +4,7 @@
 //! be found by a byte search.
 
 mod ca;
-mod judge;
+mod validity;
 mod x509;
 
 use core::time::Duration;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use super::ec_key;
 use super::finding::{FindingKind, Findings, at};
-use super::folder::{Layout, NodeKind, names};
+use super::layout::{Layout, NodeKind, names};
 use super::objects::ClusterFacts;
 use super::pem::Block;
 use crate::error::{Error, Result};
@@ -20,7 +20,7 @@ use crate::fs::{self, Fs};
 use crate::secret::SecretBytes;
 use crate::time::Time;
 pub(crate) use ca::Ca;
-pub(crate) use judge::{REJOIN, check};
+pub(crate) use validity::{REJOIN, check};
 use x509::{Certificate, Manager};
 
 /// The maximum certificate size, in bytes.

@@ -19,10 +19,10 @@
 
 mod keys;
 mod report;
+mod resolve;
 mod rewrite;
 #[cfg(test)]
 mod tests;
-mod turn;
 
 use core::fmt;
 use core::net::SocketAddr;
@@ -31,8 +31,8 @@ use std::sync::Arc;
 
 use keys::KeyState;
 pub use report::{ChangeReport, ChangeStage};
+use resolve::{ResolvedChange, again};
 use rewrite::{Edit, Reading, Rewrite};
-use turn::{ResolvedChange, again};
 
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Lock};
@@ -41,7 +41,7 @@ use crate::secret::SecretBytes;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE, of_key};
 use crate::swarm::clean;
 use crate::swarm::finding::{Finding, Findings};
-use crate::swarm::folder::{Layout, NodeKind};
+use crate::swarm::layout::{Layout, NodeKind};
 use crate::swarm::start;
 use crate::swarm::state::{is_old_key, read_key_file};
 use crate::time::Time;

@@ -9,8 +9,8 @@ use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::swarm::finding::{Finding, FindingKind};
-use crate::swarm::folder::{Layout, names};
 use crate::swarm::inspect::{ManagerInspection, inspect};
+use crate::swarm::layout::{Layout, names};
 use crate::swarm::log::Entry;
 use crate::wal::{Record, RecordType, SegmentItem, SegmentReader};
 

@@ -8,8 +8,8 @@ use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::swarm::certificate;
 use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
-use crate::swarm::folder::{Layout, NodeKind};
 use crate::swarm::key_file::{DekHeader, DekSlot, KeyFile, KeyForm};
+use crate::swarm::layout::{Layout, NodeKind};
 use crate::swarm::objects::SwarmObjectKind;
 use crate::swarm::replay::Objects;
 use crate::swarm::state::{

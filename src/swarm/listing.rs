@@ -8,7 +8,7 @@ use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{Finding, Findings};
-use crate::swarm::folder::Layout;
+use crate::swarm::layout::Layout;
 use crate::swarm::log::{EntryKind, MembershipChange, Visit};
 use crate::swarm::replay::Objects;
 use crate::swarm::state::{Observer, gather_observed, read_key_file};

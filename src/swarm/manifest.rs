@@ -6,13 +6,13 @@
 //! reports which parts still match.
 
 mod compare;
-mod see;
+mod digest;
 mod tags;
 mod text;
 
 use std::path::Path;
 
-use see::See;
+use digest::See;
 use tags::Tag;
 
 use crate::error::{Error, Result};
@@ -21,8 +21,8 @@ use crate::key::UnlockKey;
 use crate::key::valid_name;
 use crate::length::wide;
 use crate::swarm::finding::Finding;
-use crate::swarm::folder::Layout;
 use crate::swarm::inspect::ManagerInspection;
+use crate::swarm::layout::Layout;
 
 /// Length of a record's digest, a truncated SHA-256, in bytes.
 const DIGEST: usize = 16;

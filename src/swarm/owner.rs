@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::swarm::finding::{FindingKind, Findings, at};
-use crate::swarm::folder::{Layout, names};
+use crate::swarm::layout::{Layout, names};
 
 /// Reports files that do not belong to the directory's user, unless that is root.
 ///

@@ -18,13 +18,13 @@ use crate::key::UnlockKey;
 use crate::secret::SecretKey;
 use crate::swarm::certificate::{self, Ca};
 use crate::swarm::finding::Finding;
-use crate::swarm::folder::Layout;
 use crate::swarm::image::Image;
 use crate::swarm::key_file::{Contents, NodeKeys};
+use crate::swarm::layout::Layout;
 use crate::swarm::log::{HardState, RaftMember, SnapshotPoint};
-use crate::swarm::new_folder::Staging;
 use crate::swarm::objects::{SwarmObjectKind, with_unlock_key};
 use crate::swarm::record::{Cipher, Sealer};
+use crate::swarm::staging::Staging;
 use crate::swarm::state::{Gathered, PLAUSIBLE_LAG};
 
 /// A manager's directory, with its unlock key.

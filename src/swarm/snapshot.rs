@@ -6,12 +6,12 @@
 //! protobuf: 1 CRC-32C over field 2; 2 a raft snapshot: 1 the sealed record of the whole store, 2 metadata {1 members,
 //! 2 index, 3 term}, unencrypted.
 
-mod form;
+mod format;
 mod write;
 
 use std::path::{Path, PathBuf};
 
-use form::{BROKEN, checked, name_of, parts, sealed_at, stem};
+use format::{BROKEN, checked, name_of, parts, sealed_at, stem};
 use sha2::{Digest, Sha256};
 
 use crate::error::{Error, Place, Result};

@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use super::certificate::REJOIN;
 use super::finding::{FindingKind, Findings, at};
-use super::folder::NodeKind;
+use super::layout::NodeKind;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 

@@ -10,8 +10,8 @@ use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
-use crate::swarm::folder::{Layout, report_others};
 use crate::swarm::key_file::{KeyFile, NodeKeys};
+use crate::swarm::layout::{Layout, report_others};
 use crate::swarm::log::{
     self, EntryFacts, EntryKind, EntryRecord, HardState, Keys, LogScan, RaftMember, Seen,
     SegmentFacts, Visit,

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 
 use capture::Capture;
 
-use super::folder::Layout;
 use super::image::Image;
 use super::key_file::NodeKeys;
+use super::layout::Layout;
 use super::log::{Entry, HardState, Keys, Members, RaftMember, SnapshotPoint};
 use super::pem::Block;
 use super::replay::Replay;

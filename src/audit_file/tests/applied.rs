@@ -27,14 +27,14 @@ fn torn() -> SimFs {
     let disk = SimFs::new();
     let sink = create(&disk);
     sink.record_applied(&events(2)).unwrap();
-    let mark = bytes(&disk, &end::path(&log()));
+    let mark = bytes(&disk, &end_mark::path(&log()));
     sink.record_applied(&events(3)).unwrap();
     drop(sink);
     let mut text = bytes(&disk, &log());
     let last = text.trim_ascii_end().iter().rposition(|byte| *byte == b'\n').unwrap();
     text.truncate(last + 9);
     disk.write_file(&log(), &text).unwrap();
-    disk.write_file(&end::path(&log()), &mark).unwrap();
+    disk.write_file(&end_mark::path(&log()), &mark).unwrap();
     disk
 }
 

@@ -41,7 +41,7 @@ fn forge(disk: &SimFs, numbers: &[u64]) -> Vec<u8> {
     let forged = SimFs::new();
     let sink = create(&forged);
     numbers.iter().for_each(|n| sink.record(&event(*n)).unwrap());
-    for path in [log(), end::path(&log())] {
+    for path in [log(), end_mark::path(&log())] {
         disk.write_file(&path, &bytes(&forged, &path)).unwrap();
     }
     bytes(disk, &log())
@@ -86,7 +86,7 @@ fn every_byte_that_is_altered_shows_in_earlier_lines_too() {
 #[test]
 fn what_the_leaked_key_forges_afterwards_shows() {
     let (disk, new) = dealt_with();
-    let mark = end::path(&log());
+    let mark = end_mark::path(&log());
     let (whole, marked) = (bytes(&disk, &log()), bytes(&disk, &mark));
     let text = String::from_utf8(whole.clone()).unwrap();
     let (_, genuine) = text.split_at(text.find("{\"n\":4,").unwrap());

@@ -99,7 +99,7 @@ fn an_earlier_file_that_is_altered_cut_exchanged_or_missing_shows() {
 #[test]
 fn a_file_that_is_put_in_the_place_of_the_current_one_shows() {
     let disk = row();
-    let (current, mark) = (bytes(&disk, &log()), end::path(&log()));
+    let (current, mark) = (bytes(&disk, &log()), end_mark::path(&log()));
     for n in 1..=4 {
         disk.write_file(&log(), &bytes(&disk, &number(n))).unwrap();
         assert!(matches!(open(&disk), Err(Error::Damaged { .. })), "{n}");

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::Applier;
 use crate::audit::Action;
 use crate::cluster::Cluster;
-use crate::cluster::few::SmallMap;
 use crate::cluster::node::Touched;
 use crate::cluster::object::Task;
+use crate::cluster::small_map::SmallMap;
 use crate::grant::{Follow, Grant, Reference};
 use crate::id::{NodeId, SecretId, TaskId};
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Applier, Done};
-use crate::cluster::few::SmallMap;
 use crate::cluster::node::{Journal, KeyReport, Node};
 use crate::cluster::object::Referrer;
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
+use crate::cluster::small_map::SmallMap;
 use crate::grant::Incarnation;
 use crate::grant::NodeCard;
 use crate::id::{NodeId, SecretId};

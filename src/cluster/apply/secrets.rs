@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::{Applier, Done, check_name, expect_version};
 use crate::audit::Action;
-use crate::cluster::few::SmallMap;
 use crate::cluster::object::{Secret, Users, Version};
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::payload::SealedPayload;
 use crate::cluster::request::{NewSecret, SecretChange};
+use crate::cluster::small_map::SmallMap;
 use crate::grant::{Follow, Reference};
 use crate::id::{Folded, SecretId, TaskId};
 

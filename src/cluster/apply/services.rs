@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::{Applier, Done, check_name, expect_version};
 use crate::audit::Action;
-use crate::cluster::few::SmallMap;
 use crate::cluster::map::Map;
 use crate::cluster::object::Service;
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
+use crate::cluster::small_map::SmallMap;
 use crate::grant::{Follow, Reference, check_references};
 use crate::id::{Folded, SecretId, ServiceId};
 

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::key::Card;
+use crate::keyring::format::MAX_FILE;
 use crate::keyring::slot::WrappedSlot;
-use crate::keyring::text::MAX_FILE;
 
 /// All that a thief of the disk has: the file's public lines, and a keyring of their own making. The
 /// recipient, which the file does not show, is taken to be known.

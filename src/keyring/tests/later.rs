@@ -1,7 +1,7 @@
 //! Files of a later version, and files beyond the limits of this one.
 
 use super::*;
-use crate::keyring::text::MAX_FILE;
+use crate::keyring::format::MAX_FILE;
 
 #[test]
 fn an_unknown_kind_of_slot_makes_the_file_read_only() {

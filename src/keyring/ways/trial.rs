@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use super::{Answer, Answers, Provider, Source, Way, WayError, start, within};
-use crate::keyring::text::KeyFile;
+use crate::keyring::format::KeyFile;
 use crate::keyring::{Keyring, LockedKeyring};
 
 /// Longest time that a way is waited for.

@@ -261,7 +261,7 @@ fn encoded(time: Duration) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
     use crate::swarm::certificate::read;
-    use crate::swarm::folder::Layout;
+    use crate::swarm::layout::Layout;
     use crate::swarm::tests::capture::{self, Capture};
 
     /// Compares the signed part of each capture's certificate, byte for byte.

@@ -19,9 +19,9 @@ use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{Finding, FindingKind, Findings, Severity};
-use crate::swarm::folder::Layout;
 use crate::swarm::image::Image;
 use crate::swarm::key_file::NodeKeys;
+use crate::swarm::layout::Layout;
 use crate::swarm::log::{
     Entry, EntryKind, HardState, Members, MembershipChange, RaftMember, SnapshotPoint,
 };

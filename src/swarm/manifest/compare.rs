@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use super::see::{Placed, See};
+use super::digest::{Placed, See};
 use super::{Body, DIGEST, Manifest, RecordDigest, RecordKind, SegmentDigest, Verification};
 use crate::error::Result;
 use crate::length::wide;
 use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
-use crate::swarm::folder::Layout;
+use crate::swarm::layout::Layout;
 
 /// Compares a manifest with the directory's current contents.
 pub(super) fn compare(manifest: &Manifest, seen: See, folder: &Layout) -> Result<Verification> {

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretKey;
-use crate::swarm::folder::Layout;
+use crate::swarm::layout::Layout;
 use crate::swarm::state::read_key_file;
 
 /// Length of a key's id, in bytes.

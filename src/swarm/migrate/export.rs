@@ -14,13 +14,13 @@ use crate::secret::SecretBytes;
 use crate::store::{Change, Options, Store};
 use crate::swarm::certificate::{self, MAX_CERTIFICATE};
 use crate::swarm::finding::Findings;
-use crate::swarm::folder::Layout;
 use crate::swarm::key_file::{KeyFile, NodeKeys};
+use crate::swarm::layout::Layout;
 use crate::swarm::log::{Entry, RaftMember, Visit};
-use crate::swarm::new_folder::{Staging, check_free};
 use crate::swarm::record::Cipher;
 use crate::swarm::replay::Passing;
 use crate::swarm::snapshot::Loaded;
+use crate::swarm::staging::{Staging, check_free};
 use crate::swarm::state::{ManagerState, Observer, RaftFacts, gather_observed, read_key_file};
 
 /// The longest of Docker's own files, in bytes.

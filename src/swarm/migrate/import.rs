@@ -16,9 +16,9 @@ use crate::store::{Options, Store};
 use crate::swarm::finding::{DataLoss, Findings};
 use crate::swarm::key_file::Contents;
 use crate::swarm::log::{Entry, EntryKind, HardState, Members, RaftMember, SnapshotPoint};
-use crate::swarm::new_folder::{SIZE, Staging, check_free};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::{Objects, Replay};
+use crate::swarm::staging::{SIZE, Staging, check_free};
 use crate::swarm::state::ManagerState;
 use crate::wal::etcd::EtcdWriter;
 

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE};
-use crate::swarm::folder::{Layout, names};
 use crate::swarm::key_file::NodeKeys;
+use crate::swarm::layout::{Layout, names};
 use crate::swarm::log::RaftMember;
-use crate::swarm::new_folder::Staging;
+use crate::swarm::staging::Staging;
 use crate::swarm::start;
 use crate::time::Time;
 

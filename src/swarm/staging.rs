@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::secret::SecretBytes;
-use crate::swarm::folder::Layout;
+use crate::swarm::layout::Layout;
 use crate::swarm::log::{Entry, EntryKind, HardState, Members, SnapshotPoint};
 use crate::swarm::record::{self, Sealer};
 use crate::swarm::snapshot;

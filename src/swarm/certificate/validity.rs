@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::fs::Fs;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{FindingKind, Findings, at};
-use crate::swarm::folder::{Layout, NodeKind};
+use crate::swarm::layout::{Layout, NodeKind};
 use crate::swarm::log::RaftMember;
 use crate::swarm::objects::ClusterFacts;
 use crate::time::Time;
