@@ -133,7 +133,10 @@ impl fmt::Display for Failure {
             ),
             // On the command line this is a usage error, not a bug in the caller.
             Self::Library(Error::Misuse(misuse)) => misuse.fmt(f),
-            Self::Library(error) => error.fmt(f),
+            Self::Library(Error::Poisoned) => {
+                f.write_str("an earlier write failed: check the disk, then run the command again")
+            }
+            Self::Library(error) => write!(f, "{error}{}", next_step(error)),
             Self::Io(path, error) => write!(f, "{}: {error}{}", path.display(), advice(error)),
             Self::UnlockKey(path, why) => {
                 write!(f, "{}: {why}; check the path and the file's contents", path.display())
@@ -183,6 +186,24 @@ impl fmt::Display for Failure {
     }
 }
 
+/// Returns the next step after a library error, as a suffix for its message.
+fn next_step(error: &Error) -> &'static str {
+    match error {
+        Error::Missing(_) => "; check the path, and that its volume is mounted",
+        Error::Exists(_) => "; choose a path that does not exist",
+        Error::Busy(_) => "; stop that process or wait for it, then try again",
+        Error::Io { source, .. } => match advice(source) {
+            "" => "; check the path and its file system",
+            advice => advice,
+        },
+        Error::Damaged { .. } => "; keep a copy of the data, then repair it or use a backup",
+        Error::RolledBack { .. } => "; check whether a file was replaced with an older copy",
+        Error::Unsupported { .. } => "; check which program and version wrote the data",
+        Error::OtherIdentity { .. } => "; check the paths and names that you passed",
+        _ => "",
+    }
+}
+
 /// Returns the next step after an I/O error, as a suffix for its message.
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
@@ -191,5 +212,19 @@ fn advice(error: &io::Error) -> &'static str {
         io::ErrorKind::PermissionDenied => "; check the owner and permissions",
         io::ErrorKind::StorageFull => "; free some disk space",
         _ => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_library_error_ends_with_the_next_step() {
+        for make in [Error::Missing, Error::Exists, Error::Busy] {
+            let error = make("file".into());
+            let start = format!("{error}; ");
+            assert!(Failure::from(error).to_string().starts_with(&start));
+        }
     }
 }

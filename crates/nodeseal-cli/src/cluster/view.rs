@@ -95,8 +95,12 @@ impl View {
 
     /// Checks the audit file with all earlier ones.
     pub(super) fn verify_audit(&self) -> Result<Verified> {
-        FileSink::verify(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref())
-            .map_err(|error| lost(error, Failure::EarlierAudit))
+        let (path, anchor) = (&self.files.audit, self.audit_anchor.as_ref());
+        FileSink::verify(path, &self.audit_key, anchor).map_err(|error| {
+            // Moving earlier files away helps only if the rest is usable.
+            let usable = FileSink::peek(path, &self.audit_key, anchor).is_ok();
+            lost(error, if usable { Failure::EarlierAudit } else { Failure::Audit })
+        })
     }
 
     /// Reads the history from the audit files. Verify them first.

@@ -75,6 +75,13 @@ pub(super) fn config(name: &str, state: &State) -> Result<ExitCode> {
     let (key, work) = (super::unlock_key(state)?, Work::new(state));
     let (payload, findings) = work.open(state, key.as_ref())?.config(name)?;
     work.end();
+    // The config may be in the lost data.
+    if payload.is_none() && findings::losses(&findings) != ExitCode::SUCCESS {
+        tell!(
+            "there is no config {name:?} in the readable data: try another manager or an older copy"
+        );
+        return Ok(ExitCode::from(DAMAGED));
+    }
     let payload = payload.ok_or_else(|| {
         Failure::Refused(format!(
             "there is no config {name:?}: run `swarm objects config` to list them"
