@@ -61,7 +61,7 @@ fn records(c: &mut Criterion) {
                     memory = sealed.durable();
                 });
             });
-            // What the first function left may not have been sealed, if it was filtered out.
+            // The first function's output may not have been sealed, if it was filtered out.
             let mut records: Vec<_> = buffers
                 .iter_mut()
                 .enumerate()

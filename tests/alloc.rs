@@ -1,4 +1,4 @@
-//! What the paths that matter allocate: counted, in a test binary of its own.
+//! Counts allocations on the hot paths, in a separate test binary.
 #![allow(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a test says that it failed by panicking")]
 
@@ -17,7 +17,7 @@ use nodeseal::{
 };
 use sha2::{Digest, Sha256};
 
-/// What one thread allocated while it was counting.
+/// The allocations of one thread while it was counting.
 #[derive(Clone, Copy, Default)]
 struct Count {
     calls: usize,
@@ -219,7 +219,7 @@ fn a_stream_of_64_mib_is_written_and_read_in_constant_memory() {
     assert!(count.peak < PEAK, "reading took {}", count.peak);
 }
 
-/// What an object of the cluster's state takes, beside a payload's own bytes, in bytes.
+/// The memory used by an object of the cluster's state, excluding the payload, in bytes.
 #[cfg(feature = "cluster")]
 #[test]
 fn the_clusters_objects_are_small() {

@@ -1,4 +1,4 @@
-//! What the documents name is there, and what the sources must not have is not.
+//! Checks that everything the documents name exists, and that the sources follow the project's rules.
 
 #![allow(clippy::unwrap_used, reason = "the helpers belong to the tests")]
 
@@ -19,7 +19,7 @@ fn sources(dir: &Path, found: &mut String) {
 /// All Rust that may hold tests.
 fn all_sources(root: &Path) -> String {
     let mut all = String::new();
-    for dir in ["src", "tests", "crates"] {
+    for dir in ["src", "tests", "crates", "examples"] {
         sources(&root.join(dir), &mut all);
     }
     all
@@ -165,4 +165,16 @@ fn every_cfg_of_the_sources_is_the_compilers_or_bears_the_crates_name() {
     let plain: Vec<&str> = found.into_iter().flat_map(plain_names).collect();
     assert!(plain.is_empty(), "{plain:?}");
     assert!(!all.contains("benches/"), "the sources know of a benchmark");
+}
+
+/// Shared test code belongs in `nodeseal-testkit`, and a module's file is where its name says.
+#[test]
+fn no_module_is_included_by_path() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let count = |source: &str| source.matches(concat!("#[", "path")).count();
+    let mut exempt = String::new();
+    for dir in ["src/crypto", "src/secret"] {
+        sources(&root.join(dir), &mut exempt);
+    }
+    assert_eq!(count(&all_sources(root)), count(&exempt));
 }

@@ -1,4 +1,4 @@
-//! What an attacker gets with an old unlock key, an old key file or key set, or the cluster's log of
+//! Tests what an attacker gains from an old unlock key, an old key file or key set, or the cluster's log of
 //! the time before it was locked: each test is an attack, made with what they have.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
@@ -201,7 +201,7 @@ fn the_holder_of_an_old_key_set_forges_until_the_unlock_key_changes_and_the_stat
     let disk = SimFs::new();
     let keyring = create(&disk, Protector::unlock_key(&key(1)));
     keyring.add_passphrase(&passphrase(), Costs::FLOOR).unwrap();
-    // What the key set holds of the slot is what a lock record holds of the key.
+    // The key set stores the same data about the slot as a lock record does about the key.
     let card = LockRecord::locked(7, &key(1)).encode();
     let forge = |operator: &UnlockKey| {
         let forged = SimFs::new();

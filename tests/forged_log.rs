@@ -41,7 +41,7 @@ fn write(store: &Store, index: u64, text: &str) {
     store.apply(change).unwrap();
 }
 
-/// What is open, in the order in which it is dropped.
+/// The open handles, in drop order.
 struct Node {
     store: Store,
     keyring: Keyring,
@@ -75,7 +75,7 @@ fn authors(node: &Node) -> Result<BTreeSet<String>> {
     Ok(found)
 }
 
-/// How the node was protected until the leak, and what is declared: the old key, the new one.
+/// The node's protection until the leak, and what is declared: the old key, the new one.
 #[derive(Clone, Copy, Debug)]
 enum Case {
     /// A leak, and a new unlock key.
@@ -173,7 +173,7 @@ impl Attack {
         for (n, forged) in forged.iter().enumerate() {
             for (how, mixed) in self.mixtures(disk, forged) {
                 tried += 1;
-                // Where it opens, it is the owner's log, or an older copy of it.
+                // If it opens, it is the owner's log, or an older copy of it.
                 if let Ok(node) = open(&mixed, &[&self.new]) {
                     let authors = authors(&node).unwrap();
                     assert!(
@@ -245,7 +245,7 @@ fn no_crash_of_the_defender_lets_a_forgery_in() {
                     assert_eq!(authors(&node).unwrap(), BTreeSet::from(["owner".to_owned()]));
                     assert_eq!(node.store.state().last.index, 14, "{what}");
                 }
-                // What the key file was in between is the attacker's to put back.
+                // The attacker can restore any intermediate key file.
                 if begun && loss == "Kept" {
                     up.write_file(Path::new(KEYS), &keys).unwrap();
                     tried += attack.fails(&up, &forged[2..3], &format!("{what}, its key file"));
@@ -300,7 +300,7 @@ fn an_opening_that_ends_a_declaration_can_be_cut_short() {
     }
 }
 
-/// What no file on the disk can show: an older key file, in which the DEK is not exposed, opens with the
+/// No file on the disk can reveal this: an older key file, in which the DEK is not exposed, opens with the
 /// same unlock key. Another key, as in the cases above, or an anchor ends that.
 #[test]
 fn an_older_key_file_brings_a_forged_log_with_it_unless_there_is_an_anchor() {

@@ -1,4 +1,4 @@
-//! What fuzzing found, each input with its fault.
+//! Regression tests for inputs that fuzzing found.
 #![allow(clippy::unwrap_used, reason = "the helpers belong to the tests")]
 
 use std::fmt::Write as _;

@@ -50,7 +50,7 @@ fn only_its_owner_reads_it_and_nothing_lies_about() {
     keyring.reconcile(&LockRecord::locked(1, &key)).unwrap();
     keyring.attach("tls", b"pem").unwrap();
     drop(keyring);
-    // What one who was killed left behind goes.
+    // Leftovers of a killed process are removed.
     fs::copy(dir.join("node.keys"), dir.join("node.keys.tmp")).unwrap();
     drop(unlock(dir, &key).unwrap());
     assert_eq!(files(dir), expected);

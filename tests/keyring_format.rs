@@ -26,7 +26,7 @@ use nodeseal::{
 };
 use sha2::{Digest, Sha256};
 
-/// What a reader unlocks with.
+/// The key that a reader unlocks with.
 #[derive(Clone, Copy)]
 enum With<'a> {
     Nothing,
@@ -37,7 +37,7 @@ enum With<'a> {
     Provider,
 }
 
-/// What a key file says to one who can open it.
+/// The contents of a key file after it is opened.
 #[derive(Debug, PartialEq)]
 struct KeySet {
     epoch: u64,

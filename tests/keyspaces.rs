@@ -235,7 +235,7 @@ fn no_power_cut_during_a_rotation_of_two_stores_loses_either() {
     }
 }
 
-/// What was sealed before a keyspace was forgotten does not open in the next of its name.
+/// Data sealed before a keyspace was forgotten does not open in a new keyspace of the same name.
 #[test]
 fn a_forgotten_keyspace_opens_nothing_any_more() {
     let disk = SimFs::new();
@@ -296,7 +296,7 @@ fn the_register_is_kept_and_has_room_for_4096() {
     let full = Store::create(at(&disk, "raft"), &keyring, options("raft"));
     assert!(matches!(full, Err(Error::Misuse(Misuse::TooManyKeyspaces(_)))));
     let before = keyring.status();
-    // The ones that there are go on.
+    // The existing ones still work.
     keyring.keyspace("k0007").unwrap();
     assert_eq!(keyring.status(), before);
     drop(keyring);

@@ -27,7 +27,7 @@ fn on_disk(dir: &Path) -> u64 {
         .sum()
 }
 
-/// What the process has in memory, in bytes.
+/// Returns the memory use of the process, in bytes.
 fn memory() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();

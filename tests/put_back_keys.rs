@@ -33,7 +33,7 @@ struct Owner {
     key: UnlockKey,
 }
 
-/// What is open, in the order in which it is dropped.
+/// The open handles, in drop order.
 struct Node {
     store: Store,
     keyring: Keyring,
@@ -215,7 +215,7 @@ fn a_store_that_cannot_record_a_change_is_named() {
     assert!(node.keyring.attachment("tls").is_some());
     let after = other.anchor();
     assert!(after.epoch > before.epoch && after.sequence > before.sequence);
-    // What could not be recorded is tried again, also by a call that changes nothing.
+    // A failed recording is retried, even by a call that changes nothing.
     drop(node.store);
     node.keyring.attach("tls", b"pem").unwrap();
 }

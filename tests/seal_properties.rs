@@ -1,4 +1,4 @@
-//! What holds for any plaintexts and any places.
+//! Property tests over arbitrary plaintexts and locations.
 #![allow(clippy::unwrap_used, reason = "a test says that it failed by panicking")]
 
 use std::io::{Cursor, Read, Seek, SeekFrom, Write};

@@ -4,13 +4,6 @@
 //! acknowledged; then it kills the child and looks.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-#[path = "support/model.rs"]
-mod model;
-#[path = "support/oracle.rs"]
-mod oracle;
-#[path = "support/workload.rs"]
-mod workload;
-
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -21,8 +14,8 @@ use nodeseal::seal::{Era, LogId};
 use nodeseal::secret::SecretKey;
 use nodeseal::store::{Change, Options};
 use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Store, UnlockKey};
-use oracle::Node;
-use workload::{Draw, Workload};
+use nodeseal_testkit::oracle::Node;
+use nodeseal_testkit::workload::{Draw, Workload};
 
 /// One test after the other: until it execs, a process that one of them has just forked holds the
 /// locks that another has open.

@@ -1,21 +1,16 @@
-//! How much memory the commands on a manager's folder take: counted, in a test binary of its own.
+//! Measures the memory use of commands on a manager's directory, in a separate test binary.
 //!
 //! A log is read an entry at a time, however long it is. A snapshot is one sealed record, so that its
 //! content is held whole, and once more as it is taken apart or put together.
 //!
 //! With `NODESEAL_LONG` in the environment, best in an optimized build, at Swarm's own sizes: a log of
-//! over 64 MB in two segments, and a snapshot of over 60 MB. Then time is told beside that of copying
+//! over 64 MB in two segments, and a snapshot of over 60 MB. Then time is reported next to that of copying
 //! log and snapshots durably. On two cores, of a log of 66 MB: 3 MiB at once (`export` 13), and 0.4 to
 //! 2.3 times the copying's time; of a snapshot of 66 MB: 125 MiB, and 0.4 to 2.7 times (a change is
 //! planned and made).
 #![cfg(all(feature = "swarm", target_os = "linux"))]
 #![allow(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "the helpers belong to the tests")]
-
-#[path = "support/capture.rs"]
-mod capture;
-#[path = "support/segment.rs"]
-mod segment;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::fs;
@@ -24,10 +19,12 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use capture::Capture;
 use nodeseal::swarm::{Directory, KeyFile, ManagerChange, Manifest, Plan};
+use nodeseal::time::Time;
 use nodeseal::{Rekey, UnlockKey, hazmat};
-use segment::{CRC, ENTRY, Frame, STATE, only, put_varint, varint};
+use nodeseal_testkit::capture::Capture;
+use nodeseal_testkit::segment;
+use nodeseal_testkit::segment::{CRC, ENTRY, Frame, STATE, only, put_varint, varint};
 
 static LIVE: AtomicUsize = AtomicUsize::new(0);
 static PEAK: AtomicUsize = AtomicUsize::new(0);
@@ -66,7 +63,7 @@ fn measured(run: impl FnOnce()) -> (usize, Duration) {
 struct Size {
     segment: usize,
     payload: usize,
-    /// How many entries.
+    /// The number of entries.
     count: u64,
     /// Over how many secrets.
     secrets: u64,
@@ -105,7 +102,7 @@ struct Made {
 
 impl Made {
     fn new(size: &Size) -> Self {
-        let capture = Capture::unpack("three-managers-m1").renewed();
+        let capture = renewed(Capture::unpack("three-managers-m1"));
         let text = fs::read(capture.dir().join("certificates/swarm-node.key")).unwrap();
         let keys = KeyFile::parse(&text).unwrap().unlock(capture.key().as_ref()).unwrap();
         let dek = keys.current.unwrap();
@@ -163,7 +160,7 @@ impl Made {
         self.dir().parent().unwrap().join(name)
     }
 
-    /// Length of the largest file in a folder beside this one, or in it.
+    /// Length of the largest file in a directory beside this one, or in it.
     fn largest(&self, name: &str) -> u64 {
         let found = fs::read_dir(self.beside(name)).unwrap();
         found.map(|one| one.unwrap().metadata().unwrap().len()).max().unwrap()
@@ -174,7 +171,7 @@ impl Made {
         directory.change(change).and_then(Plan::apply).unwrap();
     }
 
-    /// Everything that is done with a folder; what changes it comes last.
+    /// Everything that is done with a directory; what changes it comes last.
     fn each(&self, mut measure: impl FnMut(&str, &mut dyn FnMut(&Path, Option<&UnlockKey>))) {
         let to = |name: &str| self.beside(name);
         let mut manifest = String::new();
@@ -230,7 +227,7 @@ impl Made {
     }
 }
 
-/// How long it takes to copy log and snapshots, durably.
+/// Measures the time to copy log and snapshots, durably.
 fn copying(dir: &Path) -> Duration {
     let to = tempfile::tempdir_in(dir.parent().unwrap()).unwrap();
     let begun = Instant::now();
@@ -280,15 +277,22 @@ fn memory_follows_the_state_and_not_the_log() {
     hold(&made, "a log", made.log, |name| match name {
         // The store writes a mebibyte of entries at once, and holds it in several forms.
         "export" => some + (12 << 20),
-        // What it would write anew: a segment of the store.
+        // The data that it would rewrite: a segment of the store.
         "import, planned" => some + made.largest("native/raft"),
         _ => some,
     });
 
-    // Many: rotated, the folder has a snapshot with all of them.
+    // Many: rotated, the directory has a snapshot with all of them.
     let count = size.count / if long() { 1 } else { 2 };
     let made = Made::new(&Size { secrets: count, count, ..size });
     made.change(ManagerChange::RotateDek);
     let snapshot = made.largest("swarm/raft/snap-v3-encrypted");
     hold(&made, "a snapshot", snapshot, |_| 2 * snapshot + (1 << 20));
+}
+
+/// Renews the certificate of a capture, because the original is valid for only 90 days.
+fn renewed(capture: Capture) -> Capture {
+    let directory = Directory::open(capture.dir(), capture.key().as_ref()).unwrap();
+    directory.renew_certificate(Time::now()).and_then(Plan::apply).unwrap();
+    capture
 }

@@ -11,7 +11,7 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::store::{Change, Options};
 use nodeseal::{Costs, Identity, Keyring, Passphrase, Protector, Store, UnlockKey};
 
-/// What must be in no file, in any form that was given to the crate.
+/// Data that must be in no file, in any form that was given to the crate.
 fn secrets(key: &UnlockKey) -> Vec<Vec<u8>> {
     let texts = ["the entry of a log", "a vote", "the value of metadata", "a state in a snapshot"];
     let others = ["the node's TLS key", "correct horse battery"];

@@ -1,3 +1,5 @@
+//! Serde equivalents of the cluster types, for comparison.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use nodeseal::cluster::{Filter, Labels, NodeInfo, SecretInfo, ServiceInfo, TaskInfo};
@@ -117,7 +119,7 @@ impl Mirror {
     }
 }
 
-/// Bytes that serde is told are bytes: a vector of them would go one by one.
+/// Bytes that serde treats as a byte string. A vector would be encoded byte by byte.
 struct Bytes(Vec<u8>);
 
 impl Serialize for Bytes {

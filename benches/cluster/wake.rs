@@ -1,3 +1,5 @@
+//! Measures node notifications.
+
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{

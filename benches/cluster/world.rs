@@ -1,3 +1,5 @@
+//! The cluster state and commands that the benchmarks use.
+
 use std::hint::black_box;
 
 use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
@@ -52,7 +54,7 @@ pub struct World {
     tasks: Vec<TaskId>,
 }
 
-/// What a round of a measurement is: commands on objects that are drawn anew, such that the state
+/// One round of a measurement: commands on objects that are drawn each time, such that the state
 /// has as many objects afterwards as before.
 pub type Round = (&'static str, fn(&mut World) -> Vec<Vec<u8>>);
 
@@ -160,7 +162,7 @@ impl World {
         self.drawn = parts;
     }
 
-    /// How many parts there are.
+    /// The number of parts.
     pub const fn parts(&self) -> usize {
         self.nodes.len() / NODES
     }
@@ -191,7 +193,7 @@ impl World {
         self.cluster.apply(index, command(request)).result.expect("done");
     }
 
-    /// What a manager does with an entry of the log: reads it, applies it, and makes up what the
+    /// Handles a log entry like a manager: reads it, applies it, and makes up what the
     /// nodes are to be sent that it wakes.
     pub fn run(&mut self, bytes: &[u8]) {
         let index = self.cluster.applied() + 1;

@@ -1,4 +1,4 @@
-//! What a node is sent, in plaintext and sealed for it, and what it shows: what decodes encodes to the
+//! Fuzzes plaintext and sealed assignments, and a node's replies: what decodes encodes to the
 //! same bytes. The first byte chooses: an assignment, one that is first sealed by the target, a sealed
 //! one as it is, a node's progress, an audit event.
 #![no_main]

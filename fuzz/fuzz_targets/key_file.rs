@@ -29,7 +29,7 @@ fn read(file: &[u8]) {
     let opened = fixed::open(location);
     match &inspected {
         Ok(facts) => {
-            // What was understood, written down again, is how the file begins.
+            // Re-encoding the parsed data yields a prefix of the file.
             let mut lines = str::from_utf8(file).expect("ASCII").lines();
             let expected = format!(
                 "nodeseal-keys 1\ncluster {}\nnode {}\nepoch {}\nkek-version {}",

@@ -1,4 +1,4 @@
-//! What managers send each other to open their key files, as a holder gets it and as a locked manager does.
+//! Fuzzes the messages with which managers unlock each other, as received by a holder and by a locked manager.
 #![no_main]
 
 use std::sync::{Arc, LazyLock};

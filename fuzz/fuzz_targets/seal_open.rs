@@ -1,4 +1,4 @@
-//! What is sealed opens, here and with another implementation, at its place and unaltered only.
+//! Checks that sealed data opens in both implementations, but only unaltered and at its own location.
 #![no_main]
 
 use std::sync::LazyLock;
@@ -20,7 +20,7 @@ struct Input {
     /// Byte of a record, and what is changed in it.
     damage: (u16, u8),
     cut: u16,
-    /// Where a record is tried that does not belong there.
+    /// A wrong location at which to open a record.
     elsewhere: Place,
 }
 

@@ -11,7 +11,7 @@ use nodeseal_fuzz::reference::{cell, open_cell};
 
 const TABLE: &str = "nodeseal/state";
 const ROW: &[u8] = b"";
-/// Where the key file's epoch stands.
+/// The position of the key file's epoch.
 const EPOCH: std::ops::Range<usize> = 57..65;
 const MAX_VOTE: usize = 4096;
 

@@ -18,7 +18,7 @@ use nodeseal_fuzz::take;
 
 static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(scenes);
 
-/// What `edits` make of the frames, four bytes each.
+/// Applies `edits`, of four bytes each, to the frames.
 fn edit(frames: &mut Frames, older: &Frames, edits: &[u8]) {
     for edit in edits.chunks_exact(4) {
         let [kind, one, other, byte] = [0, 1, 2, 3].map(|n| usize::from(edit[n]));

@@ -1,6 +1,6 @@
 //! `swarm-node.key`, parsed and unlocked.
 //!
-//! The first byte chooses: the input is the file; or it says what stands in a file that is put
+//! The first byte chooses: the input is the file; or it describes the contents of a file that is put
 //! together, so that DEKs open. A fuzzing build takes at most 10,000 PBKDF2 iterations.
 #![no_main]
 
@@ -54,7 +54,7 @@ fuzz_target!(|data: &[u8]| {
     let kek = *unlock_key().secret().expose();
     let text = input.text(&kek);
     let Some(keys) = check(text.as_bytes()) else { return };
-    // What opened is what was sealed.
+    // The opened data must equal what was sealed.
     let locked = KeyFile::parse(text.as_bytes()).expect("it was parsed").locked();
     for (value, dek) in [(&input.current, &keys.current), (&input.pending, &keys.pending)] {
         let record = value.as_ref().and_then(|value| value.record(&kek));

@@ -1,6 +1,6 @@
-//! A manager's whole folder: log, snapshot and objects, put together from parts and then damaged.
+//! A manager's whole directory: log, snapshot and objects, put together from parts and then damaged.
 //!
-//! A log as a manager writes it must be read whole. And whatever is damaged in one place is told,
+//! A log as a manager writes it must be read whole. And whatever is damaged in one place is reported,
 //! or changes nothing.
 #![no_main]
 
@@ -64,7 +64,7 @@ enum Damage {
     Missing { file: u8 },
 }
 
-/// Files of a folder, in their order.
+/// Files of a directory, in their order.
 type Files = Vec<(std::path::PathBuf, Vec<u8>)>;
 
 fuzz_target!(|input: Input<'_>| {
@@ -120,7 +120,7 @@ impl Log {
     /// Without a snapshot: every entry counts, all are committed, and the node is alone.
     fn genuine(&mut self, input: &Input<'_>) -> Files {
         self.begin(RAFT_ID);
-        // What a swarm begins with; a log without it was truncated.
+        // Every swarm begins with this, so a log without it was truncated.
         let cluster = bytes_field(6, &bytes_field(1, b"cluster"));
         self.index += 1;
         let created = bytes_field(2, &[uints(&[(1, 1)]), cluster].concat());

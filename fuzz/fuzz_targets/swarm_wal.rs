@@ -11,7 +11,7 @@ use nodeseal_fuzz::segment::{Writer, repaired};
 use nodeseal_fuzz::swarm::{disk, put, read, segment_path};
 use nodeseal_fuzz::{split_mode, take};
 
-/// What can only be wrong with frames and their chain.
+/// The faults that only frames and their chain can have.
 const FRAMES: [FindingKind; 6] = [
     FindingKind::ChainBroken,
     FindingKind::FrameCorrupted,

@@ -21,12 +21,12 @@ pub const ACTIVE: Key = *b"the active DEK of all fuzz tests";
 pub const RETIRING: Key = *b"a retiring DEK of all fuzz tests";
 /// Both, in the order of the key file.
 pub const DEKS: [Key; 2] = [ACTIVE, RETIRING];
-/// The key that stands in a key file in the clear.
+/// The key stored in an unlocked key file.
 pub const FILE_KEY: Key = *b"the file key of all fuzz tests!!";
 /// The keyspace of everything that is sealed in a corpus, and its id.
 pub const KEYSPACE: &str = "mine";
 pub const KEYSPACE_ID: [u8; 16] = *b"a keyspace's id.";
-/// The folder of the key file.
+/// The directory of the key file.
 pub const DIR: &str = "/keys";
 
 #[must_use]
@@ -39,7 +39,7 @@ pub fn unlock_key() -> UnlockKey {
     UnlockKey::from_key(SecretKey::init(|bytes| *bytes = KEK))
 }
 
-/// A key set with both DEKs; `mode` is 0 for a file in the clear, 1 for a locked one.
+/// A key set with both DEKs; `mode` is 0 for a file in plaintext, 1 for a locked one.
 #[must_use]
 pub fn key_set(mode: u8) -> Vec<Field> {
     let mut fields = vec![
@@ -55,7 +55,7 @@ pub fn key_set(mode: u8) -> Vec<Field> {
     fields
 }
 
-/// The key file with them: in the clear or locked.
+/// The key file with them: in plaintext or locked.
 #[must_use]
 pub fn node_keys(mode: u8) -> Vec<u8> {
     let slot = (mode != 0).then(|| Slot::unlock(&KEK));

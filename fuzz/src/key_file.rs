@@ -185,7 +185,7 @@ impl TryRng for Fixed {
 
 impl TryCryptoRng for Fixed {}
 
-/// A key file whose file key is the fixed one; in the clear without a slot.
+/// A key file whose file key is the fixed one; in plaintext without a slot.
 #[must_use]
 pub fn key_file(epoch: u64, kek_version: u64, slot: Option<&Slot>, set: &[u8]) -> Vec<u8> {
     let mut text = format!(
@@ -212,7 +212,7 @@ pub fn checked(lines: &[u8]) -> Vec<u8> {
     [lines, line.as_bytes(), b"\n"].concat()
 }
 
-/// The key set of a file that is in the clear or locked for `slot`.
+/// The key set of a file that is in plaintext or locked for `slot`.
 #[must_use]
 pub fn key_set_of(file: &[u8], slot: &Slot) -> Option<Vec<u8>> {
     let text = str::from_utf8(file).ok()?;

@@ -1,4 +1,4 @@
-//! What the fuzz targets share: fixed keys, and a second implementation of the formats.
+//! Code shared by the fuzz targets: fixed keys, and a second implementation of the formats.
 //!
 //! The second implementation is written from the formats' description, apart from the library's,
 //! on other crates. It makes what a fuzzer cannot guess (a valid tag, a CRC chain, a check line),

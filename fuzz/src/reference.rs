@@ -12,7 +12,7 @@ use crate::fixed::{CLUSTER, KEYSPACE_ID, NODE};
 
 pub type Key = [u8; 32];
 
-/// Where a record stands.
+/// The location of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, arbitrary::Arbitrary)]
 pub struct Place {
     pub index: u64,
@@ -134,7 +134,7 @@ pub fn open_cell(deks: &[Key], table: &str, row: &[u8], cell: &[u8]) -> Option<V
     open_cell_in(&KEYSPACE_ID, deks, table, row, cell)
 }
 
-/// As [`open_cell`], in a keyspace that was registered later.
+/// Like [`open_cell`], in a keyspace that was registered later.
 #[must_use]
 pub fn open_cell_in(
     keyspace: &[u8; 16],
@@ -171,7 +171,7 @@ pub fn open_stream_header(deks: &[Key], name: &str, header: &[u8]) -> Option<Vec
     open_xchacha(&stream_key(dek), &prefixed(&[name.as_bytes()]), &header[9..])
 }
 
-/// What a stream's header says.
+/// The fields of a stream's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamFacts {
     pub content: Key,

@@ -39,7 +39,7 @@ impl Writer {
         self.segment.resize(self.segment.len().next_multiple_of(8), 0);
     }
 
-    /// The segment, ended; the next one goes on with the chain.
+    /// The segment, ended; the next one continues with the chain.
     pub fn end(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.segment)
     }

@@ -18,7 +18,7 @@ pub mod oracle;
 pub use build::scenes;
 pub use damage::Damage;
 
-/// Where the stores are.
+/// The location of the stores.
 pub const DIR: &str = "/raft";
 /// The frame of an entry.
 const RECORD: u64 = 16;
@@ -32,7 +32,7 @@ pub struct Scene {
     pub segment_size: u64,
     /// The segments in their order, the high-water mark, the snapshot if there is one, then the lock.
     pub files: Vec<File>,
-    /// What the store held after each change; the last one is what was closed.
+    /// The store's contents after each change. The last is its state when it was closed.
     pub history: Vec<Point>,
     /// Frames of the segments as they were earlier.
     pub older: Vec<Frames>,
@@ -50,16 +50,16 @@ pub struct File {
     pub path: PathBuf,
     pub kind: Kind,
     pub bytes: Vec<u8>,
-    /// How many bytes come before the zeros at the end.
+    /// The length without trailing zeros.
     pub used: usize,
 }
 
-/// What a store held at one moment.
+/// A store's contents at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Point {
     pub state: LogState,
     pub meta: Option<Vec<u8>>,
-    /// What the snapshot covers, and its content.
+    /// The last entry that the snapshot covers, and its content.
     pub snapshot: Option<(LogId, Vec<u8>)>,
     pub entries: Vec<LogId>,
 }
@@ -73,7 +73,7 @@ impl Scene {
         Options::new("raft").segment_size(self.segment_size).prepare_ahead(false)
     }
 
-    /// What was closed.
+    /// The store's contents when it was closed.
     #[must_use]
     pub fn closed(&self) -> &Point {
         self.history.last().expect("a history")

@@ -15,7 +15,7 @@ use sha2::Sha256;
 
 use crate::reference::{Key, open_secretbox, secretbox};
 
-/// The folder of a manager.
+/// The directory of a manager.
 pub const DIR: &str = "/swarm";
 
 /// A genuine key file that is not locked: its DEK opens without the cost of a key derivation.
@@ -36,7 +36,7 @@ pub fn disk() -> SimFs {
     disk
 }
 
-/// Puts a file into the manager's folder.
+/// Puts a file into the manager's directory.
 pub fn put(disk: &SimFs, path: impl AsRef<Path>, bytes: &[u8]) {
     disk.write_file(&Path::new(DIR).join(path), bytes).expect("a plain file");
 }
@@ -247,7 +247,7 @@ pub fn content(objects: &Objects) -> (String, Vec<u8>) {
     (format!("{objects:?}"), payloads.chain(keys).copied().collect())
 }
 
-/// Reads a manager's folder in every way, which must agree.
+/// Reads a manager's directory in every way, which must agree.
 ///
 /// Its key file is [`KEY_FILE`], and there is a log or a snapshot.
 #[must_use]

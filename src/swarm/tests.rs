@@ -1,6 +1,5 @@
 //! Tests that data written by real managers decodes and re-encodes to the same bytes.
 
-#[path = "../../tests/support/capture.rs"]
 pub(super) mod capture;
 
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The node's daemon ends, in order or not, and another one goes on.
+//! The node's daemon ends, in order or not, and another one continues.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -8,13 +8,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nodeseal::delivery::{Deliveries, DeliveryOptions};
+use nodeseal_testkit::namespace::{child, in_namespaces, role};
 
-use crate::namespace::{child, in_namespaces, role};
 use crate::support::{
     PAYLOAD, all_bytes, assert_empty, assign, me, mounts, on_disk, task_id, tree, with_task,
 };
 
-/// How often a process is killed, in each namespace.
+/// The number of times a process is killed, in each namespace.
 const KILLS: u64 = 25;
 
 #[test]

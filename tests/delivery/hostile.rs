@@ -9,8 +9,8 @@ use std::process::Command;
 use nodeseal::Error;
 use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions};
 use nodeseal::grant::Target;
+use nodeseal_testkit::namespace::{As, child, in_namespaces, role};
 
-use crate::namespace::{As, child, in_namespaces, role};
 use crate::support::{PAYLOAD, assert_empty, assign, me, on_disk, task_id, with_task};
 
 #[test]
@@ -18,7 +18,7 @@ fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
     for name in ["", "/", "/etc/passwd", "..", "../x", "a/../../x", "a//b", "a/", "./a", "a\0b"] {
         assert!(Target::new(name).is_err(), "{name:?}");
     }
-    // What a delivery cannot lay out cannot be granted.
+    // A target that a delivery cannot lay out cannot be granted.
     for name in
         ["..data", "..data/x", "..data.1", "..data.grants", &["d"; 33].join("/"), &"x".repeat(256)]
     {
@@ -129,7 +129,7 @@ fn a_name_that_is_taken_is_refused() {
         let through = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(matches!(through, DeliveryError::Other(Error::Exists(_))), "{through}");
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
-        // What is no folder is not ours to remove.
+        // Only directories may be removed.
         let found = folder.recover([]).unwrap();
         assert!(found.removed.is_empty() && found.failed.is_empty(), "{:?}", found.failed);
         assert!(dir.join("t1").is_symlink());
@@ -182,7 +182,7 @@ fn mount(args: &[&str]) {
     assert!(Command::new("mount").args(args).status().unwrap().success(), "{args:?}");
 }
 
-/// Another store's task may run in a folder that was bound below this one. Its secrets are its own.
+/// Another store's task may run in a directory that was bound below this one. Its secrets are its own.
 #[test]
 fn what_others_mounted_there_is_left_alone() {
     in_namespaces("hostile::what_others_mounted_there_is_left_alone", |_| {
@@ -201,7 +201,7 @@ fn what_others_mounted_there_is_left_alone() {
     });
 }
 
-/// Somebody made the file system read-only on which the folder stands, and not the tasks' own.
+/// Somebody made the file system read-only on which the directory stands, and not the tasks' own.
 #[test]
 fn what_was_revoked_goes_from_a_read_only_folder_too() {
     in_namespaces("hostile::what_was_revoked_goes_from_a_read_only_folder_too", |_| {

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodeseal::Error;
 use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Missing};
+use nodeseal_testkit::namespace::{As, in_namespaces};
 use rustix::fs::StatVfsMountFlags;
 
-use crate::namespace::{As, in_namespaces};
 use crate::support::{
     Events, Over, PAYLOAD, assert_empty, assign, contains, give, me, mounts, on_disk, task_id,
     tree, with_task,
@@ -238,7 +238,7 @@ fn an_update_changes_what_is_other_and_takes_away_what_is_not_granted() {
             assert_eq!(fs::read(delivery.path().join("d/next")).unwrap(), b"version two");
             assert_eq!(tree(delivery.path()).len(), 4, "three files and a folder");
 
-            // Who has the old version open keeps it; what was taken away is overwritten.
+            // A process that has the old version open keeps it. Withdrawn secrets are overwritten.
             let mut text = String::new();
             old.read_to_string(&mut text).unwrap();
             assert_eq!(text, "version one");
@@ -247,7 +247,7 @@ fn an_update_changes_what_is_other_and_takes_away_what_is_not_granted() {
             assert_eq!(bytes, [0; 4]);
             let unchanged = delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             assert_eq!(unchanged, []);
-            // What goes, goes first. The sink hears of versions, not of files: every one is another now.
+            // Removals come first. The sink records versions, not files, and every version has changed.
             let mut seen = events.take();
             seen[..2].sort();
             assert_eq!(seen[..2], ["withdraw s3 e/f/gone", "withdraw s4 d/gone"]);
@@ -371,7 +371,7 @@ fn a_folder_has_one_owner_and_holds_nothing_else() {
             Err(DeliveryError::Other(Error::Misuse(_)))
         ));
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).unwrap();
-        // A link to it is not it; and a stranger's folder is not ours, whoever gave it to us.
+        // A link to it is not it; and a stranger's directory is not ours, no matter who gave it to us.
         let link = disk.path().join("link");
         std::os::unix::fs::symlink(&dir, &link).unwrap();
         assert!(matches!(
@@ -397,7 +397,7 @@ fn a_folder_has_one_owner_and_holds_nothing_else() {
     });
 }
 
-/// The disk below the folder is searched, to the last block of it where the machine has loop devices.
+/// The disk below the directory is searched, to the last block of it where the machine has loop devices.
 #[test]
 fn no_byte_of_a_payload_is_on_the_disk_afterwards() {
     in_namespaces("life::no_byte_of_a_payload_is_on_the_disk_afterwards", |_| {

@@ -1,4 +1,4 @@
-//! Somebody else who may write into the folder changes names all the while.
+//! Somebody else who may write into the directory changes names all the while.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nodeseal::delivery::{Deliveries, DeliveryOptions};
+use nodeseal_testkit::namespace::in_namespaces;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
-use crate::namespace::in_namespaces;
 use crate::support::{Over, PAYLOAD, assert_empty, assign, me, task_id, with_task};
 
 /// Names are swapped for symbolic links. Whatever fails then, no file outside is written, read or removed.
@@ -28,7 +28,7 @@ fn swapped_names_lead_nowhere() {
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 while !done.load(Ordering::Relaxed) {
-                    // What an update made meanwhile stays where it is, and this one is left over.
+                    // The result of a concurrent update stays where it is, and this one is left over.
                     let _ = fs::remove_dir_all(&away);
                     #[expect(clippy::disallowed_methods, reason = "an attacker's")]
                     let moved = fs::rename(&real, &away);
@@ -38,7 +38,7 @@ fn swapped_names_lead_nowhere() {
                         // Long enough to be met, wherever the threads run.
                         std::thread::sleep(Duration::from_micros(50));
                         let _ = fs::remove_file(&real);
-                        // A folder may have been made meanwhile.
+                        // A directory may have been made meanwhile.
                         let _ = fs::remove_dir_all(&real);
                         #[expect(clippy::disallowed_methods, reason = "an attacker's")]
                         let _ = fs::rename(&away, &real);
@@ -70,7 +70,7 @@ fn swapped_names_lead_nowhere() {
     });
 }
 
-/// As [`swapped_names_lead_nowhere`], for what is overwritten and removed: between the look at a name
+/// Like [`swapped_names_lead_nowhere`], for what is overwritten and removed: between the look at a name
 /// and its opening a link may take its place.
 #[test]
 fn swapped_names_lead_nowhere_when_they_are_removed() {
@@ -90,12 +90,12 @@ fn swapped_names_lead_nowhere_when_they_are_removed() {
                 let (done, swapped) = (&done, &swapped);
                 scope.spawn(move || {
                     while !done.load(Ordering::Relaxed) {
-                        // What it was exchanged for.
+                        // The file that it was exchanged for.
                         let _ = fs::remove_file(&link);
                         let _ = fs::remove_dir_all(&link);
                         let _ = symlink(to, &link);
                         for _ in 0..8 {
-                            // Between one call and the next of whoever looks at the name.
+                            // Between two calls of the code that looks up the name.
                             let done = renameat_with(CWD, &real, CWD, &link, RenameFlags::EXCHANGE);
                             swapped.fetch_add(u64::from(done.is_ok()), Ordering::Relaxed);
                         }

@@ -7,15 +7,15 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nodeseal::delivery::{Deliveries, Delivery, DeliveryOptions};
+use nodeseal_testkit::namespace::{As, in_namespaces};
 use oci_spec::runtime::{Mount, Spec};
 
-use crate::namespace::{As, in_namespaces};
 use crate::support::{assign, me, on_disk, task_id, with_task};
 
-/// What a container does: it reads a secret, waits for the next version, and says how it is mounted.
+/// The container's script: it reads a secret, waits for the next version, and says how it is mounted.
 const SCRIPT: &str = "cat /run/secrets/d/a; echo; \
     until grep -q two /run/secrets/d/a; do :; done; grep ' /run/secrets ' /proc/self/mountinfo";
-/// What a container needs of the system to run a shell.
+/// The system files that a container needs to run a shell.
 const SYSTEM: [&str; 4] = ["/usr", "/bin", "/lib", "/lib64"];
 
 /// Runs `container` with a delivery, which is updated once the container has read the first version.

@@ -1,4 +1,4 @@
-//! The files of one delivery change together, and a folder is one node's.
+//! The files of one delivery change together, and a directory is one node's.
 
 use std::fs::{self, File, Permissions};
 use std::io::{Read, Write};
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions};
 use nodeseal::{Error, Identity};
+use nodeseal_testkit::namespace::in_namespaces;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::fs::{Mode, OFlags};
 
-use crate::namespace::in_namespaces;
 use crate::support::{
     Over, PAYLOAD, all_bytes, assert_empty, assign, contains, me, mounts, on_disk, task_id, tree,
     with_task,
@@ -75,7 +75,7 @@ fn read_at(folder: &OwnedFd, name: &str) -> Option<String> {
     Some(text)
 }
 
-/// What the documentation says of watches: one on the folder sees `..data` replaced, one on a file sees
+/// Checks the documented behavior of watches: one on the directory sees `..data` replaced, one on a file sees
 /// that file go and then nothing more.
 #[test]
 fn a_watch_on_the_folder_sees_every_update() {
@@ -123,7 +123,7 @@ fn a_watch_on_the_folder_sees_every_update() {
     });
 }
 
-/// After a reboot the folder is there and every mount is gone.
+/// After a reboot the directory is there and every mount is gone.
 #[test]
 fn a_node_that_comes_back_from_a_reboot_delivers_anew() {
     in_namespaces("sets::a_node_that_comes_back_from_a_reboot_delivers_anew", |_| {
@@ -190,12 +190,12 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
                 "{refused}"
             );
 
-            // Somebody made folders of their own in it: with files, without, and under a task's name.
+            // Somebody made directories of their own in it: with files, without, and under a task's name.
             for name in ["mydata", "empty", "t2"] {
                 fs::create_dir(dir.join(name)).unwrap();
             }
             File::create(dir.join("mydata/letter")).unwrap();
-            // Whatever its mode, also that of a task's folder.
+            // Whatever its mode, also that of a task's directory.
             for mode in [0o700, 0o755, 0o1700, 0o1750, 0o1755, 0o1777] {
                 let path = dir.join(format!("scratch-{mode:o}"));
                 fs::create_dir(&path).unwrap();
@@ -253,7 +253,7 @@ fn a_failed_update_leaves_no_new_certificate_beside_an_old_key() {
     });
 }
 
-/// Where the files stand in the folder itself, somebody can mount something there.
+/// If the files are stored in the directory itself, somebody can mount something there.
 #[test]
 fn what_is_mounted_over_files_is_neither_read_nor_written() {
     in_namespaces("sets::what_is_mounted_over_files_is_neither_read_nor_written", |_| {

@@ -69,7 +69,7 @@ pub(crate) fn with_task(files: &[File<'_>]) -> Assigned {
     assigned
 }
 
-/// A folder on a disk.
+/// A directory on a disk.
 pub(crate) fn on_disk() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
@@ -81,7 +81,7 @@ pub(crate) fn mounts(dir: &Path) -> Vec<String> {
     text.lines().filter(|line| line.contains(&below)).map(str::to_owned).collect()
 }
 
-/// Every file and folder below `dir`, as a task sees them, with the content of the files: links are
+/// Every file and directory below `dir`, as a task sees them, with the content of the files: links are
 /// followed, and the names that begin with `..` are left out.
 pub(crate) fn tree(dir: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
     let mut found = Vec::new();
@@ -112,7 +112,7 @@ pub(crate) fn all_bytes(dir: &Path) -> Vec<Vec<u8>> {
     found
 }
 
-/// What is left in a folder of deliveries: its lock, and nothing else.
+/// A deliveries directory must be left with only its lock.
 pub(crate) fn assert_empty(dir: &Path) {
     assert_eq!(mounts(dir), Vec::<String>::new());
     let names: Vec<_> = tree(dir).into_iter().map(|(path, _)| path).collect();
@@ -123,7 +123,7 @@ pub(crate) fn contains(bytes: &[u8], part: &[u8]) -> bool {
     bytes.windows(part.len()).any(|window| window == part)
 }
 
-/// Keeps events, until it is told to refuse them.
+/// Records events until it is set to refuse them.
 #[derive(Default)]
 pub(crate) struct Events {
     seen: Mutex<Vec<String>>,
@@ -157,7 +157,7 @@ impl Sink for Events {
     }
 }
 
-/// Says on its drop that something is over, also when a test fails: other threads must not go on.
+/// Says on its drop that something is over, also when a test fails: other threads must not continue.
 pub(crate) struct Over<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for Over<'_> {

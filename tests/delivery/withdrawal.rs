@@ -1,4 +1,4 @@
-//! What a task may not have any more is gone, whatever else fails.
+//! Tests that withdrawn secrets are removed even if everything else fails.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -10,10 +10,10 @@ use nodeseal::Error;
 use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryError, DeliveryOptions};
 use nodeseal::grant::{Grant, Mode, Target};
 use nodeseal::id::SecretId;
+use nodeseal_testkit::namespace::in_namespaces;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
-use crate::namespace::in_namespaces;
 use crate::support::{
     Events, PAYLOAD, all_bytes, assert_empty, give, me, on_disk, task_id, tree, with_task,
 };
@@ -32,7 +32,7 @@ fn update(delivery: &mut Delivery, assigned: &Assigned) -> Result<Vec<Target>, D
     delivery.update(&assigned.task(&task_id("t1")).unwrap())
 }
 
-/// What the task reads, by target.
+/// Returns the contents that the task reads, by target.
 fn readable(delivery: &Delivery) -> BTreeMap<String, Vec<u8>> {
     let path = |path: &std::path::Path| path.strip_prefix(delivery.path()).unwrap().to_owned();
     let files = tree(delivery.path()).into_iter();
@@ -58,7 +58,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
                 !crate::support::contains(&all, b"payload of r")
             };
 
-            // A file becomes a folder, and the reverse.
+            // A file becomes a directory, and the reverse.
             give(&mut assigned, "t1", first());
             let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             give(&mut assigned, "t1", vec![file("a/b", "s", 2)]);
@@ -69,7 +69,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
             update(&mut delivery, &assigned).unwrap();
             assert_eq!(readable(&delivery).len(), 2);
 
-            // What comes does not fit.
+            // The new data does not fit.
             let mut large = file("a", "s", 2);
             large.1 = Some(vec![b'x'; 100 << 10]);
             give(&mut assigned, "t1", vec![large]);
@@ -89,7 +89,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
             give(&mut assigned, "t1", first());
             update(&mut delivery, &assigned).unwrap();
 
-            // What is there already needs none.
+            // Existing files need none.
             give(
                 &mut assigned,
                 "t1",
@@ -123,7 +123,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
     });
 }
 
-/// Whoever may read less from now on reads less, also if the new version does not come.
+/// Reduced access takes effect even if the new version is not delivered.
 #[test]
 fn permissions_are_withdrawn_too() {
     use std::os::unix::fs::MetadataExt;
@@ -148,7 +148,7 @@ fn permissions_are_withdrawn_too() {
     });
 }
 
-/// Its files went, and nobody recorded that: it needs them again all the same.
+/// Its files went, and nobody recorded that: it still needs them again.
 #[test]
 fn a_running_task_is_lost_whatever_the_sink_says() {
     in_namespaces("withdrawal::a_running_task_is_lost_whatever_the_sink_says", |_| {
@@ -215,7 +215,7 @@ enum Step {
     Refuse(bool),
     /// The node lacks the payloads of this secret, or of none.
     Lack(Option<usize>),
-    /// The daemon starts anew.
+    /// The daemon restarts.
     Restart,
     Update,
 }

@@ -1,4 +1,4 @@
-//! What a forked child does with the handles of its parent: everything that would write is an error, what
+//! Tests a forked child that uses its parent's handles: everything that would write is an error, what
 //! it drops stays, and the parent's files are as they were.
 
 use std::collections::BTreeMap;
@@ -249,7 +249,7 @@ fn a_child_cannot_change_the_store() {
     drop(writer.finish(id(4), b"").unwrap());
 }
 
-/// What is half done when a process is forked belongs to the parent, which goes on with it.
+/// Work in progress at a fork belongs to the parent, which continues it.
 #[test]
 fn a_child_leaves_a_rotation_alone() {
     let _alone = alone();

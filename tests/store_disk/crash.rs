@@ -1,9 +1,9 @@
-//! What a power cut can leave of a disk's cache.
+//! Simulates what a power cut can leave of a disk's cache.
 
 use crate::disk::{Blocks, Disk, Event};
-use crate::workload::Draw;
+use nodeseal_testkit::workload::Draw;
 
-/// What a disk writes whole or not at all, in bytes.
+/// The size of an atomic disk write, in bytes.
 const SECTOR: usize = 512;
 
 /// Goes through what was recorded, forwards.

@@ -76,18 +76,22 @@ pub(crate) fn in_namespace(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() || !usable() {
         return false;
     }
-    let status = Command::new("unshare")
+    let out = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(INSIDE, "1")
-        .status()
+        .stderr(Stdio::inherit())
+        .output()
         .unwrap();
-    assert!(status.success(), "{status}");
+    let said = String::from_utf8_lossy(&out.stdout);
+    // A name that matches no test runs nothing, and succeeds.
+    assert!(out.status.success() && said.contains(" 1 passed"), "{}: {said}", out.status);
+    print!("{said}");
     true
 }
 
-/// Whether this machine can do it; what is missing is said.
+/// Returns `true` if the machine can run these tests, and prints the requirements otherwise.
 pub(crate) fn usable() -> bool {
     let root = run("id", &["-u"], Stdio::null()).is_ok_and(|id| id == "0");
     let device = |name: &str| Path::new(name).exists();
@@ -143,7 +147,7 @@ pub(crate) struct Device {
     file: PathBuf,
     served: Option<Mounted>,
     server: Option<JoinHandle<()>>,
-    /// Where the file system's files are.
+    /// The mount point.
     pub(crate) root: PathBuf,
     /// A file whose content is how many events were recorded.
     pub(crate) position: PathBuf,

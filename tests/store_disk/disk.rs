@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::model::ERA_BYTES;
+use nodeseal_testkit::model::ERA_BYTES;
 
 const BLOCK: u64 = 4096;
 const BYTES: usize = 4096;
@@ -30,7 +30,7 @@ pub(crate) struct Disk {
     now: Blocks,
     pub(crate) base: Blocks,
     pub(crate) events: Vec<Event>,
-    /// How many more writes of a log's entries succeed before one fails.
+    /// The number of log entry writes that still succeed before one fails.
     pub(crate) fail_after: Option<u64>,
     pub(crate) failed: bool,
 }
@@ -40,7 +40,7 @@ impl Disk {
         Self { size, ..Self::default() }
     }
 
-    /// What is there now counts as durable; what comes is recorded.
+    /// Treats the current contents as durable, and records later operations.
     pub(crate) fn record(&mut self) {
         self.base = self.now.clone();
         self.events.clear();

@@ -61,10 +61,10 @@ impl Request<'_> {
         u64::from_le_bytes(self.0[at..at + 8].try_into().unwrap())
     }
 
-    /// What is answered; `None` for what takes no answer.
+    /// Returns the reply, or `None` if the request needs none.
     fn answer(&self, disk: &mut Disk) -> Option<Answer> {
         let (opcode, node) = (self.u32(4), self.u64(16));
-        // Where what belongs to the operation begins.
+        // The start of the operation's arguments.
         let body = 40;
         let mut out = Vec::new();
         match opcode {

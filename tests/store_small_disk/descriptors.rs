@@ -1,3 +1,5 @@
+//! Tests a store with few file descriptors.
+
 use std::num::NonZeroUsize;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -65,6 +67,7 @@ fn a_long_log_needs_few_open_files() {
         .output()
         .unwrap();
     assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+    assert!(String::from_utf8_lossy(&out.stdout).contains(" 1 passed"), "{out:?}");
     let names = std::fs::read_dir(dir.path().join("raft")).unwrap();
     let segments = names
         .filter(|name| name.as_ref().unwrap().path().extension().is_some_and(|ext| ext == "wal"));

@@ -1,10 +1,12 @@
+//! Tests a store on a full disk.
+
 use std::io::ErrorKind;
 
 use nodeseal::store::{Change, Options};
 use nodeseal::{Error, Store};
+use nodeseal_testkit::tmpfs::{Tmpfs, files};
 
 use crate::log::{Node, append, holds, id, vote};
-use crate::tmpfs::{Tmpfs, files};
 
 const SIZE: u64 = 24;
 

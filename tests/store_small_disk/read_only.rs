@@ -1,10 +1,12 @@
+//! Tests a store on a read-only file system.
+
 use std::io::{ErrorKind, Read, Write};
 
 use nodeseal::store::{Change, Options};
 use nodeseal::{Error, Keyring, LockPolicy, Reason, Store};
+use nodeseal_testkit::tmpfs::{Tmpfs, files};
 
 use crate::log::{Node, append, holds, id, me, vote};
-use crate::tmpfs::{Tmpfs, files};
 
 const ENTRIES: u64 = 300;
 

@@ -6,13 +6,13 @@ use std::thread;
 use std::time::Duration;
 
 use nodeseal::{Error, Keyring, Misuse, Reason};
+use nodeseal_testkit::workload::Draw;
 
 use crate::owner::{self, ATTACHED, Keys};
 use crate::scarce::{is_short, pause};
 use crate::storm::fail;
-use crate::workload::Draw;
 
-/// How a lock record changes, the more frequent ones several times.
+/// The changes to a lock record, with the more frequent ones several times.
 const LOCKS: [&str; 10] =
     ["key", "leak", "leak", "leak", "pending", "confirm", "withdraw", "off", "on", "on"];
 
@@ -35,7 +35,7 @@ pub(crate) fn change(keyring: &Keyring, keys: Keys, mut said: &File, mut draw: D
     let mut say = |line: &str| said.write_all(line.as_bytes()).unwrap();
     let Keys { mut locks, attached, .. } = keys;
     let mut number = *attached.last().unwrap();
-    // What was begun last may not be done.
+    // The last operation may be incomplete.
     insist(|| keyring.reconcile(&locks.last().unwrap().record));
     insist(|| keyring.attach(ATTACHED, &owner::value(number)));
     loop {

@@ -1,4 +1,4 @@
-//! What the owner knows: the lock records, the attachment, and what each store must hold.
+//! The owner's knowledge: the lock records, the attachment, and what each store must hold.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,9 +8,8 @@ use nodeseal::store::Options;
 use nodeseal::{
     Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Status, Store, UnlockKey,
 };
-
-use crate::model::Model;
-use crate::oracle::{Node, Oracle};
+use nodeseal_testkit::model::Model;
+use nodeseal_testkit::oracle::{Node, Oracle};
 
 pub(crate) const STORES: [&str; 3] = ["first", "second", "third"];
 pub(crate) const ATTACHED: &str = "tls";
@@ -59,10 +58,10 @@ impl Lock {
     }
 }
 
-/// What was begun with the keys, one after the other, and how much of it was acknowledged.
+/// The key operations that were begun, in order, and how many were acknowledged.
 pub(crate) struct Keys {
     pub(crate) locks: Vec<Lock>,
-    /// How many locks were acknowledged.
+    /// The number of acknowledged locks.
     locked: usize,
     pub(crate) attached: Vec<u64>,
     /// The number of values before the last one acknowledged.
@@ -127,9 +126,9 @@ pub(crate) fn value(number: u64) -> Vec<u8> {
 }
 
 pub(crate) struct Owner {
-    /// The folder of the node.
+    /// The directory of the node.
     pub(crate) dir: PathBuf,
-    /// Where the child says what it does.
+    /// The location where the child records its operations.
     pub(crate) said: PathBuf,
     /// After which change each store was last seen.
     pub(crate) reached: [usize; 3],
@@ -137,7 +136,7 @@ pub(crate) struct Owner {
 
 pub(crate) type Failed = Box<dyn std::error::Error>;
 
-/// What was found after a kill.
+/// The state found after a kill.
 pub(crate) struct Seen {
     pub(crate) oracles: [Oracle; 3],
     pub(crate) reached: [usize; 3],

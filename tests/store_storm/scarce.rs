@@ -1,4 +1,4 @@
-//! What a process lacks now and then: room on the disk, or descriptors.
+//! Simulates intermittent shortages of disk space or file descriptors.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -7,10 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use nodeseal::Error;
+use nodeseal_testkit::tmpfs::Tmpfs;
+use nodeseal_testkit::workload::Draw;
 use tempfile::TempDir;
-
-use crate::tmpfs::Tmpfs;
-use crate::workload::Draw;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lacks {
@@ -25,7 +24,7 @@ impl Lacks {
         all.into_iter().find(|one| format!("{one:?}") == name).unwrap()
     }
 
-    /// How many files the process may have open.
+    /// The number of files that the process may have open.
     pub(crate) const fn descriptors(self) -> &'static str {
         if matches!(self, Self::Descriptors) { "100" } else { "1000" }
     }
@@ -56,7 +55,7 @@ pub(crate) fn pause(draw: &mut Draw, most: u64) {
     thread::sleep(Duration::from_micros(draw.below(most * 1000)));
 }
 
-/// Where the stores and, apart from them, the keys are.
+/// The separate locations of the stores and the keys.
 pub(crate) enum Disk {
     Usual(TempDir),
     Small { stores: Tmpfs, _keys: Tmpfs },

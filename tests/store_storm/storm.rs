@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use nodeseal::store::{Change, RotationStep};
 use nodeseal::{Error, Keyring, Misuse, Store};
+use nodeseal_testkit::model::{self, Model, Op};
+use nodeseal_testkit::workload::{Draw, covered, draw_op};
 
 use crate::keys;
-use crate::model::{self, Model, Op};
 use crate::owner::{self, Keys, STORES, options};
 use crate::scarce::{Lacks, is_short, pause};
-use crate::workload::{Draw, covered, draw_op};
 
 pub(crate) const DIR: &str = "NODESEAL_STORM_DIR";
 pub(crate) const SAID: &str = "NODESEAL_STORM_SAID";
@@ -33,7 +33,7 @@ struct Place {
     said: File,
 }
 
-/// What is decided one after the other.
+/// The state that puts operations in order.
 struct Order {
     model: Model,
     /// Of the last operation.
@@ -54,7 +54,7 @@ pub(crate) fn run_here() -> bool {
     let keys = Keys::read(&said);
     let changes = File::options().append(true).create(true).open(said.join("keys")).unwrap();
     let (keyring, _) = patiently("keys", || keys.open(&dir, Keyring::open));
-    // What became of it is unknown, and nothing in it is wanted.
+    // Its outcome is unknown, and nothing in it is wanted.
     patiently("forgetting", || keyring.forget(PASSING));
     drop(fs::remove_dir_all(dir.join(PASSING)));
     let places = STORES.map(|name| Place::open(name, &dir, &said, &keyring, &mut draw));

@@ -1,4 +1,4 @@
-//! Who copied the folder at some time, with the keys of then, and can write to the disk of a node that is
+//! An attacker who once copied the directory and its keys, and can write to the disk of a node that is
 //! down. Of what they wrote nothing may be believed once the leak was declared.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 
 use nodeseal::seal::{Era, LogId};
 use nodeseal::{Error, Keyring, LockPolicy, Store};
+use nodeseal_testkit::model::{ERA, Model};
+use nodeseal_testkit::oracle::Oracle;
+use nodeseal_testkit::tmpfs::files;
+use nodeseal_testkit::workload::Draw;
 
-use crate::model::{ERA, Model};
-use crate::oracle::Oracle;
 use crate::owner::{ATTACHED, Keys, Owner, STORES, Seen, open_with, options};
-use crate::tmpfs::files;
-use crate::workload::Draw;
 
 const LIE: &[u8] = b"written by another";
 
-/// The files of a folder.
+/// The files of a directory.
 pub(crate) struct Copied(BTreeMap<PathBuf, Vec<u8>>);
 
 impl Copied {
@@ -38,7 +38,7 @@ impl Copied {
     }
 }
 
-/// What they have of one time.
+/// The attacker's copy from one point in time.
 struct Stolen {
     /// The lock record that the node had applied, and whether the key file was locked.
     version: u64,

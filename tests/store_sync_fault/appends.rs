@@ -12,7 +12,7 @@ use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, Store};
 
 /// The directory, in the environment of the process under test alone.
 pub(crate) const DIR: &str = "NODESEAL_SYNC_DIR";
-/// How many threads.
+/// The number of threads.
 pub(crate) const THREADS: &str = "NODESEAL_SYNC_THREADS";
 
 /// With this many entries a run ends that no fault has ended.

@@ -51,7 +51,7 @@ impl Hook {
         threads: u32,
     ) -> String {
         let log = dir.join("log");
-        let ended = Command::new(std::env::current_exe().unwrap())
+        let out = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
             .env(appends::DIR, dir)
             .env(appends::THREADS, threads.to_string())
@@ -60,10 +60,12 @@ impl Hook {
             .env("SYNC_HOOK_ARM", dir.join("armed"))
             .env("SYNC_HOOK_FAULT", fault)
             .env("SYNC_HOOK_NTH", nth.to_string())
-            .stdout(Stdio::null())
-            .status()
+            .stderr(Stdio::inherit())
+            .output()
             .unwrap();
-        assert!(ended.success(), "{ended}");
+        let said = String::from_utf8_lossy(&out.stdout);
+        // A name that matches no test runs nothing, and succeeds.
+        assert!(out.status.success() && said.contains(" 1 passed"), "{}: {said}", out.status);
         std::fs::read_to_string(log).unwrap()
     }
 }

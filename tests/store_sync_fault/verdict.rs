@@ -1,16 +1,16 @@
-//! What the lines of a run show.
+//! Evaluates the log of a run.
 
 use std::collections::HashMap;
 
 /// Judges a run by its log. A line stands before another if what it reports came first.
 #[derive(Default)]
 pub(crate) struct Verdict {
-    /// Whether the sync that was to fail was made.
+    /// `true` if the run reached the sync that was set to fail.
     pub(crate) failed: bool,
-    /// How many entries were acknowledged that, or one before them, no successful sync of their file
+    /// The number of acknowledged entries that, or one before them, no successful sync of their file
     /// covers that ended before the failed one.
     pub(crate) late: usize,
-    /// How many syncs began while another of the same file ran.
+    /// The number of syncs that began while another of the same file ran.
     pub(crate) beside: usize,
     pub(crate) acknowledged: Vec<u64>,
 }

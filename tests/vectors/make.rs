@@ -117,7 +117,7 @@ fn other(text: &str) -> String {
     format!("{digit}{}", &text[1..])
 }
 
-/// What is wrong with a file, whatever it is locked with.
+/// The faults of a file, whatever it is locked with.
 fn spoilt(file: &str) -> Vec<(&'static str, String, &'static str)> {
     let sealed = fact(file, "sealed");
     let epoch = fact(file, "epoch");

@@ -1,4 +1,4 @@
-//! What the tests must know to look for it, found by hand: HKDF, and the DEK of a key file that is
+//! Independently derives the secrets that the tests search for: HKDF, and the DEK of a key file that is
 //! not locked. Nothing here is watched; what is secret is returned in arrays.
 
 use base64ct::{Base64Unpadded, Encoding};

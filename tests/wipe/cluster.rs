@@ -80,7 +80,7 @@ fn no_payload_is_in_the_state_machines_memory() {
         (cluster.clone(), dispatch, cluster.encode(), cluster)
     });
     assert!(found.is_empty(), "alive: {found:?}");
-    // They are there all the same.
+    // They are still there.
     let (assignment, _) = cluster.1.open(Time::default(), "", &Ignore);
     assert!(assignment.encode().expose().windows(PAYLOAD.len()).any(|bytes| bytes == PAYLOAD));
 }

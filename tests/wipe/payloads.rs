@@ -32,7 +32,7 @@ fn secret_bytes_that_grow_shrink_and_move() {
         bytes.extend_from_slice(&PLAIN);
         bytes.clear();
         assert!(bytes.is_empty());
-        // What lies behind the end was wiped, and this does not bring it back.
+        // Data past the end was wiped, and this does not bring it back.
         bytes.resize(40);
         assert_eq!(bytes.expose(), [0; 40]);
     });

@@ -1,9 +1,9 @@
-//! A change of a Swarm manager's folder: everything in it passes through the memory.
+//! A change of a Swarm manager's directory: everything in it passes through the memory.
 
 use nodeseal::swarm::{Directory, KeyFile, ManagerChange};
 use nodeseal::{Rekey, UnlockKey};
+use nodeseal_testkit::capture::Capture;
 
-use super::capture::Capture;
 use super::watch::wiped;
 
 #[test]

@@ -19,9 +19,9 @@ thread_local! {
 
 static WINDOWS: [AtomicU64; MAX_WINDOWS] = [const { AtomicU64::new(0) }; MAX_WINDOWS];
 static COUNT: AtomicUsize = AtomicUsize::new(0);
-/// Which bytes a window begins with: most positions of a block are passed over at one look.
+/// The first bytes of the windows, used to skip most positions of a block quickly.
 static BEGINS: [AtomicBool; 256] = [const { AtomicBool::new(false) }; 256];
-/// Which windows were found in a block that was released.
+/// The windows that were found in a block that was released.
 static FOUND: AtomicU64 = AtomicU64::new(0);
 static LARGE_DIRTY: AtomicUsize = AtomicUsize::new(0);
 static LARGE_SEEN: AtomicUsize = AtomicUsize::new(0);
@@ -113,7 +113,7 @@ fn look(block: &[u8]) {
 /// Makes its scenarios wait for each other: there is one allocator.
 static ONE: Mutex<()> = Mutex::new(());
 
-/// What was released unwiped while `run` ran, by name. Each secret is at least 8 bytes long, and
+/// Returns the secrets released unwiped while `run` ran, by name. Each secret is at least 8 bytes long, and
 /// two of its windows are looked for: where it begins and where it ends.
 fn leaks<'a>(secrets: &[(&'a str, &[u8])], run: impl FnOnce()) -> Vec<&'a str> {
     watched(secrets, run).0
@@ -150,7 +150,7 @@ fn watched<'a>(secrets: &[(&'a str, &[u8])], run: impl FnOnce()) -> (Vec<&'a str
     (found, LARGE_SEEN.load(Ordering::Relaxed))
 }
 
-/// What is in memory that `make` allocated and that is alive when it is done, by name; and what it
+/// Returns the secrets in memory that `make` allocated and that is alive when it is done, by name; and what it
 /// made.
 #[cfg(feature = "cluster")]
 pub(crate) fn live<'a, T>(

@@ -1,4 +1,4 @@
-//! Whether what is done with secrets, and how long it takes, depends on them.
+//! Checks that control flow and timing do not depend on secrets.
 //!
 //! - `secrets KERNEL`, under valgrind: keys and plaintexts are marked as undefined memory, and memcheck
 //!   reports every branch and every address that depends on them.

@@ -10,8 +10,8 @@
 //! | fixed | random bytes, the same in each sample |
 //! | zeros | zeros |
 //!
-//! A sample counts as its distance from the median of its neighbors, clamped to 20 ns or 1 %, so that interrupts and other
-//! guests add little noise. Above 10 the time depends on the data. A value that stays below 4.5 shows nothing.
+//! A sample counts as its distance from the median of its neighbors, clamped to 20 ns or 1 %, so that interrupts and
+//! other guests add little noise. Above 10 the time depends on the data. A value that stays below 4.5 shows nothing.
 
 use std::hint::black_box;
 use std::process::ExitCode;

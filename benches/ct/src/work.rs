@@ -1,4 +1,4 @@
-//! What is tested: messages and batches, sealed and opened, also with wrong tags; keys wrapped, derived and
+//! The operations under test: messages and batches, sealed and opened, also with wrong tags; keys wrapped, derived and
 //! compared.
 
 use nodeseal::hazmat;
@@ -28,7 +28,7 @@ pub(crate) const BOXES: &[Work] = &[
     Work { name: "batch of 5", run: |key, text| batch(key, text, 5) },
 ];
 
-/// What else is done with secrets, without a curve.
+/// The other operations on secrets, which use no curve.
 pub(crate) const OTHERS: &[Work] = &[
     Work { name: "XChaCha20-Poly1305", run: |key, text| xchacha(key, text, None) },
     Work {
@@ -53,7 +53,7 @@ pub(crate) const OTHERS: &[Work] = &[
     },
 ];
 
-/// What takes X25519, and a hundred times as long.
+/// The operations that use X25519, which take a hundred times as long.
 pub(crate) const CURVES: &[Work] = &[
     Work { name: "key file's slot", run: |key, _| slot(key, key, |_| (), Slot::Opens) },
     Work {
@@ -76,7 +76,7 @@ fn open(key: &SecretKey, text: &mut [u8], alter: fn(&mut [u8; 16])) {
     let mut tag = hazmat::secretbox_seal(key, &NONCE, text);
     let right = tag;
     alter(&mut tag);
-    // What is stored is public; of a tag, so is whether it was altered.
+    // Stored bytes are public, and so is the validity of a tag.
     crate::memcheck::defined(&mut tag);
     crate::memcheck::defined(text);
     let mut altered = right != tag;

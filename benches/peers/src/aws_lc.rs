@@ -1,3 +1,5 @@
+//! The AWS-LC baseline.
+
 use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
 use crate::{KEY_LEN, NONCE_LEN, Peer, TAG_LEN};

@@ -1,3 +1,5 @@
+//! Sealing and opening batches of records.
+
 use std::sync::Arc;
 
 use nodeseal::fs::SimFs;

@@ -1,3 +1,5 @@
+//! The dryoc baseline.
+
 use ::dryoc::classic::crypto_secretbox as secretbox;
 
 use crate::{KEY_LEN, NONCE_LEN, Peer, TAG_LEN};

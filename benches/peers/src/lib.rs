@@ -27,17 +27,17 @@ pub trait Peer {
     /// The package's name.
     fn name(&self) -> &'static str;
 
-    /// Which of its kernels runs, if it tells.
+    /// The kernel in use, if the implementation reports it.
     fn kernel(&self) -> Option<&'static str> {
         None
     }
 
-    /// Whether it reads and writes `target`; else it reads `source` and writes `target`.
+    /// Returns `true` if it reads and writes `target`. Otherwise it reads `source` and writes `target`.
     fn in_place(&self) -> bool {
         true
     }
 
-    /// Whether it is the same algorithm, so that its bytes can be compared.
+    /// Returns `true` if it is the same algorithm, so that its bytes can be compared.
     fn is_secretbox(&self) -> bool {
         true
     }
@@ -61,7 +61,7 @@ pub trait Records {
     /// The package's name.
     fn name(&self) -> &'static str;
 
-    /// Which of its kernels runs, if it tells.
+    /// The kernel in use, if the implementation reports it.
     fn kernel(&self) -> Option<&'static str> {
         None
     }
@@ -69,7 +69,7 @@ pub trait Records {
     /// Seals all records.
     fn seal(&mut self);
 
-    /// Whether opening needs a fresh copy of the sealed records; see [`Peer::in_place`].
+    /// Returns `true` if opening needs a fresh copy of the sealed records; see [`Peer::in_place`].
     fn in_place(&self) -> bool {
         true
     }

@@ -1,3 +1,5 @@
+//! The libsodium baseline.
+
 use std::sync::Once;
 
 use libsodium_sys::{crypto_secretbox_detached, crypto_secretbox_open_detached, sodium_init};

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use measure::{Figure, Path, SIZES, measure};
 use nodeseal::hazmat;
 
-/// Who is compared with whom, besides everything with the fastest kernel: on the same instructions.
+/// The pairs that use the same instructions. Everything is also compared with the fastest kernel.
 const LIKE: [(&str, &str, &str); 2] =
     [("dryoc", "avx2", "avx2"), ("salsa20+poly1305", "", "portable")];
 

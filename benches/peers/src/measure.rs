@@ -17,7 +17,7 @@ const BATCH: usize = 32;
 /// Least duration of a sample, unless one call is longer: so short that what else the machine does
 /// hits all implementations alike.
 const SAMPLE: Duration = Duration::from_micros(50);
-/// How long an implementation runs before a sample: a processor that has not used its widest vectors for half a
+/// The warm-up time before a sample: a processor that has not used its widest vectors for half a
 /// millisecond takes some 20 µs to wake them, and is slow meanwhile.
 const WARM_UP: Duration = Duration::from_micros(500);
 /// Duration of all samples of an implementation together at one size.
@@ -25,7 +25,7 @@ const TOTAL: Duration = Duration::from_millis(100);
 /// The least number of samples.
 const ROUNDS: usize = 9;
 
-/// What is measured.
+/// The operation to measure.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Path {
     Seal,
@@ -81,7 +81,7 @@ impl Path {
         matches!(self, Self::Open | Self::RecordOpen | Self::BatchOpen)
     }
 
-    /// Where the nonce comes from, how many records a call takes, and of which lengths.
+    /// The nonce source, the number of records per call, and their lengths.
     pub(crate) const fn setting(self) -> (&'static str, usize, &'static [usize]) {
         match self {
             Self::Seal | Self::Open => ("given", 1, &SIZES),
@@ -102,7 +102,7 @@ impl Path {
     }
 }
 
-/// What one implementation seals and opens again and again.
+/// The data that one implementation seals and opens repeatedly.
 trait Case {
     fn name(&self) -> &'static str;
     fn kernel(&self) -> Option<&'static str>;
@@ -200,7 +200,7 @@ fn call(case: &mut dyn Case, path: Path) {
     }
 }
 
-/// How often a call must be repeated to fill a sample.
+/// Returns the number of calls that fill a sample.
 fn calibrate(case: &mut dyn Case, path: Path) -> u32 {
     let mut calls = 1;
     while calls < 1 << 24 && time(calls, || call(case, path)) < SAMPLE.as_secs_f64() * 1e9 {

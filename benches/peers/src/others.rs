@@ -1,3 +1,5 @@
+//! The remaining baselines.
+
 use chacha20poly1305::XChaCha20Poly1305;
 use chacha20poly1305::aead::{AeadInOut, KeyInit};
 use orion::hazardous::aead::xchacha20poly1305 as orion_box;

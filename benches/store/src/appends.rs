@@ -1,3 +1,5 @@
+//! Measures durable appends.
+
 use std::time::{Duration, Instant};
 
 use crate::engines::{Engine, Fjall, Plain, Redb, sealed, unsealed};
@@ -78,7 +80,7 @@ fn measure(plan: &Plan, entries: &[Vec<u8>], appends: usize) -> Outcome<Vec<(f64
     let mut times = vec![Vec::with_capacity(appends); engines.len()];
     let mut order = Order(1);
     for n in 0..appends + 8 {
-        // What one leaves to the disk does not always meet the same.
+        // The disk work that one engine leaves behind must not always slow down the same other one.
         for which in order.next(engines.len()) {
             let begun = Instant::now();
             engines[which].append(entries)?;

@@ -1,3 +1,5 @@
+//! Measures the hash chain.
+
 use std::hint::black_box;
 use std::time::Instant;
 
@@ -5,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{Figures, Outcome, Plan};
 
-/// What is hashed of an entry that follows the one before, in bytes.
+/// The hashed length of an entry that follows the one before, in bytes.
 const HEAD: usize = 17;
 
 /// The running hash over the heads of entries, as the store computes it, and nothing else.

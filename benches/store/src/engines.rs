@@ -1,4 +1,4 @@
-//! What appends batches of entries durably, and reads all of them at a start.
+//! Engines that append batches of entries durably, and read all of them at startup.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -214,7 +214,7 @@ impl Engine for Redb {
     }
 }
 
-/// As [`Redb`].
+/// Like [`Redb`].
 pub struct Fjall {
     database: fjall::Database,
     log: fjall::Keyspace,

@@ -18,7 +18,7 @@ use std::time::Duration;
 pub type Failure = Box<dyn std::error::Error>;
 pub type Outcome<T = ()> = Result<T, Failure>;
 
-/// What there is to measure, and how much of it.
+/// The available measurements and their sizes.
 pub struct Plan {
     /// Appends of each kind, and entries at a start.
     pub appends: usize,

@@ -1,3 +1,5 @@
+//! Measures DEK rotation.
+
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

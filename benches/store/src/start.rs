@@ -1,3 +1,5 @@
+//! Measures startup.
+
 use std::num::NonZeroUsize;
 use std::thread;
 use std::time::Instant;

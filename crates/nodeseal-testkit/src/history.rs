@@ -198,7 +198,7 @@ fn the_check_finds_what_is_wrong() {
     fails("twice", history(&|_| {}), &[value(1), value(1)]);
     fails("nobody wrote", history(&|_| {}), &[value(9)]);
     fails("no prefix", history(&|h| h.read(h.begin(), &[value(2)])), &order);
-    // What is read or acknowledged stays, and what comes later is behind it.
+    // A write that was read or acknowledged stays, and later ones follow it.
     let back = history(&|h| {
         h.read(h.begin(), &[value(1)]);
         h.read(h.begin(), &[]);

@@ -1,10 +1,21 @@
-//! Test utilities shared by several packages: a linearizability checker, seeded random numbers, and
-//! a node's store on any disk.
+//! Test utilities shared by the nodeseal packages: a linearizability checker, seeded random numbers, a node's store
+//! on any disk, a model of the store, and fixtures for Swarm state and mounts. They panic if setup fails.
 #![allow(
     clippy::unwrap_used,
+    clippy::unwrap_in_result,
+    clippy::missing_errors_doc,
     clippy::missing_panics_doc,
     reason = "a test says that it failed by panicking"
 )]
+
+pub mod capture;
+pub mod model;
+pub mod namespace;
+pub mod oracle;
+#[cfg(unix)]
+pub mod segment;
+pub mod tmpfs;
+pub mod workload;
 
 mod disk;
 mod history;

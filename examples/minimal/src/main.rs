@@ -3,6 +3,8 @@
 //! `cargo run -p nodeseal-example-minimal`. You implement the network, as in `network.rs`.
 
 mod network;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -37,7 +39,7 @@ async fn main() -> Result<()> {
     // ANCHOR: propose
     // A secret, a service that uses it, and a task of the service on the worker w1.
     let (secret, service, worker) = (SecretId::random()?, ServiceId::random()?, NodeId::new("w1")?);
-    let any = &managers[1]; // whichever leads
+    let any = &managers[1]; // it need not be the leader
     let key = any.view().payload_key().ok_or("no payload key")?;
     let new = NewSecret::new(secret.clone(), "db_password");
     any.propose("alice", key.create_secret(new, b"correct horse")?).await?;
@@ -67,7 +69,7 @@ async fn main() -> Result<()> {
 }
 
 // ANCHOR: start
-/// Makes a manager's keys and store, for its first start.
+/// Creates a manager's keys and store for its first start.
 fn create(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
     let dir = dir.join(format!("m{id}"));
     std::fs::create_dir(&dir)?;
@@ -75,10 +77,10 @@ fn create(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
     Ok(Store::create(dir.join("log"), &keyring, Options::new("raft"))?)
 }
 
-/// Opens what [`create`] made, for each later start.
+/// Opens the keys and the store from [`create`] on every later start.
 ///
-/// If this fails, never make a new store in place of the old one, which may be on a volume that is not mounted: the
-/// manager could vote twice. One that lost its disk joins with a new id.
+/// If this fails, never create a new store in place of the old one, which may be on a volume that is not mounted: the
+/// manager could vote twice. A manager that lost its disk joins with a new id.
 fn open(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
     let dir = dir.join(format!("m{id}"));
     let keyring = Keyring::unlock(dir.join("keys"), &me(id)?, key)?;
@@ -91,7 +93,7 @@ fn me(id: u64) -> Result<Identity> {
 
 /// Starts a manager on its store.
 async fn start(dir: &Path, id: u64, store: Store, network: &Network) -> Result<Manager> {
-    // Each entry waits for disks: openraft's own timing is too short for that.
+    // Each entry waits for an fsync, and openraft's default timeouts are too short for that.
     let config = Config {
         heartbeat_interval: 150,
         election_timeout_min: 600,
@@ -105,7 +107,7 @@ async fn start(dir: &Path, id: u64, store: Store, network: &Network) -> Result<M
 }
 // ANCHOR_END: start
 
-/// Starts a manager again that was stopped in this process: the locks of its files are free a moment later.
+/// Restarts a manager that was stopped in this process. Its file locks take a moment to be released.
 async fn restart(dir: &Path, id: u64, key: &UnlockKey, network: &Network) -> Result<Manager> {
     for _ in 0..100 {
         if let Ok(store) = open(dir, id, key)
@@ -121,7 +123,7 @@ async fn restart(dir: &Path, id: u64, key: &UnlockKey, network: &Network) -> Res
 /// Checks that a manager sends the payload to the worker.
 async fn check(manager: &Manager, worker: &NodeId, expected: &[u8]) -> Result<()> {
     manager.sync().await?;
-    let worker = worker.clone(); // a new one, which has nothing yet
+    let worker = worker.clone(); // a new worker, with no secrets yet
     let dispatch = manager.dispatch(worker, NodeProgress::default());
     let (assignment, _) = dispatch.await??;
     let sent = assignment.changes.iter().find_map(|change| match change {

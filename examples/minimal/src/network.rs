@@ -24,7 +24,7 @@ openraft::declare_raft_types!(
 #[derive(Clone, Default)]
 pub(crate) struct Network(Arc<Mutex<BTreeMap<u64, Raft<Types>>>>);
 
-/// The way to one node.
+/// A connection to one node.
 pub(crate) struct Link {
     network: Network,
     to: u64,

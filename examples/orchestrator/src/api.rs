@@ -76,7 +76,8 @@ pub enum Call<'a> {
     NewDek,
     /// Builds a snapshot on this manager.
     Snapshot,
-    /// Returns the index of the last command, and the SHA-256 of the state: the same on every manager that has this index.
+    /// Returns the index of the last command, and the SHA-256 of the state: the same on every manager that has this
+    /// index.
     State,
     /// Writes a backup to a file on the manager.
     Backup { to: &'a str },

@@ -15,8 +15,8 @@ use time::{Duration, OffsetDateTime};
 
 use crate::Result;
 
-/// Generations of the authority that are kept, the newest included. A path of certificates has no more steps, and webpki
-/// follows at most six.
+/// Generations of the authority that are kept, the newest included. A path of certificates has no more steps, and
+/// webpki follows at most six.
 const REMEMBERED: usize = 6;
 /// Seconds for which certificates can be valid.
 const LIFETIMES: Range<u64> = 60..10 * 365 * 24 * 60 * 60;

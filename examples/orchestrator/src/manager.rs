@@ -256,7 +256,7 @@ impl Daemon {
             Some(key) => backup.unlock(&UnlockKey::from_text(key)?)?,
             None => backup.read_unlocked()?,
         };
-        // All nodes join anew, also those that were removed since the backup was made. So does whoever took a key since then,
+        // All nodes rejoin, even those removed since the backup was made. So does anyone who took a key since then,
         // unless the payload key and the authority are others.
         let mut changes = vec![state.new_payload_key(true)?];
         for node in state.nodes() {
@@ -324,7 +324,7 @@ impl Daemon {
         let id = keyring.attachment(RAFT_ID).and_then(|id| id.expose().try_into().ok());
         let id = u64::from_le_bytes(id.ok_or("the key file lacks the manager's id")?);
         let network = Network { tls, manager: Arc::new(OnceLock::new()) };
-        // Each entry waits for disks: openraft's default timeouts are too short for that.
+        // Each entry waits for an fsync, and openraft's default timeouts are too short for that.
         let config = Config {
             heartbeat_interval: 100,
             election_timeout_min: 400,

@@ -74,8 +74,8 @@ async fn rotations(cluster: &Local) -> Result<()> {
     Ok(())
 }
 
-/// Measures the time from the start of the process, whose keys the other managers open, until it answers with the newest
-/// state.
+/// Measures the time from the start of the process, whose keys the other managers open, until it answers with the
+/// newest state.
 async fn restarts(cluster: &mut Local) -> Result<()> {
     let leader = cluster.leader().await?.name.clone();
     let others = cluster.managers.iter_mut().filter(|manager| manager.name != leader);

@@ -66,8 +66,8 @@ impl Task {
         exit(first.wait()?.code().unwrap_or(128))
     }
 
-    /// Runs the command as the first process of its namespaces. When that one ends, the kernel kills all others in them,
-    /// whatever user they are.
+    /// Runs the command as the first process of its namespaces. When that one ends, the kernel kills all others in
+    /// them, whatever user they are.
     fn run_command(self) -> Result<()> {
         // The pipe closes when the watching process ends. A death signal would be missed if that has happened already.
         std::thread::spawn(|| {

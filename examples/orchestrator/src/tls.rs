@@ -40,14 +40,14 @@ const PAPERS: &str = "tls-papers";
 pub(crate) struct Papers {
     pub(crate) chain: Vec<Vec<u8>>,
     pub(crate) roots: Vec<Vec<u8>>,
-    /// The time in which they need no renewal, in seconds since 1970. Before it the certificate is not valid yet: it was made
-    /// by a clock that was ahead.
+    /// The time in which they need no renewal, in seconds since 1970. Before it the certificate is not valid yet: it
+    /// was made by a clock that was ahead.
     pub(crate) fresh: Range<u64>,
 }
 
 impl Papers {
-    /// Returns an error if they are due for renewal. New papers are due only if the clocks of the two nodes differ, and other
-    /// nodes would refuse them.
+    /// Returns an error if they are due for renewal. New papers are due only if the clocks of the two nodes differ, and
+    /// other nodes would refuse them.
     pub(crate) fn check_fresh(&self) -> Result<()> {
         let is_fresh = self.fresh.contains(&UnixTime::now().as_secs());
         is_fresh.then_some(()).ok_or_else(|| {
@@ -120,8 +120,8 @@ impl Tls {
         Ok(tls)
     }
 
-    /// Reports whether the key of a node is to be replaced: somebody else may know it, and the next one will be locked. In a
-    /// key file that is not locked every key counts as exposed.
+    /// Reports whether the key of a node is to be replaced: somebody else may know it, and the next one will be locked.
+    /// In a key file that is not locked every key counts as exposed.
     pub(crate) fn is_exposed(keyring: &Keyring) -> bool {
         let status = keyring.status();
         status.protection == Protection::Locking
@@ -235,7 +235,7 @@ impl Connection {
         Self::without_certificate(address, Some(root)).await
     }
 
-    /// Connects to whoever answers, for messages that need no protection.
+    /// Connects to any peer, for messages that need no protection.
     pub(crate) async fn to_anyone(address: &str) -> io::Result<Self> {
         Self::without_certificate(address, None).await.map_err(io::Error::other)
     }

@@ -129,7 +129,7 @@ async fn join(settings: &Settings) -> Result<()> {
             Ok((cluster, papers)) => {
                 let (dir, me) = (settings.dir.join("keys"), Identity::new(&cluster, node)?);
                 Tls::create(dir, &me, Protector::none(), &key, &papers)?;
-                // Whoever reads it could join, too.
+                // Anyone who reads it could join, too.
                 return Ok(fs::remove_file(file)?);
             }
             Err(error) => last = error,

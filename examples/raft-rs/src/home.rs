@@ -5,23 +5,23 @@ use std::path::Path;
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, LockRecord, Protector, Result, Store, UnlockKey};
 
-/// Makes a node's keys and its store, for its first start. If this fails, remove the directory and repeat it: the
+/// Creates a node's keys and store for its first start. If this fails, remove the directory and retry: the
 /// node has not voted yet.
 ///
 /// # Errors
 ///
-/// The errors of [`Keyring::create`] and [`Store::create`].
+/// Fails like [`Keyring::create`] and [`Store::create`].
 pub fn create(dir: &Path, id: u64, lock: &LockRecord) -> Result<Store> {
     let protector = Protector::lock_record(lock);
     let keyring = Keyring::create(dir.join("keys"), &identity(id)?, protector, &[])?;
     Store::create(dir.join("raft"), &keyring, Options::new("raft"))
 }
 
-/// Opens what [`create`] made, for each later start.
+/// Opens the keys and the store from [`create`] on every later start.
 ///
 /// # Errors
 ///
-/// The errors of [`Keyring::unlock`] and [`Store::open`]. Never make a new store then in the place of a node's old
+/// Fails like [`Keyring::unlock`] and [`Store::open`]. Never create a new store in place of a node's old
 /// one: it could vote twice.
 pub fn open(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
     let keyring = Keyring::unlock(dir.join("keys"), &identity(id)?, key)?;

@@ -1,4 +1,4 @@
-//! Three nodes in one process: a secret is created, a node is killed and started again, and each node can give the
+//! Three nodes in one process: a secret is created, a node is killed and restarted, and each node can return the
 //! secret's payload.
 //!
 //! ```text
@@ -77,7 +77,7 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// The nodes that run, and the network between them.
+/// The running nodes and the network between them.
 #[derive(Default)]
 struct Nodes {
     nodes: BTreeMap<u64, Node>,
@@ -127,7 +127,7 @@ fn check(holds: bool, fact: &str) -> Result<()> {
     if holds { Ok(()) } else { Err(format!("not true: {fact}").into()) }
 }
 
-/// Counts the files below a directory; fails if one has the text.
+/// Counts the files in a directory tree, and fails if one contains the text.
 fn files_without(text: &[u8], dir: &Path) -> Result<usize> {
     let mut count = 0;
     for entry in fs::read_dir(dir)? {

@@ -1,4 +1,4 @@
-//! One node: raft, the sealed store under it and the cluster's secrets behind it, on a thread of its own.
+//! A node that runs raft, the sealed store and the cluster's state machine on its own thread.
 
 use std::collections::HashMap;
 use std::error::Error as StdError;
@@ -21,31 +21,31 @@ use slog::Logger;
 
 use crate::storage::SealedStorage;
 
-/// How often raft's clock ticks. A follower that hears nothing for 10 to 20 ticks wants to lead.
+/// raft's tick interval. A follower that hears nothing for 10 to 20 ticks starts an election.
 const TICK: Duration = Duration::from_millis(20);
-/// Requests that wait for longer have no answer.
+/// The timeout for requests.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// After so many entries a snapshot takes their place. A real cluster has more.
+/// The number of entries between snapshots. Use a larger value in production.
 const COMPACT_AFTER: u64 = 100;
-/// In the store's metadata: how far the audit file had come, so that an older one is refused.
+/// The metadata key of the audit file's position, which detects a rollback of that file.
 const AUDIT: &str = "audit-anchor";
 
-/// Why a node stopped.
+/// The error that stopped a node.
 pub type Failed = Box<dyn StdError + Send + Sync>;
 
-/// Why a request has no answer.
+/// The reason a request has no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unanswered {
     /// Nothing was proposed: the request is beyond the bounds of [`Command::check`].
     Refused(Refusal),
-    /// Nothing was proposed: another node leads, if any is known to.
+    /// Nothing was proposed: this node is not the leader. Contains the leader, if known.
     NotLeader(Option<u64>),
-    /// The node stopped, or the majority did not answer in time. What was proposed may still take effect.
+    /// The node stopped, or the majority did not answer in time. The proposal may still take effect.
     Unknown,
 }
 
-/// A node that runs. When it is dropped it stops, and its store is free again.
+/// A running node. Dropping it stops the node and releases its store.
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,
@@ -53,7 +53,7 @@ pub struct Node {
     thread: Option<JoinHandle<Result<(), Failed>>>,
 }
 
-/// Speaks to a node, also after it has stopped. Clones speak to the same one.
+/// A handle to a node, which may outlive it. Clones refer to the same node.
 #[derive(Debug, Clone)]
 pub struct Handle(Sender<Input>);
 
@@ -65,14 +65,14 @@ enum Input {
     Stop,
 }
 
-/// What became of a proposal, and the state right after it.
+/// The outcome of a proposal, and the state right after it.
 type Proposed = Result<(Outcome, Cluster), Unanswered>;
 
 impl Node {
-    /// Starts a node of the cluster, for the first time or again, with what is in its store.
+    /// Starts or restarts a node from its store.
     ///
     /// `voters` are the cluster's first members, also for a node that joins later. `audit` is the path of the node's
-    /// audit file. `send` takes each message to the node [`Message::to`]; it may lose it, and must not wait.
+    /// audit file. `send` takes each message to the node [`Message::to`]; it may drop messages but must not block.
     ///
     /// # Errors
     ///
@@ -136,7 +136,7 @@ impl Node {
         self.handle.clone()
     }
 
-    /// Returns the node's copy of the cluster, which may be behind. [`Handle::read`] is not.
+    /// Returns the node's copy of the cluster, which may be stale. Use [`Handle::read`] for the current state.
     #[must_use]
     pub fn replica(&self) -> &Replica<Engine> {
         &self.replica
@@ -146,7 +146,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns the error for which it had stopped before, if there was one.
+    /// Returns the error that stopped the node earlier, if any.
     pub fn stop(mut self) -> Result<(), Failed> {
         self.end()
     }
@@ -169,18 +169,18 @@ impl Drop for Node {
 }
 
 impl Handle {
-    /// Gives the node a message from another one.
+    /// Delivers a message from another node.
     pub fn deliver(&self, message: Message) {
-        // One that has stopped hears nothing.
+        // A stopped node ignores messages.
         let _ = self.0.send(Input::Message(message));
     }
 
-    /// Proposes a request, and waits until the node has applied it. Returns also the state right after it. `by`
+    /// Proposes a request, and waits until the node has applied it. Also returns the state right after it. `by`
     /// names the requester.
     ///
     /// # Errors
     ///
-    /// [`Unanswered`]. A request that the cluster refuses is no error ([`Outcome::result`]).
+    /// [`Unanswered`]. A request that the cluster refuses is not an error ([`Outcome::result`]).
     pub fn propose(&self, by: &str, request: Request) -> Proposed {
         let command = Command::new(Time::now(), by, request);
         command.check().map_err(Unanswered::Refused)?;
@@ -200,7 +200,7 @@ impl Handle {
     fn ask<T>(&self, input: impl FnOnce(Sender<T>) -> Input) -> Result<T, Unanswered> {
         let (answer, answered) = channel();
         self.0.send(input(answer)).map_err(|_| Unanswered::Unknown)?;
-        // The node drops what waits for too long.
+        // The node drops requests that time out.
         answered.recv().map_err(|_| Unanswered::Unknown)
     }
 }
@@ -212,7 +212,7 @@ struct Proposal {
     until: Instant,
 }
 
-/// Asks the majority whether the leader still leads, for all reads that came at the same time.
+/// A leadership check, shared by all reads that arrived together.
 struct Question {
     context: Vec<u8>,
     /// The entry that has to be applied first, once it is known.
@@ -226,16 +226,16 @@ struct Running {
     raft: RawNode<SealedStorage>,
     storage: SealedStorage,
     replica: Arc<Replica<Engine>>,
-    /// Those of the entry that was applied last.
+    /// The members as of the last applied entry.
     members: ConfState,
     applied: u64,
     /// The last entry that the snapshot covers.
     compacted: u64,
-    /// The snapshot does not know the members: raft gives it to no new one then.
+    /// `true` if the snapshot's membership is outdated, in which case a new member cannot use it.
     members_changed: bool,
-    /// By their index.
+    /// The pending proposals, by index.
     proposals: HashMap<u64, Proposal>,
-    /// Those that belong to no question yet.
+    /// The reads that are not part of a leadership check yet.
     reads: Vec<Sender<Cluster>>,
     questions: Vec<Question>,
     logger: Logger,
@@ -251,7 +251,7 @@ impl Running {
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
-            // What came meanwhile shares one fsync.
+            // All input that arrived in the meantime shares one fsync.
             for input in first.into_iter().chain(inbox.try_iter()) {
                 match input {
                     Input::Message(message) => self.step(message),
@@ -301,7 +301,7 @@ impl Running {
 
     fn ask_majority(&mut self) {
         if !self.reads.is_empty() {
-            // No other reads have the same, not even before a restart: late replies to theirs would count for these.
+            // This must be unique even across restarts, or late replies to earlier reads would count for these.
             let context = rand::random::<[u8; 16]>().to_vec();
             self.raft.read_index(context.clone());
             let (reads, asked) = (std::mem::take(&mut self.reads), Instant::now());
@@ -323,13 +323,13 @@ impl Running {
         }
     }
 
-    /// Does what raft wants done, in the order in which it is safe.
+    /// Processes raft's pending work in a safe order.
     fn advance(&mut self) -> Result<(), Failed> {
         let mut ready = self.raft.ready();
-        // A leader's entries may be on their way while it writes them itself.
+        // A leader may send entries while it is still writing them.
         let mut snapshots = self.send(ready.take_messages());
         self.storage.save(&ready)?;
-        // These tell others what is durable here.
+        // These messages acknowledge durable state.
         snapshots.extend(self.send(ready.take_persisted_messages()));
         self.install(&ready)?;
         for state in ready.take_read_states() {
@@ -344,13 +344,13 @@ impl Running {
         self.apply(light.take_committed_entries())?;
         self.raft.advance_apply();
         for to in snapshots {
-            // The network does not report whether it arrived. The next entries find out, and raft repeats it.
+            // The network does not report whether it arrived. If not, the next append fails and raft resends it.
             self.raft.report_snapshot(to, SnapshotStatus::Finish);
         }
         Ok(())
     }
 
-    /// Sends messages, and returns to whom a snapshot went.
+    /// Sends messages, and returns the nodes that were sent a snapshot.
     fn send(&mut self, messages: Vec<Message>) -> Vec<u64> {
         let snapshots = messages.iter().filter(|m| m.get_msg_type() == MessageType::MsgSnapshot);
         let snapshots = snapshots.map(|message| message.to).collect();
@@ -358,7 +358,7 @@ impl Running {
         snapshots
     }
 
-    /// Takes over the state of a snapshot that was received and is stored.
+    /// Loads the state from a received snapshot, which is already stored.
     fn install(&mut self, ready: &Ready) -> Result<(), Failed> {
         let snapshot = ready.snapshot();
         if snapshot.is_empty() {
@@ -369,7 +369,7 @@ impl Running {
         self.members = meta.get_conf_state().clone();
         (self.applied, self.compacted) = (meta.index, meta.index);
         self.members_changed = false;
-        // Whether those before it were applied cannot be told.
+        // The outcome of proposals that the snapshot covers is unknown.
         self.proposals.retain(|index, _| *index > meta.index);
         self.follow();
         Ok(())
@@ -379,11 +379,11 @@ impl Running {
         let any = !entries.is_empty();
         for entry in entries {
             match entry.get_entry_type() {
-                // A new leader's first one.
+                // A new leader's first entry.
                 EntryType::EntryNormal if entry.data.is_empty() => {}
                 EntryType::EntryNormal => {
                     let outcome = self.replica.apply(entry.index, &entry.data)?;
-                    // In another term it is another leader's.
+                    // An entry with a different term came from another leader.
                     let proposal = self.proposals.remove(&entry.index);
                     if let Some(proposal) = proposal.filter(|own| own.term == entry.term) {
                         let _ = proposal.answer.send(Ok((outcome, self.replica.view())));
@@ -419,7 +419,8 @@ impl Running {
         }
     }
 
-    /// Replaces old entries by a snapshot. The node does nothing else meanwhile: write a large state on another thread.
+    /// Replaces old entries with a snapshot. The node does nothing else meanwhile: write a large state on another
+    /// thread.
     fn compact_if_due(&mut self) -> Result<(), Failed> {
         if self.members_changed || self.applied - self.compacted >= COMPACT_AFTER {
             let mut change = Change::new();
@@ -432,7 +433,7 @@ impl Running {
     }
 }
 
-/// Reports whether [`Replica::apply`] takes an entry that another node proposes.
+/// Returns `true` if [`Replica::apply`] accepts an entry that another node proposes.
 fn can_apply(entry: &Entry) -> bool {
     let command = || Command::decode(&entry.data).is_ok_and(|command| command.check().is_ok());
     entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() || command()

@@ -12,9 +12,9 @@ use protobuf::Message;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Ready, Storage, StorageError};
 
-/// In the store's metadata: the members as of the snapshot, or the first ones.
+/// The metadata key of the members as of the snapshot, or of the initial members.
 const MEMBERS: &str = "members";
-/// How many entries a snapshot leaves in the log, for followers that are a little behind.
+/// The number of entries that a snapshot leaves in the log, for followers that are a little behind.
 const KEPT: u64 = 20;
 
 /// The [`Storage`] of a raft node. Clones are handles on the same store.
@@ -27,7 +27,7 @@ const KEPT: u64 = 20;
 /// | the conf state | metadata |
 /// | the snapshot | the sealed snapshot |
 ///
-/// raft panics if its storage cannot read: the node's thread ends then.
+/// raft panics if its storage cannot read, which ends the node's thread.
 #[derive(Debug, Clone)]
 pub struct SealedStorage {
     store: Store,
@@ -59,12 +59,12 @@ impl SealedStorage {
     }
 
     // ANCHOR: save
-    /// Makes durable what raft wants to have stored before it goes on: one write with one fsync. A snapshot
-    /// that was received is one of its own, before the entries behind it.
+    /// Persists the state that raft needs before it continues, in one write with one fsync. A snapshot
+    /// from the leader is written separately, before the entries that follow it.
     ///
     /// # Errors
     ///
-    /// The errors of [`Store::apply`]. The node must stop then.
+    /// Fails like [`Store::apply`]. The node must then stop.
     pub fn save(&self, ready: &Ready) -> Result<()> {
         let (hard_state, entries) = (ready.hs(), ready.entries());
         if !ready.snapshot().is_empty() {
@@ -91,12 +91,12 @@ impl SealedStorage {
             }
         }
         let written = self.store.write(change)?;
-        // A commit index alone may be lost: raft finds it again.
+        // A commit index alone may be lost: raft recovers it.
         if ready.must_sync() { written.wait() } else { Ok(()) }
     }
     // ANCHOR_END: save
 
-    /// Replaces the log by a leader's snapshot.
+    /// Replaces the log with a leader's snapshot.
     fn receive(&self, snapshot: &Snapshot, hard_state: Option<&HardState>) -> Result<()> {
         let meta = snapshot.get_metadata();
         let at = LogId::new(meta.index, Era::term(meta.term));
@@ -108,12 +108,12 @@ impl SealedStorage {
         self.install(at, &snapshot.data, meta.get_conf_state(), change)
     }
 
-    /// Puts a snapshot of the application's state in the place of most entries. `at` is the last entry that
-    /// was applied to the state, `members` are those of that entry, and `change` has what else is to be saved.
+    /// Replaces most entries with a snapshot of the application's state. `at` is the last entry that
+    /// was applied to the state, `members` are those of that entry, and `change` holds anything else to save.
     ///
     /// # Errors
     ///
-    /// The errors of [`Store::install`]. The node must stop then.
+    /// Fails like [`Store::install`]. The node must then stop.
     pub fn compact(
         &self,
         at: u64,
@@ -145,7 +145,7 @@ impl SealedStorage {
     ///
     /// # Errors
     ///
-    /// The errors of [`Store::snapshot`].
+    /// Fails like [`Store::snapshot`].
     pub fn load(&self) -> Result<Option<(LogId, SecretBytes)>> {
         let Some(mut reader) = self.store.snapshot()? else { return Ok(None) };
         let mut state = SecretBytes::new();
@@ -153,7 +153,7 @@ impl SealedStorage {
         Ok(Some((reader.info().at, state)))
     }
 
-    /// Returns the members as of the snapshot. Changes behind it are in the log, and raft applies them again.
+    /// Returns the members as of the snapshot. Later changes are in the log, and raft applies them again.
     ///
     /// # Errors
     ///
@@ -232,7 +232,7 @@ impl Storage for SealedStorage {
     }
 }
 
-/// What the store keeps as the vote: the term, and for whom.
+/// The stored form of the vote: the term and the candidate.
 fn vote(hard_state: &HardState) -> Vec<u8> {
     [hard_state.term, hard_state.vote].iter().flat_map(|number| number.to_le_bytes()).collect()
 }

@@ -108,7 +108,7 @@ fn snapshot(from: u64, term: u64, at: (u64, u64), state: &str) -> Message {
     message
 }
 
-/// What a leader tells, and with the messages of each line one write: entries, a vote, another leader's entries in the
+/// A leader's messages, with one write per line: entries, a vote, another leader's entries in the
 /// place of some, a commit index, a snapshot, and entries behind it.
 fn script() -> Vec<Vec<Message>> {
     let mut vote = message(MessageType::MsgRequestVote, 3, 2);
@@ -140,7 +140,7 @@ fn see(storage: &SealedStorage) -> Seen {
     ((hard_state.term, hard_state.vote), before, entries, state)
 }
 
-/// What each step of the script leaves, and at first nothing.
+/// Returns the state after each step of the script, starting with the empty one.
 fn steps() -> Vec<Seen> {
     let disk = new_disk();
     let mut seen = vec![see(&open(&disk))];

@@ -1,7 +1,7 @@
-//! Writes what stands in the corpora from the beginning: the same bytes at every run, but for the backup. What a fuzzer
+//! Writes the seed corpora: the same bytes at every run, but for the backup. What a fuzzer
 //! added beside it, under names of 40 hexadecimal digits, stays.
 //!
-//! `cargo +nightly run --bin seeds`, in this folder. Needs `tar` and `xz`, for the captures.
+//! `cargo +nightly run --bin seeds`, in this directory. Needs `tar` and `xz`, for the captures.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -206,7 +206,7 @@ fn sealed(seeds: &mut Seeds) {
     }
 }
 
-/// How a store's files are changed: see the target.
+/// The edits to a store's files: see the target.
 fn stores(seeds: &mut Seeds) {
     // The store, the mode, limits of reading.
     let head = |scene: u8, mode: u8| [scene, mode, 2, 60, 7, 3];

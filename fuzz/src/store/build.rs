@@ -11,7 +11,7 @@ use super::{File, Frames, Kind, Point, Scene, files, kind_of, open, place, push}
 use crate::fixed::{KEYSPACE, keyring};
 use crate::segment::records;
 
-/// How a rotation had come along when a store was closed.
+/// The progress of a rotation when a store was closed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rotation {
     None,

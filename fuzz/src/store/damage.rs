@@ -1,4 +1,4 @@
-//! What a disk does to files: bytes that are lost, never a frame that was forged.
+//! Simulates disk corruption, which loses bytes but never forges a frame.
 
 use super::{Contents, Kind, Scene};
 use crate::take;
@@ -14,7 +14,7 @@ pub struct Damage {
 }
 
 impl Damage {
-    /// How many bytes of input say one.
+    /// The number of input bytes that describe one corruption.
     pub const LEN: usize = 7;
 
     /// Takes one from the front of an input.

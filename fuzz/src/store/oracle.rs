@@ -1,4 +1,4 @@
-//! What may be read from a store's files, whatever was done to them.
+//! Checks what may be read from a store's files, whatever was done to them.
 
 use core::ops::ControlFlow;
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ pub struct Trial<'a> {
     pub limits: [u8; 4],
 }
 
-/// What an opened store gives.
+/// The contents of an opened store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct View {
     /// Its sequence is 0: opening may write a change of its own.
@@ -96,7 +96,7 @@ impl Trial<'_> {
         assert!(store.damages().is_empty() && store.accepted().is_empty());
     }
 
-    /// With acceptance: entries of the log as it was at the state that is told, or errors. The
+    /// With acceptance: entries of the log as it was at the reported state, or errors. The
     /// next opening gives the same, none removes a file, and the store can be used. Returns what was
     /// left at first.
     fn rescue(&self, accept: &[Accept]) -> Option<View> {
@@ -135,7 +135,7 @@ impl Trial<'_> {
         Some(left)
     }
 
-    /// What is lost is not so much that nothing can be given.
+    /// The loss must leave something to return.
     fn may_refuse(&self, accept: &[Accept]) {
         if !self.lost_only {
             return;

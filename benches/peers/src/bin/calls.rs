@@ -26,7 +26,7 @@ fn main() -> ExitCode {
                 black_box(peer.seal(&nonce, &plain, &mut target));
             }
             "open" => {
-                // Who opens in place needs the message anew; nobody's copy counts for less.
+                // Opening in place needs a fresh copy of the message, which counts equally for every implementation.
                 target.copy_from_slice(&sealed);
                 assert!(peer.open(&nonce, &tag, &sealed, &mut target), "it was sealed above");
             }

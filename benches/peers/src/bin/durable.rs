@@ -1,10 +1,11 @@
-//! What sealing adds to a durable append: groups of 32 records of 4 KiB, each written at once and synced.
+//! Measures the cost that sealing adds to a durable append: groups of 32 records of 4 KiB, each written at once and
+//! synced.
 //!
 //! Four ways take turns on one preallocated file each: without sealing, with a batch of nodeseal's, and
 //! with dryoc and RustCrypto's parts one record after the other, each with a random nonce. Records
-//! have the same length in the file whoever sealed them.
+//! have the same length in the file for every implementation.
 //!
-//! `cargo run --release --bin durable [FOLDER]`: the folder must be on the disk that counts.
+//! `cargo run --release --bin durable [DIR]`: the directory must be on the disk that counts.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! What a second thread gives: a stream of 64 MiB in memory, and 100,000 small records, on one thread
+//! Measures the gain from a second thread: a stream of 64 MiB in memory, and 100,000 small records, on one thread
 //! and on two, in turn. And how fast two threads are that share a keyring, beside two that have one each.
 //!
 //! `cargo run --release --bin threads`

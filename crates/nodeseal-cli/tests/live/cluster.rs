@@ -1,7 +1,5 @@
-//! A cluster as dockerd made it, its manager stopped: what the command does to the folder, and whether
-//! dockerd goes on with it.
-
-#![allow(dead_code, reason = "not every test uses all of it")]
+//! A cluster as dockerd made it, its manager stopped: what the command does to the directory, and whether
+//! dockerd continues with it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,13 +10,14 @@ use std::process::{Command, Output};
 use nodeseal::UnlockKey;
 use nodeseal::secret::SecretKey;
 use nodeseal::swarm::{Directory, KeyFile, ManagerState, NodeKeys};
+use nodeseal_testkit::segment;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::daemon::{Daemon, Docker};
-use crate::{search, segment};
+use crate::search;
 
-/// What dockerd says that it holds.
+/// The state that dockerd reports.
 #[derive(Clone, Default)]
 pub(crate) struct Content {
     /// By name.
@@ -105,31 +104,31 @@ impl<'a> Cluster<'a> {
         self.daemon.swarm()
     }
 
-    /// A path beside the manager's folder.
+    /// A path beside the manager's directory.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.files.path().join(name)
     }
 
-    /// Keeps the folder aside.
+    /// Keeps the directory aside.
     pub(crate) fn keep(&self) {
         copy(&self.dir(), &self.file("kept"));
     }
 
-    /// Puts another folder, which goes, in the manager's place.
+    /// Puts another directory, which goes, in the manager's place.
     pub(crate) fn replace_by(&self, dir: &Path) {
         fs::remove_dir_all(self.dir()).unwrap();
         copy(dir, &self.dir());
         fs::remove_dir_all(dir).unwrap();
     }
 
-    /// Puts the kept folder back, and damages it.
+    /// Puts the kept directory back, and damages it.
     pub(crate) fn damage(&self, damage: impl FnOnce(&Path)) {
         fs::remove_dir_all(self.dir()).unwrap();
         copy(&self.file("kept"), &self.dir());
         damage(&self.dir());
     }
 
-    /// Runs `nodeseal swarm WHAT…` on the folder.
+    /// Runs `nodeseal swarm WHAT…` on the directory.
     pub(crate) fn run(&self, what: &[&str]) -> Output {
         let mut command = Command::new(env!("CARGO_BIN_EXE_nodeseal"));
         command.arg("swarm").args(what).arg("--state-dir").arg(self.dir());
@@ -140,7 +139,7 @@ impl<'a> Cluster<'a> {
         command.output().unwrap()
     }
 
-    /// As [`Cluster::run`], of what succeeds; gives what it told on standard output.
+    /// Like [`Cluster::run`], but requires success and returns the standard output.
     pub(crate) fn done(&self, what: &[&str]) -> String {
         let output = self.run(what);
         let told = String::from_utf8_lossy(&output.stderr);
@@ -151,7 +150,7 @@ impl<'a> Cluster<'a> {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// As [`Cluster::done`], of what sets another unlock key.
+    /// Like [`Cluster::done`], for a command that sets a new unlock key.
     pub(crate) fn done_with_new_key(&mut self, what: &[&str]) {
         use std::os::unix::fs::PermissionsExt;
         let file = self.file("new");
@@ -182,7 +181,7 @@ impl<'a> Cluster<'a> {
         keys.current.unwrap()
     }
 
-    /// What our own reader finds is what was stored.
+    /// Checks that the library reads back what was stored.
     pub(crate) fn holds_all(&self) -> ManagerState {
         let state = Directory::open(self.dir(), self.parsed_key().as_ref())
             .and_then(|it| it.state())
@@ -195,7 +194,7 @@ impl<'a> Cluster<'a> {
         state
     }
 
-    /// As [`Cluster::holds_all`]; and the cluster's unlock key is the key file's.
+    /// Like [`Cluster::holds_all`]; and the cluster's unlock key is the key file's.
     pub(crate) fn read(&self) {
         let state = self.holds_all();
         let cluster = state.objects.clusters.values().next().unwrap();
@@ -207,7 +206,7 @@ impl<'a> Cluster<'a> {
         assert_eq!(cluster.facts.autolock, self.key.is_some());
     }
 
-    /// Nothing in the folder opens with `dek`, and nothing stands in the clear: neither payloads nor
+    /// Nothing in the directory opens with `dek`, and nothing is stored in plaintext: neither payloads nor
     /// unlock keys, `kek` being a former one, nor `dek`.
     pub(crate) fn nothing_is_left_of(&self, dek: &SecretKey, kek: Option<&str>) {
         assert_eq!(search::opened_by(&self.dir(), dek), Vec::<PathBuf>::new());
@@ -224,7 +223,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// dockerd starts, is unlocked with the key and with no other, and has everything; it goes on
+    /// dockerd starts, is unlocked with the key and with no other, and has everything; it continues
     /// writing, takes snapshots, starts again, and our reader reads all of it.
     pub(crate) fn goes_on(&mut self, wrong: Option<&str>) {
         self.start(wrong);
@@ -261,7 +260,7 @@ impl<'a> Cluster<'a> {
         assert_eq!(self.daemon.services(), self.content.services);
     }
 
-    /// As [`Cluster::start`], of one that may not have had the last of it from the others yet.
+    /// Like [`Cluster::start`], for a manager that may still be behind the others.
     pub(crate) fn join(&mut self, wrong: Option<&str>) {
         self.daemon.start();
         if let Some(key) = &self.key {
@@ -274,7 +273,7 @@ impl<'a> Cluster<'a> {
         self.daemon.ready();
     }
 
-    /// dockerd does not start from the folder.
+    /// dockerd does not start from the directory.
     pub(crate) fn is_refused(&mut self) {
         self.daemon.start();
         if let Some(key) = &self.key {

@@ -1,6 +1,4 @@
-//! A dockerd of one's own: its own folders, socket and port, on loopback.
-
-#![allow(dead_code, reason = "not every test uses all of it")]
+//! A dockerd of one's own: its own directories, socket and port, on loopback.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,16 +11,16 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// How long a daemon may take for anything.
+/// The timeout for any daemon operation.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// So many tests have daemons at a time, which wait more than they work.
 static TURNS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
 
-/// Where programs are; none if there is no dockerd, and then it is said why a test is skipped.
+/// The paths of Docker's programs. Without dockerd, a test is skipped and prints the reason.
 pub(crate) struct Docker {
     dockerd: PathBuf,
     docker: PathBuf,
-    /// Which of the turns it is.
+    /// The index into `TURNS`.
     turn: usize,
     _turn: MutexGuard<'static, ()>,
 }
@@ -63,7 +61,7 @@ impl Docker {
         }
     }
 
-    /// A daemon with empty folders, running. Those of one cluster have different numbers.
+    /// A daemon with empty directories, running. Those of one cluster have different numbers.
     pub(crate) fn daemon(&self, number: u8) -> Daemon<'_> {
         let mut daemon = self.stopped(number);
         daemon.start();
@@ -108,12 +106,12 @@ impl Daemon<'_> {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// The folder that holds `certificates` and `raft`.
+    /// The directory that holds `certificates` and `raft`.
     pub(crate) fn swarm(&self) -> PathBuf {
         self.path("root/swarm")
     }
 
-    /// Gives a folder that another daemon wrote this one's address.
+    /// Gives a directory that another daemon wrote this one's address.
     fn take_over(&self) {
         let path = self.swarm().join("docker-state.json");
         let Ok(text) = std::fs::read(&path) else { return };
@@ -134,18 +132,6 @@ impl Daemon<'_> {
     pub(crate) fn start(&mut self) {
         self.begin();
         self.wait("the daemon answers", |daemon| daemon.run(&["info"], b"").status.success());
-    }
-
-    /// Lets it start, or give up.
-    pub(crate) fn try_start(&mut self) {
-        self.begin();
-        let begun = Instant::now();
-        while self.child.as_mut().unwrap().try_wait().unwrap().is_none()
-            && !self.run(&["info"], b"").status.success()
-        {
-            assert!(begun.elapsed() < PATIENCE, "it neither starts nor gives up");
-            std::thread::sleep(Duration::from_millis(50));
-        }
     }
 
     fn begin(&mut self) {
@@ -221,7 +207,7 @@ impl Daemon<'_> {
         child.wait_with_output().unwrap()
     }
 
-    /// What the command prints; it must succeed.
+    /// Returns the output of the command, which must succeed.
     pub(crate) fn docker(&self, args: &[&str]) -> String {
         let output = self.run(args, b"");
         let error = String::from_utf8_lossy(&output.stderr);

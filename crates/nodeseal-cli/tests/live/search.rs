@@ -1,14 +1,12 @@
 //! Looks for what must not be on a disk, byte by byte, whatever the files are.
 
-#![allow(dead_code, reason = "not every test uses all of it")]
-
 use std::path::{Path, PathBuf};
 
 use base64ct::{Base64, Base64Unpadded, Encoding};
 use nodeseal::hazmat;
 use nodeseal::secret::SecretKey;
 
-/// All files below a folder, with their content.
+/// All files below a directory, with their content.
 pub(crate) fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -52,7 +50,7 @@ fn any_record(bytes: &[u8], key: &SecretKey) -> bool {
     starts.into_iter().any(|(at, _)| opens(&bytes[at + 3..], key).is_some())
 }
 
-/// Whether a record's length, tag, ciphertext and nonce stand here, and the key opens them.
+/// Returns `true` if a record's length, tag, ciphertext and nonce are here, and the key opens them.
 fn opens(rest: &[u8], key: &SecretKey) -> Option<()> {
     let (mut len, mut at) = (0_usize, 0);
     loop {

@@ -1,6 +1,4 @@
-//! What a command leaves behind that is interrupted, at every operation of its own.
-
-#![allow(dead_code, reason = "not every test uses all of it")]
+//! The states that a command leaves when it is interrupted at each of its operations.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,15 +9,15 @@ use nodeseal::UnlockKey;
 use nodeseal::fs::{Fs, Loss, SimFs};
 use nodeseal::swarm::{DekHeader, DekSlot, KeyFile};
 
-/// Where the manager's folder is on a simulated disk, and where a command that makes another one puts
+/// The manager's directory on a simulated disk, and where a command that makes another one puts
 /// it.
 pub(crate) const SOURCE: &str = "/d/swarm";
 pub(crate) const TARGET: &str = "/d/new";
 
-/// How much of a file is looked at to tell states apart, in bytes. Behind it there are only zeros.
+/// The length of the file prefix that distinguishes states, in bytes. Only zeros follow it.
 const LOOKED_AT: usize = 1 << 20;
 
-/// A manager's folder on a simulated disk.
+/// A manager's directory on a simulated disk.
 pub(crate) fn load(dir: &Path) -> SimFs {
     let disk = SimFs::new();
     load_into(&disk, dir, Path::new(SOURCE));
@@ -42,7 +40,7 @@ fn load_into(disk: &SimFs, from: &Path, to: &Path) {
     }
 }
 
-/// Puts a folder of a simulated disk in the place of a real one.
+/// Puts a directory of a simulated disk in the place of a real one.
 pub(crate) fn store(disk: &SimFs, from: &Path, dir: &Path) {
     if dir.exists() {
         fs::remove_dir_all(dir).unwrap();
@@ -61,7 +59,7 @@ pub(crate) fn store(disk: &SimFs, from: &Path, dir: &Path) {
     }
 }
 
-/// The files of a folder with what is in them.
+/// The files of a directory with what is in them.
 pub(crate) fn files(disk: &SimFs, dir: &str) -> Vec<(PathBuf, Vec<u8>)> {
     let paths = disk.paths().into_iter().filter(|path| path.starts_with(dir));
     paths.map(|path| (path.clone(), read(disk, &path).1)).collect()
@@ -85,7 +83,7 @@ pub(crate) struct State {
     pub(crate) name: String,
 }
 
-/// How finely states are told apart.
+/// The granularity at which states are distinguished.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Distinct {
     /// As dockerd does that finds them after a kill: by the key file's locks and DEKs and the names
@@ -127,7 +125,7 @@ pub(crate) fn interrupted(
     states
 }
 
-/// What a change leaves that is killed when the key file has two DEKs.
+/// Returns the state left by a change that is killed when the key file has two DEKs.
 pub(crate) fn half_done(begin: &SimFs, run: impl Fn(&SimFs)) -> SimFs {
     let cut = |n| {
         let disk = begin.after_kill();
@@ -140,7 +138,7 @@ pub(crate) fn half_done(begin: &SimFs, run: impl Fn(&SimFs)) -> SimFs {
     (0..).map(cut).find(pending).unwrap()
 }
 
-/// Which of the keys opens a key file, none if it is not locked.
+/// Returns the key that opens a key file, or none if it is not locked.
 pub(crate) fn opened_by<'a>(file: &KeyFile, keys: &[&'a UnlockKey]) -> Option<&'a UnlockKey> {
     let mut opening = keys.iter().filter(|key| file.unlock(Some(key)).is_ok());
     let found = file.locked().then(|| *opening.next().unwrap());
@@ -167,7 +165,7 @@ fn signature(disk: &SimFs, keys: &[&UnlockKey], distinct: Distinct) -> Signature
         (len, bytes.chunks(512).map(|sector| sector.iter().any(|byte| *byte != 0)).collect())
     };
     let of_log = |path: &Path| path.extension().is_some_and(|end| end == "wal" || end == "snap");
-    // What has another name, or lies beside, is not looked at.
+    // Files with other names, or outside the directory, are ignored.
     let looked_at = |path: &Path| {
         let name = path.file_name().unwrap().to_string_lossy();
         let places = [SOURCE, TARGET].map(|dir| path.starts_with(dir));
@@ -184,10 +182,10 @@ fn signature(disk: &SimFs, keys: &[&UnlockKey], distinct: Distinct) -> Signature
     (locks, files.collect())
 }
 
-/// Where a command makes a folder that does not have its name yet.
+/// The temporary location of a directory that a command creates.
 const BESIDE: &str = "/d/.new.nodeseal-tmp";
 
-/// Whether a command made the other folder.
+/// Returns `true` if a command created the other directory.
 pub(crate) fn is_made(disk: &SimFs) -> bool {
     disk.paths().iter().any(|path| path.starts_with(TARGET))
 }

@@ -29,7 +29,8 @@ pub(crate) const LIFETIME: u64 = 90 * 24 * 60 * 60;
 const ROUTINE: Duration = Duration::from_secs(30);
 /// The time after which they are looked after again if something went wrong.
 const AGAIN: Duration = Duration::from_secs(1);
-/// The time after which maintenance is given up and started again: a proposal that a snapshot overtook may never be answered.
+/// The time after which maintenance is given up and started again: a proposal that a snapshot overtook may never be
+/// answered.
 const STUCK: Duration = Duration::from_secs(600);
 
 /// The state of a manager's work for itself.
@@ -136,8 +137,8 @@ impl Running {
         self.keyring(move |keyring| tls.replace(keyring, key, papers)).await?
     }
 
-    /// Lets the key file follow the cluster's lock record, and the log the DEKs: beside everything else, for that can take
-    /// long.
+    /// Lets the key file follow the cluster's lock record, and the log the DEKs: beside everything else, for that can
+    /// take long.
     async fn look_after_keys(&self, last: &mut Last) {
         let deks = self.keyring(|keyring| keyring.status().deks.len()).await.unwrap_or_default();
         let view = self.manager.view();

@@ -19,7 +19,7 @@ use crate::{Result, wire};
 
 /// Nodes that may join at a time.
 const STRANGERS: usize = 64;
-/// The time after which a worker is told that nothing has changed.
+/// The time after which a worker is notified that nothing has changed.
 const WAIT: Duration = Duration::from_secs(1);
 
 impl Running {
@@ -100,7 +100,8 @@ impl Running {
                 let written = nodeseal_openraft::write_as_leader(raft, command).await;
                 connection.send(&written.map_err(|error| error.to_string())).await?;
             }
-            // Its own key, not only one that some manager has certified, and known here: shares of others are forgotten.
+            // Its own key, not only one that some manager has certified, and known here: shares of others are
+            // forgotten.
             (Role::Manager, Ask::Peers(message)) if self.has_joined(&caller) => {
                 let answer = self.answer_peer(Some(&caller.node), message).await?;
                 connection.send(&answer).await?;

@@ -94,8 +94,8 @@ async fn gather(world: &World) -> Result<()> {
     world.until_all_vote().await
 }
 
-/// The error of a node that missed more changes of the authority than are remembered. The operator lets another one take
-/// its place.
+/// The error of a node that missed more changes of the authority than are remembered. The operator lets another one
+/// take its place.
 const SHUT_OUT: &str = "UnknownIssuer";
 
 /// Locks the cluster with a key that the operator certainly has, and waits until every manager follows.

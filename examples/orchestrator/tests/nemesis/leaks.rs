@@ -64,7 +64,7 @@ fn find<'a>(path: &Path, needles: &'a [Vec<u8>]) -> Result<Option<&'a [u8]>> {
     loop {
         let read = file.read(&mut buffer[kept..])?;
         let end = kept + read;
-        // What begins in the last bytes may go on in the next part, if there is one.
+        // A match that begins in the last bytes may continue in the next part, if there is one.
         let searched = if read == 0 { end } else { end.saturating_sub(64) };
         for at in 0..searched {
             if first[usize::from(buffer[at])] {

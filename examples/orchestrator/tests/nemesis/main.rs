@@ -11,8 +11,8 @@
 //! - every task has exactly what it was granted, in its newest version;
 //! - all managers have the same state, byte by byte;
 //! - every key file opens with the unlock key that the operator has, and with no other;
-//! - no manager's disk, no worker's directory and no packet contains a payload, an unlock key, or the key of a certificate or
-//!   an audit file, and no process left a core dump.
+//! - no manager's disk, no worker's directory and no packet contains a payload, an unlock key, or the key of a
+//!   certificate or an audit file, and no process left a core dump.
 //!
 //! Needs root, `/dev/net/tun` and loop devices. Without them it says so and exits successfully.
 #![cfg(target_os = "linux")]

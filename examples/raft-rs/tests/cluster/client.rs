@@ -43,7 +43,7 @@ pub fn write(
 
 pub struct Client {
     pub id: u64,
-    /// How often it reads, in a hundred operations.
+    /// The percentage of operations that are reads.
     pub reads: u64,
     pub network: Network,
     pub history: Arc<History<String>>,

@@ -19,7 +19,7 @@ pub struct Faults {
 
 struct State {
     nodes: BTreeMap<u64, Handle>,
-    /// Which side a node is on: those of another side do not hear it.
+    /// The partition of each node. Messages do not cross partitions.
     sides: BTreeMap<u64, u64>,
     /// Nodes that die as soon as they send something.
     dying: BTreeSet<u64>,
@@ -57,7 +57,7 @@ impl Network {
         Self(state)
     }
 
-    /// What the node `id` sends with. A message may name another node as its sender: raft forwards some.
+    /// Returns the send function of node `id`. A message may name another node as its sender: raft forwards some.
     pub fn port(&self, id: u64) -> impl FnMut(Message) + Send + 'static {
         let network = self.clone();
         move |message| {
@@ -98,7 +98,7 @@ impl Network {
         self.state().faults = faults;
     }
 
-    /// How many snapshots were sent to a node.
+    /// Returns the number of snapshots sent to a node.
     pub fn snapshots(&self, to: u64) -> u64 {
         self.state().snapshots.get(&to).copied().unwrap_or_default()
     }

@@ -1,0 +1,197 @@
+//! `store inspect|verify|repair`, on the log of an embedded store.
+
+use super::*;
+
+/// Runs `store …` on the log, with the unlock key unless `key` is another file's name.
+fn on_log(data: &Data, words: &[&str], key: Option<&str>) -> Output {
+    let [log, keys] = ["log", "keys"].map(|part| format!("{}/{part}", data.path()));
+    let file = data.key_file();
+    let mut args =
+        [&["store"], words, &["--dir", &log, "--keys", &keys, "--name", "cluster"]].concat();
+    match key {
+        None => args.extend(["--unlock-key-file", file.to_str().unwrap()]),
+        Some("") => {}
+        Some(other) => args.extend(["--unlock-key-file", other]),
+    }
+    run(&args, b"")
+}
+
+fn filled() -> Data {
+    let data = Data::locked();
+    for name in ["a", "b", "c"] {
+        data.ok_with(&["secret", "create", name, "-"], PAYLOAD);
+    }
+    data
+}
+
+fn files(data: &Data) -> Vec<(std::path::PathBuf, Vec<u8>)> {
+    let entries = fs::read_dir(Path::new(&data.path()).join("log")).unwrap();
+    let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    files.sort();
+    files.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+#[test]
+fn a_whole_store_is_inspected_with_and_without_its_key() {
+    let data = filled();
+    let before = files(&data);
+    let output = on_log(&data, &["inspect", "--frames"], None);
+    assert!(output.status.success(), "{}", err(&output));
+    assert!(
+        out(&output).contains("good") && out(&output).contains("entry 4 at "),
+        "{}",
+        out(&output)
+    );
+    let output = on_log(&data, &["inspect"], Some(""));
+    assert!(output.status.success() && out(&output).contains("sealed"), "{}", out(&output));
+    let other = data.dir.path().join("other");
+    write(&other, nodeseal::UnlockKey::generate().unwrap().to_text().as_bytes());
+    for command in ["inspect", "verify"] {
+        assert_eq!(on_log(&data, &[command], other.to_str()).status.code(), Some(3));
+    }
+    let output = on_log(&data, &["verify"], None);
+    assert_eq!(out(&output), "7 entries verified, the last is 7\n", "{}", err(&output));
+    let output = on_log(&data, &["repair", "--accept"], None);
+    assert!(out(&output).contains("nothing to repair"), "{}", err(&output));
+    assert_eq!(on_log(&data, &["repair"], None).status.code(), Some(2));
+    assert!(files(&data) == before);
+}
+
+#[test]
+fn a_store_that_lost_its_high_water_mark_is_repaired_after_a_plan() {
+    let data = filled();
+    fs::remove_file(Path::new(&data.path()).join("log/store.high-water")).unwrap();
+    let before = files(&data);
+    let (code, said) = data.fails(&["secret", "ls"], "");
+    assert!(code == 4 && said.contains("`store repair --dir "), "{said}");
+    for command in ["inspect", "verify"] {
+        let output = on_log(&data, &[command], None);
+        assert_eq!(output.status.code(), Some(4), "{command}: {}", err(&output));
+    }
+    let planned = on_log(&data, &["repair", "--dry-run"], None);
+    assert!(planned.status.success(), "{}", err(&planned));
+    assert!(
+        out(&planned).contains("the end of the log may have been truncated"),
+        "{}",
+        out(&planned)
+    );
+    assert!(files(&data) == before);
+    let done = on_log(&data, &["repair", "--accept"], None);
+    assert!(done.status.success() && out(&done).contains("done"), "{}", err(&done));
+    assert!(on_log(&data, &["verify"], None).status.success());
+    assert_eq!(data.ok(&["secret", "ls", "-q"]).lines().count(), 3);
+}
+
+#[test]
+fn lost_entries_are_named_and_not_repaired() {
+    let data = filled();
+    let (segment, mut bytes) = files(&data)
+        .into_iter()
+        .filter(|(path, _)| !path.ends_with("store.high-water"))
+        .max_by_key(|(_, bytes)| bytes.iter().filter(|byte| **byte != 0).count())
+        .unwrap();
+    let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    bytes[used * 3 / 4] ^= 1;
+    write(&segment, &bytes);
+    let output = on_log(&data, &["inspect"], None);
+    assert!(
+        output.status.code() == Some(4) && out(&output).contains("corrupted"),
+        "{}",
+        err(&output)
+    );
+    let output = on_log(&data, &["repair", "--accept"], None);
+    assert!(output.status.code() == Some(4), "{}", err(&output));
+    assert!(err(&output).contains("restore a backup"), "{}", err(&output));
+
+    // Everything before it becomes another store.
+    let (backup, dir, key) = (data.path() + ".backup", data.path() + ".restored", data.key_file());
+    let (code, said) = data.fails(&["backup", &backup], "");
+    assert!(code == 4 && said.contains("`backup --salvage"), "{said}");
+    let output = data.run(&["backup", "--salvage", &backup], "");
+    assert!(output.status.code() == Some(4), "{}", err(&output));
+    assert!(err(&output).contains("lost: entries "), "{}", err(&output));
+    // It replaces nothing, least of all a whole backup.
+    assert!(data.fails(&["backup", "--salvage", &backup], "").1.contains("already exists"));
+    assert_eq!(fs::read(&segment).unwrap(), bytes);
+    let restored = |words: &[&str]| {
+        let place = ["--data-dir", &dir, "--unlock-key-file", key.to_str().unwrap()];
+        let output = run(&[words, &place].concat(), b"");
+        assert!(output.status.success(), "{}", err(&output));
+        out(&output)
+    };
+    restored(&["restore", &backup]);
+    let left = restored(&["secret", "ls", "--format", "{{.Name}}"]);
+    assert!(left == "a\n" || left == "a\nb\n", "{left}");
+    let named = err(&output).matches("out of date: secret ").count();
+    assert_eq!(named, 3 - left.lines().count(), "{}", err(&output));
+    let audit = fs::read_to_string(Path::new(&dir).join("audit.log")).unwrap();
+    assert!(audit.contains("\"action\":\"restore\""), "{audit}");
+}
+
+/// The record of the new key stood behind the damage.
+#[test]
+fn what_is_salvaged_opens_with_the_present_unlock_key_alone() {
+    let data = filled();
+    let (old, new) = (data.key_file(), data.dir.path().join("new"));
+    data.ok(&["unlock-key", "rotate", "--leaked", "--to", new.to_str().unwrap()]);
+    let (segment, mut bytes) = files(&data).swap_remove(0);
+    let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    bytes[used / 2] ^= 1;
+    write(&segment, &bytes);
+    let (backup, dir) = (data.path() + ".backup", data.path() + ".restored");
+    let with = |key: &Path, words: &[&str]| {
+        let output = run(&[words, &["--unlock-key-file", key.to_str().unwrap()]].concat(), b"");
+        (output.status.code(), err(&output))
+    };
+    let salvaged = with(&new, &["backup", "--salvage", &backup, "--data-dir", &data.path()]);
+    assert_eq!(salvaged.0, Some(4), "{}", salvaged.1);
+    let restored = with(&new, &["restore", &backup, "--data-dir", &dir]);
+    assert_eq!(restored.0, Some(0), "{}", restored.1);
+    assert_eq!(with(&new, &["status", "--data-dir", &dir]).0, Some(0));
+    assert_eq!(with(&old, &["status", "--data-dir", &dir]).0, Some(3));
+}
+
+/// A change of the unlock key rewrites the log, without the states that say how far it was committed. Each
+/// command begins a term, so that no entry behind the damage vouches for those before it.
+#[test]
+fn what_comes_before_damage_is_salvaged_from_a_log_that_was_written_anew() {
+    for cut_off in [false, true] {
+        let data = filled();
+        let new = data.dir.path().join("new");
+        let key = ["--unlock-key-file", new.to_str().unwrap()];
+        data.ok(&["unlock-key", "rotate", "--to", key[1]]);
+        data.ok(&["unlock-key", "confirm", "--new-key-file", key[1]]);
+        let (segment, mut bytes) = files(&data).swap_remove(0);
+        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+        if cut_off {
+            bytes.truncate(used - 40);
+        } else {
+            bytes[used - 40] ^= 1;
+        }
+        write(&segment, &bytes);
+        let (backup, dir) = (data.path() + ".backup", data.path() + ".restored");
+        let with =
+            |words: &[&str], dir: &str| run(&[words, &["--data-dir", dir], &key].concat(), b"");
+        let output = with(&["backup", "--salvage", &backup], &data.path());
+        assert_eq!(output.status.code(), Some(4), "{}", err(&output));
+        assert!(with(&["restore", &backup], &dir).status.success());
+        let output = with(&["secret", "ls", "--format", "{{.Name}}"], &dir);
+        assert_eq!(out(&output), "a\nb\nc\n", "{}", err(&output));
+    }
+}
+
+/// `sudo nodeseal …` on the store of somebody who could not open it afterwards.
+#[test]
+fn root_writes_into_no_other_users_store() {
+    let data = filled();
+    let uid = |path: &Path| fs::metadata(path).unwrap().uid();
+    if uid(Path::new("/proc/self")) != 0 {
+        return println!("SKIPPED: not root");
+    }
+    std::os::unix::fs::chown(data.path(), Some(1234), None).unwrap();
+    let before = files(&data);
+    let (code, said) = data.fails(&["secret", "rm", "a"], "");
+    assert!(code == 1 && said.contains("belongs to user 1234"), "{said}");
+    assert!(files(&data) == before);
+    assert_eq!(data.ok(&["secret", "ls", "-q"]).lines().count(), 3);
+}

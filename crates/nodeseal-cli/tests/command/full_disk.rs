@@ -1,0 +1,271 @@
+//! Every command on an embedded store, with one of its writes failing for lack of room: it says so, ends with the
+//! documented code, and leaves a store that opens.
+//!
+//! `NODESEAL_LONG=1` tries each write; otherwise some of them. It needs strace, which makes the write fail.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::unwrap_in_result,
+    reason = "a test that cannot set itself up fails"
+)]
+
+mod faults;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
+use crate::support::run;
+
+const WRITES: [&str; 5] = ["write", "pwrite64", "writev", "fallocate", "ftruncate"];
+/// Commands that need no embedded store.
+const OTHERS: [&str; 5] = ["swarm", "keys", "completion", "man", "help"];
+/// Each with what comes from standard input. `@` is a directory for other files.
+const COMMANDS: &[(&str, &str)] = &[
+    ("init --unlock-key-file @/new-key", ""),
+    ("secret create other -", "payload"),
+    ("secret update password --label-add a=b", ""),
+    ("secret ls", ""),
+    ("secret inspect password", ""),
+    ("secret rm unused", ""),
+    ("secret rotate password - --refresh", "another"),
+    ("secret versions password", ""),
+    ("secret rollback password --refresh", ""),
+    ("secret prune password", ""),
+    ("service create api --secret password", ""),
+    ("service update web --secret-rm password", ""),
+    ("service ls", ""),
+    ("service inspect web", ""),
+    ("service rm web", ""),
+    ("node add w2", ""),
+    ("node ls", ""),
+    ("node inspect w1", ""),
+    ("node update w1 --label-add a=b", ""),
+    ("node rm w3", ""),
+    ("task run web --node w2", ""),
+    ("task ls", ""),
+    ("task refresh --service web", ""),
+    ("task stop TASK", ""),
+    ("deliver --node w1 --in-place --dir @/w1", ""),
+    ("audit verify", ""),
+    ("audit restart", ""),
+    ("unlock-key rotate --to @/new-key", ""),
+    ("unlock-key confirm --new-key-file @/pending", ""),
+    ("unlock-key withdraw", ""),
+    ("lock --to @/new-key", ""),
+    ("unlock", ""),
+    ("payload-key rotate", ""),
+    ("recovery new --to @/new", ""),
+    ("recovery card --recovery-key-file @/recovery --to @/new", ""),
+    ("recovery split --recovery-key-file @/recovery --threshold 2 --shares 3 --to @/new", ""),
+    ("recovery combine @/pages/share-1.txt @/pages/share-2.txt --to @/new", ""),
+    ("recovery enroll @/card", ""),
+    ("recovery drop", ""),
+    ("status", ""),
+    ("plan leak --what disk --at NOW", ""),
+    ("backup @/backup", ""),
+    ("restore @/old-backup", ""),
+    ("store inspect --dir @/data/log --keys @/data/keys --name cluster", ""),
+    ("store verify --dir @/data/log --keys @/data/keys --name cluster", ""),
+    ("store repair --accept --dir @/data/log --keys @/data/keys --name cluster", ""),
+];
+
+/// The subcommands that a help text lists.
+fn listed(words: &[&str]) -> Vec<String> {
+    let help = run(&[words, &["--help"]].concat(), b"");
+    let help = String::from_utf8(help.stdout).unwrap();
+    let Some((_, commands)) = help.split_once("Commands:\n") else { return Vec::new() };
+    let lines = commands.lines().take_while(|line| !line.is_empty());
+    let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
+    names.map(|line| line.split_whitespace().next().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn every_command_of_the_help_is_among_them() {
+    let tried: BTreeSet<String> = COMMANDS
+        .iter()
+        .map(|(line, _)| {
+            let words: Vec<&str> = line.split(' ').collect();
+            let nested = !listed(&words[..1]).is_empty();
+            words[..if nested { 2 } else { 1 }].join(" ")
+        })
+        .collect();
+    let mut all = BTreeSet::new();
+    for command in listed(&[]).into_iter().filter(|name| !OTHERS.contains(&&**name)) {
+        let nested: Vec<_> =
+            listed(&[&command]).into_iter().filter(|name| name != "help").collect();
+        if nested.is_empty() {
+            all.insert(command);
+        } else {
+            all.extend(nested.into_iter().map(|name| format!("{command} {name}")));
+        }
+    }
+    assert_eq!(tried, all);
+}
+
+/// A store with a little of everything, and a copy of it for each attempt.
+struct Made {
+    dir: tempfile::TempDir,
+    task: String,
+}
+
+impl Made {
+    fn new() -> Self {
+        let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+        let made = Self { dir, task: String::new() };
+        let base = made.path("base");
+        fs::create_dir(&base).unwrap();
+        let ok = |line: &str, input: &str| made.ok(&base, line, input);
+        ok("init --unlock-key-file @/key", "");
+        ok("secret create password -", "payload");
+        ok("secret create unused -", "payload");
+        ok("secret rotate password -", "second");
+        ok("service create web --secret password", "");
+        ok("node add w3", "");
+        let task = ok("task run web --node w1", "").trim().to_owned();
+        ok("backup @/old-backup", "");
+        ok("recovery new --to @/recovery", "");
+        ok("recovery card --recovery-key-file @/recovery --to @/card", "");
+        let split =
+            "recovery split --recovery-key-file @/recovery --threshold 2 --shares 2 --to @/pages";
+        ok(split, "");
+        ok("recovery enroll @/card", "");
+        ok("unlock-key rotate --to @/pending", "");
+        Self { task, ..made }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn words(&self, dir: &Path, line: &str) -> Vec<String> {
+        let dir = dir.to_str().unwrap();
+        let line = line.replace('@', dir).replace("TASK", &self.task);
+        let line = line.replace("NOW", &nodeseal::time::Time::now().to_string());
+        let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+        if words[0] == "recovery" && !["enroll", "drop"].contains(&&*words[1]) {
+            return words; // offline
+        }
+        let new = words[0] == "init" && dir != self.path("base").to_str().unwrap();
+        let data = if new || words[0] == "restore" { "new" } else { "data" };
+        if words[0] != "store" {
+            words.extend(["--data-dir".to_owned(), format!("{dir}/{data}")]);
+        }
+        if words[0] != "init" {
+            words.extend(["--unlock-key-file".to_owned(), format!("{dir}/key")]);
+        }
+        words
+    }
+
+    fn ok(&self, dir: &Path, line: &str, input: &str) -> String {
+        let words = self.words(dir, line);
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let output = run(&words, input.as_bytes());
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// The command did what it was to do, or says what was missing. Either way one of the keys opens the store.
+    fn check(&self, output: &Output, what: &str) {
+        let said = String::from_utf8_lossy(&output.stderr);
+        let what = format!("{what}: {:?}: {said}", output.status.code());
+        assert!(matches!(output.status.code(), Some(0 | 1)), "{what}");
+        assert!(output.status.success() || said.contains("No space left"), "{what}");
+        let copy = self.path("copy");
+        let data = format!("{}/data", copy.display());
+        let list = ["secret", "ls", "--data-dir", &data];
+        let with = |key: &str| {
+            let file = format!("{}/{key}", copy.display());
+            run(&[&list[..], &["--unlock-key-file", &file]].concat(), b"").status.success()
+        };
+        if what.starts_with("audit restart") && !output.status.success() {
+            // The new key may be there before the new file.
+            self.ok(&copy, "audit restart", "");
+        }
+        let opens = ["key", "new-key", "pending"].into_iter().any(with);
+        let told = ["was applied", "check whether"];
+        let told = output.status.success() || told.iter().any(|it| said.contains(it));
+        if what.starts_with("secret create") && !told {
+            let listed = self.ok(&copy, "secret ls", "");
+            assert!(!listed.contains("other"), "{what}: it is there, and nothing says so");
+        }
+        assert!(opens || run(&list, b"").status.success(), "{what}: the store does not open");
+    }
+
+    /// Makes a new copy of the store, and returns its directory.
+    fn copy(&self) -> PathBuf {
+        let dir = self.path("copy");
+        drop(fs::remove_dir_all(&dir));
+        let mut copy = Command::new("cp");
+        copy.args(["-a", "--sparse=always"]).arg(self.path("base")).arg(&dir);
+        assert!(copy.status().unwrap().success());
+        dir
+    }
+
+    /// Runs a command on a new copy, and returns its output and its system calls of one kind, which may meet a fault.
+    fn traced(
+        &self,
+        (line, input): (&str, &str),
+        call: &str,
+        fault: Option<&str>,
+    ) -> (Output, String) {
+        let (dir, trace) = (self.copy(), self.path("trace"));
+        if line.starts_with("lock ") {
+            self.ok(&dir, "unlock", "");
+        }
+        let mut child = Command::new("strace")
+            .args(["-f", "-qq", "-o", trace.to_str().unwrap(), "-e", &format!("trace={call}")])
+            .args(fault.map(|fault| format!("--inject={call}:{fault}")))
+            .arg(env!("CARGO_BIN_EXE_nodeseal"))
+            .args(self.words(&dir, line))
+            // Cargo sets it, and the loader then opens dozens of files.
+            .env_remove("LD_LIBRARY_PATH")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        // A command that ends before it reads needs no input.
+        drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
+        let output = child.wait_with_output().unwrap();
+        (output, fs::read_to_string(&trace).unwrap())
+    }
+
+    /// Runs a command of which the `n`th call of `write` fails; `None` if it has fewer.
+    fn attempt(&self, command: (&str, &str), write: &str, n: usize) -> Option<Output> {
+        let (output, trace) = self.traced(command, write, Some(&format!("error=ENOSPC:when={n}")));
+        let failed = trace.lines().find(|line| line.contains("INJECTED"))?;
+        // Output that cannot be written is dropped.
+        let said = failed.contains("write(2,");
+        Some(Output {
+            stderr: if said { b"No space left".to_vec() } else { output.stderr },
+            ..output
+        })
+    }
+}
+
+fn has_strace() -> bool {
+    Command::new("strace").arg("-V").output().is_ok()
+}
+
+#[test]
+fn without_room_for_a_write_every_command_says_so_and_the_store_opens() {
+    if !has_strace() {
+        return eprintln!("SKIPPED: no strace");
+    }
+    let every = std::env::var_os("NODESEAL_LONG").is_some();
+    let (made, mut count) = (Made::new(), 0);
+    for (number, (line, input)) in COMMANDS.iter().enumerate() {
+        let (first, step) = if every { (1, 1) } else { (1 + number % 19, 23) };
+        for write in WRITES {
+            for n in (first..).step_by(step) {
+                let Some(output) = made.attempt((line, input), write, n) else { break };
+                count += 1;
+                made.check(&output, &format!("{line}, {write} {n}"));
+            }
+        }
+    }
+    eprintln!("{count} writes failed");
+}

@@ -1,0 +1,76 @@
+//! Runs a test again in a mount namespace of its own, so that nothing stays mounted.
+
+use std::env;
+use std::process::{Command, Stdio};
+
+/// The user that a test runs as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum As {
+    /// The system's root.
+    Root,
+    /// The root of a user namespace, where nobody else exists.
+    User,
+}
+
+const WHO: &str = "NODESEAL_TEST_AS";
+
+impl As {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Root => "root",
+            Self::User => "the root of a user namespace",
+        }
+    }
+
+    fn unshare(self) -> Command {
+        let mut command = Command::new("unshare");
+        if self == Self::User {
+            command.args(["--user", "--map-root-user"]);
+        }
+        command.args(["--mount", "--propagation", "private", "--"]);
+        command
+    }
+}
+
+/// Runs `test` as root and as the root of a user namespace, in a process of its own each. What the
+/// machine does not allow is passed over, and said.
+pub fn in_namespaces(name: &str, test: impl FnOnce(As)) {
+    for who in [As::Root, As::User] {
+        if env::var(WHO).is_ok_and(|set| set == who.name()) {
+            return test(who);
+        }
+    }
+    for who in [As::Root, As::User] {
+        let probe = who.unshare().arg("true").stderr(Stdio::null()).status();
+        if !probe.is_ok_and(|status| status.success()) {
+            println!("SKIPPED as {}: this machine allows no such mount namespace", who.name());
+            continue;
+        }
+        let output = who
+            .unshare()
+            .arg(env::current_exe().unwrap())
+            .args([name, "--exact", "--nocapture"])
+            .env(WHO, who.name())
+            .stderr(Stdio::inherit())
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        said.lines().filter(|line| line.contains("SKIPPED")).for_each(|line| println!("{line}"));
+        // A name that is no test's runs nothing, and succeeds.
+        let passed = output.status.success() && said.contains(" 1 passed");
+        assert!(passed, "{name} as {}: {said}", who.name());
+    }
+}
+
+/// This test again as a child, to be killed: `child` runs in it and does not return.
+pub fn child(name: &str, role: &str) -> Command {
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args([name, "--exact", "--nocapture"]).env("NODESEAL_TEST_ROLE", role);
+    command.stdout(Stdio::null());
+    command
+}
+
+/// Returns the role that was passed to [`child`].
+pub fn role() -> Option<String> {
+    env::var("NODESEAL_TEST_ROLE").ok()
+}

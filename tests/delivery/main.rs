@@ -1,0 +1,15 @@
+//! Delivery on a real kernel: as root, and as the root of a user namespace, each test in a mount
+//! namespace of its own. What the machine does not allow is passed over, and said.
+
+#![cfg(all(feature = "delivery", target_os = "linux"))]
+#![allow(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
+
+mod crash;
+mod hostile;
+mod life;
+mod races;
+#[cfg(feature = "oci")]
+mod runtimes;
+mod sets;
+mod support;
+mod withdrawal;

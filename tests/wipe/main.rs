@@ -1,0 +1,14 @@
+//! No heap block is released with a secret in it: an allocator looks at every one.
+//!
+//! Registers and stacks are not looked at; the library does not promise them either.
+#![allow(unsafe_code)]
+#![allow(clippy::unwrap_used, reason = "a test says that it failed by panicking")]
+
+mod by_hand;
+#[cfg(feature = "cluster")]
+mod cluster;
+mod keys;
+mod payloads;
+#[cfg(feature = "swarm")]
+mod swarm;
+mod watch;
