@@ -69,6 +69,8 @@
 //! | `secret::memory` (Linux) | mappings for keys and payloads, and slots in them | the allocator cannot lock pages or exclude them from dumps |
 //! | `secret::spare`, `seal::buf_mut` (feature `bytes`) | uninitialized memory for encoders | `bytes::BufMut` is unsafe to implement |
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 /// Tests share helpers with those that use the crate from outside.
 #[cfg(test)]
 extern crate self as nodeseal;

@@ -131,10 +131,11 @@ fn predicates(source: &str) -> Vec<&str> {
 
 /// The names in a predicate that are set from outside, but for those of the compiler and of cargo.
 fn plain_names(predicate: &str) -> Vec<&str> {
-    const KNOWN: [&str; 11] = [
+    const KNOWN: [&str; 12] = [
         "all",
         "any",
         "debug_assertions",
+        "docsrs",
         "doctest",
         "feature",
         "not",
