@@ -73,12 +73,12 @@ fn seal_and_open(input: &Input) {
         assert_eq!(opened.ok().as_ref(), Some(&entry.plain));
         // A few suffice; the reference is slow.
         if number < 4 {
-            spoilt(input, (*id, *prev), place, sealed);
+            spoiled(input, (*id, *prev), place, sealed);
         }
     }
 }
 
-fn spoilt(input: &Input, (id, prev): (LogId, Era), place: Place, sealed: &[u8]) {
+fn spoiled(input: &Input, (id, prev): (LogId, Era), place: Place, sealed: &[u8]) {
     let at = usize::from(input.damage.0) % sealed.len();
     let mut record = sealed.to_vec();
     record[at] ^= input.damage.1.max(1);

@@ -348,8 +348,8 @@ mod tests {
         let mine = lock(open());
         ofd_lock(&mine.file, true).unwrap();
         let shared = mine.file.try_clone().unwrap();
-        let childs = OfdLock { file: shared.try_clone().unwrap(), owner: owner.wrapping_add(1) };
-        drop(childs);
+        let in_child = OfdLock { file: shared.try_clone().unwrap(), owner: owner.wrapping_add(1) };
+        drop(in_child);
         assert!(RealFs.try_lock_open(&path).unwrap().is_none(), "the child's end is not the end");
         drop(mine);
         assert!(RealFs.try_lock_open(&path).unwrap().is_some());

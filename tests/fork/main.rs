@@ -60,13 +60,13 @@ fn in_both<T>(
             assert!(child > 0);
             drop(input);
             let parents = parent(prepared);
-            let mut childs = Vec::new();
-            output.read_to_end(&mut childs).unwrap();
+            let mut in_child = Vec::new();
+            output.read_to_end(&mut in_child).unwrap();
             let mut status = 0;
             // SAFETY: `child` is this process's child, and `status` has room for its end.
             assert_eq!(unsafe { libc::waitpid(child, &raw mut status, 0) }, child);
             assert_eq!(status, 0);
-            (parents, childs)
+            (parents, in_child)
         }
     }
 }

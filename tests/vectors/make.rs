@@ -118,7 +118,7 @@ fn other(text: &str) -> String {
 }
 
 /// The faults of a file, whatever it is locked with.
-fn spoilt(file: &str) -> Vec<(&'static str, String, &'static str)> {
+fn spoiled(file: &str) -> Vec<(&'static str, String, &'static str)> {
     let sealed = fact(file, "sealed");
     let epoch = fact(file, "epoch");
     let line = |epoch: &str| format!("epoch {epoch}\n");
@@ -187,7 +187,7 @@ fn clear_files(clear: &str) -> Vec<KeyFileCase> {
         error: Some(error.to_owned()),
         ..nothing()
     };
-    spoilt(clear).into_iter().map(case).collect()
+    spoiled(clear).into_iter().map(case).collect()
 }
 
 fn locked_files(key: &UnlockKey) -> Vec<KeyFileCase> {
@@ -225,8 +225,8 @@ fn locked_files(key: &UnlockKey) -> Vec<KeyFileCase> {
         refused(with("another unlock key", &file, &other_key), "wrong-key"),
         refused(by_phrase("another passphrase", "correct horse battery stable"), "wrong-key"),
     ];
-    let spoilt = spoilt(&file).into_iter();
-    cases.extend(spoilt.map(|(what, file, error)| {
+    let spoiled = spoiled(&file).into_iter();
+    cases.extend(spoiled.map(|(what, file, error)| {
         // The names are part of what a slot is for.
         refused(with(what, &file, key), error)
     }));

@@ -11,7 +11,7 @@ const LEFT: f64 = 60.0;
 const RIGHT: f64 = 650.0;
 const TOP: f64 = 50.0;
 const BOTTOM: f64 = 410.0;
-const COLOURS: [&str; 10] = [
+const COLORS: [&str; 10] = [
     "#c0392b", "#e67e22", "#f1b467", "#1f5fa8", "#6fa8dc", "#7f8c8d", "#27ae60", "#8e44ad",
     "#16a085", "#795548",
 ];
@@ -90,11 +90,11 @@ fn draw(lines: &[Line]) -> String {
         r#"<text x="{LEFT}" y="{}">dashed: batches of whole records with random nonces</text>"#,
         BOTTOM + 44.0
     ));
-    let mut colours = std::collections::HashMap::new();
+    let mut colors = std::collections::HashMap::new();
     for (n, line) in lines.iter().enumerate() {
         let base = line.name.trim_end_matches(", 32 records");
-        let fresh = COLOURS[colours.len() % COLOURS.len()];
-        let colour = *colours.entry(base).or_insert(fresh);
+        let fresh = COLORS[colors.len() % COLORS.len()];
+        let color = *colors.entry(base).or_insert(fresh);
         let path: Vec<_> = line
             .points
             .iter()
@@ -102,7 +102,7 @@ fn draw(lines: &[Line]) -> String {
             .collect();
         let width = if base.starts_with("nodeseal") { 2.5 } else { 1.5 };
         let dash = if line.dashed { r#" stroke-dasharray="5 4""# } else { "" };
-        let style = format!(r#"fill="none" stroke="{colour}" stroke-width="{width}"{dash}"#);
+        let style = format!(r#"fill="none" stroke="{color}" stroke-width="{width}"{dash}"#);
         put(format!(r#"<path d="M{}" {style}/>"#, path.join("L")));
         let row = TOP + 22.0 * n as f64;
         put(format!(r#"<path d="M{} {row}h24" {style}/>"#, RIGHT + 14.0));

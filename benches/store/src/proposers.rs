@@ -23,7 +23,7 @@ pub fn run(plan: &Plan) -> Outcome<Figures> {
     Ok(figures)
 }
 
-/// Windows of both in turn: the medians of the rates, and of the ratio of neighbours.
+/// Windows of both in turn: the medians of the rates, and of the ratio of neighbors.
 fn measure(plan: &Plan, proposers: usize, entry: &[u8]) -> Outcome<[f64; 3]> {
     let dir = tempfile::tempdir_in(&plan.dir)?;
     let at = |name| -> Outcome<_> {

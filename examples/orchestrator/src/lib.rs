@@ -1,7 +1,7 @@
 //! A small orchestrator with secrets, to copy from when you write a real one.
 //!
 //! - [`api`]: the calls that operators make to a manager.
-//! - `manager`: a daemon with the cluster's state, on openraft. Its modules are named after its duties: `enrol` for
+//! - `manager`: a daemon with the cluster's state, on openraft. Its modules are named after its duties: `enroll` for
 //!   itself, `lead` for the cluster, `server` for other nodes, `operator` for operators.
 //! - `worker`: a daemon that runs tasks, each with its secrets in `/run/secrets`.
 //! - `authority` and `tls`: the identities of nodes. `messages` and `wire`: what nodes send each other.

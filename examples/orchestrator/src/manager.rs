@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-mod enrol;
+mod enroll;
 mod keys;
 mod lead;
 mod metrics;
@@ -35,7 +35,7 @@ use crate::authority::{self, Role, check_lifetime, check_name};
 use crate::messages::{Answer, Ask, Joined, Member, Types};
 use crate::tls::{Connection, Papers, Tls};
 use crate::{Result, wire};
-pub(crate) use enrol::LIFETIME;
+pub(crate) use enroll::LIFETIME;
 use network::Network;
 
 type Manager = nodeseal_openraft::Manager<Types, Network>;
@@ -114,7 +114,7 @@ pub(crate) struct Running {
     manager: Manager,
     network: Network,
     lead: lead::Lead,
-    enrolled: enrol::Enrolled,
+    enrolled: enroll::Enrolled,
     /// The shares of other managers' keys.
     holder: Arc<Holder>,
 }
@@ -264,10 +264,10 @@ impl Daemon {
             changes.extend(tasks.map(|task| Request::remove_task(task.id)));
             changes.push(Request::remove_node(node.id));
         }
-        if let Found::One(service) = state.find_service(enrol::MANAGERS) {
+        if let Found::One(service) = state.find_service(enroll::MANAGERS) {
             changes.push(Request::remove_service(service.id));
         }
-        if let Found::One(secret) = state.find_secret(enrol::AUTHORITY) {
+        if let Found::One(secret) = state.find_secret(enroll::AUTHORITY) {
             changes.push(Request::remove_secret(secret.id));
         }
         for change in changes {

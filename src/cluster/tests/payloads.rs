@@ -89,7 +89,7 @@ fn a_step_of_resealing_takes_what_is_the_same_and_leaves_the_rest() {
 }
 
 #[test]
-fn a_spoilt_payload_withholds_neither_others_nor_the_rotation() {
+fn a_spoiled_payload_withholds_neither_others_nor_the_rotation() {
     let mut bench = granted();
     spoil(&mut bench, "s1");
     let dispatch = bench.dispatch("w1", None);

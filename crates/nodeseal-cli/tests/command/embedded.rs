@@ -238,7 +238,7 @@ fn references_are_read_as_docker_reads_them() {
     };
     let refused = |spec: &str, why: &str| fails(spec, why, 2);
     fails("nope", "secret not found: nope", 1);
-    refused("source=old,colour=red", "invalid field in secret request: colour");
+    refused("source=old,color=red", "invalid field in secret request: color");
     refused("source=old,target", "invalid field 'target' must be a key=value pair");
     refused("target=x", "source is required");
     refused("source=old,mode=999", "invalid mode specified");
@@ -332,7 +332,7 @@ fn selectors_keep_a_secret_from_services_and_nodes_without_their_labels() {
 }
 
 #[test]
-fn nodes_are_listed_inspected_labelled_and_removed() {
+fn nodes_are_listed_inspected_labeled_and_removed() {
     let data = Data::new();
     assert_eq!(data.ok(&["node", "ls"]), "ID        TASKS     LABELS\nnode      0         ");
     data.ok(&["node", "add", "w10", "-l", "zone=pci", "-l", "ssd"]);

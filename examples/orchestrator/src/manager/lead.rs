@@ -9,7 +9,7 @@ use nodeseal::id::{NodeId, ServiceId, TaskId};
 use openraft::ChangeMembers;
 use tokio::time::{sleep, timeout};
 
-use super::enrol::MANAGERS;
+use super::enroll::MANAGERS;
 use super::{PATIENCE, PAUSE, Running};
 use crate::Result;
 use crate::authority::Role;

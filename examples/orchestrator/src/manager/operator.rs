@@ -9,7 +9,7 @@ use nodeseal::{Keyring, Protector, Reason};
 use sha2::{Digest, Sha256};
 
 use super::Running;
-use super::enrol::MANAGERS;
+use super::enroll::MANAGERS;
 use crate::Result;
 use crate::api::{Call, Reply};
 use crate::authority::{Role, hex};

@@ -69,7 +69,7 @@ impl Running {
         loop {
             let known = payload_key();
             let failed =
-                self.enrol().await.err().map(|error| error.to_string()).unwrap_or_default();
+                self.enroll().await.err().map(|error| error.to_string()).unwrap_or_default();
             if failed != last && !failed.is_empty() {
                 crate::say(&format!("{}: {failed}", self.me));
             }
@@ -85,7 +85,7 @@ impl Running {
         }
     }
 
-    async fn enrol(&self) -> Result<()> {
+    async fn enroll(&self) -> Result<()> {
         let mut last = self.enrolled.last.lock().await;
         // Without a certificate, the leader cannot be asked for the rest.
         let certified = self.renew_papers().await;
