@@ -1,0 +1,76 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  # New advisories appear without a commit.
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # The tests mount file systems and start daemons.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --volume /dev:/dev --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        stages:
+          - format dependencies
+          - lint api
+          - test examples manual nemesis
+          - optimized aarch64
+          - benches providers
+          - fuzz
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global safe.directory "$PWD" && rustup component add clippy rustfmt
+      - run: .ci/run ${{ matrix.stages }}
+
+  full:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --volume /dev:/dev --volume /tmp
+    strategy:
+      fail-fast: false
+      matrix:
+        stages: [features, msrv minimal semver targets, s390x, builds, benches, package, dist, faults]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - run: git config --global safe.directory "$PWD" && rustup component add clippy
+      - run: .ci/full ${{ matrix.stages }}
+
+  platforms:
+    runs-on: ${{ matrix.os }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { os: ubuntu-24.04-arm, command: test --all-features }
+          - { os: macos-14, command: test --features cluster }
+          - { os: windows-2022, command: check --features cluster }
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo ${{ matrix.command }} --locked --lib
+
+  history:
+    if: github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+          ref: ${{ github.event.pull_request.head.sha }}
+      - run: .ci/history "origin/$GITHUB_BASE_REF"
