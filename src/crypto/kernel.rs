@@ -1,4 +1,4 @@
-//! The kernels of XSalsa20-Poly1305, and which of them this processor runs.
+//! The XSalsa20-Poly1305 kernels, and the selection of one for this processor.
 //!
 //! | kernel | needs | Salsa20 | Poly1305 |
 //! |---|---|---|---|
@@ -8,8 +8,8 @@
 //! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks by lanes |
 //! | `portable` | nothing | one block on integers; 4 by lanes of SSE2 or NEON, at first with one beside | one block on integers |
 //!
-//! What a kernel computes with secrets stays in registers and in its frames, and the stack that it used
-//! is overwritten whenever it returns: nothing in the kernels wipes anything.
+//! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
+//! it returns, so the kernels wipe nothing themselves.
 //!
 //! A kernel with vectors is a set of functions that need processor features. Its value in [`Kernel`]
 //! is made only where those were found, and is the one way to call them.
@@ -56,11 +56,11 @@ pub(crate) struct Message<'a> {
     pub(crate) suffix: [u8; 8],
     /// The tag, and after it the text.
     pub(crate) sealed: &'a mut [u8],
-    /// Whether it was sealed, or opened: what is shorter than a tag, or has a wrong one, is not.
+    /// `true` if the message was sealed or opened, `false` if it is shorter than a tag or not authentic.
     pub(crate) right: bool,
 }
 
-/// Where the blocks of one pass stand: each in its stream.
+/// The stream position of each block in one pass.
 #[cfg(target_arch = "x86_64")]
 #[derive(Clone, Copy)]
 struct Places<const N: usize> {
@@ -68,7 +68,7 @@ struct Places<const N: usize> {
     counters: [u64; N],
 }
 
-/// What a call is for, of how many bytes where that matters.
+/// The kind of a call, with its length where that matters.
 #[derive(Clone, Copy)]
 enum Call {
     Derive,
@@ -105,7 +105,7 @@ macro_rules! dispatch {
 }
 
 impl Kernel {
-    /// The fastest that the processor can run, unless the build is for another one.
+    /// Returns the fastest supported kernel, unless the build forces another.
     #[inline]
     pub(crate) fn current() -> Self {
         static CURRENT: OnceLock<Kernel> = OnceLock::new();
@@ -121,7 +121,7 @@ impl Kernel {
             .get_or_init(|| Self::available().find(Self::is_built_for).unwrap_or(Self::Portable))
     }
 
-    /// Reports whether the build lets it run: `--cfg nodeseal_kernel="avx2"` holds everything to one.
+    /// Returns `true` if the build allows this kernel. `--cfg nodeseal_kernel="avx2"` forces a single one.
     fn is_built_for(&self) -> bool {
         let only = if cfg!(nodeseal_kernel = "portable") {
             "portable"
@@ -135,7 +135,7 @@ impl Kernel {
         self.name().starts_with(only)
     }
 
-    /// Those that the processor can run, fastest first.
+    /// Returns the supported kernels, fastest first.
     pub(crate) fn available() -> impl Iterator<Item = Self> {
         #[cfg(target_arch = "x86_64")]
         let vector = Avx512::detect()
@@ -163,7 +163,7 @@ impl Kernel {
         }
     }
 
-    /// Why the processor runs it, and not another one.
+    /// Returns the reason for selecting this kernel.
     pub(crate) fn reason(self) -> String {
         #[cfg(target_arch = "x86_64")]
         let (who, why) = (
@@ -183,7 +183,7 @@ impl Kernel {
         format!("{who} {why}")
     }
 
-    /// How much stack a call uses at most, in bytes.
+    /// Returns the maximum stack use of a call, in bytes.
     const fn depth(self, call: Call) -> usize {
         // Unoptimized code keeps every vector on the stack.
         if cfg!(debug_assertions) {
@@ -207,12 +207,12 @@ impl Kernel {
         dispatch!(self, Call::Derive, derive(key, input, out));
     }
 
-    /// Encrypts `data` under a subkey and gives its tag.
+    /// Encrypts `data` under a subkey and returns its tag.
     pub(crate) fn seal(self, key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
         dispatch!(self, Call::Seal(data.len()), seal(key, suffix, data))
     }
 
-    /// Decrypts `data` under a subkey if its tag is right, and tells whether it is.
+    /// Decrypts `data` under a subkey and returns `true` if its tag is authentic.
     pub(crate) fn open(
         self,
         key: &[u8; 32],
@@ -223,13 +223,13 @@ impl Kernel {
         dispatch!(self, Call::Open(data.len()), open(key, suffix, tag, data))
     }
 
-    /// The tag of `data` under a one-time key.
+    /// Returns the tag of `data` under a one-time key.
     #[cfg(test)]
     fn mac(self, key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
         dispatch!(self, Call::Seal(data.len()), mac(key, data))
     }
 
-    /// The tags of eight texts, each under the one-time key that its block begins with.
+    /// Returns the tags of eight texts, each under the one-time key that its block begins with.
     #[cfg(test)]
     fn macs(self, keys: &[[u8; 64]; 8], texts: &[&[u8]]) -> [[u8; TAG_LEN]; 8] {
         let mut tags = [[0; TAG_LEN]; 8];
@@ -249,7 +249,7 @@ impl Kernel {
         tags
     }
 
-    /// As [`Kernel::seal`], under the subkey of `key` and `prefix`.
+    /// Like [`Kernel::seal`], under the subkey of `key` and `prefix`.
     pub(crate) fn derive_seal(
         self,
         key: &[u8; 32],
@@ -260,7 +260,7 @@ impl Kernel {
         dispatch!(self, Call::Seal(data.len()), derive_seal(key, prefix, suffix, data))
     }
 
-    /// As [`Kernel::open`], under the subkey of `key` and `prefix`.
+    /// Like [`Kernel::open`], under the subkey of `key` and `prefix`.
     pub(crate) fn derive_open(
         self,
         key: &[u8; 32],
@@ -272,12 +272,12 @@ impl Kernel {
         dispatch!(self, Call::Open(data.len()), derive_open(key, prefix, suffix, tag, data))
     }
 
-    /// As [`Kernel::seal`], for each of `messages`.
+    /// Like [`Kernel::seal`], for each of `messages`.
     pub(crate) fn seal_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
         dispatch!(self, Call::Many, seal_many(key, messages));
     }
 
-    /// As [`Kernel::open`], for each of `messages`.
+    /// Like [`Kernel::open`], for each of `messages`.
     pub(crate) fn open_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
         dispatch!(self, Call::Many, open_many(key, messages));
     }
@@ -300,7 +300,7 @@ pub(crate) mod force {
 
     /// Runs `call` on `kernel`.
     pub(crate) fn on<T>(kernel: Kernel, call: impl FnOnce() -> T) -> T {
-        /// Also a panic ends it.
+        /// Ends the override, even on a panic.
         struct Restore(Option<Kernel>);
         impl Drop for Restore {
             fn drop(&mut self) {

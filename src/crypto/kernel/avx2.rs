@@ -20,24 +20,24 @@ use crate::crypto::verdict::equal;
 pub(super) use self::lanes::at;
 pub(super) use self::stream::stream;
 
-/// Up to which length a message is encrypted with blocks of diagonals, in bytes: the first half of block 0 is
+/// The maximum length at which a message is encrypted with blocks of diagonals, in bytes: the first half of block 0 is
 /// the authenticator's.
 const SHORT: usize = FEW - 32;
 /// The first blocks of longer messages: one on the integer units, and eight by lanes.
 const NINE: usize = 1 + EIGHT;
-/// What they are for, in bytes.
+/// The number of message bytes that they cover.
 const NEAR: usize = NINE * 64 - 32;
-/// From which length on the powers of `r` are worth their price, in bytes.
+/// The minimum length at which the powers of `r` pay off, in bytes.
 const WIDE: usize = 512;
-/// How much is encrypted before it is authenticated, in bytes: stays in the first cache.
+/// The number of bytes encrypted before they are authenticated, chosen to fit the L1 cache.
 const PIECE: usize = 16 << 10;
 
-/// The first blocks of longer messages, aligned, and with them the frames below: vectors that lie across two lines of
-/// the cache cost more.
+/// The first blocks of longer messages. Aligning them also aligns the frames below, which matters because vectors that
+/// span two cache lines are slower.
 #[repr(align(32))]
 struct Near([[u8; 64]; NINE]);
 
-/// How much stack a call uses at most, in bytes.
+/// Returns the maximum stack use of a call, in bytes.
 pub(super) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1536,
@@ -55,7 +55,7 @@ pub(super) fn seal(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TA
     }
 }
 
-/// Opens `data` under a subkey, if the tag is right.
+/// Opens `data` under a subkey if the tag is authentic.
 #[target_feature(enable = "avx2")]
 pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     match data.len() {
@@ -94,7 +94,7 @@ fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
     let mut poly = seal_near(&stream, data);
     let len = data.len();
     if len < WIDE {
-        // The first blocks were for more than that.
+        // The first blocks covered more than that.
         return poly.tag(data);
     }
     let powers = Powers::new(&poly);
@@ -114,8 +114,8 @@ fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
     poly.finish()
 }
 
-/// Encrypts what the first blocks are for, and gives the authenticator. The blocks leave the stack before more is put
-/// there.
+/// Encrypts the bytes that the first blocks cover, and returns the authenticator. The blocks leave the stack before it
+/// grows further.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn seal_near(stream: &Stream, data: &mut [u8]) -> Poly64 {
@@ -144,13 +144,13 @@ fn open_long(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [
     right
 }
 
-/// Seals or opens `messages`. Here, so that all of it may use the features.
+/// Seals or opens `messages`. Defined here so that all of it can use the CPU features.
 #[target_feature(enable = "avx2")]
 pub(super) fn many(lanes: Avx2, way: Direction, key: &[u8; 32], messages: &mut [Message<'_>]) {
     many::run(lanes, way, key, messages);
 }
 
-/// The tag of `data` under a one-time key.
+/// Returns the tag of `data` under a one-time key.
 #[cfg(test)]
 #[target_feature(enable = "avx2")]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
@@ -159,7 +159,7 @@ pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     poly.finish()
 }
 
-/// The tags of texts, each under the one-time key that its block begins with.
+/// Returns the tags of texts, each under the one-time key that its block begins with.
 #[target_feature(enable = "avx2")]
 pub(super) fn macs(
     keys: &[[u8; 64]; ABREAST],
@@ -169,7 +169,7 @@ pub(super) fn macs(
     let pairs = tags.as_chunks_mut::<2>().0.iter_mut().zip(keys.as_chunks::<2>().0);
     for ((tags, keys), texts) in pairs.zip(texts.chunks(2)) {
         let mut polys = [authenticator(&keys[..1]), authenticator(&keys[1..])];
-        // Block waits for block: those of two short texts are taken in turn.
+        // Each block depends on the previous one, so two short texts are interleaved.
         if let [one, two] = texts
             && one.len().max(two.len()) < 2 * WIDE
         {
@@ -191,14 +191,14 @@ pub(super) fn macs(
     }
 }
 
-/// XORs a block into the beginning of `data`, as far as both go.
+/// XORs a block into the beginning of `data`, up to the shorter length.
 #[inline]
 #[target_feature(enable = "avx2")]
 pub(super) fn xor(data: &mut [u8], block: &[u8; 64]) {
     words::xor_block(data, block);
 }
 
-/// Takes in all of `data`. Not inlined, for the powers to leave the stack before more of the stream is made.
+/// Absorbs all of `data`. It is not inlined, so the powers leave the stack before more keystream is computed.
 #[inline(never)]
 #[target_feature(enable = "avx2")]
 fn update(poly: &mut Poly64, data: &[u8]) {
@@ -208,7 +208,7 @@ fn update(poly: &mut Poly64, data: &[u8]) {
     }
 }
 
-/// Makes as many blocks as `len` bytes take, at most six; gives the authenticator.
+/// Computes the blocks for `len` bytes, at most six, and returns the authenticator.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn begin(
@@ -221,7 +221,7 @@ fn begin(
     authenticator(blocks)
 }
 
-/// The authenticator whose key is the first half of block 0.
+/// Returns the authenticator whose key is the first half of block 0.
 #[inline(always)]
 fn authenticator(blocks: &[[u8; 64]]) -> Poly64 {
     blocks
@@ -230,7 +230,7 @@ fn authenticator(blocks: &[[u8; 64]]) -> Poly64 {
         .map_or_else(|| Poly64::new(0, 0), Poly64::from_key)
 }
 
-/// The stream from its 33rd byte on.
+/// Returns the stream from its 33rd byte on.
 #[inline(always)]
 fn stream_of(blocks: &[[u8; 64]]) -> &[u8] {
     blocks.as_flattened().get(32..).unwrap_or_default()

@@ -25,21 +25,21 @@ use crate::crypto::verdict::equal;
 
 pub(super) use self::lanes::{at, stream};
 
-/// Up to which length a message is encrypted with blocks of diagonals, in bytes.
+/// The maximum length at which a message is encrypted with blocks of diagonals, in bytes.
 const MEDIUM: usize = room(8);
 const BEYOND_MEDIUM: usize = MEDIUM + 1;
-/// Up to which length it is encrypted with block 0 and sixteen more that stay in registers, in bytes.
+/// The maximum length at which it is encrypted with block 0 and sixteen more that stay in registers, in bytes.
 const NEAR: usize = 64 * LANES;
-/// From which length on the powers of `r` are worth their price, in bytes.
+/// The minimum length at which the powers of `r` pay off, in bytes.
 const WIDE: usize = BEYOND_MEDIUM;
-/// From which length on more of them are.
+/// The minimum length at which higher powers pay off.
 const LONG: usize = 2 << 10;
-/// Up to which length many messages are authenticated faster abreast than with powers, in bytes.
+/// The maximum length at which 8-way authentication is faster than using powers, in bytes.
 const MANY: usize = 3 << 10;
-/// How much is encrypted before it is authenticated, in bytes: stays in the first cache.
+/// The number of bytes encrypted before they are authenticated, chosen to fit the L1 cache.
 const PIECE: usize = 8 << 10;
 
-/// How much stack a call uses at most, in bytes.
+/// Returns the maximum stack use of a call, in bytes.
 pub(super) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=NEAR) | Call::Open(..=MEDIUM) => 1024,
@@ -80,7 +80,7 @@ pub(super) fn derive_and_seal(
     }
 }
 
-/// Opens `data` under a subkey, if the tag is right.
+/// Opens `data` under a subkey if the tag is authentic.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     match data.len() {
@@ -90,7 +90,7 @@ pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: 
     }
 }
 
-/// As [`open`], under the subkey of `key` and `prefix`.
+/// Like [`open`], under the subkey of `key` and `prefix`.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn derive_and_open(
     key: &[u8; 32],
@@ -114,12 +114,12 @@ fn derived(key: &[u8; 32], prefix: &[u8; 16]) -> [u8; 32] {
     subkey
 }
 
-/// For how many bytes `blocks` blocks are enough: the first half of the first is the authenticator's.
+/// Returns the number of bytes that `blocks` blocks cover. The first half block is the authenticator's key.
 const fn room(blocks: usize) -> usize {
     blocks * 64 - 32
 }
 
-/// The tags of at most eight texts, each under the one-time key that its block begins with.
+/// Returns the tags of at most eight texts, each under the one-time key that its block begins with.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn macs(
     keys: &[[u8; 64]; ABREAST],
@@ -162,7 +162,7 @@ pub(super) fn macs(
     }
 }
 
-/// XORs a block into the beginning of `data`, as far as both go.
+/// XORs a block into the beginning of `data`, up to the shorter length.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn xor(data: &mut [u8], block: &[u8; 64]) {
@@ -172,13 +172,13 @@ pub(super) fn xor(data: &mut [u8], block: &[u8; 64]) {
     }
 }
 
-/// Seals or opens `messages`. Here, so that all of it may use the features.
+/// Seals or opens `messages`. Defined here so that all of it can use the CPU features.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn many(lanes: Avx512, way: Direction, key: &[u8; 32], messages: &mut [Message<'_>]) {
     many::run(lanes, way, key, messages);
 }
 
-/// The tag of `data` under a one-time key.
+/// Returns the tag of `data` under a one-time key.
 #[cfg(test)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
@@ -296,7 +296,7 @@ fn xor_start(data: &mut [u8], stream: &[u8; 32]) {
     }
 }
 
-/// The authenticator whose key is the first half of block 0, and the second half.
+/// Returns the authenticator whose key is the first half of block 0, and the second half.
 #[inline(always)]
 fn split(first: &[u8; 64]) -> (Poly64, &[u8; 32]) {
     match first.as_chunks::<32>().0 {
@@ -311,7 +311,7 @@ fn split(first: &[u8; 64]) -> (Poly64, &[u8; 32]) {
 fn xor_near(zero: __m512i, blocks: [__m512i; LANES], data: &mut [u8]) {
     let (chunks, part) = data.as_chunks_mut::<64>();
     let (mut chunks, mut before, mut stream) = (chunks.iter_mut(), zero, zero);
-    // By value, and left where the data ends: so it is unrolled, and the blocks stay in registers.
+    // Iterating by value with an early exit gets the loop unrolled and keeps the blocks in registers.
     for block in blocks {
         stream = _mm512_shuffle_i64x2::<0b01_00_11_10>(before, block);
         let Some(chunk) = chunks.next() else { break };

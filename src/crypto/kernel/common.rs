@@ -4,7 +4,7 @@
 use super::words::start;
 use super::words::{Block, quarter, turned};
 
-/// State that the blocks of one stream have in common whose counters have the same high word.
+/// State shared by the blocks of one stream whose counters have the same high word.
 ///
 /// They differ in word 8, the counter's low word. In the first double round it gets into words 12 and 0 of
 /// its column, not into the other columns; and of the rows neither into that of words 5, 6, 7 and 4 nor into
@@ -49,7 +49,7 @@ impl Common {
         Self { input, x, column4, row8, row12 }
     }
 
-    /// Makes the block at `counter`, and leaves its second half out unless it is `whole`.
+    /// Computes the block at `counter`, and leaves its second half out unless it is `whole`.
     #[inline(always)]
     fn block(&self, counter: u32, whole: bool, out: &mut [u8; 64]) {
         let mut start = self.input;
@@ -77,7 +77,7 @@ impl Common {
         }
     }
 
-    /// What the first double round makes of the block at `counter`.
+    /// Returns the block at `counter` after the first double round.
     #[inline(always)]
     fn first_round(&self, counter: u32) -> [u32; 16] {
         let mut x = self.x;
@@ -96,7 +96,7 @@ impl Common {
     }
 }
 
-/// Makes block 0 and what `len` bytes behind its first half take of block 1.
+/// Computes block 0, and as much of block 1 as a message of `len` bytes needs.
 #[inline(never)]
 pub(super) fn two(start: &[u32; 16], len: usize, [zero, one]: &mut [[u8; 64]; 2]) {
     let common = Common::from(*start);

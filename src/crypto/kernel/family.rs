@@ -1,11 +1,11 @@
-//! Which processors take a step of a chain faster on integers than in vectors.
+//! Identifies processors on which dependent steps run faster on integers than in vectors.
 //!
-//! A subkey is one chain: each of its 320 steps needs the one before, so that nothing counts but how long a
-//! step takes. Where a vector's takes two cycles, the integer units are faster, though they take more steps.
+//! Each of a subkey's 320 steps depends on the previous one, so only latency matters. If a vector step takes two
+//! cycles, the integer units are faster even though they need more steps.
 
 use core::fmt;
 
-/// A processor's vendor and design, as it tells them itself.
+/// The vendor and design that a processor reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Family {
     vendor: [u8; 12],
@@ -20,13 +20,13 @@ impl Family {
         let words = [b.to_le_bytes(), d.to_le_bytes(), c.to_le_bytes()];
         vendor.copy_from_slice(words.as_flattened());
         let (base, model) = (signature >> 8 & 0xf, signature >> 4 & 0xf);
-        // Family and model go on in other bits where these are full.
+        // Family and model continue in the extended bits if these are full.
         let family = if base == 0xf { base + (signature >> 20 & 0xff) } else { base };
         let high = if base == 0xf || base == 6 { signature >> 12 & 0xf0 } else { 0 };
         Self { vendor, family, model: high | model }
     }
 
-    /// Reports whether it was measured that it derives subkeys faster on integers than with AVX-512.
+    /// Returns `true` if subkey derivation was measured to be faster on integers than with AVX-512.
     pub(super) fn chains_on_integers(self) -> bool {
         // Zen 5: 63 ns instead of 123.
         self.vendor == *b"AuthenticAMD" && self.family == 0x1a

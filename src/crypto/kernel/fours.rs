@@ -5,7 +5,7 @@ use quad::{Beside, Quad, add, begin, load, quad, rows, spread, store, turn, xor}
 
 use super::words;
 
-/// How many blocks one pass makes.
+/// The number of blocks per pass.
 const FOUR: usize = 4;
 /// Length of a pass, in bytes.
 pub(super) const PASS: usize = FOUR * 64;
@@ -35,19 +35,19 @@ macro_rules! double_round {
     };
 }
 
-// Behind the macros, which it uses.
+// Declared after the macros that it uses.
 #[cfg_attr(target_arch = "x86_64", path = "fours/sse2.rs")]
 #[cfg_attr(target_arch = "aarch64", path = "fours/neon.rs")]
 mod quad;
 
-/// Blocks 0 to 4; `start` is what they start from but for the counter.
+/// Returns blocks 0 to 4; `start` is their initial state without the counter.
 #[inline]
 pub(super) fn first(start: &[u32; 16]) -> [[u8; 64]; FIRST] {
     // SAFETY: SSE2 is a part of x86-64, and NEON of the aarch64 that std runs on.
     unsafe { five(start) }
 }
 
-/// XORs the stream from block `counter` on into `data`.
+/// XORs the stream from block `counter` onward into `data`.
 #[inline]
 pub(super) fn apply(start: &[u32; 16], counter: u64, data: &mut [[u8; PASS]]) {
     // SAFETY: as above.
@@ -86,7 +86,7 @@ fn passes(start: &[u32; 16], counter: u64, data: &mut [[u8; PASS]]) {
     }
 }
 
-/// The input of the blocks from `counter` on.
+/// Returns the input of the blocks from `counter` on.
 #[inline]
 #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse2"))]
 #[cfg_attr(target_arch = "aarch64", target_feature(enable = "neon"))]
@@ -103,7 +103,7 @@ fn input(start: &[u32; 16], counter: u64) -> [Quad; 16] {
     input
 }
 
-/// Writes the blocks that the rounds made `x` of to `data` or, if `XOR`, into it.
+/// Finishes the blocks from `x`, the result of the rounds, and writes them to `data` or, if `XOR`, XORs them into it.
 #[inline]
 #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse2"))]
 #[cfg_attr(target_arch = "aarch64", target_feature(enable = "neon"))]

@@ -15,25 +15,25 @@ use crate::crypto::verdict::equal;
 pub(super) const LANES: usize = 16;
 /// Messages that are authenticated at once.
 pub(super) const ABREAST: usize = 8;
-/// How many of a pass's blocks must be of use for it to be left to one message.
+/// The minimum number of useful blocks for a message to get a pass of its own.
 const FILLED: usize = 12;
 
-/// What a kernel brings to batches.
+/// The operations that a kernel provides for batches.
 pub(super) trait Lanes: Copy {
     /// The blocks at the first `used` places.
     fn at(self, key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]);
 
-    /// XORs the stream from block `counter` on into `data`.
+    /// XORs the stream from block `counter` onward into `data`.
     fn stream(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
 
-    /// XORs a block into the beginning of `data`, as far as both go.
+    /// XORs a block into the beginning of `data`, up to the shorter length.
     fn xor(self, data: &mut [u8], block: &[u8; 64]);
 
     /// The tags of at most eight texts, each under the one-time key that its block begins with.
     fn macs(self, keys: &[[u8; 64]; ABREAST], texts: &[&[u8]], tags: &mut [[u8; TAG_LEN]; ABREAST]);
 }
 
-/// What is done to the messages.
+/// The operation to apply to the messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Direction {
     Seal,
@@ -53,7 +53,7 @@ pub(super) fn run<L: Lanes>(
     for group in messages.chunks_mut(LANES) {
         let mut plans = [Plan::new(0); LANES];
         for (at, (message, plan)) in group.iter_mut().zip(&mut plans).enumerate() {
-            // What is shorter than a tag takes a lane for nothing.
+            // A message shorter than a tag wastes its lane.
             message.right = message.sealed.len() >= TAG_LEN;
             *plan = Plan::new(message.sealed.len());
             pass.add(at, 0, message.suffix);
@@ -84,7 +84,7 @@ pub(super) fn run<L: Lanes>(
     }
 }
 
-/// Works block 0 and the blocks that are not shared into a message.
+/// Applies block 0 and the unshared blocks to a message.
 #[inline(always)]
 fn begin<L: Lanes>(
     lanes: L,
@@ -105,8 +105,7 @@ fn begin<L: Lanes>(
     }
 }
 
-/// Gives `call` the tag of each message, and the one that it should have; what `call` says of it is
-/// whether the message is right.
+/// Passes each message's computed and expected tags to `call`, which returns `true` if the message is authentic.
 #[inline(always)]
 fn authenticate<L: Lanes>(
     lanes: L,
@@ -130,8 +129,7 @@ fn authenticate<L: Lanes>(
     }
 }
 
-/// How a message's blocks are made: block 0 shared, blocks 1 to `alone` by themselves, and the rest
-/// up to `last` shared.
+/// The division of a message's blocks: block 0 shares a pass, blocks 1 to `alone` do not, and the rest up to `last` do.
 #[derive(Clone, Copy)]
 struct Plan {
     alone: usize,
@@ -146,7 +144,7 @@ impl Plan {
         Self { alone: if over >= FILLED { last } else { last - over }, last }
     }
 
-    /// The shared blocks, but block 0, each with its message's number.
+    /// Returns the shared blocks, but block 0, each with its message's number.
     #[inline(always)]
     fn shared(&self, at: usize) -> impl Iterator<Item = (usize, usize)> + use<> {
         (self.alone + 1..self.last + 1).map(move |block| (at, block))
@@ -156,7 +154,7 @@ impl Plan {
 /// The lanes of one pass.
 struct Pass {
     places: Places<LANES>,
-    /// Whose blocks they hold.
+    /// The message that each lane belongs to.
     owners: [usize; LANES],
     used: usize,
 }
@@ -179,7 +177,7 @@ impl Pass {
         self.used += 1;
     }
 
-    /// Fills the lanes that are left, and tells whether any is used.
+    /// Fills the remaining lanes, and returns `true` if any is used.
     #[inline(always)]
     fn fill(
         &mut self,
@@ -194,7 +192,7 @@ impl Pass {
         self.used > 0
     }
 
-    /// Works the blocks from lane `from` on into their messages, and begins anew.
+    /// Applies the blocks starting at lane `from` to their messages, and starts a new pass.
     #[inline(always)]
     #[expect(clippy::cast_possible_truncation, reason = "it was the number of a block in memory")]
     fn finish<L: Lanes>(

@@ -4,7 +4,7 @@
 
 use core::arch::x86_64::*;
 
-/// The first `data.len()` bytes, at most 64, and zeros.
+/// Loads `data`, at most 64 bytes, padded with zeros.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw")]
 pub(super) fn load_part(data: &[u8]) -> __m512i {
@@ -12,7 +12,7 @@ pub(super) fn load_part(data: &[u8]) -> __m512i {
     unsafe { _mm512_maskz_loadu_epi8(mask(data.len()), data.as_ptr().cast()) }
 }
 
-/// The first `data.len()` bytes, at most 64.
+/// Stores the first `data.len()` bytes, at most 64.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw")]
 pub(super) fn store_part(data: &mut [u8], vector: __m512i) {
@@ -49,7 +49,7 @@ whole!(load128, store128, __m128i, 16, "sse2", _mm_loadu_si128, _mm_storeu_si128
 whole!(load256, store256, __m256i, 32, "avx", _mm256_loadu_si256, _mm256_storeu_si256);
 whole!(load512, store512, __m512i, 64, "avx512f", _mm512_loadu_si512, _mm512_storeu_si512);
 
-/// Eight words, as they stand in memory.
+/// Returns eight words, in memory order.
 #[inline]
 #[target_feature(enable = "avx512f")]
 pub(super) fn load_words512(words: &[u64; 8]) -> __m512i {
@@ -57,7 +57,7 @@ pub(super) fn load_words512(words: &[u64; 8]) -> __m512i {
     unsafe { _mm512_loadu_si512(words.as_ptr().cast()) }
 }
 
-/// Four words, as they stand in memory.
+/// Returns four words, in memory order.
 #[inline]
 #[target_feature(enable = "avx")]
 pub(super) fn load_words256(words: &[u64; 4]) -> __m256i {

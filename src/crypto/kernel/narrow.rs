@@ -10,7 +10,7 @@
 //! d4 = h0·r4 + h1·r3 + h2·r2 + h3·r1 + h4·r0
 //! ```
 //!
-//! Limbs are below 2²⁷ where a product begins, `s` below 2²⁹: all are in the multiplier's reach, and sums
+//! Limbs are below 2²⁷ where a product begins, `s` below 2²⁹: all are in the multiplier's range, and sums
 //! of twenty products below 2⁶¹.
 
 /// The arithmetic for one width of vectors. The module that calls it names its [`Vector`] and the intrinsics
@@ -27,13 +27,13 @@ macro_rules! narrow {
             s: [Vector; 4],
         }
 
-        /// Bits of numbers, in all lanes. The compiler is not to know them: it would take the products for
-        /// those of 64 bits, for which it needs three multiplications each.
+        /// Bit masks in all lanes. They are hidden from the compiler, which would otherwise use 64-bit products that
+        /// take three multiplications each.
         #[derive(Clone, Copy)]
         struct Bits {
-            /// Of which a limb consists.
+            /// The bits of a limb.
             limb: Vector,
-            /// What stands above a whole block, in its last limb.
+            /// The padding bit of a whole block, in its last limb.
             end: Vector,
         }
 
@@ -46,7 +46,7 @@ macro_rules! narrow {
         }
 
         impl Limbs {
-            /// A power in all lanes. As with the bits, the compiler is not to know how large a limb is.
+            /// Returns a power in all lanes. As with the bits, the compiler must not know how large a limb is.
             #[inline]
             #[target_feature(enable = $features)]
             fn spread(power: Power) -> Self {
@@ -68,7 +68,7 @@ macro_rules! narrow {
                 Factor { r, s }
             }
 
-            /// Each lane's number from its two words; what is above them is zero.
+            /// Returns each lane's number from its two words; what is above them is zero.
             #[inline]
             #[target_feature(enable = $features)]
             fn new(low: Vector, high: Vector, Bits { limb, .. }: Bits) -> Self {
@@ -82,7 +82,7 @@ macro_rules! narrow {
                 ])
             }
 
-            /// The same for whole blocks, with the bit above.
+            /// The same for whole blocks, with the padding bit.
             #[inline]
             #[target_feature(enable = $features)]
             fn block(low: Vector, high: Vector, bits: Bits) -> Self {
@@ -111,7 +111,7 @@ macro_rules! narrow {
                 Self([d0, d1, d2, d3, d4])
             }
 
-            /// Two chains of carries: 0 to 1 to 2 to 3, and 3 to 4 to 0 to 1.
+            /// Returns two chains of carries: 0 to 1 to 2 to 3, and 3 to 4 to 0 to 1.
             #[inline]
             #[target_feature(enable = $features)]
             fn carried(self, Bits { limb, .. }: Bits) -> Limbs {

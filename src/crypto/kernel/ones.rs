@@ -7,7 +7,7 @@ pub(super) const FIRST: usize = 1;
 /// Length of a pass, in bytes.
 pub(super) const PASS: usize = 64;
 
-/// Block 0.
+/// Returns block 0.
 #[inline]
 pub(super) fn first(start: &[u32; 16]) -> [[u8; 64]; FIRST] {
     let mut out = [[0; 64]];
@@ -15,7 +15,7 @@ pub(super) fn first(start: &[u32; 16]) -> [[u8; 64]; FIRST] {
     out
 }
 
-/// XORs the stream from block `counter` on into `data`.
+/// XORs the stream from block `counter` onward into `data`.
 #[inline]
 pub(super) fn apply(start: &[u32; 16], counter: u64, data: &mut [[u8; PASS]]) {
     for (data, counter) in data.iter_mut().zip(counter..) {

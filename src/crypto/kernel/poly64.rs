@@ -1,7 +1,7 @@
 //! Poly1305 on 64-bit integers, one block at a time.
 //!
 //! `h` is kept in two words and a few bits, `h0 + h1·2⁶⁴ + h2·2¹²⁸`. Clamping leaves `r0, r1 < 2⁶⁰`
-//! and `r1` a multiple of four, so what stands at 2¹²⁸ times `r1` folds back without a remainder:
+//! and `r1` a multiple of four, so the part at 2¹²⁸ times `r1` folds back without a remainder:
 //! `2¹²⁸·r1 = 2¹³⁰·r1/4 ≡ 5·r1/4 = r1 + r1/4`, here `s1`. Hence
 //!
 //! ```text
@@ -19,7 +19,7 @@ use crate::crypto::TAG_LEN;
 /// The bits that `r` may have.
 const CLAMP: u128 = 0x0fff_fffc_0fff_fffc_0fff_fffc_0fff_ffff;
 
-/// Number of blocks that are taken in between two jumps.
+/// Number of blocks that are absorbed between two jumps.
 const RUN: usize = if cfg!(target_arch = "aarch64") { 8 } else { 1 };
 
 /// The state of one authenticator.
@@ -31,7 +31,7 @@ pub(crate) struct Poly64 {
 }
 
 impl Poly64 {
-    /// A one-time authenticator: `r` is the key's first half, unclamped, what is added at the end
+    /// Returns a one-time authenticator: `r` is the key's first half, unclamped, what is added at the end
     /// its second.
     #[inline(always)]
     pub(super) fn new(r: u128, pad: u128) -> Self {
@@ -40,7 +40,7 @@ impl Poly64 {
         Self { r: [r0, r1], s1: r1 + (r1 >> 2), h: [0; 3], pad }
     }
 
-    /// As [`Poly64::new`], from the 32 bytes of the key.
+    /// Like [`Poly64::new`], from the 32 bytes of the key.
     #[inline(always)]
     pub(crate) fn from_key(key: &[u8; 32]) -> Self {
         let (halves, _) = key.as_chunks::<16>();
@@ -50,7 +50,7 @@ impl Poly64 {
         }
     }
 
-    /// Takes in `data`; unless it is the last call, a multiple of 16 bytes.
+    /// Absorbs `data`; unless it is the last call, a multiple of 16 bytes.
     #[inline(always)]
     pub(super) fn update(&mut self, data: &[u8]) {
         let (blocks, tail) = data.as_chunks::<16>();
@@ -64,13 +64,13 @@ impl Poly64 {
             self.block(u128::from_le_bytes(*block), 1);
         }
         if !tail.is_empty() {
-            // The bit that ends the message stands behind its last byte.
+            // The padding bit follows the message's last byte.
             let last = read_tail(data, tail) | 1 << (8 * tail.len());
             self.block(last, 0);
         }
     }
 
-    /// Takes in `data`, and zeros up to a whole block.
+    /// Absorbs `data`, and zeros up to a whole block.
     #[inline(always)]
     pub(crate) fn update_padded(&mut self, data: &[u8]) {
         let (_, tail) = data.as_chunks::<16>();
@@ -80,7 +80,7 @@ impl Poly64 {
         }
     }
 
-    /// Takes in a block, and what stands above it: its own bit.
+    /// Absorbs a block and its padding bit.
     #[inline(always)]
     pub(super) fn block(&mut self, block: u128, top: u64) {
         let ([b0, b1], [r0, r1], [h0, h1, h2]) = (halves(block), self.r, self.h);
@@ -94,14 +94,14 @@ impl Poly64 {
         self.h = fold([d0, d1, h2 * r0 + carry]);
     }
 
-    /// The tag of all that was taken in, and `data`.
+    /// Returns the tag of all that was absorbed, and `data`.
     #[inline(always)]
     pub(crate) fn tag(mut self, data: &[u8]) -> [u8; TAG_LEN] {
         self.update(data);
         self.finish()
     }
 
-    /// The tag of all that was taken in.
+    /// Returns the tag of all that was absorbed.
     #[inline(always)]
     pub(super) fn finish(self) -> [u8; TAG_LEN] {
         // As h2 is at most 4, h is below 2·p, and p = 2¹³⁰ - 5 must come off exactly if h + 5 ≥ 2¹³⁰.
@@ -114,7 +114,7 @@ impl Poly64 {
     }
 }
 
-/// Brings what is at or above 2¹³⁰ back, five times.
+/// Folds the bits at or above 2¹³⁰ back in, multiplied by five.
 #[inline(always)]
 pub(super) fn fold([h0, h1, h2]: [u64; 3]) -> [u64; 3] {
     let (h0, carry) = h0.overflowing_add((h2 >> 2) * 5);
@@ -127,14 +127,14 @@ pub(super) fn wide(a: u64, b: u64) -> u128 {
     u128::from(a) * u128::from(b)
 }
 
-/// The low and the high half.
+/// Returns the low and the high half.
 #[inline(always)]
 #[expect(clippy::cast_possible_truncation, reason = "the low half is meant")]
 pub(super) const fn halves(x: u128) -> [u64; 2] {
     [x as u64, (x >> 64) as u64]
 }
 
-/// The last, incomplete block of `data`, which is `tail`.
+/// Returns the last, incomplete block of `data`, which is `tail`.
 #[inline(always)]
 fn read_tail(data: &[u8], tail: &[u8]) -> u128 {
     match data.last_chunk::<16>() {

@@ -6,12 +6,12 @@ use super::{Call, Message, Poly64, common, fours};
 use crate::crypto::TAG_LEN;
 use crate::crypto::verdict::equal;
 
-/// Up to which length a message takes two blocks, in bytes: the first half of block 0 is the authenticator's.
+/// The maximum length at which a message takes two blocks, in bytes: the first half of block 0 is the authenticator's.
 const SHORT: usize = 2 * 64 - 32;
-/// Up to which length it takes no more than [`fours::first`] makes.
+/// The maximum length that [`fours::first`] covers.
 const NEAR: usize = 5 * 64 - 32;
 
-/// How much stack a call uses at most, in bytes.
+/// Returns the maximum stack use of a call, in bytes.
 pub(super) const fn depth(call: Call) -> usize {
     match call {
         // Others have larger frames.
@@ -33,7 +33,7 @@ pub(super) fn seal(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TA
     }
 }
 
-/// Opens `data` under a subkey, if the tag is right.
+/// Opens `data` under a subkey if the tag is authentic.
 pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     let stream = Stream::new(key, suffix);
     match data.len() {
@@ -54,7 +54,7 @@ pub(super) fn derive_seal(
     seal(&subkey, suffix, data)
 }
 
-/// Opens `data` under the subkey of `key` and `prefix`, if the tag is right.
+/// Opens `data` under the subkey of `key` and `prefix` if the tag is authentic.
 pub(super) fn derive_open(
     key: &[u8; 32],
     prefix: &[u8; 16],
@@ -86,7 +86,7 @@ pub(super) fn open_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
     }
 }
 
-/// The tag of `data` under a one-time key.
+/// Returns the tag of `data` under a one-time key.
 #[cfg(test)]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     Poly64::from_key(key).tag(data)
@@ -94,7 +94,7 @@ pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
 
 /// The stream of one message.
 struct Stream {
-    /// What its blocks start from, but for the counter.
+    /// The initial state of its blocks, without the counter.
     start: [u32; 16],
 }
 
@@ -116,7 +116,7 @@ impl Stream {
         authenticator(&first).tag(data)
     }
 
-    /// Opens `data` likewise, if the tag is right.
+    /// Opens `data` likewise if the tag is authentic.
     #[inline(never)]
     fn open<const N: usize>(
         &self,
@@ -132,7 +132,7 @@ impl Stream {
         right
     }
 
-    /// Block 0 and what `len` bytes take of block 1.
+    /// Returns block 0 and what `len` bytes take of block 1.
     #[inline(always)]
     fn two(&self, len: usize) -> [[u8; 64]; 2] {
         let mut out = [[0; 64]; 2];
@@ -146,7 +146,7 @@ impl Stream {
         fours::first(&self.start)
     }
 
-    /// XORs the stream behind the authenticator's key, which begins with `first`, into `data`.
+    /// XORs the stream after the authenticator's key, which begins with `first`, into `data`.
     #[inline(always)]
     fn apply(&self, first: &[[u8; 64]], data: &mut [u8]) {
         let stream = &first.as_flattened()[32..];
@@ -161,7 +161,7 @@ impl Stream {
         }
     }
 
-    /// XORs the stream from block `counter` on into `data`.
+    /// XORs the stream from block `counter` onward into `data`.
     #[inline(never)]
     fn apply_from(&self, counter: u64, data: &mut [u8]) {
         let (passes, rest) = data.as_chunks_mut();
@@ -179,7 +179,7 @@ impl Stream {
     }
 }
 
-/// The authenticator whose key is the first half of block 0.
+/// Returns the authenticator whose key is the first half of block 0.
 #[inline(always)]
 fn authenticator(blocks: &[[u8; 64]]) -> Poly64 {
     let key = blocks.first().and_then(|zero| zero.first_chunk());

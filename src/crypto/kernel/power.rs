@@ -1,6 +1,6 @@
 //! The powers of Poly1305's `r`, on integers: what the kernels multiply many blocks by.
 //!
-//! Numbers are `x0 + x1·2⁴⁴ + x2·2⁸⁸`; as `2¹³² ≡ 20`, what stands at 2¹³² and above comes back twenty times.
+//! Numbers are `x0 + x1·2⁴⁴ + x2·2⁸⁸`; as `2¹³² ≡ 20`, the part at 2¹³² and above comes back twenty times.
 
 use super::poly64::{fold, halves, wide};
 
@@ -30,17 +30,17 @@ impl Power {
         let d1 = wide(h0, r1) + wide(h1, r0) + wide(h2, s2) + (d0 >> 44);
         let d2 = wide(h0, r2) + wide(h1, r1) + wide(h2, r0) + (d1 >> 44);
         let ([d0, _], [d1, _], [x2, _]) = (halves(d0), halves(d1), halves(d2));
-        // What is over counts 2¹³⁰.
+        // The overflow has weight 2¹³⁰.
         let [over, _] = halves(d2 >> 42);
         let x0 = (d0 & LIMB) + 5 * over;
         Self([x0 & LIMB, (d1 & LIMB) + (x0 >> 44), x2 & TOP])
     }
 
-    /// The number in limbs of 26 bits, for a multiplier of 32.
+    /// Returns the number in limbs of 26 bits, for a multiplier of 32.
     #[inline(always)]
     pub(super) const fn narrow(self) -> [u64; 5] {
         let (Self([x0, x1, x2]), limb) = (self, (1 << 26) - 1);
-        // What the middle limb has too much goes to the last one.
+        // The middle limb's excess carries into the last one.
         let (x1, x2) = (x1 & LIMB, x2 + (x1 >> 44));
         [
             x0 & limb,
@@ -52,7 +52,7 @@ impl Power {
     }
 }
 
-/// The words of a number in limbs of 26 bits and a few more.
+/// Returns the words of a number in limbs of 26 bits and a few more.
 #[inline(always)]
 pub(super) fn joined(limbs: [u64; 5]) -> [u64; 3] {
     let [x0, x1, x2, x3, x4] = limbs.map(u128::from);
@@ -63,7 +63,7 @@ pub(super) fn joined(limbs: [u64; 5]) -> [u64; 3] {
     fold([h0, h1, top + u64::from(carry)])
 }
 
-/// The limbs of a number in words.
+/// Returns the limbs of a number in words.
 #[inline(always)]
 pub(super) const fn limbs([h0, h1, h2]: [u64; 3]) -> [u64; 3] {
     [h0 & LIMB, (h0 >> 44 | h1 << 20) & LIMB, h1 >> 24 | h2 << 40]

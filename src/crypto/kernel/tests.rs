@@ -1,3 +1,5 @@
+//! Tests of every kernel against reference implementations.
+
 use super::*;
 use crate::crypto::testing::pattern;
 
@@ -7,7 +9,7 @@ fn array<const N: usize>(seed: usize) -> [u8; N] {
     pattern(seed + N)[seed..].try_into().unwrap()
 }
 
-/// Whether `kernel` does what the crates `salsa20` and `poly1305` do.
+/// Compares `kernel` with the crates `salsa20` and `poly1305`.
 fn agree(kernel: Kernel, seed: usize, len: usize, offset: usize) {
     let (key, prefix, suffix) = (array::<32>(seed), array::<16>(seed + 5), array::<8>(seed + 9));
     let plain = pattern(offset + len + 3);
@@ -78,7 +80,7 @@ fn long_messages_agree() {
     }
 }
 
-/// Keys and blocks at which sums carry the furthest, or stand just beside 2¹³⁰ - 5.
+/// Keys and blocks at which sums carry the furthest, or are close to 2¹³⁰ - 5.
 #[test]
 fn the_edges_of_poly1305_agree() {
     let key =
@@ -288,7 +290,7 @@ fn a_kernel_can_be_forced() {
     for kernel in Kernel::available() {
         assert_eq!(force::on(kernel, Kernel::current), kernel);
     }
-    // The build may be held to a kernel that this processor lacks.
+    // The build may be restricted to a kernel that this processor lacks.
     let chosen = Kernel::available().find(Kernel::is_built_for).unwrap_or(Kernel::Portable);
     assert_eq!(Kernel::current(), chosen);
 }

@@ -1,4 +1,4 @@
-//! The way into the kernels that need processor features: a value proves that they are there.
+//! Entry points to the kernels that need processor features. A value proves that the features are present.
 #![expect(unsafe_code, reason = "a function that needs processor features is unsafe to call")]
 
 use core::arch::x86_64::__cpuid;
@@ -13,13 +13,12 @@ use crate::crypto::TAG_LEN;
 /// The processor has AVX-512 F, BW, VL and IFMA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Avx512 {
-    /// Says whether subkeys are derived on integers.
+    /// `true` if subkeys are derived on integers.
     pub(super) chains_on_integers: bool,
 }
 
 impl Avx512 {
-    /// Asks the processor, and whether the operating system keeps the registers. Both ways to derive a subkey,
-    /// the faster one first.
+    /// Detects processor and operating system support. Returns both ways to derive a subkey, the faster one first.
     pub(super) fn detect() -> Option<[Self; 2]> {
         (Avx512f::detect().is_some() && is_x86_feature_detected!("avx512ifma")).then(|| {
             let integers = family().chains_on_integers();
@@ -28,7 +27,7 @@ impl Avx512 {
     }
 }
 
-/// Asks the processor who made it.
+/// Identifies the processor.
 #[allow(unused_unsafe, reason = "later compilers take the call for safe")]
 pub(super) fn family() -> Family {
     // SAFETY: every processor of this architecture has the instruction and both leaves.
@@ -41,7 +40,7 @@ pub(super) fn family() -> Family {
 pub(crate) struct Avx512f(());
 
 impl Avx512f {
-    /// As [`Avx512::detect`].
+    /// Like [`Avx512::detect`].
     pub(super) fn detect() -> Option<Self> {
         (is_x86_feature_detected!("avx512f")
             && is_x86_feature_detected!("avx512bw")
@@ -55,7 +54,7 @@ impl Avx512f {
 pub(crate) struct Avx2(());
 
 impl Avx2 {
-    /// As [`Avx512::detect`].
+    /// Like [`Avx512::detect`].
     pub(super) fn detect() -> Option<Self> {
         is_x86_feature_detected!("avx2").then_some(Self(()))
     }
@@ -191,7 +190,7 @@ impl Avx2 {
     }
 }
 
-/// A subkey, derived on integers.
+/// Returns a subkey, derived on integers.
 #[inline(always)]
 fn derived(key: &[u8; 32], prefix: &[u8; 16]) -> [u8; 32] {
     let mut subkey = [0; 32];

@@ -3,7 +3,7 @@
 /// "expand 32-byte k"
 pub(super) const CONSTANTS: [u32; 4] = [0x6170_7865, 0x3320_646e, 0x7962_2d32, 0x6b20_6574];
 
-/// The words of a key.
+/// Returns the words of a key.
 #[inline(always)]
 pub(super) fn key_words(key: &[u8; 32]) -> [u32; 8] {
     let mut words = [0; 8];
@@ -13,14 +13,14 @@ pub(super) fn key_words(key: &[u8; 32]) -> [u32; 8] {
     words
 }
 
-/// The low and the high word.
+/// Returns the low and the high word.
 #[inline(always)]
 #[expect(clippy::cast_possible_truncation, reason = "the low word is meant")]
 pub(super) const fn split(x: u64) -> [u32; 2] {
     [x as u32, (x >> 32) as u32]
 }
 
-/// The words that block 0 starts from.
+/// Returns the words that block 0 starts from.
 #[inline(always)]
 pub(super) fn start(key: &[u8; 32], suffix: &[u8; 8]) -> [u32; 16] {
     let [n0, n1] = split(u64::from_le_bytes(*suffix));
@@ -55,13 +55,13 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// The block that starts from these words.
+    /// Returns the block that starts from these words.
     #[inline(always)]
     pub(super) const fn from(start: [u32; 16]) -> Self {
         Self { start, x: start }
     }
 
-    /// One of ten.
+    /// Runs one of the ten double rounds.
     #[inline(always)]
     pub(super) fn double_round(&mut self) {
         let x = &mut self.x;
@@ -75,7 +75,7 @@ impl Block {
         quarter(x, [15, 12, 13, 14]);
     }
 
-    /// All ten, with few jumps.
+    /// Runs all ten double rounds, with few jumps.
     #[inline(always)]
     fn rounds(&mut self) {
         for _ in 0..2 {
@@ -97,7 +97,7 @@ impl Block {
     }
 }
 
-/// Makes the block at `counter`; `start` is what it starts from but for the counter.
+/// Computes the block at `counter`; `start` is its initial state without the counter.
 #[inline(never)]
 pub(super) fn block(start: &[u32; 16], counter: u64, out: &mut [u8; 64]) {
     let mut start = *start;
@@ -107,7 +107,7 @@ pub(super) fn block(start: &[u32; 16], counter: u64, out: &mut [u8; 64]) {
     block.finish(out);
 }
 
-/// `HSalsa20(key, input)`: what the rounds leave at the places of constants and input.
+/// `HSalsa20(key, input)`: the output of the rounds at the positions of constants and input.
 #[inline(always)]
 pub(super) fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
     let mut words = [0; 4];
@@ -122,7 +122,7 @@ pub(super) fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
     }
 }
 
-/// XORs `stream` into `data`, as far as both go.
+/// XORs `stream` into `data`, up to the shorter length.
 #[inline(always)]
 pub(super) fn xor(data: &mut [u8], stream: &[u8]) {
     for (byte, stream) in data.iter_mut().zip(stream) {
@@ -130,7 +130,7 @@ pub(super) fn xor(data: &mut [u8], stream: &[u8]) {
     }
 }
 
-/// XORs a block into the beginning of `data`, as far as both go.
+/// XORs a block into the beginning of `data`, up to the shorter length.
 #[cfg(target_arch = "x86_64")]
 #[inline(always)]
 pub(super) fn xor_block(data: &mut [u8], block: &[u8; 64]) {
@@ -148,7 +148,7 @@ pub(super) fn xor_block(data: &mut [u8], block: &[u8; 64]) {
 /// XORs `stream` into `data`.
 #[inline(always)]
 pub(super) fn xor_whole<const N: usize>(data: &mut [u8; N], stream: &[u8; N]) {
-    // In a copy: where the two might overlap, it would be done byte after byte.
+    // Work on a copy, because a possible overlap would force byte-by-byte code.
     let mut sum = *data;
     for (byte, stream) in sum.iter_mut().zip(stream) {
         *byte ^= stream;

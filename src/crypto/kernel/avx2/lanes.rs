@@ -10,10 +10,10 @@ use crate::crypto::kernel::words;
 
 pub(super) type Words = [__m256i; 16];
 
-/// How many blocks one pass makes.
+/// The number of blocks per pass.
 pub(super) const EIGHT: usize = 8;
 
-/// Each word in all lanes. A loop: `map` is not inlined where features differ.
+/// Returns each word in all lanes. A loop: `map` is not inlined where features differ.
 #[inline]
 #[target_feature(enable = "avx2")]
 pub(super) fn spread<const N: usize>(words: [u32; N]) -> [__m256i; N] {
@@ -32,7 +32,7 @@ macro_rules! step {
 }
 pub(super) use step;
 
-/// Quarter after quarter: of the orders tried the one in which the fewest words leave the registers.
+/// Runs the quarter-rounds in sequence. Of the orders tried, this one spills the fewest words.
 macro_rules! quarter_round {
     ($x:ident, $a:literal, $b:literal, $c:literal, $d:literal) => {
         step!($x, 7, [$b, $a, $d]);
@@ -56,7 +56,7 @@ macro_rules! double_round {
 }
 pub(super) use {double_round, quarter_round};
 
-/// Adds what the blocks started from, and turns words of blocks into blocks of words.
+/// Adds the blocks' initial state, and turns words of blocks into blocks of words.
 #[inline]
 #[target_feature(enable = "avx2")]
 pub(super) fn finish<const XOR: bool>(x: &Words, start: &Words, out: &mut [[u8; 64]; EIGHT]) {
@@ -77,7 +77,7 @@ pub(super) fn finish<const XOR: bool>(x: &Words, start: &Words, out: &mut [[u8; 
     }
 }
 
-/// Eight words of eight blocks.
+/// Returns eight words of eight blocks.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn transpose(x: [__m256i; 8]) -> [__m256i; 8] {
@@ -101,7 +101,7 @@ fn transpose(x: [__m256i; 8]) -> [__m256i; 8] {
     blocks
 }
 
-/// The low and the high words of eight numbers.
+/// Returns the low and the high words of eight numbers.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn halves(numbers: &[u64; EIGHT]) -> [__m256i; 2] {
@@ -112,14 +112,14 @@ fn halves(numbers: &[u64; EIGHT]) -> [__m256i; 2] {
     let (first, second) = (_mm256_castsi256_ps(first), _mm256_castsi256_ps(second));
     let low = _mm256_castps_si256(_mm256_shuffle_ps::<0b10_00_10_00>(first, second));
     let high = _mm256_castps_si256(_mm256_shuffle_ps::<0b11_01_11_01>(first, second));
-    // Words of both come in turns of two.
+    // The words of the two vectors alternate in pairs.
     [
         _mm256_permute4x64_epi64::<0b11_01_10_00>(low),
         _mm256_permute4x64_epi64::<0b11_01_10_00>(high),
     ]
 }
 
-/// The blocks at the first `used` of sixteen places.
+/// Returns the blocks at the first `used` of sixteen places.
 #[inline]
 #[target_feature(enable = "avx2")]
 pub(in crate::crypto::kernel) fn at(
@@ -149,7 +149,7 @@ fn eight(
     for _ in 0..10 {
         double_round!(x);
     }
-    // From memory: the compiler would keep what it made before, all of it, in the frame.
+    // Reload from memory, or the compiler would keep all its earlier results in the frame.
     finish::<false>(&x, &start(*black_box(&input), nonces, counters), out);
 }
 

@@ -19,7 +19,7 @@ use crate::crypto::kernel::power::{Power, joined};
 narrow!("avx2");
 
 impl Limbs {
-    /// Four blocks, in the order 0, 2, 1, 3.
+    /// Returns four blocks, in the order 0, 2, 1, 3.
     #[inline]
     #[target_feature(enable = "avx2")]
     fn load(data: &[u8; 64], bits: Bits) -> Self {
@@ -36,7 +36,7 @@ impl Limbs {
 pub(super) struct Powers([Factor; 3]);
 
 impl Powers {
-    /// Made on the integer units, while the vectors are busy with something else.
+    /// Computes the powers on the integer units while the vector units are busy.
     #[inline]
     #[target_feature(enable = "avx2")]
     pub(super) fn new(state: &Poly64) -> Self {
@@ -46,7 +46,7 @@ impl Powers {
     }
 }
 
-/// Takes in `data`; unless it is the last call, a multiple of 16 bytes.
+/// Absorbs `data`; unless it is the last call, a multiple of 16 bytes.
 #[inline(never)]
 #[target_feature(enable = "avx2")]
 pub(super) fn update(state: &mut Poly64, powers: &Powers, data: &[u8]) {
@@ -59,12 +59,12 @@ pub(super) fn update(state: &mut Poly64, powers: &Powers, data: &[u8]) {
     state.update(rest);
 }
 
-/// Takes in fours, as many a step as there are factors.
+/// Absorbs groups of four blocks, one group per factor in each step.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn sum(mut h: Limbs, factors: &[Factor], fours: &[[u8; 64]], bits: Bits) -> Limbs {
     for fours in fours.chunks(factors.len()) {
-        // The last one is only added; `h` and the others are due a factor each.
+        // The last group is only added. `h` and the others are each multiplied by a factor.
         let Some((last, others)) = fours.split_last() else { break };
         let mut sums = Products(Limbs::load(last, bits).0);
         let first = factors.len() - fours.len();
@@ -76,7 +76,7 @@ fn sum(mut h: Limbs, factors: &[Factor], fours: &[[u8; 64]], bits: Bits) -> Limb
     h
 }
 
-/// What the blocks before come to, added to the first block.
+/// Adds the sum of the previous blocks to the first block.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn before([h0, h1, h2]: [u64; 3], Limbs(mut first): Limbs, bits: Bits) -> Limbs {
@@ -88,7 +88,7 @@ fn before([h0, h1, h2]: [u64; 3], Limbs(mut first): Limbs, bits: Bits) -> Limbs 
     Limbs(first)
 }
 
-/// Adds up the lanes, each times the power of `r` that is due to its block: on the integer units, as if they were
+/// Adds up the lanes, each times the power of `r` for its block: on the integer units, as if they were
 /// blocks themselves.
 #[inline]
 #[target_feature(enable = "avx2")]

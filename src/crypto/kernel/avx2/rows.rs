@@ -50,11 +50,11 @@ impl<const N: usize> Wide<N> {
     }
 }
 
-/// How many bytes are few.
+/// The maximum length for this path, in bytes.
 pub(super) const FEW: usize = 6 * 64;
 
-/// The blocks from `counter`, the low word, on that `len` bytes take, which are [`FEW`] at the most; `start` is
-/// what they start from but for the counter.
+/// Computes the blocks for `len` bytes, at most [`FEW`], starting at the low counter word `counter`. `start` is their
+/// initial state without the counter.
 #[inline]
 #[target_feature(enable = "avx2")]
 pub(super) fn few(start: &[u32; 16], counter: u32, len: usize, out: &mut [[u8; 64]]) {

@@ -17,7 +17,7 @@ impl Stream {
         Self(Common::new(key, suffix))
     }
 
-    /// What eight blocks start from.
+    /// Returns the initial state of eight blocks.
     #[inline]
     #[target_feature(enable = "avx2")]
     fn start(&self, counters: __m256i) -> Words {
@@ -26,7 +26,7 @@ impl Stream {
         words
     }
 
-    /// What the first double round makes of it.
+    /// Returns their state after the first double round.
     #[inline]
     #[target_feature(enable = "avx2")]
     fn first_round(&self, counters: __m256i) -> Words {
@@ -56,7 +56,7 @@ impl Stream {
         finish::<XOR>(&x, &self.start(counters), out);
     }
 
-    /// Blocks 1 to 8, and beside, on the integer units, block 0.
+    /// Computes blocks 1 to 8, and block 0 in parallel on the integer units.
     #[inline]
     #[target_feature(enable = "avx2")]
     pub(super) fn first(&self, zero: &mut [u8; 64], out: &mut [[u8; 64]; EIGHT]) {
@@ -71,7 +71,7 @@ impl Stream {
         finish::<false>(&x, &self.start(counters), out);
     }
 
-    /// XORs the stream from block `counter` on into `data`.
+    /// XORs the stream from block `counter` onward into `data`.
     #[inline]
     #[target_feature(enable = "avx2")]
     pub(super) fn apply(&self, mut counter: u64, mut data: &mut [u8]) {
@@ -117,7 +117,7 @@ impl Stream {
     }
 }
 
-/// Counters from `first` on.
+/// Returns counters from `first` on.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn counters(first: u32) -> __m256i {
@@ -125,7 +125,7 @@ fn counters(first: u32) -> __m256i {
     _mm256_add_epi32(_mm256_set1_epi32(first.cast_signed()), lanes)
 }
 
-/// XORs the stream from block `counter` on into `data`.
+/// XORs the stream from block `counter` onward into `data`.
 #[inline]
 #[target_feature(enable = "avx2")]
 pub(in crate::crypto::kernel) fn stream(
@@ -137,7 +137,7 @@ pub(in crate::crypto::kernel) fn stream(
     Stream::new(key, suffix).apply(counter, data);
 }
 
-/// XORs blocks into `data`, as far as both go.
+/// XORs blocks into `data`, up to the shorter length.
 #[inline]
 #[target_feature(enable = "avx2")]
 fn xor_all(blocks: &[[u8; 64]], data: &mut [u8]) {

@@ -11,9 +11,8 @@ use crate::crypto::kernel::memory::{load_part, load_words512, load512, store512}
 /// The bits that the words of `r` may have.
 const CLAMP: [i64; 2] = [0x0fff_fffc_0fff_ffff, 0x0fff_fffc_0fff_fffc];
 
-/// Authenticates texts with the keys that their blocks begin with: the first `common` bytes of each, a
-/// multiple of 64, and then what is left of those of which less than 64 bytes are left. Gives their tags, and
-/// the sums of all.
+/// Authenticates texts with the keys that their blocks begin with. It absorbs the first `common` bytes of each, a
+/// multiple of 64, then any tail shorter than 64 bytes. Returns the tags of finished texts and the sums of all.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn update(
@@ -43,7 +42,7 @@ pub(super) fn update(
     }
     h = h.times(&r);
     let [low, high] = made(h, [pad0, pad1]);
-    // Words 8 to 15 of an index stand for the second source.
+    // Words 8 to 15 of an index select the second source.
     let (first, second) = (
         _mm512_setr_epi64(0, 8, 1, 9, 2, 10, 3, 11),
         _mm512_setr_epi64(4, 12, 5, 13, 6, 14, 7, 15),
@@ -55,7 +54,7 @@ pub(super) fn update(
     h
 }
 
-/// Takes in the tails, from byte `at` on, that are shorter than 64 bytes.
+/// Absorbs the tails, from byte `at` on, that are shorter than 64 bytes.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn tails(mut h: Limbs, r: &Factor, texts: &[&[u8]; ABREAST], at: usize) -> Limbs {
@@ -63,8 +62,8 @@ fn tails(mut h: Limbs, r: &Factor, texts: &[&[u8]; ABREAST], at: usize) -> Limbs
     for ((row, len), text) in rows.iter_mut().zip(&mut lens).zip(texts) {
         let tail = &text[at..];
         if (1..64).contains(&tail.len()) {
-            // The bit that ends a text stands behind its last byte; behind a whole block it does no harm,
-            // for the next one is not taken in.
+            // The padding bit follows the last byte. After a whole block it is harmless: the next block is not
+            // absorbed.
             *row = _mm512_or_si512(load_part(tail), _mm512_maskz_set1_epi8(1 << tail.len(), 1));
             *len = tail.len() as u64;
         }
@@ -83,7 +82,7 @@ fn tails(mut h: Limbs, r: &Factor, texts: &[&[u8]; ABREAST], at: usize) -> Limbs
     h
 }
 
-/// Four blocks of each text, from byte `at` on.
+/// Returns four blocks of each text, from byte `at` on.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn blocks(texts: &[&[u8]; ABREAST], at: usize) -> [Limbs; 4] {
@@ -97,7 +96,7 @@ fn blocks(texts: &[&[u8]; ABREAST], at: usize) -> [Limbs; 4] {
     [Limbs::block(l0, h0), Limbs::block(l1, h1), Limbs::block(l2, h2), Limbs::block(l3, h3)]
 }
 
-/// The low and high words of the tags.
+/// Returns the low and high words of the tags.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn made(h: Limbs, [pad0, pad1]: [__m512i; 2]) -> [__m512i; 2] {
@@ -111,7 +110,7 @@ fn made(h: Limbs, [pad0, pad1]: [__m512i; 2]) -> [__m512i; 2] {
     [low, _mm512_mask_add_epi64(high, carried, high, _mm512_set1_epi64(1))]
 }
 
-/// The sums of the texts, one by one.
+/// Returns the sums of the texts, one by one.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn sums(Limbs(limbs): Limbs) -> [[u64; 3]; ABREAST] {
@@ -132,7 +131,7 @@ fn word(words: &[u8; 64], lane: usize) -> u64 {
     u64::from_le_bytes(words.as_chunks().0[lane])
 }
 
-/// Words of messages from messages of words, eight of each.
+/// Transposes eight words of eight messages.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn transpose(x: [__m512i; 8]) -> [__m512i; 8] {
@@ -150,7 +149,7 @@ fn transpose(x: [__m512i; 8]) -> [__m512i; 8] {
     [w0, w1, w2, w3, w4, w5, w6, w7]
 }
 
-/// The first, second, third and last quarters of four vectors.
+/// Returns the first, second, third and last quarters of four vectors.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn quarters(a: __m512i, b: __m512i, c: __m512i, d: __m512i) -> [__m512i; 4] {

@@ -15,14 +15,14 @@ use crate::crypto::verdict::equal;
 
 pub(in crate::crypto::kernel) use super::{at, derive_in_vectors as derive, stream, xor};
 
-/// From which length on the powers of `r` are worth their price, in bytes.
+/// The minimum length at which the powers of `r` pay off, in bytes.
 const WIDE: usize = BEYOND_MEDIUM;
-/// From which length on more of them are.
+/// The minimum length at which higher powers pay off.
 const LONG: usize = 2 << 10;
-/// How much is encrypted before it is authenticated, in bytes: stays in the first cache.
+/// The number of bytes encrypted before they are authenticated, chosen to fit the L1 cache.
 const PIECE: usize = 8 << 10;
 
-/// How much stack a call uses at most, in bytes.
+/// Returns the maximum stack use of a call, in bytes.
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=MEDIUM) | Call::Open(..=MEDIUM) => 1024,
@@ -45,7 +45,7 @@ pub(in crate::crypto::kernel) fn seal(
     }
 }
 
-/// Opens `data` under a subkey, if the tag is right.
+/// Opens `data` under a subkey if the tag is authentic.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn open(
     key: &[u8; 32],
@@ -59,7 +59,7 @@ pub(in crate::crypto::kernel) fn open(
     }
 }
 
-/// As [`seal`], under the subkey of `key` and `prefix`, which stays in registers where `data` is short.
+/// Like [`seal`], under the subkey of `key` and `prefix`, which stays in registers where `data` is short.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn derive_seal(
     key: &[u8; 32],
@@ -73,7 +73,7 @@ pub(in crate::crypto::kernel) fn derive_seal(
     }
 }
 
-/// As [`open`], under the subkey of `key` and `prefix`.
+/// Like [`open`], under the subkey of `key` and `prefix`.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn derive_open(
     key: &[u8; 32],
@@ -120,7 +120,7 @@ fn open_long(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [
     right
 }
 
-/// Seals or opens `messages`. Here, so that all of it may use the features.
+/// Seals or opens `messages`. Defined here so that all of it can use the CPU features.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn many(
     lanes: Avx512f,
@@ -131,14 +131,14 @@ pub(in crate::crypto::kernel) fn many(
     many::run(lanes, way, key, messages);
 }
 
-/// The tag of `data` under a one-time key.
+/// Returns the tag of `data` under a one-time key.
 #[cfg(test)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     authenticate(Poly64::from_key(key), data)
 }
 
-/// The tags of texts, each under the one-time key that its block begins with.
+/// Returns the tags of texts, each under the one-time key that its block begins with.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn macs(
     keys: &[[u8; 64]; ABREAST],
@@ -159,7 +159,7 @@ fn authenticate(poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
     }
 }
 
-/// Takes in the rest of the text, and gives the tag.
+/// Absorbs the rest of the text, and returns the tag.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn finish(mut sums: Sums, powers: &Powers, mut poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {

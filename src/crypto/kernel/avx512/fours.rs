@@ -38,7 +38,7 @@ impl<const N: usize> Wide<N> {
     }
 }
 
-/// The first `4·N` blocks, from counter 0, each in one vector.
+/// Returns the first `4·N` blocks, from counter 0, each in one vector.
 #[inline]
 #[target_feature(enable = "avx512f,avx512vl")]
 pub(super) fn blocks<const N: usize>(rows: Rows) -> [[__m512i; 4]; N] {
@@ -65,7 +65,7 @@ pub(super) fn blocks<const N: usize>(rows: Rows) -> [[__m512i; 4]; N] {
     out
 }
 
-/// Four whole blocks from their diagonals.
+/// Returns four whole blocks from their diagonals.
 #[inline]
 #[target_feature(enable = "avx512f,avx512vl")]
 fn transpose(a: __m512i, b: __m512i, c: __m512i, d: __m512i) -> [__m512i; 4] {
@@ -78,7 +78,7 @@ fn transpose(a: __m512i, b: __m512i, c: __m512i, d: __m512i) -> [__m512i; 4] {
     let row1 = _mm512_mask_blend_epi32(0xcccc, ba, dc);
     let row2 = _mm512_mask_blend_epi32(0xcccc, cb, ad);
     let row3 = _mm512_mask_blend_epi32(0xcccc, dc, ba);
-    // Each row is that of four blocks; a block is to have its four rows.
+    // Each row is that of four blocks; a block needs its four rows.
     let low01 = _mm512_shuffle_i32x4::<0b01_00_01_00>(row0, row1);
     let high01 = _mm512_shuffle_i32x4::<0b11_10_11_10>(row0, row1);
     let low23 = _mm512_shuffle_i32x4::<0b01_00_01_00>(row2, row3);

@@ -12,10 +12,10 @@ use crate::crypto::kernel::words::{self, Block, CONSTANTS, key_words, split};
 
 type Words = [__m512i; LANES];
 
-/// What sixteen blocks are for, in bytes.
+/// The length of sixteen blocks, in bytes.
 const CHUNK: usize = 64 * LANES;
 
-/// What the sixteen blocks start from.
+/// Returns the initial state of sixteen blocks.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn start(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
@@ -26,7 +26,7 @@ fn start(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
     [x0, k0, k1, k2, k3, x1, n0, n1, c0, c1, x2, k4, k5, k6, k7, x3]
 }
 
-/// The same, from memory: the compiler would keep what it made before, all of it, in registers or the frame.
+/// Reloads that state from memory, or the compiler would keep all its earlier results in registers or the frame.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn start_again(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
@@ -60,7 +60,7 @@ fn double_round(x: &mut Words) {
     step!(x, 18, [0, 3, 2], [5, 4, 7], [10, 9, 8], [15, 14, 13]);
 }
 
-/// The sixteen blocks after their first double round.
+/// Returns the sixteen blocks after their first double round.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn begun(common: &Common, counter: __m512i) -> Words {
@@ -93,7 +93,7 @@ fn rounds(mut x: Words) -> Words {
     x
 }
 
-/// Counters from `first` on, as their low and high words.
+/// Returns counters from `first` on, as their low and high words.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn counters(first: u64) -> [__m512i; 2] {
@@ -104,7 +104,7 @@ fn counters(first: u64) -> [__m512i; 2] {
     )
 }
 
-/// The low and the high words of sixteen numbers.
+/// Returns the low and the high words of sixteen numbers.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn halves(first: __m512i, second: __m512i) -> [__m512i; 2] {
@@ -123,16 +123,15 @@ fn halves_of(numbers: &[u64; LANES]) -> [__m512i; 2] {
     }
 }
 
-/// Sixteen blocks that were made and wait, word by word, to be used.
+/// Sixteen pending blocks, stored word by word.
 ///
-/// What comes after the rounds is shuffles, loads and stores in a row, which leave the adders idle: it is
-/// done during the rounds of the next sixteen blocks, where the rotations leave room for it. Aligned, for
-/// a vector in two lines of the cache takes twice as long.
+/// The shuffles, loads and stores after the rounds leave the adders idle, so they run during the rounds of the next
+/// sixteen blocks. The type is aligned because a vector that spans two cache lines takes twice as long.
 #[repr(align(64))]
 pub(super) struct Waiting([[u8; 64]; LANES]);
 
-/// Makes blocks 1 to 16, and beside, on the integer units, block 0. `call` is given the sixteen, word by
-/// word: so that there is one caller to a copy of this, and they reach it in registers.
+/// Computes blocks 1 to 16, and block 0 in parallel on the integer units. Passing the sixteen to `call`, word by word,
+/// gives each copy of this function a single caller and keeps them in registers.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn beside<T>(
@@ -152,7 +151,7 @@ fn beside<T>(
     call(sum(x, start_again(key, nonce, counters)))
 }
 
-/// Makes block 0, and blocks 1 to 16 that wait.
+/// Computes block 0 and the pending blocks 1 to 16.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn first(key: &[u8; 32], suffix: &[u8; 8], zero: &mut [u8; 64]) -> Waiting {
@@ -172,8 +171,8 @@ pub(super) fn near<const OPEN: bool>(
     beside(key, suffix, zero, |words| all(words))
 }
 
-/// XORs the stream into `data` from byte `at` on. The blocks from `counter` on wait. On the way `encrypted`
-/// is given all of `data` and how much of it is done.
+/// XORs the stream into `data` from byte `at`. The pending blocks start at `counter`. Calls `encrypted` along the way
+/// with all of `data` and the length that is done.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn apply(
@@ -219,7 +218,7 @@ pub(super) fn apply(
     xor_blocks(&waiting.0, &mut data[at..]);
 }
 
-/// XORs the stream from block `counter` on into `data`.
+/// XORs the stream from block `counter` onward into `data`.
 #[inline(never)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn stream(
@@ -237,7 +236,7 @@ pub(in crate::crypto::kernel) fn stream(
     apply(key, suffix, counter, &mut waiting, data, 0, |_, _| {});
 }
 
-/// Adds what the blocks started from.
+/// Adds the blocks' initial state.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn sum(mut x: Words, start: Words) -> Words {
@@ -306,7 +305,7 @@ fn xor_blocks(quarters: &[[u8; 64]; LANES], data: &mut [u8]) {
     }
 }
 
-/// The blocks at sixteen places, however many are of use.
+/// Computes the blocks at sixteen positions, even if fewer are needed.
 #[inline(never)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn at(

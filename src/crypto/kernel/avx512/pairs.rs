@@ -54,7 +54,7 @@ impl<const N: usize> Wide<N> {
     }
 }
 
-/// The first `2·N` blocks, from counter 0, each in one vector.
+/// Returns the first `2·N` blocks, from counter 0, each in one vector.
 #[inline]
 #[target_feature(enable = "avx512f,avx512vl")]
 pub(super) fn blocks<const N: usize>(rows: Rows) -> [[__m512i; 2]; N] {
@@ -79,7 +79,7 @@ pub(super) fn blocks<const N: usize>(rows: Rows) -> [[__m512i; 2]; N] {
     out
 }
 
-/// Two whole blocks from their diagonals.
+/// Returns two whole blocks from their diagonals.
 #[inline]
 #[target_feature(enable = "avx512f,avx512vl")]
 fn transpose(a: __m256i, b: __m256i, c: __m256i, d: __m256i) -> [__m512i; 2] {
@@ -92,7 +92,7 @@ fn transpose(a: __m256i, b: __m256i, c: __m256i, d: __m256i) -> [__m512i; 2] {
     let row1 = _mm256_blend_epi32::<0xcc>(ba, dc);
     let row2 = _mm256_blend_epi32::<0xcc>(cb, ad);
     let row3 = _mm256_blend_epi32::<0xcc>(dc, ba);
-    // Each row is that of two blocks; a block is to have its four rows.
+    // Each row is that of two blocks; a block needs its four rows.
     let [first01, first23] = [
         _mm256_permute2x128_si256::<0x20>(row0, row1),
         _mm256_permute2x128_si256::<0x20>(row2, row3),

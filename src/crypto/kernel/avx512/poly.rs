@@ -8,13 +8,13 @@
 //! d2 = h0·r2 + h1·r1 + h2·r0
 //! ```
 //!
-//! A product comes as its low 52 bits and the rest, which stands at 2⁵² = 2⁴⁴·2⁸: it goes, eight bits
+//! A product comes as its low 52 bits and the rest, which has weight 2⁵² = 2⁴⁴·2⁸: it goes, eight bits
 //! up, into the limb above. Limbs are below 2⁴⁶ where a product begins, `20·r` below 2⁵⁰, so all are in
-//! the multiplier's reach; what is carried around is below 2⁵³, and all sums below 2⁶⁴.
+//! the multiplier's range; what is carried around is below 2⁵³, and all sums below 2⁶⁴.
 //!
 //! Lane `i` takes every eighth block: `h ← h·r⁸ + m`. At the end each lane is multiplied by the power
-//! of `r` that is due to its block, and the lanes are added. Two such chains, 128 bytes apart and in
-//! steps of `r¹⁶`, hide the multiplier's latency. What is long takes steps of `r³²` instead,
+//! of `r` for its block, and the lanes are added. Two such chains, 128 bytes apart and in
+//! steps of `r¹⁶`, hide the multiplier's latency. Long messages take steps of `r³²` instead,
 //! `h ← h·r³² + m0·r²⁴ + m1·r¹⁶ + m2·r⁸ + m3`, whose four products are carried only once.
 
 use core::arch::x86_64::*;
@@ -42,7 +42,7 @@ pub(super) struct Powers {
     r16: Power,
 }
 
-/// More of them, for what is long.
+/// More of them, for long messages.
 pub(super) struct HighPowers {
     r24: Power,
     r32: Power,
@@ -71,7 +71,7 @@ impl Limbs {
         Products::new(other).and(self, by).carried()
     }
 
-    /// Eight blocks, in the order 0, 4, 1, 5, 2, 6, 3, 7.
+    /// Returns eight blocks, in the order 0, 4, 1, 5, 2, 6, 3, 7.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     fn load(data: &[u8; 128]) -> Self {
@@ -96,14 +96,14 @@ impl Limbs {
         ])
     }
 
-    /// Blocks, with the bit above.
+    /// Blocks, with the padding bit.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn block(low: __m512i, high: __m512i) -> Self {
         Self::new(low, high).ended(u8::MAX)
     }
 
-    /// With the bit above in the lanes of `whole`.
+    /// With the padding bit in the lanes of `whole`.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn ended(self, whole: __mmask8) -> Self {
@@ -125,7 +125,7 @@ impl Limbs {
         let limb = _mm512_set1_epi64(LIMB.cast_signed());
         let top = _mm512_set1_epi64(TOP.cast_signed());
         let Self([mut x0, mut x1, mut x2]) = self;
-        // What is left too large after the first time is x1, by one at the most: the second settles it.
+        // After the first pass only x1 can be too large, by at most one. The second pass fixes that.
         for _ in 0..2 {
             x2 = _mm512_add_epi64(x2, _mm512_srli_epi64::<44>(x1));
             x1 = _mm512_and_si512(x1, limb);
@@ -135,7 +135,7 @@ impl Limbs {
             x1 = _mm512_add_epi64(x1, _mm512_srli_epi64::<44>(x0));
             x0 = _mm512_and_si512(x0, limb);
         }
-        // With five more it reaches 2¹³⁰ exactly if it is to be taken off.
+        // Adding five reaches 2¹³⁰ exactly if the modulus must be subtracted.
         let y0 = _mm512_add_epi64(x0, _mm512_set1_epi64(5));
         let y1 = _mm512_add_epi64(x1, _mm512_srli_epi64::<44>(y0));
         let y2 = _mm512_add_epi64(x2, _mm512_srli_epi64::<44>(y1));
@@ -149,7 +149,7 @@ impl Limbs {
         same.blend(more, less)
     }
 
-    /// The lanes of `mask` from `other`.
+    /// Returns the lanes of `mask` from `other`.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn blend(self, mask: __mmask8, other: Self) -> Self {
@@ -165,7 +165,7 @@ impl Limbs {
 /// A sum of products before anything is carried.
 struct Products {
     low: [__m512i; 3],
-    /// What stands 2⁵² above.
+    /// The high parts, with weight 2⁵².
     high: [__m512i; 3],
 }
 
@@ -193,7 +193,7 @@ impl Products {
         Self { low: [d0, d1, d2], high: [e0, e1, e2] }
     }
 
-    /// All carries are made at once, and only the one that is large goes on.
+    /// Computes all carries at once, and propagates only the large one.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     fn carried(self) -> Limbs {
@@ -202,7 +202,7 @@ impl Products {
         let d2 = _mm512_add_epi64(d2, _mm512_slli_epi64::<8>(e1));
         let limb = _mm512_set1_epi64(LIMB.cast_signed());
         let top = _mm512_set1_epi64(TOP.cast_signed());
-        // What is over counts 2¹³⁰.
+        // The overflow has weight 2¹³⁰.
         let over = _mm512_add_epi64(_mm512_slli_epi64::<10>(e2), _mm512_srli_epi64::<42>(d2));
         let five = _mm512_add_epi64(over, _mm512_slli_epi64::<2>(over));
         let x0 = _mm512_add_epi64(_mm512_and_si512(d0, limb), five);
@@ -213,7 +213,7 @@ impl Products {
     }
 }
 
-/// A power in all lanes.
+/// Returns a power in all lanes.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn spread(Power([r0, r1, r2]): Power) -> Limbs {
@@ -241,7 +241,7 @@ impl Powers {
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     fn last(&self) -> Factor {
-        // Block b is due 8 - b factors. 7 - b in binary, with the lanes' order: 111, 011, 110, 010,
+        // Block b needs 8 - b factors. 7 - b in binary, with the lanes' order: 111, 011, 110, 010,
         // 101, 001, 100, 000.
         let last = spread(self.r1).blend(0b0011_0011, spread(self.r2));
         let last = last.blend(0b0000_1111, last.times(&factor(self.r2)));
@@ -267,7 +267,7 @@ impl Sums {
         Self(Limbs([_mm512_setzero_si512(); 3]))
     }
 
-    /// Takes in the first eight blocks after those of `state`.
+    /// Absorbs the first eight blocks after those of `state`.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn after(state: &Poly64, data: &[u8; 128]) -> Self {
@@ -276,7 +276,7 @@ impl Sums {
         Self(Limbs::load(data).plus(Limbs(before)))
     }
 
-    /// Takes in as many blocks of `data` as come in eights, and gives the rest back.
+    /// Absorbs `data` in groups of eight blocks and returns the rest.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn update<'a>(&mut self, powers: &Powers, data: &'a [u8]) -> &'a [u8] {
@@ -299,7 +299,7 @@ impl Sums {
         rest
     }
 
-    /// As [`Sums::update`], for much data.
+    /// Like [`Sums::update`], for long messages.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn update_long<'a>(
@@ -324,7 +324,7 @@ impl Sums {
         self.update(powers, rest)
     }
 
-    /// Adds all up.
+    /// Sums the lanes.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn finish(self, powers: &Powers, state: &mut Poly64) {
@@ -335,7 +335,7 @@ impl Sums {
     }
 }
 
-/// The words of a number in limbs below 2⁵⁰.
+/// Returns the words of a number in limbs below 2⁵⁰.
 #[inline]
 pub(super) fn joined([l0, l1, l2]: [u64; 3]) -> [u64; 3] {
     let low = u128::from(l0) + (u128::from(l1) << 44);

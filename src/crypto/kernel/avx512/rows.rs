@@ -50,12 +50,12 @@ impl Key {
         }
     }
 
-    /// The matrix with `input` as its words 6 to 9.
+    /// Returns the matrix with `input` as its words 6 to 9.
     #[inline]
     #[target_feature(enable = "avx512f,avx512vl")]
     fn rows(self, input: __m128i) -> Rows {
         let Self(low, high) = self;
-        // Words 4–7 of an index stand for the second source.
+        // Words 4–7 of an index select the second source.
         let b = _mm_permutex2var_epi32(low, _mm_setr_epi32(3, 0, 7, 2), high);
         let c = _mm_permutex2var_epi32(low, _mm_setr_epi32(0, 6, 1, 0), high);
         let d = _mm_permutex2var_epi32(low, _mm_setr_epi32(5, 0, 0, 4), high);
@@ -68,7 +68,7 @@ impl Key {
         }
     }
 
-    /// `HSalsa20`: what the rounds leave at the places of constants and input.
+    /// `HSalsa20`: the output of the rounds at the positions of constants and input.
     #[inline]
     #[target_feature(enable = "avx512f,avx512vl")]
     pub(super) fn derive(self, input: &[u8; 16]) -> Self {
@@ -82,7 +82,7 @@ impl Key {
         Self(a, _mm_mask_shuffle_epi32::<0b01_00_00_00>(high, 0b1000, b))
     }
 
-    /// The matrix of block 0.
+    /// Returns the matrix of block 0.
     #[inline]
     #[target_feature(enable = "avx512f,avx512vl")]
     pub(super) fn start(self, suffix: &[u8; 8]) -> Rows {

@@ -9,7 +9,7 @@ use crate::crypto::kernel::memory::{load_part, load512, store_part, store512};
 use crate::crypto::kernel::poly64::Poly64;
 use crate::crypto::verdict::equal;
 
-/// Up to which length a message is encrypted with two blocks of diagonals, in bytes.
+/// The maximum length at which a message is encrypted with two blocks of diagonals, in bytes.
 const TWO: usize = room(2);
 const BEYOND_TWO: usize = TWO + 1;
 /// The same with four.
@@ -45,7 +45,7 @@ fn seal_with(blocks: &[__m512i], data: &mut [u8]) -> [u8; TAG_LEN] {
     authenticator(blocks).tag(data)
 }
 
-/// Opens `data`, if the tag is right.
+/// Opens `data` if the tag is authentic.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn open(key: &Key, suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
@@ -62,7 +62,7 @@ fn open_with(blocks: &[__m512i], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     right
 }
 
-/// The authenticator whose key is the first half of block 0.
+/// Returns the authenticator whose key is the first half of block 0.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn authenticator(blocks: &[__m512i]) -> Poly64 {
@@ -84,7 +84,7 @@ fn integer(x: __m128i) -> u128 {
     u128::from(low) | u128::from(high) << 64
 }
 
-/// XORs the stream from its 33rd byte on into `data`.
+/// XORs the stream from its 33rd byte onward into `data`.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn xor_from_half(blocks: &[__m512i], data: &mut [u8]) {

@@ -4,7 +4,7 @@ use core::arch::x86_64::*;
 
 use crate::crypto::kernel::many::LANES;
 
-/// Four words in a row, of all blocks. The vector `j` of the result has those words of the blocks j,
+/// Returns four words in a row, of all blocks. The vector `j` of the result has those words of the blocks j,
 /// 4 + j, 8 + j, 12 + j.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
@@ -21,7 +21,7 @@ pub(super) fn quarters([x0, x1, x2, x3]: [__m512i; 4]) -> [__m512i; 4] {
     ]
 }
 
-/// The blocks j, 4 + j, 8 + j, 12 + j from their four quarters.
+/// Returns the blocks j, 4 + j, 8 + j, 12 + j from their four quarters.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn whole([q0, q1, q2, q3]: [__m512i; 4]) -> [__m512i; 4] {
@@ -37,7 +37,7 @@ pub(super) fn whole([q0, q1, q2, q3]: [__m512i; 4]) -> [__m512i; 4] {
     ]
 }
 
-/// Sixteen blocks from their words.
+/// Returns sixteen blocks from their words.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn all(words: [__m512i; LANES]) -> [__m512i; LANES] {

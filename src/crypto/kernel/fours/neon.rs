@@ -20,14 +20,14 @@ pub(super) fn add(x: Quad, y: Quad) -> Quad {
     vaddq_u32(x, y)
 }
 
-/// The word in all lanes.
+/// Returns the word in all lanes.
 #[inline]
 #[target_feature(enable = "neon")]
 pub(super) fn spread(word: u32) -> Quad {
     vdupq_n_u32(word)
 }
 
-/// The words in their lanes.
+/// Returns the words in their lanes.
 #[inline]
 #[target_feature(enable = "neon")]
 pub(super) fn quad([a, b, c, d]: [u32; 4]) -> Quad {
@@ -35,7 +35,7 @@ pub(super) fn quad([a, b, c, d]: [u32; 4]) -> Quad {
     vsetq_lane_u32::<3>(d, vsetq_lane_u32::<2>(c, x))
 }
 
-/// Four words of four blocks.
+/// Returns four words of four blocks.
 #[inline]
 #[target_feature(enable = "neon")]
 pub(super) fn rows([a, b, c, d]: [Quad; 4]) -> [Quad; 4] {
@@ -82,7 +82,7 @@ pub(super) struct Beside {
 const DIAGONALS: [[usize; 4]; 4] = [[0, 5, 10, 15], [4, 9, 14, 3], [8, 13, 2, 7], [12, 1, 6, 11]];
 
 impl Beside {
-    /// The block that starts from these words.
+    /// Returns the block that starts from these words.
     #[inline]
     #[target_feature(enable = "neon")]
     pub(super) fn from(words: [u32; 16]) -> Self {
@@ -93,7 +93,7 @@ impl Beside {
         Self { start, x: start }
     }
 
-    /// One of ten.
+    /// Runs one of the ten double rounds.
     #[inline]
     #[target_feature(enable = "neon")]
     pub(super) fn double_round(&mut self) {
@@ -113,7 +113,7 @@ impl Beside {
         self.x = [a, vextq_u32::<1>(d, d), vextq_u32::<2>(c, c), vextq_u32::<3>(b, b)];
     }
 
-    /// Each word in all lanes of a vector.
+    /// Returns each word in all lanes of a vector.
     #[inline]
     #[target_feature(enable = "neon")]
     fn spread(&self) -> [[Quad; 4]; 4] {
@@ -142,10 +142,10 @@ impl Beside {
     }
 }
 
-/// How many double rounds [`begin`] leaves.
+/// The number of double rounds left after [`begin`].
 pub(super) const LEFT: i32 = 9;
 
-/// Makes the first double round of `x`, the lanes, and the block `beside` them.
+/// Computes the first double round of `x`, the lanes, and the block `beside` them.
 ///
 /// All blocks start alike but for word 8, the counter, which is zero in the one beside. Words that no counter has
 /// reached yet are taken from there.

@@ -25,14 +25,14 @@ pub(super) fn add(x: Quad, y: Quad) -> Quad {
     _mm_add_epi32(x, y)
 }
 
-/// The word in all lanes.
+/// Returns the word in all lanes.
 #[inline]
 #[target_feature(enable = "sse2")]
 pub(super) fn spread(word: u32) -> Quad {
     _mm_set1_epi32(word.cast_signed())
 }
 
-/// The words in their lanes.
+/// Returns the words in their lanes.
 #[inline]
 #[target_feature(enable = "sse2")]
 pub(super) fn quad(words: [u32; 4]) -> Quad {
@@ -40,7 +40,7 @@ pub(super) fn quad(words: [u32; 4]) -> Quad {
     _mm_setr_epi32(a, b, c, d)
 }
 
-/// Four words of four blocks.
+/// Returns four words of four blocks.
 #[inline]
 #[target_feature(enable = "sse2")]
 pub(super) fn rows([a, b, c, d]: [Quad; 4]) -> [Quad; 4] {
@@ -60,9 +60,9 @@ pub(super) fn xor(x: Quad, y: Quad) -> Quad {
     _mm_xor_si128(x, y)
 }
 
-/// How many double rounds [`begin`] leaves.
+/// The number of double rounds left after [`begin`].
 pub(super) const LEFT: i32 = 10;
 
-/// Makes none: the block beside is on integers, and its words would have to be moved.
+/// Runs no rounds, because the extra block is on integers and its words would have to be moved.
 #[inline]
 pub(super) const fn begin(_: &mut [Quad; 16], _: &mut Beside) {}

@@ -1,4 +1,4 @@
-//! The crates `salsa20` and `poly1305`, against which every kernel is held.
+//! The crates `salsa20` and `poly1305`, against which every kernel is checked.
 
 use poly1305::Poly1305;
 use poly1305::universal_hash::KeyInit;
@@ -33,12 +33,12 @@ pub(super) fn seal_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
     }
 }
 
-/// The tag of `data` under a one-time key.
+/// Returns the tag of `data` under a one-time key.
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     Poly1305::new(key.into()).compute_unpadded(data).into()
 }
 
-/// The tags of texts, each under the one-time key that its block begins with.
+/// Returns the tags of texts, each under the one-time key that its block begins with.
 pub(super) fn macs(keys: &[[u8; 64]; 8], texts: &[&[u8]]) -> [[u8; TAG_LEN]; 8] {
     let mut tags = [[0; TAG_LEN]; 8];
     for ((tag, key), text) in tags.iter_mut().zip(keys).zip(texts) {

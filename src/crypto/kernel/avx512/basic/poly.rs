@@ -1,7 +1,7 @@
 //! Poly1305 with the 32-bit multiplier, eight blocks at once; the arithmetic is [`narrow`]'s.
 //!
 //! Lane `i` takes every eighth block: `h ← h·r⁸ + m`. At the end each lane is multiplied by the power of
-//! `r` that is due to its block, and the lanes are added. What is long takes steps of `r³²` instead,
+//! `r` for its block, and the lanes are added. Long messages take steps of `r³²` instead,
 //! `h ← h·r³² + m0·r²⁴ + m1·r¹⁶ + m2·r⁸ + m3`, whose four products are carried only once.
 
 use core::arch::x86_64::{
@@ -21,7 +21,7 @@ use crate::crypto::kernel::power::{Power, joined};
 narrow!("avx512f,avx512bw,avx512vl");
 
 impl Limbs {
-    /// Eight blocks, in the order 0, 4, 1, 5, 2, 6, 3, 7.
+    /// Returns eight blocks, in the order 0, 4, 1, 5, 2, 6, 3, 7.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
     fn load(data: &[u8; 128], bits: Bits) -> Self {
@@ -39,7 +39,7 @@ impl Limbs {
         Products([zero(); 5]).and(self, by).carried(bits)
     }
 
-    /// The lanes of `mask` from `other`.
+    /// Returns the lanes of `mask` from `other`.
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
     fn blend(self, mask: __mmask8, other: Self) -> Self {
@@ -56,7 +56,7 @@ impl Limbs {
 pub(super) struct Powers {
     /// 1, 2, 4 and 8.
     low: [Power; 4],
-    /// 16, 24 and 32, for what is long.
+    /// 16, 24 and 32, for long messages.
     high: [Power; 3],
 }
 
@@ -87,7 +87,7 @@ impl Sums {
         Self(Limbs([zero(); 5]))
     }
 
-    /// Takes in as many blocks of `data` as come in 32, and gives the rest back. Needs the high powers.
+    /// Absorbs `data` in groups of 32 blocks and returns the rest. Requires the high powers.
     #[inline(never)]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
     pub(super) fn update_long<'a>(&mut self, powers: &Powers, data: &'a [u8]) -> &'a [u8] {
@@ -108,7 +108,7 @@ impl Sums {
         rest
     }
 
-    /// Takes in as many blocks of `data` as come in eights, adds all up to `state`, and gives the rest back.
+    /// Absorbs `data` in groups of eight blocks, sums the lanes into `state`, and returns the rest.
     #[inline(never)]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
     pub(super) fn finish<'a>(
@@ -123,7 +123,7 @@ impl Sums {
         for eight in eights {
             h = Products(Limbs::load(eight, bits).0).and(h, &by).carried(bits);
         }
-        // Block b is due 8 - b factors. 7 - b in binary, with the lanes' order: 111, 011, 110, 010, 101, 001,
+        // Block b needs 8 - b factors. 7 - b in binary, with the lanes' order: 111, 011, 110, 010, 101, 001,
         // 100, 000.
         let last = Limbs::spread(r1).blend(0b0011_0011, Limbs::spread(r2));
         let last = last.blend(0b0000_1111, last.times(&factor(r2), bits));
