@@ -7,8 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::audit::{Event, Sink};
 use crate::error::{Error, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, File, Fs, Lock, RealFs};
+use crate::fs::{self, File, Fs, Lock, RealFs, with_suffix};
 use crate::process::Process;
 use crate::secret::SecretKey;
 

@@ -109,10 +109,10 @@ use node::Node;
 pub use object::{Referrer, RotationSchedule, TaskState};
 use object::{Secret, Service, Task};
 pub use outcome::{ObjectKind, Outcome, Refusal, User};
-pub use payload::{MAX_PAYLOAD, PayloadKey, SealedPayload, Unopened};
+pub use payload::{MAX_PAYLOAD, PayloadKey, Resealed, SealedPayload, Unopened};
 pub use policy::{Labels, Required, Selector};
 pub use replica::{Engine, Replica, Untrusted};
-pub use request::{NewSecret, Request, Resealed, SecretChange};
+pub use request::{NewSecret, Request, SecretChange};
 pub use stats::ClusterStats;
 use stats::Counters;
 

@@ -155,7 +155,7 @@ pub struct Deliveries {
 }
 
 struct Inner {
-    folder: Root,
+    root: Root,
     node: NodeId,
     audit: Option<Arc<dyn Sink>>,
 }
@@ -207,8 +207,8 @@ impl Deliveries {
         options: DeliveryOptions,
         audit: Option<Arc<dyn Sink>>,
     ) -> Result<Self, DeliveryError> {
-        let folder = Root::open(dir, me, options)?;
-        Ok(Self { inner: Arc::new(Inner { folder, node: NodeId::new(me.node())?, audit }) })
+        let root = Root::open(dir, me, options)?;
+        Ok(Self { inner: Arc::new(Inner { root, node: NodeId::new(me.node())?, audit }) })
     }
 
     /// Writes the files for all of a task's grants. On error, none are left behind.
@@ -232,7 +232,7 @@ impl Deliveries {
 impl Inner {
     /// Fails in a forked process, or if the secrets belong to another node.
     fn check(&self, secrets: &TaskSecrets<'_>) -> Result<()> {
-        self.folder.own()?;
+        self.root.own()?;
         if *secrets.node() != self.node {
             let (expected, found) = (self.node.to_string(), secrets.node().to_string());
             return Err(Error::OtherIdentity { what: "node", expected, found });
@@ -243,7 +243,7 @@ impl Inner {
 
 impl fmt::Debug for Deliveries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Deliveries").field(&self.inner.folder.path()).finish()
+        f.debug_tuple("Deliveries").field(&self.inner.root.path()).finish()
     }
 }
 

@@ -20,9 +20,9 @@ use crate::key::{
     Card, Holder, Identity, KeyEvent, LockRecord, LockSetting, MAX_VERSION, Mode, Reason,
     Reconciled, Rekey, RotateDek, SlotChange, SlotId, SlotIds, Wanted, valid_name,
 };
-use crate::secret::GuardedBytes;
 
 mod anchor;
+mod attachment;
 mod contents;
 mod create;
 mod enroll;
@@ -33,6 +33,7 @@ mod inspect;
 mod keyspace;
 mod live;
 mod open;
+mod registry;
 mod set;
 mod shared;
 mod slot;
@@ -45,17 +46,18 @@ mod transition;
 mod ways;
 
 pub use anchor::{Anchor, FileAnchor};
+use attachment::MAX_ATTACHMENTS;
 pub use create::Protector;
 pub(crate) use follow::{Follower, Following, Quiet};
 #[cfg(feature = "cluster")]
 pub(crate) use format::MAX_FILE;
 pub use inspect::{KeyFileInspection, SlotInfo};
-pub(crate) use keyspace::Fence;
-pub use keyspace::{Keyspace, KeyspaceId};
+pub use keyspace::Keyspace;
 pub(crate) use live::{LiveDek, Pin};
 pub use open::{LockPolicy, LockedKeyring, Opened, UnlockError};
+pub(crate) use registry::Fence;
+pub use registry::KeyspaceId;
 use set::KeySet;
-use shared::Edits;
 pub(crate) use shared::Shared;
 pub use slot::MAX_BLOB;
 #[cfg(nodeseal_ct)]
@@ -63,6 +65,7 @@ pub(crate) use slot::wrap_unwrap;
 use slot::{Opener, Slot};
 pub use status::{DekStatus, Exposed, KeyspaceStatus, SlotKind, SlotStatus, Status};
 pub use sweep::Sweep;
+use transition::Edits;
 pub use ways::{Order, Provider, StillLocked, Tried, Unlocked, Way, WayError};
 
 /// The maximum amount by which a lock record's version may exceed the applied one.
@@ -73,8 +76,6 @@ pub(crate) const PEERS: &str = "peers";
 pub(crate) const PEER_SHARES: &str = "peer-shares";
 /// The size of the largest attachment, in bytes.
 const MAX_ATTACHMENT: usize = 64 << 10;
-/// The size of the largest sum of all attachments, in bytes.
-const MAX_ATTACHMENTS: usize = 1 << 20;
 
 /// The location of a key file: a directory, by default on the real file system.
 #[derive(Debug, Clone)]
@@ -290,111 +291,6 @@ impl Keyring {
     /// durable, or with [`Error::Poisoned`] after an earlier failure.
     pub fn sweep(&self) -> Result<Sweep> {
         Sweep::begin(Arc::clone(&self.shared))
-    }
-
-    /// Adds or replaces an attachment. Attaching the same bytes again changes nothing: an exposed attachment stays
-    /// exposed until different bytes replace it.
-    ///
-    /// Use [`Keyring::attach_public`] for data that is not secret, such as a certificate.
-    ///
-    /// # Errors
-    ///
-    /// Fails with:
-    ///
-    /// - [`Misuse::Name`] for a name that breaks the naming rules of [`Identity`].
-    /// - [`Misuse::TooLarge`] for an attachment over 64 KiB, or for over 1 MiB in all.
-    /// - Any error of [`Keyring::rotate_dek`].
-    pub fn attach(&self, name: &str, bytes: &[u8]) -> Result<()> {
-        self.put_attachment(name, bytes, true)
-    }
-
-    /// Adds or replaces a public attachment. It is authenticated like any other, and never counts as exposed.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Keyring::attach`].
-    pub fn attach_public(&self, name: &str, bytes: &[u8]) -> Result<()> {
-        self.put_attachment(name, bytes, false)
-    }
-
-    fn put_attachment(&self, name: &str, bytes: &[u8], secret: bool) -> Result<()> {
-        let (key, value) = (name.to_owned(), Arc::new(GuardedBytes::key(bytes)));
-        self.shared
-            .drive(|set| {
-                let others = set.attachments.iter().filter(|(other, _)| *other != name);
-                check_attachment(name, bytes, others.map(|(_, bytes)| bytes.len()).sum())?;
-                let old = set.attachments.get(name);
-                let was_secret = set.lifecycle.attachments.contains_key(name);
-                if was_secret == secret && old.is_some_and(|old| old.expose().ct_eq(bytes).into()) {
-                    return Ok((KeyEvent::Settle, Edits::default()));
-                }
-                let edit = Edits::edit(|set| {
-                    set.attachments.insert(key, value);
-                });
-                // The life cycle tracks only secrets.
-                let event =
-                    if secret { KeyEvent::Attached(name) } else { KeyEvent::Detached(name) };
-                Ok((event, edit))
-            })
-            .map(drop)
-    }
-
-    /// Replaces an attachment if it still equals `before`, and returns `true` if so. `None` means no attachment.
-    pub(crate) fn swap_attachment(
-        &self,
-        name: &str,
-        before: Option<&[u8]>,
-        after: Option<&[u8]>,
-    ) -> Result<bool> {
-        let mut same = false;
-        self.shared.drive(|set| {
-            same = are_same(set.attachments.get(name).map(|bytes| bytes.expose()), before);
-            if !same {
-                return Ok((KeyEvent::Settle, Edits::default()));
-            }
-            if let Some(bytes) = after {
-                let others = set.attachments.iter().filter(|(other, _)| *other != name);
-                check_attachment(name, bytes, others.map(|(_, bytes)| bytes.len()).sum())?;
-            }
-            let (key, value) = (name.to_owned(), after.map(|bytes| Arc::new(bytes.into())));
-            let edit = Edits::edit(move |set| {
-                match value {
-                    Some(value) => set.attachments.insert(key, value),
-                    None => set.attachments.remove(&key),
-                };
-            });
-            let event =
-                if after.is_some() { KeyEvent::Attached(name) } else { KeyEvent::Detached(name) };
-            Ok((event, edit))
-        })?;
-        Ok(same)
-    }
-
-    /// Returns an attachment's bytes.
-    #[must_use]
-    pub fn attachment(&self, name: &str) -> Option<Arc<GuardedBytes>> {
-        self.shared.writer().set.attachments.get(name).map(Arc::clone)
-    }
-
-    /// Removes an attachment. Returns `true` if it existed.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Keyring::rotate_dek`].
-    pub fn detach(&self, name: &str) -> Result<bool> {
-        let mut found = false;
-        self.shared.drive(|set| {
-            found = set.attachments.contains_key(name);
-            if !found {
-                return Ok((KeyEvent::Settle, Edits::default()));
-            }
-            let key = name.to_owned();
-            let edit = Edits::edit(move |set| {
-                set.attachments.remove(&key);
-            });
-            Ok((KeyEvent::Detached(name), edit))
-        })?;
-        Ok(found)
     }
 
     /// Overwrites and removes the key file. Everything that was sealed under its DEKs is lost.

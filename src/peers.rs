@@ -39,8 +39,7 @@ use std::time::Duration;
 use crate::crypto::random;
 use crate::error::{Misuse, Result};
 use crate::id::NodeId;
-use crate::keyring::Keyring;
-use crate::keyring::{LockedKeyring, PEERS, Provider, WayError};
+use crate::keyring::{Keyring, LockedKeyring, PEERS, Provider, WayError};
 
 mod asking;
 mod blob;

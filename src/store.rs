@@ -91,13 +91,16 @@ mod chain;
 mod change;
 mod create;
 mod cursor;
+mod examine;
 mod fence;
 mod file_cache;
+mod file_hash;
 mod format;
 mod frames;
 mod high_water;
 mod index;
 mod inspect;
+mod log_writer;
 mod names;
 mod open;
 mod options;
@@ -136,12 +139,12 @@ pub use write::Pending;
 use buffer_pool::Spare;
 use file_cache::Files;
 use index::Index;
+use log_writer::LogWriter;
 use preallocate::Next;
 use queue::Queue;
 use stats::Counters;
 use sync::Synced;
 use view::View;
-use write::LogWriter;
 
 /// A durable sealed log with its vote, metadata and snapshot.
 ///

@@ -12,8 +12,7 @@ use super::line::{self, Line};
 use super::read::{ANOTHER, Found, Reader};
 use super::tail::sha256;
 use crate::error::{Error, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, Fs};
+use crate::fs::{self, Fs, with_suffix};
 
 /// The result of verifying the earlier files.
 pub(super) struct Earlier {

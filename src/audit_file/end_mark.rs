@@ -5,8 +5,7 @@ use std::path::{Path, PathBuf};
 use super::AuditAnchor;
 use crate::crypto::hmac;
 use crate::error::{Error, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, File, Fs};
+use crate::fs::{self, File, Fs, with_suffix};
 use crate::secret::SecretKey;
 
 /// Length of an anchor and its MAC, in bytes.

@@ -12,8 +12,7 @@ use super::{End, FileSink, Tail, earlier, lock};
 use crate::audit::Event;
 use crate::audit_file::AuditKey;
 use crate::error::{Error, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, Fs, RealFs};
+use crate::fs::{self, Fs, RealFs, with_suffix};
 use crate::time::Time;
 
 /// The default rotation size, in bytes: about 4,500 lines, which take about 10 ms to verify.

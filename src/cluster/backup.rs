@@ -27,8 +27,7 @@ use sha2::{Digest, Sha256};
 use super::Cluster;
 use crate::crypto::random;
 use crate::error::{Error, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, Fs, Positioned, RealFs, SimFs};
+use crate::fs::{self, Fs, Positioned, RealFs, SimFs, with_suffix};
 use crate::grant::Incarnation;
 use crate::key::{Credential, Identity, LockRecord};
 use crate::keyring::{

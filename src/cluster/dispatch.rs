@@ -10,8 +10,7 @@ use super::node::{Node, Touched};
 use super::payload::{PayloadKey, SealedPayload, Unopened};
 use crate::audit::{self, Action, Event, Sink};
 use crate::error::Result;
-use crate::grant::NodeCard;
-use crate::grant::{Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope};
+use crate::grant::{Assignment, AssignmentChange, Grant, NodeCard, NodeProgress, Position, Scope};
 use crate::id::{NodeId, SecretId, TaskId};
 use crate::time::Time;
 

@@ -3,7 +3,6 @@
 use core::borrow::Borrow;
 use std::sync::Arc;
 
-use super::object::Referrer;
 use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
 
 mod build;
@@ -187,13 +186,6 @@ impl<'a, K: Key, V> Iterator for Iter<'a, K, V> {
 impl Key for (SecretId, u64) {
     fn hint(&self) -> u64 {
         self.0.hint()
-    }
-}
-
-impl Key for Referrer {
-    /// Referrers are always compared in full.
-    fn hint(&self) -> u64 {
-        0
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::map::Map;
+use super::map::{Key, Map};
 use super::payload::SealedPayload;
 use super::policy::{Labels, Selector};
 use super::small_map::SmallMap;
@@ -212,5 +212,12 @@ impl Referrer {
     #[must_use]
     pub fn new(kind: &str, id: &str) -> Self {
         Self { kind: kind.to_owned(), id: id.to_owned() }
+    }
+}
+
+impl Key for Referrer {
+    /// Referrers are always compared in full.
+    fn hint(&self) -> u64 {
+        0
     }
 }

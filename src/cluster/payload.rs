@@ -3,9 +3,7 @@
 use core::fmt;
 use std::sync::Arc;
 
-use super::request::{NewSecret, Request, Resealed};
-use crate::crypto::hkdf;
-use crate::crypto::{random, xchacha};
+use crate::crypto::{hkdf, random, xchacha};
 use crate::error::{Error, Misuse, Result};
 use crate::id::SecretId;
 use crate::secret::{SecretBytes, SecretKey};
@@ -39,36 +37,6 @@ impl PayloadKey {
     #[must_use]
     pub const fn version(&self) -> u64 {
         self.version
-    }
-
-    /// Returns the request that creates `secret`, with `payload` sealed as its version 1.
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`Misuse::TooLarge`] if the payload exceeds 511,999 bytes, [`Misuse::OutOfBounds`] if it is empty, or
-    /// [`Error::Random`].
-    pub fn create_secret(&self, secret: NewSecret, payload: &[u8]) -> Result<Request> {
-        let payload = self.seal(&secret.id, 1, payload)?;
-        Ok(Request::CreateSecret { secret, payload })
-    }
-
-    /// Returns the request that adds version `number` to `secret`, with `payload` sealed for it.
-    ///
-    /// `number` must be the next version number ([`SecretInfo::next`](super::SecretInfo::next)). If `current` is
-    /// `true`, unpinned references resolve to this version from now on.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`PayloadKey::create_secret`].
-    pub fn add_version(
-        &self,
-        secret: &SecretId,
-        number: u64,
-        payload: &[u8],
-        current: bool,
-    ) -> Result<Request> {
-        let payload = self.seal(secret, number, payload)?;
-        Ok(Request::AddVersion { secret: secret.clone(), number, payload, current })
     }
 
     /// Seals a payload, binding it to `secret` and `version`.
@@ -239,4 +207,16 @@ impl Wire for SealedPayload {
             _ => Err(input.damaged()),
         }
     }
+}
+
+/// A payload under the current payload key, without its ciphertext, which each replica computes from the old one.
+/// Created by [`Cluster::reseal`](super::Cluster::reseal).
+#[derive(Debug, Clone)]
+pub struct Resealed {
+    pub(super) secret: SecretId,
+    pub(super) number: u64,
+    /// Version of the payload key that it was sealed under.
+    pub(super) from: u64,
+    /// The new nonce and tag.
+    pub(super) head: [u8; xchacha::OVERHEAD],
 }

@@ -4,11 +4,9 @@ use std::sync::Arc;
 
 use super::node::KeyReport;
 use super::object::{Referrer, RotationSchedule, TaskState};
-use super::payload::{PayloadKey, SealedPayload};
+use super::payload::{PayloadKey, Resealed, SealedPayload};
 use super::policy::{Labels, Selector};
-use crate::crypto::xchacha;
-use crate::grant::NodeCard;
-use crate::grant::{Incarnation, Reference};
+use crate::grant::{Incarnation, NodeCard, Reference};
 use crate::id::{NodeId, SecretId, ServiceId, TaskId};
 use crate::key::LockRecord;
 use crate::wire::{choice, record};
@@ -352,17 +350,5 @@ choice!(SecretChange {
     2 => Selector(selector),
     3 => Current(number),
 });
-
-/// A payload under the current payload key, without its ciphertext, which each replica computes from the old one.
-/// Created by [`Cluster::reseal`](super::Cluster::reseal).
-#[derive(Debug, Clone)]
-pub struct Resealed {
-    pub(super) secret: SecretId,
-    pub(super) number: u64,
-    /// Version of the payload key that it was sealed under.
-    pub(super) from: u64,
-    /// The new nonce and tag.
-    pub(super) head: [u8; xchacha::OVERHEAD],
-}
 
 record!(Resealed { secret, number, from, head });

@@ -2,8 +2,8 @@
 
 use super::Cluster;
 use super::limits::MAX_RESEALED;
-use super::payload::{PayloadKey, SealedPayload, Unopened};
-use super::request::{Request, Resealed};
+use super::payload::{PayloadKey, Resealed, SealedPayload, Unopened};
+use super::request::Request;
 use crate::audit::{self, Action, Event, Sink};
 use crate::crypto::verdict;
 use crate::error::{Error, Misuse, Result};

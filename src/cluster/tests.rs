@@ -5,10 +5,9 @@ use std::sync::Mutex;
 use super::*;
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Result};
-use crate::grant::NodeKey;
 use crate::grant::{
-    Assignment, AssignmentChange, Follow, NodeProgress, Position, Reference, Scope, Target,
-    edit_references,
+    Assignment, AssignmentChange, Follow, NodeKey, NodeProgress, Position, Reference, Scope,
+    Target, edit_references,
 };
 use crate::key::{LockRecord, UnlockKey};
 use crate::secret::SecretKey;

@@ -34,12 +34,12 @@ impl Deliveries {
     /// Fails with [`Misuse::Forked`](crate::Misuse::Forked) in a forked process, and with [`Error::Io`] if the
     /// directory cannot be listed. Errors for individual tasks are listed in [`Recovered::failed`].
     pub fn recover(&self, still_running: impl IntoIterator<Item = TaskId>) -> Result<Recovered> {
-        self.inner.folder.own()?;
+        self.inner.root.own()?;
         let mut running: BTreeSet<TaskId> = still_running.into_iter().collect();
         let mut found = Recovered::default();
         let mounts = Mounts::read()
-            .map_err(|e| Error::io("read the mounts for", self.inner.folder.path(), e))?;
-        for name in self.inner.folder.names()? {
+            .map_err(|e| Error::io("read the mounts for", self.inner.root.path(), e))?;
+        for name in self.inner.root.names()? {
             let task = TaskId::new(&name).ok();
             let runs = task.as_ref().is_some_and(|task| running.remove(task));
             if let Err(error) = self.judge(&name, &mounts, task, runs, &mut found) {
@@ -58,9 +58,9 @@ impl Deliveries {
         runs: bool,
         found: &mut Recovered,
     ) -> Result<()> {
-        let (place, whole) = self.inner.folder.reopen(name, mounts)?;
+        let (place, whole) = self.inner.root.reopen(name, mounts)?;
         let Some(task) = task else {
-            self.inner.folder.remove(place)?;
+            self.inner.root.remove(place)?;
             found.removed.push(name.to_owned());
             return Ok(());
         };

@@ -347,7 +347,7 @@ impl Root {
         let seen = fs::openat(&self.base, name, SEEN, Mode::empty()).map_err(stat)?;
         let mut missing = Vec::new();
         if let Some(own) = own {
-            let device = |folder: &OwnedFd| fs::fstat(folder).map(|stat| stat.st_dev);
+            let device = |dir: &OwnedFd| fs::fstat(dir).map(|stat| stat.st_dev);
             if device(own).map_err(stat)? != device(&seen).map_err(stat)? {
                 return Err(Misuse::State("something else is mounted over the tmpfs").into());
             }
@@ -399,8 +399,8 @@ fn claim(lock: &Path, me: &Identity) -> Result<()> {
 }
 
 /// Returns `true` if the directory is on a memory-backed file system.
-fn in_memory(folder: &OwnedFd) -> Result<bool, Errno> {
-    let kind = u64::try_from(fs::fstatfs(folder)?.f_type).unwrap_or(0);
+fn in_memory(dir: &OwnedFd) -> Result<bool, Errno> {
+    let kind = u64::try_from(fs::fstatfs(dir)?.f_type).unwrap_or(0);
     Ok(matches!(kind & 0xffff_ffff, TMPFS_MAGIC | RAMFS_MAGIC))
 }
 

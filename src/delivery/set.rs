@@ -27,6 +27,10 @@ use crate::grant::{Grant, Target};
 use crate::secret::SecretBytes;
 use crate::wire;
 
+use plain::link_below;
+
+mod plain;
+
 const DATA: &str = "..data";
 const NEXT: &str = "..data.next";
 /// Links to the files being replaced, in the plain layout.
@@ -66,7 +70,7 @@ impl Set {
     /// Returns the grants that were last written, including any whose files were since withdrawn.
     pub(super) fn grants(&self) -> Result<Vec<Grant>> {
         let grants = match self.current() {
-            Ok(Some(folder)) => read_grants(&folder),
+            Ok(Some(dir)) => read_grants(&dir),
             found => found.map(|_| None),
         };
         Ok(grants.map_err(|e| self.error("read", GRANTS, e))?.unwrap_or_default())
@@ -92,8 +96,8 @@ impl Set {
             );
         }
         self.clear(&tops(stay.iter().map(|(have, _)| *have)), &mut wiped);
-        let folder = match self.current() {
-            Ok(Some(folder)) => folder,
+        let dir = match self.current() {
+            Ok(Some(dir)) => dir,
             Ok(None) => return wiped,
             Err(error) => {
                 wiped.failed.push((DATA.to_owned(), error));
@@ -101,9 +105,9 @@ impl Set {
             }
         };
         let keep = stay.iter().map(|(have, _)| have.target.as_str()).chain([GRANTS]).collect();
-        tree::wipe(&folder, &keep, &mut wiped);
+        tree::wipe(&dir, &keep, &mut wiped);
         for (_, want) in stay.iter().filter(|(have, want)| have.mode != want.mode) {
-            match tree::narrow(&folder, &want.target, want.mode.bits()) {
+            match tree::narrow(&dir, &want.target, want.mode.bits()) {
                 Ok(()) | Err(Errno::NOENT) => {}
                 Err(error) => wiped.failed.push((want.target.to_string(), error)),
             }
@@ -113,11 +117,11 @@ impl Set {
 
     /// Marks the items whose files are up to date. Uses `held` for items without content.
     pub(super) fn compare(&self, items: &mut [Item<'_>], held: &BTreeSet<&Grant>) -> Result<()> {
-        let Some(folder) = self.current().map_err(|e| self.error("open", DATA, e))? else {
+        let Some(dir) = self.current().map_err(|e| self.error("open", DATA, e))? else {
             return Ok(());
         };
         for item in items.iter_mut().filter(|i| i.content.is_some() || held.contains(i.grant)) {
-            item.is_there = tree::is_there(&folder, item)
+            item.is_there = tree::is_there(&dir, item)
                 .map_err(|e| self.error("read", item.grant.target.as_str(), e))?;
         }
         Ok(())
@@ -197,90 +201,22 @@ impl Set {
         let old = self.current().map_err(|e| self.error("open", DATA, e))?;
         for item in items.iter().filter(|item| !(self.plain && item.is_there)) {
             let target = &item.grant.target;
-            let (name, folder) = tree::folder_of(new, target, true)
+            let (name, dir) = tree::parent_of(new, target, true)
                 .map_err(|e| self.error("create", target.as_str(), e))?;
             let linked = item.is_there
                 && old.as_ref().is_some_and(|old| {
-                    let from = tree::folder_of(old, target, false);
+                    let from = tree::parent_of(old, target, false);
                     from.is_ok_and(|(_, from)| {
-                        fs::linkat(&from, name, &folder, name, AtFlags::empty()).is_ok()
+                        fs::linkat(&from, name, &dir, name, AtFlags::empty()).is_ok()
                     })
                 });
             if !linked {
-                tree::write_item(&folder, name, item)
-                    .map_err(|(op, e)| self.refused(op, item, e))?;
+                tree::write_item(&dir, name, item).map_err(|(op, e)| self.refused(op, item, e))?;
             }
         }
         tree::write(new, GRANTS, list(items).expose())
             .map_err(|(op, e)| self.error(op, GRANTS, e))?;
         fs::fchmod(new, Mode::from_raw_mode(0o755)).map_err(|e| self.error("chmod", "", e))
-    }
-
-    /// Renames the files of a complete `..data.next` into place. If one fails on the `last` attempt, restores all old
-    /// files, so that no certificate is left with the wrong key.
-    fn place(&self, last: bool) -> Result<()> {
-        let next = match tree::open_dir(&self.root, NEXT) {
-            Err(Errno::NOENT) => return self.forget(&[OLD, LINKS, BACK]),
-            opened => opened.map_err(|e| self.error("open", NEXT, e))?,
-        };
-        let grants = read_grants(&next).map_err(|e| self.error("read", NEXT, e))?;
-        let Some(grants) = grants else { return self.forget(&[NEXT, OLD, LINKS, BACK]) };
-        if let Ok(back) = tree::open_dir(&self.root, BACK) {
-            return self.go_back(&next, &back, &grants);
-        }
-        // Create every directory before moving the first file.
-        for Grant { target, .. } in &grants {
-            tree::folder_of(&self.root, target, true)
-                .map_err(|e| self.error("create", target.as_str(), e))?;
-        }
-        // Reuse the links of an interrupted attempt: they were complete before any file was renamed.
-        let old = match tree::open_dir(&self.root, OLD) {
-            Err(Errno::NOENT) => self.link_old(&grants),
-            opened => opened,
-        };
-        let old = old.map_err(|e| self.error("create", OLD, e))?;
-        let mut first = Ok(());
-        for Grant { target, .. } in &grants {
-            let moved = rename_below(&next, &self.root, target);
-            first = first.and(moved.map_err(|e| self.error("rename", target.as_str(), e)));
-        }
-        if first.is_err() && last {
-            // Return the original error.
-            let _ = fs::renameat(&self.root, OLD, &self.root, BACK)
-                .map_err(|e| self.error("rename", OLD, e))
-                .and_then(|()| self.go_back(&next, &old, &grants));
-        }
-        first?;
-        fs::renameat(&next, GRANTS, &self.root, GRANTS)
-            .map_err(|e| self.error("rename", GRANTS, e))?;
-        self.forget(&[NEXT, OLD])
-    }
-
-    /// Restores the files in `..data.back` and removes those without a predecessor. The links stay until all are
-    /// restored, so this can start over after a kill.
-    fn go_back(&self, next: &OwnedFd, back: &OwnedFd, grants: &[Grant]) -> Result<()> {
-        let mut first = Ok(());
-        for Grant { target, .. } in grants {
-            let done = match self.put_back(back, target) {
-                Err(Errno::NOENT) => rename_below(&self.root, next, target),
-                done => done,
-            };
-            first = first.and(done.map_err(|e| self.error("put back", target.as_str(), e)));
-        }
-        first?;
-        self.forget(&[NEXT, BACK])
-    }
-
-    fn put_back(&self, back: &OwnedFd, target: &Target) -> Result<(), Errno> {
-        let (name, from) = tree::folder_of(back, target, false)?;
-        fs::statat(&from, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let (_, to) = tree::folder_of(&self.root, target, true)?;
-        tree::remove(&self.root, &c_name(LINKS), true, &mut Wiped::default());
-        fs::linkat(&from, name, &self.root, LINKS, AtFlags::empty())?;
-        let placed = fs::renameat(&self.root, LINKS, &to, name);
-        // A rename leaves the source behind if both names link to the same file.
-        let _ = fs::unlinkat(&self.root, LINKS, AtFlags::empty());
-        placed
     }
 
     /// Creates `..data.old` with links to the current files.
@@ -310,10 +246,10 @@ impl Set {
 
     /// Links each top-level name to the current set, if the set contains it.
     fn link(&self, tops: &BTreeSet<&str>) -> Result<()> {
-        let Some(folder) = self.current().map_err(|e| self.error("open", DATA, e))? else {
+        let Some(dir) = self.current().map_err(|e| self.error("open", DATA, e))? else {
             return Ok(());
         };
-        let has = |top: &&&str| fs::statat(&folder, **top, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        let has = |top: &&&str| fs::statat(&dir, **top, AtFlags::SYMLINK_NOFOLLOW).is_ok();
         for top in tops.iter().filter(has) {
             let to = format!("{DATA}/{top}");
             let found = fs::readlinkat(&self.root, *top, Vec::new());
@@ -419,32 +355,17 @@ fn list(items: &[Item<'_>]) -> SecretBytes {
     wire::encode(FORMAT, &grants, 256 * grants.len())
 }
 
-fn read_grants(folder: &OwnedFd) -> Result<Option<Vec<Grant>>, Errno> {
-    let bytes = tree::read(folder, GRANTS, MAX_GRANTS)?;
+fn read_grants(dir: &OwnedFd) -> Result<Option<Vec<Grant>>, Errno> {
+    let bytes = tree::read(dir, GRANTS, MAX_GRANTS)?;
     Ok(bytes.and_then(|bytes| wire::decode("a set's grants", FORMAT, &bytes).ok()))
-}
-
-fn rename_below(from: &OwnedFd, to: &OwnedFd, target: &Target) -> Result<(), Errno> {
-    let moved = tree::folder_of(from, target, false).and_then(|(name, from)| {
-        let (_, to) = tree::folder_of(to, target, false)?;
-        fs::renameat(from, name, to, name)
-    });
-    // It is in its place already.
-    if moved == Err(Errno::NOENT) { Ok(()) } else { moved }
-}
-
-fn link_below(from: &OwnedFd, to: &OwnedFd, target: &Target) -> Result<(), Errno> {
-    let (name, from) = tree::folder_of(from, target, false)?;
-    let (_, to) = tree::folder_of(to, target, true)?;
-    fs::linkat(&from, name, &to, name, AtFlags::empty())
 }
 
 fn c_name(name: &str) -> CString {
     CString::new(name).unwrap_or_default()
 }
 
-fn is_link(folder: &OwnedFd, name: &str) -> bool {
-    let stat = fs::statat(folder, name, AtFlags::SYMLINK_NOFOLLOW);
+fn is_link(dir: &OwnedFd, name: &str) -> bool {
+    let stat = fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW);
     stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Symlink)
 }
 

@@ -56,7 +56,7 @@ impl Delivery {
         let created = items(secrets).and_then(|items| {
             complete(secrets, &items)?;
             delivery.report_all(Action::Delivered, secrets.grants())?;
-            Ok(delivery.inner.folder.create(delivery.task.as_str(), &items)?)
+            Ok(delivery.inner.root.create(delivery.task.as_str(), &items)?)
         });
         delivery.place = Some(created.map_err(|error| delivery.refused(error))?);
         Ok(delivery)
@@ -157,10 +157,10 @@ impl Delivery {
 
     fn end(&mut self) -> Result<()> {
         // A forked child must leave the parent's files alone, even on drop.
-        self.inner.folder.own()?;
+        self.inner.root.own()?;
         let Some(place) = self.place.take() else { return Ok(()) };
         let withdrawn = self.take_away(&place, &[], Stays::SameSecret).check();
-        let removed = self.inner.folder.remove(place).map_err(|error| self.refused(error));
+        let removed = self.inner.root.remove(place).map_err(|error| self.refused(error));
         withdrawn.and(removed)
     }
 
@@ -175,7 +175,7 @@ impl Delivery {
     fn take_away(&self, place: &TaskDir, wanted: &[Grant], stays: Stays) -> Withdrawn {
         let mut withdrawn = Withdrawn::default();
         // The file system may have been made read-only. If that cannot be undone, each file reports an error.
-        let _ = self.inner.folder.make_room(place, &[]);
+        let _ = self.inner.root.make_room(place, &[]);
         let held = match place.set.grants() {
             Ok(held) => held,
             Err(error) => {
@@ -229,7 +229,7 @@ impl Delivery {
             place.set.settle()?;
             return Ok(Vec::new());
         }
-        self.inner.folder.make_room(place, &items)?;
+        self.inner.root.make_room(place, &items)?;
         let coming = items.iter().filter(|item| !item.is_there || !held.contains(item.grant));
         let coming: Vec<&Grant> = coming.map(|item| item.grant).collect();
         self.report_all(Action::Delivered, coming.iter().copied())?;

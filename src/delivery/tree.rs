@@ -39,14 +39,14 @@ pub(super) struct Wiped {
 
 /// Overwrites and removes all files under a directory except `keep`, and removes emptied directories. Continues after
 /// errors.
-pub(super) fn wipe(folder: &OwnedFd, keep: &BTreeSet<&str>, wiped: &mut Wiped) {
-    Wipe { keep, spare: false, path: String::new(), wiped }.below(folder, 0);
+pub(super) fn wipe(dir: &OwnedFd, keep: &BTreeSet<&str>, wiped: &mut Wiped) {
+    Wipe { keep, spare: false, path: String::new(), wiped }.below(dir, 0);
 }
 
 /// Removes `name` recursively, like [`wipe`]. With `spare`, files are not overwritten, so open handles can still read
 /// them.
-pub(super) fn remove(folder: &OwnedFd, name: &CStr, spare: bool, wiped: &mut Wiped) {
-    Wipe { keep: &BTreeSet::new(), spare, path: String::new(), wiped }.entry(folder, name, 0);
+pub(super) fn remove(dir: &OwnedFd, name: &CStr, spare: bool, wiped: &mut Wiped) {
+    Wipe { keep: &BTreeSet::new(), spare, path: String::new(), wiped }.entry(dir, name, 0);
 }
 
 struct Wipe<'a> {
@@ -57,24 +57,24 @@ struct Wipe<'a> {
 }
 
 impl Wipe<'_> {
-    fn below(&mut self, folder: &OwnedFd, depth: usize) {
-        match names(folder) {
-            Ok(names) => names.iter().for_each(|name| self.entry(folder, name, depth)),
+    fn below(&mut self, dir: &OwnedFd, depth: usize) {
+        match names(dir) {
+            Ok(names) => names.iter().for_each(|name| self.entry(dir, name, depth)),
             Err(error) => self.wiped.failed.push((self.path.clone(), error)),
         }
     }
 
-    fn entry(&mut self, folder: &OwnedFd, name: &CStr, depth: usize) {
+    fn entry(&mut self, dir: &OwnedFd, name: &CStr, depth: usize) {
         let len = self.path.len();
         self.path.push_str(&name.to_string_lossy());
-        if let Err(error) = self.take_away(folder, name, depth) {
+        if let Err(error) = self.take_away(dir, name, depth) {
             self.wiped.failed.push((self.path.clone(), error));
         }
         self.path.truncate(len);
     }
 
-    fn take_away(&mut self, folder: &OwnedFd, name: &CStr, depth: usize) -> Result<(), Errno> {
-        let stat = match fs::statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+    fn take_away(&mut self, dir: &OwnedFd, name: &CStr, depth: usize) -> Result<(), Errno> {
+        let stat = match fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
             Err(Errno::NOENT) => return Ok(()),
             stat => stat?,
         };
@@ -82,11 +82,11 @@ impl Wipe<'_> {
             if depth == MAX_DEPTH {
                 return Err(Errno::NAMETOOLONG);
             }
-            let inner = enter(folder, name)?;
+            let inner = enter(dir, name)?;
             self.path.push('/');
             self.below(&inner, depth + 1);
             self.path.pop();
-            return match fs::unlinkat(folder, name, AtFlags::REMOVEDIR) {
+            return match fs::unlinkat(dir, name, AtFlags::REMOVEDIR) {
                 // It contains files that are kept or could not be removed.
                 Err(Errno::NOTEMPTY) => Ok(()),
                 removed => removed,
@@ -99,8 +99,8 @@ impl Wipe<'_> {
         }
         // A file with another hard link is still in use.
         let last = is_file && stat.st_nlink == 1;
-        let overwritten = if last && !self.spare { overwrite(folder, name) } else { Ok(()) };
-        fs::unlinkat(folder, name, AtFlags::empty())?;
+        let overwritten = if last && !self.spare { overwrite(dir, name) } else { Ok(()) };
+        fs::unlinkat(dir, name, AtFlags::empty())?;
         if is_file {
             self.wiped.gone.push(self.path.clone());
         }
@@ -109,36 +109,36 @@ impl Wipe<'_> {
 }
 
 /// Returns a target's file name and parent directory. With `create`, creates missing directories.
-pub(super) fn folder_of<'a>(
+pub(super) fn parent_of<'a>(
     root: &OwnedFd,
     target: &'a Target,
     create: bool,
 ) -> Result<(&'a str, OwnedFd), Errno> {
     let mut names = target.components();
     let name = names.next_back().unwrap_or_default();
-    let mut folder = open_dir(root, ".")?;
+    let mut dir = open_dir(root, ".")?;
     for part in names {
-        folder = match enter(&folder, part) {
-            Err(Errno::NOENT) if create => make_dir(&folder, part, Mode::from_raw_mode(0o755))?,
+        dir = match enter(&dir, part) {
+            Err(Errno::NOENT) if create => make_dir(&dir, part, Mode::from_raw_mode(0o755))?,
             opened => opened?,
         };
     }
-    Ok((name, folder))
+    Ok((name, dir))
 }
 
 /// Returns `true` if an item's file is up to date. Compares the contents if they are known.
 pub(super) fn is_there(root: &OwnedFd, item: &Item<'_>) -> Result<bool, Errno> {
     let absent = |error| matches!(error, Errno::NOENT | Errno::LOOP | Errno::NOTDIR);
-    let (name, folder) = match folder_of(root, &item.grant.target, false) {
+    let (name, dir) = match parent_of(root, &item.grant.target, false) {
         Err(error) if absent(error) => return Ok(false),
         found => found?,
     };
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = match fs::openat(&folder, name, flags, Mode::empty()) {
+    let file = match fs::openat(&dir, name, flags, Mode::empty()) {
         Err(error) if absent(error) || error == Errno::ACCESS => return Ok(false),
         opened => opened?,
     };
-    on_one_mount(&folder, &file)?;
+    on_one_mount(&dir, &file)?;
     let Grant { uid, gid, mode, .. } = item.grant;
     let stat = fs::fstat(&file)?;
     let same = is_file(&stat)
@@ -166,9 +166,9 @@ fn fill(file: &OwnedFd, mut bytes: &mut [u8]) -> Result<bool, Errno> {
 }
 
 /// Reads a regular file of at most `limit` bytes. `None` if there is none.
-pub(super) fn read(folder: &OwnedFd, name: &str, limit: usize) -> Result<Option<Vec<u8>>, Errno> {
+pub(super) fn read(dir: &OwnedFd, name: &str, limit: usize) -> Result<Option<Vec<u8>>, Errno> {
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = match fs::openat(folder, name, flags, Mode::empty()) {
+    let file = match fs::openat(dir, name, flags, Mode::empty()) {
         Err(Errno::NOENT | Errno::LOOP) => return Ok(None),
         opened => opened?,
     };
@@ -183,12 +183,12 @@ pub(super) fn read(folder: &OwnedFd, name: &str, limit: usize) -> Result<Option<
 
 /// Creates an item's file, with its content, owner and mode.
 pub(super) fn write_item(
-    folder: &OwnedFd,
+    dir: &OwnedFd,
     name: &str,
     item: &Item<'_>,
 ) -> Result<(), (&'static str, Errno)> {
     // A missing file without content was refused earlier.
-    let file = write(folder, name, item.content.ok_or(("create", Errno::NODATA))?)?;
+    let file = write(dir, name, item.content.ok_or(("create", Errno::NODATA))?)?;
     let Grant { uid, gid, mode, .. } = item.grant;
     let (uid, gid) = (fs::Uid::from_raw(*uid), fs::Gid::from_raw(*gid));
     fs::fchown(&file, Some(uid), Some(gid)).map_err(|e| ("chown", e))?;
@@ -198,13 +198,12 @@ pub(super) fn write_item(
 
 /// Creates a file (0600) with its content.
 pub(super) fn write(
-    folder: &OwnedFd,
+    dir: &OwnedFd,
     name: &str,
     mut content: &[u8],
 ) -> Result<OwnedFd, (&'static str, Errno)> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file =
-        fs::openat(folder, name, flags, Mode::RUSR | Mode::WUSR).map_err(|e| ("create", e))?;
+    let file = fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR).map_err(|e| ("create", e))?;
     while !content.is_empty() {
         match rustix::io::write(&file, content) {
             Ok(written) => content = content.get(written..).unwrap_or_default(),
@@ -217,10 +216,10 @@ pub(super) fn write(
 
 /// Clears the permission bits of a target's file that are not in `mode`.
 pub(super) fn narrow(root: &OwnedFd, target: &Target, mode: u32) -> Result<(), Errno> {
-    let (name, folder) = folder_of(root, target, false)?;
+    let (name, dir) = parent_of(root, target, false)?;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let file = fs::openat(&folder, name, flags, Mode::empty())?;
-    on_one_mount(&folder, &file)?;
+    let file = fs::openat(&dir, name, flags, Mode::empty())?;
+    on_one_mount(&dir, &file)?;
     let stat = fs::fstat(&file)?;
     let has = stat.st_mode & 0o7777;
     if is_file(&stat) && has & !mode != 0 {
@@ -230,36 +229,36 @@ pub(super) fn narrow(root: &OwnedFd, target: &Target, mode: u32) -> Result<(), E
 }
 
 /// Creates a new directory with exactly this mode.
-pub(super) fn make_dir(folder: &OwnedFd, name: &str, mode: Mode) -> Result<OwnedFd, Errno> {
-    fs::mkdirat(folder, name, mode)?;
-    let made = open_dir(folder, name)?;
+pub(super) fn make_dir(dir: &OwnedFd, name: &str, mode: Mode) -> Result<OwnedFd, Errno> {
+    fs::mkdirat(dir, name, mode)?;
+    let made = open_dir(dir, name)?;
     fs::fchmod(&made, mode)?;
     Ok(made)
 }
 
 /// Opens a directory without following a symbolic link.
-pub(super) fn open_dir(folder: impl AsFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
+pub(super) fn open_dir(dir: impl AsFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    fs::openat(folder, name, flags, Mode::empty())
+    fs::openat(dir, name, flags, Mode::empty())
 }
 
 /// Like [`open_dir`], but does not cross mount points.
-fn enter(folder: &OwnedFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
-    let inner = open_dir(folder, name)?;
-    on_one_mount(folder, &inner)?;
+fn enter(dir: &OwnedFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
+    let inner = open_dir(dir, name)?;
+    on_one_mount(dir, &inner)?;
     Ok(inner)
 }
 
 /// Fails if `inner` is on a different mount than its parent directory.
-fn on_one_mount(folder: &OwnedFd, inner: &OwnedFd) -> Result<(), Errno> {
+fn on_one_mount(dir: &OwnedFd, inner: &OwnedFd) -> Result<(), Errno> {
     let id = |file| mountinfo::id(file).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO));
-    if id(folder)? == id(inner)? { Ok(()) } else { Err(Errno::BUSY) }
+    if id(dir)? == id(inner)? { Ok(()) } else { Err(Errno::BUSY) }
 }
 
 /// Returns the names in a directory.
-pub(super) fn names(folder: &OwnedFd) -> Result<Vec<CString>, Errno> {
+pub(super) fn names(dir: &OwnedFd) -> Result<Vec<CString>, Errno> {
     let mut names = Vec::new();
-    for entry in fs::Dir::read_from(folder)? {
+    for entry in fs::Dir::read_from(dir)? {
         let entry = entry?;
         if !matches!(entry.file_name().to_bytes(), b"." | b"..") {
             names.push(entry.file_name().to_owned());
@@ -269,21 +268,21 @@ pub(super) fn names(folder: &OwnedFd) -> Result<Vec<CString>, Errno> {
 }
 
 /// Overwrites a file with zeros, unless it has gained another hard link.
-fn overwrite(folder: &OwnedFd, name: &CStr) -> Result<(), Errno> {
+fn overwrite(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = match fs::openat(folder, name, flags, Mode::empty()) {
+    let file = match fs::openat(dir, name, flags, Mode::empty()) {
         Err(Errno::ACCESS) => {
             // The mode denies write access even to the owner.
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let path = fs::openat(folder, name, flags, Mode::empty())?;
-            on_one_mount(folder, &path)?;
+            let path = fs::openat(dir, name, flags, Mode::empty())?;
+            on_one_mount(dir, &path)?;
             fs::chmod(own_path(&path), Mode::RUSR | Mode::WUSR)?;
             let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
             fs::open(own_path(&path), flags, Mode::empty())?
         }
         opened => opened?,
     };
-    on_one_mount(folder, &file)?;
+    on_one_mount(dir, &file)?;
     let stat = fs::fstat(&file)?;
     if !is_file(&stat) || stat.st_nlink > 1 {
         return Ok(());

@@ -243,7 +243,7 @@ impl SimFs {
     #[must_use]
     pub fn paths(&self) -> Vec<PathBuf> {
         let disk = self.disk();
-        let named = disk.walk().into_iter().filter(|(_, inode)| !disk.is_folder(*inode));
+        let named = disk.walk().into_iter().filter(|(_, inode)| !disk.is_dir(*inode));
         named.map(|(path, _)| path).collect()
     }
 
@@ -300,8 +300,8 @@ impl Fs for SimFs {
         self.operation(|disk| {
             let inode = disk.find(path)?;
             disk.file(inode)?;
-            let (folder, name) = disk.find_name(path)?;
-            disk.folder_mut(folder)?.make(NameChange::Remove { name });
+            let (parent, name) = disk.find_name(path)?;
+            disk.dir_mut(parent)?.make(NameChange::Remove { name });
             Ok(())
         })
     }
@@ -309,7 +309,7 @@ impl Fs for SimFs {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut disk = self.disk();
         let begun = disk.begin();
-        let names = disk.find(dir).and_then(|inode| disk.folder_mut(inode));
+        let names = disk.find(dir).and_then(|inode| disk.dir_mut(inode));
         match begun {
             Ok(()) => names.map(Journal::sync),
             Err(fault) => {
@@ -324,24 +324,24 @@ impl Fs for SimFs {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.operation(|disk| disk.create(dir, Node::parent_dir()).map(drop))
+        self.operation(|disk| disk.create(dir, Node::empty_dir()).map(drop))
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         self.operation(|disk| {
-            if !disk.folder(disk.find(dir)?)?.live().is_empty() {
+            if !disk.dir(disk.find(dir)?)?.live().is_empty() {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
-            let (folder, name) = disk.find_name(dir)?;
-            disk.folder_mut(folder)?.make(NameChange::Remove { name });
+            let (parent, name) = disk.find_name(dir)?;
+            disk.dir_mut(parent)?.make(NameChange::Remove { name });
             Ok(())
         })
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
         self.operation(|disk| {
-            let names = disk.folder(disk.find(dir)?)?.live();
-            let files = names.iter().filter(|(_, inode)| !disk.is_folder(*inode));
+            let names = disk.dir(disk.find(dir)?)?.live();
+            let files = names.iter().filter(|(_, inode)| !disk.is_dir(*inode));
             Ok(files.map(|(name, _)| name.clone()).collect())
         })
     }
@@ -354,7 +354,7 @@ impl Fs for SimFs {
                 }
                 found => found?,
             };
-            if disk.is_folder(inode) {
+            if disk.is_dir(inode) {
                 return Err(io::ErrorKind::InvalidInput.into());
             }
             Ok(disk.lock(inode, false).then_some(inode))

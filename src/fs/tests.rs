@@ -1,6 +1,7 @@
 //! Tests of the file helpers.
 
 use super::*;
+use crate::error::{Error, Result};
 
 mod agreement;
 mod recovery;
@@ -106,6 +107,8 @@ fn short_reads_and_a_shrunken_file_give_what_is_there() {
 /// Root changes a file of somebody else, who could not read it afterwards.
 #[test]
 fn what_is_replaced_keeps_its_owner_and_mode() {
+    use super::whole_file::create_in_dir;
+
     use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
     let dir = tempfile::tempdir().unwrap();
     if dir.path().metadata().unwrap().uid() != 0 {

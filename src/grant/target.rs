@@ -97,8 +97,8 @@ pub(crate) fn check_targets<'a>(targets: impl IntoIterator<Item = &'a Target>) -
         return Err(Misuse::Grant("two secrets have the same target").into());
     }
     // No parent directory of a target may itself be a target.
-    let folders = targets.iter().flat_map(|t| t.match_indices('/').map(|(at, _)| &t[..at]));
-    if folders.into_iter().any(|folder| targets.binary_search(&folder).is_ok()) {
+    let dirs = targets.iter().flat_map(|t| t.match_indices('/').map(|(at, _)| &t[..at]));
+    if dirs.into_iter().any(|dir| targets.binary_search(&dir).is_ok()) {
         return Err(Misuse::Grant("one secret's target is a parent directory of another's").into());
     }
     Ok(())

@@ -6,8 +6,9 @@ use std::io;
 use std::sync::Arc;
 
 use super::set::KeySet;
-use super::shared::{Access, KeyFileWriter, Shared, encode, first_reserve, live, now};
+use super::shared::{Access, KeyFileWriter, Shared, encode, live, now};
 use super::slot::{Opener, Slot};
+use super::transition::first_reserve;
 use super::{Keyring, Location, check_attachment};
 use crate::error::{Error, Misuse, Result};
 use crate::fs;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::set::KeySet;
-use super::shared::Edits;
 use super::slot::{Opener, Slot};
 use super::status::SlotStatus;
+use super::transition::Edits;
 use super::ways::{self, Provider, Way, WayError};
 use super::{Keyring, valid_name};
 use crate::error::{Error, Misuse, Result};

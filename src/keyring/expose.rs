@@ -6,7 +6,7 @@
 //! next opening distinguishes the store from a forgery.
 
 use super::Keyring;
-use super::keyspace::{KeyspaceId, Owner};
+use super::registry::{KeyspaceId, Owner};
 use super::set::KeySet;
 use super::shared::{KeyFileWriter, Shared};
 use super::transition::Next;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, ThreadId};
 
 use super::anchor::Held;
-use super::keyspace::{Fence, KeyspaceId};
+use super::registry::{Fence, KeyspaceId};
 use crate::error::Result;
 
 /// A store that is open.

@@ -2,12 +2,14 @@
 
 use core::fmt::Write as _;
 use core::str::{FromStr, Split};
+use std::path::Path;
 
 use base64ct::{Base64Unpadded, Encoding};
 use sha2::{Digest, Sha256};
 
 use super::slot::{CONFIRM_LEN, Head, MAX_BLOB, Opener, WrappedSlot, commitment};
 use crate::error::{Error, Result};
+use crate::fs::{self, Fs};
 use crate::key::{Costs, Identity, MAX_PASSPHRASES, MAX_PROVIDERS, RECOVERY, UNLOCK, valid_name};
 use crate::secret::{SecretBytes, SecretKey};
 
@@ -342,4 +344,11 @@ impl Text {
             }
         }
     }
+}
+
+/// Reads and parses the key file, and also returns its bytes.
+pub(super) fn read(fs: &dyn Fs, path: &Path) -> Result<(KeyFile, SecretBytes)> {
+    let bytes = SecretBytes::from_vec(fs::read(fs, path, MAX_FILE)?);
+    let file = KeyFile::parse(&bytes).map_err(|error| error.in_file(path))?;
+    Ok((file, bytes))
 }

@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use super::format::{KeyFile, SlotLine, Slots};
-use super::open::read;
+use super::format::{KeyFile, SlotLine, Slots, read};
 use super::slot::Opener;
 use super::{Keyring, Location};
 use crate::error::Result;

@@ -2,10 +2,9 @@
 
 use core::fmt;
 use std::io::ErrorKind;
-use std::path::Path;
 use std::sync::Arc;
 
-use super::format::{Header, KeyFile, MAX_FILE, Slots};
+use super::format::{Header, KeyFile, Slots, read};
 use super::inspect::KeyFileInspection;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, READ_ONLY, Shared, destroy, encode, live};
@@ -13,7 +12,7 @@ use super::slot::{Opener, Slot, With};
 use super::{Keyring, Location};
 use crate::audit::{Action, Event, Sink};
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{self, Fs, Unreplaced};
+use crate::fs::{self, Unreplaced};
 use crate::key::{Costs, Credential, CredentialRef, Identity, SlotId};
 use crate::secret::{self, SecretBytes, SecretKey};
 use crate::time::Time;
@@ -372,13 +371,6 @@ impl From<UnlockError> for Error {
     fn from(failed: UnlockError) -> Self {
         failed.error
     }
-}
-
-/// Reads and parses the key file, and also returns its bytes.
-pub(super) fn read(fs: &dyn Fs, path: &Path) -> Result<(KeyFile, SecretBytes)> {
-    let bytes = SecretBytes::from_vec(fs::read(fs, path, MAX_FILE)?);
-    let file = KeyFile::parse(&bytes).map_err(|error| error.in_file(path))?;
-    Ok((file, bytes))
 }
 
 /// Makes the key file durable by rewriting it unchanged.

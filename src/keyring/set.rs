@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::check_attachment;
-use super::keyspace::{Fence, KeyspaceId, MAX_KEYSPACES, Owner, Registered};
 use super::live::LiveDek;
+use super::registry::{Fence, KeyspaceId, MAX_KEYSPACES, Owner, Registered};
 use super::slot::{Opener, Slot};
 use crate::crypto::xchacha;
 use crate::crypto::xwing::PUBLIC_LEN;

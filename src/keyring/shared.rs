@@ -8,24 +8,22 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Location;
 use super::follow::{Followers, Following, Opening};
-use super::format::{Header, KeyFile, MAX_FILE, SlotLine, Slots};
-use super::keyspace::Names;
-use super::live::{DekHandle, Live, LiveDek, OVERDRAFT, Pin, Poison};
-use super::open::read;
-use super::set::{KeySet, StoredDek};
+use super::format::{Header, KeyFile, MAX_FILE, SlotLine, Slots, read};
+use super::live::{DekHandle, Live, OVERDRAFT, Pin, Poison};
+use super::registry::Names;
+use super::set::KeySet;
 use super::slot::Slot;
 use super::striped::Striped;
-use super::transition::Next;
+use super::transition::RESERVE;
 use crate::crypto::{random, xchacha};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Lock, Unreplaced};
-use crate::key::{Dek, DekId, Identity, KeyEvent, Mode, Offer, Reconciled, RotateDek};
+use crate::key::{DekId, Identity, Mode};
 use crate::process::Process;
 use crate::secret::SecretBytes;
 use crate::threads::Pools;
 
-/// The number of DEK uses that one write of the key file reserves.
-const RESERVE: u64 = 1 << 20;
+mod drive;
 
 pub(crate) struct Shared {
     identity: Identity,
@@ -71,24 +69,6 @@ pub(super) const READ_ONLY: &str = "the key file is open read-only";
 impl KeyFileWriter {
     pub(super) const fn new(set: KeySet, later: bool, access: Access) -> Self {
         Self { set, unfenced: BTreeSet::new(), later, access }
-    }
-}
-
-/// The edits that a change adds to the effects of its event.
-#[derive(Default)]
-pub(super) struct Edits {
-    /// The slots of the lock record that the file is wrapped for, if the event asks for it.
-    pub(super) record: Vec<Arc<Slot>>,
-    pub(super) edit: Option<Edit>,
-    /// The stores need not record it.
-    pub(super) unrecorded: bool,
-}
-
-type Edit = Box<dyn FnOnce(&mut KeySet)>;
-
-impl Edits {
-    pub(super) fn edit(edit: impl FnOnce(&mut KeySet) + 'static) -> Self {
-        Self { edit: Some(Box::new(edit)), ..Self::default() }
     }
 }
 
@@ -290,86 +270,6 @@ impl Shared {
         read(&*self.location.fs, &self.location.file()).map(|(file, _)| file)
     }
 
-    /// Applies an event: persists the next state and its effects in one write of the key file, then notifies the
-    /// followers. The change remains in effect if one of them fails.
-    ///
-    /// `plan` derives the event and any other edits from the current key set.
-    pub(super) fn drive<'a>(
-        &self,
-        plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
-    ) -> Result<(Reconciled, RotateDek)> {
-        // Before the lock, which another thread may have held when this process was forked.
-        self.process.check()?;
-        let _changing = self.followers.changing();
-        let done = self.change(plan)?;
-        // Without the writer's lock: to record it, a store may have to reserve uses of a DEK.
-        self.followers.tell(self.epoch())?;
-        Ok(done)
-    }
-
-    /// Writes the key file as it is, and returns its epoch once everything that follows has recorded it.
-    pub(super) fn checkpoint(&self) -> Result<u64> {
-        self.process.check()?;
-        let _changing = self.followers.changing();
-        let epoch = {
-            let mut writer = self.writer();
-            let set = writer.set.clone();
-            self.write(&mut writer, set)?;
-            self.epoch()
-        };
-        self.followers.changed();
-        self.followers.tell(epoch)?;
-        Ok(epoch)
-    }
-
-    /// Like [`Shared::drive`], for an event that may expose a DEK: waits for stores that are being opened.
-    pub(super) fn drive_once_open<'a>(
-        &self,
-        plan: impl Fn(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
-    ) -> Result<(Reconciled, RotateDek)> {
-        loop {
-            let before = self.followers.openings();
-            match self.drive(&plan) {
-                Err(Error::Misuse(Misuse::Unfenced(left)))
-                    if self.followers.wait_for(&left, before) => {}
-                done => return done,
-            }
-        }
-    }
-
-    fn change<'a>(
-        &self,
-        plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
-    ) -> Result<(Reconciled, RotateDek)> {
-        let mut writer = self.writer();
-        // Even if nothing would change, because the state on disk is no longer known.
-        self.intact()?;
-        let (event, change) = plan(&writer.set)?;
-        let fresh = Dek::generate(|id| writer.set.stored(id).is_some())?;
-        let offer = Offer { id: fresh.id(), now: now() };
-        let step = writer.set.lifecycle.apply(event, offer)?;
-        let done = (step.reconciled, step.rotate_dek());
-        if step.next == writer.set.lifecycle && change.edit.is_none() {
-            return Ok(done);
-        }
-        let exposes = step.next.exposes_since(&writer.set.lifecycle);
-        let next = Next { step, change, fresh };
-        if exposes {
-            // Stores may hold their locks while they reserve uses, so that theirs come first. Meanwhile
-            // nothing but such a reservation can change the set.
-            drop(writer);
-            self.expose(next)?;
-        } else {
-            let recorded = !next.change.unrecorded || next.step.next != writer.set.lifecycle;
-            let set = next.of(&writer.set);
-            self.write(&mut writer, set)?;
-            if recorded {
-                self.followers.changed();
-            }
-        }
-        Ok(done)
-    }
-
     /// Replaces the key file by one that holds `set`, and only then lets it take effect.
     pub(super) fn write(&self, writer: &mut KeyFileWriter, mut set: KeySet) -> Result<()> {
         self.intact()?;
@@ -449,11 +349,6 @@ pub(super) fn destroy(location: &Location, lock: Held) -> Result<()> {
     location.fs.sync_dir(&location.dir).map_err(|e| Error::io("sync", &location.dir, e))?;
     drop(lock);
     Ok(())
-}
-
-/// Returns a DEK that was just made, with its first uses reserved in the write that it comes with.
-pub(super) fn first_reserve(dek: Dek) -> StoredDek {
-    StoredDek { live: Arc::new(LiveDek::new(dek, 0)), reserved: RESERVE }
 }
 
 /// Returns the bytes of a key file with fresh keys foreverything that is wrapped or sealed.

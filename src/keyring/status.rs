@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::keyspace::Owner;
+use super::registry::Owner;
 use super::set::KeySet;
 use super::slot::{Opener, Slot};
 use super::{Keyring, KeyspaceId};
@@ -219,7 +219,7 @@ impl Keyring {
         // One that the life cycle does not know is public.
         let attachment =
             |name: &String| (name.clone(), life.attachments.get(name).copied().unwrap_or_default());
-        let keyspace = |(name, found): (&String, &super::keyspace::Registered)| KeyspaceStatus {
+        let keyspace = |(name, found): (&String, &super::registry::Registered)| KeyspaceStatus {
             name: name.clone(),
             id: found.id,
             made: found.owner != Owner::Begun,

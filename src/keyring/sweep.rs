@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::KeyspaceId;
-use super::shared::{Edits, Shared, idle_retiring};
+use super::shared::{Shared, idle_retiring};
+use super::transition::Edits;
 use crate::error::{Error, Misuse, Result};
 use crate::key::{DekId, KeyEvent};
 

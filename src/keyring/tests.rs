@@ -53,7 +53,7 @@ fn create(disk: &SimFs, protector: Protector) -> Keyring {
     writer
         .set
         .keyspaces
-        .insert("raft".to_owned(), keyspace::Registered::new(id, keyspace::Owner::Caller));
+        .insert("raft".to_owned(), registry::Registered::new(id, registry::Owner::Caller));
     put(disk, shared::encode(&me(), 1, &writer.set).unwrap().expose());
     drop(writer);
     keyring
@@ -223,12 +223,12 @@ fn make_the_golden_key_file() {
     let keyring = create(&SimFs::new(), Protector::none());
     let mut set = keyring.shared().writer().set.clone();
     set.lifecycle.active.id = dek.id();
-    set.deks = vec![shared::first_reserve(dek)];
+    set.deks = vec![transition::first_reserve(dek)];
     let id = KeyspaceId::from_bytes(*id.first_chunk().unwrap());
-    set.keyspaces.insert("raft".to_owned(), keyspace::Registered::new(id, keyspace::Owner::Caller));
+    set.keyspaces.insert("raft".to_owned(), registry::Registered::new(id, registry::Owner::Caller));
     let id = KeyspaceId::from_bytes([0x5e; 16]);
     set.keyspaces
-        .insert("second".to_owned(), keyspace::Registered::new(id, keyspace::Owner::Caller));
+        .insert("second".to_owned(), registry::Registered::new(id, registry::Owner::Caller));
     let file = shared::encode(&me(), 1, &set).unwrap();
     std::io::Write::write_all(
         &mut std::fs::File::create(data.join("node.keys")).unwrap(),

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::set::KeySet;
-use super::shared::{Edits, first_reserve};
-use super::slot::Opener;
+use super::live::LiveDek;
+use super::set::{KeySet, StoredDek};
+use super::slot::{Opener, Slot};
 use super::{PEER_SHARES, PEERS};
 use crate::key::{Dek, Effect, Successor};
 
@@ -61,4 +61,30 @@ fn forget_exposed_peers(set: &mut KeySet) {
         }
         !exposed
     });
+}
+
+/// The number of DEK uses that one write of the key file reserves.
+pub(super) const RESERVE: u64 = 1 << 20;
+
+/// The edits that a change adds to the effects of its event.
+#[derive(Default)]
+pub(super) struct Edits {
+    /// The slots of the lock record that the file is wrapped for, if the event asks for it.
+    pub(super) record: Vec<Arc<Slot>>,
+    pub(super) edit: Option<Edit>,
+    /// The stores need not record it.
+    pub(super) unrecorded: bool,
+}
+
+type Edit = Box<dyn FnOnce(&mut KeySet)>;
+
+impl Edits {
+    pub(super) fn edit(edit: impl FnOnce(&mut KeySet) + 'static) -> Self {
+        Self { edit: Some(Box::new(edit)), ..Self::default() }
+    }
+}
+
+/// Returns a DEK that was just made, with its first uses reserved in the write that it comes with.
+pub(super) fn first_reserve(dek: Dek) -> StoredDek {
+    StoredDek { live: Arc::new(LiveDek::new(dek, 0)), reserved: RESERVE }
 }

@@ -13,8 +13,7 @@ use crate::crypto::{TAG_LEN, xwing};
 use crate::error::Result;
 use crate::id::NodeId;
 use crate::key::{Protection, psk};
-use crate::keyring::Keyring;
-use crate::keyring::{PEER_SHARES, are_same};
+use crate::keyring::{Keyring, PEER_SHARES, are_same};
 use crate::secret::{GuardedBytes, SecretBytes};
 use crate::time::Time;
 

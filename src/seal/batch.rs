@@ -6,7 +6,7 @@ use std::io;
 
 use super::InFlight;
 use super::log::Log;
-use super::log_id::LogId;
+use super::log_id::{LogId, Rising};
 use super::record::{self, RECORD_OVERHEAD};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretBytes;
@@ -188,26 +188,6 @@ impl fmt::Debug for SealedBatch {
     }
 }
 
-/// Enforces increasing indices. The very first entry may have index 0, as in some engines.
-#[derive(Clone, Copy)]
-pub(super) struct Rising(Option<u64>);
-
-impl Rising {
-    pub(super) fn after(after: LogId) -> Self {
-        Self((after != LogId::START).then_some(after.index))
-    }
-
-    /// Returns the state after `id`, if `id` comes after what was before.
-    pub(super) fn then(self, id: LogId) -> Result<Self> {
-        match self.0 {
-            Some(after) if id.index <= after => {
-                Err(Misuse::NotIncreasing { index: id.index, after }.into())
-            }
-            _ => Ok(Self(Some(id.index))),
-        }
-    }
-}
-
 /// An entry that is being written. Unless completed, it is removed again, even on a panic: otherwise its plaintext
 /// would be stored between the records.
 pub(crate) struct Entry<'a> {
@@ -245,5 +225,14 @@ impl Drop for Entry<'_> {
         if !self.whole {
             self.buffer.resize(self.start);
         }
+    }
+}
+
+impl Log {
+    /// Starts a batch of records that follow the entry `after`. After a purge or a snapshot, that is the last entry
+    /// covered.
+    #[must_use]
+    pub fn batch(&self, after: LogId) -> Batch<'_> {
+        Batch::new(self, after)
     }
 }

@@ -2,12 +2,10 @@
 
 use core::fmt;
 
-use super::batch::{Batch, Rising};
-use super::log_id::{Era, LogId};
+use super::log_id::{Era, LogId, Rising};
 use super::record::{self, Eras, Sealer};
 use super::{InFlight, RECORD, key, named};
-use crate::crypto::random;
-use crate::crypto::secretbox;
+use crate::crypto::{random, secretbox};
 use crate::error::{Error, Result};
 use crate::key::DekId;
 use crate::keyring::{Keyspace, LiveDek};
@@ -58,13 +56,6 @@ impl Keyspace {
 }
 
 impl Log {
-    /// Starts a batch of records that follow the entry `after`. After a purge or a snapshot, that is the last entry
-    /// covered.
-    #[must_use]
-    pub fn batch(&self, after: LogId) -> Batch<'_> {
-        Batch::new(self, after)
-    }
-
     /// Seals one record in place. Its plaintext is stored in `record` after [`RECORD_OVERHEAD`](super::RECORD_OVERHEAD)
     /// bytes of room; `prev` is the era of the previous entry.
     ///

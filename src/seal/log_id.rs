@@ -2,6 +2,8 @@
 
 use sha2::{Digest, Sha256};
 
+use crate::error::{Misuse, Result};
+
 /// An [era](crate::glossary#era): a number that identifies the leader that wrote an entry. A sealed record is bound to
 /// its era and its index.
 ///
@@ -54,5 +56,25 @@ impl LogId {
     #[must_use]
     pub const fn new(index: u64, era: Era) -> Self {
         Self { index, era }
+    }
+}
+
+/// Enforces increasing indices. The very first entry may have index 0, as in some engines.
+#[derive(Clone, Copy)]
+pub(super) struct Rising(Option<u64>);
+
+impl Rising {
+    pub(super) fn after(after: LogId) -> Self {
+        Self((after != LogId::START).then_some(after.index))
+    }
+
+    /// Returns the state after `id`, if `id` comes after what was before.
+    pub(super) fn then(self, id: LogId) -> Result<Self> {
+        match self.0 {
+            Some(after) if id.index <= after => {
+                Err(Misuse::NotIncreasing { index: id.index, after }.into())
+            }
+            _ => Ok(Self(Some(id.index))),
+        }
     }
 }

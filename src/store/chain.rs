@@ -10,7 +10,7 @@ use core::fmt;
 
 use sha2::{Digest, Sha256};
 
-use super::format::{RECORD, RECORD_HEAD, STATE};
+use super::format::{Chain, RECORD, RECORD_HEAD, STATE};
 use crate::crypto::TAG_LEN;
 use crate::length::wide;
 use crate::seal::RECORD_OVERHEAD;
@@ -24,9 +24,6 @@ const ENTRY: usize = 1 + RECORD_HEAD + TAG_LEN;
 const NEXT: u8 = 0;
 
 const WAITING: usize = 256;
-
-/// A chain as it is stored.
-pub(super) type Chain = [u8; 32];
 
 /// The chain of a segment up to some frame:
 /// `SHA-256("nodeseal/v1/segment" · segment number 8 · heads)`. An entry's head is `kind 1 · index

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::examine::Looked;
 use super::high_water::HighWater;
-use super::open::{Looked, lock, remove_temps};
+use super::open::{lock, remove_temps};
 use super::options::Options;
 use super::{Inner, Store, names};
 use crate::error::{Error, Misuse, Result};

@@ -4,8 +4,7 @@ use core::fmt;
 use core::ops::{Bound, ControlFlow, RangeBounds};
 
 use super::Store;
-use super::index::Index;
-use super::read::BLOCK;
+use super::read::{BLOCK, Span};
 use crate::error::{Error, Result};
 use crate::length::wide;
 use crate::seal::LogId;
@@ -56,39 +55,6 @@ pub struct Cursor {
     entries: u64,
     bytes: u64,
     block: SecretBytes,
-}
-
-/// Entries to be read.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Span {
-    /// The index of the next entry.
-    pub(super) next: u64,
-    /// One past the last index.
-    pub(super) end: u64,
-    /// The truncation count when reading began.
-    since: u64,
-}
-
-impl Span {
-    /// Creates a span over whatever entries the log holds at the time of the read.
-    pub(super) const fn of_any(next: u64, end: u64) -> Self {
-        Self { next, end, since: u64::MAX }
-    }
-
-    /// Returns the index up to which the entries are unchanged.
-    pub(super) fn check(&self, index: &Index) -> Result<u64> {
-        if self.since == u64::MAX {
-            return Ok(self.end);
-        }
-        if index.purged != LogId::START && self.next <= index.purged.index {
-            return Err(Error::Compacted { upto: index.purged.index });
-        }
-        match index.truncated_since(self.since) {
-            Some(from) if from <= self.next => Err(Error::Truncated { from }),
-            Some(from) => Ok(from.min(self.end)),
-            None => Ok(self.end),
-        }
-    }
 }
 
 impl Store {

@@ -13,41 +13,20 @@ use sha2::{Digest, Sha256};
 
 use super::Inner;
 use super::accept::{Accept, Accepted};
-use super::format::Extra;
+use super::file_hash::hash_file;
+use super::format::{Extra, FileHash};
 use super::index::Index;
+use super::log_writer::LogWriter;
 use super::options::Options;
-use super::read::read_exact;
 use super::replay::Found;
 use super::sync::Synced;
-use super::write::LogWriter;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::key::DekId;
 use crate::keyring::{Fence, Keyspace, KeyspaceId, Quiet};
 use crate::seal::{Cells, LogState, StreamId, Streams};
-use crate::secret::SecretBytes;
-
-/// SHA-256 over a file.
-pub(super) type FileHash = [u8; 32];
 
 const LABEL: &[u8] = b"nodeseal/v1/fence";
-/// The number of bytes read at a time.
-const BLOCK: u64 = 1 << 20;
-
-/// Hashes a file, up to `end` if there is one.
-pub(super) fn hash_file(fs: &dyn Fs, path: &Path, end: Option<u64>) -> Result<FileHash> {
-    let file = fs.at(path).open_read()?;
-    let end = end.map_or_else(|| file.len(), Ok).map_err(|e| Error::io("stat", path, e))?;
-    let (mut hash, mut block, mut at) = (Sha256::new(), SecretBytes::new(), 0);
-    while at < end {
-        let count = (end - at).min(BLOCK);
-        block.resize(usize::try_from(count).unwrap_or(0));
-        read_exact(&*file, path, at, block.expose_mut())?;
-        hash.update(block.expose());
-        at += count;
-    }
-    Ok(hash.finalize().into())
-}
 
 /// Hashes a snapshot's file; `None` if it is lost, or an operator accepts it as lost.
 fn look_at_snapshot(fs: &dyn Fs, path: &Path, options: &Options<'_>) -> Result<Option<FileHash>> {

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::accept::Accepted;
-use super::chain::Chain;
-use super::frames::Header;
 use crate::error::{Error, Misuse, Result};
 use crate::keyring::KeyspaceId;
 use crate::seal::{Era, LogId, LogState, RECORD_OVERHEAD, STREAM_HEADER_LEN};
@@ -159,3 +157,12 @@ pub(super) fn parse_snapshot(data: &[u8]) -> Result<Header> {
     }
     Ok((Box::new(*header), hash))
 }
+
+/// A chain as it is stored.
+pub(super) type Chain = [u8; 32];
+
+/// SHA-256 over a file.
+pub(super) type FileHash = [u8; 32];
+
+/// A snapshot's header, and the hash of its file if its content key was exposed.
+pub(super) type Header = (SnapshotHeader, Option<FileHash>);

@@ -5,22 +5,19 @@ use core::ops::Range;
 use super::Inner;
 use super::chain::Heads;
 use super::change::Change;
-use super::fence::FileHash;
 use super::format::{
-    self, Extra, META, Meta, RECORD, SNAPSHOT, STATE, SnapshotHeader, TABLE, meta_row, record_head,
+    self, Extra, FileHash, Header, META, Meta, RECORD, SNAPSHOT, STATE, SnapshotHeader, TABLE,
+    meta_row, record_head,
 };
 use super::index::FrameRef;
+use super::log_writer::LogWriter;
 use super::table::{self, Part};
-use super::write::LogWriter;
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
 use crate::seal::{Cells, InFlight, LogId, LogState, SealedCell, Streams};
 use crate::wal::{Frames, RecordType};
 
 const META_TABLE: &str = "nodeseal/meta";
-
-/// A snapshot's header, and the hash of its file if its content key was exposed.
-pub(super) type Header = (SnapshotHeader, Option<FileHash>);
 
 /// A change in its stored form, with the state that results from it.
 pub(super) struct Sealed {

@@ -1,18 +1,18 @@
 //! The in-memory index of entry locations, at 24 bytes per entry.
 
 use core::ops::Range;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::chain::Chain;
-use super::fence::FileHash;
+use super::format::{Chain, FileHash};
 use super::table::Part;
 use crate::key::DekId;
 use crate::length::wide;
 use crate::seal::{Era, LogId};
 
-/// The number of slots per allocation. A doubling vector would use twice the memory.
-const CHUNK: usize = 1024;
+pub(super) use frame_refs::FrameRefs;
+
+mod frame_refs;
 
 /// The location of an entry's frame. Frames begin at multiples of 8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -311,113 +311,10 @@ const fn same_segment(one: &FrameRef, other: &FrameRef) -> bool {
     one.segment == other.segment
 }
 
-/// A sequence of slots.
-#[derive(Debug, Default)]
-pub(super) struct FrameRefs {
-    chunks: VecDeque<Vec<FrameRef>>,
-    /// The number of slots removed from the first chunk.
-    gone: usize,
-    len: u64,
-}
-
-impl FrameRefs {
-    pub(super) const fn len(&self) -> u64 {
-        self.len
-    }
-
-    pub(super) fn last(&self) -> Option<FrameRef> {
-        self.chunks.back()?.last().copied()
-    }
-
-    /// Appends `more`.
-    pub(super) fn append(&mut self, more: Self) {
-        let mut gone = more.gone;
-        for slot in more.chunks.into_iter().flatten() {
-            if gone == 0 {
-                self.push(slot);
-            }
-            gone = gone.saturating_sub(1);
-        }
-    }
-
-    pub(super) fn truncate(&mut self, len: u64) {
-        while self.len > len && self.pop().is_some() {}
-    }
-
-    /// Marks the entries from the `n`th on, up to `end`, as lost.
-    pub(super) fn lose(&mut self, n: u64, end: u64) {
-        for n in n..end.min(self.len) {
-            if let Some(slot) = self.get_mut(n) {
-                (slot.len, slot.era) = (0, 0);
-            }
-        }
-    }
-
-    fn place(&self, n: u64) -> Option<(usize, usize)> {
-        let n = usize::try_from(n).ok()?.checked_add(self.gone)?;
-        Some((n / CHUNK, n % CHUNK))
-    }
-
-    pub(super) fn get(&self, n: u64) -> Option<FrameRef> {
-        let (chunk, at) = self.place(n)?;
-        self.chunks.get(chunk)?.get(at).copied()
-    }
-
-    fn get_mut(&mut self, n: u64) -> Option<&mut FrameRef> {
-        let (chunk, at) = self.place(n)?;
-        self.chunks.get_mut(chunk)?.get_mut(at)
-    }
-
-    pub(super) fn push(&mut self, slot: FrameRef) {
-        match self.chunks.back_mut() {
-            Some(chunk) if chunk.len() < CHUNK => chunk.push(slot),
-            _ => {
-                let mut chunk = Vec::with_capacity(CHUNK);
-                chunk.push(slot);
-                self.chunks.push_back(chunk);
-            }
-        }
-        self.len += 1;
-    }
-
-    fn pop(&mut self) -> Option<FrameRef> {
-        if self.len == 0 {
-            return None;
-        }
-        let chunk = self.chunks.back_mut()?;
-        let slot = chunk.pop();
-        if chunk.is_empty() {
-            self.chunks.pop_back();
-        }
-        self.removed();
-        slot
-    }
-
-    fn pop_front(&mut self) -> Option<FrameRef> {
-        if self.len == 0 {
-            return None;
-        }
-        let slot = self.chunks.front()?.get(self.gone).copied();
-        self.gone += 1;
-        if self.gone == CHUNK {
-            self.chunks.pop_front();
-            self.gone = 0;
-        }
-        self.removed();
-        slot
-    }
-
-    fn removed(&mut self) {
-        self.len -= 1;
-        if self.len == 0 {
-            self.chunks.clear();
-            self.gone = 0;
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use proptest::prelude::*;
 
     use super::*;

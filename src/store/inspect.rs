@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::accept::Accept;
+use super::examine::{look, missing_or};
 use super::format::{self, META, RECORD, SNAPSHOT, STATE, SnapshotHeader, TABLE};
 use super::high_water::{self, HighWater};
-use super::open::{look, missing_or};
 use super::options::Options;
 use super::snapshot::{STREAM, open_stream};
 use super::{Store, frames, names, table};

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::error::Result;
-use crate::fs::Fs;
-use crate::fs::with_suffix;
+use crate::fs::{Fs, with_suffix};
 use crate::wal::{self, Segment, SegmentName};
 
 /// The prefix of every temporary name.

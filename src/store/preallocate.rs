@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::Inner;
-use super::write::LogWriter;
+use super::log_writer::LogWriter;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, File, Fs};
 use crate::length::wide;

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::examine::{Looked, look, missing_or};
 use super::high_water::HighWater;
-use super::open::{Looked, look, missing_or};
 use super::options::Options;
 use super::{Inner, Store};
 use crate::error::{Error, Result};

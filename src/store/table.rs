@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::chain::Chain;
-use super::fence::FileHash;
+use super::format::{Chain, FileHash};
 use crate::error::{Error, Misuse, Result};
 use crate::length::wide;
 

@@ -3,9 +3,8 @@
 use core::num::NonZeroUsize;
 use core::ops::Range;
 
-use super::cursor::Span;
 use super::options::VerifyProgress;
-use super::read::BLOCK;
+use super::read::{BLOCK, Span};
 use super::replay::Damage;
 use super::{Inner, Store};
 use crate::error::{Error, ErrorKind, Place, Result};

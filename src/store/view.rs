@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::accept::Accepted;
 use super::format::{Meta, SnapshotHeader};
-use super::write::LogWriter;
+use super::log_writer::LogWriter;
 use crate::seal::{LogId, LogState};
 
 pub(super) struct View {

@@ -4,40 +4,18 @@
 use std::sync::Arc;
 
 use super::accept::Accepted;
-use super::chain::Heads;
 use super::change::{Change, MAX_META};
-use super::fence::{FileHash, hash_file};
-use super::format::{Extra, Meta, SnapshotHeader};
-use super::frames::{Header, Sealed};
+use super::file_hash::hash_file;
+use super::format::{Header, Meta, SnapshotHeader};
+use super::frames::Sealed;
+use super::log_writer::LogWriter;
 use super::table::Part;
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
 use crate::length::wide;
-use crate::seal::{Era, InFlight, LogId, LogState, SealedCell, StreamId};
+use crate::seal::{Era, LogId, LogState, SealedCell, StreamId};
 use crate::secret::SecretBytes;
 use crate::wal::{Appender, Frames, Unwritten, Use};
-
-/// The writer's state.
-pub(super) struct LogWriter {
-    pub(super) out: Appender,
-    /// The last segment: its number in the index, and in its name.
-    pub(super) segment: u32,
-    pub(super) named: u64,
-    pub(super) state: LogState,
-    pub(super) extra: Extra,
-    /// The chain of the last segment.
-    pub(super) heads: Heads,
-    pub(super) meta: Meta,
-    pub(super) snapshot: Option<SnapshotHeader>,
-    /// The hash of its file, if it is known.
-    pub(super) snapshot_file: Option<FileHash>,
-    /// Holds the DEKs of what is written and not yet durable.
-    pub(super) in_flight: Vec<InFlight>,
-    /// Snapshots whose files are removed once their replacement is durable.
-    pub(super) replaced: Vec<StreamId>,
-    /// The overrides accepted at open are not yet recorded in the log.
-    pub(super) unsaved: bool,
-}
 
 /// A snapshot that is being installed.
 pub(super) struct Installed {

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use super::ec_key;
 use super::finding::{FindingKind, Findings, at};
-use super::layout::{Layout, NodeKind, names};
+use super::layout::{LEGACY, Layout, NodeKind, names};
 use super::objects::ClusterFacts;
 use super::pem::Block;
 use crate::error::{Error, Result};
@@ -37,24 +37,24 @@ const BACKDATED: Duration = Duration::from_secs(3600);
 /// Fails on an I/O error.
 pub(crate) fn check_place(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     kind: NodeKind,
     findings: &mut Findings,
 ) -> Result<()> {
-    let there = names(fs, &folder.certificates)?.unwrap_or_default();
+    let there = names(fs, &layout.certificates)?.unwrap_or_default();
     for (path, harm, remedy) in [
         (
-            folder.certificate(),
+            layout.certificate(),
             "delete the whole directory, because the node's certificate is missing",
             "`renew-certificate`",
         ),
         (
-            folder.root_certificate(),
+            layout.root_certificate(),
             "create another CA and a foreign node, because the CA's certificate is missing",
             "`repair`",
         ),
         (
-            folder.key_file(),
+            layout.key_file(),
             "create another key and be unable to read the log, because the key file is missing",
             "put it back",
         ),
@@ -68,8 +68,8 @@ pub(crate) fn check_place(
     Ok(())
 }
 
-fn is_there(fs: &dyn Fs, folder: &Layout) -> Result<bool> {
-    Ok(names(fs, &folder.certificates)?
+fn is_there(fs: &dyn Fs, layout: &Layout) -> Result<bool> {
+    Ok(names(fs, &layout.certificates)?
         .is_some_and(|names| names.iter().any(|name| name == "swarm-node.crt")))
 }
 
@@ -80,18 +80,18 @@ fn is_there(fs: &dyn Fs, folder: &Layout) -> Result<bool> {
 /// Returns [`Error::Damaged`] if no certificate matches the node's key: dockerd would delete the directory.
 pub(crate) fn misplaced(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     tls_key: &SecretBytes,
 ) -> Result<Option<PathBuf>> {
-    if is_there(fs, folder)? {
+    if is_there(fs, layout)? {
         return Ok(None);
     }
-    let held = of_key(fs, folder, Some(tls_key))?;
+    let held = of_key(fs, layout, Some(tls_key))?;
     let held = held.ok_or_else(|| {
         let what =
             "the node has no certificate (`renew-certificate`), and dockerd would delete the \
              whole directory at startup";
-        Error::damaged(what).in_file(&folder.certificate())
+        Error::damaged(what).in_file(&layout.certificate())
     })?;
     Ok(Some(held.path))
 }
@@ -101,9 +101,9 @@ pub(crate) fn misplaced(
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn put_in_place(fs: &dyn Fs, folder: &Layout, from: &Path) -> Result<()> {
-    fs.at(from).rename(&folder.certificate())?;
-    fs.at(&folder.certificates).sync_dir()
+pub(crate) fn put_in_place(fs: &dyn Fs, layout: &Layout, from: &Path) -> Result<()> {
+    fs.at(from).rename(&layout.certificate())?;
+    fs.at(&layout.certificates).sync_dir()
 }
 
 /// Returns `true` if `der` is not the cluster's CA certificate. During a CA rotation there are two, so any is accepted.
@@ -119,10 +119,10 @@ fn is_other_root(der: &[u8], cluster: &ClusterFacts) -> bool {
 /// Fails on an I/O error.
 pub(crate) fn unfit_root(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     cluster: &ClusterFacts,
 ) -> Result<Option<PathBuf>> {
-    let path = folder.root_certificate();
+    let path = layout.root_certificate();
     let fits = read(fs, &path)?.is_ok_and(|der| !is_other_root(&der, cluster));
     Ok((!fits && !cluster.root_ca_certificate.is_empty()).then_some(path))
 }
@@ -166,8 +166,8 @@ pub(crate) fn issue(
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn is_workers(fs: &dyn Fs, folder: &Layout) -> Result<bool> {
-    let held = of_key(fs, folder, None)?;
+pub(crate) fn is_workers(fs: &dyn Fs, layout: &Layout) -> Result<bool> {
+    let held = of_key(fs, layout, None)?;
     Ok(held.is_some_and(|held| held.is_workers()))
 }
 
@@ -207,11 +207,11 @@ fn is_signed_by(der: &[u8], root: &[u8]) -> bool {
 /// Fails on an I/O error.
 pub(crate) fn of_key(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     tls_key: Option<&SecretBytes>,
 ) -> Result<Option<Held>> {
     let point = tls_key.and_then(|key| ec_key::point(key.expose()));
-    for path in [folder.certificate(), folder.certificates.join(".swarm-node.crt")] {
+    for path in [layout.certificate(), layout.certificates.join(".swarm-node.crt")] {
         if let Ok(der) = read(fs, &path)?
             && point.is_none_or(|point| contains(&der, point))
         {
@@ -227,8 +227,8 @@ pub(crate) fn of_key(
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn root(fs: &dyn Fs, folder: &Layout) -> Result<Option<Vec<u8>>> {
-    Ok(read(fs, &folder.root_certificate())?.ok())
+pub(crate) fn root(fs: &dyn Fs, layout: &Layout) -> Result<Option<Vec<u8>>> {
+    Ok(read(fs, &layout.root_certificate())?.ok())
 }
 
 /// Returns the certificate's DER, or what is wrong with the file.
@@ -248,4 +248,25 @@ fn read(fs: &dyn Fs, path: &Path) -> Result<Result<Vec<u8>, &'static str>> {
 /// Returns `true` if the certificate contains `bytes`.
 pub(crate) fn contains(der: &[u8], bytes: &[u8]) -> bool {
     der.windows(bytes.len().max(1)).any(|window| window == bytes)
+}
+
+impl Layout {
+    /// Returns the kind of the directory.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub(crate) fn kind(&self, fs: &dyn Fs) -> Result<NodeKind> {
+        for sealed in [self.log(), self.snapshots()] {
+            if names(fs, &sealed)?.is_some() {
+                return Ok(NodeKind::Manager);
+            }
+        }
+        for legacy in LEGACY {
+            if names(fs, &self.raft.join(legacy))?.is_some_and(|names| !names.is_empty()) {
+                return Ok(NodeKind::Plaintext);
+            }
+        }
+        Ok(if is_workers(fs, self)? { NodeKind::Worker } else { NodeKind::Manager })
+    }
 }

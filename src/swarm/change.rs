@@ -34,16 +34,16 @@ pub use report::{ChangeReport, ChangeStage};
 use resolve::{ResolvedChange, again};
 use rewrite::{Edit, Reading, Rewrite};
 
+use super::layout::NodeKind;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::key::{Rekey, UnlockKey};
 use crate::secret::SecretBytes;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE, of_key};
-use crate::swarm::clean;
 use crate::swarm::finding::{Finding, Findings};
-use crate::swarm::layout::{Layout, NodeKind};
-use crate::swarm::start;
+use crate::swarm::layout::Layout;
 use crate::swarm::state::{is_old_key, read_key_file};
+use crate::swarm::{clean, start};
 use crate::time::Time;
 use crate::wal::etcd::SEGMENT_SIZE;
 
@@ -111,7 +111,7 @@ enum Certificate {
 /// A stopped manager's directory, held for a change. Etcd's own locks keep dockerd from opening the log.
 pub(crate) struct Manager {
     fs: Arc<dyn Fs>,
-    folder: Layout,
+    layout: Layout,
     state: KeyState,
     locks: Vec<Box<dyn Lock>>,
     /// The log and snapshots as read during planning. They have been locked since, so they are unchanged.
@@ -131,16 +131,16 @@ impl Manager {
     /// - [`Error::Damaged`] if the key file is corrupted or has no DEK.
     /// - [`Error::Io`] if an I/O operation fails, and on systems other than Linux, which lack these locks.
     pub(crate) fn open(fs: Arc<dyn Fs>, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
-        let folder = Layout::new(dir);
-        let locks = folder.lock(&*fs)?;
+        let layout = Layout::new(dir);
+        let locks = layout.lock(&*fs)?;
         if locks.is_empty() {
-            return Err(Error::Missing(folder.log()));
+            return Err(Error::Missing(layout.log()));
         }
-        let path = folder.key_file();
+        let path = layout.key_file();
         let file = read_key_file(&*fs, &path)?;
         let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
         let state = KeyState::new(&file, keys, key).map_err(|error| error.in_file(&path))?;
-        Ok(Self { fs, folder, state, locks, reading: None, segment_size: SEGMENT_SIZE })
+        Ok(Self { fs, layout, state, locks, reading: None, segment_size: SEGMENT_SIZE })
     }
 
     /// Returns the report that [`Manager::apply`] would return, without changing anything.
@@ -176,9 +176,9 @@ impl Manager {
         report.keys(&self.state, &last);
         report.restores_certificate = certificate.is_some();
         if matches!(change, ManagerChange::Repair) {
-            report.start_files = start::unfit(&*self.fs, self.folder.path())?;
+            report.start_files = start::unfit(&*self.fs, self.layout.path())?;
             report.start_files.extend(self.unfit_root(&reading)?);
-            report.leftovers = clean::half_written(&*self.fs, &self.folder)?;
+            report.leftovers = clean::half_written(&*self.fs, &self.layout)?;
         }
         let altered = finished.is_some() || matches!(change, ManagerChange::ForceNewCluster { .. });
         self.reading = (!altered).then_some(reading);
@@ -217,17 +217,17 @@ impl Manager {
         match &certificate {
             None => {}
             Some(Certificate::Beside(path)) => {
-                certificate::put_in_place(&*self.fs, &self.folder, path)?;
+                certificate::put_in_place(&*self.fs, &self.layout, path)?;
             }
             Some(Certificate::Signed(text)) => {
-                fs::replace(&*self.fs, &self.folder.certificate(), text.expose())?;
+                fs::replace(&*self.fs, &self.layout.certificate(), text.expose())?;
             }
         }
         let (mut start_files, mut leftovers) = (Vec::new(), Vec::new());
         if matches!(change, ManagerChange::Repair) {
             // List them first: the following steps may remove some.
-            leftovers = clean::half_written(&*self.fs, &self.folder)?;
-            start_files = start::mend(&*self.fs, self.folder.path(), &reading.me().address)?;
+            leftovers = clean::half_written(&*self.fs, &self.layout)?;
+            start_files = start::mend(&*self.fs, self.layout.path(), &reading.me().address)?;
             if let Some(path) = self.unfit_root(&reading)? {
                 let known = reading.image.parsed_cluster()?.facts.root_ca_certificate;
                 fs::replace(&*self.fs, &path, known.as_bytes())?;
@@ -257,7 +257,7 @@ impl Manager {
         }
         // This comes last: the node keeps its old address until the log has the new one.
         if let ManagerChange::ForceNewCluster { address: Some(address) } = change {
-            start::move_to(&*self.fs, self.folder.path(), address)?;
+            start::move_to(&*self.fs, self.layout.path(), address)?;
         }
         for path in &leftovers {
             clean::wipe(&*self.fs, path)?;
@@ -275,7 +275,7 @@ impl Manager {
     ///
     /// [`Directory::renew_certificate`]: crate::swarm::Directory::renew_certificate
     pub(crate) fn renewal(self, now: Time) -> Result<Renewal> {
-        let held = of_key(&*self.fs, &self.folder, Some(&self.state.node_keys().tls_key))?;
+        let held = of_key(&*self.fs, &self.layout, Some(&self.state.node_keys().tls_key))?;
         if held.is_some_and(|held| held.is_workers()) {
             return Err(
                 Misuse::State("the node was demoted: the cluster renews its certificate").into()
@@ -290,7 +290,7 @@ impl Manager {
         // Prefer the file, which may hold the certificate that nodes are given during a CA rotation.
         let root = match self.unfit_root(reading)? {
             Some(_) => ca.certificate.clone(),
-            None => fs::read(&*self.fs, &self.folder.root_certificate(), MAX_CERTIFICATE)?,
+            None => fs::read(&*self.fs, &self.layout.root_certificate(), MAX_CERTIFICATE)?,
         };
         let tls_key = self.state.node_keys().tls_key;
         certificate::issue(&ca, &root, &tls_key, &reading.member.node_id, now)
@@ -305,7 +305,7 @@ impl Manager {
     ) -> Result<Option<Certificate>> {
         let tls_key = self.state.node_keys().tls_key;
         if matches!(change, ManagerChange::ForceNewCluster { .. } | ManagerChange::Repair) {
-            let (held, now) = (of_key(&*self.fs, &self.folder, Some(&tls_key))?, Time::now());
+            let (held, now) = (of_key(&*self.fs, &self.layout, Some(&tls_key))?, Time::now());
             let ca = reading.image.cluster().and_then(|cluster| Ca::of(cluster.expose())).ok();
             let signs = match held {
                 // Only a node that is to be the only manager stops being a worker.
@@ -318,7 +318,7 @@ impl Manager {
                 return Ok(Some(Certificate::Signed(text)));
             }
         }
-        let beside = certificate::misplaced(&*self.fs, &self.folder, &tls_key)?;
+        let beside = certificate::misplaced(&*self.fs, &self.layout, &tls_key)?;
         Ok(beside.map(Certificate::Beside))
     }
 
@@ -332,11 +332,11 @@ impl Manager {
         let mut findings = Findings::default();
         let cluster = reading.image.parsed_cluster()?;
         if !matches!(change, ManagerChange::Repair | ManagerChange::ForceNewCluster { .. }) {
-            let (fs, folder, tls_key) = (&*self.fs, &self.folder, state.node_keys().tls_key);
+            let (fs, layout, tls_key) = (&*self.fs, &self.layout, state.node_keys().tls_key);
             let clusters = Some(vec![&cluster.facts]);
-            start::check(fs, folder.path(), NodeKind::Manager, &mut findings)?;
+            start::check(fs, layout.path(), NodeKind::Manager, &mut findings)?;
             let member = Some(&reading.member);
-            certificate::check(fs, folder, Some(&tls_key), member, clusters, &mut findings)?;
+            certificate::check(fs, layout, Some(&tls_key), member, clusters, &mut findings)?;
         }
         let replaces = matches!(
             change,
@@ -346,18 +346,18 @@ impl Manager {
         );
         if !replaces {
             let version = state.lifecycle.kek_version;
-            is_old_key(state.kek(), version, &cluster, &self.folder.key_file(), &mut findings);
+            is_old_key(state.kek(), version, &cluster, &self.layout.key_file(), &mut findings);
         }
         Ok(findings.finish())
     }
 
     fn unfit_root(&self, reading: &Reading) -> Result<Option<PathBuf>> {
         let cluster = reading.image.parsed_cluster()?;
-        certificate::unfit_root(&*self.fs, &self.folder, &cluster.facts)
+        certificate::unfit_root(&*self.fs, &self.layout, &cluster.facts)
     }
 
     fn read(&self) -> Result<Reading> {
-        Reading::of(&*self.fs, &self.folder, &self.state.node_keys())
+        Reading::of(&*self.fs, &self.layout, &self.state.node_keys())
     }
 
     /// Seals everything under the active DEK of `next` and drops the retiring DEK.
@@ -368,7 +368,7 @@ impl Manager {
         reading: Reading,
         progress: &mut dyn FnMut(ChangeStage),
     ) -> Result<()> {
-        let (fs, path) = (Arc::clone(&self.fs), self.folder.key_file());
+        let (fs, path) = (Arc::clone(&self.fs), self.layout.key_file());
         let mut next = next;
         next.cipher = next.cipher.max(reading.cipher());
         let with = Rewrite {
@@ -377,14 +377,14 @@ impl Manager {
             segment_size: self.segment_size,
             keep_torn: !next.is_rotating(),
         };
-        let prepared = reading.prepare(&*fs, &self.folder, &with, progress)?;
+        let prepared = reading.prepare(&*fs, &self.layout, &with, progress)?;
         progress(ChangeStage::KeyFile);
         // Write it even if unchanged: the existing file may not be durable.
         if let Err(error) = next.write(&*fs, &path) {
             prepared.discard();
             return Err(error);
         }
-        let lock = prepared.publish(&self.folder, progress)?;
+        let lock = prepared.publish(&self.layout, progress)?;
         self.locks.push(lock);
         self.state = next;
         if self.state.is_rotating() {
@@ -409,7 +409,7 @@ impl Renewal {
     }
 
     pub(crate) fn write(self) -> Result<Time> {
-        fs::replace(&*self.manager.fs, &self.manager.folder.certificate(), self.text.expose())?;
+        fs::replace(&*self.manager.fs, &self.manager.layout.certificate(), self.text.expose())?;
         Ok(self.until)
     }
 }
@@ -417,7 +417,7 @@ impl Renewal {
 impl fmt::Debug for Manager {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Manager")
-            .field("key_file", &self.folder.key_file())
+            .field("key_file", &self.layout.key_file())
             .field("protection", &self.state.lifecycle.protection())
             .finish_non_exhaustive()
     }

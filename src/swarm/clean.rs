@@ -35,7 +35,7 @@ pub struct Leftover {
 ///
 /// See [`Directory::clean`](super::Directory::clean) for the rules and errors.
 pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Vec<Leftover>> {
-    let (folder, found) = (Layout::new(dir), inspect(fs, dir, key)?);
+    let (layout, found) = (Layout::new(dir), inspect(fs, dir, key)?);
     if let Some(error) = found.key_error {
         return Err(error);
     }
@@ -54,7 +54,7 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
                     None
                 } else if path.extension().is_some_and(|end| end == "broken") {
                     match may_be_missed {
-                        None if has_more(fs, &folder.log(), path, &found)? => {
+                        None if has_more(fs, &layout.log(), path, &found)? => {
                             Some("it has entries that the log lacks")
                         }
                         kept => kept,
@@ -127,9 +127,9 @@ pub(crate) fn clean(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<
 /// # Errors
 ///
 /// Fails on an I/O error.
-pub(crate) fn half_written(fs: &dyn Fs, folder: &Layout) -> Result<Vec<PathBuf>> {
+pub(crate) fn half_written(fs: &dyn Fs, layout: &Layout) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for dir in [folder.certificates.clone(), folder.log(), folder.snapshots()] {
+    for dir in [layout.certificates.clone(), layout.log(), layout.snapshots()] {
         let names = names(fs, &dir)?.unwrap_or_default();
         found.extend(names.iter().filter(|name| is_half_written(name)).map(|name| dir.join(name)));
     }
@@ -149,8 +149,8 @@ fn is_half_written(name: &OsStr) -> bool {
 pub(crate) fn wipe(fs: &dyn Fs, path: &Path) -> Result<()> {
     overwrite(fs, path)?;
     fs::remove_if_there(fs, path)?;
-    let folder = fs::parent_dir(path);
-    fs.at(folder).sync_dir()
+    let dir = fs::parent_dir(path);
+    fs.at(dir).sync_dir()
 }
 
 /// Writes zeros over all that is not zero, without filling the holes of a sparse file.

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::layout::NodeKind;
 use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
-use crate::swarm::certificate;
 use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
 use crate::swarm::key_file::{DekHeader, DekSlot, KeyFile, KeyForm};
-use crate::swarm::layout::{Layout, NodeKind};
+use crate::swarm::layout::Layout;
 use crate::swarm::objects::SwarmObjectKind;
 use crate::swarm::replay::Objects;
 use crate::swarm::state::{
     Observer, RaftFacts, Unobserved, check_cluster, compare_key, compare_unlock_key,
     gather_observed, read_key_file,
 };
-use crate::swarm::{daemon, owner, start};
+use crate::swarm::{certificate, daemon, owner, start};
 
 /// The result of [`Directory::inspect`](super::Directory::inspect). It contains no secrets.
 #[derive(Debug)]
@@ -87,11 +87,11 @@ pub(crate) fn inspect_observed(
     key: Option<&UnlockKey>,
     observer: &mut dyn Observer,
 ) -> Result<ManagerInspection> {
-    let folder = Layout::new(dir);
-    let path = folder.key_file();
+    let layout = Layout::new(dir);
+    let path = layout.key_file();
     let mut findings = Findings::default();
-    let kind = folder.kind(fs)?;
-    certificate::check_place(fs, &folder, kind, &mut findings)?;
+    let kind = layout.kind(fs)?;
+    certificate::check_place(fs, &layout, kind, &mut findings)?;
     start::check(fs, dir, kind, &mut findings)?;
     owner::check(fs, dir, &mut findings)?;
     daemon::check(fs, dir, &mut findings)?;
@@ -117,7 +117,7 @@ pub(crate) fn inspect_observed(
     let mut objects = Objects::default();
     let opened = keys.as_ref().ok().filter(|keys| keys.current.is_some());
     let facts = file.as_ref().map(KeyFacts::of);
-    let gathered = gather_observed(fs, &folder, opened, &mut objects, observer, &mut findings);
+    let gathered = gather_observed(fs, &layout, opened, &mut objects, observer, &mut findings);
     let mut raft = match (gathered, &facts) {
         (Err(Error::Missing(log)), Some(_)) => {
             if let Some(why) = kind.without_store() {
@@ -140,12 +140,12 @@ pub(crate) fn inspect_observed(
         member.address.clone_from(&known.address);
     }
     if opened.is_some() && !raft.segments.is_empty() {
-        check_cluster(&folder, &raft, &objects, &mut findings);
+        check_cluster(&layout, &raft, &objects, &mut findings);
     }
     let tls_key = keys.as_ref().ok().map(|keys| &keys.tls_key);
     let clusters = objects.clusters.values().map(|one| &one.facts).collect();
     let clusters = Some(clusters).filter(|_| opened.is_some());
-    certificate::check(fs, &folder, tls_key, raft.member.as_ref(), clusters, &mut findings)?;
+    certificate::check(fs, &layout, tls_key, raft.member.as_ref(), clusters, &mut findings)?;
     if let Some(file) = file.filter(|_| !raft.segments.is_empty()) {
         compare_key(&file, &path, &raft, &objects, &mut findings);
         let key = key.filter(|_| opened.is_some());

@@ -6,10 +6,9 @@ mod write;
 
 use core::fmt;
 
-use super::ec_key;
 use super::pem::{self, Block};
-use super::pkcs8;
 use super::record::{Algorithm, Cipher, Record};
+use super::{ec_key, pkcs8};
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 

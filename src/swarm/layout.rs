@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Lock};
-use crate::swarm::certificate;
 use crate::swarm::daemon::Daemon;
 use crate::swarm::finding::{FindingKind, Findings, at};
 use crate::wal;
 
 /// The directories of older formats, whose content is not sealed.
-const LEGACY: [&str; 4] = ["wal-v3", "snap-v3", "wal", "snap"];
+pub(super) const LEGACY: [&str; 4] = ["wal-v3", "snap-v3", "wal", "snap"];
 /// Directories in which a conversion was being made.
 const UNFINISHED: [&str; 2] = ["wal-v3-encrypted.tmp", "snap-v3-encrypted.tmp"];
 
@@ -76,25 +75,6 @@ impl Layout {
 
     pub(crate) fn snapshots(&self) -> PathBuf {
         self.raft.join("snap-v3-encrypted")
-    }
-
-    /// Returns the kind of the directory.
-    ///
-    /// # Errors
-    ///
-    /// Fails on an I/O error.
-    pub(crate) fn kind(&self, fs: &dyn Fs) -> Result<NodeKind> {
-        for sealed in [self.log(), self.snapshots()] {
-            if names(fs, &sealed)?.is_some() {
-                return Ok(NodeKind::Manager);
-            }
-        }
-        for legacy in LEGACY {
-            if names(fs, &self.raft.join(legacy))?.is_some_and(|names| !names.is_empty()) {
-                return Ok(NodeKind::Plaintext);
-            }
-        }
-        Ok(if certificate::is_workers(fs, self)? { NodeKind::Worker } else { NodeKind::Manager })
     }
 
     /// Takes the locks on all segments, which a running dockerd holds. Returns no locks if there is no log.

@@ -80,11 +80,11 @@ pub(crate) fn read(
     key: Option<&UnlockKey>,
     indices: RangeInclusive<u64>,
 ) -> Result<Listing> {
-    let folder = Layout::new(dir);
-    let path = folder.key_file();
+    let layout = Layout::new(dir);
+    let path = layout.key_file();
     let keys = read_key_file(fs, &path)?.unlock(key).map_err(|error| error.in_file(&path))?;
     let mut lister = Lister { indices, entries: Vec::new() };
     let (mut objects, mut findings) = (Objects::default(), Findings::default());
-    gather_observed(fs, &folder, Some(&keys), &mut objects, &mut lister, &mut findings)?;
+    gather_observed(fs, &layout, Some(&keys), &mut objects, &mut lister, &mut findings)?;
     Ok(Listing { entries: lister.entries, findings: findings.finish() })
 }

@@ -7,9 +7,8 @@ mod message;
 mod open;
 mod scan;
 
-pub(crate) use message::{Entry, EntryKind, Members};
+pub(crate) use message::{Entry, EntryKind, Members, MembershipChange, SnapshotPoint};
 pub use message::{HardState, RaftMember};
-pub(crate) use message::{MembershipChange, SnapshotPoint};
 pub use open::{EntryFacts, EntryRange};
 pub(crate) use open::{Keys, Unopened, Visit, algorithm_name, open_entries};
 pub use scan::SegmentFacts;

@@ -17,8 +17,7 @@ use tags::Tag;
 
 use crate::error::{Error, Result};
 use crate::fs::Fs;
-use crate::key::UnlockKey;
-use crate::key::valid_name;
+use crate::key::{UnlockKey, valid_name};
 use crate::length::wide;
 use crate::swarm::finding::Finding;
 use crate::swarm::inspect::ManagerInspection;
@@ -192,7 +191,7 @@ pub(crate) fn create_manifest(
     key: Option<&UnlockKey>,
 ) -> Result<Manifest> {
     let _locks = Layout::new(dir).lock_to_read(fs)?;
-    let seen = See::folder(fs, dir, key)?;
+    let seen = See::of_dir(fs, dir, key)?;
     if let Some(fault) = seen.inspection.findings.iter().find(|finding| finding.is_damage()) {
         let what = "the directory is not intact: repair or salvage it before creating a manifest";
         return Err(Error::Damaged { what, place: fault.location.clone() });
@@ -203,7 +202,7 @@ pub(crate) fn create_manifest(
     for (name, _) in &body.snapshots {
         valid_name("snapshot", name)?;
     }
-    let tags = tags::of_folder(fs, dir, key, &body)?;
+    let tags = tags::of_dir(fs, dir, key, &body)?;
     Ok(Manifest { body, tags })
 }
 
@@ -214,9 +213,9 @@ pub(crate) fn verify(
     key: Option<&UnlockKey>,
     manifest: &Manifest,
 ) -> Result<Verification> {
-    let folder = Layout::new(dir);
-    let _locks = folder.lock_to_read(fs)?;
-    tags::check(&manifest.tags, &tags::of_folder(fs, dir, key, &manifest.body)?)?;
-    let seen = See::folder(fs, dir, key)?;
-    compare::compare(manifest, seen, &folder)
+    let layout = Layout::new(dir);
+    let _locks = layout.lock_to_read(fs)?;
+    tags::check(&manifest.tags, &tags::of_dir(fs, dir, key, &manifest.body)?)?;
+    let seen = See::of_dir(fs, dir, key)?;
+    compare::compare(manifest, seen, &layout)
 }

@@ -22,11 +22,11 @@ pub(crate) fn check(fs: &dyn Fs, dir: &Path, findings: &mut Findings) -> Result<
         found => found,
     };
     let Some((user, group)) = owner(dir)?.filter(|(user, _)| *user != 0) else { return Ok(()) };
-    let folder = Layout::new(dir);
-    let folders = [dir, &folder.certificates, &folder.raft, &folder.log(), &folder.snapshots()]
+    let layout = Layout::new(dir);
+    let dirs = [dir, &layout.certificates, &layout.raft, &layout.log(), &layout.snapshots()]
         .map(Path::to_owned);
     let mut others = 0_usize;
-    for inner in &folders {
+    for inner in &dirs {
         let files = names(fs, inner)?.unwrap_or_default();
         for path in files.iter().map(|name| inner.join(name)).chain([inner.clone()]) {
             others += usize::from(owner(&path)?.is_some_and(|(other, _)| other != user));

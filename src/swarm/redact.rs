@@ -10,16 +10,15 @@ use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::swarm::certificate::{self, MAX_CERTIFICATE};
-use crate::swarm::ec_key;
 use crate::swarm::finding::Finding;
 use crate::swarm::inspect::inspect;
 use crate::swarm::key_file::Contents;
 use crate::swarm::layout::Layout;
 use crate::swarm::log::{Entry, EntryKind, Keys};
 use crate::swarm::record::{self, Cipher, Sealer};
-use crate::swarm::snapshot;
 use crate::swarm::staging::{Staging, check_free};
 use crate::swarm::state::read_key_file;
+use crate::swarm::{ec_key, snapshot};
 use crate::wal::etcd::Draft;
 use crate::wal::{self, RecordType, Segment, SegmentItem, SegmentReader};
 
@@ -81,8 +80,8 @@ fn copy(
     key: Option<&UnlockKey>,
     new: Option<&Staging<'_>>,
 ) -> Result<Redacted> {
-    let folder = Layout::new(dir);
-    let path = folder.key_file();
+    let layout = Layout::new(dir);
+    let path = layout.key_file();
     let file = read_key_file(fs, &path)?;
     let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
     let found = inspect(fs, dir, key)?;
@@ -95,17 +94,17 @@ fn copy(
         report: Redacted { findings: found.findings, ..Redacted::default() },
     };
     copy.key_file(file.kek_version(), &keys.tls_key)?;
-    copy.files(dir, &folder, &keys.tls_key)?;
+    copy.files(dir, &layout, &keys.tls_key)?;
     for facts in &found.raft.snapshots {
-        copy.snapshot(&folder.snapshots().join(&facts.name))?;
+        copy.snapshot(&layout.snapshots().join(&facts.name))?;
     }
     if !found.raft.segments.is_empty() {
-        let log = new.map(|new| new.folder().log());
+        let log = new.map(|new| new.layout().log());
         if let Some(log) = &log {
             fs.at(log).create_dir()?;
         }
         let mut chain = 0;
-        for segment in &wal::list(fs, &folder.log())?.0 {
+        for segment in &wal::list(fs, &layout.log())?.0 {
             chain = copy.segment(segment, log.as_deref(), chain)?;
         }
     }
@@ -151,14 +150,14 @@ impl Copy<'_> {
     }
 
     /// Writes the certificates, the address files and the findings.
-    fn files(&self, dir: &Path, folder: &Layout, tls_key: &SecretBytes) -> Result<()> {
-        let held = certificate::of_key(self.fs, folder, Some(tls_key))?;
+    fn files(&self, dir: &Path, layout: &Layout, tls_key: &SecretBytes) -> Result<()> {
+        let held = certificate::of_key(self.fs, layout, Some(tls_key))?;
         let certificates =
-            [folder.certificate(), folder.root_certificate()].map(|path| (path, MAX_CERTIFICATE));
+            [layout.certificate(), layout.root_certificate()].map(|path| (path, MAX_CERTIFICATE));
         let states = ["docker-state.json", "state.json"].map(|name| (dir.join(name), MAX_FILE));
         for (path, limit) in certificates.into_iter().chain(states) {
             let name = path.strip_prefix(dir).unwrap_or(&path);
-            if let Some(held) = held.as_ref().filter(|_| path == folder.certificate()) {
+            if let Some(held) = held.as_ref().filter(|_| path == layout.certificate()) {
                 self.file(name, &held.text)?;
                 continue;
             }

@@ -114,11 +114,11 @@ impl Salvage {
     /// See [`Directory::salvage`](super::Directory::salvage) for the choice of key file and the errors.
     pub(crate) fn read(own: &Source<'_>, others: &[Source<'_>]) -> Result<Self> {
         let Source { fs, dir, key } = *own;
-        let folder = Layout::new(dir);
+        let layout = Layout::new(dir);
         let mut locks = own.lock()?;
         let mut notes = Vec::new();
         let (opening, reach) = if others.is_empty() {
-            let opening = read_best::<Image>(fs, dir, &folder, key)?;
+            let opening = read_best::<Image>(fs, dir, &layout, key)?;
             let reach = Reach::of(&opening.found);
             (opening, reach)
         } else {
@@ -133,7 +133,7 @@ impl Salvage {
             .in_file(dir));
         }
         let kek = key.filter(|_| locked);
-        let mut salvage = Parts { fs, folder: &folder, found: &found, notes: &mut notes };
+        let mut salvage = Parts { fs, layout: &layout, found: &found, notes: &mut notes };
         let member = salvage.member(&image, &keys)?;
         let known = reach.index.max(image.greatest_version());
         salvage.members(&mut image, &member);
@@ -144,7 +144,7 @@ impl Salvage {
         }
         let ca = image.cluster().and_then(|cluster| Ca::of(cluster.expose())).ok();
         let (files, startable) =
-            Files::find(fs, dir, &folder, &keys, &member, ca.as_ref(), &mut notes)?;
+            Files::find(fs, dir, &layout, &keys, &member, ca.as_ref(), &mut notes)?;
 
         let before = found.log.hard_state.unwrap_or_default();
         let term = reach.term;
@@ -212,7 +212,7 @@ impl Salvage {
 /// The inputs from which the new directory is assembled.
 struct Parts<'a> {
     fs: &'a dyn Fs,
-    folder: &'a Layout,
+    layout: &'a Layout,
     found: &'a Gathered,
     notes: &'a mut Vec<String>,
 }
@@ -227,7 +227,7 @@ impl Parts<'_> {
         if let Some(member) = &self.found.log.member {
             return Ok(member.clone());
         }
-        let member = match certificate::of_key(self.fs, self.folder, Some(&keys.tls_key))? {
+        let member = match certificate::of_key(self.fs, self.layout, Some(&keys.tls_key))? {
             Some(held) => image
                 .members
                 .values()

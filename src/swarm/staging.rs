@@ -36,7 +36,7 @@ pub(crate) struct Staging<'a> {
     fs: &'a dyn Fs,
     to: PathBuf,
     temp: PathBuf,
-    folders: &'static [&'static str],
+    dirs: &'static [&'static str],
     finished: bool,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Staging<'a> {
         Self::with(fs, to, NATIVE)
     }
 
-    fn with(fs: &'a dyn Fs, to: &Path, folders: &'static [&'static str]) -> Result<Self> {
+    fn with(fs: &'a dyn Fs, to: &Path, dirs: &'static [&'static str]) -> Result<Self> {
         check_free(fs, to)?;
         let name = to.file_name().ok_or_else(|| Error::Exists(to.to_owned()))?;
         let mut temp = OsString::from(".");
@@ -68,8 +68,8 @@ impl<'a> Staging<'a> {
         temp.push(".nodeseal-tmp");
         let temp = fs::parent_dir(to).join(temp);
         remove(fs, &temp)?;
-        let new = Self { fs, to: to.to_owned(), temp, folders, finished: false };
-        for dir in folders {
+        let new = Self { fs, to: to.to_owned(), temp, dirs, finished: false };
+        for dir in dirs {
             let dir = new.temp.join(dir);
             fs.at(&dir).create_dir()?;
         }
@@ -81,7 +81,7 @@ impl<'a> Staging<'a> {
         &self.temp
     }
 
-    pub(crate) fn folder(&self) -> Layout {
+    pub(crate) fn layout(&self) -> Layout {
         Layout::new(&self.temp)
     }
 
@@ -120,7 +120,7 @@ impl<'a> Staging<'a> {
         with: Sealer<'_>,
         content: SecretBytes,
     ) -> Result<()> {
-        let mut log = EtcdWriter::create(self.fs, &self.folder().log(), metadata, SIZE)?;
+        let mut log = EtcdWriter::create(self.fs, &self.layout().log(), metadata, SIZE)?;
         log.snapshot(point.index, &point.encode_record(Members::Voters))?;
         if point.voters.len() == 1 {
             let index = point.index.saturating_add(1);
@@ -147,7 +147,7 @@ impl<'a> Staging<'a> {
         with: Sealer<'_>,
         content: SecretBytes,
     ) -> Result<()> {
-        let dir = self.folder().snapshots();
+        let dir = self.layout().snapshots();
         let draft = snapshot::Draft::write(self.fs, &dir, point, Members::Voters, with, content)?;
         draft.publish(self.fs).map(drop)
     }
@@ -158,7 +158,7 @@ impl<'a> Staging<'a> {
     ///
     /// Fails with [`Error::Exists`] if there is a directory of that name by now, or an I/O error.
     pub(crate) fn finish(mut self) -> Result<()> {
-        for dir in self.folders.iter().rev() {
+        for dir in self.dirs.iter().rev() {
             let dir = self.temp.join(dir);
             self.fs.at(&dir).sync_dir()?;
         }
@@ -195,8 +195,8 @@ pub(crate) fn check_free(fs: &dyn Fs, to: &Path) -> Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotADirectory => true,
         Err(e) => return Err(Error::io("list", to, e)),
         Ok(names) => {
-            let mut folders = MANAGER.iter().filter(|name| !name.is_empty());
-            !names.is_empty() || folders.any(|name| fs.list(&to.join(name)).is_ok())
+            let mut dirs = MANAGER.iter().filter(|name| !name.is_empty());
+            !names.is_empty() || dirs.any(|name| fs.list(&to.join(name)).is_ok())
         }
     };
     if taken { Err(Error::Exists(to.to_owned())) } else { Ok(()) }

@@ -1,10 +1,11 @@
 //! A manager's whole state, from its directory.
 
+mod apply;
 mod key;
 
 use std::path::Path;
 
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::length::wide;
@@ -13,13 +14,13 @@ use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
 use crate::swarm::key_file::{KeyFile, NodeKeys};
 use crate::swarm::layout::{Layout, report_others};
 use crate::swarm::log::{
-    self, EntryFacts, EntryKind, EntryRecord, HardState, Keys, LogScan, RaftMember, Seen,
-    SegmentFacts, Visit,
+    self, EntryFacts, EntryKind, HardState, Keys, LogScan, RaftMember, Seen, SegmentFacts, Visit,
 };
 use crate::swarm::record::Cipher;
 use crate::swarm::replay::{Objects, Replay};
 use crate::swarm::snapshot::{self, Loaded, SnapshotFacts, SnapshotScan};
 
+use apply::Applier;
 pub(crate) use key::{PLAUSIBLE_LAG, compare_key, compare_unlock_key, is_old_key};
 
 /// The maximum key file size, in bytes.
@@ -104,19 +105,19 @@ impl RaftFacts {
 impl ManagerState {
     /// Implements [`Directory::state`](super::Directory::state). The key is ignored if the key file is not locked.
     pub(crate) fn read(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
-        let folder = Layout::new(dir);
-        let path = folder.key_file();
+        let layout = Layout::new(dir);
+        let path = layout.key_file();
         let file = read_key_file(fs, &path)?;
         let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
         if keys.current.is_none() {
             // A worker has none, but it has no log either.
-            fs.at(&folder.log()).list()?;
+            fs.at(&layout.log()).list()?;
             return Err(Error::damaged("the key file has no DEK").in_file(&path));
         }
         let mut findings = Findings::default();
         let mut objects = Objects::default();
-        let raft = gather(fs, &folder, Some(&keys), &mut objects, &mut findings)?.into_facts();
-        check_cluster(&folder, &raft, &objects, &mut findings);
+        let raft = gather(fs, &layout, Some(&keys), &mut objects, &mut findings)?.into_facts();
+        check_cluster(&layout, &raft, &objects, &mut findings);
         compare_key(&file, &path, &raft, &objects, &mut findings);
         compare_unlock_key(&file, key, &path, &raft, &objects, &mut findings);
         Ok(Self { objects, raft, findings: findings.finish() })
@@ -136,14 +137,14 @@ impl ManagerState {
 
 /// Reports a log that starts at the first entry but never creates the cluster object.
 pub(crate) fn check_cluster(
-    folder: &Layout,
+    layout: &Layout,
     raft: &RaftFacts,
     objects: &Objects,
     findings: &mut Findings,
 ) {
     if objects.clusters.is_empty() && raft.snapshots.is_empty() && !findings.has_loss() {
         let text = "the state has no cluster object, and dockerd starts an empty swarm: the log was truncated";
-        let place = at(&folder.log(), None, None);
+        let place = at(&layout.log(), None, None);
         findings.error(FindingKind::LogBehind, place, text, Some(DataLoss::Unknown));
     }
 }
@@ -219,18 +220,18 @@ fn cipher(entries: &EntryFacts, snapshots: &[SnapshotFacts]) -> Cipher {
 /// Scans the snapshots and the log, and replays their contents if keys are given.
 pub(crate) fn gather(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     keys: Option<&NodeKeys>,
     objects: &mut dyn Replay,
     findings: &mut Findings,
 ) -> Result<Gathered> {
-    gather_observed(fs, folder, keys, objects, &mut Unobserved, findings)
+    gather_observed(fs, layout, keys, objects, &mut Unobserved, findings)
 }
 
 /// Runs [`gather`] with an observer.
 pub(crate) fn gather_observed(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     keys: Option<&NodeKeys>,
     objects: &mut dyn Replay,
     observer: &mut dyn Observer,
@@ -238,16 +239,16 @@ pub(crate) fn gather_observed(
 ) -> Result<Gathered> {
     let keys =
         keys.map(|keys| Keys { pending: keys.pending.as_ref(), current: keys.current.as_ref() });
-    folder.look_around(fs, findings)?;
+    layout.look_around(fs, findings)?;
     let snapshots =
-        optional(snapshot::scan(fs, &folder.snapshots(), keys, folder.set_aside, findings))?;
+        optional(snapshot::scan(fs, &layout.snapshots(), keys, layout.set_aside, findings))?;
     let mut snapshots = snapshots.unwrap_or_default();
     report_others(&snapshots.others, findings);
     let base = snapshots.base(keys.is_some());
     let mut seen = |seen: &Seen<'_>| observer.record(seen);
-    let log = optional(log::scan_observed(fs, &folder.log(), base, findings, &mut seen))?;
+    let log = optional(log::scan_observed(fs, &layout.log(), base, findings, &mut seen))?;
     if log.is_none() && snapshots.files.is_empty() {
-        return Err(Error::Missing(folder.log()));
+        return Err(Error::Missing(layout.log()));
     }
     let log = log.filter(|log| !log.segments.is_empty()).unwrap_or_else(|| {
         let text = if findings.has(FindingKind::LegacyDirectory) {
@@ -257,7 +258,7 @@ pub(crate) fn gather_observed(
             "there is no log; Swarm would start an empty cluster and not look at the snapshot"
         };
         let loss = DataLoss::Entries { first: base.saturating_add(1), last: None };
-        let place = at(&folder.log(), None, None);
+        let place = at(&layout.log(), None, None);
         findings.error(FindingKind::LogMissing, place, text, Some(loss));
         LogScan::default()
     });
@@ -268,7 +269,7 @@ pub(crate) fn gather_observed(
         let loss = DataLoss::Entries { first: base.saturating_add(1), last: None };
         findings.error(FindingKind::LogBehind, at(path, None, None), text, Some(loss));
     }
-    compare(&log, &snapshots, base, folder, findings);
+    compare(&log, &snapshots, base, layout, findings);
 
     if let Some(loaded) = snapshots.loaded.take() {
         let place = at(&loaded.path, None, Some(loaded.point.index));
@@ -287,7 +288,7 @@ pub(crate) fn gather_observed(
     let commit = applier.commit;
     let end = log.last_index().unwrap_or(0).max(base);
     let counted = applier.applied.map_or(commit.min(end), |(_, last)| last);
-    applier.report(folder, findings);
+    applier.report(layout, findings);
     Ok(Gathered { log, snapshots, base, commit, counted, entries })
 }
 
@@ -296,7 +297,7 @@ fn compare(
     log: &LogScan,
     snapshots: &SnapshotScan,
     base: u64,
-    folder: &Layout,
+    layout: &Layout,
     findings: &mut Findings,
 ) {
     let commit = log.committed;
@@ -310,20 +311,20 @@ fn compare(
         let text =
             format!("the log ends at entry {end}, but the node knew of entries up to {reach}");
         let loss = DataLoss::Entries { first: end.saturating_add(1), last: Some(reach) };
-        findings.error(FindingKind::LogBehind, at(&folder.log(), None, None), text, Some(loss));
+        findings.error(FindingKind::LogBehind, at(&layout.log(), None, None), text, Some(loss));
     } else if named_to > end {
         let text = format!(
             "the log ends at entry {end}, and names a snapshot at {named_to} that was not fully \
              written: Swarm fetches it from the leader again"
         );
-        findings.warn(FindingKind::LogBehind, at(&folder.log(), None, None), text);
+        findings.warn(FindingKind::LogBehind, at(&layout.log(), None, None), text);
     }
     if let Some(point) = named.filter(|point| point.index > base) {
         let name = format!("{:016x}-{:016x}.snap", point.term, point.index);
         if !snapshots.files.iter().any(|file| file.name == name) {
             let text =
                 "the log names this snapshot, but it is missing; Swarm would not report that";
-            let place = at(&folder.snapshots().join(name), None, Some(point.index));
+            let place = at(&layout.snapshots().join(name), None, Some(point.index));
             findings.error(FindingKind::SnapshotMissing, place, text, None);
         }
     }
@@ -334,7 +335,7 @@ fn compare(
     let Some(point) = newest.or(snapshots.whole.first()) else { return };
     let name = format!("{:016x}-{:016x}.snap", point.term, point.index);
     let known = |other: &log::SnapshotPoint| (other.term, other.index) == (point.term, point.index);
-    let place = at(&folder.snapshots().join(name), None, Some(point.index));
+    let place = at(&layout.snapshots().join(name), None, Some(point.index));
     if !log.snapshots.iter().any(known) {
         let text =
             "the log does not record this snapshot: the log is older, or belongs to another node";
@@ -344,107 +345,6 @@ fn compare(
         // A crash between writing a snapshot and writing its state leaves this.
         let text = format!("the log's commit index {commit} is older than this snapshot");
         findings.warn(FindingKind::LogBehind, place, text);
-    }
-}
-
-/// Applies the entries that count.
-struct Applier<'a> {
-    objects: &'a mut dyn Replay,
-    commit: u64,
-    raft_id: Option<u64>,
-    /// Set if a change of the membership is lost.
-    members_lost: bool,
-    /// `true` if the node was the only manager at the commit index. Etcd's raft commits what follows as a whole, before
-    /// it applies a membership change in it.
-    alone: Option<bool>,
-    /// First and last entry beyond the commit index that were applied nevertheless.
-    applied: Option<(u64, u64)>,
-    /// First and last entry beyond the commit index that were not applied.
-    left_out: Option<(u64, u64)>,
-    /// First and last entry up to the commit index that may have been superseded.
-    doubtful: Option<(u64, u64)>,
-}
-
-impl<'a> Applier<'a> {
-    fn new(log: &LogScan, base: u64, objects: &'a mut dyn Replay) -> Self {
-        let commit = log.committed.max(base);
-        let raft_id = log.member.as_ref().map(|member| member.raft_id);
-        let members = log.entries.iter().filter(|entry| entry.kind == EntryKind::Membership);
-        let mut lost = members.filter(|entry| !entry.sound);
-        Self {
-            objects,
-            commit,
-            raft_id,
-            members_lost: lost.any(|entry| entry.index > base),
-            alone: None,
-            applied: None,
-            left_out: None,
-            doubtful: None,
-        }
-    }
-
-    fn entry(
-        &mut self,
-        entry: &EntryRecord,
-        place: &Place,
-        content: &SecretBytes,
-        findings: &mut Findings,
-    ) {
-        if entry.index > self.commit {
-            let alone = self.alone.unwrap_or_else(|| self.is_alone());
-            self.alone = Some(alone);
-            let range = if alone { &mut self.applied } else { &mut self.left_out };
-            range.get_or_insert((entry.index, entry.index)).1 = entry.index;
-            if !alone {
-                self.objects.left_out(entry, content);
-                return;
-            }
-        } else if entry.doubtful && !self.is_alone() {
-            self.doubtful.get_or_insert((entry.index, entry.index)).1 = entry.index;
-            return;
-        }
-        match entry.kind {
-            EntryKind::Normal => self.objects.apply(content.expose(), place, findings),
-            EntryKind::Membership => {
-                self.objects.apply_membership(content.expose(), place, findings);
-            }
-            EntryKind::Other(number) => {
-                let text = format!("an entry of unknown type {number}");
-                let loss = Some(DataLoss::Content);
-                findings.error(FindingKind::ContentCorrupted, place.clone(), text, loss);
-            }
-        }
-    }
-
-    /// Returns `true` if the entries applied until now leave this node as the only manager, whose entries are never
-    /// replaced.
-    fn is_alone(&self) -> bool {
-        !self.members_lost && self.raft_id.is_some_and(|id| self.objects.is_sole_member(id))
-    }
-
-    fn report(self, folder: &Layout, findings: &mut Findings) {
-        let place = |index| at(&folder.log(), None, Some(index));
-        if let Some((first, last)) = self.doubtful {
-            let text = format!(
-                "entries {first} to {last} are not applied: the corrupted range after them may \
-                 hold the ones that replaced them"
-            );
-            let loss = DataLoss::Entries { first, last: Some(last) };
-            findings.error(FindingKind::IndexGap, place(first), text, Some(loss));
-        }
-        if let Some((first, last)) = self.applied {
-            let text = format!(
-                "entries {first} to {last} come after the commit index; they are applied, as the \
-                 node was the only manager at that index"
-            );
-            findings.note(FindingKind::Uncommitted, place(first), text);
-        }
-        if let Some((first, last)) = self.left_out {
-            let text = format!(
-                "entries {first} to {last} are not known to be committed; they are not applied"
-            );
-            findings.warn(FindingKind::Uncommitted, place(first), text);
-        }
     }
 }
 

@@ -102,11 +102,11 @@ fn config_payload<'a>(
 }
 
 fn image(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<(Image, Findings)> {
-    let folder = Layout::new(dir);
-    let path = folder.key_file();
+    let layout = Layout::new(dir);
+    let path = layout.key_file();
     let keys = read_key_file(fs, &path)?.unlock(key).map_err(|error| error.in_file(&path))?;
     let (mut findings, mut image) = (Findings::default(), Image::default());
-    gather(fs, &folder, Some(&keys), &mut image, &mut findings)?;
+    gather(fs, &layout, Some(&keys), &mut image, &mut findings)?;
     Ok((image, findings))
 }
 

@@ -7,8 +7,7 @@ use crate::audit::Action;
 use crate::cluster::keys::{HeldKey, MAX_KEYS};
 use crate::cluster::map::Map;
 use crate::cluster::outcome::Refusal;
-use crate::cluster::payload::{PayloadKey, SealedPayload};
-use crate::cluster::request::Resealed;
+use crate::cluster::payload::{PayloadKey, Resealed, SealedPayload};
 
 use crate::error::{Error, Result};
 use crate::id::SecretId;

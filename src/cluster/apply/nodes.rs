@@ -9,8 +9,7 @@ use crate::cluster::object::Referrer;
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
 use crate::cluster::small_map::SmallMap;
-use crate::grant::Incarnation;
-use crate::grant::NodeCard;
+use crate::grant::{Incarnation, NodeCard};
 use crate::id::{NodeId, SecretId};
 
 impl Applier<'_> {

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{Request, SecretChange};
+use super::{NewSecret, Request, SecretChange};
+use crate::cluster::payload::PayloadKey;
 use crate::cluster::{KeyReport, Labels, Referrer, TaskState};
-use crate::grant::NodeCard;
-use crate::grant::Reference;
+use crate::error::Result;
+use crate::grant::{NodeCard, Reference};
 use crate::id::{NodeId, SecretId, ServiceId, TaskId};
 use crate::key::LockRecord;
 
@@ -137,5 +138,38 @@ impl Request {
     #[must_use]
     pub const fn withdraw_unlock_key(version: u64) -> Self {
         Self::WithdrawUnlockKey { version }
+    }
+}
+
+impl PayloadKey {
+    /// Returns the request that creates `secret`, with `payload` sealed as its version 1.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::TooLarge`](crate::Misuse::TooLarge) if the payload exceeds 511,999 bytes,
+    /// [`Misuse::OutOfBounds`](crate::Misuse::OutOfBounds) if it is empty, or
+    /// [`Error::Random`](crate::Error::Random).
+    pub fn create_secret(&self, secret: NewSecret, payload: &[u8]) -> Result<Request> {
+        let payload = self.seal(&secret.id, 1, payload)?;
+        Ok(Request::CreateSecret { secret, payload })
+    }
+
+    /// Returns the request that adds version `number` to `secret`, with `payload` sealed for it.
+    ///
+    /// `number` must be the next version number ([`SecretInfo::next`](crate::cluster::SecretInfo::next)).
+    /// If `current` is `true`, unpinned references resolve to this version from now on.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`PayloadKey::create_secret`].
+    pub fn add_version(
+        &self,
+        secret: &SecretId,
+        number: u64,
+        payload: &[u8],
+        current: bool,
+    ) -> Result<Request> {
+        let payload = self.seal(secret, number, payload)?;
+        Ok(Request::AddVersion { secret: secret.clone(), number, payload, current })
     }
 }

@@ -18,7 +18,7 @@ const ROOT: Inode = 0;
 #[derive(Clone)]
 pub(super) enum Node {
     File(Journal<Content>),
-    Folder(Journal<Names>),
+    Dir(Journal<Names>),
 }
 
 impl Node {
@@ -26,8 +26,8 @@ impl Node {
         Self::File(Journal::new(Content::new(bytes)))
     }
 
-    pub(super) fn parent_dir() -> Self {
-        Self::Folder(Journal::new(Names::default()))
+    pub(super) fn empty_dir() -> Self {
+        Self::Dir(Journal::new(Names::default()))
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Disk {
 impl Default for Disk {
     fn default() -> Self {
         Self {
-            nodes: BTreeMap::from([(ROOT, Node::parent_dir())]),
+            nodes: BTreeMap::from([(ROOT, Node::empty_dir())]),
             locked: BTreeMap::new(),
             operations: 0,
             failures: BTreeMap::new(),
@@ -110,8 +110,8 @@ impl Disk {
         Ok((self.walk_down(&names)?, name))
     }
 
-    fn get(&self, folder: Inode, name: &OsStr) -> io::Result<Option<Inode>> {
-        Ok(self.folder(folder)?.live().get(name))
+    fn get(&self, dir: Inode, name: &OsStr) -> io::Result<Option<Inode>> {
+        Ok(self.dir(dir)?.live().get(name))
     }
 
     pub(super) fn create(&mut self, path: &Path, node: Node) -> io::Result<Inode> {
@@ -119,25 +119,25 @@ impl Disk {
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             found => return found.and(Err(io::ErrorKind::AlreadyExists.into())),
         }
-        let (folder, name) = self.find_name(path)?;
+        let (dir, name) = self.find_name(path)?;
         // This may fail, so do it before adding the node.
-        self.folder(folder)?;
+        self.dir(dir)?;
         let inode = self.insert(node);
-        self.folder_mut(folder)?.make(NameChange::Add { name, inode });
+        self.dir_mut(dir)?.make(NameChange::Add { name, inode });
         Ok(inode)
     }
 
     /// Within one directory.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let inode = self.find(from)?;
-        let (folder, from) = self.find_name(from)?;
-        let (to_folder, to) = self.find_name(to)?;
-        if to_folder != folder {
+        let (dir, from) = self.find_name(from)?;
+        let (to_dir, to) = self.find_name(to)?;
+        if to_dir != dir {
             return Err(io::ErrorKind::CrossesDevices.into());
         }
-        match self.get(folder, &to)? {
+        match self.get(dir, &to)? {
             Some(old) if old == inode => return Ok(()),
-            Some(old) => match (self.is_folder(inode), self.folder(old).map(Journal::live)) {
+            Some(old) => match (self.is_dir(inode), self.dir(old).map(Journal::live)) {
                 (true, Ok(names)) if !names.is_empty() => {
                     return Err(io::ErrorKind::DirectoryNotEmpty.into());
                 }
@@ -147,7 +147,7 @@ impl Disk {
             },
             None => {}
         }
-        self.folder_mut(folder)?.make(NameChange::Rename { from, to, inode });
+        self.dir_mut(dir)?.make(NameChange::Rename { from, to, inode });
         Ok(())
     }
 
@@ -157,14 +157,14 @@ impl Disk {
         inode
     }
 
-    pub(super) fn is_folder(&self, inode: Inode) -> bool {
-        matches!(self.nodes.get(&inode), Some(Node::Folder(_)))
+    pub(super) fn is_dir(&self, inode: Inode) -> bool {
+        matches!(self.nodes.get(&inode), Some(Node::Dir(_)))
     }
 
     pub(super) fn file(&self, inode: Inode) -> io::Result<&Journal<Content>> {
         match self.nodes.get(&inode) {
             Some(Node::File(file)) => Ok(file),
-            Some(Node::Folder(_)) => Err(io::ErrorKind::IsADirectory.into()),
+            Some(Node::Dir(_)) => Err(io::ErrorKind::IsADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -172,22 +172,22 @@ impl Disk {
     pub(super) fn file_mut(&mut self, inode: Inode) -> io::Result<&mut Journal<Content>> {
         match self.nodes.get_mut(&inode) {
             Some(Node::File(file)) => Ok(file),
-            Some(Node::Folder(_)) => Err(io::ErrorKind::IsADirectory.into()),
+            Some(Node::Dir(_)) => Err(io::ErrorKind::IsADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    pub(super) fn folder(&self, inode: Inode) -> io::Result<&Journal<Names>> {
+    pub(super) fn dir(&self, inode: Inode) -> io::Result<&Journal<Names>> {
         match self.nodes.get(&inode) {
-            Some(Node::Folder(folder)) => Ok(folder),
+            Some(Node::Dir(dir)) => Ok(dir),
             Some(Node::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    pub(super) fn folder_mut(&mut self, inode: Inode) -> io::Result<&mut Journal<Names>> {
+    pub(super) fn dir_mut(&mut self, inode: Inode) -> io::Result<&mut Journal<Names>> {
         match self.nodes.get_mut(&inode) {
-            Some(Node::Folder(folder)) => Ok(folder),
+            Some(Node::Dir(dir)) => Ok(dir),
             Some(Node::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
@@ -198,28 +198,28 @@ impl Disk {
         let mut names = clean(path);
         let file = Node::file(bytes);
         let Some(name) = names.pop() else { return Err(io::ErrorKind::IsADirectory.into()) };
-        let mut folder = ROOT;
+        let mut dir = ROOT;
         for name in names {
-            folder = match self.get(folder, &name)? {
+            dir = match self.get(dir, &name)? {
                 Some(inode) => inode,
-                None => self.add_durable(folder, name, Node::parent_dir())?,
+                None => self.add_durable(dir, name, Node::empty_dir())?,
             };
         }
-        match self.get(folder, &name)? {
-            Some(inode) if self.is_folder(inode) => Err(io::ErrorKind::IsADirectory.into()),
+        match self.get(dir, &name)? {
+            Some(inode) if self.is_dir(inode) => Err(io::ErrorKind::IsADirectory.into()),
             // Open handles see the new bytes.
             Some(inode) => {
                 self.nodes.insert(inode, file);
-                self.folder_mut(folder)?.make_durable(NameChange::Add { name, inode });
+                self.dir_mut(dir)?.make_durable(NameChange::Add { name, inode });
                 Ok(())
             }
-            None => self.add_durable(folder, name, file).map(drop),
+            None => self.add_durable(dir, name, file).map(drop),
         }
     }
 
-    fn add_durable(&mut self, folder: Inode, name: OsString, node: Node) -> io::Result<Inode> {
+    fn add_durable(&mut self, dir: Inode, name: OsString, node: Node) -> io::Result<Inode> {
         let inode = self.insert(node);
-        self.folder_mut(folder)?.make_durable(NameChange::Add { name, inode });
+        self.dir_mut(dir)?.make_durable(NameChange::Add { name, inode });
         Ok(inode)
     }
 
@@ -228,8 +228,8 @@ impl Disk {
         let mut found = vec![(PathBuf::from("/"), ROOT)];
         let mut next = 0;
         while let Some((path, inode)) = found.get(next).cloned() {
-            if let Ok(folder) = self.folder(inode) {
-                found.extend(folder.live().iter().map(|(name, inode)| (path.join(name), inode)));
+            if let Ok(dir) = self.dir(inode) {
+                found.extend(dir.live().iter().map(|(name, inode)| (path.join(name), inode)));
             }
             next += 1;
         }
@@ -243,7 +243,7 @@ impl Disk {
         let nodes = self.nodes.iter().map(|(inode, node)| {
             let node = match node {
                 Node::File(file) => Node::File(Journal::new(file.survivor(loss, &mut prng))),
-                Node::Folder(names) => Node::Folder(Journal::new(names.survivor(loss, &mut prng))),
+                Node::Dir(names) => Node::Dir(Journal::new(names.survivor(loss, &mut prng))),
             };
             (*inode, node)
         });
@@ -254,7 +254,7 @@ impl Disk {
     pub(super) fn shows_the_same(&self, other: &Self) -> bool {
         let same = |(one, other): (&Node, &Node)| match (one, other) {
             (Node::File(one), Node::File(other)) => one.live() == other.live(),
-            (Node::Folder(one), Node::Folder(other)) => one.live() == other.live(),
+            (Node::Dir(one), Node::Dir(other)) => one.live() == other.live(),
             _ => false,
         };
         self.nodes.keys().eq(other.nodes.keys())

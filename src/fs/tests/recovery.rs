@@ -1,6 +1,7 @@
 //! [`replace`] under every fault, and careless ways to do it, which the simulation must catch.
 
 use super::*;
+use crate::fs::whole_file::temp_name;
 
 const PATH: &str = "/node/keys";
 const SEEDS: u64 = 24;

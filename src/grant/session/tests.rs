@@ -6,8 +6,7 @@ use hpke::kem::{Kem, XWing};
 use hpke::{Deserializable, OpModeR, PskBundle};
 
 use super::*;
-use crate::grant::{NodeCard, NodeKey};
-use crate::grant::{Position, Scope};
+use crate::grant::{NodeCard, NodeKey, Position, Scope};
 
 fn me(cluster: &str, node: &str) -> Identity {
     Identity::new(cluster, node).unwrap()

@@ -7,6 +7,7 @@ use super::*;
 use crate::key::{Card, Dek};
 use crate::keyring::open::LockedKeyring;
 use crate::seal::{Cells, Streams};
+use crate::secret::GuardedBytes;
 
 const fn is_handle<T: Clone + Send + Sync + 'static>() {}
 const fn is_shared<T: Send + Sync + 'static>() {}

@@ -9,12 +9,11 @@ use crate::key::DekId;
 use crate::length::wide;
 use crate::seal::{InFlight, Log, LogId};
 use crate::secret::SecretBytes;
-use crate::store::chain::{Chain, Heads};
-use crate::store::cursor::Span;
-use crate::store::format::{MAGIC, RECORD, record_head};
+use crate::store::chain::Heads;
+use crate::store::format::{Chain, MAGIC, RECORD, record_head};
 use crate::store::frames::put;
 use crate::store::index::{FrameRef, SegmentVersion};
-use crate::store::read::Records;
+use crate::store::read::{Records, Span};
 use crate::store::{Inner, Store};
 use crate::wal::{Appender, Frames, RecordType, Unwritten, Use};
 

@@ -1,7 +1,6 @@
 //! Tests that data under an exposed DEK is accepted only if it is unchanged, byte for byte. An
 //! attacker with the DEK can forge a record with the same tag, which the chain cannot detect.
 
-use super::super::fence::hash_file;
 use super::super::format::{RECORD, TABLE};
 use super::super::high_water::HighWater;
 use super::super::table;
@@ -9,6 +8,7 @@ use super::attacks::{forge, frames_of, last_segment, of_kind};
 use super::*;
 use crate::key::{DekId, RotateDek};
 use crate::seal::tests::independent::Node;
+use crate::store::file_hash::hash_file;
 
 /// Returns the node's DEK in the hands of an attacker.
 pub(super) fn leaked(keyring: &Keyring, dek: DekId) -> Node {

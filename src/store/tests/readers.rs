@@ -193,7 +193,7 @@ fn a_run_whose_dek_went_is_read_again() {
     let (_disk, keyring, store) = fresh();
     store.apply(entries(1..=9, 1)).unwrap();
     let inner = &store.inner;
-    let span = cursor::Span::of_any(1, 10);
+    let span = read::Span::of_any(1, 10);
     let run = inner.run(&span, 1 << 20).unwrap().unwrap();
     let mut block = SecretBytes::new();
     inner.load(&run, &mut block).unwrap();

@@ -27,7 +27,7 @@ pub(crate) const REJOIN: &str = "`docker swarm leave --force`, and join again";
 /// Fails on an I/O error.
 pub(crate) fn check(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     tls_key: Option<&SecretBytes>,
     member: Option<&RaftMember>,
     clusters: Option<Vec<&ClusterFacts>>,
@@ -38,16 +38,16 @@ pub(crate) fn check(
         clusters => clusters.iter().flatten().find_map(|cluster| cluster.cannot_sign()),
     };
     let remedy = match why {
-        _ if folder.kind(fs)? == NodeKind::Worker => REJOIN.to_owned(),
+        _ if layout.kind(fs)? == NodeKind::Worker => REJOIN.to_owned(),
         None => "`renew-certificate`".to_owned(),
         Some(why) => format!("install another one ({why})"),
     };
     let clusters = clusters.unwrap_or_default();
     let mut judge = Judge { clusters, remedy, findings };
     // If no certificate matches the key, Swarm complains about the installed one.
-    let (path, certificate) = match of_key(fs, folder, tls_key)? {
+    let (path, certificate) = match of_key(fs, layout, tls_key)? {
         Some(Held { path, der, .. }) => (path, Ok(der)),
-        None => (folder.certificate(), read(fs, &folder.certificate())?),
+        None => (layout.certificate(), read(fs, &layout.certificate())?),
     };
     match certificate {
         // Already reported by `check_place`.
@@ -57,7 +57,7 @@ pub(crate) fn check(
         }
         Ok(der) => judge.node(&path, &der, tls_key, member),
     }
-    let path = folder.root_certificate();
+    let path = layout.root_certificate();
     match read(fs, &path)? {
         Err(MISSING) => {}
         Err(what) => judge.unfit(&path, format!("{what}; Swarm needs it to start: `repair`")),

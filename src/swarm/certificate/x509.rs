@@ -269,9 +269,9 @@ mod tests {
     fn a_certificate_is_what_swarm_makes() {
         for name in capture::all() {
             let capture = Capture::unpack(&name);
-            let folder = Layout::new(&capture.dir());
+            let layout = Layout::new(&capture.dir());
             let open = |path| read(&crate::fs::RealFs::default(), path).unwrap().unwrap();
-            let (der, root) = (open(&folder.certificate()), open(&folder.root_certificate()));
+            let (der, root) = (open(&layout.certificate()), open(&layout.root_certificate()));
             let whole = sequence(&der).unwrap();
             let first = slice(whole, next(&mut SliceReader::new(whole).unwrap()).unwrap());
             let signed = sequence(first).unwrap();

@@ -13,8 +13,7 @@ use std::path::PathBuf;
 use super::report::{ChangeReport, ChangeStage};
 use crate::crypto::random;
 use crate::error::{Error, Place, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, Fs, Lock};
+use crate::fs::{self, Fs, Lock, with_suffix};
 use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::secret::SecretBytes;
@@ -28,9 +27,8 @@ use crate::swarm::log::{
 use crate::swarm::objects::{SwarmObjectKind, update_request, with_unlock_key};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::Replay;
-use crate::swarm::snapshot;
 use crate::swarm::state::{Gathered, gather};
-use crate::swarm::table;
+use crate::swarm::{snapshot, table};
 use crate::wal::etcd::{self, cut_off};
 use crate::wal::{RecordType, SegmentName};
 
@@ -75,9 +73,9 @@ impl Reading {
     /// # Errors
     ///
     /// Fails with [`Error::Damaged`] if anything is lost, or a record of the log is corrupted or violates raft's rules.
-    pub(super) fn of(fs: &dyn Fs, folder: &Layout, keys: &NodeKeys) -> Result<Self> {
+    pub(super) fn of(fs: &dyn Fs, layout: &Layout, keys: &NodeKeys) -> Result<Self> {
         let (mut findings, mut image) = (Findings::default(), Image::default());
-        let gathered = gather(fs, folder, Some(keys), &mut image, &mut findings)?;
+        let gathered = gather(fs, layout, Some(keys), &mut image, &mut findings)?;
         let findings = findings.finish();
         if let Some(finding) = findings.iter().find(|finding| prevents(finding)) {
             let lacks_snapshot =
@@ -93,7 +91,7 @@ impl Reading {
             };
             return Err(Error::Damaged { what, place: finding.location.clone() });
         }
-        let damaged = |what| Error::damaged(what).in_file(&folder.log());
+        let damaged = |what| Error::damaged(what).in_file(&layout.log());
         let member = gathered
             .log
             .member
@@ -105,7 +103,7 @@ impl Reading {
         let base = base.map(|file| file.term).next().flatten();
         let term = if index == gathered.base { base } else { gathered.log.term_of(index) };
         let term = term.ok_or_else(|| damaged("the log has no entries"))?;
-        let snapshots = folder.snapshots();
+        let snapshots = layout.snapshots();
         Ok(Self {
             image,
             gathered,
@@ -231,14 +229,14 @@ impl Reading {
     pub(super) fn prepare<'a>(
         mut self,
         fs: &'a dyn Fs,
-        folder: &Layout,
+        layout: &Layout,
         with: &Rewrite<'_>,
         progress: &mut dyn FnMut(ChangeStage),
     ) -> Result<Prepared<'a>> {
         let Rewrite { edit, sealer, segment_size, keep_torn } = *with;
         let entries = self.entries(edit)?;
         let last = self.gathered.log.segments.last().zip(self.gathered.log.paths.last());
-        let damaged = |what| Error::damaged(what).in_file(&folder.log());
+        let damaged = |what| Error::damaged(what).in_file(&layout.log());
         let (last, last_path) = last.ok_or_else(|| damaged("there is no segment"))?;
         let chain =
             self.gathered.log.chain.ok_or_else(|| damaged("the end of the CRC chain is lost"))?;
@@ -265,7 +263,7 @@ impl Reading {
         let old = self.old().chain(self.temporary()).collect();
         let files = Files { cut, old };
 
-        let mut draft = etcd::Draft::begin(fs, &folder.log(), name, chain, metadata, segment_size)?;
+        let mut draft = etcd::Draft::begin(fs, &layout.log(), name, chain, metadata, segment_size)?;
         let lock = draft.lock();
         let filled = (|| {
             for (offset, (kind, content)) in entries.into_iter().enumerate() {
@@ -287,7 +285,7 @@ impl Reading {
         let drafted = filled.and(lock).and_then(|lock| {
             let content = self.image.into_snapshot();
             progress(ChangeStage::Sealing { bytes: wide(content.len()) });
-            let dir = folder.snapshots();
+            let dir = layout.snapshots();
             let made = fs.at(&dir).create_dir_all();
             made?;
             let snapshot = snapshot::Draft::write(fs, &dir, &point, members, sealer, content)?;
@@ -410,7 +408,7 @@ impl Prepared<'_> {
     /// Puts the new files in place and removes the old ones, durably.
     pub(super) fn publish(
         self,
-        folder: &Layout,
+        layout: &Layout,
         progress: &mut dyn FnMut(ChangeStage),
     ) -> Result<Box<dyn Lock>> {
         let fs = self.fs;
@@ -421,7 +419,7 @@ impl Prepared<'_> {
         for path in self.files.old.iter().filter(|path| **path != segment && **path != snapshot) {
             fs::remove_if_there(fs, path)?;
         }
-        for dir in [folder.log(), folder.snapshots()] {
+        for dir in [layout.log(), layout.snapshots()] {
             fs.at(&dir).sync_dir()?;
         }
         Ok(self.lock)

@@ -11,11 +11,11 @@ use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
 use crate::swarm::layout::Layout;
 
 /// Compares a manifest with the directory's current contents.
-pub(super) fn compare(manifest: &Manifest, seen: See, folder: &Layout) -> Result<Verification> {
+pub(super) fn compare(manifest: &Manifest, seen: See, layout: &Layout) -> Result<Verification> {
     let mut compared = Compared {
         manifest: &manifest.body,
         seen: &seen,
-        folder,
+        layout,
         findings: Findings::default(),
         unchanged: 0,
         compacted: 0,
@@ -40,7 +40,7 @@ pub(super) fn compare(manifest: &Manifest, seen: See, folder: &Layout) -> Result
 struct Compared<'a> {
     manifest: &'a Body,
     seen: &'a See,
-    folder: &'a Layout,
+    layout: &'a Layout,
     findings: Findings,
     unchanged: u64,
     compacted: u64,
@@ -61,7 +61,7 @@ impl Compared<'_> {
                 "the log belongs to node {}, but the manifest to node {}",
                 member.node_id, self.manifest.node
             );
-            let place = at(&self.folder.log(), None, None);
+            let place = at(&self.layout.log(), None, None);
             self.findings.error(FindingKind::MetadataDiffers, place, text, Some(DataLoss::Unknown));
         }
     }
@@ -70,7 +70,7 @@ impl Compared<'_> {
         let names = &self.seen.inspection.raft.segments;
         let mut present: HashMap<&str, Present<'_>> = HashMap::new();
         for (facts, records) in names.iter().zip(&self.seen.records) {
-            let path = self.folder.log().join(&facts.name);
+            let path = self.layout.log().join(&facts.name);
             present.insert(&facts.name, Present { path, records });
         }
         let mut begun = false;
@@ -85,7 +85,7 @@ impl Compared<'_> {
                     self.compacted += wide(segment.records.len());
                 }
                 None => {
-                    let path = self.folder.log().join(&segment.name);
+                    let path = self.layout.log().join(&segment.name);
                     self.missing(&path, &segment.records, "the segment is gone");
                 }
             }
@@ -227,7 +227,7 @@ impl Compared<'_> {
     fn snapshots(&mut self) {
         let newest = self.seen.snapshots.first().map(|(name, _)| name.as_str());
         for (name, digest) in &self.manifest.snapshots {
-            let place = at(&self.folder.snapshots().join(name), None, None);
+            let place = at(&self.layout.snapshots().join(name), None, None);
             match self.seen.snapshots.iter().find(|(there, _)| there == name) {
                 Some((_, there)) if there == digest => {}
                 Some(_) => {
@@ -250,7 +250,7 @@ impl Compared<'_> {
         for (name, _) in &self.seen.snapshots {
             let known = self.manifest.snapshots.iter().any(|(listed, _)| listed == name);
             if !known && self.added == 0 {
-                let place = at(&self.folder.snapshots().join(name), None, None);
+                let place = at(&self.layout.snapshots().join(name), None, None);
                 let text = "a new snapshot appeared although no record was added";
                 self.findings.error(FindingKind::InsertedSinceManifest, place, text, None);
             }
@@ -276,7 +276,7 @@ impl Compared<'_> {
             changed.push("the mark that the DEK must be rotated is gone");
         }
         for text in changed {
-            let place = at(&self.folder.key_file(), None, None);
+            let place = at(&self.layout.key_file(), None, None);
             // A daemon that ran may have done it.
             if self.added > 0 && !older {
                 self.findings.warn(FindingKind::KeyFileChangedSinceManifest, place, text);

@@ -30,13 +30,14 @@ pub(super) struct Placed {
 }
 
 impl See {
-    pub(super) fn folder(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
+    pub(super) fn of_dir(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let mut records = Records::default();
         let inspection = inspect_observed(fs, dir, key, &mut records)?;
-        let folder = Layout::new(dir).snapshots();
+        let snapshot_dir = Layout::new(dir).snapshots();
         let mut snapshots = Vec::new();
         for facts in &inspection.raft.snapshots {
-            snapshots.push((facts.name.clone(), snapshot::digest(fs, &folder.join(&facts.name))?));
+            snapshots
+                .push((facts.name.clone(), snapshot::digest(fs, &snapshot_dir.join(&facts.name))?));
         }
         Ok(Self { inspection, records: records.0, snapshots })
     }

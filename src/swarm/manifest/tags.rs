@@ -57,7 +57,7 @@ impl Tag {
 /// # Errors
 ///
 /// Fails if the key file cannot be read or unlocked.
-pub(super) fn of_folder(
+pub(super) fn of_dir(
     fs: &dyn Fs,
     dir: &Path,
     key: Option<&UnlockKey>,

@@ -35,8 +35,8 @@ pub(crate) fn export(
     to: &Path,
     key: Option<&UnlockKey>,
 ) -> Result<Migrated> {
-    let folder = Layout::new(dir);
-    let _locks = folder.lock_to_read(&**fs)?;
+    let layout = Layout::new(dir);
+    let _locks = layout.lock_to_read(&**fs)?;
     check_free(&**fs, to)?;
     Source::read(&**fs, dir, key)?.write(fs, to, key)
 }
@@ -60,7 +60,7 @@ pub(crate) fn plan_export(
 /// The metadata and keys of an intact directory, without its contents.
 struct Source<'a> {
     dir: &'a Path,
-    folder: Layout,
+    layout: Layout,
     file: KeyFile,
     keys: NodeKeys,
     identity: Identity,
@@ -71,15 +71,15 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     fn read(fs: &dyn Fs, dir: &'a Path, key: Option<&UnlockKey>) -> Result<Self> {
-        let folder = Layout::new(dir);
+        let layout = Layout::new(dir);
         let state = ManagerState::read(fs, dir, key)?;
         if let Some(finding) = state.losses().next() {
             let what = "some of the state is lost; salvage what is left first";
             return Err(Error::Damaged { what, place: finding.location.clone() });
         }
-        let file = read_key_file(fs, &folder.key_file())?;
-        let keys = file.unlock(key).map_err(|error| error.in_file(&folder.key_file()))?;
-        let lost = |what| Error::damaged(what).in_file(&folder.log());
+        let file = read_key_file(fs, &layout.key_file())?;
+        let keys = file.unlock(key).map_err(|error| error.in_file(&layout.key_file()))?;
+        let lost = |what| Error::damaged(what).in_file(&layout.log());
         let ManagerState { objects, raft, .. } = state;
         let member = raft.member.clone().ok_or_else(|| lost("the log names no node"))?;
         let cluster = objects.clusters.keys().next();
@@ -92,7 +92,7 @@ impl<'a> Source<'a> {
         let entries = last_index - base;
         let (objects, locked) = (objects.counts(), file.locked());
         let migrated = Migrated { objects, snapshot, entries, last_index, locked };
-        Ok(Self { dir, folder, file, keys, identity, member, raft, migrated })
+        Ok(Self { dir, layout, file, keys, identity, member, raft, migrated })
     }
 
     fn write(self, fs: &Arc<dyn Fs>, to: &Path, key: Option<&UnlockKey>) -> Result<Migrated> {
@@ -116,7 +116,7 @@ impl<'a> Source<'a> {
         let mut members = Passing::default();
         let mut findings = Findings::default();
         let keys = Some(&self.keys);
-        gather_observed(disk, &self.folder, keys, &mut members, &mut writer, &mut findings)?;
+        gather_observed(disk, &self.layout, keys, &mut members, &mut writer, &mut findings)?;
         writer.flush();
         let (snapshot, entries) = (writer.base, writer.entries);
         if let Some(error) = writer.failed {
@@ -132,11 +132,11 @@ impl<'a> Source<'a> {
     fn attachments(&self, fs: &dyn Fs) -> Result<Vec<(&'static str, SecretBytes)>> {
         let mut attachments = vec![(TLS_KEY, SecretBytes::from(self.keys.tls_key.expose()))];
         let read = |path: &Path| fs::read(fs, path, MAX_CERTIFICATE);
-        let own = match certificate::of_key(fs, &self.folder, Some(&self.keys.tls_key))? {
+        let own = match certificate::of_key(fs, &self.layout, Some(&self.keys.tls_key))? {
             Some(held) => held.text,
-            None => read(&self.folder.certificate())?,
+            None => read(&self.layout.certificate())?,
         };
-        let root = read(&self.folder.root_certificate())?;
+        let root = read(&self.layout.root_certificate())?;
         for (name, content) in CERTIFICATES.into_iter().zip([own, root]) {
             attachments.push((name, SecretBytes::from_vec(content)));
         }

@@ -145,7 +145,7 @@ impl<'a> Native<'a> {
         let with = Sealer { cipher: self.cipher, key: &dek };
         self.files(&new, &dek, key)?;
         let mut migrated = Migrated { locked: self.facts.is_locked(), ..Migrated::default() };
-        let mut log = EtcdWriter::create(fs, &new.folder().log(), &self.member.encode(), SIZE)?;
+        let mut log = EtcdWriter::create(fs, &new.layout().log(), &self.member.encode(), SIZE)?;
         if let Some((at, content)) = self.snapshot()? {
             let point = SnapshotPoint {
                 index: at.index,

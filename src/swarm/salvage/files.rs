@@ -31,7 +31,7 @@ impl Files {
     pub(super) fn find(
         fs: &dyn Fs,
         dir: &Path,
-        folder: &Layout,
+        layout: &Layout,
         keys: &NodeKeys,
         member: &RaftMember,
         ca: Option<&Ca>,
@@ -64,13 +64,13 @@ impl Files {
             notes.push(format!("{text}: dockerd does not start from the new directory without it"));
         };
         let known = ca.map(|ca| ca.certificate.clone()).filter(|text| !text.is_empty());
-        let root = match fs::read(fs, &folder.root_certificate(), MAX_CERTIFICATE) {
+        let root = match fs::read(fs, &layout.root_certificate(), MAX_CERTIFICATE) {
             // One of another CA, or none at all, keeps dockerd from starting.
             Ok(text) if known.is_none() || ca.is_some_and(|ca| ca.is(&text)) => Some(text),
             Ok(_) | Err(Error::Missing(_) | Error::Damaged { .. }) => known,
             Err(error) => return Err(error),
         };
-        let (held, now) = (certificate::of_key(fs, folder, Some(&keys.tls_key))?, Time::now());
+        let (held, now) = (certificate::of_key(fs, layout, Some(&keys.tls_key))?, Time::now());
         let signed = || {
             let (ca, root) = (ca?, root.as_ref()?);
             certificate::issue(ca, root, &keys.tls_key, &member.node_id, now).ok()

@@ -237,8 +237,8 @@ struct Folio {
 
 impl Folio {
     fn open(source: &Source<'_>, locks: Vec<Box<dyn Lock>>) -> Result<Self> {
-        let folder = Layout::new(source.dir);
-        let mut opening = read_best::<History>(source.fs, source.dir, &folder, source.key)?;
+        let layout = Layout::new(source.dir);
+        let mut opening = read_best::<History>(source.fs, source.dir, &layout, source.key)?;
         let (history, found) = (&mut opening.taken, &opening.found);
         history.tail = history.entries.split_off(&found.commit.saturating_add(1));
         let live = found.log.entries.iter().filter(|entry| entry.live && !entry.doubtful);
@@ -246,7 +246,7 @@ impl Folio {
         let points = found.snapshots.whole.iter().map(|point| (point.index, point.term));
         history.terms = live.map(|entry| (entry.index, entry.term)).chain(points).collect();
         let raft_id = found.log.member.as_ref().map(|member| member.raft_id);
-        let root = certificate::root(source.fs, &folder)?;
+        let root = certificate::root(source.fs, &layout)?;
         Ok(Self { opening, raft_id, root, locks })
     }
 

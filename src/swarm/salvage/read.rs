@@ -37,9 +37,9 @@ fn read_all<T: Taken>(
     keys: &NodeKeys,
 ) -> Result<(T, Gathered, Vec<Finding>)> {
     let read = |set_aside| {
-        let folder = Layout { set_aside, ..Layout::new(dir) };
+        let layout = Layout { set_aside, ..Layout::new(dir) };
         let (mut taken, mut findings) = (T::default(), Findings::default());
-        let found = gather(fs, &folder, Some(keys), &mut taken, &mut findings)?;
+        let found = gather(fs, &layout, Some(keys), &mut taken, &mut findings)?;
         Ok::<_, Error>((taken, found, findings.finish()))
     };
     let losses = |findings: &[Finding]| findings.iter().filter(|one| one.loss.is_some()).count();
@@ -90,17 +90,17 @@ struct Candidate {
 pub(super) fn read_best<T: Taken>(
     fs: &dyn Fs,
     dir: &Path,
-    folder: &Layout,
+    layout: &Layout,
     key: Option<&UnlockKey>,
 ) -> Result<Opening<T>> {
-    let (candidates, unusable) = candidates(fs, folder, key)?;
+    let (candidates, unusable) = candidates(fs, layout, key)?;
     let (mut best, mut read) = (None, None);
     for (number, candidate) in candidates.iter().enumerate() {
         // Keep only one copy of the store in memory.
         drop(read.take());
         let (taken, found, findings) = read_all::<T>(fs, dir, &candidate.keys)?;
         let lost = findings.iter().filter(|one| one.loss.is_some()).count();
-        let uncertified = certificate::of_key(fs, folder, Some(&candidate.keys.tls_key))?.is_none();
+        let uncertified = certificate::of_key(fs, layout, Some(&candidate.keys.tls_key))?.is_none();
         let rank = (taken.is_empty(), lost, uncertified);
         read = Some((number, taken, found, findings));
         if best.is_none_or(|(least, _)| rank < least) {
@@ -113,7 +113,7 @@ pub(super) fn read_best<T: Taken>(
     let number = best.map(|(_, number)| number);
     let chosen = number.and_then(|number| candidates.into_iter().nth(number));
     let Some(Candidate { path, keys, locked, kek_version, cipher }) = chosen else {
-        return Err(unusable.unwrap_or_else(|| Error::Missing(folder.key_file())));
+        return Err(unusable.unwrap_or_else(|| Error::Missing(layout.key_file())));
     };
     let (taken, found, more) = match read {
         Some((of, taken, found, more)) if Some(of) == number => (taken, found, more),
@@ -123,7 +123,7 @@ pub(super) fn read_best<T: Taken>(
         }
     };
     let mut findings = Findings::default();
-    if path != folder.key_file() {
+    if path != layout.key_file() {
         let why = match &unusable {
             Some(error) => format!("the key file cannot be used ({error})"),
             None => "the key file opens less data".to_owned(),
@@ -139,10 +139,10 @@ pub(super) fn read_best<T: Taken>(
 /// Returns the node's key file followed by those left by crashes, and the error if the node's is unusable.
 fn candidates(
     fs: &dyn Fs,
-    folder: &Layout,
+    layout: &Layout,
     key: Option<&UnlockKey>,
 ) -> Result<(Vec<Candidate>, Option<Error>)> {
-    let own = folder.key_file();
+    let own = layout.key_file();
     let (mut candidates, mut without_dek, mut unusable) = (Vec::new(), None, None);
     match candidate(fs, &own, key) {
         Ok(opened) if opened.keys.current.is_some() => candidates.push(opened),
@@ -155,11 +155,11 @@ fn candidates(
         }
         Err(error) => return Err(error),
     }
-    for name in names(fs, &folder.certificates)?.unwrap_or_default() {
+    for name in names(fs, &layout.certificates)?.unwrap_or_default() {
         if !name.to_string_lossy().starts_with(".tmp-swarm-node.key") {
             continue;
         }
-        let opened = candidate(fs, &folder.certificates.join(&name), key);
+        let opened = candidate(fs, &layout.certificates.join(&name), key);
         let Some(mut left) = opened.ok().filter(|left| left.keys.current.is_some()) else {
             continue;
         };

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, File, Fs};
+use crate::fs::{self, File, Fs, with_suffix};
 use crate::length::wide;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::swarm::log::{Keys, Members, SnapshotPoint};

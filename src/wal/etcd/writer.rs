@@ -7,8 +7,7 @@ use super::super::frame::RecordType;
 use super::super::name::SegmentName;
 use super::{Draft, Segment, cut_off};
 use crate::error::{Error, Result};
-use crate::fs::with_suffix;
-use crate::fs::{self, Fs};
+use crate::fs::{self, Fs, with_suffix};
 use crate::length::wide;
 
 /// Writes a log from its beginning: one segment after the other, each as large as etcd's.

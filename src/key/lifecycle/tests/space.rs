@@ -7,6 +7,7 @@
 use std::collections::{HashSet, VecDeque};
 
 use super::*;
+use crate::error::Misuse;
 
 mod oracle;
 

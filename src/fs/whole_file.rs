@@ -1,0 +1,147 @@
+//! Operations on whole files: read, replace atomically, copy and remove.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use zeroize::Zeroizing;
+
+use super::{File, Fs, is_exhausted, is_full, parent_dir, with_suffix};
+use crate::error::{Error, Result};
+use crate::length::wide;
+
+/// The number of bytes copied at a time.
+const COPIED: usize = 64 << 10;
+
+/// Reads a whole file of at most `limit` bytes. Allocates no more than the file's length.
+///
+/// The buffer is wiped on failure, because the file may hold an unencrypted key.
+pub(crate) fn read(fs: &dyn Fs, path: &Path, limit: usize) -> Result<Vec<u8>> {
+    let file = fs.at(path).open_read()?;
+    let len = file.at(path).len()?;
+    let len = usize::try_from(len)
+        .ok()
+        .filter(|len| *len <= limit)
+        .ok_or_else(|| Error::damaged("the file is larger than its format allows").in_file(path))?;
+    let mut bytes = Zeroizing::new(vec![0; len]);
+    let mut offset = 0;
+    let mut rest = bytes.as_mut_slice();
+    while !rest.is_empty() {
+        match file.read_at(rest, offset) {
+            Ok(0) => break,
+            Ok(n) => {
+                let read = n.min(rest.len());
+                offset += wide(read);
+                rest = rest.split_at_mut(read).1;
+            }
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
+            Err(e) => return Err(Error::io("read", path, e)),
+        }
+    }
+    let filled = len - rest.len();
+    bytes.truncate(filled);
+    Ok(core::mem::take(&mut *bytes))
+}
+
+/// Replaces a file atomically. A crash leaves either the complete old file or the complete new one,
+/// and the new one once this returns.
+///
+/// Writes a temporary file beside it, syncs it, renames it over, syncs the directory. The temporary
+/// file has a fixed name, so the caller must hold the lock that guards `path`; one left behind by a
+/// crash is removed first.
+///
+/// # Errors
+///
+/// Fails with [`Error::Missing`] or [`Error::Io`]. Which of the two files is there is then unknown,
+/// whatever a reader sees now; a later call that succeeds settles it.
+pub(crate) fn replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<()> {
+    try_replace(fs, path, bytes)
+        .map_err(|(Unreplaced::Kept(error) | Unreplaced::Unknown(error))| error)
+}
+
+/// The reason a file was not replaced.
+#[derive(Debug)]
+pub(crate) enum Unreplaced {
+    /// There was no space or no descriptor for the new one; the old one is as it was.
+    Kept(Error),
+    /// Either the old or the new file may be in place.
+    Unknown(Error),
+}
+
+/// Like [`replace`], but reports whether the old file is known to be unchanged.
+pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), Unreplaced> {
+    let temp = temp_name(path);
+    remove_stale(fs, path).map_err(Unreplaced::Unknown)?;
+    let written = fs.create_new(&temp).map_err(|e| ("create", e)).and_then(|file| {
+        match file.copy_owner_from(path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => file.copy_owner_from(parent_dir(path)),
+            taken => taken,
+        }
+        .map_err(|e| ("chown", e))?;
+        file.write_all_at(bytes, 0).map_err(|e| ("write", e))?;
+        file.sync().map_err(|e| ("sync", e))
+    });
+    let kept = matches!(&written, Err((op, e)) if is_full(e) || *op == "chown"
+        || (*op == "create" && is_exhausted(e)));
+    let renamed = written.and_then(|()| fs.rename(&temp, path).map_err(|e| ("rename", e)));
+    if let Err((op, e)) = renamed {
+        // Free the space in case the disk is full. If this fails too, the next call removes it.
+        let _ = fs.remove(&temp);
+        let error = Error::io(op, &temp, e);
+        return Err(if kept { Unreplaced::Kept(error) } else { Unreplaced::Unknown(error) });
+    }
+    let dir = parent_dir(path);
+    fs.sync_dir(dir).map_err(|e| Unreplaced::Unknown(Error::io("sync", dir, e)))
+}
+
+/// Creates a file that must not exist, with the owner of its directory.
+pub(crate) fn create_in_dir(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
+    let file = fs.at(path).create_new()?;
+    if let Err(error) = file.copy_owner_from(parent_dir(path)) {
+        // If this fails too, the caller removes the file on its next attempt.
+        let _ = fs.remove(path);
+        return Err(Error::io("chown", path, error));
+    }
+    Ok(file)
+}
+
+/// Copies a file to a name that must not exist, and syncs the contents but not the name. Blocks of
+/// zeros are not written, so that a segment's preallocated end takes no space.
+pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<()> {
+    let source = fs.at(from).open_read()?;
+    let len = source.at(from).len()?;
+    let copy = create_in_dir(fs, to)?;
+    let mut block = Zeroizing::new(vec![0; COPIED]);
+    let mut at = 0;
+    while at < len {
+        let read = match source.read_at(&mut block, at) {
+            Ok(0) => break,
+            Ok(read) => read.min(COPIED),
+            Err(e) if e.kind() == io::ErrorKind::Interrupted => continue,
+            Err(e) => return Err(Error::io("read", from, e)),
+        };
+        let held = block.get(..read).unwrap_or_default();
+        if held.iter().any(|byte| *byte != 0) {
+            copy.at(to).write_all_at(held, at)?;
+        }
+        at = at.saturating_add(wide(read));
+    }
+    copy.at(to).set_len(at)?;
+    copy.at(to).sync()
+}
+
+/// Removes the temporary file that a crash within [`replace`] left behind.
+pub(crate) fn remove_stale(fs: &dyn Fs, path: &Path) -> Result<()> {
+    remove_if_there(fs, &temp_name(path))
+}
+
+/// Removes a file that may be gone already.
+pub(crate) fn remove_if_there(fs: &dyn Fs, path: &Path) -> Result<()> {
+    match fs.remove(path) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Error::io("remove", path, e)),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn temp_name(path: &Path) -> PathBuf {
+    with_suffix(path, ".tmp")
+}

@@ -1,0 +1,122 @@
+//! Attachments: small named values that are stored in the key file.
+
+use std::sync::Arc;
+
+use subtle::ConstantTimeEq;
+
+use super::transition::Edits;
+use super::{Keyring, are_same, check_attachment};
+use crate::error::Result;
+use crate::key::KeyEvent;
+use crate::secret::GuardedBytes;
+
+/// The size of the largest sum of all attachments, in bytes.
+pub(super) const MAX_ATTACHMENTS: usize = 1 << 20;
+
+impl Keyring {
+    /// Adds or replaces an attachment. Attaching the same bytes again changes nothing: an exposed attachment stays
+    /// exposed until different bytes replace it.
+    ///
+    /// Use [`Keyring::attach_public`] for data that is not secret, such as a certificate.
+    ///
+    /// # Errors
+    ///
+    /// Fails with:
+    ///
+    /// - [`Misuse::Name`](crate::Misuse::Name) for a name that breaks the naming rules of
+    ///   [`Identity`](crate::Identity).
+    /// - [`Misuse::TooLarge`](crate::Misuse::TooLarge) for an attachment over 64 KiB, or for over 1 MiB in all.
+    /// - Any error of [`Keyring::rotate_dek`].
+    pub fn attach(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        self.put_attachment(name, bytes, true)
+    }
+
+    /// Adds or replaces a public attachment. It is authenticated like any other, and never counts as exposed.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::attach`].
+    pub fn attach_public(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        self.put_attachment(name, bytes, false)
+    }
+
+    fn put_attachment(&self, name: &str, bytes: &[u8], secret: bool) -> Result<()> {
+        let (key, value) = (name.to_owned(), Arc::new(GuardedBytes::key(bytes)));
+        self.shared
+            .drive(|set| {
+                let others = set.attachments.iter().filter(|(other, _)| *other != name);
+                check_attachment(name, bytes, others.map(|(_, bytes)| bytes.len()).sum())?;
+                let old = set.attachments.get(name);
+                let was_secret = set.lifecycle.attachments.contains_key(name);
+                if was_secret == secret && old.is_some_and(|old| old.expose().ct_eq(bytes).into()) {
+                    return Ok((KeyEvent::Settle, Edits::default()));
+                }
+                let edit = Edits::edit(|set| {
+                    set.attachments.insert(key, value);
+                });
+                // The life cycle tracks only secrets.
+                let event =
+                    if secret { KeyEvent::Attached(name) } else { KeyEvent::Detached(name) };
+                Ok((event, edit))
+            })
+            .map(drop)
+    }
+
+    /// Replaces an attachment if it still equals `before`, and returns `true` if so. `None` means no attachment.
+    pub(crate) fn swap_attachment(
+        &self,
+        name: &str,
+        before: Option<&[u8]>,
+        after: Option<&[u8]>,
+    ) -> Result<bool> {
+        let mut same = false;
+        self.shared.drive(|set| {
+            same = are_same(set.attachments.get(name).map(|bytes| bytes.expose()), before);
+            if !same {
+                return Ok((KeyEvent::Settle, Edits::default()));
+            }
+            if let Some(bytes) = after {
+                let others = set.attachments.iter().filter(|(other, _)| *other != name);
+                check_attachment(name, bytes, others.map(|(_, bytes)| bytes.len()).sum())?;
+            }
+            let (key, value) = (name.to_owned(), after.map(|bytes| Arc::new(bytes.into())));
+            let edit = Edits::edit(move |set| {
+                match value {
+                    Some(value) => set.attachments.insert(key, value),
+                    None => set.attachments.remove(&key),
+                };
+            });
+            let event =
+                if after.is_some() { KeyEvent::Attached(name) } else { KeyEvent::Detached(name) };
+            Ok((event, edit))
+        })?;
+        Ok(same)
+    }
+
+    /// Returns an attachment's bytes.
+    #[must_use]
+    pub fn attachment(&self, name: &str) -> Option<Arc<GuardedBytes>> {
+        self.shared.writer().set.attachments.get(name).map(Arc::clone)
+    }
+
+    /// Removes an attachment. Returns `true` if it existed.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::rotate_dek`].
+    pub fn detach(&self, name: &str) -> Result<bool> {
+        let mut found = false;
+        self.shared.drive(|set| {
+            found = set.attachments.contains_key(name);
+            if !found {
+                return Ok((KeyEvent::Settle, Edits::default()));
+            }
+            let key = name.to_owned();
+            let edit = Edits::edit(move |set| {
+                set.attachments.remove(&key);
+            });
+            Ok((KeyEvent::Detached(name), edit))
+        })?;
+        Ok(found)
+    }
+}

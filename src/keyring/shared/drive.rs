@@ -1,0 +1,89 @@
+//! Applies lifecycle events to the key file.
+
+use super::{Shared, now};
+use crate::error::{Error, Misuse, Result};
+use crate::key::{Dek, KeyEvent, Offer, Reconciled, RotateDek};
+use crate::keyring::set::KeySet;
+use crate::keyring::transition::{Edits, Next};
+
+impl Shared {
+    /// Applies an event: persists the next state and its effects in one write of the key file, then notifies the
+    /// followers. The change remains in effect if one of them fails.
+    ///
+    /// `plan` derives the event and any other edits from the current key set.
+    pub(in crate::keyring) fn drive<'a>(
+        &self,
+        plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
+    ) -> Result<(Reconciled, RotateDek)> {
+        // Before the lock, which another thread may have held when this process was forked.
+        self.process.check()?;
+        let _changing = self.followers.changing();
+        let done = self.change(plan)?;
+        // Without the writer's lock: to record it, a store may have to reserve uses of a DEK.
+        self.followers.tell(self.epoch())?;
+        Ok(done)
+    }
+
+    /// Writes the key file as it is, and returns its epoch once everything that follows has recorded it.
+    pub(in crate::keyring) fn checkpoint(&self) -> Result<u64> {
+        self.process.check()?;
+        let _changing = self.followers.changing();
+        let epoch = {
+            let mut writer = self.writer();
+            let set = writer.set.clone();
+            self.write(&mut writer, set)?;
+            self.epoch()
+        };
+        self.followers.changed();
+        self.followers.tell(epoch)?;
+        Ok(epoch)
+    }
+
+    /// Like [`Shared::drive`], for an event that may expose a DEK: waits for stores that are being opened.
+    pub(in crate::keyring) fn drive_once_open<'a>(
+        &self,
+        plan: impl Fn(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
+    ) -> Result<(Reconciled, RotateDek)> {
+        loop {
+            let before = self.followers.openings();
+            match self.drive(&plan) {
+                Err(Error::Misuse(Misuse::Unfenced(left)))
+                    if self.followers.wait_for(&left, before) => {}
+                done => return done,
+            }
+        }
+    }
+
+    fn change<'a>(
+        &self,
+        plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
+    ) -> Result<(Reconciled, RotateDek)> {
+        let mut writer = self.writer();
+        // Even if nothing would change, because the state on disk is no longer known.
+        self.intact()?;
+        let (event, change) = plan(&writer.set)?;
+        let fresh = Dek::generate(|id| writer.set.stored(id).is_some())?;
+        let offer = Offer { id: fresh.id(), now: now() };
+        let step = writer.set.lifecycle.apply(event, offer)?;
+        let done = (step.reconciled, step.rotate_dek());
+        if step.next == writer.set.lifecycle && change.edit.is_none() {
+            return Ok(done);
+        }
+        let exposes = step.next.exposes_since(&writer.set.lifecycle);
+        let next = Next { step, change, fresh };
+        if exposes {
+            // Stores may hold their locks while they reserve uses, so that theirs come first. Meanwhile
+            // nothing but such a reservation can change the set.
+            drop(writer);
+            self.expose(next)?;
+        } else {
+            let recorded = !next.change.unrecorded || next.step.next != writer.set.lifecycle;
+            let set = next.of(&writer.set);
+            self.write(&mut writer, set)?;
+            if recorded {
+                self.followers.changed();
+            }
+        }
+        Ok(done)
+    }
+}

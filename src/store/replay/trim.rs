@@ -1,0 +1,144 @@
+//! Trims the replayed entries to the state of the log, and accounts for lost ones.
+
+use super::{Break, Damage, Found, Reading, Run, lost_in};
+use crate::error::{Error, Place, Result};
+use crate::seal::{Era, LogId, LogState};
+use crate::store::index::FrameRefs;
+
+impl Found {
+    /// Treats the final state as one more entry: it comes last and names the last entry's era.
+    fn end_with(&mut self, last: LogId, committed: &dyn Fn(&[u8]) -> u64) {
+        if let Some(run) = self.runs.last_mut() {
+            run.slots.truncate(last.index.saturating_add(1).saturating_sub(run.first));
+        }
+        let explained = self.vouch(LogId::new(last.index.saturating_add(1), last.era));
+        if let Some(run) = self.runs.last().filter(|_| !explained)
+            && run.slots.last().is_some_and(|slot| slot.len != 0 && slot.era != last.era.get())
+        {
+            let committed = committed(&self.entered);
+            self.breaks.insert(run.end(), Break { prev: last.era, committed });
+        }
+    }
+
+    /// Marks entries as lost if later data contradicts them. Their replacements were in a missing
+    /// segment, which no frame reveals.
+    fn lose_contradicted(&mut self, start: u64, last: LogId) {
+        let Some(run) = self.runs.last_mut() else { return };
+        let breaks = self.breaks.split_off(&start.saturating_add(1));
+        let mut lost = Vec::new();
+        for (index, Break { committed, .. }) in breaks {
+            let from = committed.max(start).max(run.first);
+            if from < index && index <= last.index.saturating_add(1) {
+                run.slots.lose(from - run.first, index - run.first);
+                lost.push(from);
+            }
+        }
+        lost.into_iter().for_each(|from| self.may_be_replaced(from));
+    }
+
+    /// Keeps the entries that `state` declares. With `accept`, some of them may be lost.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Damaged`] if they are not all there, or do not follow each other.
+    pub(in crate::store) fn trim_to(
+        &mut self,
+        state: &LogState,
+        reading: &Reading<'_>,
+    ) -> Result<()> {
+        let accept = reading.accept;
+        let (last, purged) = (state.last, state.purged);
+        self.index.purged = purged;
+        if last == purged {
+            return Ok(());
+        }
+        while self.runs.pop_if(|run| run.first > last.index).is_some() {}
+        let begins = if accept { self.runs.first() } else { self.runs.last() };
+        let start = match (purged, begins) {
+            (LogId::START, Some(run)) if run.first <= 1 => run.first,
+            (LogId::START, _) => 1,
+            (purged, _) => purged.index.saturating_add(1),
+        };
+        if accept {
+            self.end_with(last, reading.committed);
+            self.close_gaps(start, last);
+            self.lose_contradicted(start, last);
+        }
+        let missing = |index| Err(Error::damaged("entries are missing").at_index(index));
+        let Some(run) = self.runs.pop() else { return missing(last.index) };
+        let (first, prev, end) = (run.first, run.prev, run.end());
+        self.index.adopt(first, run.slots);
+        self.index.truncate(last.index.saturating_add(1));
+        if first > start || end <= last.index {
+            return missing(if first > start { start } else { end });
+        }
+        let lost = |index: u64| self.index.get(index).is_some_and(|slot| slot.len == 0);
+        let prev = match (self.breaks.get(&start), self.index.get(purged.index)) {
+            _ if lost(start) => purged.era,
+            // The purge point need not match a stored entry: the log may have continued after an
+            // entry that it did not hold.
+            (Some(found), _) => found.prev,
+            (None, Some(slot)) if first < start && slot.len != 0 => Era::term(slot.era),
+            (None, Some(_)) if first < start => purged.era,
+            _ => prev,
+        };
+        let end_lost = lost(last.index);
+        self.index.drop_before(start);
+        if prev != purged.era || (!end_lost && self.index.id_at(last.index) != Some(last)) {
+            let index = if prev != purged.era { start } else { last.index };
+            return Err(Error::damaged("an entry of another history").at_index(index));
+        }
+        match self.breaks.range(start.saturating_add(1)..).next() {
+            Some((index, _)) if *index <= last.index => {
+                Err(Error::damaged("an entry of another history").at_index(*index))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Makes one run of what is left between `start` and `last`, with lost entries where the log has
+    /// none. Without corruption, and where more is missing than was stored, it stays as it is.
+    fn close_gaps(&mut self, start: u64, last: LogId) {
+        let whole =
+            self.runs.last().is_some_and(|run| run.first <= start && run.end() > last.index);
+        if whole {
+            return;
+        }
+        let mut joined = Run { first: start, prev: Era::NONE, slots: FrameRefs::default() };
+        let mut lost = Vec::new();
+        for run in core::mem::take(&mut self.runs) {
+            if run.end() <= start {
+                continue;
+            }
+            let behind = run.slots.get(0).map_or(self.last, |slot| slot.segment);
+            if run.first > joined.end() {
+                let gap = run.first - joined.end();
+                lost.push((joined.end(), gap));
+                if gap > self.room {
+                    self.runs.push(run);
+                    return;
+                }
+                self.room -= gap;
+                let before = joined.slots.last().map_or(0, |slot| slot.segment);
+                joined.lose(gap, lost_in(&self.index, before, behind));
+            }
+            if joined.slots.len() == 0 {
+                (joined.first, joined.prev) = (run.first, run.prev);
+            }
+            joined.slots.append(run.slots);
+        }
+        if let Some(gap) = last.index.checked_add(1).and_then(|end| end.checked_sub(joined.end()))
+            && gap > 0
+            && gap <= self.room
+        {
+            lost.push((joined.end(), gap));
+            let before = joined.slots.last().map_or(0, |slot| slot.segment);
+            joined.lose(gap, lost_in(&self.index, before, self.last));
+        }
+        for (index, _) in lost {
+            let place = Place { file: None, offset: None, index: Some(index) };
+            self.damages.push(Damage { what: "entries are missing", place });
+        }
+        self.runs.push(joined);
+    }
+}
