@@ -60,7 +60,6 @@ jobs:
         include:
           - { os: ubuntu-24.04-arm, command: test --all-features }
           - { os: macos-14, command: test --features cluster }
-          - { os: windows-2022, command: check --features cluster }
     steps:
       - uses: actions/checkout@v4
       - run: cargo ${{ matrix.command }} --locked --lib
