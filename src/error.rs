@@ -393,6 +393,7 @@ impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::Io { source, .. } | Self::Stream(source) => Some(source),
+            Self::Unrecorded { source, .. } => Some(source),
             _ => None,
         }
     }
