@@ -1,4 +1,4 @@
-//! Serializes a [`LockRecord`](crate::LockRecord) as its own bytes, for a state that is replicated as a whole.
+//! Serializes a [`LockRecord`] as its own bytes, for a state that is replicated as a whole.
 //!
 //! The record holds secrets of the managers, so it is serialized only where a field asks for it. The field may also be
 //! an `Arc`.

@@ -312,7 +312,7 @@ impl Daemon<'_> {
 impl Drop for Daemon<'_> {
     fn drop(&mut self) {
         self.stop();
-        // Folders that a killed daemon left mounted would keep the files.
+        // Directories that a killed daemon left mounted would keep the files.
         let inside = |mount: &str| Path::new(mount).starts_with(self.dir.path());
         let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
         for mount in mounts.lines().rev().filter_map(|line| line.split(' ').nth(1)) {
