@@ -27,7 +27,7 @@ impl DeliveryOptions {
     }
 
     /// Refuses to deliver if the kernel does not accept `noswap` or, with [`DeliveryOptions::in_place`], if the directory
-    /// is on a tmpfs that was mounted without it.
+    /// is on a tmpfs that was mounted without it. A recovered delivery without `noswap` keeps its files but gets no new ones.
     pub const fn require_no_swap(mut self) -> Self {
         self.no_swap = true;
         self

@@ -113,10 +113,16 @@ impl Root {
         if self.options.in_place { self.in_place(name, items) } else { self.mounted(name, items) }
     }
 
-    fn in_place(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
-        if self.options.no_swap && self.mount()?.swaps() {
-            return Err(Error::unsupported("tmpfs", "the directory is not mounted with noswap"));
+    /// Refuses to write payloads to a file system that `swaps`, if the options forbid that.
+    pub(super) fn check_swap(&self, swaps: bool) -> Result<()> {
+        if swaps && self.options.no_swap {
+            return Err(Error::unsupported("tmpfs", "noswap is required but not in effect"));
         }
+        Ok(())
+    }
+
+    fn in_place(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
+        self.check_swap(self.mount()?.swaps())?;
         let path = self.path.join(name);
         let set = Set::new(self.make(name, &path, 0o755)?, &path, self.options.plain);
         let report = set.put(items).and_then(|()| {
@@ -143,9 +149,7 @@ impl Root {
             }
             (made, _) => made.map_err(failed("mount a tmpfs for", &path))?,
         };
-        if tmpfs.swaps.is_some() && self.options.no_swap {
-            return Err(Error::unsupported("tmpfs", "the kernel rejected noswap"));
-        }
+        self.check_swap(tmpfs.swaps.is_some())?;
         // Until it is attached, the tmpfs disappears with its handles on any failure.
         let root = tree::open_dir(&tmpfs.mount, ".").map_err(failed("open", &path))?;
         let detached = Set::new(root, &path, self.options.plain);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::root::TaskDir;
 use super::tree::Item;
-use super::{DeliveryError, DeliveryReport, Inner, TaskSecrets, complete, items};
+use super::{DeliveryError, DeliveryReport, Inner, Missing, TaskSecrets, complete, items};
 use crate::audit::{Action, Event};
 use crate::error::{Error, Misuse, Result};
 use crate::grant::{Grant, Target};
@@ -228,6 +228,11 @@ impl Delivery {
         if held == wanted && items.iter().all(|item| item.is_there) {
             place.set.settle()?;
             return Ok(Vec::new());
+        }
+        if items.iter().any(|item| !item.is_there) {
+            // A process with other options may have created this delivery.
+            let swaps = |missing: &Missing| matches!(missing, Missing::NoSwap { .. });
+            self.inner.root.check_swap(place.report.missing().iter().any(swaps))?;
         }
         self.inner.root.make_room(place, &items)?;
         let coming = items.iter().filter(|item| !item.is_there || !held.contains(item.grant));

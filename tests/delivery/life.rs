@@ -114,6 +114,28 @@ fn a_folder_on_a_shared_mount_is_reported() {
 }
 
 #[test]
+fn a_recovered_delivery_that_swaps_gets_no_new_payload_once_noswap_is_required() {
+    let test = "life::a_recovered_delivery_that_swaps_gets_no_new_payload_once_noswap_is_required";
+    in_namespaces(test, |_| {
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let (dir, task) = (memory.path().join("secrets"), task_id("t1"));
+        let open = |options: DeliveryOptions| Deliveries::open(&dir, &me(), options.in_place());
+        let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
+        let earlier = open(DeliveryOptions::new()).unwrap();
+        earlier.deliver(&assigned.task(&task).unwrap()).unwrap().detach();
+        drop(earlier);
+
+        let strict = open(DeliveryOptions::new().require_no_swap()).unwrap();
+        let mut delivery = strict.recover([task.clone()]).unwrap().kept.remove(0);
+        assign(&mut assigned, "t1", 2, &[("b", 0, 0, 0o444, b"next")]);
+        let refused = delivery.update(&assigned.task(&task).unwrap()).unwrap_err();
+        assert!(matches!(refused, DeliveryError::Other(Error::Unsupported { what: "tmpfs", .. })));
+        assert!(!delivery.path().join("b").exists());
+        assert!(!delivery.path().join("a").exists(), "a revoked file goes regardless");
+    });
+}
+
+#[test]
 fn noswap_can_be_required_in_place() {
     let memory = tempfile::tempdir_in("/dev/shm").unwrap();
     let dir = memory.path().join("secrets");

@@ -60,7 +60,7 @@ impl Set {
                 Err(Errno::NOENT) => rename_below(&self.root, next, target),
                 done => done,
             };
-            first = first.and(done.map_err(|e| self.error("put back", target.as_str(), e)));
+            first = first.and(done.map_err(|e| self.error("restore", target.as_str(), e)));
         }
         first?;
         self.forget(&[NEXT, BACK])
