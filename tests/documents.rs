@@ -172,10 +172,5 @@ fn every_cfg_of_the_sources_is_the_compilers_or_bears_the_crates_name() {
 #[test]
 fn no_module_is_included_by_path() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let count = |source: &str| source.matches(concat!("#[", "path")).count();
-    let mut exempt = String::new();
-    for dir in ["src/crypto", "src/secret"] {
-        sources(&root.join(dir), &mut exempt);
-    }
-    assert_eq!(count(&all_sources(root)), count(&exempt));
+    assert!(!all_sources(root).contains(concat!("#[", "path")));
 }

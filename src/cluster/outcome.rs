@@ -11,7 +11,8 @@ use super::object::Referrer;
 
 const FORMAT: u8 = 1;
 
-/// The result of applying a command. It is identical on every replica.
+/// The result of applying a command. It is identical on every replica, except that the wording of a refusal can differ
+/// between releases.
 ///
 /// # Format
 ///

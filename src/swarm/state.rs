@@ -20,7 +20,7 @@ use crate::swarm::record::Cipher;
 use crate::swarm::replay::{Objects, Replay};
 use crate::swarm::snapshot::{self, Loaded, SnapshotFacts, SnapshotScan};
 
-use apply::Applier;
+use apply::EntryApplier;
 pub(crate) use key::{PLAUSIBLE_LAG, compare_key, compare_unlock_key, is_old_key};
 
 /// The maximum key file size, in bytes.
@@ -276,7 +276,7 @@ pub(crate) fn gather_observed(
         objects.load(loaded.content.expose(), &place, findings);
         observer.snapshot(&loaded);
     }
-    let mut applier = Applier::new(&log, base, objects);
+    let mut applier = EntryApplier::new(&log, base, objects);
     let entries = log::open_entries(fs, &log, keys, base, findings, |visit, findings| {
         match visit.opened.filter(|_| visit.counts) {
             Some(Ok(content)) => applier.entry(visit.entry, visit.place, content, findings),

@@ -85,7 +85,7 @@ impl Reading {
             let what = if lacks_snapshot {
                 "the snapshot that the log continues from is missing: put it back (`salvage` saves the rest)"
             } else if unopened {
-                "no key in the key file opens this: put back the key file that belongs to the log (`salvage` saves the rest)"
+                "no key in the key file opens this: restore the key file that belongs to the log (`salvage` saves the rest)"
             } else {
                 "part of the log or snapshots cannot be read and would be lost (`salvage` saves the rest)"
             };

@@ -8,7 +8,7 @@ use crate::swarm::log::{EntryKind, EntryRecord, LogScan};
 use crate::swarm::replay::Replay;
 
 /// Applies the entries that count.
-pub(super) struct Applier<'a> {
+pub(super) struct EntryApplier<'a> {
     objects: &'a mut dyn Replay,
     pub(super) commit: u64,
     raft_id: Option<u64>,
@@ -25,7 +25,7 @@ pub(super) struct Applier<'a> {
     doubtful: Option<(u64, u64)>,
 }
 
-impl<'a> Applier<'a> {
+impl<'a> EntryApplier<'a> {
     pub(super) fn new(log: &LogScan, base: u64, objects: &'a mut dyn Replay) -> Self {
         let commit = log.committed.max(base);
         let raft_id = log.member.as_ref().map(|member| member.raft_id);
