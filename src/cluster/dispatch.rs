@@ -16,6 +16,10 @@ use crate::time::Time;
 
 /// An assignment whose payloads are still sealed. It does not borrow the state, so no lock on the state is needed while
 /// payloads are opened.
+///
+/// # Examples
+///
+/// The [module example](crate::cluster#examples) builds a node's assignment and opens it.
 #[derive(Debug)]
 pub struct Dispatch {
     node: NodeId,
