@@ -1,6 +1,17 @@
 //! Options for the storage and layout of secret files.
 
 /// Options for storing and laying out secret files.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::delivery::DeliveryOptions;
+///
+/// // At most 1 MiB per task, never swapped out.
+/// let options = DeliveryOptions::new().size_limit(1 << 20).require_no_swap();
+/// ```
+///
+/// The [`Deliveries` example](crate::delivery::Deliveries#examples) shows where to pass the options.
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct DeliveryOptions {

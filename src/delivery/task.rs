@@ -15,6 +15,10 @@ use crate::id::TaskId;
 use crate::time::Time;
 
 /// A guard that owns a task's files. Dropping it wipes and removes them.
+///
+/// # Examples
+///
+/// The [module example](crate::delivery#examples) delivers a task's files and releases them.
 #[must_use = "dropping it takes the files away"]
 pub struct Delivery {
     inner: Arc<Inner>,
