@@ -18,6 +18,10 @@ use crate::key::{
 use crate::secret::{self, GuardedBytes};
 
 /// The key material that a new key file is locked with.
+///
+/// # Examples
+///
+/// The [`Keyring` example](crate::Keyring#examples) locks a new key file with an unlock key.
 pub struct Protector {
     kek_version: u64,
     /// The version of the last declared leak. It needs no action, because the new keys postdate it.

@@ -59,6 +59,11 @@ impl Opened {
 }
 
 /// A key file that is still locked, with the lock on the file held.
+///
+/// # Examples
+///
+/// The [`Keyring` example](crate::Keyring#examples) unlocks a key file with its unlock key.
+/// To try several ways, see [`LockedKeyring::unlock_any`].
 pub struct LockedKeyring(Box<LockedFile>);
 
 struct LockedFile {

@@ -29,6 +29,22 @@ const SHOWN: usize = 200;
 /// # Security
 ///
 /// The provider's operator, with the key file, can open that file and forge others.
+///
+/// # Examples
+///
+/// ```
+/// # use std::{sync::Arc, time::Duration};
+/// # use nodeseal::keyring::{Keyring, LockedKeyring, Order, Provider, Way};
+/// # fn example(keyring: &Keyring, locked: LockedKeyring, tpm: Arc<dyn Provider>)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// // Once, with the key file open:
+/// keyring.add_provider("tpm", &tpm, Duration::from_secs(30))?;
+///
+/// // After each restart:
+/// let unlocked = locked.unlock_any(vec![Way::provider("tpm", tpm)], Order::InTurn)?;
+/// # Ok(())
+/// # }
+/// ```
 pub trait Provider: Send + Sync {
     /// Returns a blob of at most [`MAX_BLOB`](super::MAX_BLOB) bytes, from which [`Provider::unwrap`] recovers
     /// `secret`. The blob is stored unsealed in the key file, so nobody else must be able to recover the secret from
