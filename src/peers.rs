@@ -74,6 +74,24 @@ pub struct Peer {
 }
 
 /// Sends messages to other managers, whose server passes them to [`Holder::answer`].
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::keyring::WayError;
+/// use nodeseal::peers::{Link, Peer};
+///
+/// # struct Client;
+/// # impl Client {
+/// #     fn post(&self, _: &str, _: &[u8]) -> std::io::Result<Vec<u8>> { Ok(Vec::new()) }
+/// # }
+/// // `Client` is the application's network client. Its calls time out.
+/// impl Link for Client {
+///     fn ask(&self, peer: &Peer, message: &[u8]) -> Result<Vec<u8>, WayError> {
+///         self.post(&peer.address, message).map_err(|error| WayError::Gone(error.to_string()))
+///     }
+/// }
+/// ```
 pub trait Link: Send + Sync {
     /// Sends `message` to `peer`, and returns the answer. It runs on a thread of its own, which it must not block
     /// forever.

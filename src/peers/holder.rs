@@ -49,6 +49,23 @@ type Answered<T> = Result<T, String>;
 ///
 /// Each release of a share is reported to the audit sink and counted before it happens. The first three requests of a
 /// generation need no operator.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::id::NodeId;
+/// use nodeseal::peers::{Holder, Standing};
+///
+/// # fn standing_in_cluster(_: &NodeId) -> Standing { unimplemented!() }
+/// // In the server. `from` is `None` unless the connection authenticated a current manager.
+/// fn serve(holder: &Holder, from: Option<&NodeId>, message: &[u8]) -> Vec<u8> {
+///     let answer = holder.answer(from, message, standing_in_cluster);
+///     if answer.alarm {
+///         eprintln!("peer unlock needs an operator's attention");
+///     }
+///     answer.message
+/// }
+/// ```
 pub struct Holder {
     keyring: Keyring,
     audit: Arc<dyn Sink>,
