@@ -14,6 +14,10 @@ use crate::secret::SecretBytes;
 /// A batch of records to be sealed together, with one draw of randomness, in one buffer that can be written at once.
 ///
 /// The plaintexts are stored in memory that is wiped when it grows or is dropped.
+///
+/// # Examples
+///
+/// The [`Log` example](crate::seal::Log#examples) seals two records in one batch.
 pub struct Batch<'a> {
     log: &'a Log,
     after: LogId,

@@ -18,6 +18,10 @@ use crate::secret::SecretBytes;
 ///
 /// Every chunk is authenticated before any of it is returned. Errors that are not `R`'s own are returned as
 /// [`io::Error`]s that hold an [`Error`].
+///
+/// # Examples
+///
+/// The [`Streams` example](crate::seal::Streams#examples) verifies a stream and reads it.
 pub struct StreamReader<R> {
     input: R,
     start: u64,
