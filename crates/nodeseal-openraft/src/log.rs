@@ -21,6 +21,10 @@ use crate::snapshot::Snapshots;
 ///
 /// The I/O threads finish their pending work and exit when the last handle is dropped. Only then is
 /// the store's lock released.
+///
+/// # Examples
+///
+/// The [`StateMachine` example](crate::StateMachine#examples) starts openraft on a `LogStore`.
 pub struct LogStore<C: RaftTypeConfig> {
     reader: LogReader<C>,
 }

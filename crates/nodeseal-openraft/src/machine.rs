@@ -21,6 +21,23 @@ use crate::{LogStore, Snapshots};
 /// unconstrained. Its snapshots are in the log's store.
 ///
 /// [`Manager::start`](crate::Manager::start) creates one.
+///
+/// # Examples
+///
+/// ```
+/// # use std::sync::Arc;
+/// # use nodeseal_openraft::*;
+/// # use openraft::{Config, RaftNetworkFactory};
+/// # openraft::declare_raft_types!(Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData);
+/// # async fn start(config: Arc<Config>, network: impl RaftNetworkFactory<Types>, store: nodeseal::Store)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// let log = LogStore::<Types>::new(store)?;
+/// let machine = StateMachine::start(&log, "/var/lib/prod/audit.log").await?;
+/// let replica = machine.replica().clone(); // to read the cluster's state
+/// let raft = openraft::Raft::new(1, config, network, log, machine).await?;
+/// # Ok(())
+/// # }
+/// ```
 pub struct StateMachine<C: RaftTypeConfig> {
     machine: Machine<C::NodeId, C::Node>,
 }

@@ -67,6 +67,27 @@ pub trait Forward<C: RaftTypeConfig>: Send + Sync {
 /// timeout. They wait forever if no leader is elected, if this node was removed from the cluster,
 /// or if a snapshot replaced an entry whose outcome they wait for. After a timeout, the command may
 /// still have been applied, or be applied later.
+///
+/// # Examples
+///
+/// ```
+/// # use std::sync::Arc;
+/// # use nodeseal_openraft::*;
+/// # use openraft::{Config, RaftNetworkFactory};
+/// # openraft::declare_raft_types!(Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData);
+/// # use nodeseal::cluster::{Labels, Request};
+/// # use std::time::Duration;
+/// # async fn start<F>(config: Arc<Config>, network: F, store: nodeseal::Store)
+/// # -> Result<(), Box<dyn std::error::Error>> where F: RaftNetworkFactory<Types> + Forward<Types> + Clone {
+/// let manager = Manager::<Types, _>::start(1, config, network, store, "/var/lib/prod/audit.log").await?;
+/// // Give `manager.raft()` to the server here, and initialize the cluster if it is new.
+///
+/// let request = Request::put_node(nodeseal::id::NodeId::new("w1")?, Labels::new(), None);
+/// let outcome = tokio::time::timeout(Duration::from_secs(10), manager.propose("alice", request)).await??;
+/// outcome.result?;
+/// # Ok(())
+/// # }
+/// ```
 pub struct Manager<C: RaftTypeConfig, F> {
     raft: Raft<C>,
     replica: AsyncReplica,

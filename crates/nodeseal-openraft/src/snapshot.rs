@@ -16,6 +16,21 @@ use crate::convert;
 ///
 /// A snapshot is replaced only by one that covers at least as much, regardless of which finishes
 /// first: openraft can build one while it installs another.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal_openraft::{LogStore, SnapshotData};
+/// # async fn build<C>(log: LogStore<C>, meta: openraft::SnapshotMeta<C::NodeId, C::Node>)
+/// # -> Result<(), Box<dyn std::error::Error>> where C: openraft::RaftTypeConfig<SnapshotData = SnapshotData> {
+/// let snapshots = log.snapshots();
+/// // In `build_snapshot`:
+/// let built = snapshots.build::<C>(meta, |out| out.write_all(b"the state")).await?;
+/// // In `get_current_snapshot`:
+/// let current = snapshots.current::<C>().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Snapshots {
     stored: nodeseal_raft::Snapshots,

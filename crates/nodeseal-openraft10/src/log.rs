@@ -18,6 +18,19 @@ use crate::{Snapshots, Types};
 ///
 /// The I/O threads finish their pending work and exit when the last handle is dropped. Only then is
 /// the store's lock released.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{Keyring, Store, store::Options};
+/// # use nodeseal_openraft10::{LogStore, Types};
+/// # fn open<C: Types>(keyring: &Keyring) -> Result<(), Box<dyn std::error::Error>> {
+/// let store = Store::open("/var/lib/prod/raft", keyring, Options::new("raft"))?;
+/// let log = LogStore::<C>::new(store)?; // for `Raft::new`
+/// let snapshots = log.snapshots(); // for the state machine
+/// # Ok(())
+/// # }
+/// ```
 pub struct LogStore<C: RaftTypeConfig> {
     reader: LogReader<C>,
 }

@@ -15,6 +15,21 @@ use crate::{Types, convert};
 ///
 /// A snapshot is replaced only by one that covers at least as much, regardless of which finishes
 /// first: openraft can build one while it installs another.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal_openraft10::{LogStore, Types};
+/// # use openraft::type_config::alias::SnapshotMetaOf;
+/// # async fn build<C: Types>(log: LogStore<C>, meta: SnapshotMetaOf<C>) -> std::io::Result<()> {
+/// let snapshots = log.snapshots();
+/// // In `build_snapshot`:
+/// let built = snapshots.build(&meta, |out| out.write_all(b"the state")).await?;
+/// // In `get_current_snapshot`:
+/// let current = snapshots.current().await?;
+/// # Ok(())
+/// # }
+/// ```
 pub struct Snapshots<C> {
     stored: nodeseal_raft::Snapshots,
     types: PhantomData<fn() -> C>,
