@@ -35,7 +35,9 @@ async fn start(network: &Network, count: u64, config: impl Fn() -> Config) -> Ve
         nodes.push(Node::start(network, id, config()).await);
     }
     nodes[0].raft.initialize((1..=count).collect::<BTreeSet<_>>()).await.unwrap();
-    leader(&nodes).await;
+    // The membership cannot change again before this one is committed.
+    let applied = |node: &Node| node.raft.metrics().borrow().last_applied.is_some();
+    until("the first membership", || nodes.iter().any(applied)).await;
     nodes
 }
 
