@@ -24,10 +24,11 @@ compile_error!("nodeseal requires a Unix system: other platforms cannot sync dir
 /// use nodeseal::fs::{Fs, RealFs};
 ///
 /// let dir = tempfile::tempdir()?;
-/// let file = RealFs.create_new(&dir.path().join("greeting"))?;
+/// let fs = RealFs::default();
+/// let file = fs.create_new(&dir.path().join("greeting"))?;
 /// file.write_all_at(b"hello", 0)?;
 /// file.sync()?; // makes the contents durable
-/// RealFs.sync_dir(dir.path())?; // makes the name durable
+/// fs.sync_dir(dir.path())?; // makes the name durable
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Default, Clone, Copy)]

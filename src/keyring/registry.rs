@@ -4,7 +4,6 @@ use core::fmt;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-
 /// The maximum number of keyspaces in a key file.
 pub(super) const MAX_KEYSPACES: usize = 4096;
 
