@@ -123,8 +123,8 @@ impl fmt::Display for Failure {
                  `-` to type it",
             ),
             Self::Library(Error::WrongKey) => f.write_str(
-                "wrong key: check that it belongs to this cluster and was current when the data \
-                 was written",
+                "wrong key: use this cluster's current key or, for a backup, the key that was \
+                 current when it was made",
             ),
             Self::Library(Error::ExpectedLocked) => write!(
                 f,

@@ -102,7 +102,11 @@ pub enum Reply {
 ///
 /// Returns the manager's error, or the connection's. After a connection error, the call may still have taken effect.
 pub async fn call(dir: &Path, call: &Call<'_>) -> Result<Reply> {
-    let mut stream = UnixStream::connect(dir.join(manager::SOCKET)).await?;
+    let mut stream = UnixStream::connect(dir.join(manager::SOCKET)).await.map_err(|error| {
+        // Callers tell by the kind that nothing was sent.
+        let text = format!("no manager answers in {}: {error}", dir.display());
+        std::io::Error::new(error.kind(), text)
+    })?;
     wire::send(&mut stream, call).await?;
     let reply: Result<Reply, String> = wire::decode(wire::receive(&mut stream).await?.expose())?;
     Ok(reply?)

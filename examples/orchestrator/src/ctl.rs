@@ -44,7 +44,10 @@ enum What {
     /// Print the index and the SHA-256 of this manager's state.
     State,
     /// Write a backup.
-    Backup { to: PathBuf },
+    Backup {
+        /// The file to write.
+        to: PathBuf,
+    },
     /// Print the metrics.
     Metrics,
 }
@@ -89,8 +92,10 @@ enum Swarm {
     },
     /// Create a new cluster from a backup. The unlock key, if it has one, comes from standard input.
     Restore {
+        /// The name of this manager in the new cluster.
         #[arg(long)]
         node: String,
+        /// The file that `backup` wrote.
         backup: PathBuf,
     },
 }

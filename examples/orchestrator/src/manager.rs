@@ -198,7 +198,9 @@ impl Daemon {
                     }
                 }
             }
-            (Phase::Locked(_), _) => return Err("the manager is locked: unlock it first".into()),
+            (Phase::Locked(_), _) => {
+                return Err("the manager is locked: run `swarm unlock` first".into());
+            }
             (Phase::New, Call::Init { cluster, node, unlock_key, lifetime }) => {
                 check_lifetime(lifetime)?;
                 let me = Identity::new(cluster, check_name(node)?.as_str())?;

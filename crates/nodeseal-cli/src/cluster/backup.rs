@@ -144,6 +144,7 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
             let store = Store::create(&files.log, &keyring, Options::new(LOG))?;
             Ok(Replica::restore(store, &files.audit, &state)?.close()?)
         })?;
+        tell!("restored to {}: pass it as --data-dir", dir.display());
     }
     print(&info)?;
     stdio::write_out(format!("opens with   {opens_with}\n").as_bytes())?;

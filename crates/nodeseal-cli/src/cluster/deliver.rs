@@ -109,7 +109,7 @@ fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(NodePr
     let newer = before.check(cluster).and_then(|()| granted(cluster, me, before.progress()));
     let newer = newer.inspect_err(|_| {
         let file = before.file().display();
-        tell!("if you are sure that this is the right store, remove {file}");
+        tell!("if you are sure that this is the right store, remove {file}; revoked secrets may then come back");
     })?;
     let same = before.is_ours();
     before.follow(newer.position());

@@ -51,8 +51,7 @@ pub(super) fn run(init: &Init) -> Result<ExitCode> {
         }
         Some(file) if file != Path::new("-") => {
             tell!(
-                "the store cannot be opened without the unlock key in {}: keep a copy in a \
-                 safe place",
+                "created the store; only the unlock key in {} opens it: keep a copy in a safe place",
                 file.display()
             );
         }

@@ -64,7 +64,9 @@ pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode
         return follow_up(session);
     }
     let request = session.cluster.confirm_unlock_key(new)?;
-    finish(session, request)
+    finish(session, request).inspect(|_| {
+        tell!("use the new unlock key from now on; earlier backups still need the old one");
+    })
 }
 
 /// Switches to the unlock key in `file` immediately. If this is interrupted, no other command finishes the change until

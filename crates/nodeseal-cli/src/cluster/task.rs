@@ -19,6 +19,7 @@ pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<Ex
     if session.cluster.node(&node).is_none() {
         let labels = Labels::new();
         session.propose(Request::put_node(node.clone(), labels, None))?;
+        tell!("added the new node {node}");
     }
     let task = TaskId::random()?;
     session.propose(Request::create_task(task.clone(), service, Some(node), TaskState::Running))?;
