@@ -57,10 +57,14 @@ fn what_comes_during_a_sync_is_written_meanwhile_and_shares_the_next() {
     let before = store.stats();
     // The next write waits until all are queued.
     let (come, coming) = channel();
+    let (enter, entered) = channel();
     let waits = store.queue_with(move |_| {
+        enter.send(()).unwrap();
         coming.recv().unwrap();
         Ok(Change::new())
     });
+    // Otherwise the writer could take some of the following changes along with this one.
+    entered.recv().unwrap();
     let mut queued: Vec<_> = (2..=65).map(|n| store.queue(entries(n..=n, 1))).collect();
     let last = queued.last_mut().unwrap();
     returns("what needs no sync", {
