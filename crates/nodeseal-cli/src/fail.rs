@@ -196,7 +196,9 @@ fn next_step(error: &Error) -> &'static str {
             "" => "; check the path and its file system",
             advice => advice,
         },
-        Error::Damaged { .. } => "; keep a copy of the data, then repair it or use a backup",
+        Error::Damaged { .. } => {
+            "; keep a copy of the data, then repair it or use an intact backup"
+        }
         Error::RolledBack { .. } => "; check whether a file was replaced with an older copy",
         Error::Unsupported { .. } => "; check which program and version wrote the data",
         Error::OtherIdentity { .. } => "; check the paths and names that you passed",

@@ -373,9 +373,9 @@ impl Running {
 
     /// Returns a state that includes everything that was acknowledged before the call.
     async fn current(&self) -> Result<Cluster> {
-        timeout(PATIENCE, self.manager.sync())
-            .await
-            .map_err(|_| "no leader was found in time")??;
+        timeout(PATIENCE, self.manager.sync()).await.map_err(
+            |_| "no leader was found in time: start and unlock a majority of the managers",
+        )??;
         Ok(self.manager.view())
     }
 

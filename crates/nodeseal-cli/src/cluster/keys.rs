@@ -63,7 +63,9 @@ pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode
     if session.confirmed {
         return follow_up(session);
     }
-    let request = session.cluster.confirm_unlock_key(new)?;
+    let request = session.cluster.confirm_unlock_key(new).inspect_err(|_| {
+        tell!("only the pending key, from `unlock-key rotate --to`, can be confirmed");
+    })?;
     finish(session, request).inspect(|_| {
         tell!("use the new unlock key from now on; earlier backups still need the old one");
     })
