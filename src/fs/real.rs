@@ -16,7 +16,8 @@ compile_error!("nodeseal requires a Unix system: other platforms cannot sync dir
 /// The operating system's file system.
 ///
 /// Locks use `flock(2)`, except for [`Fs::try_lock_open`], which requires Linux and the `swarm`
-/// feature. A forked child shares a lock until it exits or calls exec.
+/// feature. A lock is released when the process that took it drops it. If that process dies
+/// instead, a forked child keeps the lock until it exits or calls exec.
 ///
 /// # Examples
 ///
@@ -92,7 +93,7 @@ impl Fs for RealFs {
             created => created?,
         };
         match file.try_lock() {
-            Ok(()) => Ok(Some(Box::new(RealLock { _file: file }))),
+            Ok(()) => Ok(Some(Box::new(RealLock::new(file, fs::File::unlock)))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(e)) => Err(e),
         }
@@ -101,7 +102,7 @@ impl Fs for RealFs {
     fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         let file = open_lock(path, OpenOptions::new().read(true))?;
         match file.try_lock_shared() {
-            Ok(()) => Ok(Some(Box::new(RealLock { _file: file }))),
+            Ok(()) => Ok(Some(Box::new(RealLock::new(file, fs::File::unlock)))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(e)) => Err(e),
         }
@@ -131,7 +132,7 @@ fn try_lock_open(path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
     use nix::errno::Errno;
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     match ofd_lock(&file, true) {
-        Ok(()) => Ok(Some(Box::new(OfdLock { file, owner: std::process::id() }))),
+        Ok(()) => Ok(Some(Box::new(RealLock::new(file, |file| Ok(ofd_lock(file, false)?))))),
         Err(Errno::EAGAIN | Errno::EACCES) => Ok(None),
         Err(e) => Err(e.into()),
     }
@@ -152,28 +153,6 @@ fn ofd_lock(file: &fs::File, held: bool) -> nix::Result<()> {
         l_pid: 0,
     };
     fcntl(file, FcntlArg::F_OFD_SETLK(&whole)).map(drop)
-}
-
-/// A lock that is released on drop, even if a newly forked child still shares the open file.
-/// Dropping it in the child does not release it.
-#[cfg(all(feature = "swarm", target_os = "linux"))]
-#[derive(Debug)]
-struct OfdLock {
-    file: fs::File,
-    owner: u32,
-}
-
-#[cfg(all(feature = "swarm", target_os = "linux"))]
-impl Lock for OfdLock {}
-
-#[cfg(all(feature = "swarm", target_os = "linux"))]
-impl Drop for OfdLock {
-    fn drop(&mut self) {
-        if std::process::id() == self.owner {
-            // If it fails, closing the file releases it.
-            let _ = ofd_lock(&self.file, false);
-        }
-    }
 }
 
 /// `O_EXCL`, which never follows a symbolic link.
@@ -295,14 +274,34 @@ impl File for RealFile {
     }
 }
 
-/// Closing the file releases the lock. Unlocking it would do so too, but a forked child that runs
-/// its destructors would then unlock its parent's.
+/// A lock that only its owner's drop releases.
+///
+/// Closing the file is not enough: while any thread spawns a program, the child shares every open
+/// file, and so its lock.
 #[derive(Debug)]
 struct RealLock {
-    _file: fs::File,
+    file: fs::File,
+    unlock: fn(&fs::File) -> io::Result<()>,
+    owner: u32,
+}
+
+impl RealLock {
+    fn new(file: fs::File, unlock: fn(&fs::File) -> io::Result<()>) -> Self {
+        Self { file, unlock, owner: std::process::id() }
+    }
 }
 
 impl Lock for RealLock {}
+
+impl Drop for RealLock {
+    fn drop(&mut self) {
+        // A forked child that runs its destructors must not release its parent's lock.
+        if std::process::id() == self.owner {
+            // If this fails, closing the file releases the lock.
+            let _ = (self.unlock)(&self.file);
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -341,20 +340,6 @@ mod tests {
         RealFs.open_read(&path).unwrap();
         drop(held);
         assert!(RealFs.try_lock_open(&path).unwrap().is_some());
-
-        // Simulates a forked child that has not called exec yet.
-        let owner = std::process::id();
-        let open = || OpenOptions::new().read(true).write(true).open(&path).unwrap();
-        let lock = |file| OfdLock { file, owner };
-        let mine = lock(open());
-        ofd_lock(&mine.file, true).unwrap();
-        let shared = mine.file.try_clone().unwrap();
-        let in_child = OfdLock { file: shared.try_clone().unwrap(), owner: owner.wrapping_add(1) };
-        drop(in_child);
-        assert!(RealFs.try_lock_open(&path).unwrap().is_none(), "the child's end is not the end");
-        drop(mine);
-        assert!(RealFs.try_lock_open(&path).unwrap().is_some());
-        drop(shared);
     }
 
     #[test]

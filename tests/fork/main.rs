@@ -7,6 +7,7 @@
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 mod delivery;
 mod killed;
+mod locks;
 mod writes;
 
 use std::fs::File;
@@ -26,7 +27,7 @@ use writes::{child_leaves, me, refused};
 const PLAIN: &[u8] = b"the same plaintext in both processes";
 const TERM: Era = Era::term(1);
 
-/// Lets one test fork at a time: a child shares the locks of whatever is open at its birth.
+/// Lets one test fork at a time: a child inherits the pipes and held mutexes of other threads.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)

@@ -15,7 +15,6 @@ mod thief;
 
 use std::fs;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,10 +23,6 @@ use nodeseal_testkit::workload::Draw;
 use owner::{Owner, Seen};
 use scarce::{Disk, Lacks};
 use thief::{Copied, Thief};
-
-/// One test after the other: until it execs, a process that one of them has just forked holds the
-/// locks that another has open.
-static TURN: Mutex<()> = Mutex::new(());
 
 /// The number of kills per node, which is limited because its history grows.
 const KILLS: u64 = 10;
@@ -85,7 +80,6 @@ fn storm(test: &str, lacks: Lacks) {
     if storm::run_here() {
         return;
     }
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let rounds = number("NODESEAL_STORM_ROUNDS").unwrap_or(2);
     let mut draw = Draw(number("NODESEAL_STORM_SEED").unwrap_or(rounds));
     let (mut acknowledged, mut mixtures, mut opened) = (0, 0, 0);

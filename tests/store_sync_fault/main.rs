@@ -14,7 +14,6 @@ mod hook;
 mod verdict;
 
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use hook::Hook;
 use verdict::Verdict;
@@ -22,16 +21,11 @@ use verdict::Verdict;
 /// The number of runs per thread count, unless the environment says otherwise.
 const RUNS: u64 = 20;
 
-/// One test after the other: until it execs, a process that one of them has just forked holds the
-/// locks that another has open.
-static TURN: Mutex<()> = Mutex::new(());
-
 /// One way to fail, with each number of threads.
 fn try_all(test: &str, fault: &str) {
     if let Some(dir) = std::env::var_os(appends::DIR) {
         return appends::run(Path::new(&dir));
     }
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     let Some(hook) = Hook::build() else { return };
     let runs = std::env::var("NODESEAL_SYNC_RUNS").map_or(RUNS, |runs| runs.parse().unwrap());
     let mut bad = Vec::new();
