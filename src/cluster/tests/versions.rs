@@ -1,6 +1,7 @@
 //! Versions of a secret: services that follow or are pinned, rolled out task by task and back.
 
 use super::*;
+use crate::grant::Mode;
 
 fn pinned(name: &str, target: &str, number: u64) -> Reference {
     Reference { follow: Follow::Pinned(number), ..reference(name, target) }
@@ -90,6 +91,31 @@ fn a_version_in_use_is_not_removed() {
     assert_eq!(bench.refused(again), Refusal::OutOfSequence { version: 2 });
     bench.refused(bench.update("pinned", &[pinned("s1", "p", 1)]));
     bench.refused(current(&bench, 1));
+}
+
+#[test]
+fn each_file_of_a_secret_has_its_own_version_owner_and_mode() {
+    let mut bench = started();
+    bench.add_version("s1", 2);
+    let private = reference("s1", "new").owned_by(7, 8).with_mode(Mode::new(0o400).unwrap());
+    bench.add_service("both", &[private, pinned("s1", "old", 1).owned_by(9, 10)]);
+    bench.add_node("w2", Labels::new());
+    bench.run("b1", "both", "w2");
+    let dispatch = bench.dispatch("w2", None);
+    let grants = dispatch.tasks().flat_map(|(_, grants)| grants);
+    let files: Vec<_> =
+        grants.map(|g| (g.target.as_str(), g.version, g.uid, g.gid, g.mode.bits())).collect();
+    assert_eq!(files, [("new", 2, 7, 8, 0o400), ("old", 1, 9, 10, 0o444)]);
+
+    #[cfg(feature = "serde")]
+    {
+        let shown = serde_json::to_value(bench.cluster.service(&service("both")).unwrap()).unwrap();
+        let file = &shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Secrets"][0]["File"];
+        assert_eq!(
+            *file,
+            serde_json::json!({"Name": "new", "UID": "7", "GID": "8", "Mode": 0o400})
+        );
+    }
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Generates the request for a step of a history. Most requests are valid.
 
 use super::*;
+use crate::grant::Mode;
 
 impl Run {
     pub(super) fn request(&self, (what, a, b, c): Step) -> Option<Request> {
@@ -110,9 +111,10 @@ impl Run {
         Selector { services: one(bits, bits / 4), nodes: one(bits / 2, bits / 8) }
     }
 
+    /// Returns references to the secrets that `b` selects. `c` varies their owners, their number and their order.
     fn references(&self, b: u8, c: u8) -> Vec<Reference> {
         let secrets = (0..4_u8).filter(|bit| b >> bit & 1 == 1);
-        secrets
+        let mut references: Vec<_> = secrets
             .map(|bit| {
                 let id = secret(&format!("s{bit}"));
                 let has = self.model.secrets.get(&id).map(|secret| secret.name.clone());
@@ -122,9 +124,22 @@ impl Run {
                 Reference {
                     follow: if pinned { Follow::Pinned(u64::from(c % 3)) } else { Follow::Current },
                     name,
+                    uid: 1000 + u32::from(c / 128),
+                    gid: 2000 + u32::from(bit),
+                    mode: Mode::new(0o400 + u32::from(bit)).unwrap(),
                     ..reference(&format!("s{bit}"), &target)
                 }
             })
-            .collect()
+            .collect();
+        if c & 32 != 0
+            && let Some(first) = references.first().cloned()
+        {
+            // If the first is pinned, a task can need two versions of one secret.
+            references.push(first.at(Target::new("again").unwrap()).following(Follow::Current));
+        }
+        if c & 64 != 0 {
+            references.reverse();
+        }
+        references
     }
 }
