@@ -17,6 +17,7 @@ mod conformance;
 mod control;
 mod dispatcher;
 mod encoding;
+mod events;
 mod keys;
 mod limits;
 mod maintenance;

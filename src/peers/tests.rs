@@ -195,6 +195,17 @@ fn a_manager_restarts_without_an_operator_as_long_as_enough_others_run() {
 }
 
 #[test]
+fn a_share_is_recorded_with_its_giver_and_its_receiver() {
+    let net = Arc::new(Net::default());
+    let [a, _b] = ["a", "b"].map(|name| net.machine(name));
+    net.enroll(&a, &["b"], 1).unwrap();
+    drop(net.restart(&a).unwrap());
+    let events = net.events.lock().unwrap();
+    let given = events.iter().find(|event| event.action == Action::ShareGiven).unwrap();
+    assert_eq!((given.by.as_str(), &given.node), ("b", &Some(id("a"))));
+}
+
+#[test]
 fn a_second_answer_raises_an_alarm_and_a_repeated_one_does_not() {
     let net = Arc::new(Net::default());
     let [a, _b] = ["a", "b"].map(|name| net.machine(name));

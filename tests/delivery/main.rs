@@ -4,6 +4,7 @@
 #![cfg(all(feature = "delivery", target_os = "linux"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
 
+mod audit;
 mod crash;
 mod hostile;
 mod life;

@@ -167,6 +167,18 @@ fn an_event_that_cannot_be_written_stops_the_replica() {
 }
 
 #[test]
+fn a_restart_of_the_audit_file_names_the_node() {
+    let disk = SimFs::new();
+    drop(create(&disk, Protector::none()).unwrap());
+    let keyring = keyring(&disk, &[]).unwrap();
+    drop(super::audit::restart(Arc::new(disk.clone()), &keyring, AUDIT.into(), "alice").unwrap());
+    let text = String::from_utf8(disk.read_file(Path::new(AUDIT)).unwrap()).unwrap();
+    let first: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    assert_eq!(first["action"], "audit.restart");
+    assert_eq!(first["node"], "m1");
+}
+
+#[test]
 fn an_older_log_beside_the_audit_file_is_refused() {
     let disk = SimFs::new();
     let replica = create(&disk, Protector::none()).unwrap();
