@@ -78,6 +78,27 @@ fn a_stream_that_is_being_written_ends_under_the_dek_of_its_end() {
 }
 
 #[test]
+fn a_stream_that_is_shown_keeps_its_dek() {
+    let keyring = keyring();
+    let streams = raft(&keyring).streams();
+    let old = keyring.status().deks[0].id;
+    let mut writer = streams.create("s", Cursor::new(Vec::new())).unwrap();
+    writer.write_all(b"stream").unwrap();
+    let (file, sealed) = writer.finish(LogId::START, b"").unwrap();
+    sealed.durable();
+    let file = file.into_inner();
+    let open = || streams.open("s", Cursor::new(file.clone())).map(drop);
+
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut seen = sweep(&keyring);
+    seen.see(&file).unwrap();
+    assert_eq!(seen.finish().unwrap(), [(old, 1)]);
+    open().unwrap();
+    sweep(&keyring).finish().unwrap();
+    assert!(matches!(open(), Err(Error::UnknownDek(_))));
+}
+
+#[test]
 fn what_is_opened_needs_no_pin_and_a_dropped_dek_opens_nothing() {
     let keyring = keyring();
     let log = raft(&keyring).log();

@@ -66,6 +66,22 @@ fn everything_is_resealed_while_the_log_is_in_use() {
     assert_eq!(store.meta("members").unwrap().expose(), b"m1");
 }
 
+/// Any one reference keeps a DEK, so only their number shows that no kind of frame is overlooked.
+#[test]
+fn a_sweep_is_shown_every_reference_in_the_files() {
+    let (disk, keyring, store) = fresh();
+    let mut change = entries(1..=9, 1);
+    change.put_meta("members", b"m1");
+    store.apply(change).unwrap();
+    store.install(take_snapshot(&store, id(6, 1), b"state"), Change::new()).unwrap();
+    let old = keyring.status().deks[0].id;
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut sweep = keyring.sweep().unwrap();
+    store.show(&mut sweep).unwrap();
+    let stored = u64::try_from(named(&disk, old)).unwrap();
+    assert_eq!(sweep.finish().unwrap(), [(old, stored)]);
+}
+
 #[test]
 fn a_dek_stays_as_long_as_something_elsewhere_names_it() {
     let (_disk, keyring, store) = fresh();
