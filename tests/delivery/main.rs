@@ -8,6 +8,7 @@ mod audit;
 mod crash;
 mod hostile;
 mod life;
+mod protections;
 mod races;
 #[cfg(feature = "oci")]
 mod runtimes;
