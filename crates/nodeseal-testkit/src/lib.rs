@@ -1,5 +1,7 @@
 //! Test utilities shared by the nodeseal packages: a linearizability checker, seeded random numbers, a node's store
 //! on any disk, a model of the store, and fixtures for Swarm state and mounts. They panic if setup fails.
+//!
+//! Embedders with storage of their own can check it against the [`rotation`] model.
 #![allow(
     clippy::unwrap_used,
     clippy::unwrap_in_result,
@@ -12,6 +14,7 @@ pub mod capture;
 pub mod model;
 pub mod namespace;
 pub mod oracle;
+pub mod rotation;
 #[cfg(unix)]
 pub mod segment;
 pub mod tmpfs;
