@@ -46,24 +46,13 @@ pub trait Sink: Send + Sync {
     /// no key file is unlocked without a record.
     fn record(&self, event: &Event) -> Result<()>;
 
-    /// Records several events in order. A sink that syncs to disk does so once for the batch.
+    /// Records several events in order, each at most once, and returns one result for each, like [`Sink::record`].
     ///
-    /// # Errors
-    ///
-    /// Fails like [`Sink::record`]. Some of the events may have been recorded.
-    fn record_all(&self, events: &[Event]) -> Result<()> {
-        events.iter().try_for_each(|event| self.record(event))
+    /// A sink that syncs to disk can override this to sync once for the batch.
+    #[must_use]
+    fn record_each(&self, events: &[Event]) -> Vec<Result<()>> {
+        events.iter().map(|event| self.record(event)).collect()
     }
-}
-
-/// Records events of payloads that are to be opened, and returns for each whether it was recorded. An event that is
-/// refused does not affect the others.
-#[cfg(feature = "cluster")]
-pub(crate) fn record_each(sink: &dyn Sink, events: &[Event]) -> Vec<Result<()>> {
-    if sink.record_all(events).is_ok() {
-        return events.iter().map(|_| Ok(())).collect();
-    }
-    events.iter().map(|event| sink.record(event)).collect()
 }
 
 /// An audit event.

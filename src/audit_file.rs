@@ -329,8 +329,10 @@ impl Sink for FileSink {
         self.record_all([event])
     }
 
-    fn record_all(&self, events: &[Event]) -> Result<()> {
-        Self::record_all(self, events)
+    fn record_each(&self, events: &[Event]) -> Vec<Result<()>> {
+        // No event is repeated: a batch that fails has either written none, or poisoned the sink.
+        let recorded = self.record_all(events).is_ok();
+        events.iter().map(|event| if recorded { Ok(()) } else { self.record(event) }).collect()
     }
 }
 

@@ -8,7 +8,7 @@ use super::Cluster;
 use super::apply::needed;
 use super::node::{Node, Touched};
 use super::payload::{PayloadKey, SealedPayload, Unopened};
-use crate::audit::{self, Action, Event, Sink};
+use crate::audit::{Action, Event, Sink};
 use crate::error::Result;
 use crate::grant::{Assignment, AssignmentChange, Grant, NodeCard, NodeProgress, Position, Scope};
 use crate::id::{NodeId, SecretId, TaskId};
@@ -229,7 +229,7 @@ impl Dispatch {
     /// lists them in its next request ([`NodeProgress::missing`]).
     pub fn open(self, at: Time, by: &str, sink: &dyn Sink) -> (Assignment, Vec<Unopened>) {
         let events: Vec<_> = self.events(at, by).collect();
-        self.open_recorded(&mut audit::record_each(sink, &events).into_iter())
+        self.open_recorded(&mut sink.record_each(&events).into_iter())
     }
 
     /// Returns an event for each payload, in their order.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Backup, BackupInfo, Cluster, Command, NotDispatched, Outcome, Unopened};
-use crate::audit::record_each;
+use crate::audit::Sink;
 use crate::audit_file::FileSink;
 use crate::error::{Error, Result};
 use crate::grant::{Assignment, NodeProgress};
@@ -153,7 +153,7 @@ impl<L> Replica<L> {
         let asked = asked.into_iter();
         let found: Vec<_> = asked.map(|(node, progress)| view.dispatch(node, progress)).collect();
         let events: Vec<_> = found.iter().flatten().flat_map(|one| one.events(now, me)).collect();
-        let mut recorded = record_each(&*self.audit, &events).into_iter();
+        let mut recorded = self.audit.record_each(&events).into_iter();
         found.into_iter().map(|one| Ok(one?.open_recorded(&mut recorded))).collect()
     }
 

@@ -4,7 +4,7 @@ use super::Cluster;
 use super::limits::MAX_RESEALED;
 use super::payload::{PayloadKey, Resealed, SealedPayload, Unopened};
 use super::request::Request;
-use crate::audit::{self, Action, Event, Sink};
+use crate::audit::{Action, Event, Sink};
 use crate::crypto::verdict;
 use crate::error::{Error, Misuse, Result};
 use crate::id::SecretId;
@@ -126,7 +126,7 @@ pub(super) fn reseal_after(
             event.detail = Some("to be re-sealed".to_owned());
             event
         };
-        let recorded = audit::record_each(sink, &step.iter().map(event).collect::<Vec<_>>());
+        let recorded = sink.record_each(&step.iter().map(event).collect::<Vec<_>>());
         for (Stale { key, secret, number, payload }, recorded) in step.into_iter().zip(recorded) {
             let reseal = |()| current.reseal((&secret, number), &key, &payload, &mut scratch);
             match recorded.and_then(reseal) {

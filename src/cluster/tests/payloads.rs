@@ -173,3 +173,23 @@ fn a_payload_is_compared_with_the_current_version_only() {
     bench.ok(Request::UpdateSecret { secret: secret("s1"), version, change });
     assert!(!has(&bench, b"payload"), "it does not open");
 }
+
+#[test]
+fn a_refused_event_does_not_repeat_those_before_it() {
+    struct Picky(Told);
+
+    impl Sink for Picky {
+        fn record(&self, event: &Event) -> Result<()> {
+            Refuses(Some(secret("s2"))).record(event)?;
+            self.0.record(event)
+        }
+    }
+
+    let (bench, sink) = (granted(), Picky(Told::default()));
+    let dispatch = bench.dispatch("w1", None);
+    let (_, unopened) = dispatch.open(Time::default(), "m1", &sink);
+    assert_eq!(names(&unopened), ["s2:1"]);
+    let events = sink.0.0.into_inner().unwrap();
+    let opened: Vec<_> = events.into_iter().map(|event| event.secret).collect();
+    assert_eq!(opened, [Some(secret("s1"))]);
+}
