@@ -130,7 +130,7 @@ actions! {
     6 Revoked "revoke" "A grant was revoked.";
     7 Assigned "assign" "A task on a node was assigned a version of a secret.";
     8 Released "release" "A task no longer needs a secret version, or may no longer have it.";
-    9 PayloadOpened "open" "A payload was opened for delivery to a node, or for re-sealing.";
+    9 PayloadOpened "open" "A payload was opened for delivery to a node, for re-sealing, or for comparison.";
     10 Delivered "deliver" "A secret's file was put in place for a task.";
     11 Withdrawn "withdraw" "A secret's file was removed.";
     12 PayloadKeyRotated "payload-key.rotate" "The cluster's payload key was replaced.";

@@ -25,13 +25,30 @@ impl Cluster {
     ///
     /// This lets a retried rotation avoid adding a duplicate version. It reveals nothing else about the payload, and
     /// the comparison takes constant time for payloads of the same length.
-    #[must_use]
-    pub fn has_payload(&self, secret: &SecretId, payload: &[u8]) -> bool {
-        let Some(found) = self.secrets.get(secret) else { return false };
-        let Some(version) = found.versions.get(&found.current) else { return false };
-        let Some(held) = self.keys.get(version.payload.key_version()) else { return false };
+    ///
+    /// The answer confirms a guess, so the opening is first reported to `sink`, with requester `by` and time `at`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the error of the sink. The payload is then not opened.
+    pub fn has_payload(
+        &self,
+        secret: &SecretId,
+        payload: &[u8],
+        at: Time,
+        by: &str,
+        sink: &dyn Sink,
+    ) -> Result<bool> {
+        let Some(found) = self.secrets.get(secret) else { return Ok(false) };
+        let Some(version) = found.versions.get(&found.current) else { return Ok(false) };
+        let Some(held) = self.keys.get(version.payload.key_version()) else { return Ok(false) };
+        let mut event = Event::new(Action::PayloadOpened, at);
+        by.clone_into(&mut event.by);
+        (event.secret, event.version) = (Some(secret.clone()), Some(found.current));
+        event.detail = Some("to be compared".to_owned());
+        sink.record(&event)?;
         let opened = held.key.open(secret, found.current, &version.payload);
-        opened.is_ok_and(|current| verdict::same(current.expose(), payload))
+        Ok(opened.is_ok_and(|current| verdict::same(current.expose(), payload)))
     }
 
     /// Returns the request that adds the first or next payload key. If `exposed` is `true`, it marks the previous keys

@@ -36,7 +36,7 @@ struct Bench {
 
 /// A sink that collects events.
 #[derive(Default)]
-struct Told(Mutex<Vec<Event>>);
+pub(super) struct Told(Mutex<Vec<Event>>);
 
 impl Sink for Told {
     fn record(&self, event: &Event) -> Result<()> {

@@ -161,12 +161,15 @@ fn a_payload_is_compared_with_the_current_version_only() {
     bench.ok(Request::AddVersion { secret: secret("s1"), number: 2, payload, current: true });
     let payload = bench.sealed("s1", 3, b"staged");
     bench.ok(Request::AddVersion { secret: secret("s1"), number: 3, payload, current: false });
-    let has = |bench: &Bench, payload: &[u8]| bench.cluster.has_payload(&secret("s1"), payload);
+    let (now, sink) = (Time::default(), Told::default());
+    let has = |bench: &Bench, payload: &[u8]| {
+        bench.cluster.has_payload(&secret("s1"), payload, now, "m1", &sink).unwrap()
+    };
     assert!(has(&bench, b"second"));
     for other in [&b"staged"[..], b"secon", b"second ", b""] {
         assert!(!has(&bench, other));
     }
-    assert!(!bench.cluster.has_payload(&secret("s2"), b"second"));
+    assert!(!bench.cluster.has_payload(&secret("s2"), b"second", now, "m1", &sink).unwrap());
     spoil(&mut bench, "s1");
     let change = SecretChange::Current(1);
     let version = bench.cluster.secret(&secret("s1")).unwrap().index;
@@ -192,4 +195,16 @@ fn a_refused_event_does_not_repeat_those_before_it() {
     let events = sink.0.0.into_inner().unwrap();
     let opened: Vec<_> = events.into_iter().map(|event| event.secret).collect();
     assert_eq!(opened, [Some(secret("s1"))]);
+}
+
+#[test]
+fn no_payload_is_compared_without_a_record() {
+    let (bench, sink, now) = (granted(), Told::default(), Time::default());
+    let refused = bench.cluster.has_payload(&secret("s1"), b"guess", now, "eve", &Refuses(None));
+    assert!(matches!(refused, Err(Error::Poisoned)));
+    assert!(!bench.cluster.has_payload(&secret("s1"), b"guess", now, "eve", &sink).unwrap());
+    let events = sink.0.into_inner().unwrap();
+    let [event] = events.as_slice() else { panic!("{events:?}") };
+    assert_eq!((event.action, event.by.as_str(), event.version), (PayloadOpened, "eve", Some(1)));
+    assert_eq!(event.secret, Some(secret("s1")));
 }

@@ -27,7 +27,8 @@ pub(super) fn rotate(
     let secret = words::secret(&session.cluster, word)?;
     let key = secret::payload_key(session, payload)?;
     let mut number = secret.current;
-    if session.cluster.has_payload(&secret.id, payload.expose()) {
+    let (now, audit) = (Time::now(), session.audit());
+    if session.cluster.has_payload(&secret.id, payload.expose(), now, session.by(), &*audit)? {
         tell!("version {number} already has this payload");
     } else {
         number = secret.next;

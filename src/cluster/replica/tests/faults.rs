@@ -9,6 +9,7 @@ use std::io;
 use std::panic::catch_unwind;
 
 use super::*;
+use crate::cluster::tests::Told;
 use crate::fs::{Fault, File, Fs, Lock};
 
 mod life;
@@ -45,7 +46,10 @@ fn found(disk: &SimFs) -> Result<(Found, bool)> {
 
 /// Returns the names of the secrets, each of which must have its payload.
 fn whole(cluster: &Cluster) -> BTreeSet<String> {
-    let check = |name: &String| assert!(cluster.has_payload(&secret(name), name.as_bytes()));
+    let check = |name: &String| {
+        let (now, sink) = (Time::default(), Told::default());
+        assert!(cluster.has_payload(&secret(name), name.as_bytes(), now, "m1", &sink).unwrap());
+    };
     names(cluster).into_iter().inspect(check).collect()
 }
 

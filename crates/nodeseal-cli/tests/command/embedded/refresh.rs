@@ -39,6 +39,9 @@ fn a_rotation_reaches_every_task_and_is_made_once() {
     }
     assert_eq!(granted(&data), "aa (aa:1),shared:2 false\nbb bb:1,shared:2 false");
     assert_eq!(data.ok(&["secret", "versions", "shared", "-q"]), "1\n2");
+    // A repeated rotation confirms the payload, so it leaves a record too.
+    let audit = fs::read_to_string(data.audit_file()).unwrap();
+    assert_eq!(audit.matches("to be compared").count(), 3);
 }
 
 #[test]
