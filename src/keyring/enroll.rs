@@ -94,7 +94,7 @@ impl Keyring {
     }
 
     /// Replaces a provider's slot with one that has a new secret. The old slot opens the file until the new one is
-    /// written. Nothing changes if the name has no slot.
+    /// written. If the name has no slot, nothing changes and the provider is not called.
     ///
     /// # Errors
     ///
@@ -105,6 +105,11 @@ impl Keyring {
         provider: &Arc<dyn Provider>,
         within: Duration,
     ) -> Result<(), WayError> {
+        self.shared().check_process()?;
+        self.shared().intact()?;
+        if self.provider_blob(name).is_none() {
+            return Ok(());
+        }
         self.replace_provider(name, provider, within, false)
     }
 

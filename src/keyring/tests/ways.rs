@@ -405,3 +405,15 @@ fn a_file_has_room_for_so_many_and_takes_no_blob_that_is_too_large() {
     assert!(matches!(misuse(add(&keyring, "token", &token)), Misuse::State(_)));
     assert!(keyring.add_recovery(&recovery(8).card()).is_err());
 }
+
+#[test]
+fn a_provider_is_asked_to_renew_only_a_slot_that_exists() {
+    let (_disk, keyring) = locked();
+    let token = Token::new();
+    add(&keyring, "token", &token).unwrap();
+    let provider: Arc<dyn Provider> = Arc::<Token>::clone(&token);
+    for (name, wrapped) in [("other", 1), ("token", 2)] {
+        keyring.renew_provider(name, &provider, PATIENCE).unwrap();
+        assert_eq!(token.secrets.lock().unwrap().len(), wrapped, "{name}");
+    }
+}
