@@ -6,6 +6,7 @@
 
 mod audit;
 mod crash;
+mod faults;
 mod hostile;
 mod life;
 mod protections;
