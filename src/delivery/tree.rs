@@ -228,12 +228,15 @@ pub(super) fn narrow(root: &OwnedFd, target: &Target, mode: u32) -> Result<(), E
     Ok(())
 }
 
-/// Creates a new directory with exactly this mode.
+/// Creates a new directory with exactly this mode, or leaves nothing behind.
 pub(super) fn make_dir(dir: &OwnedFd, name: &str, mode: Mode) -> Result<OwnedFd, Errno> {
     fs::mkdirat(dir, name, mode)?;
-    let made = open_dir(dir, name)?;
-    fs::fchmod(&made, mode)?;
-    Ok(made)
+    let made = open_dir(dir, name).and_then(|made| fs::fchmod(&made, mode).map(|()| made));
+    if made.is_err() {
+        // Return the original error.
+        let _ = fs::unlinkat(dir, name, AtFlags::REMOVEDIR);
+    }
+    made
 }
 
 /// Opens a directory without following a symbolic link.

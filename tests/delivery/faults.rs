@@ -18,7 +18,7 @@ use nodeseal_testkit::namespace::{child, in_namespaces, role};
 mod life;
 mod strace;
 
-use life::Case;
+use life::{Case, Step};
 
 const EIO: &str = "error=EIO";
 const KILL: &str = "signal=KILL";
@@ -90,4 +90,16 @@ fn no_fault_at_any_operation_breaks_a_delivery() {
     let stride = if std::env::var_os("NODESEAL_LONG").is_some() { 1 } else { SAMPLE };
     let mut turns = (0..stride).cycle();
     search(MATRIX, Case::all(), |_, _| turns.next() == Some(0));
+}
+
+fn in_place(step: Step) -> Case {
+    Case { step, mounted: false, plain: false }
+}
+
+#[test]
+fn a_directory_that_cannot_be_finished_is_removed() {
+    let name = "faults::a_directory_that_cannot_be_finished_is_removed";
+    search(name, [in_place(Step::Deliver)], |line, fault| {
+        fault == EIO && line.starts_with("fchmod")
+    });
 }
