@@ -211,9 +211,11 @@ impl Root {
             marks => marks.map_err(failed("list", &self.path.join(TASKS)))?,
         };
         let mut marks: BTreeSet<CString> = marks.into_iter().collect();
-        let is_dir = |name: &CStr| {
-            let stat = fs::statat(&self.base, name, AtFlags::SYMLINK_NOFOLLOW);
-            stat.is_ok_and(|stat| fs::FileType::from_raw_mode(stat.st_mode).is_dir())
+        let may_be_dir = |name: &CStr| match fs::statat(&self.base, name, AtFlags::SYMLINK_NOFOLLOW)
+        {
+            Ok(stat) => fs::FileType::from_raw_mode(stat.st_mode).is_dir(),
+            // A directory that is skipped loses its marker, and its files are never wiped.
+            Err(error) => error != Errno::NOENT,
         };
         let is_mount = |name: &CStr| {
             let seen = fs::openat(&self.base, name, SEEN, Mode::empty());
@@ -222,7 +224,7 @@ impl Root {
         let mut found = Vec::new();
         for name in tree::names(&self.base).map_err(failed("list", &self.path))? {
             // Do not skip an unmarked mount: it may hold secrets.
-            if is_dir(&name) && (marks.remove(&name) || is_mount(&name)) {
+            if may_be_dir(&name) && (marks.remove(&name) || is_mount(&name)) {
                 found.extend(name.into_string());
             }
         }

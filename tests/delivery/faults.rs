@@ -103,3 +103,13 @@ fn a_directory_that_cannot_be_finished_is_removed() {
         fault == EIO && line.starts_with("fchmod")
     });
 }
+
+fn is_stat_of(line: &str, name: &str) -> bool {
+    line.contains("stat") && line.contains(&format!("\"{name}\""))
+}
+
+#[test]
+fn a_failed_stat_hides_no_task_from_recovery() {
+    let name = "faults::a_failed_stat_hides_no_task_from_recovery";
+    search(name, [in_place(Step::Recover)], |line, fault| fault == EIO && is_stat_of(line, "t2"));
+}
