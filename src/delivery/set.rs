@@ -249,8 +249,12 @@ impl Set {
         let Some(dir) = self.current().map_err(|e| self.error("open", DATA, e))? else {
             return Ok(());
         };
-        let has = |top: &&&str| fs::statat(&dir, **top, AtFlags::SYMLINK_NOFOLLOW).is_ok();
-        for top in tops.iter().filter(has) {
+        for top in tops {
+            match fs::statat(&dir, *top, AtFlags::SYMLINK_NOFOLLOW) {
+                Ok(_) => {}
+                Err(Errno::NOENT) => continue,
+                Err(error) => return Err(self.error("stat", top, error)),
+            }
             let to = format!("{DATA}/{top}");
             let found = fs::readlinkat(&self.root, *top, Vec::new());
             if !found.is_ok_and(|found| found.to_bytes() == to.as_bytes()) {
@@ -285,7 +289,7 @@ impl Set {
                         let text = name.to_str().unwrap_or_default();
                         let stays = text == DATA
                             || data.as_deref() == Some(text)
-                            || tops.contains(text) && is_link(&self.root, text);
+                            || tops.contains(text) && may_be_link(&self.root, text);
                         if !stays {
                             tree::remove(&self.root, &name, false, &mut cleared);
                         }
@@ -364,9 +368,10 @@ fn c_name(name: &str) -> CString {
     CString::new(name).unwrap_or_default()
 }
 
-fn is_link(dir: &OwnedFd, name: &str) -> bool {
+/// Returns `true` unless `name` is known to be something else: an error must not cost a task a granted file.
+fn may_be_link(dir: &OwnedFd, name: &str) -> bool {
     let stat = fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW);
-    stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Symlink)
+    stat.ok().is_none_or(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Symlink)
 }
 
 #[cfg(test)]

@@ -113,3 +113,10 @@ fn a_failed_stat_hides_no_task_from_recovery() {
     let name = "faults::a_failed_stat_hides_no_task_from_recovery";
     search(name, [in_place(Step::Recover)], |line, fault| fault == EIO && is_stat_of(line, "t2"));
 }
+
+#[test]
+fn a_failed_stat_costs_a_task_no_file() {
+    let name = "faults::a_failed_stat_costs_a_task_no_file";
+    let cases = [Step::Deliver, Step::Withdraw].map(in_place);
+    search(name, cases, |line, fault| fault == EIO && is_stat_of(line, "same"));
+}
