@@ -7,6 +7,7 @@ use crate::id::SecretId;
 use crate::time::Time;
 
 mod applied;
+mod faults;
 mod long;
 mod rekey;
 mod restart;

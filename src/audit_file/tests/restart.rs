@@ -1,6 +1,7 @@
 //! Tests of restarting a corrupted or missing audit file.
 
 use super::*;
+use crate::fs::Fault;
 
 fn restart(disk: &SimFs) -> (FileSink, Option<PathBuf>, AuditKey) {
     let mut new = None;
@@ -59,22 +60,26 @@ fn a_file_that_is_missing_is_begun_anew() {
 /// The operator repeats the restart, wherever it was interrupted.
 #[test]
 fn a_restart_that_was_interrupted_can_be_repeated_and_loses_no_file() {
-    for at in 0.. {
-        let disk = with_lines(3).after_power_cut(Loss::Kept, 0);
-        let before = bytes(&disk, &log());
-        disk.cut_at(at);
+    let base = with_lines(3);
+    let (before, calm) = (bytes(&base, &log()), base.after_kill());
+    restart(&calm);
+    let (operations, mut faults, mut disks) = (calm.operations(), 0, 0);
+    for (n, fault) in Fault::at_each(0..=operations) {
+        let (disk, mut stored) = (base.after_kill(), key());
+        disk.inject(n, fault);
         let event = Event::new(Action::AuditRestarted, Time::from_seconds(1));
-        let fs = Arc::new(disk.clone());
-        let done = FileSink::restart_on(fs, log(), &event, |_| Ok(())).is_ok();
-        for (loss, disk) in disk.power_cuts(0..4) {
-            let (sink, _, key) = restart(&disk);
-            drop(sink);
-            FileSink::verify_on(&disk, &log(), &key, None).unwrap();
-            let kept = disk.paths().iter().any(|path| bytes(&disk, path) == before);
-            assert!(kept, "at {at}, {loss}");
+        let keep = |key: &AuditKey| AuditKey::from_bytes(key.expose()).map(|key| stored = key);
+        let done = FileSink::restart_on(Arc::new(disk.clone()), log(), &event, keep).is_ok();
+        for (loss, up) in disk.power_cuts(0..4).chain([("killed".to_owned(), disk.after_kill())]) {
+            let what = format!("{fault:?} at {n}, {loss}");
+            if !done {
+                stored = restart(&up).2;
+            }
+            FileSink::verify_on(&up, &log(), &stored, None).expect(&what);
+            assert!(up.paths().iter().any(|path| bytes(&up, path) == before), "{what}");
+            disks += 1;
         }
-        if done {
-            break;
-        }
+        faults += 1;
     }
+    println!("{operations} operations, {faults} faults, {disks} disks");
 }

@@ -1,0 +1,65 @@
+//! Every fault at every file operation of a rotation.
+//!
+//! The oracle is the list of events for which `record` returned `Ok`. The search is small enough to always run in full.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::fs::Fault;
+use crate::length::wide;
+
+/// Opens the file so that every event rotates it.
+fn rotating(disk: &SimFs) -> Result<FileSink> {
+    Ok(open(disk)?.rotate_at(1))
+}
+
+/// Returns the events in all files, read without the library. An interrupted rotation can leave a copy of some.
+fn stored(disk: &SimFs) -> BTreeSet<u64> {
+    let paths = (1..10).map(|n| with_suffix(&log(), &format!(".{n}"))).chain([log()]);
+    let text: Vec<u8> = paths.filter_map(|path| disk.read_file(&path)).flatten().collect();
+    let lines = serde_json::Deserializer::from_slice(&text).into_iter::<serde_json::Value>();
+    lines.map(|line| line.unwrap()["index"].as_u64().unwrap()).collect()
+}
+
+/// Checks that the next process can rotate, and that even after a power cut one chain has each event once.
+fn check_next(disk: &SimFs, acknowledged: &BTreeSet<u64>, what: &str) -> Result<()> {
+    const NEXT: u64 = 100;
+    rotating(disk)?.record(&event(NEXT))?;
+    let disk = disk.after_power_cut(Loss::Dropped, 0);
+    let found = stored(&disk);
+    assert!(found.is_superset(acknowledged) && found.contains(&NEXT), "{what}: {found:?}");
+    let whole = Verified { lines: wide(found.len()), unfinished: 0, deleted: 0 };
+    assert_eq!(FileSink::verify_on(&disk, &log(), &key(), None)?, whole, "{what}");
+    Ok(())
+}
+
+#[test]
+fn no_fault_in_a_rotation_loses_an_acknowledged_event() {
+    let mut base = with_lines(2);
+    // The first rotation, and one that follows another.
+    for number in [3, 4] {
+        let calm = base.after_kill();
+        rotating(&calm).unwrap().record(&event(number)).unwrap();
+        assert!(calm.read_file(&earlier::name(&log(), number - 2)).is_some());
+        let (operations, mut faults, mut disks) = (calm.operations(), 0, 0);
+        for (n, fault) in Fault::at_each(0..=operations) {
+            let disk = base.after_kill();
+            disk.inject(n, fault);
+            let mut acknowledged: BTreeSet<u64> = (1..number).collect();
+            if let Ok(sink) = rotating(&disk) {
+                // A daemon continues after an error.
+                acknowledged
+                    .extend((number..number + 2).filter(|at| sink.record(&event(*at)).is_ok()));
+            }
+            for (loss, up) in disk.power_cuts([n]).chain([("killed".to_owned(), disk.after_kill())])
+            {
+                let what = format!("event {number}: {fault:?} at {n}, {loss}");
+                check_next(&up, &acknowledged, &what).expect(&what);
+                disks += 1;
+            }
+            faults += 1;
+        }
+        println!("event {number}: {operations} operations, {faults} faults, {disks} disks");
+        base = calm;
+    }
+}
