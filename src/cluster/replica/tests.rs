@@ -443,47 +443,6 @@ fn a_backup_becomes_a_cluster_that_nodes_follow() {
     assert!(matches!(full, Err(Error::Misuse(Misuse::State(_)))));
 }
 
-/// At every moment the store is empty, and takes up the backup again, or opens with all of it.
-#[test]
-fn no_power_cut_leaves_half_of_a_backup() {
-    let source = create(&SimFs::new(), Protector::unlock_key(&key(1))).unwrap();
-    add(&source, "a").unwrap();
-    let state = source.view();
-    let restore = |disk: &SimFs, store: Store| -> Result<Replica> {
-        on(disk, Replica::take_up(store, &state)?)
-    };
-    let work = |disk: &SimFs| -> Result<()> {
-        let protector = Protector::lock_record(state.lock_record().unwrap());
-        let keyring = Keyring::create(at(disk, "/keys"), &me(), protector, &[])?;
-        restore(disk, Store::create(at(disk, "/log"), &keyring, options())?)?.close()
-    };
-    let whole = SimFs::new();
-    work(&whole).unwrap();
-    let (mut empty, mut full) = (0, 0);
-    for cut in 0..whole.operations() {
-        let disk = SimFs::new();
-        disk.cut_at(cut);
-        work(&disk).unwrap_err();
-        for loss in [Loss::Dropped, Loss::Kept] {
-            let disk = disk.after_power_cut(loss, cut);
-            let Ok(keyring) = keyring(&disk, &[key(1)]) else { continue };
-            let Ok(store) = Store::open(at(&disk, "/log"), &keyring, options()) else { continue };
-            let replica = if store.state().last.index == 0 {
-                empty += 1;
-                restore(&disk, store).unwrap()
-            } else {
-                full += 1;
-                on(&disk, store).unwrap()
-            };
-            assert_eq!(names(&replica.view()), ["a"], "cut {cut}");
-            assert!(replica.view().incarnation().number() > state.incarnation().number());
-            add(&replica, "b").unwrap();
-            replica.close().unwrap();
-        }
-    }
-    assert!(empty > 0 && full > 0, "{empty} empty, {full} full");
-}
-
 /// Each change of the unlock key that is cut short leaves a DEK.
 #[test]
 fn a_full_key_file_makes_room_to_follow() {

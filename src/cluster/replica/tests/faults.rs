@@ -13,6 +13,7 @@ use crate::cluster::tests::Told;
 use crate::fs::{Fault, File, Fs, Lock};
 
 mod life;
+mod restore;
 
 use life::{BACKUP, Facts, Found, KEYS, LIFE, NO_KEY, Node, Step};
 
@@ -118,10 +119,13 @@ fn search(mount: Mount, stride: usize) {
 /// Shares no factor with the number of faults, so that a sample has all of them.
 const SAMPLE: usize = 31;
 
+fn stride(sample: usize) -> usize {
+    if std::env::var_os("NODESEAL_LONG").is_some() { 1 } else { sample }
+}
+
 #[test]
 fn no_fault_at_any_operation_loses_what_was_acknowledged() {
-    let long = std::env::var_os("NODESEAL_LONG").is_some();
-    search(|disk| Arc::new(disk.clone()), if long { 1 } else { SAMPLE });
+    search(|disk| Arc::new(disk.clone()), stride(SAMPLE));
 }
 
 #[test]
