@@ -32,6 +32,23 @@ const CHANGES: [&str; 7] = [
 const KEYS: [&str; 3] = ["key", "pending", "new-key"];
 
 impl Made {
+    /// Runs a command without a fault, and returns the system calls and faults to try.
+    fn faults(&self, line: &str) -> Vec<(&'static str, String)> {
+        let mut faults = Vec::new();
+        for (call, errors) in CALLS {
+            let (output, trace) = self.traced((line, "payload"), call, None);
+            assert!(output.status.success(), "{line}: {}", support::text(&output.stderr));
+            let ways = errors.iter().map(|error| format!("error={error}"));
+            for way in ways.chain(["signal=KILL".to_owned()]) {
+                faults.extend(
+                    (1..=trace.lines().count()).map(|n| (*call, format!("{way}:when={n}"))),
+                );
+            }
+        }
+        let stride = if std::env::var_os("NODESEAL_LONG").is_some() { 1 } else { 61 };
+        faults.into_iter().step_by(stride).collect()
+    }
+
     /// Runs a command on the copy with the key of this name, and returns what it prints if it succeeds.
     fn with_key(&self, line: &str, key: &str) -> Option<String> {
         let mut words = self.words(&self.path("copy"), line);
@@ -85,23 +102,13 @@ fn no_error_and_no_kill_at_any_system_call_loses_what_was_acknowledged() {
     ] {
         made.ok(&made.path("base"), line, "third");
     }
-    let stride = if std::env::var_os("NODESEAL_LONG").is_some() { 1 } else { 61 };
     for line in CHANGES {
         made.copy();
         let before = made.secrets();
         assert_eq!(made.delivered(), ["second", "payload"].map(|text| Some(text.to_owned())));
-        let mut faults = Vec::new();
-        for (call, errors) in CALLS {
-            let (output, trace) = made.traced((line, "payload"), call, None);
-            assert!(output.status.success(), "{line}: {}", support::text(&output.stderr));
-            let ways = errors.iter().map(|error| format!("error={error}"));
-            for way in ways.chain(["signal=KILL".to_owned()]) {
-                faults
-                    .extend((1..=trace.lines().count()).map(|n| (call, format!("{way}:when={n}"))));
-            }
-        }
+        let faults = made.faults(line);
         let (after, mut met) = (made.secrets(), 0);
-        for (call, fault) in faults.iter().step_by(stride) {
+        for (call, fault) in &faults {
             let (output, trace) = made.traced((line, "payload"), call, Some(fault));
             met += usize::from(trace.contains("INJECTED") || output.status.code().is_none());
             let what = format!("{line}, {call}:{fault}: {}", support::text(&output.stderr));
@@ -110,4 +117,37 @@ fn no_error_and_no_kill_at_any_system_call_loses_what_was_acknowledged() {
         println!("{line}: {met} faults");
         assert!(met > 0);
     }
+}
+
+#[test]
+fn no_error_and_no_kill_leaves_half_of_a_restored_backup() {
+    const RESTORE: &str = "restore @/old-backup";
+    if !has_strace() {
+        return println!("SKIPPED: no strace");
+    }
+    let (made, mut met) = (Made::new(), 0);
+    let [new, key] = ["copy/new", "copy/key"].map(|name| made.path(name).display().to_string());
+    let on_new = |line: &str| {
+        let words =
+            line.split(' ').chain(["--data-dir", new.as_str(), "--unlock-key-file", key.as_str()]);
+        run(&words.collect::<Vec<_>>(), b"")
+    };
+    for (call, fault) in made.faults(RESTORE) {
+        let (output, trace) = made.traced((RESTORE, ""), call, Some(&fault));
+        met += usize::from(trace.contains("INJECTED") || output.status.code().is_none());
+        let what = format!("{call}:{fault}: {}", support::text(&output.stderr));
+        assert_ne!(output.status.code(), Some(101), "{what}");
+        if !output.status.success() && !on_new("secret ls").status.success() {
+            assert!(made.with_key(RESTORE, "key").is_some(), "{what}: the next restore");
+        }
+        let listed = support::text(&on_new("secret ls --format {{.Name}}").stdout);
+        assert_eq!(
+            listed.lines().collect::<BTreeSet<_>>(),
+            BTreeSet::from(["password", "unused"]),
+            "{what}"
+        );
+        assert!(on_new("audit verify").status.success(), "{what}: the audit file");
+    }
+    println!("{RESTORE}: {met} faults");
+    assert!(met > 0);
 }
