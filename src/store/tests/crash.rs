@@ -2,10 +2,10 @@
 //!
 //! The recovered store holds every acknowledged change, and every other change entirely or not at
 //! all. Anything visible after one open is visible after the next, whatever happens to unsynced
-//! data.
+//! data. With `NODESEAL_LONG` in the environment every fault is tried, and otherwise three.
 
 use super::*;
-use crate::fs::Loss;
+use crate::fs::{Fault, Loss};
 
 const SEEDS: u64 = 2;
 
@@ -124,13 +124,14 @@ fn comes_up(disk: &SimFs, allowed: &[&View], what: &str) {
 }
 
 fn run(case: &Case, base: &SimFs, before: &View, after: &View, operations: u64, skip: u64) {
+    let long = std::env::var_os("NODESEAL_LONG").is_some();
+    let faults: &[Fault] =
+        if long { Fault::ALL } else { &[Fault::CrashAmid, Fault::ShortWrite, Fault::Broken] };
+    println!("{}: {} operations, {} faults at each", case.name, operations - skip, faults.len());
     for at in skip..operations {
-        for fault in [None, Some(io::ErrorKind::StorageFull), Some(io::ErrorKind::Other)] {
+        for &fault in faults {
             let disk = base.after_kill();
-            match fault {
-                None => disk.cut_at(at),
-                Some(kind) => disk.fail_at(at, kind),
-            }
+            disk.inject(at, fault);
             let opened = reopen(&disk);
             let done = opened.and_then(|(keyring, store)| {
                 (case.call)(&keyring, &store)?;
@@ -147,7 +148,7 @@ fn run(case: &Case, base: &SimFs, before: &View, after: &View, operations: u64, 
             for (loss, disk) in disk.power_cuts(0..SEEDS) {
                 comes_up(&disk, allowed, &format!("{what}, {loss}"));
             }
-            if fault.is_some() {
+            if long || fault != Fault::CrashAmid {
                 comes_up(&disk.after_kill(), allowed, &format!("{what}, killed"));
             }
         }
