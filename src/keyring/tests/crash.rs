@@ -1,239 +1,110 @@
-//! Every write of the key file, with the power cut or an error at each of its operations.
+//! Every write of the key file, with every fault at each of its operations.
 //!
-//! Whatever the disk makes of it, what comes up opens with the key that was reported, or, if the
-//! call failed, with that or the one before; all that was sealed before opens; and what a call
-//! that succeeded has changed stays.
+//! The oracle is the table in [`cases`], and whether a call returned `Ok`. Every disk that comes up behaves as after
+//! the call or, if the call failed, as before it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 
 use super::*;
-use crate::key::Protection;
+use crate::fs::Fault;
+
+mod cases;
+
+use cases::{CASES, Case, PHRASE, Start};
 
 const SEEDS: u64 = 6;
+/// The operations of one write: remove a leftover, create, write and sync the new file, rename it, sync the directory.
+const WRITE: u64 = 6;
 
-/// A call that writes the key file, and what is so once it has.
-struct Case {
-    name: &'static str,
-    /// A disk with a file of `key(1)`, and what was sealed before.
-    start: fn(&SimFs) -> (Keyring, Vec<Entry>),
-    call: fn(&Keyring) -> Result<()>,
-    done: fn(&Status) -> bool,
-    /// The keys that may be the file's afterwards, the one of success first.
-    keys: &'static [u8],
+/// Returns the disks that a power cut or a kill may leave.
+fn outcomes(disk: &SimFs) -> Vec<(String, SimFs)> {
+    disk.power_cuts(0..SEEDS).chain([("killed".to_owned(), disk.after_kill())]).collect()
 }
 
-#[derive(Debug, Clone, Copy)]
-enum Fault {
-    None,
-    Cut(u64),
-    Fail(u64, io::ErrorKind),
+/// Returns `true` if a fault at operation `n` of a write only denies the new file its space or its descriptor.
+fn is_shortage(n: u64, fault: Fault) -> bool {
+    matches!(
+        (n, fault),
+        (1..=3, Fault::Full | Fault::Quota | Fault::ShortWrite) | (1, Fault::NoDescriptors)
+    )
 }
 
-fn faults(operations: u64) -> impl Iterator<Item = Fault> {
-    let kinds = [io::ErrorKind::StorageFull, io::ErrorKind::Other, io::ErrorKind::PermissionDenied];
-    let at = move |n| kinds.map(|kind| Fault::Fail(n, kind)).into_iter().chain([Fault::Cut(n)]);
-    core::iter::once(Fault::None).chain((0..operations).flat_map(at))
-}
-
-fn strike(disk: &SimFs, fault: Fault) {
-    match fault {
-        Fault::None => {}
-        Fault::Cut(n) => disk.cut_at(n),
-        Fault::Fail(n, kind) => disk.fail_at(n, kind),
-    }
-}
-
-fn start_locked(disk: &SimFs) -> (Keyring, Vec<Entry>) {
-    let keyring = create(disk, Protector::unlock_key(&key(1)));
-    let entries = vec![sealed(&keyring, 1), sealed(&keyring, 2)];
-    (keyring, entries)
-}
-
-fn start_clear(disk: &SimFs) -> (Keyring, Vec<Entry>) {
-    let keyring = create(disk, Protector::none());
-    let entries = vec![sealed(&keyring, 1)];
-    (keyring, entries)
-}
-
-/// Amid a round, with everything re-sealed.
-fn start_resealed(disk: &SimFs) -> (Keyring, Vec<Entry>) {
-    let (keyring, mut entries) = start_locked(disk);
-    keyring.rotate_dek(Reason::Requested).unwrap();
-    entries.iter_mut().for_each(|entry| entry.reseal(&keyring));
-    (keyring, entries)
-}
-
-fn start_unlocking(disk: &SimFs) -> (Keyring, Vec<Entry>) {
-    let (keyring, mut entries) = start_locked(disk);
-    keyring.reconcile(&LockRecord::off(1)).unwrap();
-    entries.iter_mut().for_each(|entry| entry.reseal(&keyring));
-    (keyring, entries)
-}
-
-/// Just opened: the first use must be reserved.
-fn start_opened(disk: &SimFs) -> (Keyring, Vec<Entry>) {
-    let (keyring, entries) = start_locked(disk);
-    drop(keyring);
-    (unlock(disk, &key(1)).unwrap(), entries)
-}
-
-/// Locked with `key(1)`, and `key(2)` is awaiting confirmation.
-fn pending() -> LockRecord {
-    LockRecord::locked(0, &key(1)).with_pending(&key(2)).unwrap()
-}
-
-fn start_pending(disk: &SimFs) -> (Keyring, Vec<Entry>) {
-    let (keyring, entries) = start_locked(disk);
-    keyring.reconcile(&pending()).unwrap();
-    (keyring, entries)
-}
-
-const CASES: &[Case] = &[
-    Case {
-        name: "lock",
-        start: start_clear,
-        call: |keyring| keyring.reconcile(&LockRecord::locked(1, &key(2))).map(drop),
-        done: |status| status.protection == Protection::Locking && status.kek_version == 1,
-        keys: &[2],
-    },
-    Case {
-        name: "change of the unlock key",
-        start: start_locked,
-        call: |keyring| keyring.reconcile(&LockRecord::locked(1, &key(2))).map(drop),
-        done: |status| status.kek_version == 1 && status.deks.len() == 2,
-        keys: &[2, 1],
-    },
-    Case {
-        name: "change of the unlock key, DEK kept",
-        start: start_locked,
-        call: |keyring| {
-            keyring.reconcile_with(&LockRecord::locked(1, &key(2)), Rekey::KeepDek).map(drop)
-        },
-        done: |status| status.kek_version == 1 && status.deks.len() == 1,
-        keys: &[2, 1],
-    },
-    Case {
-        name: "autolock off",
-        start: start_locked,
-        call: |keyring| keyring.reconcile(&LockRecord::off(1)).map(drop),
-        done: |status| status.protection == Protection::Unlocking,
-        keys: &[1],
-    },
-    Case {
-        name: "a new DEK",
-        start: start_locked,
-        call: |keyring| keyring.rotate_dek(Reason::Requested).map(drop),
-        done: |status| status.deks.len() == 2,
-        keys: &[1],
-    },
-    Case {
-        name: "the end of a sweep",
-        start: start_resealed,
-        call: |keyring| shown(keyring)?.finish().map(drop),
-        done: |status| status.deks.len() == 1,
-        keys: &[1],
-    },
-    Case {
-        name: "the end of a sweep that unlocks the file",
-        start: start_unlocking,
-        call: |keyring| shown(keyring)?.finish().map(drop),
-        done: |status| status.protection == Protection::Clear,
-        keys: &[1],
-    },
-    Case {
-        name: "an attachment",
-        start: start_locked,
-        call: |keyring| keyring.attach("large", &[7; 3000]),
-        done: |status| status.attachments.iter().any(|(name, _)| name == "large"),
-        keys: &[1],
-    },
-    Case {
-        name: "an attachment less",
-        start: start_locked,
-        call: |keyring| keyring.detach("tls").map(drop),
-        done: |status| status.attachments.is_empty(),
-        keys: &[1],
-    },
-    Case {
-        name: "a passphrase",
-        start: start_locked,
-        call: |keyring| {
-            keyring.add_passphrase(&passphrases::phrase("passphrase"), passphrases::cheap())
-        },
-        done: |status| status.passphrases == 1,
-        keys: &[1],
-    },
-    Case {
-        name: "a reservation",
-        start: start_opened,
-        call: |keyring| seal(&raft(keyring)?.log(), 9).map(drop),
-        done: |status| status.deks[0].uses >= 1 << 21,
-        keys: &[1],
-    },
-    Case {
-        name: "a pending unlock key",
-        start: start_locked,
-        call: |keyring| keyring.reconcile(&pending()).map(drop),
-        done: |status| status.pending_unlock_key && status.deks.len() == 1,
-        keys: &[1],
-    },
-    Case {
-        name: "the confirmation of a pending unlock key",
-        start: start_pending,
-        call: |keyring| keyring.reconcile(&pending().confirm()?).map(drop),
-        done: |status| !status.pending_unlock_key && status.deks.len() == 2,
-        keys: &[2],
-    },
-    Case {
-        name: "the withdrawal of a pending unlock key",
-        start: start_pending,
-        call: |keyring| keyring.reconcile(&pending().withdraw()?).map(drop),
-        done: |status| !status.pending_unlock_key && status.deks.len() == 2,
-        keys: &[1],
-    },
-    Case {
-        name: "a declared leak with a pending unlock key",
-        start: start_locked,
-        call: |keyring| keyring.reconcile(&pending().with_leak()).map(drop),
-        done: |status| status.pending_unlock_key && status.leak == 1 && status.deks[1].exposed,
-        keys: &[1],
-    },
-];
-
-/// Opens a disk with one of `keys` and looks at all that must be there; its epoch.
-fn look(disk: &SimFs, keys: &[u8], entries: &[Entry], done: Option<fn(&Status) -> bool>) -> u64 {
-    let opened = keys.iter().find_map(|n| match open(disk, &key(*n)) {
-        Err(Error::WrongKey) => None,
-        opened => Some(opened.unwrap()),
-    });
-    let keyring = opened.expect("a key that was reported opens the file");
-    entries.iter().for_each(|entry| entry.open(&keyring).unwrap());
-    let status = keyring.status();
-    assert!(done.is_none_or(|done| done(&status)), "{status:?}");
-    // And it continues from there.
-    sealed(&keyring, 100).open(&keyring).unwrap();
-    status.epoch
-}
-
-fn poisoned(keyring: &Keyring, entries: &[Entry]) {
-    assert!(keyring.status().poisoned);
+fn assert_refuses_to_write(keyring: &Keyring) {
     assert!(matches!(keyring.rotate_dek(Reason::Leaked), Err(Error::Poisoned)));
     assert!(matches!(keyring.attach("x", b"x"), Err(Error::Poisoned)));
     assert!(matches!(seal(&raft(keyring).unwrap().log(), 50), Err(Error::Poisoned)));
-    entries.iter().for_each(|entry| entry.open(keyring).unwrap());
+    assert!(keyring.status().poisoned);
 }
 
-/// Opens the disk that had the fault, as the error told the caller to: what is found then, no
-/// power cut may take back.
-fn go_on(disk: &SimFs, keys: &[u8], entries: &[Entry]) {
-    let keyring = keys.iter().find_map(|n| open(disk, &key(*n)).ok()).unwrap();
+/// Checks that no power cut takes back the file that the next process finds.
+fn assert_opening_settles(disk: &SimFs, what: &str) {
     let found = bytes(disk);
-    for (name, up) in disk.power_cuts(0..SEEDS) {
-        assert_eq!(bytes(&up), found, "{name}");
+    Keyring::open(place(disk), &me(), LockPolicy::Any).expect(what);
+    for (loss, up) in disk.power_cuts(0..SEEDS) {
+        assert!(bytes(&up) == found, "{what}, opened, {loss}");
     }
-    drop(keyring);
-    look(disk, keys, entries, None);
+}
+
+fn check(case: &Case) {
+    let start = Start::of(case);
+    // Most outcomes have the same bytes, which are examined once.
+    let mut seen = HashMap::new();
+    let mut facts = |up: &SimFs| seen.entry(bytes(up)).or_insert_with(|| start.facts(up)).clone();
+    assert_eq!(facts(&start.disk), case.before, "{}", case.name);
+    let (mut faults, mut disks) = (0, 0);
+    for (n, fault) in Fault::at_each(0..WRITE).chain([(WRITE, Fault::Crash)]) {
+        let disk = start.disk.after_kill();
+        let keyring = open(&disk, &key(1)).unwrap();
+        disk.inject(n, fault);
+        let called = (case.call)(&keyring);
+        let what = format!("{}: {fault:?} at {n}, {called:?}", case.name);
+        assert!(is_shortage(n, fault) || called.is_ok() == (n == WRITE), "{what}");
+        for (loss, up) in outcomes(&disk) {
+            let found = facts(&up);
+            let allowed = found == case.after || called.is_err() && found == case.before;
+            assert!(allowed, "{what}, {loss}: {found:?}");
+            disks += 1;
+        }
+        assert_opening_settles(&disk.after_kill(), &what);
+        if is_shortage(n, fault) {
+            assert!(bytes(&disk) == bytes(&start.disk), "{what}");
+            (case.call)(&keyring).expect(&what);
+            assert_eq!(facts(&disk), case.after, "{what}, repeated");
+        } else if called.is_err() {
+            assert_refuses_to_write(&keyring);
+        }
+        start.stored.open(&keyring).expect(&what);
+        // The lock is free when the last handle goes.
+        drop(keyring);
+        if !matches!(fault, Fault::Crash | Fault::CrashAmid) {
+            assert_opening_settles(&disk, &what);
+        }
+        faults += 1;
+    }
+    println!("{}: {WRITE} operations, {faults} faults, {disks} disks", case.name);
+}
+
+#[test]
+fn no_fault_in_a_write_loses_what_was_acknowledged() {
+    CASES.iter().for_each(check);
+}
+
+/// Seals on a full disk are the exception, and [`a_full_disk_keeps_nobody_from_opening`] counts them.
+#[test]
+fn a_seal_that_succeeded_is_counted_after_any_fault() {
+    let base = locked().0;
+    let uses = |disk: &SimFs| unlock(disk, &key(1)).unwrap().status().deks[0].uses;
+    let before = uses(&base.after_kill());
+    for (n, fault) in Fault::at_each(0..=WRITE).filter(|(n, fault)| !is_shortage(*n, *fault)) {
+        let disk = base.after_kill();
+        let keyring = unlock(&disk, &key(1)).unwrap();
+        disk.inject(n, fault);
+        let sealed = u64::from(seal(&raft(&keyring).unwrap().log(), 1).is_ok());
+        for (loss, up) in outcomes(&disk) {
+            assert!(uses(&up) >= before + sealed, "{fault:?} at {n}, {loss}");
+        }
+    }
 }
 
 #[test]
@@ -261,8 +132,6 @@ fn a_full_disk_keeps_nobody_from_opening() {
     let refused = seal(&raft(&keyring).unwrap().log(), 3).map(drop);
     // Freeing space takes only a few seals.
     refused.unwrap();
-    let status = keyring.status();
-    assert!(!status.poisoned);
     let log = raft(&keyring).unwrap().log();
     let may_seal = |n: &u64| {
         // Removing what a crash left works, making the new file does not.
@@ -271,7 +140,7 @@ fn a_full_disk_keeps_nobody_from_opening() {
     };
     let sealed = (0..10_000).take_while(may_seal).count();
     assert_eq!(sealed, (1 << 12) - 1, "with the one before");
-    assert!(!keyring.status().poisoned);
+    keyring.attach("later", b"there is room again").unwrap();
     entries[0].open(&keyring).unwrap();
 }
 
@@ -290,147 +159,35 @@ fn on_a_full_disk_every_thread_may_still_seal() {
     }
 }
 
-fn check(case: &Case) {
-    let calm = SimFs::new();
-    let (keyring, _) = (case.start)(&calm);
-    let before = calm.operations();
-    (case.call)(&keyring).unwrap();
-    let operations = calm.operations() - before;
-    assert!(operations >= 5, "it writes");
-    for fault in faults(operations) {
-        let disk = SimFs::new();
-        let (keyring, entries) = (case.start)(&disk);
-        let before = bytes(&disk);
-        strike(&disk, fault);
-        let called = (case.call)(&keyring);
-        let full = matches!(fault, Fault::Fail(_, io::ErrorKind::StorageFull));
-        let harmless = matches!(fault, Fault::None) || (full && !keyring.status().poisoned);
-        assert!(called.is_err() || harmless, "{}, {fault:?}", case.name);
-        let done = matches!(fault, Fault::None).then_some(case.done);
-        let keys = if called.is_ok() { &case.keys[..1] } else { case.keys };
-        if called.is_err() && harmless {
-            // There was no room, and nothing was changed: the same call again succeeds.
-            assert_eq!(bytes(&disk), before, "{}, {fault:?}", case.name);
-            let again = disk.after_kill();
-            let keyring = case.keys.iter().find_map(|n| open(&again, &key(*n)).ok()).unwrap();
-            (case.call)(&keyring).unwrap();
-        } else if called.is_err() {
-            poisoned(&keyring, &entries);
-        }
-        // Most outcomes have the same bytes; each is looked at once.
-        let mut seen = HashMap::new();
-        let mut outcome = |name: String, up: &SimFs| {
-            let file = up.read_file(Path::new(FILE)).unwrap_or_default();
-            *seen.entry(file).or_insert_with(|| {
-                println!("{}, {fault:?}, {called:?}, {name}", case.name);
-                look(up, keys, &entries, done)
-            })
-        };
-        for (name, up) in disk.power_cuts(0..SEEDS) {
-            outcome(name, &up);
-        }
-        // A killed process leaves a file that the next process makes durable.
-        let next = disk.after_kill();
-        let epoch = outcome("kill".to_owned(), &next);
-        let next = disk.after_kill();
-        let Ok(found) = Keyring::open(place(&next), &me(), LockPolicy::Any) else {
-            panic!("{}, {fault:?}: not opened after a kill", case.name)
-        };
-        for (name, up) in next.power_cuts(0..SEEDS) {
-            assert_eq!(outcome(format!("kill, {name}"), &up), epoch);
-        }
-        drop(found);
-        // The lock is free when the last handle goes.
-        drop(keyring);
-        if matches!(fault, Fault::Fail(..)) {
-            go_on(&disk, keys, &entries);
-        }
-    }
-}
-
-#[test]
-fn locking() {
-    check(&CASES[0]);
-}
-
-#[test]
-fn changing_the_unlock_key() {
-    check(&CASES[1]);
-    check(&CASES[2]);
-}
-
-#[test]
-fn switching_autolock_off() {
-    check(&CASES[3]);
-}
-
-#[test]
-fn rotating() {
-    check(&CASES[4]);
-}
-
-#[test]
-fn sweeping() {
-    check(&CASES[5]);
-    check(&CASES[6]);
-}
-
-#[test]
-fn attaching_and_detaching() {
-    check(&CASES[7]);
-    check(&CASES[8]);
-}
-
-#[test]
-fn adding_a_passphrase() {
-    check(&CASES[9]);
-}
-
-#[test]
-fn reserving() {
-    check(&CASES[10]);
-}
-
-/// With a pending key either key opens, whatever becomes of the write that brought it.
-#[test]
-fn changing_the_unlock_key_in_two_steps() {
-    (11..15).for_each(|n| check(&CASES[n]));
-    let disk = SimFs::new();
-    let (keyring, entries) = start_pending(&disk);
-    drop(keyring);
-    for n in [1, 2] {
-        look(&disk, &[n], &entries, None);
-    }
-}
-
 #[test]
 fn enrolling_a_passphrase_again() {
-    let start = |disk: &SimFs| {
-        let (keyring, entries) = start_locked(disk);
-        keyring.add_passphrase(&passphrases::phrase("number one"), passphrases::cheap()).unwrap();
-        keyring.rotate_dek(Reason::Leaked).unwrap();
-        entries
+    let slot_id = |disk: &SimFs| {
+        let text = above(disk);
+        let (_, slot) = text.split_once("slot passphrase ").unwrap();
+        slot.split(' ').next().unwrap().to_owned()
     };
-    let unlock = |disk: &SimFs| passphrases::unlock_with(disk, "number one");
-    let calm = SimFs::new();
-    start(&calm);
-    let before = calm.operations();
-    unlock(&calm).unwrap();
-    for fault in faults(calm.operations() - before) {
-        let disk = SimFs::new();
-        let entries = start(&disk);
-        strike(&disk, fault);
-        let opened = unlock(&disk);
-        if let (Fault::None, Ok(keyring)) = (fault, &opened) {
-            assert!(!keyring.status().slots[1].exposed);
-        }
-        drop(opened);
-        for (_, up) in disk.power_cuts(0..SEEDS).chain([(String::new(), disk.after_kill())]) {
-            let keyring = unlock(&up).unwrap();
-            entries.iter().for_each(|entry| entry.open(&keyring).unwrap());
-            assert!(!keyring.status().slots[1].exposed, "{fault:?}");
-            drop(keyring);
-            look(&up, &[1], &entries, None);
+    let (base, keyring) = locked();
+    let entry = sealed(&keyring, 1);
+    keyring.add_passphrase(&passphrases::phrase(PHRASE), passphrases::cheap()).unwrap();
+    let leaked = slot_id(&base);
+    keyring.rotate_dek(Reason::Leaked).unwrap();
+    assert_eq!(slot_id(&base), leaked);
+    let calm = base.after_kill();
+    passphrases::unlock_with(&calm, PHRASE).unwrap();
+    let (opening, mut seen) = (calm.operations() - WRITE, HashSet::new());
+    for (n, fault) in Fault::at_each(0..calm.operations()) {
+        let disk = base.after_kill();
+        disk.inject(n, fault);
+        let opened = passphrases::unlock_with(&disk, PHRASE).is_ok();
+        let deferred = n >= opening && is_shortage(n - opening, fault);
+        for (loss, up) in outcomes(&disk) {
+            let what = format!("{fault:?} at {n}, {loss}");
+            assert!(!opened || deferred || slot_id(&up) != leaked, "{what}");
+            if seen.insert(bytes(&up)) {
+                entry.open(&passphrases::unlock_with(&up, PHRASE).expect(&what)).unwrap();
+                assert_ne!(slot_id(&up), leaked, "{what}");
+                entry.open(&unlock(&up, &key(1)).expect(&what)).unwrap();
+            }
         }
     }
 }
@@ -442,27 +199,41 @@ fn creating() {
     };
     let calm = SimFs::new();
     make(&calm).unwrap();
-    for fault in faults(calm.operations()) {
+    for (n, fault) in Fault::at_each(0..=calm.operations()) {
         let disk = SimFs::new();
-        strike(&disk, fault);
+        disk.inject(n, fault);
         let made = make(&disk);
         let failed = made.is_err();
         drop(made);
-        let later = disk.power_cuts(0..SEEDS).chain([("kill".to_owned(), disk.after_kill())]);
-        for (name, up) in later {
+        for (name, up) in outcomes(&disk) {
             match unlock(&up, &key(1)) {
                 Ok(keyring) => assert_eq!(keyring.attachment("tls").unwrap().expose(), PEM),
                 // Nothing was sealed yet; it is made as if for the first time.
                 Err(Error::Missing(_)) if failed => drop(make(&up).unwrap()),
-                other => panic!("{fault:?}, {name}: {other:?}"),
+                other => panic!("{fault:?} at {n}, {name}: {other:?}"),
             }
         }
-        if matches!(fault, Fault::Fail(..)) && failed {
+        if !matches!(fault, Fault::Crash | Fault::CrashAmid) && failed {
             match make(&disk) {
                 Ok(_) | Err(Error::Exists(_)) => {}
-                other => panic!("{fault:?}: {other:?}"),
+                other => panic!("{fault:?} at {n}: {other:?}"),
             }
             unlock(&disk, &key(1)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn destroying() {
+    let (calm, keyring) = locked();
+    let begun = calm.operations();
+    keyring.destroy().unwrap();
+    for (n, fault) in Fault::at_each(0..=calm.operations() - begun) {
+        let (disk, keyring) = locked();
+        disk.inject(n, fault);
+        let failed = keyring.destroy().is_err();
+        for (loss, up) in outcomes(&disk) {
+            assert!(failed || up.read_file(Path::new(FILE)).is_none(), "{fault:?} at {n}, {loss}");
         }
     }
 }
