@@ -1,6 +1,5 @@
 //! Unlock keys, passphrases, attachments, DEKs and what is derived from them.
 
-use std::hint::black_box;
 use std::path::{Path, PathBuf};
 
 use base64ct::{Base64Unpadded, Encoding};
@@ -52,11 +51,13 @@ fn unlock(key: &[u8; 32]) -> Unlock {
     }
 }
 
+/// On Linux keys are not on the heap, and the tests of `secret::memory` look at their slots.
+#[cfg(not(target_os = "linux"))]
 #[test]
 fn keys_that_are_filled_half_way() {
     let secrets: [(&str, &[u8]); 1] = [("key", &KEY)];
     wiped("a key that is dropped", &secrets, || {
-        drop(black_box(SecretKey::init(|bytes| bytes.copy_from_slice(&KEY))));
+        drop(std::hint::black_box(SecretKey::init(|bytes| bytes.copy_from_slice(&KEY))));
     });
     wiped("a key whose filling fails", &secrets, || {
         let failed = SecretKey::try_init(|bytes| {

@@ -193,6 +193,38 @@ fn freed_slots_are_zero_and_used_again() {
 }
 
 #[test]
+fn keys_that_are_filled_half_way_are_wiped() {
+    with_limit(64 << 10, || {
+        // The only thread with keys gets the same slot each time, and taking a slot does not clear it.
+        let slot = KeyCell::take().unwrap().get().as_ptr().addr();
+        let fill = |key: &mut [u8; KEY_LEN]| {
+            assert_eq!(key.as_ptr().addr(), slot);
+            key[..KEY_LEN / 2].fill(0xee);
+        };
+        let assert_wiped = |what: &str| {
+            let next = KeyCell::take().unwrap();
+            assert_eq!((next.get().as_ptr().addr(), *next.get()), (slot, [0; KEY_LEN]), "{what}");
+        };
+        drop(SecretKey::init(fill));
+        assert_wiped("dropped");
+        let failed = SecretKey::try_init(|key| {
+            fill(key);
+            Err("no")
+        });
+        assert!(failed.is_err());
+        assert_wiped("failed");
+        let panicked = std::panic::catch_unwind(|| {
+            SecretKey::init(|key| {
+                fill(key);
+                std::panic::resume_unwind(Box::new(()));
+            })
+        });
+        assert!(panicked.unwrap_err().is::<()>());
+        assert_wiped("panicked");
+    });
+}
+
+#[test]
 fn threads_get_slots_of_their_own() {
     let work = |mark: u8| {
         for _ in 0..500 {
