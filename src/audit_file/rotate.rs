@@ -72,7 +72,12 @@ impl FileSink {
         last += u64::from(aside.is_some());
         // Sync before reusing the name: losing the rename afterwards would lose the file.
         let dir = fs::parent_dir(&path);
-        fs.at(dir).sync_dir()?;
+        fs.at(dir).sync_dir().inspect_err(|_| {
+            // A sync after a failed one proves nothing, so make the next attempt rename again.
+            if let Some(aside) = &aside {
+                let _ = fs.rename(aside, &path);
+            }
+        })?;
         let before = match last {
             0 => Sha256::new(),
             _ => digest(&*fs, &earlier::name(&path, last))?,

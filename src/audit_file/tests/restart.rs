@@ -75,6 +75,7 @@ fn a_restart_that_was_interrupted_can_be_repeated_and_loses_no_file() {
             if !done {
                 stored = restart(&up).2;
             }
+            let up = up.after_power_cut(Loss::Dropped, 0);
             FileSink::verify_on(&up, &log(), &stored, None).expect(&what);
             assert!(up.paths().iter().any(|path| bytes(&up, path) == before), "{what}");
             disks += 1;
