@@ -14,8 +14,8 @@ struct Case {
     change: fn(&UnlockKey) -> ManagerChange<'_>,
     /// `true` if the directory ends up locked with the new key, or `None` if it ends up unlocked.
     new_key: Option<bool>,
-    /// `true` if the log ends in a write that did not finish.
-    torn: bool,
+    /// Adds what an earlier crash left to the captured directory.
+    prepare: fn(&Folder),
 }
 
 fn long() -> bool {
@@ -31,9 +31,7 @@ fn outcomes(disk: &SimFs) -> Vec<(String, SimFs)> {
 impl Case {
     fn run(&self) {
         let folder = load(self.capture);
-        if self.torn {
-            tear(&folder);
-        }
+        (self.prepare)(&folder);
         let new = key(9);
         let after = match self.new_key {
             Some(true) => Some(&new),
@@ -168,7 +166,7 @@ fn a_change_of_the_unlock_key_outlives_any_cut() {
         capture: "1-autolocked",
         change: |new| ManagerChange::RotateUnlockKey { new, rekey: Rekey::NewDek },
         new_key: Some(true),
-        torn: false,
+        prepare: |_| (),
     }
     .run();
 }
@@ -180,7 +178,7 @@ fn a_change_without_a_new_dek_of_a_torn_log_outlives_any_cut() {
         capture: "5-kek-rotated-killed",
         change: |new| ManagerChange::RotateUnlockKey { new, rekey: Rekey::KeepDek },
         new_key: Some(true),
-        torn: true,
+        prepare: |folder| drop(tear(folder)),
     }
     .run();
 }
@@ -191,7 +189,7 @@ fn a_change_of_the_dek_outlives_any_cut() {
         capture: "4-dek-rotated",
         change: |_| ManagerChange::RotateDek,
         new_key: Some(false),
-        torn: false,
+        prepare: |_| (),
     }
     .run();
 }
@@ -202,7 +200,7 @@ fn locking_outlives_any_cut() {
         capture: "3-unlocked",
         change: |new| ManagerChange::Lock { new },
         new_key: Some(true),
-        torn: false,
+        prepare: |_| (),
     }
     .run();
 }
@@ -213,7 +211,7 @@ fn autolock_off_outlives_any_cut() {
         capture: "1-autolocked",
         change: |_| ManagerChange::AutolockOff,
         new_key: None,
-        torn: false,
+        prepare: |_| (),
     }
     .run();
 }
@@ -224,7 +222,29 @@ fn a_cut_membership_outlives_any_cut() {
         capture: "three-managers-m1",
         change: |_| ManagerChange::ForceNewCluster { address: None },
         new_key: Some(false),
-        torn: false,
+        prepare: |_| (),
+    }
+    .run();
+}
+
+#[test]
+fn finishing_a_rotation_outlives_any_cut() {
+    Case {
+        capture: "1-autolocked",
+        change: |_| ManagerChange::FinishRotation,
+        new_key: Some(false),
+        prepare: |folder| begin(folder, false),
+    }
+    .run();
+}
+
+#[test]
+fn a_repair_outlives_any_cut() {
+    Case {
+        capture: "5-kek-rotated-killed",
+        change: |_| ManagerChange::Repair,
+        new_key: Some(false),
+        prepare: |folder| drop(tear(folder)),
     }
     .run();
 }
