@@ -7,6 +7,7 @@ pub(crate) mod hpke;
 pub(crate) mod kernel;
 pub(crate) mod random;
 pub(crate) mod secretbox;
+pub(crate) mod sha256;
 pub(crate) mod shamir;
 pub(crate) mod stack;
 #[cfg(test)]

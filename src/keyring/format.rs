@@ -5,9 +5,9 @@ use core::str::{FromStr, Split};
 use std::path::Path;
 
 use base64ct::{Base64Unpadded, Encoding};
-use sha2::{Digest, Sha256};
 
 use super::slot::{CONFIRM_LEN, Head, MAX_BLOB, Opener, WrappedSlot, commitment};
+use crate::crypto::sha256;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::key::{Costs, Identity, MAX_PASSPHRASES, MAX_PROVIDERS, RECOVERY, UNLOCK, valid_name};
@@ -242,7 +242,7 @@ fn parse_costs(text: &str) -> Result<Costs> {
 
 fn check(above: &[u8]) -> String {
     let mut hex = String::with_capacity(64);
-    for byte in Sha256::digest(above) {
+    for byte in sha256::digest(&[above]) {
         // Writing to a string does not fail.
         let _ = write!(hex, "{byte:02x}");
     }

@@ -21,6 +21,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use crate::crypto::random;
+use crate::crypto::stack::wiped;
 use crate::error::{Error, Result};
 use crate::secret::{SecretBytes, SecretKey};
 
@@ -30,6 +31,8 @@ const IV_LEN: usize = 16;
 const BLOCK_LEN: usize = 16;
 const MAC_LEN: usize = 32;
 const SIGNING_KEY_LEN: usize = 16;
+/// Stack that one call may use, in bytes. HMAC's padded key and AES's round keys are copied there.
+const STACK: usize = if cfg!(debug_assertions) { 128 << 10 } else { 32 << 10 };
 
 /// Returns the plaintext of `token`, whose time is ignored, as Docker does.
 ///
@@ -40,6 +43,10 @@ const SIGNING_KEY_LEN: usize = 16;
 /// Fails with [`Error::Unauthentic`] if the MAC is wrong, [`Error::Damaged`] if it is not a token,
 /// [`Error::Unsupported`] if it is authentic and of another version.
 pub(crate) fn open(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
+    wiped::<STACK, _>(|| verify_and_decrypt(key, token))
+}
+
+fn verify_and_decrypt(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
     let mut buffer = SecretBytes::new();
     buffer.resize(token.len() / 4 * 3);
     let raw = Base64Url::decode(token, buffer.expose_mut())
@@ -78,8 +85,8 @@ pub(crate) fn open(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
 /// Fails with [`Error::Random`], [`Error::OutOfMemory`].
 pub(crate) fn seal(key: &SecretKey, plaintext: SecretBytes) -> Result<SecretBytes> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let sealed = seal_with(key, now, &random::array()?, plaintext);
-    sealed.ok_or(Error::OutOfMemory)
+    let iv = random::array()?;
+    wiped::<STACK, _>(|| seal_with(key, now, &iv, plaintext)).ok_or(Error::OutOfMemory)
 }
 
 /// Encrypts the plaintext in place. Returns `None` if the token would not fit in memory.
@@ -124,6 +131,17 @@ mod tests {
 
     fn opened(token: &str) -> Result<Vec<u8>> {
         open(&key(), token.as_bytes()).map(|plaintext| plaintext.expose().to_vec())
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn no_key_stays_on_the_stack() {
+        use crate::crypto::stack::tests::assert_none;
+        let key = key();
+        let padded = [0, 0x36, 0x5c].map(|pad| key.expose().map(|byte| byte ^ pad));
+        let secrets = padded.each_ref().map(|key| &key[..]);
+        assert_none(&secrets, || drop(open(&key, TOKEN.as_bytes()).unwrap()));
+        assert_none(&secrets, || drop(seal(&key, b"hello"[..].into()).unwrap()));
     }
 
     #[test]

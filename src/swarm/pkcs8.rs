@@ -6,10 +6,10 @@ use pkcs5::pbes2::{
     EncryptionScheme as Cipher, Kdf, PBES2_OID, Parameters, Pbkdf2Params, Pbkdf2Prf, Salt,
 };
 use pkcs5::{AlgorithmIdentifierRef, EncryptionScheme};
-use zeroize::zeroize_stack;
 
 use super::der::{OCTET_STRING, SEQUENCE, tlv};
 use crate::crypto::random;
+use crate::crypto::stack::wiped;
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 
@@ -22,8 +22,8 @@ const SALT_LEN: usize = 8;
 /// An upper bound on the encoded algorithm and its parameters, in bytes.
 const MAX_ALGORITHM: usize = 128;
 const BLOCK_LEN: usize = 16;
-/// An upper bound on the stack used by derivation and decryption, in bytes.
-const STACK_LEN: usize = 8 << 10;
+/// An upper bound on the stack used by derivation and decryption, in bytes. `pkcs5` leaves the derived key there.
+const STACK: usize = 128 << 10;
 
 /// An `EncryptedPrivateKeyInfo`, parsed and not yet opened.
 ///
@@ -76,9 +76,8 @@ impl<'a> Encrypted<'a> {
             ));
         }
         let mut plaintext = SecretBytes::from(self.ciphertext);
-        let len = decrypt_in_place(&parameters, password, plaintext.expose_mut());
-        // `pkcs5` leaves the derived key behind on the stack.
-        zeroize_stack::<STACK_LEN>();
+        let len =
+            wiped::<STACK, _>(|| decrypt_in_place(&parameters, password, plaintext.expose_mut()));
         plaintext.resize(len?);
         Ok(plaintext)
     }
@@ -134,10 +133,10 @@ fn encrypt_with(
     let parameters = Parameters { kdf: kdf.into(), encryption: Cipher::Aes256Cbc { iv } };
     let mut data = SecretBytes::from(key.expose());
     data.resize(key.len() / BLOCK_LEN * BLOCK_LEN + BLOCK_LEN);
-    let encrypted = encrypt_in_place(&parameters, password, data.expose_mut(), key.len());
-    // `pkcs5` leaves the derived key behind on the stack.
-    zeroize_stack::<STACK_LEN>();
-    encrypted?;
+    wiped::<STACK, _>(|| {
+        parameters.encrypt_in_place(password, data.expose_mut(), key.len()).map(drop)
+    })
+    .map_err(|_| malformed())?;
     let mut algorithm = [0; MAX_ALGORITHM];
     let algorithm = EncryptionScheme::from(parameters)
         .encode_to_slice(&mut algorithm)
@@ -159,18 +158,7 @@ pub(crate) fn again(der: &[u8], password: &[u8]) -> SecretBytes {
     encrypt_with(&encrypted.decrypt(password).unwrap(), password, salt, iv).unwrap()
 }
 
-#[inline(never)]
-fn encrypt_in_place(
-    parameters: &Parameters,
-    password: &[u8],
-    data: &mut [u8],
-    len: usize,
-) -> Result<()> {
-    parameters.encrypt_in_place(password, data, len).map(drop).map_err(|_| malformed())
-}
-
-/// Returns the plaintext's length. Not inlined, so that its stack frame lies below the caller's and can be wiped.
-#[inline(never)]
+/// Returns the plaintext's length.
 fn decrypt_in_place(parameters: &Parameters, password: &[u8], data: &mut [u8]) -> Result<usize> {
     match parameters.decrypt_in_place(password, data) {
         Ok(plaintext) => Ok(plaintext.len()),

@@ -16,6 +16,7 @@ use des::{Des, TdesEde3};
 use md5::{Digest, Md5};
 use zeroize::Zeroizing;
 
+use crate::crypto::stack::wiped;
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 
@@ -25,6 +26,8 @@ const MAX_KEY_LEN: usize = 32;
 /// The largest IV, of AES, in bytes.
 const MAX_IV_LEN: usize = 16;
 const MD5_LEN: usize = 16;
+/// Stack that derivation and decryption may use, in bytes.
+const STACK: usize = 128 << 10;
 
 #[derive(Clone, Copy)]
 enum Cipher {
@@ -79,13 +82,13 @@ impl DekInfo {
     /// Fails with [`Error::Unauthentic`] if the padding is wrong, [`Error::Damaged`] if `body` is not a positive number
     /// of blocks.
     pub(crate) fn decrypt(&self, body: &[u8], password: &[u8]) -> Result<SecretBytes> {
-        match self.cipher {
+        wiped::<STACK, _>(|| match self.cipher {
             Cipher::Des => self.decrypt_with::<Des>(body, password),
             Cipher::TripleDes => self.decrypt_with::<TdesEde3>(body, password),
             Cipher::Aes128 => self.decrypt_with::<Aes128>(body, password),
             Cipher::Aes192 => self.decrypt_with::<Aes192>(body, password),
             Cipher::Aes256 => self.decrypt_with::<Aes256>(body, password),
-        }
+        })
     }
 
     fn decrypt_with<C>(&self, body: &[u8], password: &[u8]) -> Result<SecretBytes>
@@ -148,6 +151,17 @@ mod tests {
             Err(Error::Damaged { what, .. }) => what,
             other => panic!("{other:?}"),
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn no_key_stays_on_the_stack() {
+        use crate::crypto::stack::tests::{assert_none, key};
+        let (info, password) = (DekInfo::parse(AES).unwrap(), key());
+        let derived = info.derive(password.expose());
+        assert_none(&[password.expose(), &*derived], || {
+            drop(info.decrypt(&[0; 32], password.expose()));
+        });
     }
 
     /// `printf 'the password' | openssl enc -aes-256-cbc -md md5 …` derives in the same way:

@@ -78,13 +78,13 @@ fn deeper(call: impl FnOnce()) {
 }
 
 #[track_caller]
-fn assert_none(secrets: &[&[u8]], call: impl FnOnce() + Send) {
+pub(crate) fn assert_none(secrets: &[&[u8]], call: impl FnOnce() + Send) {
     let mut found = residue(secrets, call);
     found.sort_unstable();
     assert!(found.is_empty(), "{} places, {:?} to {:?}", found.len(), found.first(), found.last());
 }
 
-fn key() -> SecretKey {
+pub(crate) fn key() -> SecretKey {
     let bytes = pattern(64);
     SecretKey::init(|key| key.copy_from_slice(&bytes[32..]))
 }

@@ -1,10 +1,9 @@
 //! The text of keys and shares that people print, keep, and type.
 
-use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use crate::crypto::verdict;
+use crate::crypto::{sha256, verdict};
 use crate::error::{Error, RecoveryFault, Result};
 use crate::secret::SecretBytes;
 
@@ -61,6 +60,18 @@ pub(super) fn read<const N: usize>(name: &str, text: &str) -> Result<SecretBytes
 }
 
 fn check(name: &str, bytes: &[u8]) -> [u8; CHECK_LEN] {
-    let hash = Sha256::new().chain_update(name).chain_update(bytes).finalize();
+    let hash = sha256::digest(&[name.as_bytes(), bytes]);
     [hash[0], hash[1], hash[2], hash[3]]
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use crate::crypto::stack::tests::{assert_none, key};
+
+    #[test]
+    fn the_checksum_leaves_no_key_on_the_stack() {
+        let key = key();
+        assert_none(&[key.expose()], || assert_ne!(super::check("NAME", key.expose()), [0; 4]));
+    }
 }
