@@ -1,5 +1,5 @@
-//! The operating system's generator. No state of it is kept in this process, so a fork or a
-//! restored image of the process cannot make it repeat.
+//! The operating system's generator. This crate keeps no state of it, so a fork cannot make it
+//! repeat. glibc 2.41 and later keep some, in pages that the kernel clears in a child.
 
 use getrandom::SysRng;
 use rand_core::TryRng;
