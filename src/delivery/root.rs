@@ -153,11 +153,10 @@ impl Root {
         // Until it is attached, the tmpfs disappears with its handles on any failure.
         let root = tree::open_dir(&tmpfs.mount, ".").map_err(failed("open", &path))?;
         let detached = Set::new(root, &path, self.options.plain);
-        if let Err(error) = detached.put(items) {
+        if let Err(error) = detached.put(items).and_then(|()| self.make(name, &path, 0o700)) {
             let _ = detached.wipe();
             return Err(error);
         }
-        drop(self.make(name, &path, 0o700)?);
         let attached = mount::attach(&tmpfs.mount, &self.base, name)
             .and_then(|writable| tree::open_dir(&writable, "."))
             .map_err(failed("attach the tmpfs to", &path))
