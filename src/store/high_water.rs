@@ -55,7 +55,7 @@ impl HighWater {
     }
 
     /// Makes the existing file durable, with `sequence` in both sectors. This needs no free space.
-    /// A missing or incomplete file is recreated.
+    /// A missing, incomplete or oversized file is recreated.
     pub(super) fn settle_found(
         fs: &dyn Fs,
         dir: &Path,
@@ -63,9 +63,9 @@ impl HighWater {
         sequence: u64,
     ) -> Result<Self> {
         let path = Self::path(dir);
-        let whole = wide(PLACE + CELL);
+        let whole = wide(PLACE + CELL)..=wide(2 * PLACE);
         let file = match fs.open_write(&path) {
-            Ok(file) if file.at(&path).len()? >= whole => file,
+            Ok(file) if whole.contains(&file.at(&path).len()?) => file,
             _ => return Self::create(fs, dir, cells, sequence),
         };
         let [one, two] = Self::sealed(fs, dir)?.map(|cell| open(cells, &cell));

@@ -328,7 +328,14 @@ impl Looking<'_> {
     fn high_water(&mut self, dir: &Path, path: PathBuf) -> Result<FileReport> {
         let mut report = FileReport::of(path, StoreFileKind::HighWater, Verdict::Good);
         let mut verdicts = Vec::new();
-        for cell in HighWater::sealed(self.fs, dir)? {
+        let cells = match HighWater::sealed(self.fs, dir) {
+            Err(Error::Damaged { what, .. }) => {
+                report.verdict = Verdict::Corrupted(what);
+                return Ok(report);
+            }
+            cells => cells?,
+        };
+        for cell in cells {
             verdicts.push(Verdict::of(match &self.keys {
                 Some(keys) => Some(high_water::open(&keys.cells, &cell).map(drop)),
                 None => Cells::dek_of(&cell).map(drop).map_or_else(|e| Some(Err(e)), |()| None),

@@ -299,10 +299,11 @@ fn a_peers_snapshot_ends_a_rescue() {
 #[test]
 fn a_high_water_that_is_lost_can_be_accepted() {
     let high_water = Path::new("/raft/store.high-water");
-    let lose: [fn(&SimFs, &Path); 4] = [
+    let lose: [fn(&SimFs, &Path); 5] = [
         |disk, path| disk.remove(path).unwrap(),
         |disk, path| disk.write_file(path, b"").unwrap(),
         |disk, path| disk.write_file(path, &[0; 1024]).unwrap(),
+        |disk, path| disk.write_file(path, &[0; 1025]).unwrap(),
         |disk, path| disk.write_file(path, &[0xaa; 700]).unwrap(),
     ];
     for lose in lose {
@@ -310,6 +311,9 @@ fn a_high_water_that_is_lost_can_be_accepted() {
         store.apply(entries(1..=5, 1)).unwrap();
         drop((store, keyring));
         lose(&disk, high_water);
+        let found = Store::inspect(place(&disk), None, &options(), |_| {}).unwrap();
+        let mark = found.files.iter().find(|file| file.path == high_water).unwrap();
+        assert!(!matches!(mark.verdict, Verdict::Good | Verdict::Unopened), "{:?}", mark.verdict);
         for what in [&[][..], &[Accept::Damage, Accept::Snapshot]] {
             assert!(accepting(&disk, what).is_err());
         }
