@@ -89,6 +89,9 @@ impl Judge<'_> {
         if let Ok(certificate) = &certificate {
             let (anew, before) = (&self.remedy.clone(), "a running dockerd renews it in time");
             self.dates(path, certificate, [anew, before]);
+        } else {
+            let text = format!("the certificate is not valid X.509: {}", self.remedy);
+            self.unfit(path, text);
         }
         let point = tls_key.and_then(|key| ec_key::point(key.expose()));
         if point.is_some_and(|point| !contains(der, point)) {

@@ -56,6 +56,22 @@ fn a_certificate_that_the_ca_did_not_sign_is_told_and_replaced() {
     assert_eq!(findings(&capture, FindingKind::Certificate), [""; 0]);
 }
 
+/// The key and the names are intact, so a search for them notices nothing.
+#[test]
+fn a_certificate_that_does_not_parse_is_reported_and_replaced() {
+    let capture = Capture::unpack("3-unlocked");
+    let path = capture.dir().join("certificates/swarm-node.crt");
+    // The tag of the outermost sequence.
+    let mut text = fs::read(&path).unwrap();
+    text["-----BEGIN CERTIFICATE-----\n".len()] = b'B';
+    segment::replace(&path, &text);
+    let reported = findings(&capture, FindingKind::Certificate);
+    assert!(reported.iter().any(|text| text.contains("X.509")), "{reported:?}");
+    let directory = Directory::open(capture.dir(), None).unwrap();
+    directory.change(ManagerChange::Repair).and_then(Plan::apply).unwrap();
+    assert_eq!(findings(&capture, FindingKind::Certificate), [""; 0]);
+}
+
 #[test]
 fn files_that_dockerd_needs_are_missed_and_made_anew() {
     let capture = Capture::unpack("3-unlocked");
