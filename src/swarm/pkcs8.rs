@@ -16,8 +16,8 @@ use crate::secret::SecretBytes;
 /// The maximum number of PBKDF2 iterations, which takes a few seconds. Docker uses 2048. The limit is lower for
 /// fuzzing, which would otherwise find only slow inputs.
 const MAX_ITERATIONS: u32 = if cfg!(nodeseal_fuzzing) { 10_000 } else { 10_000_000 };
-/// The number of iterations that Docker uses.
-const ITERATIONS: u32 = 2048;
+/// The number of iterations that Docker uses. Fuzzing would spend its time on them.
+const ITERATIONS: u32 = if cfg!(nodeseal_fuzzing) { 1 } else { 2048 };
 const SALT_LEN: usize = 8;
 /// An upper bound on the encoded algorithm and its parameters, in bytes.
 const MAX_ALGORITHM: usize = 128;

@@ -16,8 +16,9 @@ use crate::length::wide;
 #[allow(unused_imports, reason = "for whole logs: what is salvaged or imported")]
 pub(crate) use writer::EtcdWriter;
 
-/// The size in bytes to which a segment is preallocated, and at which it is rolled.
-pub(crate) const SEGMENT_SIZE: u64 = 64_000_000;
+/// The size in bytes to which a segment is preallocated, and at which it is rolled. It is smaller for fuzzing,
+/// which would otherwise spend its time reading zeros.
+pub(crate) const SEGMENT_SIZE: u64 = if cfg!(nodeseal_fuzzing) { 8 << 10 } else { 64_000_000 };
 /// The number of frame bytes buffered before a write.
 const BUFFER: usize = 128 << 10;
 
