@@ -123,6 +123,8 @@ mod tree;
 
 pub use assigned::{Assigned, Changed, TaskSecrets};
 pub use error::DeliveryError;
+#[cfg(nodeseal_fuzzing)]
+pub(crate) use mountinfo::Mounts;
 pub use options::DeliveryOptions;
 pub use recover::Recovered;
 pub use report::{DeliveryReport, Missing};

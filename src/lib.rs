@@ -84,7 +84,7 @@ mod crypto;
 pub mod delivery;
 mod error;
 pub mod fs;
-#[cfg(all(nodeseal_fuzzing, feature = "swarm"))]
+#[cfg(all(nodeseal_fuzzing, feature = "cluster", feature = "delivery", feature = "swarm"))]
 #[doc(hidden)]
 pub mod fuzzing;
 #[doc = include_str!("glossary.md")]

@@ -60,6 +60,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+#[cfg(nodeseal_fuzzing)]
+pub(crate) use certificate::x509::Certificate;
 pub use change::{ChangeReport, ChangeStage, ManagerChange};
 pub use clean::Leftover;
 pub use directory::Directory;

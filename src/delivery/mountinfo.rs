@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, StatxFlags, statx};
 const LIST: &str = "/proc/thread-self/mountinfo";
 
 /// A snapshot of the mounts that the process sees. The list can be long, so it is read once for many lookups.
-pub(super) struct Mounts {
+pub(crate) struct Mounts {
     text: Vec<u8>,
     /// The byte range of each mount's line, by mount id.
     lines: BTreeMap<u64, Range<usize>>,
@@ -19,7 +19,10 @@ pub(super) struct Mounts {
 
 impl Mounts {
     pub(super) fn read() -> io::Result<Self> {
-        let text = fs::read(LIST)?;
+        fs::read(LIST).map(Self::new)
+    }
+
+    pub(crate) fn new(text: Vec<u8>) -> Self {
         let mut lines = BTreeMap::new();
         let mut start = 0;
         for line in text.split(|byte| *byte == b'\n') {
@@ -28,24 +31,27 @@ impl Mounts {
             }
             start += line.len() + 1;
         }
-        Ok(Self { text, lines })
+        Self { text, lines }
     }
 
     /// Returns the mount that an open file or directory is on.
     pub(super) fn of(&self, file: &OwnedFd) -> io::Result<Mount> {
-        let line = self.lines.get(&id(file)?).and_then(|line| self.text.get(line.clone()));
-        line.and_then(Mount::parse).ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.get(id(file)?).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<Mount> {
+        Mount::parse(self.text.get(self.lines.get(&id)?.clone())?)
     }
 }
 
 /// One line.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Mount {
+pub(crate) struct Mount {
     /// The mounted subtree of the file system, or `/` for all of it.
     root: String,
     options: Vec<String>,
     /// `true` if mounts below this one propagate elsewhere.
-    pub(super) shared: bool,
+    pub(crate) shared: bool,
     kind: String,
     source: String,
     super_options: Vec<String>,
@@ -78,12 +84,12 @@ impl Mount {
     }
 
     /// Returns `true` if this mounts an entire file system of the given type and source.
-    pub(super) fn is_whole(&self, kind: &str, source: &str) -> bool {
+    pub(crate) fn is_whole(&self, kind: &str, source: &str) -> bool {
         self.root == "/" && self.kind == kind && self.source == source
     }
 
     /// Returns `true` if its pages may reach swap.
-    pub(super) fn swaps(&self) -> bool {
+    pub(crate) fn swaps(&self) -> bool {
         self.kind == "tmpfs" && !self.has("noswap")
     }
 

@@ -5,7 +5,7 @@
 
 mod ca;
 mod validity;
-mod x509;
+pub(super) mod x509;
 
 use core::time::Duration;
 use std::path::{Path, PathBuf};

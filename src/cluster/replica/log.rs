@@ -136,7 +136,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn compact(&self, last: LogId) -> Result<()> {
+    pub(crate) fn compact(&self, last: LogId) -> Result<()> {
         let mut snapshot = self.log.write_snapshot()?;
         let bytes = self.view().encode();
         snapshot.write_all(bytes.expose()).map_err(Error::Stream)?;
