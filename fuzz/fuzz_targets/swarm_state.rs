@@ -1,18 +1,18 @@
 //! A manager's whole directory: log, snapshot and objects, put together from parts and then damaged.
 //!
 //! A log as a manager writes it must be read whole. And whatever is damaged in one place is reported,
-//! or changes nothing.
+//! or changes nothing. The doctor lists every entry that was written, and finds a flipped bit that matters.
 #![no_main]
 
 use std::collections::BTreeMap;
 
 use arbitrary::Arbitrary;
 use libfuzzer_sys::fuzz_target;
-use nodeseal::swarm::{Finding, ManagerState, Severity};
+use nodeseal::swarm::{FileDiagnosis, Finding, Health, ManagerState, Severity};
 use nodeseal_fuzz::segment::{CRC, ENTRY, METADATA, SNAPSHOT, STATE, Writer};
 use nodeseal_fuzz::swarm::{
-    DEK, boxed_record, bytes_field, content, disk, fernet_record, put, put_bytes, put_uint,
-    raft_snapshot, read, segment_path, snapshot_file, snapshot_path, uints,
+    DEK, boxed_record, bytes_field, content, diagnose, disk, fernet_record, put, put_bytes,
+    put_uint, raft_snapshot, segment_path, snapshot_file, snapshot_path, uints,
 };
 
 /// Zeros behind the last frame, in bytes.
@@ -73,7 +73,7 @@ fuzz_target!(|input: Input<'_>| {
     }
     let mut log = Log::default();
     let files = if input.genuine { log.genuine(&input) } else { log.any(&input) };
-    let state = read_files(&files);
+    let (state, diagnosis) = read_files(&files);
     if input.genuine {
         let secrets = state
             .objects
@@ -83,9 +83,15 @@ fuzz_target!(|input: Input<'_>| {
         assert_eq!(secrets.collect::<BTreeMap<_, _>>(), log.secrets);
         assert!(state.is_complete(), "{:?}", state.findings);
         assert!(!state.findings.iter().any(serious), "{:?}", state.findings);
+        let records = diagnosis.iter().flat_map(|file| &file.records);
+        let entries = records.filter_map(|record| Some((record.index?, record.status)));
+        assert!(entries.eq((1..=log.index).map(|index| (index, Health::Good))), "{diagnosis:?}");
     }
     if let Some(damage) = &input.damage {
-        let damaged = read_files(&damage.done(files));
+        let (damaged, diagnosis) = read_files(&damage.done(files));
+        if input.genuine && damage.is_flip() && !diagnosis.iter().any(blames_log) {
+            assert_eq!(content(&damaged.objects), content(&state.objects), "{diagnosis:?}");
+        }
         if input.genuine && damage.is_flip() && !damaged.findings.iter().any(serious) {
             assert_eq!(content(&damaged.objects), content(&state.objects), "silent damage");
             assert_eq!(damaged.raft.last_index, state.raft.last_index);
@@ -97,13 +103,17 @@ fn serious(finding: &Finding) -> bool {
     finding.severity >= Severity::Warning
 }
 
-fn read_files(files: &Files) -> ManagerState {
+fn blames_log(file: &FileDiagnosis) -> bool {
+    file.path.iter().any(|name| name == "raft") && file.status >= Health::Foreign
+}
+
+fn read_files(files: &Files) -> (ManagerState, Vec<FileDiagnosis>) {
     let disk = disk();
     files.iter().for_each(|(path, bytes)| put(&disk, path, bytes));
     if files.is_empty() {
         put(&disk, segment_path(0, 0), b"");
     }
-    read(&disk)
+    diagnose(&disk)
 }
 
 /// Writes segments, and keeps what should be in the state.

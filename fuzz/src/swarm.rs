@@ -10,7 +10,7 @@ use cbc::cipher::{BlockDecryptMut, BlockEncryptMut, KeyIvInit};
 use hmac::{Hmac, Mac};
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
-use nodeseal::swarm::{Directory, ManagerState, Objects};
+use nodeseal::swarm::{Diagnosis, Directory, FileDiagnosis, ManagerState, Objects};
 use sha2::Sha256;
 
 use crate::reference::{Key, open_secretbox, secretbox};
@@ -252,11 +252,21 @@ pub fn content(objects: &Objects) -> (String, Vec<u8>) {
 /// Its key file is [`KEY_FILE`], and there is a log or a snapshot.
 #[must_use]
 pub fn read(disk: &SimFs) -> ManagerState {
+    diagnose(disk).0
+}
+
+/// Like [`read`], and also returns the doctor's diagnosis of each file.
+#[must_use]
+pub fn diagnose(disk: &SimFs) -> (ManagerState, Vec<FileDiagnosis>) {
     let before = disk.paths();
     let location = Location::on(Arc::new(disk.clone()), DIR);
     let directory = Directory::open(location, None).expect("a manager's directory");
     let state = directory.state().expect("the key file is right");
-    let inspection = directory.inspect().expect("the folder can be read");
+    let Diagnosis { inspection, files, .. } = directory.diagnose().expect("it can be read");
+    for path in &before {
+        let diagnoses = files.iter().filter(|file| file.path == *path).count();
+        assert_eq!(diagnoses, 1, "{}", path.display());
+    }
     assert!(inspection.key_error.is_none());
     assert_eq!(inspection.raft, state.raft);
     assert_eq!(inspection.objects, Some(state.objects.counts()));
@@ -276,5 +286,5 @@ pub fn read(disk: &SimFs) -> ManagerState {
     assert_eq!(entries.by_algorithm.values().sum::<u64>(), entries.total);
     assert!(entries.opened_by_current.count + entries.unopened.count <= entries.total);
     assert!(raft.segments.iter().map(|segment| segment.entries).sum::<u64>() >= entries.total);
-    state
+    (state, files)
 }
