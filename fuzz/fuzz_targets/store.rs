@@ -5,6 +5,7 @@
 //! - a segment is replaced by the input;
 //! - frames of genuine segments are swapped, repeated, left out, altered or taken from an older copy,
 //!   their CRCs made right again;
+//! - the high-water mark or the snapshot is spliced with the input and with any file of any store;
 //! - or files are corrupted: up to four times a contiguous part of one of them, or all of it.
 #![no_main]
 
@@ -12,8 +13,9 @@ use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal_fuzz::segment::records;
+use nodeseal_fuzz::splice::splice;
 use nodeseal_fuzz::store::oracle::Trial;
-use nodeseal_fuzz::store::{Damage, Frames, Scene, scenes, segment_of};
+use nodeseal_fuzz::store::{Damage, Frames, Kind, Scene, scenes, segment_of};
 use nodeseal_fuzz::take;
 
 static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(scenes);
@@ -63,13 +65,28 @@ fn forge(scene: &Scene, mode: u8, rest: &[u8]) -> Option<(usize, Vec<u8>)> {
     Some((segment, segment_of(&frames)))
 }
 
+/// Returns a high-water mark or a snapshot that somebody wrote who has no key.
+fn forge_beside(scene: &Scene, mut rest: &[u8]) -> Option<(usize, Vec<u8>)> {
+    let [kind, other, file] = take::<3>(&mut rest).map(usize::from);
+    let kind = [Kind::HighWater, Kind::Snapshot][kind % 2];
+    let n = scene.files.iter().position(|file| file.kind == kind)?;
+    let others = &SCENES[other % SCENES.len()].files;
+    // From the end, where the files of these two kinds are.
+    let donor = &others[others.len() - 1 - file % others.len()];
+    Some((n, splice(&scene.files[n].bytes, &donor.bytes, rest)))
+}
+
 fuzz_target!(|data: &[u8]| {
     let mut rest = data;
     let [scene, mode, a, b, c, d] = take(&mut rest);
     let scene = &SCENES[usize::from(scene) % SCENES.len()];
     let mut contents = scene.contents();
     let lost_only = mode % 4 > 1;
-    if lost_only {
+    if mode % 8 == 7 {
+        // The segments are intact, so this may do no more harm than the loss of the file.
+        let Some((file, bytes)) = forge_beside(scene, rest) else { return };
+        contents[file] = Some(bytes);
+    } else if lost_only {
         for _ in 0..4 {
             let Some(damage) = Damage::take(&mut rest) else { break };
             damage.apply(scene, &mut contents);

@@ -7,10 +7,14 @@
 pub mod cluster;
 pub mod fixed;
 pub mod key_file;
+pub mod manager;
 pub mod reference;
 pub mod segment;
+pub mod splice;
+pub mod step;
 pub mod store;
 pub mod swarm;
+pub mod unlock;
 
 /// The first byte, which chooses what a target does with the others.
 #[must_use]

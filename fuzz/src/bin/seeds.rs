@@ -19,10 +19,12 @@ use nodeseal_fuzz::fixed::{self, ACTIVE, DEKS, KEK, RETIRING};
 use nodeseal_fuzz::key_file::Field;
 use nodeseal_fuzz::reference::{self, Key, Place, StreamFacts};
 use nodeseal_fuzz::segment::{self, ENTRY, Writer};
+use nodeseal_fuzz::step::Step;
 use nodeseal_fuzz::store::Damage;
 use nodeseal_fuzz::swarm::{
     self, DEK, Value, boxed_record, clear_record, fernet_record, fields, put_bytes, put_uint,
 };
+use nodeseal_fuzz::{manager, splice};
 
 /// The longest seed, in bytes.
 const LONGEST: usize = 64 << 10;
@@ -36,6 +38,8 @@ fn main() -> io::Result<()> {
     stores(&mut seeds);
     cluster(&mut seeds);
     swarm_made(&mut seeds);
+    parsers(&mut seeds);
+    lives(&mut seeds);
     captures(&mut seeds)?;
     seeds.write(&Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus"))
 }
@@ -231,6 +235,15 @@ fn stores(seeds: &mut Seeds) {
         let two = [Damage::encode(1, 0, 0, 200, 90), Damage::encode(2, 2, 9, 0, u16::MAX)];
         seeds.add("store", format!("lost-twice-{scene}"), damage(scene, &two.concat()));
     }
+    // The kind of file, then the store and the file that bytes are taken from.
+    for (name, files, edit) in [
+        ("foreign-mark", [0, 1, 2], splice::encode(0, 57, 0, 57)),
+        ("oversized-mark", [0, 0, 2], splice::encode(512, 0, 0, 512)),
+        ("foreign-snapshot", [1, 1, 1], splice::encode(0, u16::MAX, 0, u16::MAX)),
+        ("longer-snapshot", [1, 0, 1], splice::encode(4096, 0, 4096, u16::MAX)),
+    ] {
+        seeds.add("store", name, [&head(0, 7)[..], &files[..], &edit[..]].concat());
+    }
     let mut writer = Writer::default();
     writer.record(segment::CRC, b"");
     writer.record(segment::METADATA, b"nodeseal store 1\n0123456789abcdef");
@@ -238,6 +251,57 @@ fn stores(seeds: &mut Seeds) {
         writer.record(kind, &[kind as u8; 200]);
     }
     seeds.add("store", "raw", [&head(0, 0)[..], &[1], &writer.end()[..]].concat());
+}
+
+fn parsers(seeds: &mut Seeds) {
+    seeds.add("swarm_certificate", "node", manager::der(manager::CERTIFICATE));
+    seeds.add("swarm_certificate", "root", manager::der(manager::ROOT));
+
+    seeds.add("mountinfo", "line", "1 0 0:39 / /a\\040b ro shared:7 - tmpfs nodeseal rw,noswap\n");
+    seeds.add("mountinfo", "fields", "\x1c\0\0run/t1\0nodeseal\0\x20\0a - b\0 shared:1\n\0noswap");
+
+    let members: &[u8] = &[2, 1, 1, 2, 1, 2, 3, 1, 1, b'a', 2, 1, b'b', 3, 0];
+    seeds.add("raft_format", "entry", [1_u8, 0xac, 2, 1, 2, 1, 3, 7, 8, 9]);
+    seeds.add("raft_format", "members", [&[1, 5, 0, 2][..], members].concat());
+    seeds.add("raft_format", "vote", [1_u8, 1, 5, 1, 1, 1, 1, 4, 1, 3, 200, 1, 0]);
+    let meta = [&[1, 1, 5, 1, 1, 9, 1, 4, 1, 3, 2][..], members, &[1, b's'][..]].concat();
+    seeds.add("raft_format", "snapshot", meta);
+}
+
+/// Adds histories for the stateful targets, which define the numbers of their actions.
+fn lives(seeds: &mut Seeds) {
+    for (faulty, suffix) in [(false, "calm"), (true, "faulty")] {
+        let life = |actions: &[u8]| -> Vec<u8> {
+            let step = |(n, action): (u8, &u8)| Step::encode(*action, n, faulty.then_some(n));
+            (0..).zip(actions).flat_map(step).collect()
+        };
+        let mut add = |target: &'static str, name: &str, seed: Vec<u8>| {
+            seeds.add(target, format!("{name}-{suffix}"), seed);
+        };
+        add("key_life", "lock", with_mode(0, &life(&[0, 7, 5, 0, 3, 1, 2, 9, 8])));
+        add("key_life", "unlock", with_mode(1, &life(&[0, 4, 5, 0, 6, 1, 2, 9])));
+        add("replica", "secrets", life(&[0, 0, 1, 3, 10, 2, 9, 11]));
+        add("replica", "keys", life(&[0, 4, 5, 6, 8, 4, 9, 7, 9]));
+        add("swarm_change", "keys", life(&[1, 0, 1, 2, 3]));
+        add("swarm_change", "node", life(&[4, 5, 6, 7]));
+        add("swarm_change", "copies", life(&[8, 9, 10]));
+        for file in 0..3 {
+            let steps = life(&[0, 0, 2, 0, 3, 0]);
+            let (edit, text) = (splice::encode(90, 1, 0, 0), "\"\\\n\u{85}é".as_bytes());
+            let seed = [&[40, file, 6][..], &steps[..], &edit[..], text].concat();
+            add("audit_file", &format!("file-{file}"), seed);
+        }
+    }
+    #[rustfmt::skip]
+    let steps: &[[u8; 3]] = &[
+        [0, 0, 0], [0, 1, 1], [2, 0, 0], [0, 0, 0xf4], [3, 0, 0], [2, 0, 0], [7, 1, 0], [0, 2, 2], [2, 0, 0],
+        [1, 1, 0], [4, 0, 0], [2, 0, 0], [5, 0, 0], [0, 3, 0], [0, 0, 3], [2, 0, 0], [6, 0, 0],
+    ];
+    for (layout, name) in [(0, "linked"), (1, "plain")] {
+        let names = "t1\0key\0tls/cert\0tls\0../x".as_bytes();
+        let head = [layout, steps.len() as u8];
+        seeds.add("delivery", name, [&head[..], steps.as_flattened(), names].concat());
+    }
 }
 
 fn swarm_made(seeds: &mut Seeds) {

@@ -1,0 +1,139 @@
+//! The values that the raft adapters store, against a decoder that is written from the tables in their documentation.
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use nodeseal_raft::format::{
+    Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote,
+};
+
+const INDEX: u64 = 7;
+
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    /// Begins after the format's version.
+    fn new(bytes: &'a [u8]) -> Option<Self> {
+        let mut reader = Self(bytes);
+        (reader.byte()? == 1).then_some(reader)
+    }
+
+    /// Reads a value that nothing follows.
+    fn whole<T>(bytes: &'a [u8], read: fn(&mut Self) -> Option<T>) -> Option<T> {
+        let mut reader = Self::new(bytes)?;
+        let value = read(&mut reader)?;
+        reader.0.is_empty().then_some(value)
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        let (first, rest) = self.0.split_first()?;
+        self.0 = rest;
+        Some(*first)
+    }
+
+    fn flag(&mut self) -> Option<bool> {
+        self.byte().filter(|byte| *byte < 2).map(|byte| byte == 1)
+    }
+
+    /// Reads a varint of at most `len` bytes, which need not be the shortest.
+    fn varint(&mut self, len: u32) -> Option<u64> {
+        let mut value = 0_u128;
+        for n in 0..len {
+            let byte = self.byte()?;
+            value |= u128::from(byte & 0x7f) << (7 * n);
+            if byte < 0x80 {
+                return u64::try_from(value).ok();
+            }
+        }
+        None
+    }
+
+    fn number(&mut self) -> Option<u64> {
+        self.varint(10)
+    }
+
+    fn option<T>(&mut self, read: fn(&mut Self) -> Option<T>) -> Option<Option<T>> {
+        if self.flag()? { read(self).map(Some) } else { Some(None) }
+    }
+
+    fn list<T>(&mut self, read: fn(&mut Self) -> Option<T>) -> Option<Vec<T>> {
+        let count = self.number()?;
+        (0..count).map(|_| read(self)).collect()
+    }
+
+    fn text(&mut self) -> Option<String> {
+        String::from_utf8(self.list(Self::byte)?).ok()
+    }
+
+    fn leader(&mut self) -> Option<LeaderId<u64>> {
+        Some(LeaderId { term: self.number()?, node: self.option(Self::number)? })
+    }
+
+    fn id(&mut self) -> Option<LogId<u64>> {
+        Some(LogId { leader: self.leader()?, index: self.number()? })
+    }
+
+    fn vote(&mut self) -> Option<Vote<u64>> {
+        Some(Vote { leader: self.leader()?, committed: self.flag()? })
+    }
+
+    fn membership(&mut self) -> Option<Membership<u64, String>> {
+        let configs: Vec<Vec<u64>> = self.list(|reader| reader.list(Self::number))?;
+        let nodes: Vec<(u64, String)> =
+            self.list(|reader| Some((reader.number()?, reader.text()?)))?;
+        Some(Membership {
+            configs: configs.into_iter().map(|voters| voters.into_iter().collect()).collect(),
+            nodes: nodes.into_iter().collect(),
+        })
+    }
+
+    fn entry(&mut self) -> Option<Entry<u64, String, Vec<u8>>> {
+        let id = LogId { leader: self.leader()?, index: INDEX };
+        // Postcard reads a variant as a varint of 32 bits.
+        let payload = match self.varint(5)? {
+            0 => Payload::Blank,
+            1 => Payload::Normal(self.list(Self::byte)?),
+            2 => Payload::Membership(self.membership()?),
+            _ => return None,
+        };
+        Some(Entry { id, payload })
+    }
+
+    fn state(&mut self) -> Option<HardState<u64>> {
+        let vote = self.option(Self::vote)?;
+        Some(HardState { vote, committed: self.option(Self::id)?, purged: self.option(Self::id)? })
+    }
+
+    fn meta(&mut self) -> Option<SnapshotMeta<u64, String>> {
+        let (last, membership_at) = (self.option(Self::id)?, self.option(Self::id)?);
+        Some(SnapshotMeta { last, membership_at, membership: self.membership()?, id: self.text()? })
+    }
+}
+
+fuzz_target!(|data: &[u8]| {
+    let leader = Reader::new(data).and_then(|mut reader| reader.leader());
+    let id = leader.map(|leader| LogId { leader, index: INDEX });
+    assert_eq!(id, LogId::<u64>::of_entry(INDEX, data).ok());
+
+    let entry = Reader::whole(data, Reader::entry);
+    assert_eq!(entry, Entry::<u64, String, Vec<u8>>::decode(INDEX, data).ok());
+    if let Some(entry) = entry {
+        let mut bytes = Vec::<u8>::new();
+        entry.encode(&mut bytes).expect("it was decoded");
+        assert_eq!(Reader::whole(&bytes, Reader::entry), Some(entry));
+    }
+
+    // A new store has no vote.
+    let state = Reader::whole(data, Reader::state).or(data.is_empty().then(HardState::default));
+    assert_eq!(state, HardState::<u64>::decode(data).ok());
+    if let Some(state) = state {
+        let bytes = state.encode().expect("it was decoded");
+        assert_eq!(Reader::whole(&bytes, Reader::state), Some(state));
+    }
+
+    let meta = Reader::whole(data, Reader::meta);
+    assert_eq!(meta, SnapshotMeta::<u64, String>::decode(data).ok());
+    if let Some(meta) = meta {
+        let bytes = meta.encode().expect("it was decoded");
+        assert_eq!(Reader::whole(&bytes, Reader::meta), Some(meta));
+    }
+});
