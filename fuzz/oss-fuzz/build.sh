@@ -1,0 +1,14 @@
+#!/usr/bin/env bash
+# Builds every target for OSS-Fuzz, with its seed corpus.
+set -euo pipefail
+cd "$SRC/nodeseal"
+
+export RUSTFLAGS="--cfg nodeseal_fuzzing ${RUSTFLAGS:-}"
+cargo fuzz build -O --debug-assertions
+
+for source in fuzz/fuzz_targets/*.rs; do
+    target=$(basename "$source" .rs)
+    cp "fuzz/target/x86_64-unknown-linux-gnu/release/$target" "$OUT/"
+    zip -qjr "$OUT/${target}_seed_corpus.zip" "fuzz/corpus/$target"
+    printf '[libfuzzer]\nmax_len = 65536\n' >"$OUT/$target.options"
+done
