@@ -101,6 +101,9 @@ impl Held {
         if generation <= owner.confirmed {
             return Err(Refusal::Older);
         }
+        // The confirmation of `current` may be lost. A repeated offer must not bring back a share that is dropped
+        // here, because its answers would be counted from zero.
+        owner.confirmed = owner.confirmed.max(current);
         // Generations between the two belong to failed enrollments.
         owner.shares.retain(|held, _| *held == current || *held > generation);
         let (share, auth) = (share.duplicate(), auth.duplicate());

@@ -238,6 +238,18 @@ fn a_second_answer_raises_an_alarm_and_a_repeated_one_does_not() {
 }
 
 #[test]
+fn a_repeated_offer_does_not_bring_back_a_dropped_share() {
+    let (mut held, secret) = (held::Held::default(), random::key().unwrap());
+    let mut offer = |generations| held.offer(&id("a"), [7; 16], generations, &secret, &secret);
+    // Every confirmation is lost.
+    for generations in [(0, 1), (1, 2), (2, 3)] {
+        assert_eq!(offer(generations), Ok(()));
+    }
+    assert_eq!(offer((0, 1)), Err(held::Refusal::Older));
+    assert_eq!(offer((1, 2)), Ok(()), "the slot's own share is still held");
+}
+
+#[test]
 fn the_node_hears_of_a_copy_of_its_disk_that_was_started_once() {
     let net = Arc::new(Net::default());
     let [a, _b, _c] = ["a", "b", "c"].map(|name| net.machine(name));
