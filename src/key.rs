@@ -10,6 +10,8 @@ mod lock;
 pub mod lock_record;
 mod passphrase;
 mod recovery;
+#[cfg(test)]
+pub(crate) mod testing;
 mod unlock;
 
 pub(crate) use card::{Card, RECOVERY, SlotId, UNLOCK, auth, psk, seed};

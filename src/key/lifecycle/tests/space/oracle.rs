@@ -30,6 +30,9 @@ pub(super) enum File {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Oracle {
     pub(super) file: File,
+    /// The versions of the last lock record that was applied, and of its leak.
+    pub(super) applied: u64,
+    pub(super) leak: u64,
     /// The active DEK first, then in the machine's order.
     pub(super) deks: Vec<Known>,
     /// The attachment, and whether it was exposed.
@@ -65,6 +68,8 @@ impl Oracle {
         let slot = locked.then_some(KnownSlot { id: NAMES[CURRENT], exposed: false });
         Self {
             file: if locked { File::Locked } else { File::Clear },
+            applied: APPLIED,
+            leak: LEAK,
             deks: vec![Known { exposed: !locked, locked }],
             attached: None,
             slots: [slot, None, None],
@@ -79,7 +84,7 @@ impl Oracle {
         let answer = match action {
             Action::Record { newer: -1, rekey: Rekey::Leaked, .. } => Answer::LateLeak,
             Action::Record { newer: -1, .. } => {
-                Answer::Done(Reconciled::Stale { applied: APPLIED })
+                Answer::Done(Reconciled::Stale { applied: self.applied })
             }
             Action::Record { newer: 0, .. } if changes => Answer::Conflict,
             Action::Record { newer: 0, .. } if !action.leaks() => unchanged,
@@ -216,9 +221,8 @@ impl Oracle {
         self.attached = self.attached.map(|_| true);
     }
 
-    /// Returns the same with names and an order of its own: the machine treats all that are retiring alike.
+    /// Returns the same with each slot named after its role.
     pub(super) fn named(mut self) -> Self {
-        self.deks[1..].sort_unstable();
         for (slot, name) in self.slots.iter_mut().zip(NAMES) {
             slot.iter_mut().for_each(|slot| slot.id = name);
         }
