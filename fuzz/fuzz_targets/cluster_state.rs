@@ -4,18 +4,10 @@
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
-use nodeseal::audit::{Event, Sink};
 use nodeseal::cluster::{Cluster, Command, Filter, Request, TaskState};
 use nodeseal::grant::NodeProgress;
 use nodeseal::time::Time;
-
-struct Ignore;
-
-impl Sink for Ignore {
-    fn record(&self, _: &Event) -> nodeseal::Result<()> {
-        Ok(())
-    }
-}
+use nodeseal_fuzz::Ignore;
 
 fuzz_target!(|data: &[u8]| {
     let mut cluster = match Cluster::decode(data) {

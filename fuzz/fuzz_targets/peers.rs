@@ -4,21 +4,13 @@
 use std::sync::{Arc, LazyLock};
 
 use libfuzzer_sys::fuzz_target;
-use nodeseal::audit::{Event, Sink};
 use nodeseal::fs::SimFs;
 use nodeseal::id::NodeId;
 use nodeseal::keyring::{Location, Provider, WayError};
 use nodeseal::peers::{self, Holder, Link, Peer, Standing};
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
+use nodeseal_fuzz::Ignore;
 use nodeseal_fuzz::take;
-
-struct Ignored;
-
-impl Sink for Ignored {
-    fn record(&self, _: &Event) -> nodeseal::Result<()> {
-        Ok(())
-    }
-}
 
 /// Answers every question with the same bytes.
 struct Says(Vec<u8>);
@@ -36,7 +28,7 @@ fn keyring(disk: &SimFs) -> Keyring {
 }
 
 static HOLDER: LazyLock<Holder> =
-    LazyLock::new(|| Holder::new(&keyring(&SimFs::new()), Arc::new(Ignored)));
+    LazyLock::new(|| Holder::new(&keyring(&SimFs::new()), Arc::new(Ignore)));
 
 static DISK: LazyLock<SimFs> = LazyLock::new(|| {
     let disk = SimFs::new();

@@ -14,7 +14,9 @@ use nodeseal::fs::{Loss, SimFs};
 use nodeseal::fuzzing::{compact_replica, open_replica};
 use nodeseal::id::SecretId;
 use nodeseal::store::Options;
+use nodeseal::time::Time;
 use nodeseal::{LockRecord, Reason, Result, Store};
+use nodeseal_fuzz::Ignore;
 use nodeseal_fuzz::step::Step;
 use nodeseal_fuzz::unlock::{Keys, NO_KEY, at, create, key};
 
@@ -51,10 +53,11 @@ impl Facts {
     fn describe(&self, cluster: &Cluster) -> bool {
         cluster.lock_record().map_or(0, |record| record.version()) == u64::from(self.version)
             && cluster.secrets(&Filter::default()).len() == self.secrets.len()
-            && self
-                .secrets
-                .iter()
-                .all(|(name, n)| cluster.has_payload(&id(name), &payload(name, *n)))
+            && self.secrets.iter().all(|(name, n)| {
+                cluster
+                    .has_payload(&id(name), &payload(name, *n), Time::now(), "fuzz", &Ignore)
+                    .unwrap()
+            })
     }
 }
 

@@ -16,6 +16,15 @@ pub mod store;
 pub mod swarm;
 pub mod unlock;
 
+/// An audit sink that drops every event.
+pub struct Ignore;
+
+impl nodeseal::audit::Sink for Ignore {
+    fn record(&self, _: &nodeseal::audit::Event) -> nodeseal::Result<()> {
+        Ok(())
+    }
+}
+
 /// The first byte, which chooses what a target does with the others.
 #[must_use]
 pub fn split_mode(data: &[u8]) -> (u8, &[u8]) {
