@@ -1,7 +1,7 @@
 //! Tests real states with one fault each: corruption and loss must be reported to the exact entry.
 
+mod directory;
 mod entries;
-mod folder;
 mod frames;
 mod segments;
 mod snapshots;
