@@ -15,7 +15,7 @@ pub struct Capture {
     pub expected: Value,
 }
 
-/// The names of all captures.
+/// Returns the names of all captures.
 pub fn all() -> Vec<String> {
     let folders = std::fs::read_dir(data()).unwrap().map(Result::unwrap);
     let folders = folders.filter(|entry| entry.file_type().unwrap().is_dir());
@@ -54,7 +54,7 @@ impl Capture {
         self.folder.path().join("swarm")
     }
 
-    /// The unlock key, also where the capture is not locked: `None` then.
+    /// Returns the unlock key, or `None` if the capture is not locked.
     pub fn key(&self) -> Option<UnlockKey> {
         let text = self.expected["unlock_key"].as_str().filter(|text| !text.is_empty())?;
         Some(UnlockKey::from_text(text).unwrap())

@@ -1,4 +1,4 @@
-//! A model of what a store holds, and of the changes of it.
+//! A model of a store's contents and of the changes to them.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use nodeseal::seal::{Era, LogId};
 use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
-/// Every era begins so: the bytes of an entry's frame are known by it on a disk.
+/// The base of every era. Its bytes identify an entry's frame on a disk.
 pub const ERA: u64 = 0x4e53_4541_4c00_0000;
 /// The stored bytes that all eras share.
 pub const ERA_BYTES: [u8; 5] = [0x4c, 0x41, 0x45, 0x53, 0x4e];
@@ -31,20 +31,20 @@ pub struct Model {
     pub vote: u64,
     /// The number of each metadata value, by name.
     pub meta: BTreeMap<String, u64>,
-    /// The last entry that it covers, and its number.
+    /// The index and era of the last entry that the snapshot covers, and the snapshot's number.
     pub snapshot: Option<((u64, u64), u64)>,
 }
 
-/// One change.
+/// A change to the store.
 #[derive(Debug, Clone, Default)]
 pub struct Op {
     /// The first index to remove.
     pub truncate: Option<u64>,
-    /// First index, how many, era.
+    /// The first index, number and era of the entries to append.
     pub append: Option<(u64, u64, u64)>,
     /// The new commit index.
     pub committed: Option<u64>,
-    /// With the snapshot's number.
+    /// The last index that a new snapshot covers, and its number.
     pub snapshot: Option<(u64, u64)>,
     /// The last index to purge.
     pub purge: Option<u64>,
@@ -66,7 +66,7 @@ pub fn payload(index: u64, era: u64) -> Vec<u8> {
     fill(format!("entry {index} of era {era} "), len)
 }
 
-/// The content of a snapshot.
+/// Returns the contents of a snapshot.
 pub fn content(number: u64) -> Vec<u8> {
     fill(format!("number {number} of snapshots "), 50 + number * 7_919 % 90_000)
 }
@@ -130,7 +130,7 @@ impl Model {
         }
     }
 
-    /// The change that makes a store of `self` one of what follows after `op`.
+    /// Adds `op` to `change`, for a store that matches this model.
     pub fn change(&self, op: &Op, mut change: Change) -> Result<Change, Error> {
         let mut next = self.clone();
         next.apply(op);
@@ -168,7 +168,7 @@ impl Model {
         id(self.id_at(op.snapshot.unwrap().0))
     }
 
-    /// Everything that a store holds, every byte of it compared with what was written.
+    /// Reads a store's contents, and compares every byte with what was written.
     pub fn of(store: &Store) -> Result<Self, String> {
         let state = store.state();
         let mut found = Self {

@@ -32,8 +32,8 @@ impl As {
     }
 }
 
-/// Runs `test` as root and as the root of a user namespace, in a process of its own each. What the
-/// machine does not allow is passed over, and said.
+/// Runs `test` as root and as the root of a user namespace, each in its own process. Prints
+/// `SKIPPED` for a namespace that the machine does not allow.
 pub fn in_namespaces(name: &str, test: impl FnOnce(As)) {
     for who in [As::Root, As::User] {
         if env::var(WHO).is_ok_and(|set| set == who.name()) {
@@ -62,7 +62,7 @@ pub fn in_namespaces(name: &str, test: impl FnOnce(As)) {
     }
 }
 
-/// This test again as a child, to be killed: `child` runs in it and does not return.
+/// Returns a command that runs the test `name` in a child process, with the given role.
 pub fn child(name: &str, role: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args([name, "--exact", "--nocapture"]).env("NODESEAL_TEST_ROLE", role);

@@ -1,8 +1,8 @@
 //! The expected contents of a store: a file of the operations that were begun and acknowledged, kept apart
 //! from the store.
 //!
-//! The operations have one order, and each is one change of the log. So an opened store must be
-//! what the model is after some operation that is not before the last one acknowledged.
+//! The operations are totally ordered, and each is one change of the log. An opened store must therefore match
+//! the model after the last acknowledged operation, or after a later one.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -19,11 +19,11 @@ use crate::model::{ERA, Model, Op};
 pub struct Oracle {
     /// The operations that were begun, in order.
     pub ops: Vec<Op>,
-    /// The number of an operation, from 1 on, and where the disk was when it was acknowledged.
+    /// The number of each acknowledged operation, starting at 1, and the disk's position at that time.
     pub acks: Vec<(usize, u64)>,
 }
 
-/// The directory of a node, its key file and its store, and the oracle's file elsewhere.
+/// A node's key file and store, and its oracle file, which is stored elsewhere.
 #[derive(Debug, Clone)]
 pub struct Node {
     /// The directory with the keys and the store.
@@ -51,21 +51,20 @@ impl Oracle {
         oracle
     }
 
-    /// The last operation that had been acknowledged when the disk was at `position`.
+    /// Returns the last operation that had been acknowledged when the disk was at `position`.
     pub fn acknowledged(&self, position: u64) -> usize {
         let before = self.acks.iter().filter(|(_, at)| *at <= position);
         before.map(|(number, _)| *number).max().unwrap_or_default()
     }
 
-    /// The model after the first `count` operations.
+    /// Returns the model after the first `count` operations.
     pub fn model(&self, count: usize) -> Model {
         let mut model = Model::default();
         self.ops.iter().take(count).for_each(|op| model.apply(op));
         model
     }
 
-    /// After how many operations the model is what was found, if that is one not before
-    /// `acknowledged`.
+    /// Returns the number of operations, at least `acknowledged`, after which the model equals `found`.
     pub fn reached(&self, acknowledged: usize, found: &Model) -> Result<usize, String> {
         let mut model = self.model(acknowledged);
         let mut at = acknowledged;
@@ -131,8 +130,8 @@ impl Node {
         OpenOptions::new().append(true).create(true).open(&self.oracle).unwrap()
     }
 
-    /// Compares the store, opened twice, with the oracle, `acknowledged` being the last operation
-    /// that must be there. Returns after which operation it is.
+    /// Opens the store twice and compares it with the oracle. Returns the number of operations that it contains,
+    /// which must be at least `acknowledged`.
     pub fn check(&self, oracle: &Oracle, acknowledged: usize) -> Result<usize, String> {
         let mut reached = acknowledged;
         for time in ["first", "second"] {
@@ -140,14 +139,14 @@ impl Node {
                 .open(true)
                 .map_err(|e| format!("{time} opening, after {acknowledged}: {e}"))?;
             let found = Model::of(&store).map_err(|e| format!("{time} opening: {e}"))?;
-            // The second time nothing may have gone or come.
+            // The second open must not lose anything that the first one found.
             reached =
                 oracle.reached(reached, &found).map_err(|e| format!("{time} opening: {e}"))?;
         }
         Ok(reached)
     }
 
-    /// The store takes another change, which is there when it is opened again.
+    /// Checks that the store accepts another change, and still has it when it is reopened.
     pub fn continues(&self, model: &Model) -> Result<(), String> {
         let append = Some((model.last.0 + 1, 2, model.last.1.max(ERA) + 1));
         let op = Op { append, vote: Some(model.vote + 1), ..Op::default() };

@@ -1,4 +1,4 @@
-//! Segments taken apart and put together again, written apart from the library's own reader.
+//! Parses and rebuilds Swarm segments, independently of the library.
 
 use std::fs::{self, OpenOptions};
 use std::ops::Range;
@@ -28,7 +28,7 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Index of an entry.
+    /// Returns the entry's index.
     pub fn index(&self) -> u64 {
         assert_eq!(self.kind, ENTRY);
         let (mut index, mut at) = (0, 0);
@@ -69,12 +69,12 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(u8::try_from(value).unwrap());
 }
 
-/// The only segment of a log.
+/// Returns the path of a log's only segment.
 pub fn only(dir: &Path) -> PathBuf {
     dir.join("raft/wal-v3-encrypted/0000000000000000-0000000000000000.wal")
 }
 
-/// The frames of an undamaged segment.
+/// Returns the frames of an intact segment.
 pub fn frames(path: &Path) -> Vec<Frame> {
     let file = fs::File::open(path).unwrap();
     let mut frames = Vec::new();
@@ -104,7 +104,7 @@ pub fn frames(path: &Path) -> Vec<Frame> {
     frames
 }
 
-/// A segment with these frames, its chain going on from `chain`; gives the chain's end.
+/// Encodes a segment whose checksum continues from `chain`, and returns it with the final checksum.
 pub fn encode(frames: &[Frame], mut chain: u32) -> (Vec<u8>, u32) {
     let mut segment = Vec::new();
     for frame in frames {
@@ -151,7 +151,7 @@ pub fn flip(path: &Path, at: u64) {
     overwrite(path, at, &[byte[0] ^ 0x10]);
 }
 
-/// Cuts a file off.
+/// Truncates a file.
 pub fn cut(path: &Path, len: u64) {
     OpenOptions::new().write(true).open(path).unwrap().set_len(len).unwrap();
 }

@@ -8,14 +8,14 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-/// Unmounted when it is dropped.
+/// A tmpfs that is unmounted on drop.
 #[derive(Debug)]
 pub struct Tmpfs {
     dir: TempDir,
 }
 
 impl Tmpfs {
-    /// `None` where it cannot be mounted; the output then says so.
+    /// Mounts a tmpfs. If that fails, prints `SKIPPED` and returns `None`.
     #[expect(clippy::explicit_write, reason = "the test runner keeps what `eprintln!` writes")]
     pub fn mount(mebibytes: u64) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
@@ -43,7 +43,7 @@ impl Tmpfs {
         assert!(out.status.success(), "{out:?}");
     }
 
-    /// Free room, in bytes.
+    /// Returns the free space in bytes.
     pub fn free(&self) -> u64 {
         let df = ["--output=avail", "-B1"];
         let out = Command::new("df").args(df).arg(self.path()).output().unwrap();
@@ -57,7 +57,7 @@ impl Drop for Tmpfs {
     }
 }
 
-/// Every file below a directory, and its content.
+/// Returns the contents of every file below a directory, by path.
 pub fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap() {

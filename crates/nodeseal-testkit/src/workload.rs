@@ -1,5 +1,5 @@
-//! Eight threads that use a store in every way, in a process of their own; each change is reported to
-//! the oracle before it is made, and when it was acknowledged.
+//! A child process in which eight threads exercise a store. Each change is reported to the oracle
+//! before it is made, and again when it is acknowledged.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -30,12 +30,12 @@ fn var(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// Numbers that look random and are the same for the same seed.
+/// A seeded pseudorandom number generator.
 #[derive(Debug)]
 pub struct Draw(pub u64);
 
 impl Draw {
-    /// A number below `end`.
+    /// Returns a number less than `end`.
     pub const fn below(&mut self, end: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -52,13 +52,13 @@ type Failed = Box<dyn std::error::Error>;
 pub struct Workload {
     /// The node to work on.
     pub node: Node,
-    /// A file that says where the disk is.
+    /// A file that holds the disk's current position.
     pub position: Option<PathBuf>,
     /// The seed of the random operations.
     pub seed: u64,
     /// The number of changes to make, or 0 for no limit.
     pub changes: u64,
-    /// Nothing but appends.
+    /// `true` if the workload only appends.
     pub appends: bool,
 }
 
@@ -82,7 +82,7 @@ impl Workload {
         command.spawn().unwrap()
     }
 
-    /// Does the work, if this is the process for it; else `false`.
+    /// Runs the workload if this is the workload process, and returns `false` otherwise.
     pub fn run_here() -> bool {
         let Some(dir) = var(DIR) else { return false };
         let node = Node { dir: dir.into(), oracle: var(ORACLE).unwrap().into() };
@@ -128,7 +128,7 @@ impl Workload {
 /// The state that puts operations in order.
 struct Order {
     model: Model,
-    /// Of the last operation.
+    /// The number of the last operation.
     number: usize,
     draw: Draw,
 }
@@ -271,7 +271,7 @@ fn append(draw: &mut Draw, model: &Model) -> Op {
     Op { append: Some((model.last.0 + 1, 1 + draw.below(3), era)), ..Op::default() }
 }
 
-/// Something that an engine may do next.
+/// Returns a random operation that an engine could perform next.
 pub fn draw_op(draw: &mut Draw, model: &Model) -> Op {
     let (last, committed) = (model.last.0, model.committed.0);
     let mut op = match draw.below(20) {
