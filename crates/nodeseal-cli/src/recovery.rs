@@ -123,7 +123,7 @@ fn page(share: &RecoveryShare, count: u8) -> SecretBytes {
     // Writing to a string does not fail.
     let _ = writeln!(
         head,
-        "Recovery key, share {} of {count}. Any {} of them give the key back.\nSet {}\n",
+        "Recovery key, share {} of {count}. Any {} of them recover the key.\nSet {}\n",
         share.number(),
         share.threshold(),
         share.fingerprint(),
