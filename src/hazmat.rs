@@ -45,8 +45,8 @@ pub fn secretbox_open(
     secretbox::open(key.expose(), nonce, tag, data)
 }
 
-/// Returns the kernel that seals and opens on this machine: `avx512`, `avx512-integers`, `avx512f`, `avx2` or
-/// `portable`.
+/// Returns the kernel that seals and opens on this machine: `avx512`, `avx512-integers`, `avx512f`, `avx2`,
+/// `avx2-integers` or `portable`.
 #[must_use]
 pub fn kernel() -> &'static str {
     Kernel::current().name()

@@ -3,9 +3,10 @@
 //! | kernel | needs | Salsa20 | Poly1305 |
 //! |---|---|---|---|
 //! | `avx512` | AVX-512 F, BW, VL, IFMA | 2 to 8 blocks by diagonals; 16 by lanes | eight blocks, or messages, by lanes |
-//! | `avx512-integers` | the same | the same, and subkeys on integers | the same |
+//! | `avx512-integers` | the same | subkey and block 0 on integers; 4 blocks by diagonals; 16 by lanes | the same |
 //! | `avx512f` | AVX-512 F, BW, VL | the same | eight blocks by lanes |
 //! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks by lanes |
+//! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same |
 //! | `portable` | nothing | one block on integers; 4 by lanes of SSE2 or NEON, at first with one beside | one block on integers |
 //!
 //! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
@@ -143,7 +144,7 @@ impl Kernel {
             .flatten()
             .map(Self::Avx512)
             .chain(Avx512f::detect().map(Self::Avx512f))
-            .chain(Avx2::detect().map(Self::Avx2));
+            .chain(Avx2::detect().into_iter().flatten().map(Self::Avx2));
         #[cfg(not(target_arch = "x86_64"))]
         let vector = core::iter::empty();
         vector.chain([Self::Portable])
@@ -158,7 +159,9 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             Self::Avx512f(_) => "avx512f",
             #[cfg(target_arch = "x86_64")]
-            Self::Avx2(_) => "avx2",
+            Self::Avx2(Avx2 { chains_on_integers: false }) => "avx2",
+            #[cfg(target_arch = "x86_64")]
+            Self::Avx2(_) => "avx2-integers",
             Self::Portable => "portable",
         }
     }
@@ -170,10 +173,13 @@ impl Kernel {
             vector::family().to_string(),
             match self {
                 Self::Avx512(Avx512 { chains_on_integers: true }) => {
-                    "has AVX-512, and takes a chain of steps faster on integers than in vectors"
+                    "has AVX-512, and runs dependent steps faster on integers than in vectors"
                 }
                 Self::Avx512(_) => "has AVX-512 F, BW, VL and IFMA",
                 Self::Avx512f(_) => "has AVX-512 F, BW and VL, and no IFMA",
+                Self::Avx2(Avx2 { chains_on_integers: true }) => {
+                    "has AVX2, and runs dependent steps faster on integers than in vectors"
+                }
                 Self::Avx2(_) => "has AVX2, and not all of AVX-512 F, BW and VL",
                 Self::Portable => "has no AVX2",
             },
@@ -191,13 +197,20 @@ impl Kernel {
         }
         match self {
             #[cfg(target_arch = "x86_64")]
-            Self::Avx512(Avx512 { chains_on_integers }) => {
-                avx512::depth(call) + if chains_on_integers { 512 } else { 0 }
-            }
+            Self::Avx512(Avx512 { chains_on_integers: true }) => avx512::integers::depth(call),
+            #[cfg(target_arch = "x86_64")]
+            Self::Avx512(_) => avx512::depth(call),
             #[cfg(target_arch = "x86_64")]
             Self::Avx512f(_) => avx512::basic::depth(call),
             #[cfg(target_arch = "x86_64")]
-            Self::Avx2(_) => avx2::depth(call),
+            Self::Avx2(Avx2 { chains_on_integers }) => match call {
+                Call::Seal(..=portable::SHORT) | Call::Open(..=portable::SHORT)
+                    if chains_on_integers =>
+                {
+                    1280
+                }
+                _ => avx2::depth(call),
+            },
             Self::Portable => portable::depth(call),
         }
     }

@@ -74,6 +74,11 @@ fn line(figure: &Figure) -> String {
     )
 }
 
+/// Returns the kernel's name without its variant. The variant that the processor prefers comes first among the figures.
+fn instructions(figure: &Figure) -> &'static str {
+    figure.kernel.unwrap_or_default().trim_end_matches("-integers")
+}
+
 fn label(figure: &Figure) -> String {
     [figure.name, figure.kernel.unwrap_or_default()].join(" ").trim_end().into()
 }
@@ -111,7 +116,7 @@ fn table(figures: &[Figure]) {
                 let find = |name, kernel| {
                     let is = |figure: &&Figure| {
                         (figure.path, figure.name, figure.size) == (path, name, size)
-                            && figure.kernel.unwrap_or_default() == kernel
+                            && instructions(figure) == kernel
                     };
                     figures.iter().find(is)
                 };

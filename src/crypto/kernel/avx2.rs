@@ -17,7 +17,7 @@ use super::{Call, Message};
 use crate::crypto::TAG_LEN;
 use crate::crypto::verdict::equal;
 
-pub(super) use self::lanes::at;
+pub(super) use self::lanes::{at, sixteen};
 pub(super) use self::stream::stream;
 
 /// The maximum length at which a message is encrypted with blocks of diagonals, in bytes: the first half of block 0 is

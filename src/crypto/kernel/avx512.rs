@@ -3,6 +3,7 @@
 mod abreast;
 pub(super) mod basic;
 mod fours;
+pub(super) mod integers;
 mod lanes;
 mod pairs;
 mod poly;
@@ -189,7 +190,7 @@ pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn seal_near(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
     let mut first = [0; 64];
-    let blocks = lanes::near::<false>(key, suffix, &mut first);
+    let ((), blocks) = lanes::near(key, suffix, |zero| zero.finish(&mut first));
     let (poly, _) = split(&first);
     let powers = Powers::new(poly.r);
     xor_near(load512(&first), blocks, data);
@@ -200,7 +201,7 @@ fn seal_near(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn open_near(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     let mut first = [0; 64];
-    let blocks = lanes::near::<true>(key, suffix, &mut first);
+    let ((), blocks) = lanes::near(key, suffix, |zero| zero.finish(&mut first));
     let (poly, _) = split(&first);
     let right = equal(tag, authenticate_with(&Powers::new(poly.r), poly, data));
     if right {

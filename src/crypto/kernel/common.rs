@@ -49,9 +49,9 @@ impl Common {
         Self { input, x, column4, row8, row12 }
     }
 
-    /// Computes the block at `counter`, and leaves its second half out unless it is `whole`.
+    /// Returns the quarters of the block at `counter`. The last two are meaningless unless it is `whole`.
     #[inline(always)]
-    fn block(&self, counter: u32, whole: bool, out: &mut [u8; 64]) {
+    fn block(&self, counter: u32, whole: bool) -> [u128; 4] {
         let mut start = self.input;
         start[8] = counter;
         let mut block = Block { start, x: self.first_round(counter) };
@@ -68,13 +68,11 @@ impl Common {
         quarter(x, [15, 3, 7, 11]);
         quarter(x, [0, 1, 2, 3]);
         quarter(x, [5, 6, 7, 4]);
-        let (first, second) = out.split_at_mut(32);
-        add(&x[..8], &start[..8], first);
         if whole {
             quarter(x, [10, 11, 8, 9]);
             quarter(x, [15, 12, 13, 14]);
-            add(&x[8..], &start[8..], second);
         }
+        block.quarters()
     }
 
     /// Returns the block at `counter` after the first double round.
@@ -96,20 +94,11 @@ impl Common {
     }
 }
 
-/// Computes block 0, and as much of block 1 as a message of `len` bytes needs.
-#[inline(never)]
-pub(super) fn two(start: &[u32; 16], len: usize, [zero, one]: &mut [[u8; 64]; 2]) {
-    let common = Common::from(*start);
-    common.block(0, true, zero);
-    if len > 32 {
-        common.block(1, len > 64, one);
-    }
-}
-
-/// The bytes of the words' sums.
+/// Returns the quarters of block 0, and as many of block 1 as a message of `len` bytes needs.
 #[inline(always)]
-fn add(x: &[u32], start: &[u32], out: &mut [u8]) {
-    for ((out, x), start) in out.as_chunks_mut::<4>().0.iter_mut().zip(x).zip(start) {
-        *out = x.wrapping_add(*start).to_le_bytes();
-    }
+pub(super) fn two(start: [u32; 16], len: usize) -> [u128; 8] {
+    let common = Common::from(start);
+    let [a, b, c, d] = common.block(0, true);
+    let [e, f, g, h] = if len > 32 { common.block(1, len > 64) } else { [0; 4] };
+    [a, b, c, d, e, f, g, h]
 }

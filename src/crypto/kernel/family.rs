@@ -26,7 +26,7 @@ impl Family {
         Self { vendor, family, model: high | model }
     }
 
-    /// Returns `true` if subkey derivation was measured to be faster on integers than with AVX-512.
+    /// Returns `true` if such steps were measured to be faster on integers than in vectors.
     pub(super) fn chains_on_integers(self) -> bool {
         // Zen 5: 63 ns instead of 123.
         self.vendor == *b"AuthenticAMD" && self.family == 0x1a

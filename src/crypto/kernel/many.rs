@@ -21,7 +21,13 @@ const FILLED: usize = 12;
 /// The operations that a kernel provides for batches.
 pub(super) trait Lanes: Copy {
     /// The blocks at the first `used` places.
-    fn at(self, key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]);
+    fn blocks(
+        self,
+        key: &[u8; 32],
+        places: &Places<LANES>,
+        used: usize,
+        out: &mut [[u8; 64]; LANES],
+    );
 
     /// XORs the stream from block `counter` onward into `data`.
     fn stream(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
@@ -61,7 +67,7 @@ pub(super) fn run<L: Lanes>(
         let mut shared = plans.iter().enumerate().flat_map(|(at, plan)| plan.shared(at));
         pass.fill(&mut shared, group);
         // Blocks 0 of the group, and what else there is room for.
-        lanes.at(key, &pass.places, pass.used, &mut firsts);
+        lanes.blocks(key, &pass.places, pass.used, &mut firsts);
         if way == Direction::Open {
             authenticate(lanes, &firsts, group, |tag, made| equal(tag, made));
         }
@@ -72,7 +78,7 @@ pub(super) fn run<L: Lanes>(
         }
         pass.finish(lanes, &firsts, group.len(), group);
         while pass.fill(&mut shared, group) {
-            lanes.at(key, &pass.places, pass.used, &mut stream);
+            lanes.blocks(key, &pass.places, pass.used, &mut stream);
             pass.finish(lanes, &stream, 0, group);
         }
         if way == Direction::Seal {

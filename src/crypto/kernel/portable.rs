@@ -1,13 +1,13 @@
 //! The kernel for every processor: blocks on integers, and four at once where the architecture has vectors
 //! in any case.
 
-use super::words::{self, block, xor, xor_whole};
+use super::words::{self, block, derived, xor, xor_quarters, xor_whole};
 use super::{Call, Message, Poly64, common, fours};
 use crate::crypto::TAG_LEN;
 use crate::crypto::verdict::equal;
 
 /// The maximum length at which a message takes two blocks, in bytes: the first half of block 0 is the authenticator's.
-const SHORT: usize = 2 * 64 - 32;
+pub(super) const SHORT: usize = 2 * 64 - 32;
 /// The maximum length that [`fours::first`] covers.
 const NEAR: usize = 5 * 64 - 32;
 
@@ -26,19 +26,17 @@ pub(super) use super::words::derive;
 
 /// Seals `data` under a subkey.
 pub(super) fn seal(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
-    let stream = Stream::new(key, suffix);
     match data.len() {
-        ..=SHORT => stream.seal(Stream::two, data),
-        _ => stream.seal(Stream::more, data),
+        ..=SHORT => seal_short(key, suffix, data),
+        _ => Stream::new(key, suffix).seal(data),
     }
 }
 
 /// Opens `data` under a subkey if the tag is authentic.
 pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
-    let stream = Stream::new(key, suffix);
     match data.len() {
-        ..=SHORT => stream.open(Stream::two, tag, data),
-        _ => stream.open(Stream::more, tag, data),
+        ..=SHORT => open_short(key, suffix, tag, data),
+        _ => Stream::new(key, suffix).open(tag, data),
     }
 }
 
@@ -49,9 +47,7 @@ pub(super) fn derive_seal(
     suffix: &[u8; 8],
     data: &mut [u8],
 ) -> [u8; TAG_LEN] {
-    let mut subkey = [0; 32];
-    derive(key, prefix, &mut subkey);
-    seal(&subkey, suffix, data)
+    seal(&derived(key, prefix), suffix, data)
 }
 
 /// Opens `data` under the subkey of `key` and `prefix` if the tag is authentic.
@@ -62,9 +58,7 @@ pub(super) fn derive_open(
     tag: &[u8; TAG_LEN],
     data: &mut [u8],
 ) -> bool {
-    let mut subkey = [0; 32];
-    derive(key, prefix, &mut subkey);
-    open(&subkey, suffix, tag, data)
+    open(&derived(key, prefix), suffix, tag, data)
 }
 
 /// Seals each of `messages` under a subkey.
@@ -92,7 +86,24 @@ pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     Poly64::from_key(key).tag(data)
 }
 
-/// The stream of one message.
+#[inline(never)]
+fn seal_short(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
+    let [r, pad, stream @ ..] = common::two(words::start(key, suffix), data.len());
+    xor_quarters(data, &stream);
+    Poly64::new(r, pad).tag(data)
+}
+
+#[inline(never)]
+fn open_short(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
+    let [r, pad, stream @ ..] = common::two(words::start(key, suffix), data.len());
+    let right = equal(tag, Poly64::new(r, pad).tag(data));
+    if right {
+        xor_quarters(data, &stream);
+    }
+    right
+}
+
+/// The stream of a longer message.
 struct Stream {
     /// The initial state of its blocks, without the counter.
     start: [u32; 16],
@@ -104,46 +115,21 @@ impl Stream {
         Self { start: words::start(key, suffix) }
     }
 
-    /// Seals `data`; `first` makes the first blocks for its length.
     #[inline(never)]
-    fn seal<const N: usize>(
-        &self,
-        first: impl Fn(&Self, usize) -> [[u8; 64]; N],
-        data: &mut [u8],
-    ) -> [u8; TAG_LEN] {
-        let first = first(self, data.len());
+    fn seal(&self, data: &mut [u8]) -> [u8; TAG_LEN] {
+        let first = fours::first(&self.start);
         self.apply(&first, data);
         authenticator(&first).tag(data)
     }
 
-    /// Opens `data` likewise if the tag is authentic.
     #[inline(never)]
-    fn open<const N: usize>(
-        &self,
-        first: impl Fn(&Self, usize) -> [[u8; 64]; N],
-        tag: &[u8; TAG_LEN],
-        data: &mut [u8],
-    ) -> bool {
-        let first = first(self, data.len());
+    fn open(&self, tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
+        let first = fours::first(&self.start);
         let right = equal(tag, authenticator(&first).tag(data));
         if right {
             self.apply(&first, data);
         }
         right
-    }
-
-    /// Returns block 0 and what `len` bytes take of block 1.
-    #[inline(always)]
-    fn two(&self, len: usize) -> [[u8; 64]; 2] {
-        let mut out = [[0; 64]; 2];
-        common::two(&self.start, len, &mut out);
-        out
-    }
-
-    /// As many blocks as are made at once.
-    #[inline(always)]
-    fn more(&self, _: usize) -> [[u8; 64]; fours::FIRST] {
-        fours::first(&self.start)
     }
 
     /// XORs the stream after the authenticator's key, which begins with `first`, into `data`.

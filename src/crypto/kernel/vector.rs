@@ -3,28 +3,32 @@
 
 use core::arch::x86_64::__cpuid;
 
-use super::avx512::basic;
+use super::avx512::{basic, integers};
 use super::family::Family;
 use super::many::{ABREAST, Direction, LANES, Lanes};
-use super::words;
-use super::{Message, Places, avx2, avx512};
+use super::words::{self, derived};
+use super::{Message, Places, avx2, avx512, portable};
 use crate::crypto::TAG_LEN;
 
 /// The processor has AVX-512 F, BW, VL and IFMA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Avx512 {
-    /// `true` if subkeys are derived on integers.
+    /// `true` if subkeys, and block 0 of short messages, are computed on integers.
     pub(super) chains_on_integers: bool,
 }
 
 impl Avx512 {
-    /// Detects processor and operating system support. Returns both ways to derive a subkey, the faster one first.
+    /// Detects processor and operating system support. Returns both variants, the faster one first.
     pub(super) fn detect() -> Option<[Self; 2]> {
-        (Avx512f::detect().is_some() && is_x86_feature_detected!("avx512ifma")).then(|| {
-            let integers = family().chains_on_integers();
-            [integers, !integers].map(|chains_on_integers| Self { chains_on_integers })
-        })
+        (Avx512f::detect().is_some() && is_x86_feature_detected!("avx512ifma"))
+            .then(|| both_ways().map(|chains_on_integers| Self { chains_on_integers }))
     }
+}
+
+/// Returns both values of `chains_on_integers`, the faster one first.
+fn both_ways() -> [bool; 2] {
+    let integers = family().chains_on_integers();
+    [integers, !integers]
 }
 
 /// Identifies the processor.
@@ -40,7 +44,7 @@ pub(super) fn family() -> Family {
 pub(crate) struct Avx512f(());
 
 impl Avx512f {
-    /// Like [`Avx512::detect`].
+    /// Detects processor and operating system support.
     pub(super) fn detect() -> Option<Self> {
         (is_x86_feature_detected!("avx512f")
             && is_x86_feature_detected!("avx512bw")
@@ -51,12 +55,16 @@ impl Avx512f {
 
 /// The processor has AVX2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Avx2(());
+pub(crate) struct Avx2 {
+    /// `true` if messages of up to two blocks are computed on integers, and batches two passes at a time.
+    pub(super) chains_on_integers: bool,
+}
 
 impl Avx2 {
     /// Like [`Avx512::detect`].
-    pub(super) fn detect() -> Option<Self> {
-        is_x86_feature_detected!("avx2").then_some(Self(()))
+    pub(super) fn detect() -> Option<[Self; 2]> {
+        is_x86_feature_detected!("avx2")
+            .then(|| both_ways().map(|chains_on_integers| Self { chains_on_integers }))
     }
 }
 
@@ -96,6 +104,7 @@ messages!(Avx512f, basic);
 messages!(Avx2, avx2);
 
 methods! { Avx512, avx512;
+    fn at(key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]);
     fn derive_in_vectors(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]);
     fn derive_and_seal(
         key: &[u8; 32], prefix: &[u8; 16], suffix: &[u8; 8], data: &mut [u8]
@@ -106,6 +115,7 @@ methods! { Avx512, avx512;
 }
 
 methods! { Avx512f, basic;
+    fn at(key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]);
     fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]);
     fn derive_seal(
         key: &[u8; 32], prefix: &[u8; 16], suffix: &[u8; 8], data: &mut [u8]
@@ -135,7 +145,8 @@ impl Avx512 {
         data: &mut [u8],
     ) -> [u8; TAG_LEN] {
         if self.chains_on_integers {
-            self.seal(&derived(key, prefix), suffix, data)
+            // SAFETY: as in `methods`.
+            unsafe { integers::derive_seal(key, prefix, suffix, data) }
         } else {
             self.derive_and_seal(key, prefix, suffix, data)
         }
@@ -151,7 +162,8 @@ impl Avx512 {
         data: &mut [u8],
     ) -> bool {
         if self.chains_on_integers {
-            self.open(&derived(key, prefix), suffix, tag, data)
+            // SAFETY: as in `methods`.
+            unsafe { integers::derive_open(key, prefix, suffix, tag, data) }
         } else {
             self.derive_and_open(key, prefix, suffix, tag, data)
         }
@@ -161,6 +173,18 @@ impl Avx512 {
 /// Without rotations a vector takes four steps where an integer takes three: subkeys are derived on
 /// integers.
 impl Avx2 {
+    #[inline]
+    fn at(self, key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]) {
+        // SAFETY: as in `methods`.
+        unsafe {
+            if self.chains_on_integers && used > LANES / 2 {
+                avx2::sixteen(key, places, out);
+            } else {
+                avx2::at(key, places, used, out);
+            }
+        }
+    }
+
     #[inline]
     pub(super) fn derive(self, key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
         words::derive(key, input, out);
@@ -174,7 +198,11 @@ impl Avx2 {
         suffix: &[u8; 8],
         data: &mut [u8],
     ) -> [u8; TAG_LEN] {
-        self.seal(&derived(key, prefix), suffix, data)
+        if self.chains_on_integers && data.len() <= portable::SHORT {
+            portable::derive_seal(key, prefix, suffix, data)
+        } else {
+            self.seal(&derived(key, prefix), suffix, data)
+        }
     }
 
     #[inline]
@@ -186,16 +214,12 @@ impl Avx2 {
         tag: &[u8; TAG_LEN],
         data: &mut [u8],
     ) -> bool {
-        self.open(&derived(key, prefix), suffix, tag, data)
+        if self.chains_on_integers && data.len() <= portable::SHORT {
+            portable::derive_open(key, prefix, suffix, tag, data)
+        } else {
+            self.open(&derived(key, prefix), suffix, tag, data)
+        }
     }
-}
-
-/// Returns a subkey, derived on integers.
-#[inline(always)]
-fn derived(key: &[u8; 32], prefix: &[u8; 16]) -> [u8; 32] {
-    let mut subkey = [0; 32];
-    words::derive(key, prefix, &mut subkey);
-    subkey
 }
 
 /// Batches on a kernel of vectors.
@@ -215,15 +239,14 @@ macro_rules! batches {
 
         impl Lanes for $token {
             #[inline]
-            fn at(
+            fn blocks(
                 self,
                 key: &[u8; 32],
                 places: &Places<LANES>,
                 used: usize,
                 out: &mut [[u8; 64]; LANES],
             ) {
-                // SAFETY: as in `methods`.
-                unsafe { $kernel::at(key, places, used, out) }
+                self.at(key, places, used, out);
             }
 
             #[inline]

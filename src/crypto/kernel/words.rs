@@ -87,6 +87,15 @@ impl Block {
         }
     }
 
+    /// Returns the block as four little-endian numbers. Unlike its bytes they stay in registers: a load that spans
+    /// several stored words has to wait until those reach the cache.
+    #[inline(always)]
+    pub(super) fn quarters(&self) -> [u128; 4] {
+        let word = |i: usize| u128::from(self.x[i].wrapping_add(self.start[i])) << (i % 4 * 32);
+        let quarter = |i| word(i) | word(i + 1) | word(i + 2) | word(i + 3);
+        [quarter(0), quarter(4), quarter(8), quarter(12)]
+    }
+
     /// The block's bytes.
     #[inline(always)]
     pub(super) fn finish(self, out: &mut [u8; 64]) {
@@ -122,12 +131,37 @@ pub(super) fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
     }
 }
 
+/// Like [`derive`], but returns the subkey.
+#[inline(always)]
+pub(super) fn derived(key: &[u8; 32], input: &[u8; 16]) -> [u8; 32] {
+    let mut subkey = [0; 32];
+    derive(key, input, &mut subkey);
+    subkey
+}
+
 /// XORs `stream` into `data`, up to the shorter length.
 #[inline(always)]
 pub(super) fn xor(data: &mut [u8], stream: &[u8]) {
     for (byte, stream) in data.iter_mut().zip(stream) {
         *byte ^= stream;
     }
+}
+
+/// XORs the quarters of blocks into the beginning of `data`, and returns the rest.
+#[inline(always)]
+pub(super) fn xor_quarters<'a>(mut data: &'a mut [u8], stream: &[u128]) -> &'a mut [u8] {
+    for quarter in stream {
+        if data.len() < 16 {
+            xor(data, &quarter.to_le_bytes());
+            return &mut [];
+        }
+        let (bytes, rest) = data.split_at_mut(16);
+        if let Some(bytes) = bytes.first_chunk_mut() {
+            *bytes = (u128::from_le_bytes(*bytes) ^ quarter).to_le_bytes();
+        }
+        data = rest;
+    }
+    data
 }
 
 /// XORs a block into the beginning of `data`, up to the shorter length.

@@ -42,19 +42,31 @@ macro_rules! quarter_round {
     };
 }
 
-macro_rules! double_round {
+macro_rules! columns {
     ($x:ident) => {
         quarter_round!($x, 0, 4, 8, 12);
         quarter_round!($x, 5, 9, 13, 1);
         quarter_round!($x, 10, 14, 2, 6);
         quarter_round!($x, 15, 3, 7, 11);
+    };
+}
+
+macro_rules! rows {
+    ($x:ident) => {
         quarter_round!($x, 0, 1, 2, 3);
         quarter_round!($x, 5, 6, 7, 4);
         quarter_round!($x, 10, 11, 8, 9);
         quarter_round!($x, 15, 12, 13, 14);
     };
 }
-pub(super) use {double_round, quarter_round};
+
+macro_rules! double_round {
+    ($x:ident) => {
+        columns!($x);
+        rows!($x);
+    };
+}
+pub(super) use {columns, double_round, quarter_round, rows};
 
 /// Adds the blocks' initial state, and turns words of blocks into blocks of words.
 #[inline]
@@ -133,6 +145,36 @@ pub(in crate::crypto::kernel) fn at(
         out.as_chunks_mut().0.iter_mut().zip(places).take(used.div_ceil(EIGHT))
     {
         eight(key, nonces, counters, out);
+    }
+}
+
+/// Computes the blocks at all sixteen places, as two passes that alternate round by round.
+///
+/// If a vector step takes two cycles, the four quarter-rounds of one pass cannot keep the vector units busy.
+#[inline(never)]
+#[target_feature(enable = "avx2")]
+pub(in crate::crypto::kernel) fn sixteen(
+    key: &[u8; 32],
+    places: &Places<16>,
+    out: &mut [[u8; 64]; 16],
+) {
+    let input = words::start(key, &[0; 8]);
+    let (nonces, counters) = (places.nonces.as_chunks().0, places.counters.as_chunks().0);
+    let begin = |input, i: usize| start(input, halves(&nonces[i]), halves(&counters[i]));
+    let mut passes = [begin(input, 0), begin(input, 1)];
+    for _ in 0..10 {
+        // Going through memory after each round spills less than the compiler would.
+        let [x, y] = &mut passes;
+        columns!(x);
+        columns!(y);
+        black_box(&mut passes);
+        let [x, y] = &mut passes;
+        rows!(x);
+        rows!(y);
+        black_box(&mut passes);
+    }
+    for (i, (x, out)) in passes.iter().zip(out.as_chunks_mut().0).enumerate() {
+        finish::<false>(x, &begin(*black_box(&input), i), out);
     }
 }
 

@@ -2,7 +2,9 @@
 
 use core::arch::x86_64::*;
 
-use super::lanes::{EIGHT, Words, double_round, finish, quarter_round, spread, step};
+use super::lanes::{
+    EIGHT, Words, columns, double_round, finish, quarter_round, rows, spread, step,
+};
 use super::rows::{FEW, few, turn};
 use crate::crypto::kernel::common::Common;
 use crate::crypto::kernel::memory::{load256, store256};

@@ -42,9 +42,20 @@ impl<const N: usize> Wide<N> {
 #[inline]
 #[target_feature(enable = "avx512f,avx512vl")]
 pub(super) fn blocks<const N: usize>(rows: Rows) -> [[__m512i; 4]; N] {
+    blocks_beside(rows, 0, || {})
+}
+
+/// Like [`blocks`], from counter `first`. Calls `beside` after each of the ten double rounds.
+#[inline]
+#[target_feature(enable = "avx512f,avx512vl")]
+pub(super) fn blocks_beside<const N: usize>(
+    rows: Rows,
+    first: i32,
+    mut beside: impl FnMut(),
+) -> [[__m512i; 4]; N] {
     let [a, b, c, d] = [rows.a, rows.b, rows.c, rows.d].map(|row| _mm512_broadcast_i32x4(row));
     let mut counters = [_mm512_setzero_si512(); N];
-    for (i, counters) in (0i32..).step_by(4).zip(&mut counters) {
+    for (i, counters) in (first..).step_by(4).zip(&mut counters) {
         let [n0, n1, n2, n3] = [i, i + 1, i + 2, i + 3];
         *counters = _mm512_setr_epi32(n0, 0, 0, 0, n1, 0, 0, 0, n2, 0, 0, 0, n3, 0, 0, 0);
     }
@@ -53,6 +64,7 @@ pub(super) fn blocks<const N: usize>(rows: Rows) -> [[__m512i; 4]; N] {
     for _ in 0..10 {
         wide.round();
         wide.round();
+        beside();
     }
     let mut out = [[_mm512_setzero_si512(); 4]; N];
     for i in 0..N {

@@ -130,15 +130,15 @@ fn halves_of(numbers: &[u64; LANES]) -> [__m512i; 2] {
 #[repr(align(64))]
 pub(super) struct Waiting([[u8; 64]; LANES]);
 
-/// Computes blocks 1 to 16, and block 0 in parallel on the integer units. Passing the sixteen to `call`, word by word,
-/// gives each copy of this function a single caller and keeps them in registers.
+/// Computes blocks 1 to 16, and block 0 in parallel on the integer units. Passing them to `call`, the sixteen word by
+/// word, gives each copy of this function a single caller and keeps them in registers.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn beside<T>(
+fn beside<Z, T>(
     key: &[u8; 32],
     suffix: &[u8; 8],
-    zero: &mut [u8; 64],
-    call: impl FnOnce(Words) -> T,
+    zero: impl FnOnce(Block) -> Z,
+    call: impl FnOnce(Z, Words) -> T,
 ) -> T {
     let (nonce, counters) = (nonce(suffix), counters(1));
     let mut x = start(key, nonce, counters);
@@ -147,28 +147,27 @@ fn beside<T>(
         double_round(&mut x);
         beside.double_round();
     }
-    beside.finish(zero);
-    call(sum(x, start_again(key, nonce, counters)))
+    call(zero(beside), sum(x, start_again(key, nonce, counters)))
 }
 
 /// Computes block 0 and the pending blocks 1 to 16.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn first(key: &[u8; 32], suffix: &[u8; 8], zero: &mut [u8; 64]) -> Waiting {
-    beside(key, suffix, zero, |words| wait(words))
+    beside(key, suffix, |block| block.finish(zero), |(), words| wait(words))
 }
 
-/// Computes block 0, and blocks 1 to 16 in registers.
+/// Returns what `zero` makes of block 0, and blocks 1 to 16 in registers.
 ///
-/// `OPEN` gives sealing and opening a copy each. A shared one is not inlined and returns its blocks through memory.
+/// Each caller's closure gives it a copy of its own. A shared one is not inlined and returns its blocks through memory.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-pub(super) fn near<const OPEN: bool>(
+pub(super) fn near<Z>(
     key: &[u8; 32],
     suffix: &[u8; 8],
-    zero: &mut [u8; 64],
-) -> [__m512i; LANES] {
-    beside(key, suffix, zero, |words| all(words))
+    zero: impl FnOnce(Block) -> Z,
+) -> (Z, [__m512i; LANES]) {
+    beside(key, suffix, zero, |zero, words| (zero, all(words)))
 }
 
 /// XORs the stream into `data` from byte `at`. The pending blocks start at `counter`. Calls `encrypted` along the way

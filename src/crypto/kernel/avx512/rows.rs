@@ -102,6 +102,20 @@ macro_rules! turn {
 }
 
 impl Rows {
+    /// Returns the diagonals of a matrix of words.
+    #[inline]
+    #[target_feature(enable = "avx512f,avx512vl")]
+    pub(super) fn new(words: &[u32; 16]) -> Self {
+        let word = |i: usize| words[i].cast_signed();
+        let row = |a, b, c, d| _mm_setr_epi32(word(a), word(b), word(c), word(d));
+        Self {
+            a: row(0, 5, 10, 15),
+            b: row(4, 9, 14, 3),
+            c: row(8, 13, 2, 7),
+            d: row(12, 1, 6, 11),
+        }
+    }
+
     /// A round, and the turn that makes the next one a round of the other kind.
     #[inline]
     #[target_feature(enable = "avx512f,avx512vl")]

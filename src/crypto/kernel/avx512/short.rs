@@ -88,11 +88,19 @@ fn integer(x: __m128i) -> u128 {
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn xor_from_half(blocks: &[__m512i], data: &mut [u8]) {
+    // The second half of each block, and the first of the next.
+    let shifted = blocks.iter().enumerate().map(|(i, block)| {
+        _mm512_shuffle_i64x2::<0b01_00_11_10>(*block, *blocks.get(i + 1).unwrap_or(block))
+    });
+    xor_blocks(shifted, data);
+}
+
+/// XORs `blocks` into `data`, up to the shorter length.
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+pub(super) fn xor_blocks(blocks: impl IntoIterator<Item = __m512i>, data: &mut [u8]) {
     let mut rest = data;
-    for (i, block) in blocks.iter().enumerate() {
-        // The second half of this block, the first of the next.
-        let next = blocks.get(i + 1).unwrap_or(block);
-        let stream = _mm512_shuffle_i64x2::<0b01_00_11_10>(*block, *next);
+    for stream in blocks {
         let (chunk, more) = rest.split_at_mut(rest.len().min(64));
         match chunk.as_chunks_mut::<64>() {
             ([chunk], _) => store512(chunk, _mm512_xor_si512(load512(chunk), stream)),

@@ -1,0 +1,160 @@
+//! Single messages on a processor that runs dependent steps faster on integers than in vectors.
+//!
+//! The subkey and block 0 are computed on the integer units, and stay in registers if the message is short. Running
+//! block 0 beside the others also slows the filling of the vector scheduler, which doubles vector latency on Zen 5.
+
+use core::arch::x86_64::*;
+
+use super::rows::Rows;
+use super::short::xor_blocks;
+use super::{NEAR, Powers, authenticate_with, fours, lanes, open_long, room, seal_long, xor_near};
+use crate::crypto::TAG_LEN;
+use crate::crypto::kernel::poly64::{Poly64, halves};
+use crate::crypto::kernel::words::{self, Block, derived, xor_quarters};
+use crate::crypto::kernel::{Call, portable};
+use crate::crypto::verdict::equal;
+
+/// The maximum length at which a message needs only block 0, and no vectors, in bytes.
+const ONE: usize = room(1);
+const BEYOND_ONE: usize = ONE + 1;
+/// The maximum length at which a message is encrypted with block 0 and four blocks of diagonals, in bytes.
+const FIVE: usize = room(5);
+const BEYOND_FIVE: usize = FIVE + 1;
+
+/// Returns the maximum stack use of a call, in bytes.
+pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
+    match call {
+        Call::Derive | Call::Seal(..=FIVE) => 1024,
+        Call::Seal(..=NEAR) | Call::Open(..=FIVE) => 1280,
+        Call::Open(..=NEAR) => 2560,
+        _ => super::depth(call) + 512,
+    }
+}
+
+/// Seals `data` under the subkey of `key` and `prefix`.
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+pub(in crate::crypto::kernel) fn derive_seal(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    data: &mut [u8],
+) -> [u8; TAG_LEN] {
+    match data.len() {
+        ..=ONE => portable::derive_seal(key, prefix, suffix, data),
+        BEYOND_ONE..=FIVE => seal_five(key, prefix, suffix, data),
+        BEYOND_FIVE..=NEAR => seal_near(key, prefix, suffix, data),
+        _ => seal_long(&derived(key, prefix), suffix, data),
+    }
+}
+
+/// Opens `data` under the subkey of `key` and `prefix` if the tag is authentic.
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+pub(in crate::crypto::kernel) fn derive_open(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    tag: &[u8; TAG_LEN],
+    data: &mut [u8],
+) -> bool {
+    match data.len() {
+        ..=ONE => portable::derive_open(key, prefix, suffix, tag, data),
+        BEYOND_ONE..=FIVE => open_five(key, prefix, suffix, tag, data),
+        BEYOND_FIVE..=NEAR => open_near(key, prefix, suffix, tag, data),
+        _ => open_long(&derived(key, prefix), suffix, tag, data),
+    }
+}
+
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+fn seal_five(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    data: &mut [u8],
+) -> [u8; TAG_LEN] {
+    let ([r, pad, head @ ..], blocks) = five::<false>(key, prefix, suffix);
+    xor_blocks(blocks, xor_quarters(data, &head));
+    Poly64::new(r, pad).tag(data)
+}
+
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+fn open_five(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    tag: &[u8; TAG_LEN],
+    data: &mut [u8],
+) -> bool {
+    let ([r, pad, head @ ..], blocks) = five::<true>(key, prefix, suffix);
+    let right = equal(tag, Poly64::new(r, pad).tag(data));
+    if right {
+        xor_blocks(blocks, xor_quarters(data, &head));
+    }
+    right
+}
+
+/// Returns the quarters of block 0, and blocks 1 to 4. `OPEN` gives each caller a copy, as in [`lanes::near`].
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+fn five<const OPEN: bool>(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+) -> ([u128; 4], [__m512i; 4]) {
+    let mut zero = Block::from(words::start(&derived(key, prefix), suffix));
+    let [blocks] = fours::blocks_beside(Rows::new(&zero.start), 1, || zero.double_round());
+    (zero.quarters(), blocks)
+}
+
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+fn seal_near(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    data: &mut [u8],
+) -> [u8; TAG_LEN] {
+    let ([r, pad, head @ ..], blocks) =
+        lanes::near(&derived(key, prefix), suffix, |zero| zero.quarters());
+    let poly = Poly64::new(r, pad);
+    let powers = Powers::new(poly.r);
+    xor_near(second_half(head), blocks, data);
+    authenticate_with(&powers, poly, data)
+}
+
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+fn open_near(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    tag: &[u8; TAG_LEN],
+    data: &mut [u8],
+) -> bool {
+    let ([r, pad, head @ ..], blocks) =
+        lanes::near(&derived(key, prefix), suffix, |zero| zero.quarters());
+    let poly = Poly64::new(r, pad);
+    let right = equal(tag, authenticate_with(&Powers::new(poly.r), poly, data));
+    if right {
+        xor_near(second_half(head), blocks, data);
+    }
+    right
+}
+
+/// Returns a block that ends with these two quarters.
+#[inline]
+#[target_feature(enable = "avx512f")]
+fn second_half([third, fourth]: [u128; 2]) -> __m512i {
+    let ([a, b], [c, d]) = (halves(third), halves(fourth));
+    _mm512_setr_epi64(
+        0,
+        0,
+        0,
+        0,
+        a.cast_signed(),
+        b.cast_signed(),
+        c.cast_signed(),
+        d.cast_signed(),
+    )
+}
