@@ -44,7 +44,8 @@ impl Subkey {
         call(&subkey)
     }
 
-    /// Returns the subkey as a key of its own, for another round of `HSalsa20`.
+    /// Returns the subkey's bytes.
+    #[cfg(test)]
     pub(crate) fn as_key(&self) -> &[u8; KEY_LEN] {
         &self.0
     }

@@ -118,17 +118,15 @@ impl<'a> Batch<'a> {
         if records.is_empty() {
             return Ok(SealedBatch { buffer, records, in_flight: None });
         }
-        let in_flight = log.seal_checked(records.len(), |sealer| {
-            let mut rest = buffer.expose_mut();
-            let parts = records.iter().map(|(id, range)| {
-                let whole = core::mem::take(&mut rest);
-                let (record, more) =
-                    whole.split_at_mut_checked(range.len()).ok_or_else(Misuse::buffer)?;
-                rest = more;
-                Ok((*id, record))
-            });
-            sealer.seal_all(after.era, parts)
-        })?;
+        let mut rest = buffer.expose_mut();
+        let parts = records.iter().map(|(id, range)| {
+            let whole = core::mem::take(&mut rest);
+            let (record, more) =
+                whole.split_at_mut_checked(range.len()).ok_or_else(Misuse::buffer)?;
+            rest = more;
+            Ok((*id, record))
+        });
+        let in_flight = log.seal_checked(after.era, parts)?;
         Ok(SealedBatch { buffer, records, in_flight: Some(in_flight) })
     }
 }

@@ -3,9 +3,10 @@
 use core::fmt;
 
 use super::log_id::{Era, LogId, Rising};
-use super::record::{self, Eras, Sealer};
+use super::record::{self, Eras};
 use super::{InFlight, RECORD, key, named};
-use crate::crypto::{random, secretbox};
+use crate::crypto::random;
+use crate::crypto::secretbox::{self, Subkey};
 use crate::error::{Error, Result};
 use crate::key::DekId;
 use crate::keyring::{Keyspace, LiveDek};
@@ -90,23 +91,26 @@ impl Log {
             rising = rising.then(*id)?;
             record::check(record)?;
         }
-        self.seal_checked(records.len(), |sealer| {
-            let records = records.iter_mut().map(|(id, record)| Ok((*id, &mut **record)));
-            sealer.seal_all(after.era, records)
-        })
+        self.seal_checked(
+            after.era,
+            records.iter_mut().map(|(id, record)| Ok((*id, &mut **record))),
+        )
     }
 
-    /// Lets `seal` seal `count` records that were checked already.
-    pub(super) fn seal_checked(
+    /// Seals records that were checked already; `prev` is the era before the first.
+    pub(super) fn seal_checked<'r>(
         &self,
-        count: usize,
-        seal: impl FnOnce(&Sealer<'_>) -> Result<()>,
+        prev: Era,
+        records: impl ExactSizeIterator<Item = Result<(LogId, &'r mut [u8])>>,
     ) -> Result<InFlight> {
-        let pin = self.keyspace.shared().acquire(wide(count))?;
-        let key = key(&self.keyspace, pin.dek(), RECORD);
+        let pin = self.keyspace.shared().acquire(wide(records.len()))?;
         // Drawn here, where all plaintexts are at hand, and kept nowhere: neither a fork nor a
         // counter can repeat it.
-        seal(&Sealer::new(&key, record::head(pin.dek().id(), random::array()?)))?;
+        let head = record::head(pin.dek().id(), random::array()?);
+        let derive = |eras, prefix: &_, subkey: &mut Subkey| {
+            self.with_key(pin.dek(), eras, |key| subkey.set(key, prefix));
+        };
+        record::seal_all(derive, &head, prev, records)?;
         Ok(InFlight(pin))
     }
 
@@ -159,8 +163,12 @@ impl Log {
         after: LogId,
         records: &mut [(LogId, &mut [u8])],
     ) -> Result<(), (usize, Error)> {
-        let key = |id| Ok(key(&self.keyspace, &*self.keyspace.shared().find(id)?, RECORD));
-        record::open_all(key, after.era, records)
+        let derive = |dek, eras, prefix: &_, subkey: &mut Subkey| {
+            let dek = self.keyspace.shared().find(dek)?;
+            self.with_key(&dek, eras, |key| subkey.set(key, prefix));
+            Ok(())
+        };
+        record::open_all(derive, after.era, records)
     }
 
     /// Re-seals a record in place under the active DEK. Returns `None` if it already uses that DEK.

@@ -11,54 +11,42 @@
 //! `K = HKDF(DEK, "record", 0x01, cluster, node, keyspace id)`, `K' = HSalsa20(K, era ‖ prev)`, both u64
 //! little-endian; the record is a NaCl secretbox under `K'` with the nonce `prefix ‖ index`.
 
-use std::sync::Arc;
-
 use super::log_id::{Era, LogId};
 use super::{MAX_PLAINTEXT, NAME_LEN, RECORD, named, put_name};
 use crate::crypto::TAG_LEN;
 use crate::crypto::secretbox::{self, Message, NONCE_LEN, PREFIX_LEN, SUFFIX_LEN, Subkey};
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
-use crate::secret::{KEY_LEN, SecretKey};
+use crate::secret::KEY_LEN;
 
 /// The number of bytes that a record adds to its plaintext.
 pub const RECORD_OVERHEAD: usize = NAME_LEN + PREFIX_LEN + TAG_LEN;
 
-/// Seals the records of one call, which all have one prefix.
-pub(super) struct Sealer<'a> {
-    key: &'a SecretKey,
-    head: Head,
-}
-
-impl<'a> Sealer<'a> {
-    pub(super) const fn new(key: &'a SecretKey, head: Head) -> Self {
-        Self { key, head }
-    }
-
-    /// Seals records that were checked, as [`seal`] does; `prev` is the era before the first.
-    pub(super) fn seal_all<'r>(
-        &self,
-        mut prev: Era,
-        records: impl Iterator<Item = Result<(LogId, &'r mut [u8])>>,
-    ) -> Result<()> {
-        let mut group = Group::default();
-        let mut run = Run::default();
-        for record in records {
-            let (id, record) = record?;
-            let eras = (id.era, prev);
-            let same = run.of.as_ref() == Some(&eras);
-            if group.is_full() || !same {
-                group.take(&run, Subkey::seal_many);
-            }
-            if !same {
-                run.begin(eras, self.key, eras, prefix(&self.head));
-            }
-            group.push(suffix(id), put_head(&self.head, record)?);
-            prev = id.era;
+/// Seals records that were checked, as [`seal`] does; `prev` is the era before the first. `derive` fills in the subkey
+/// for a prefix and two eras.
+pub(super) fn seal_all<'r>(
+    derive: impl Fn(Eras, &[u8; PREFIX_LEN], &mut Subkey),
+    head: &Head,
+    mut prev: Era,
+    records: impl Iterator<Item = Result<(LogId, &'r mut [u8])>>,
+) -> Result<()> {
+    let (mut group, mut run) = (Group::default(), None);
+    for record in records {
+        let (id, record) = record?;
+        let eras = (id.era, prev);
+        let same = run == Some(eras);
+        if group.is_full() || !same {
+            group.take(Subkey::seal_many);
         }
-        group.take(&run, Subkey::seal_many);
-        Ok(())
+        if !same {
+            derive(eras, prefix(head), &mut group.subkey);
+            run = Some(eras);
+        }
+        group.push(suffix(id), put_head(head, record)?);
+        prev = id.era;
     }
+    group.take(Subkey::seal_many);
+    Ok(())
 }
 
 /// The bytes before the tag: format, DEK id and prefix.
@@ -93,35 +81,13 @@ pub(super) fn seal(key: &[u8; KEY_LEN], head: &Head, id: LogId, record: &mut [u8
 /// The eras of a record and of the one before it.
 pub(super) type Eras = (Era, Era);
 
-/// The keys of records that follow each other and share what `T` says, filled in where they are.
-struct Run<T> {
-    of: Option<T>,
-    /// The log's key between the two eras.
-    eras: Subkey,
-    /// The same, with the prefix.
-    subkey: Subkey,
-}
-
-impl<T> Default for Run<T> {
-    fn default() -> Self {
-        Self { of: None, eras: Subkey::default(), subkey: Subkey::default() }
-    }
-}
-
-impl<T> Run<T> {
-    fn begin(&mut self, of: T, key: &SecretKey, eras: Eras, prefix: &[u8; PREFIX_LEN]) {
-        self.eras.set(key.expose(), &era_bytes(eras));
-        self.subkey.set(self.eras.as_key(), prefix);
-        self.of = Some(of);
-    }
-}
-
 /// The maximum number of records that are sealed or opened in one call.
 const GROUP: usize = 32;
 
 /// Records under one subkey, to be sealed or opened in one go.
 #[derive(Default)]
 struct Group<'r> {
+    subkey: Subkey,
     messages: [Message<'r>; GROUP],
     used: usize,
 }
@@ -140,11 +106,11 @@ impl<'r> Group<'r> {
     }
 
     /// Has `call` work on them, empties the group, and returns them.
-    fn take<T>(&mut self, run: &Run<T>, call: fn(&Subkey, &mut [Message<'r>])) -> &[Message<'r>] {
+    fn take(&mut self, call: fn(&Subkey, &mut [Message<'r>])) -> &[Message<'r>] {
         let used = core::mem::take(&mut self.used);
         let messages = self.messages.get_mut(..used).unwrap_or_default();
         if !messages.is_empty() {
-            call(&run.subkey, messages);
+            call(&self.subkey, messages);
         }
         messages
     }
@@ -172,17 +138,16 @@ pub(super) fn open<'a>(
     Ok(body)
 }
 
-/// Opens records in place, as [`open`] does; `prev` is the era before the first. `key` gives the key
-/// of the DEK that a record names.
+/// Opens records in place, as [`open`] does; `prev` is the era before the first. `derive` is as for
+/// [`seal_all`], under the DEK that a record names.
 ///
 /// An error comes with the number of the first record that did not open.
 pub(super) fn open_all(
-    key: impl Fn(DekId) -> Result<Arc<SecretKey>>,
+    derive: impl Fn(DekId, Eras, &[u8; PREFIX_LEN], &mut Subkey) -> Result<()>,
     mut prev: Era,
     records: &mut [(LogId, &mut [u8])],
 ) -> Result<(), (usize, Error)> {
-    let mut group = Group::default();
-    let mut run = Run::default();
+    let (mut group, mut run) = (Group::default(), None::<(Head, Eras)>);
     let mut judged = 0;
     let mut judge = |messages: &[Message<'_>]| {
         let wrong = messages.iter().position(|message| !message.right);
@@ -195,22 +160,24 @@ pub(super) fn open_all(
             Ok(parts) => parts,
             Err(short) => {
                 // Those before it are judged first, so that the error is the first one.
-                judge(group.take(&run, Subkey::open_many))?;
+                judge(group.take(Subkey::open_many))?;
                 return Err((at, named(RECORD, record).err().unwrap_or(short)));
             }
         };
-        let same = run.of.as_ref().is_some_and(|(h, e)| h == head && *e == eras);
+        let same = run.as_ref().is_some_and(|(h, e)| h == head && *e == eras);
         if group.is_full() || !same {
-            judge(group.take(&run, Subkey::open_many))?;
+            judge(group.take(Subkey::open_many))?;
         }
         if !same {
-            let key = named(RECORD, head).and_then(&key).map_err(|error| (at, error))?;
-            run.begin((*head, eras), &key, eras, prefix(head));
+            named(RECORD, head)
+                .and_then(|dek| derive(dek, eras, prefix(head), &mut group.subkey))
+                .map_err(|error| (at, error))?;
+            run = Some((*head, eras));
         }
         group.push(suffix(*id), sealed);
         prev = id.era;
     }
-    judge(group.take(&run, Subkey::open_many))
+    judge(group.take(Subkey::open_many))
 }
 
 /// Splits a sealed record into its head and the rest.

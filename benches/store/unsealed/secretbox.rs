@@ -23,10 +23,6 @@ impl Subkey {
         call(&Self::default())
     }
 
-    pub(crate) fn as_key(&self) -> &[u8; KEY_LEN] {
-        &self.0
-    }
-
     pub(crate) fn seal(&self, _: &[u8; SUFFIX_LEN], _: &mut [u8]) -> [u8; TAG_LEN] {
         [0; TAG_LEN]
     }
