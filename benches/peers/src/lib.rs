@@ -9,6 +9,9 @@ mod libsodium;
 mod others;
 
 use batch::{Batch, OneByOne};
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
 use nodeseal::hazmat;
 use nodeseal::secret::SecretKey;
 
@@ -158,11 +161,22 @@ impl Peer for Nodeseal {
     }
 }
 
-/// Runs `call` on one of [`hazmat::kernels`]. One that runs anyway is not forced: within another call
-/// of this, it costs next to nothing.
+/// Runs `call` on one of [`hazmat::kernels`]. Within another call for the same kernel it costs next to nothing, so
+/// that looking a kernel up by its name is not measured.
+#[inline]
 pub fn on<T>(kernel: &'static str, call: impl FnOnce() -> T) -> T {
-    if kernel == hazmat::kernel() {
-        return call();
-    }
-    hazmat::on_kernel(kernel, call).expect("the machine has it")
+    if std::ptr::eq(kernel, FORCED.get()) { call() } else { force(kernel, call) }
+}
+
+thread_local!(static FORCED: Cell<&'static str> = const { Cell::new("") });
+
+#[cold]
+fn force<T>(kernel: &'static str, call: impl FnOnce() -> T) -> T {
+    let outer = FORCED.replace(kernel);
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        // Listing the kernels traps into the hypervisor.
+        if kernel == hazmat::kernel() { Some(call()) } else { hazmat::on_kernel(kernel, call) }
+    }));
+    FORCED.set(outer);
+    result.unwrap_or_else(|panic| resume_unwind(panic)).expect("the machine has it")
 }

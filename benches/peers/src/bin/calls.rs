@@ -5,7 +5,8 @@
 use std::hint::black_box;
 use std::process::ExitCode;
 
-use nodeseal_peers::{KEY_LEN, NONCE_LEN, peers};
+use nodeseal::hazmat;
+use nodeseal_peers::{KEY_LEN, NONCE_LEN, on, peers};
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
@@ -20,20 +21,22 @@ fn main() -> ExitCode {
     let (plain, mut sealed) = (vec![3; size], vec![3; size]);
     let tag = peer.seal(&nonce, &plain, &mut sealed);
     let mut target = sealed.clone();
-    for _ in 0..count {
-        match &**call {
-            "seal" => {
-                black_box(peer.seal(&nonce, &plain, &mut target));
+    on(peer.kernel().unwrap_or(hazmat::kernel()), || {
+        for _ in 0..count {
+            match &**call {
+                "seal" => {
+                    black_box(peer.seal(&nonce, &plain, &mut target));
+                }
+                "open" => {
+                    // Opening in place needs a fresh copy of the message, which counts equally for every implementation.
+                    target.copy_from_slice(&sealed);
+                    assert!(peer.open(&nonce, &tag, &sealed, &mut target), "it was sealed above");
+                }
+                _ => return usage(),
             }
-            "open" => {
-                // Opening in place needs a fresh copy of the message, which counts equally for every implementation.
-                target.copy_from_slice(&sealed);
-                assert!(peer.open(&nonce, &tag, &sealed, &mut target), "it was sealed above");
-            }
-            _ => return usage(),
         }
-    }
-    ExitCode::SUCCESS
+        ExitCode::SUCCESS
+    })
 }
 
 fn usage() -> ExitCode {
