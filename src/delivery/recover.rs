@@ -64,11 +64,11 @@ impl Deliveries {
             found.removed.push(name.to_owned());
             return Ok(());
         };
-        let settled = if runs && whole { place.set.settle() } else { Ok(()) };
+        let finished = if runs && whole { place.set.finish_pending() } else { Ok(()) };
         let delivery = Delivery::reopened(Arc::clone(&self.inner), task, place);
         if runs && whole {
             found.kept.push(delivery);
-            return settled;
+            return finished;
         }
         let task = delivery.task().clone();
         let released = delivery.release();

@@ -135,7 +135,7 @@ impl Set {
         }
         if self.plain {
             self.fill(NEXT, items)?;
-            self.settle()
+            self.finish_pending()
         } else {
             self.put_linked(items)
         }
@@ -147,7 +147,7 @@ impl Set {
     }
 
     /// Finishes what a killed process or an error left half-way, and removes what cannot be finished.
-    pub(super) fn settle(&self) -> Result<()> {
+    pub(super) fn finish_pending(&self) -> Result<()> {
         if self.plain {
             // Retry once, then roll back: a failed file may block others.
             return self.place(false).or_else(|_| self.place(true));
@@ -396,7 +396,7 @@ mod tests {
         let item = |grant| Item { grant, content: Some(b"new"), is_there: false };
         set.put(&grants.each_ref().map(item)).unwrap_err();
         assert!(!dir.path().join("cert").exists());
-        assert!(set.settle().is_err());
+        assert!(set.finish_pending().is_err());
         assert!(!dir.path().join("cert").exists());
     }
 }

@@ -230,7 +230,7 @@ impl Delivery {
         place.set.compare(&mut items, &held)?;
         complete(secrets, &items)?;
         if held == wanted && items.iter().all(|item| item.is_there) {
-            place.set.settle()?;
+            place.set.finish_pending()?;
             return Ok(Vec::new());
         }
         if items.iter().any(|item| !item.is_there) {
