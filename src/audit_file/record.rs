@@ -5,7 +5,7 @@ use std::path::Path;
 use super::line::Applied;
 use super::{FileSink, Inner};
 use crate::audit::Event;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::fs;
 
 impl FileSink {
@@ -13,9 +13,9 @@ impl FileSink {
     ///
     /// # Errors
     ///
-    /// - [`Error::Poisoned`] after an earlier failure.
+    /// - [`Error::Poisoned`](crate::Error::Poisoned) after an earlier failure.
     /// - [`Misuse::Forked`](crate::Misuse::Forked) in a forked process.
-    /// - [`Error::Io`], after which it is unknown which events are in the file.
+    /// - [`Error::Io`](crate::Error::Io), after which it is unknown which events are in the file.
     pub fn record_all<'a>(&self, events: impl IntoIterator<Item = &'a Event>) -> Result<()> {
         let mut inner = self.writer()?;
         self.write(&mut inner, events.into_iter())
@@ -56,8 +56,7 @@ impl FileSink {
         inner.poisoned = true;
         if turns {
             fs::replace(&*self.fs, &self.path, &text)?;
-            let file = self.fs.open_write(&self.path);
-            inner.file = file.map_err(|e| Error::io("open", &self.path, e))?;
+            inner.file = self.fs.at(&self.path).open_write()?;
         } else {
             inner.append(&text, &self.path)?;
         }

@@ -90,7 +90,7 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
         return Err(if kept { Unreplaced::Kept(error) } else { Unreplaced::Unknown(error) });
     }
     let dir = parent_dir(path);
-    fs.sync_dir(dir).map_err(|e| Unreplaced::Unknown(Error::io("sync", dir, e)))
+    fs.at(dir).sync_dir().map_err(Unreplaced::Unknown)
 }
 
 /// Creates a file that must not exist, with the owner of its directory.

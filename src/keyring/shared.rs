@@ -337,16 +337,15 @@ pub(super) fn idle_retiring(writer: &KeyFileWriter) -> Result<Vec<DekId>> {
 pub(super) fn destroy(location: &Location, lock: Held) -> Result<()> {
     lock.process.check()?;
     let path = location.file();
-    let io = |op, error| Error::io(op, &path, error);
-    let file = location.fs.open_write(&path).map_err(|e| io("open", e))?;
-    let len = file.len().map_err(|e| io("stat", e))?;
+    let file = location.fs.at(&path).open_write()?;
+    let len = file.at(&path).len()?;
     let zeros = vec![0; usize::try_from(len).unwrap_or(MAX_FILE).min(MAX_FILE)];
-    file.write_all_at(&zeros, 0).map_err(|e| io("write", e))?;
-    file.sync().map_err(|e| io("sync", e))?;
+    file.at(&path).write_all_at(&zeros, 0)?;
+    file.at(&path).sync()?;
     drop(file);
     fs::remove_stale(&*location.fs, &path)?;
-    location.fs.remove(&path).map_err(|e| io("remove", e))?;
-    location.fs.sync_dir(&location.dir).map_err(|e| Error::io("sync", &location.dir, e))?;
+    location.fs.remove(&path).map_err(|e| Error::io("remove", &path, e))?;
+    location.fs.at(&location.dir).sync_dir()?;
     drop(lock);
     Ok(())
 }

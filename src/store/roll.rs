@@ -154,7 +154,7 @@ impl Inner {
             written = out.append(frames, self.segment_size, Use::Entries);
         }
         written.map_err(|(Full(error) | Unknown(error))| error)?;
-        out.file().sync_data().map_err(|e| Error::io("sync", temp, e))
+        out.file().at(temp).sync_data()
     }
 
     /// Gives a new segment its name, durably: from then on it is the last.

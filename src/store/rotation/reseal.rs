@@ -155,7 +155,7 @@ impl Reseal {
         }
         append(&mut self.out, &frames)?;
         // Sync now, to bound the work of any later fsync.
-        self.out.file().sync_data().map_err(|e| Error::io("sync", &self.temp, e))?;
+        self.out.file().at(&self.temp).sync_data()?;
         Ok(wide(records.len()))
     }
 
