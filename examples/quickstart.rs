@@ -170,15 +170,15 @@ fn docker_swarm(dir: &Path) -> Result<()> {
     fact!(unpacked.success(), "unpacked the directory as dockerd left it");
     let expected: serde_json::Value =
         serde_json::from_slice(&fs::read(data.join("expected.json"))?)?;
-    let folder = dir.join("swarm");
+    let state_dir = dir.join("swarm");
 
-    let without = swarm::Directory::open(&folder, None).and_then(|it| it.state());
+    let without = swarm::Directory::open(&state_dir, None).and_then(|it| it.state());
     fact!(matches!(without, Err(Error::KeyRequired)), "locked: nothing opens without a key");
     let wrong =
-        swarm::Directory::open(&folder, Some(&UnlockKey::generate()?)).and_then(|it| it.state());
+        swarm::Directory::open(&state_dir, Some(&UnlockKey::generate()?)).and_then(|it| it.state());
     fact!(matches!(wrong, Err(Error::WrongKey)), "a wrong key is refused");
     let unlock_key = UnlockKey::from_text(expected["unlock_key"].as_str().ok_or("no key")?)?;
-    let state = swarm::Directory::open(&folder, Some(&unlock_key)).and_then(|it| it.state())?;
+    let state = swarm::Directory::open(&state_dir, Some(&unlock_key)).and_then(|it| it.state())?;
     fact!(state.is_complete(), "opened with its unlock key, complete");
 
     let listed = expected["secrets"].as_array().ok_or("no secrets")?;

@@ -267,7 +267,9 @@ impl PlainLog {
         // After a failure from here on, either file may be at the log's path.
         self.file = None;
         self.fs.rename(&temp, &self.path).map_err(|e| failed("rename", &temp, e))?;
-        self.fs.sync_dir(folder(&self.path)).map_err(|e| failed("sync", folder(&self.path), e))?;
+        self.fs
+            .sync_dir(parent_dir(&self.path))
+            .map_err(|e| failed("sync", parent_dir(&self.path), e))?;
         mark.durable();
         (self.file, self.end, self.state) = (Some(file), wide(bytes.len()), state);
         Ok(())
@@ -343,7 +345,7 @@ fn beside(path: &Path, ending: &str) -> PathBuf {
     name.into()
 }
 
-fn folder(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 

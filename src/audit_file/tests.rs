@@ -87,7 +87,7 @@ fn a_line_is_json_with_the_fields_in_their_order() {
 }
 
 #[test]
-fn it_goes_on_after_a_restart() {
+fn it_continues_after_a_restart() {
     let disk = with_lines(3);
     let sink = open(&disk).unwrap();
     assert_eq!((sink.anchor().lines(), sink.last_index()), (3, Some(3)));

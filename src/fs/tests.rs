@@ -32,7 +32,7 @@ fn what_is_allocated_is_the_files_length_and_not_the_limit() {
 }
 
 #[test]
-fn an_interrupted_read_goes_on_and_a_failed_one_does_not() {
+fn an_interrupted_read_continues_and_a_failed_one_does_not() {
     let disk = SimFs::new();
     disk.write_file(Path::new("keys"), b"whole").unwrap();
     disk.fail_at(2, io::ErrorKind::Interrupted);

@@ -307,7 +307,7 @@ fn an_older_disk_is_refused_and_so_is_a_thief_with_two_disks() {
 }
 
 #[test]
-fn whoever_answers_in_the_place_of_a_manager_or_asks_in_that_of_a_node_gains_nothing() {
+fn an_impostor_that_answers_in_the_place_of_a_manager_or_asks_in_that_of_a_node_gains_nothing() {
     let net = Arc::new(Net::default());
     let [a, _b, _c, d] = ["a", "b", "c", "d"].map(|name| net.machine(name));
     net.enroll(&a, &["b", "c"], 1).unwrap();

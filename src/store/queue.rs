@@ -67,7 +67,7 @@ impl<T> Lane<T> {
     }
 
     /// Returns `true` if there is more to do. If not, the next thing that is added needs a thread.
-    fn goes_on(&self) -> bool {
+    fn has_more(&self) -> bool {
         let mut waiting = self.waiting();
         waiting.served = !waiting.things.is_empty();
         waiting.served
@@ -160,7 +160,7 @@ impl Queue {
     fn write(self: Arc<Self>) {
         // A panic in the file system fails only the changes that it affects.
         let _ = catch_unwind(AssertUnwindSafe(|| self.write_all(self.changes.take())));
-        if self.changes.goes_on() {
+        if self.changes.has_more() {
             let pools = Arc::clone(&self.pools);
             pools.log.run_next(Box::new(move || self.write()));
         }
@@ -226,7 +226,7 @@ impl Queue {
     /// Syncs everything written so far and notifies the waiters.
     fn sync(self: Arc<Self>) {
         let _ = catch_unwind(AssertUnwindSafe(|| sync_all(self.written.take())));
-        if self.written.goes_on() {
+        if self.written.has_more() {
             let pools = Arc::clone(&self.pools);
             pools.log.run_next(Box::new(move || self.sync()));
         }

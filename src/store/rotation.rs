@@ -143,7 +143,7 @@ impl Store {
     pub fn show(&self, sweep: &mut Sweep) -> Result<()> {
         self.inner.sync_high_water()?;
         let mut count = Count::new(&self.inner);
-        while count.go_on(&self.inner, u64::MAX, sweep)? {}
+        while count.advance(&self.inner, u64::MAX, sweep)? {}
         count.finish(&self.inner, sweep)?;
         self.inner.shown_to(sweep);
         Ok(())
@@ -260,7 +260,7 @@ impl Rotation {
     }
 
     fn rewrite(&mut self, mut rewrite: Box<Rewrite>) -> Result<RotationStep> {
-        let bytes = rewrite.go_on(self.budget)?;
+        let bytes = rewrite.advance(self.budget)?;
         let left = rewrite.left();
         if rewrite.is_read_back() {
             rewrite.put_in_place()?;
@@ -271,7 +271,7 @@ impl Rotation {
     }
 
     fn reseal(&mut self, inner: &Inner, mut reseal: Box<Reseal>) -> Result<RotationStep> {
-        let entries = reseal.go_on(self.budget)?;
+        let entries = reseal.advance(self.budget)?;
         let copied = if entries == 0 { (0, 0) } else { reseal.copied() };
         if entries == 0 {
             reseal.put_in_place()?;
@@ -286,7 +286,7 @@ impl Rotation {
     }
 
     fn count(&mut self, inner: &Inner, mut count: Count, mut sweep: Sweep) -> Result<RotationStep> {
-        if count.go_on(inner, self.budget, &mut sweep)? {
+        if count.advance(inner, self.budget, &mut sweep)? {
             self.work = Work::Count(count, sweep);
             return Ok(RotationStep::Counted);
         }

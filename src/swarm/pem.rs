@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_bad_block_the_search_goes_on() {
+    fn after_a_bad_block_the_search_continues() {
         let bad_base64 = BLOCK.replace("AAEC", "A*EC");
         let other_end = BLOCK.replace("END X", "END Y");
         for bad in [bad_base64.as_str(), other_end.as_str(), "-----BEGIN \n", "-----BEGIN Z-----\n"]

@@ -23,7 +23,7 @@ use crate::wal::{self, RecordType, SegmentItem, SegmentName, SegmentReader};
 
 struct Opened {
     capture: Capture,
-    folder: Layout,
+    layout: Layout,
     text: Vec<u8>,
     file: KeyFile,
     keys: NodeKeys,
@@ -32,11 +32,11 @@ struct Opened {
 fn each(mut test: impl FnMut(&str, &Opened)) {
     for name in capture::all() {
         let capture = Capture::unpack(&name);
-        let folder = Layout::new(&capture.dir());
-        let text = std::fs::read(folder.key_file()).unwrap();
+        let layout = Layout::new(&capture.dir());
+        let text = std::fs::read(layout.key_file()).unwrap();
         let file = KeyFile::parse(&text).unwrap();
         let keys = file.unlock(capture.key().as_ref()).unwrap();
-        test(&name, &Opened { capture, folder, text, file, keys });
+        test(&name, &Opened { capture, layout, text, file, keys });
     }
 }
 
@@ -123,7 +123,7 @@ fn key_files_are_written_as_dockerd_writes_them() {
 #[test]
 fn segments_are_written_as_dockerd_writes_them() {
     each(|name, one| {
-        let (segments, _) = wal::list(&RealFs::default(), &one.folder.log()).unwrap();
+        let (segments, _) = wal::list(&RealFs::default(), &one.layout.log()).unwrap();
         assert!(!segments.is_empty());
         let mut chain = 0;
         for segment in &segments {
@@ -186,7 +186,7 @@ fn snapshots_are_written_as_dockerd_writes_them() {
     let mut seen = 0;
     each(|name, one| {
         let mut findings = Findings::default();
-        let dir = one.folder.snapshots();
+        let dir = one.layout.snapshots();
         let Ok(mut scan) =
             snapshot::scan(&RealFs::default(), &dir, Some(one.keys()), false, &mut findings)
         else {

@@ -24,17 +24,17 @@ fn living_tasks_keep_their_files_over_a_restart() {
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         assign(&mut assigned, "t2", 1, &[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         for task in ["t1", "t2"] {
-            folder.deliver(&assigned.task(&task_id(task)).unwrap()).unwrap().detach();
+            deliveries.deliver(&assigned.task(&task_id(task)).unwrap()).unwrap().detach();
         }
-        drop((folder, assigned));
+        drop((deliveries, assigned));
         // The tasks read on while nobody is there.
         let mut open = File::open(dir.join("t1/a")).unwrap();
         let mut ended = File::open(dir.join("t2/a")).unwrap();
 
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let mut found = folder.recover([task_id("t1"), task_id("t3")]).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let mut found = deliveries.recover([task_id("t1"), task_id("t3")]).unwrap();
         assert_eq!(found.removed, ["t2"]);
         assert_eq!(found.lost, [task_id("t3")]);
         assert!(found.failed.is_empty(), "{:?}", found.failed);
@@ -77,8 +77,8 @@ fn what_another_mounted_is_left_alone() {
             .unwrap();
         assert!(mounted.success());
         File::create(dir.join("t1/file")).unwrap();
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let found = folder.recover([]).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let found = deliveries.recover([]).unwrap();
         assert!(found.removed.is_empty() && found.failed.len() == 1);
         assert!(dir.join("t1/file").exists());
     });
@@ -90,20 +90,20 @@ fn files_that_something_was_bound_over_are_reported() {
     in_namespaces("crash::files_that_something_was_bound_over_are_reported", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
+        deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
         let mount = |words: &[&Path]| {
             assert!(Command::new("mount").args(words).status().unwrap().success());
         };
         let other = disk.path().join("other");
         fs::create_dir(&other).unwrap();
         mount(&["--bind".as_ref(), &other, &dir.join("t1")]);
-        let found = folder.recover([]).unwrap();
+        let found = deliveries.recover([]).unwrap();
         assert!(found.removed.is_empty() && found.failed.len() == 1, "{found:?}");
         let unmounted = Command::new("umount").arg(dir.join("t1")).status();
         assert!(unmounted.unwrap().success());
-        assert_eq!(folder.recover([]).unwrap().removed, ["t1"]);
+        assert_eq!(deliveries.recover([]).unwrap().removed, ["t1"]);
         assert_empty(&dir);
     });
 }
@@ -120,17 +120,17 @@ fn many_tasks_are_recovered_and_removed_in_linear_time() {
     in_namespaces("crash::many_tasks_are_recovered_and_removed_in_linear_time", |_| {
         let read_for = |tasks: usize| {
             let disk = on_disk();
-            let folder =
+            let deliveries =
                 Deliveries::open(disk.path().join("secrets"), &me(), DeliveryOptions::new())
                     .unwrap();
             let names: Vec<_> = (0..tasks).map(|n| task_id(&format!("t{n}"))).collect();
             let mut assigned = with_task(&[]);
             for name in &names {
                 assign(&mut assigned, name.as_str(), 1, &[("a", 0, 0, 0o444, PAYLOAD)]);
-                folder.deliver(&assigned.task(name).unwrap()).unwrap().detach();
+                deliveries.deliver(&assigned.task(name).unwrap()).unwrap().detach();
             }
             let before = bytes_read();
-            let found = folder.recover(names).unwrap();
+            let found = deliveries.recover(names).unwrap();
             assert_eq!(found.kept.len(), tasks);
             found.kept.into_iter().for_each(|delivery| delivery.release().unwrap());
             bytes_read() - before
@@ -167,7 +167,7 @@ fn a_killed_process_leaves_whole_files_or_none() {
                 process.kill().unwrap();
                 process.wait().unwrap();
 
-                let folder = Deliveries::open(&dir, &me(), options(plain)).unwrap();
+                let deliveries = Deliveries::open(&dir, &me(), options(plain)).unwrap();
                 // The task of an even number runs on.
                 let running = [0, 2].map(|n| task_id(&format!("t{n}")));
                 for line in mounts(&dir) {
@@ -175,7 +175,7 @@ fn a_killed_process_leaves_whole_files_or_none() {
                     seen += 1;
                     whole(Path::new(path));
                 }
-                let found = folder.recover(running).unwrap();
+                let found = deliveries.recover(running).unwrap();
                 assert!(found.failed.is_empty(), "{:?}", found.failed);
                 assert_eq!(found.kept.len() + found.lost.len(), 2);
                 assert_eq!(mounts(&dir).len(), found.kept.len());
@@ -203,9 +203,9 @@ fn plain_files_of_two_versions_never_stay_after_a_kill() {
     const FILES: [&str; 5] = ["a", "b", "c/d", "e", "f"];
     let files = |content: &'static [u8]| FILES.map(|target| (target, 0, 0, 0o444, content));
     if let Some(dir) = role() {
-        let folder = Deliveries::open(&dir, &me(), options(true)).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), options(true)).unwrap();
         let mut assigned = with_task(&files(b"one"));
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let busy = delivery.path().join("c/d");
         assert!(
             Command::new("mount").arg("--bind").args([&busy, &busy]).status().unwrap().success()
@@ -241,8 +241,8 @@ fn plain_files_of_two_versions_never_stay_after_a_kill() {
             let ended = strace.stdout(Stdio::null()).status().unwrap();
 
             let _ = Command::new("umount").arg(dir.join("t1/c/d")).stderr(Stdio::null()).status();
-            let folder = Deliveries::open(&dir, &me(), options(true)).unwrap();
-            let found = folder.recover([task_id("t1")]).unwrap();
+            let deliveries = Deliveries::open(&dir, &me(), options(true)).unwrap();
+            let found = deliveries.recover([task_id("t1")]).unwrap();
             assert!(found.failed.is_empty(), "{call}: {:?}", found.failed);
             for delivery in found.kept {
                 kept += 1;
@@ -280,7 +280,7 @@ fn whole(dir: &Path) -> BTreeSet<u8> {
 
 fn deliver_for_ever(dir: &Path, options: DeliveryOptions) -> ! {
     let payload = |n: u64| vec![b'a' + u8::try_from(n % 20).unwrap(); 100_000];
-    let folder = Deliveries::open(dir, &me(), options).unwrap();
+    let deliveries = Deliveries::open(dir, &me(), options).unwrap();
     let mut assigned = with_task(&[]);
     let mut version = 1;
     loop {
@@ -290,7 +290,7 @@ fn deliver_for_ever(dir: &Path, options: DeliveryOptions) -> ! {
             version += 1;
             let files = [("a", 0, 0, 0o444, &content[..]), ("d/b", 0, 0, 0o400, &content[..])];
             assign(&mut assigned, &task, version, &files);
-            living.push(folder.deliver(&assigned.task(&task_id(&task)).unwrap()).unwrap());
+            living.push(deliveries.deliver(&assigned.task(&task_id(&task)).unwrap()).unwrap());
         }
         for (n, delivery) in (3..).zip(&mut living) {
             let content = payload(n);

@@ -27,12 +27,12 @@ fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
     in_namespaces("hostile::names_that_lead_elsewhere_are_refused_and_leave_nothing", |who| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let refused = |targets: &[&str], uid: u32| {
             let files: Vec<_> =
                 targets.iter().map(|target| (*target, uid, 0, 0o444, PAYLOAD)).collect();
             let assigned = with_task(&files);
-            let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
+            let refused = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
             assert_empty(&dir);
             refused
         };
@@ -50,7 +50,7 @@ fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
         }
         let mut assigned = with_task(&[]);
         assign(&mut assigned, "nodeseal.lock", 1, &[("a", 0, 0, 0o444, PAYLOAD)]);
-        let refused = folder.deliver(&assigned.task(&task_id("nodeseal.lock")).unwrap());
+        let refused = deliveries.deliver(&assigned.task(&task_id("nodeseal.lock")).unwrap());
         assert!(matches!(refused, Err(DeliveryError::Other(Error::Misuse(_)))));
         assert_empty(&dir);
     });
@@ -66,8 +66,9 @@ fn a_process_that_may_not_mount_is_told_so() {
         let (uid, gid) = (owner.uid(), owner.gid());
         let assigned = with_task(&[("a", uid, gid, 0o040, PAYLOAD)]);
         let secrets = assigned.task(&task_id("t1")).unwrap();
-        let folder = Deliveries::open(dir.join("mounted"), &me(), DeliveryOptions::new()).unwrap();
-        let refused = folder.deliver(&secrets).unwrap_err();
+        let deliveries =
+            Deliveries::open(dir.join("mounted"), &me(), DeliveryOptions::new()).unwrap();
+        let refused = deliveries.deliver(&secrets).unwrap_err();
         let DeliveryError::Other(Error::Io { op: "mount a tmpfs for", source, .. }) = refused
         else {
             panic!("{refused}")
@@ -75,15 +76,15 @@ fn a_process_that_may_not_mount_is_told_so() {
         assert_eq!(source.kind(), ErrorKind::PermissionDenied);
         assert_empty(&dir.join("mounted"));
 
-        let folder =
+        let deliveries =
             Deliveries::open(dir.join("placed"), &me(), DeliveryOptions::new().in_place()).unwrap();
-        let delivery = folder.deliver(&secrets).unwrap();
+        let delivery = deliveries.deliver(&secrets).unwrap();
         assert_eq!(fs::metadata(delivery.path().join("a")).unwrap().mode() & 0o7777, 0o040);
         // Overwritten although its mode lets not even its owner write.
         delivery.release().unwrap();
         assert_empty(&dir.join("placed"));
         let others = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        let refused = folder.deliver(&others.task(&task_id("t1")).unwrap()).unwrap_err();
+        let refused = deliveries.deliver(&others.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(
             matches!(refused, DeliveryError::Other(Error::Io { op: "chown", .. })),
             "{refused}"
@@ -119,18 +120,18 @@ fn a_name_that_is_taken_is_refused() {
         let (dir, outside) = (disk.path().join("secrets"), disk.path().join("outside"));
         fs::create_dir(&outside).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-        let again = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let again = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(matches!(again, DeliveryError::Other(Error::Exists(_))), "{again}");
         assert_eq!(fs::read(delivery.path().join("a")).unwrap(), PAYLOAD, "the first one stays");
         drop(delivery);
         symlink(&outside, dir.join("t1")).unwrap();
-        let through = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
+        let through = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(matches!(through, DeliveryError::Other(Error::Exists(_))), "{through}");
         assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
         // Only directories may be removed.
-        let found = folder.recover([]).unwrap();
+        let found = deliveries.recover([]).unwrap();
         assert!(found.removed.is_empty() && found.failed.is_empty(), "{:?}", found.failed);
         assert!(dir.join("t1").is_symlink());
     });
@@ -147,8 +148,8 @@ fn the_longest_and_deepest_targets_are_delivered() {
         let assigned = with_task(&files);
         for options in [DeliveryOptions::new(), DeliveryOptions::new().plain_files()] {
             let disk = on_disk();
-            let folder = Deliveries::open(disk.path().join("secrets"), &me(), options).unwrap();
-            let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            let deliveries = Deliveries::open(disk.path().join("secrets"), &me(), options).unwrap();
+            let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             for name in &names {
                 assert_eq!(fs::read(delivery.path().join(name)).unwrap(), PAYLOAD, "{name}");
             }
@@ -163,9 +164,9 @@ fn a_link_in_a_files_place_is_replaced() {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let (dir, outside) = (memory.path().join("secrets"), memory.path().join("outside"));
         let assigned = with_task(&[("a", 0, 0, 0o400, PAYLOAD)]);
-        let folder =
+        let deliveries =
             Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place().plain_files()).unwrap();
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let file = delivery.path().join("a");
         #[expect(clippy::disallowed_methods, reason = "an attacker's")]
         fs::rename(&file, &outside).unwrap();
@@ -191,11 +192,11 @@ fn what_others_mounted_there_is_left_alone() {
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let other = Deliveries::open(&theirs, &me(), DeliveryOptions::new()).unwrap();
         let delivery = other.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-        let folder = Deliveries::open(&ours, &me(), DeliveryOptions::new()).unwrap();
+        let deliveries = Deliveries::open(&ours, &me(), DeliveryOptions::new()).unwrap();
         fs::create_dir(ours.join("x")).unwrap();
         let path = |path: &Path| path.to_str().unwrap().to_owned();
         mount(&["--bind", &path(delivery.path()), &path(&ours.join("x"))]);
-        let found = folder.recover([]).unwrap();
+        let found = deliveries.recover([]).unwrap();
         assert!(found.removed.is_empty() && found.failed.len() == 1, "{found:?}");
         assert_eq!(fs::read(delivery.path().join("a")).unwrap(), PAYLOAD);
     });
@@ -203,8 +204,8 @@ fn what_others_mounted_there_is_left_alone() {
 
 /// Somebody made the file system read-only on which the directory stands, and not the tasks' own.
 #[test]
-fn what_was_revoked_goes_from_a_read_only_folder_too() {
-    in_namespaces("hostile::what_was_revoked_goes_from_a_read_only_folder_too", |_| {
+fn what_was_revoked_goes_from_a_read_only_directory_too() {
+    in_namespaces("hostile::what_was_revoked_goes_from_a_read_only_directory_too", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD), ("b", 0, 0, 0o444, PAYLOAD)]);
@@ -212,15 +213,15 @@ fn what_was_revoked_goes_from_a_read_only_folder_too() {
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o700)).unwrap();
         let path = dir.to_str().unwrap();
         mount(&["--bind", path, path]);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
-        drop(folder);
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
+        drop(deliveries);
         mount(&["-o", "remount,bind,ro", path]);
         assert!(fs::create_dir(dir.join("new")).is_err(), "it is not read-only");
 
         assign(&mut assigned, "t1", 1, &[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let mut found = folder.recover([task_id("t1")]).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let mut found = deliveries.recover([task_id("t1")]).unwrap();
         let mut delivery = found.kept.pop().unwrap();
         assert_eq!(delivery.withdraw(&assigned.task(&task_id("t1")).unwrap()).unwrap().gone, ["b"]);
         assert!(!delivery.path().join("b").exists());

@@ -33,8 +33,8 @@ fn files_have_owner_and_mode_and_their_mount_its_flags() {
             ("nobody", 0, 0, 0, b"x"),
         ];
         let assigned = with_task(&files);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         assert_eq!(delivery.path(), dir.join("t1"));
         for (target, uid, gid, mode, payload) in files {
             let path = delivery.path().join(target);
@@ -92,19 +92,19 @@ fn files_have_owner_and_mode_and_their_mount_its_flags() {
 
 /// A mount that others are told of is said to be no private one.
 #[test]
-fn a_folder_on_a_shared_mount_is_reported() {
-    in_namespaces("life::a_folder_on_a_shared_mount_is_reported", |_| {
+fn a_directory_on_a_shared_mount_is_reported() {
+    in_namespaces("life::a_directory_on_a_shared_mount_is_reported", |_| {
         let disk = on_disk();
         let mount = |args: &[&str]| {
             let done = Command::new("mount").args(args).arg(disk.path()).status().unwrap();
             assert!(done.success(), "{args:?}");
         };
         mount(&["--bind", disk.path().to_str().unwrap()]);
-        let folder =
+        let deliveries =
             Deliveries::open(disk.path().join("secrets"), &me(), DeliveryOptions::new()).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let report = || {
-            let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             delivery.report().missing().contains(&Missing::Private)
         };
         assert!(!report());
@@ -153,9 +153,9 @@ fn noswap_can_be_required() {
         let dir = on_disk();
         let dir = dir.path().join("secrets");
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        let folder =
+        let deliveries =
             Deliveries::open(&dir, &me(), DeliveryOptions::new().require_no_swap()).unwrap();
-        match folder.deliver(&assigned.task(&task_id("t1")).unwrap()) {
+        match deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()) {
             Ok(delivery) => {
                 assert_eq!(who, As::Root);
                 assert_eq!(delivery.report().missing(), []);
@@ -181,9 +181,9 @@ fn a_full_tmpfs_is_an_error_and_changes_nothing() {
             ("c", 0, 0, 0o444, &page),
             ("d", 0, 0, 0o444, &page),
         ]);
-        let folder =
+        let deliveries =
             Deliveries::open(&dir, &me(), DeliveryOptions::new().size_limit(8192)).unwrap();
-        let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
+        let refused = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         let DeliveryError::Other(Error::Io { op: "write", source, .. }) = refused else {
             panic!("{refused}")
         };
@@ -194,7 +194,7 @@ fn a_full_tmpfs_is_an_error_and_changes_nothing() {
         let files = |byte: u8| [[byte; 4096], [byte + 1; 4096]];
         let [a, b] = files(b'0');
         assign(&mut assigned, "t1", 2, &[("a", 0, 0, 0o444, &a)]);
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         assign(&mut assigned, "t1", 3, &[("a", 0, 0, 0o444, &b), ("b", 0, 0, 0o444, &b)]);
         let refused = delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(
@@ -228,9 +228,9 @@ fn an_update_changes_what_is_other_and_takes_away_what_is_not_granted() {
             let mut assigned = with_task(&files);
             let events = Arc::new(Events::default());
             let sink = Arc::clone(&events) as Arc<_>;
-            let folder =
+            let deliveries =
                 Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
-            let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             assert_eq!(
                 events.take(),
                 [
@@ -258,7 +258,7 @@ fn an_update_changes_what_is_other_and_takes_away_what_is_not_granted() {
             let inode = |name: &str| fs::metadata(delivery.path().join(name)).unwrap().ino();
             assert!(inode("same") == same && inode("d/next") != next);
             assert_eq!(fs::read(delivery.path().join("d/next")).unwrap(), b"version two");
-            assert_eq!(tree(delivery.path()).len(), 4, "three files and a folder");
+            assert_eq!(tree(delivery.path()).len(), 4, "three files and a directory");
 
             // A process that has the old version open keeps it. Withdrawn secrets are overwritten.
             let mut text = String::new();
@@ -297,8 +297,8 @@ fn a_reader_sees_the_old_version_or_the_new_one_whole() {
         // Also when another secret takes the place: Docker's recipe for a rotation.
         let mut assigned = with_task(&[]);
         give(&mut assigned, "t1", vec![file("a", "s0", 0)]);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let path = delivery.path().join("a");
         let (done, reads) = (AtomicBool::new(false), AtomicU64::new(0));
         std::thread::scope(|scope| {
@@ -332,13 +332,14 @@ fn what_cannot_be_recorded_is_not_delivered() {
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let events = Arc::new(Events::default());
         let sink = Arc::clone(&events) as Arc<_>;
-        let folder = Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
+        let deliveries =
+            Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
         events.refuse(true);
-        let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
+        let refused = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(matches!(refused, DeliveryError::Other(Error::Poisoned)));
         assert_empty(&dir);
         events.refuse(false);
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         events.refuse(true);
         assign(&mut assigned, "t1", 2, &[("a", 0, 0, 0o444, b"next")]);
         assert!(delivery.update(&assigned.task(&task_id("t1")).unwrap()).is_err());
@@ -350,43 +351,47 @@ fn what_cannot_be_recorded_is_not_delivered() {
 }
 
 #[test]
-fn a_folder_that_is_not_in_memory_is_refused_unless_told_otherwise() {
-    in_namespaces("life::a_folder_that_is_not_in_memory_is_refused_unless_told_otherwise", |_| {
-        let disk = on_disk();
-        let dir = disk.path().join("secrets");
-        let refused = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap_err();
-        assert!(matches!(refused, DeliveryError::NotInMemory(path) if path == dir));
-        let assigned = with_task(&[("d/a", 0, 0, 0o400, PAYLOAD)]);
-        let deliver = |dir: &Path, options: DeliveryOptions| {
-            let folder = Deliveries::open(dir, &me(), options).unwrap();
-            let delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-            assert_eq!(fs::read(delivery.path().join("d/a")).unwrap(), PAYLOAD);
-            assert_eq!(mounts(dir), Vec::<String>::new());
-            let missing = delivery.report().missing().to_vec();
-            drop(delivery);
-            assert_empty(dir);
-            missing
-        };
-        let missing = deliver(&dir, DeliveryOptions::new().in_place().allow_disk());
-        assert!(missing.contains(&Missing::Memory) && missing.contains(&Missing::OwnMount));
-        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
-        let missing = deliver(&memory.path().join("s"), DeliveryOptions::new().in_place());
-        assert!(!missing.contains(&Missing::Memory) && missing.contains(&Missing::Flag("ro")));
-        assert!(missing.iter().any(|missing| matches!(missing, Missing::NoSwap { .. })));
-    });
+fn a_directory_that_is_not_in_memory_is_refused_unless_told_otherwise() {
+    in_namespaces(
+        "life::a_directory_that_is_not_in_memory_is_refused_unless_told_otherwise",
+        |_| {
+            let disk = on_disk();
+            let dir = disk.path().join("secrets");
+            let refused =
+                Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap_err();
+            assert!(matches!(refused, DeliveryError::NotInMemory(path) if path == dir));
+            let assigned = with_task(&[("d/a", 0, 0, 0o400, PAYLOAD)]);
+            let deliver = |dir: &Path, options: DeliveryOptions| {
+                let deliveries = Deliveries::open(dir, &me(), options).unwrap();
+                let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+                assert_eq!(fs::read(delivery.path().join("d/a")).unwrap(), PAYLOAD);
+                assert_eq!(mounts(dir), Vec::<String>::new());
+                let missing = delivery.report().missing().to_vec();
+                drop(delivery);
+                assert_empty(dir);
+                missing
+            };
+            let missing = deliver(&dir, DeliveryOptions::new().in_place().allow_disk());
+            assert!(missing.contains(&Missing::Memory) && missing.contains(&Missing::OwnMount));
+            let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+            let missing = deliver(&memory.path().join("s"), DeliveryOptions::new().in_place());
+            assert!(!missing.contains(&Missing::Memory) && missing.contains(&Missing::Flag("ro")));
+            assert!(missing.iter().any(|missing| matches!(missing, Missing::NoSwap { .. })));
+        },
+    );
 }
 
 #[test]
-fn a_folder_has_one_owner_and_holds_nothing_else() {
-    in_namespaces("life::a_folder_has_one_owner_and_holds_nothing_else", |who| {
+fn a_directory_has_one_owner_and_holds_nothing_else() {
+    in_namespaces("life::a_directory_has_one_owner_and_holds_nothing_else", |who| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         assert!(matches!(
             Deliveries::open(&dir, &me(), DeliveryOptions::new()),
             Err(DeliveryError::Other(Error::Busy(_)))
         ));
-        drop(folder);
+        drop(deliveries);
         fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
         assert!(matches!(
             Deliveries::open(&dir, &me(), DeliveryOptions::new()),
@@ -434,18 +439,18 @@ fn no_byte_of_a_payload_is_on_the_disk_afterwards() {
         let looped = run("mkfs.ext4", &["-q".as_ref(), i])
             && run("mount", &["-o".as_ref(), "loop".as_ref(), i, m]);
         if !looped {
-            println!("no loop device here: the folder's files alone are searched");
+            println!("no loop device here: the directory's files alone are searched");
         }
         let dir = mount.join("secrets");
         let long = PAYLOAD.repeat(4000);
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD), ("d/b", 0, 0, 0o400, &long)]);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         assign(&mut assigned, "t1", 2, &[("a", 0, 0, 0o444, &long), ("d/b", 0, 0, 0o400, PAYLOAD)]);
         delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         delivery.release().unwrap();
         assert_empty(&dir);
-        drop(folder);
+        drop(deliveries);
         // A file that is written to this disk is found, so that the search means something.
         #[expect(clippy::disallowed_methods, reason = "a test's own file")]
         fs::write(mount.join("written"), b"found by the search").unwrap();

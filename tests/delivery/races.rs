@@ -19,9 +19,9 @@ fn swapped_names_lead_nowhere() {
         let (memory, key) = outside();
         let (dir, outside) = (memory.path().join("secrets"), memory.path().join("outside"));
         let mut assigned = with_task(&[("d/key", 0, 0, 0o400, PAYLOAD)]);
-        let folder =
+        let deliveries =
             Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place().plain_files()).unwrap();
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let (real, away) = (delivery.path().join("d"), memory.path().join("away"));
         let done = AtomicBool::new(false);
         let swapped = AtomicU64::new(0);
@@ -78,14 +78,14 @@ fn swapped_names_lead_nowhere_when_they_are_removed() {
         let (memory, key) = outside();
         let dir = memory.path().join("secrets");
         let mut assigned = with_task(&[("stays", 0, 0, 0o400, PAYLOAD)]);
-        let folder =
+        let deliveries =
             Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place().plain_files()).unwrap();
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let task = delivery.path().to_owned();
         let done = AtomicBool::new(false);
         let swapped = AtomicU64::new(0);
         std::thread::scope(|scope| {
-            for (name, to) in [("file", key.as_path()), ("folder", key.parent().unwrap())] {
+            for (name, to) in [("file", key.as_path()), ("directory", key.parent().unwrap())] {
                 let (real, link) = (task.join(name), memory.path().join(name));
                 let (done, swapped) = (&done, &swapped);
                 scope.spawn(move || {
@@ -107,7 +107,8 @@ fn swapped_names_lead_nowhere_when_they_are_removed() {
             while version < 4000 || (swapped.load(Ordering::Relaxed) < 200 && version < 100_000) {
                 version += 2;
                 let stays = ("stays", 0, 0, 0o400, PAYLOAD);
-                let more = [stays, ("file", 0, 0, 0o600, PAYLOAD), ("folder/a", 0, 0, 0o600, b"x")];
+                let more =
+                    [stays, ("file", 0, 0, 0o600, PAYLOAD), ("directory/a", 0, 0, 0o600, b"x")];
                 for files in [&more[..], &more[..1]] {
                     assign(&mut assigned, "t1", version, files);
                     // Fails or not, as the race goes.
@@ -132,8 +133,8 @@ fn nothing_is_written_through_a_name_that_was_there_first() {
             let options = DeliveryOptions::new().in_place();
             let options = if plain { options.plain_files() } else { options };
             let mut assigned = with_task(&[("a", 0, 0, 0o400, PAYLOAD)]);
-            let folder = Deliveries::open(&dir, &me(), options).unwrap();
-            let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            let deliveries = Deliveries::open(&dir, &me(), options).unwrap();
+            let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             let task = delivery.path().to_owned();
             let done = AtomicBool::new(false);
             let mut refused = 0;

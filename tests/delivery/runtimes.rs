@@ -24,8 +24,8 @@ fn deliver_to(container: impl FnOnce(&Delivery) -> Child) -> String {
     let disk = on_disk();
     let dir = disk.path().join("secrets");
     let mut assigned = with_task(&[("d/a", 0, 0, 0o444, b"one")]);
-    let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-    let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+    let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+    let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
     let mut child = container(&delivery);
     let mut out = BufReader::new(child.stdout.take().unwrap());
     let (mut first, mut rest) = (String::new(), String::new());

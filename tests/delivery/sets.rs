@@ -33,8 +33,8 @@ fn files_that_belong_together_are_never_mixed() {
         };
         let mut assigned =
             with_task(&files(&cert, &key).each_ref().map(|(t, p)| (*t, 0, 0, 0o444, &p[..])));
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let path = delivery.path().to_owned();
         let (done, reads) = (AtomicBool::new(false), AtomicU64::new(0));
         std::thread::scope(|scope| {
@@ -67,10 +67,10 @@ fn open_dir(path: &std::path::Path) -> Option<OwnedFd> {
     rustix::fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).ok()
 }
 
-fn read_at(folder: &OwnedFd, name: &str) -> Option<String> {
+fn read_at(dir: &OwnedFd, name: &str) -> Option<String> {
     let flags = OFlags::RDONLY | OFlags::CLOEXEC;
     let mut text = String::new();
-    let file = rustix::fs::openat(folder, name, flags, Mode::empty()).ok()?;
+    let file = rustix::fs::openat(dir, name, flags, Mode::empty()).ok()?;
     File::from(file).read_to_string(&mut text).unwrap();
     Some(text)
 }
@@ -78,21 +78,21 @@ fn read_at(folder: &OwnedFd, name: &str) -> Option<String> {
 /// Checks the documented behavior of watches: one on the directory sees `..data` replaced, one on a file sees
 /// that file go and then nothing more.
 #[test]
-fn a_watch_on_the_folder_sees_every_update() {
-    in_namespaces("sets::a_watch_on_the_folder_sees_every_update", |_| {
+fn a_watch_on_the_directory_sees_every_update() {
+    in_namespaces("sets::a_watch_on_the_directory_sees_every_update", |_| {
         for plain in [false, true] {
             let disk = on_disk();
             let dir = disk.path().join("secrets");
             let options =
                 if plain { DeliveryOptions::new().plain_files() } else { DeliveryOptions::new() };
             let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-            let folder = Deliveries::open(&dir, &me(), options).unwrap();
-            let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            let deliveries = Deliveries::open(&dir, &me(), options).unwrap();
+            let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             let watch = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
             let on = |path: &std::path::Path| {
                 inotify::add_watch(&watch, path, WatchFlags::ALL_EVENTS).unwrap()
             };
-            let (on_folder, on_file) = (on(delivery.path()), on(&delivery.path().join("a")));
+            let (on_dir, on_file) = (on(delivery.path()), on(&delivery.path().join("a")));
             let events = || {
                 let mut buffer = [MaybeUninit::uninit(); 16 << 10];
                 let mut reader = inotify::Reader::new(&watch, &mut buffer);
@@ -110,7 +110,7 @@ fn a_watch_on_the_folder_sees_every_update() {
                 delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();
                 let seen = events();
                 let renamed = |(wd, events, name): &&(i32, ReadFlags, String)| {
-                    *wd == on_folder && events.contains(ReadFlags::MOVED_TO) && name == replaced
+                    *wd == on_dir && events.contains(ReadFlags::MOVED_TO) && name == replaced
                 };
                 assert_eq!(seen.iter().filter(renamed).count(), 1, "{seen:?}");
                 let gone = seen.iter().any(|(wd, events, _)| {
@@ -125,18 +125,18 @@ fn a_watch_on_the_folder_sees_every_update() {
 
 /// After a reboot the directory is there and every mount is gone.
 #[test]
-fn a_node_that_comes_back_from_a_reboot_delivers_anew() {
-    in_namespaces("sets::a_node_that_comes_back_from_a_reboot_delivers_anew", |_| {
+fn a_node_that_comes_back_from_a_reboot_delivers_again() {
+    in_namespaces("sets::a_node_that_comes_back_from_a_reboot_delivers_again", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         assign(&mut assigned, "t2", 1, &[("d/b", 0, 0, 0o444, PAYLOAD)]);
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let tasks = ["t1", "t2"].map(task_id);
         for task in &tasks {
-            folder.deliver(&assigned.task(task).unwrap()).unwrap().detach();
+            deliveries.deliver(&assigned.task(task).unwrap()).unwrap().detach();
         }
-        drop(folder);
+        drop(deliveries);
         for task in &tasks {
             let unmounted = Command::new("umount").arg(dir.join(task.as_str())).status().unwrap();
             assert!(unmounted.success());
@@ -144,13 +144,13 @@ fn a_node_that_comes_back_from_a_reboot_delivers_anew() {
         assert_eq!(mounts(&dir), Vec::<String>::new());
         assert!(!contains(&all_bytes(&dir).concat(), PAYLOAD), "nothing reached the disk below");
 
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
-        let found = folder.recover(tasks.clone()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let found = deliveries.recover(tasks.clone()).unwrap();
         assert_eq!(found.lost, tasks);
         assert!(found.kept.is_empty() && found.failed.is_empty(), "{found:?}");
         assert_empty(&dir);
         for task in &tasks {
-            let delivery = folder.deliver(&assigned.task(task).unwrap()).unwrap();
+            let delivery = deliveries.deliver(&assigned.task(task).unwrap()).unwrap();
             assert!(contains(&all_bytes(delivery.path()).concat(), PAYLOAD));
             delivery.release().unwrap();
         }
@@ -159,8 +159,8 @@ fn a_node_that_comes_back_from_a_reboot_delivers_anew() {
 }
 
 #[test]
-fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
-    in_namespaces("sets::a_folder_is_one_nodes_and_what_is_not_ours_stays", |_| {
+fn a_directory_is_one_nodes_and_what_is_not_ours_stays() {
+    in_namespaces("sets::a_directory_is_one_nodes_and_what_is_not_ours_stays", |_| {
         for in_place in [false, true] {
             let memory = tempfile::tempdir_in("/dev/shm").unwrap();
             let dir = memory.path().join("secrets");
@@ -169,9 +169,9 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
             };
             let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
             let secrets = assigned.task(&task_id("t1")).unwrap();
-            let folder = Deliveries::open(&dir, &me(), options()).unwrap();
-            folder.deliver(&secrets).unwrap().detach();
-            drop(folder);
+            let deliveries = Deliveries::open(&dir, &me(), options()).unwrap();
+            deliveries.deliver(&secrets).unwrap().detach();
+            drop(deliveries);
             for (cluster, node) in [("prod", "w2"), ("test", "w1")] {
                 let other = Identity::new(cluster, node).unwrap();
                 let refused = Deliveries::open(&dir, &other, options()).unwrap_err();
@@ -202,8 +202,8 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
                 File::create(path.join("letter")).unwrap();
                 fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
             }
-            let folder = Deliveries::open(&dir, &me(), options()).unwrap();
-            let found = folder.recover([task_id("t2")]).unwrap();
+            let deliveries = Deliveries::open(&dir, &me(), options()).unwrap();
+            let found = deliveries.recover([task_id("t2")]).unwrap();
             assert_eq!((found.removed, found.lost), (vec!["t1".to_owned()], vec![task_id("t2")]));
             assert!(found.failed.is_empty(), "{:?}", found.failed);
             let left: Vec<_> = tree(&dir).into_iter().map(|(path, _)| path).collect();
@@ -222,12 +222,12 @@ fn a_folder_is_one_nodes_and_what_is_not_ours_stays() {
 fn a_failed_update_leaves_no_new_certificate_beside_an_old_key() {
     in_namespaces("sets::a_failed_update_leaves_no_new_certificate_beside_an_old_key", |_| {
         let disk = on_disk();
-        let folder =
+        let deliveries =
             Deliveries::open(disk.path().join("s"), &me(), DeliveryOptions::new().plain_files());
         let mut assigned =
             with_task(&[("cert", 0, 0, 0o444, b"cert 1"), ("key", 0, 0, 0o444, b"key 1")]);
         let secrets = assigned.task(&task_id("t1")).unwrap();
-        let mut delivery = folder.unwrap().deliver(&secrets).unwrap();
+        let mut delivery = deliveries.unwrap().deliver(&secrets).unwrap();
         let (key, over) = (delivery.path().join("key"), disk.path().join("over"));
         File::create(&over).unwrap();
         let run = |program: &str, args: &[&std::path::Path]| {
@@ -267,8 +267,8 @@ fn what_is_mounted_over_files_is_neither_read_nor_written() {
             File::create(&letter).unwrap().write_all(b"dear").unwrap();
             let files = [("d/letter", 0, 0, 0o444, PAYLOAD), ("b", 0, 0, 0o444, PAYLOAD)];
             let mut assigned = with_task(&files);
-            let folder = Deliveries::open(&dir, &me(), options).unwrap();
-            let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            let deliveries = Deliveries::open(&dir, &me(), options).unwrap();
+            let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             let set = delivery.path().join("..data");
             let set =
                 if set.exists() { set.canonicalize().unwrap() } else { delivery.path().into() };
@@ -298,7 +298,7 @@ fn what_is_mounted_over_files_is_neither_read_nor_written() {
             for (_, to) in &over {
                 assert!(Command::new("umount").arg(to).status().unwrap().success());
             }
-            let found = folder.recover([]).unwrap();
+            let found = deliveries.recover([]).unwrap();
             assert!(found.failed.is_empty(), "{:?}", found.failed);
             assert!(!all_bytes(&dir).iter().any(|file| contains(file, PAYLOAD)));
         }
@@ -318,9 +318,9 @@ fn an_selinux_context_that_the_kernel_refuses_is_reported() {
         let dir = disk.path().join("secrets");
         let context = "system_u:object_r:container_file_t:s0";
         let options = DeliveryOptions::new().selinux_context(context);
-        let folder = Deliveries::open(&dir, &me(), options).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), options).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        let refused = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
+        let refused = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         assert!(
             matches!(
                 refused,

@@ -50,7 +50,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
             let options = DeliveryOptions::new().size_limit(40 << 10);
             let options = if plain { options.plain_files() } else { options };
             let dir = disk.path().join("secrets");
-            let folder = Deliveries::open_audited(&dir, &me(), options, sink).unwrap();
+            let deliveries = Deliveries::open_audited(&dir, &me(), options, sink).unwrap();
             let mut assigned = Assigned::new(crate::support::node());
             let first = || vec![file("revoked", "r", 1), file("a", "s", 1)];
             let gone = |delivery: &Delivery| {
@@ -60,7 +60,7 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
 
             // A file becomes a directory, and the reverse.
             give(&mut assigned, "t1", first());
-            let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
             give(&mut assigned, "t1", vec![file("a/b", "s", 2)]);
             assert_eq!(update(&mut delivery, &assigned).unwrap().len(), 1);
             assert_eq!(readable(&delivery), [("a/b".to_owned(), payload("s", 2))].into());
@@ -132,10 +132,11 @@ fn permissions_are_withdrawn_too() {
         let events = Arc::new(Events::default());
         let sink = Arc::clone(&events) as Arc<_>;
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
+        let deliveries =
+            Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
         let mut assigned = Assigned::new(crate::support::node());
         give(&mut assigned, "t1", vec![file("a", "s", 1)]);
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let mut narrow = file("a", "s", 2);
         narrow.0.mode = Mode::new(0o600).unwrap();
         give(&mut assigned, "t1", vec![narrow]);
@@ -154,14 +155,15 @@ fn a_running_task_is_lost_whatever_the_sink_says() {
     in_namespaces("withdrawal::a_running_task_is_lost_whatever_the_sink_says", |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let dir = memory.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap();
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
-        folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
-        drop(folder);
+        deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
+        drop(deliveries);
         let events = Arc::new(Events::default());
         events.refuse(true);
-        let folder = Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), events).unwrap();
-        let found = folder.recover([task_id("t1")]).unwrap();
+        let deliveries =
+            Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), events).unwrap();
+        let found = deliveries.recover([task_id("t1")]).unwrap();
         assert_eq!(found.lost, [task_id("t1")]);
         assert!(matches!(&found.failed[..], [(name, Error::Poisoned)] if name == "t1"));
         assert_empty(&dir);
@@ -174,7 +176,7 @@ fn a_delivery_in_use_takes_many_more_files() {
     in_namespaces("withdrawal::a_delivery_in_use_takes_many_more_files", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
-        let folder = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
         let mut assigned = Assigned::new(crate::support::node());
         let files = |count: usize| {
             let mut files: Vec<_> =
@@ -185,7 +187,7 @@ fn a_delivery_in_use_takes_many_more_files() {
             files
         };
         give(&mut assigned, "t1", files(1));
-        let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
         let missing = delivery.report().clone();
         let mut read_only = Command::new("mount");
         read_only.args(["-o", "remount,ro"]).arg(delivery.path());
@@ -194,7 +196,7 @@ fn a_delivery_in_use_takes_many_more_files() {
         assert_eq!(update(&mut delivery, &assigned).unwrap().len(), 30);
         assert_eq!(readable(&delivery).len(), 31);
         delivery.detach();
-        let mut found = folder.recover([task_id("t1")]).unwrap();
+        let mut found = deliveries.recover([task_id("t1")]).unwrap();
         let mut delivery = found.kept.pop().unwrap();
         assert_eq!(*delivery.report(), missing, "it is protected as before");
         assert!(read_only.status().unwrap().success());
@@ -272,8 +274,8 @@ fn run(dir: &std::path::Path, options: &DeliveryOptions, steps: &[Step]) -> (u32
     };
     let mut assigned = Assigned::new(crate::support::node());
     give(&mut assigned, "t1", Vec::new());
-    let mut folder = open();
-    let mut delivery = folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+    let mut deliveries = open();
+    let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
     let mut versions = [1; 5];
     let mut granted: Vec<(&str, usize, u64)> = Vec::new();
     let mut lacks = None;
@@ -301,9 +303,9 @@ fn run(dir: &std::path::Path, options: &DeliveryOptions, steps: &[Step]) -> (u32
             Step::Lack(secret) => lacks = *secret,
             Step::Restart => {
                 delivery.detach();
-                drop(folder);
-                folder = open();
-                let mut found = folder.recover([task_id("t1")]).unwrap();
+                drop(deliveries);
+                deliveries = open();
+                let mut found = deliveries.recover([task_id("t1")]).unwrap();
                 assert!(found.failed.is_empty(), "{:?}", found.failed);
                 delivery = found.kept.pop().unwrap();
             }
@@ -365,13 +367,13 @@ fn what_does_not_change_is_not_reported() {
         };
         let mut assigned = Assigned::new(crate::support::node());
         give(&mut assigned, "t1", vec![file("a", "s", 1), file("b", "r", 1)]);
-        let folder = open();
-        folder.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
+        let deliveries = open();
+        deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap().detach();
         assert_eq!(events.take(), ["deliver s a", "deliver r b"]);
-        drop(folder);
+        drop(deliveries);
         // Another process knows what is there.
-        let folder = open();
-        let mut delivery = folder.recover([task_id("t1")]).unwrap().kept.pop().unwrap();
+        let deliveries = open();
+        let mut delivery = deliveries.recover([task_id("t1")]).unwrap().kept.pop().unwrap();
         assert_eq!(update(&mut delivery, &assigned).unwrap(), []);
         assert_eq!(events.take(), Vec::<String>::new());
         give(&mut assigned, "t1", vec![file("a", "s", 1)]);

@@ -33,7 +33,7 @@ fn assigned() -> Assigned {
 fn a_child_cannot_withdraw_or_deliver() {
     let _alone = alone();
     let dir = tempfile::tempdir().unwrap();
-    let folder = Deliveries::open(
+    let deliveries = Deliveries::open(
         dir.path().join("secrets"),
         &me(),
         DeliveryOptions::new().in_place().allow_disk().plain_files(),
@@ -41,21 +41,21 @@ fn a_child_cannot_withdraw_or_deliver() {
     .unwrap();
     let assigned = assigned();
     let task = TaskId::new("t1").unwrap();
-    let one = folder.deliver(&assigned.task(&task).unwrap()).unwrap();
-    let prepared = (folder.clone(), one);
-    let (_, one) = child_leaves(dir.path(), prepared, |(folder, mut one)| {
+    let one = deliveries.deliver(&assigned.task(&task).unwrap()).unwrap();
+    let prepared = (deliveries.clone(), one);
+    let (_, one) = child_leaves(dir.path(), prepared, |(deliveries, mut one)| {
         let secrets = assigned.task(&task).unwrap();
         let cause = |error| match error {
             DeliveryError::Other(error) => error,
             other => panic!("{other}"),
         };
-        refused("deliver", folder.deliver(&secrets).map_err(cause));
-        refused("recover", folder.recover([]));
+        refused("deliver", deliveries.deliver(&secrets).map_err(cause));
+        refused("recover", deliveries.recover([]));
         refused("update", one.update(&secrets).map_err(cause));
         refused("release", one.release());
-        drop(folder);
+        drop(deliveries);
     });
-    let (_, one) = child_leaves(dir.path(), (folder, one), |(_, one)| drop(one));
+    let (_, one) = child_leaves(dir.path(), (deliveries, one), |(_, one)| drop(one));
     let path = one.path().join("password");
     assert_eq!(fs::read(&path).unwrap(), b"hunter2");
     one.release().unwrap();

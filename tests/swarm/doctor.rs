@@ -45,7 +45,7 @@ fn last_entry(frames: &[Frame]) -> &Frame {
 }
 
 #[test]
-fn a_genuine_folder_is_well_to_the_last_record() {
+fn a_genuine_directory_is_well_to_the_last_record() {
     for name in capture::all() {
         let capture = renewed(Capture::unpack(&name));
         let found = doctor(&capture);

@@ -416,7 +416,7 @@ fn a_manifest_needs_its_key_and_its_bytes() {
 }
 
 #[test]
-fn a_damaged_folder_gets_no_manifest() {
+fn a_damaged_directory_gets_no_manifest() {
     let capture = Capture::unpack("1-autolocked");
     let wal = only(&capture.dir());
     let last = segment::frames(&wal).pop().unwrap().range;

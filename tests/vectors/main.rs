@@ -304,7 +304,7 @@ fn everything_opens_or_is_refused_as_it_is_said() {
 
 /// Made the committed file. Run again, it makes one of other keys: for a new form of what it holds.
 #[test]
-#[ignore = "writes tests/data/seal/vectors.json anew"]
+#[ignore = "rewrites tests/data/seal/vectors.json"]
 fn make_the_vectors() {
     let vectors = make::vectors();
     vectors.check();

@@ -7,7 +7,7 @@ use nodeseal_testkit::capture::Capture;
 use super::watch::wiped;
 
 #[test]
-fn a_folder_whose_keys_change() {
+fn a_directory_whose_keys_change() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, old) = (capture.dir(), capture.key().unwrap());
     let text = std::fs::read(dir.join("certificates/swarm-node.key")).unwrap();

@@ -113,7 +113,7 @@ pub(crate) fn write_key_file(path: &Path, key: &str) -> Result<()> {
     write_new(path, &[key_line(key).expose()])
 }
 
-fn folder(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
         _ => Path::new("."),
@@ -169,7 +169,7 @@ pub(crate) fn write_new(path: &Path, parts: &[&[u8]]) -> Result<()> {
         .iter()
         .try_for_each(|part| file.write_all(part))
         .and_then(|()| file.sync_all())
-        .and_then(|()| File::open(folder(path))?.sync_all());
+        .and_then(|()| File::open(parent_dir(path))?.sync_all());
     written.map_err(|error| {
         // Do not leave a partial file behind.
         let _ = fs::remove_file(path);

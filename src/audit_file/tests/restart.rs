@@ -45,7 +45,7 @@ fn a_restart_is_the_first_event_and_keeps_every_file_before() {
 }
 
 #[test]
-fn a_file_that_is_missing_is_begun_anew() {
+fn a_file_that_is_missing_is_recreated() {
     let disk = with_lines(3);
     disk.remove(&log()).unwrap();
     assert!(matches!(open(&disk), Err(Error::Missing(_))));

@@ -174,7 +174,7 @@ fn after_a_new_key_the_old_one_changes_no_earlier_file() {
 }
 
 #[test]
-fn without_room_for_a_copy_the_file_goes_on_growing() {
+fn without_room_for_a_copy_the_file_keeps_growing() {
     let disk = row();
     let sink = open(&disk).unwrap().rotate_at(1);
     disk.fail_at(3, std::io::ErrorKind::StorageFull);

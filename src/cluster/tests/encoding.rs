@@ -32,7 +32,7 @@ fn full() -> Bench {
 }
 
 #[test]
-fn a_state_that_is_read_goes_on_as_the_one_that_was_written() {
+fn a_state_that_is_read_continues_as_the_one_that_was_written() {
     let mut bench = full();
     let mut again = Cluster::decode(bench.cluster.encode().expose()).unwrap();
     assert_eq!(again.encode().expose(), bench.cluster.encode().expose());

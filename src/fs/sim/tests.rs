@@ -39,7 +39,7 @@ fn what_is_synced_survives_and_what_is_not_does_not() {
 }
 
 #[test]
-fn a_name_needs_its_folder_and_bytes_need_their_file() {
+fn a_name_needs_its_directory_and_bytes_need_their_file() {
     let disk = SimFs::new();
     let file = disk.create_new(Path::new("/a")).unwrap();
     file.write_all_at(b"bytes", 0).unwrap();
@@ -54,7 +54,7 @@ fn a_name_needs_its_folder_and_bytes_need_their_file() {
 }
 
 #[test]
-fn a_folder_takes_with_it_what_is_in_it() {
+fn a_directory_takes_with_it_what_is_in_it() {
     let disk = SimFs::new();
     disk.create_dir(Path::new("/d")).unwrap();
     disk.create_new(Path::new("/d/f")).unwrap();

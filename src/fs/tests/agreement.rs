@@ -166,7 +166,7 @@ fn files_alone_are_listed_in_order() {
 }
 
 #[test]
-fn folders_are_created_once() {
+fn directories_are_created_once() {
     on_both(|fs, dir| {
         let deep = dir.join("x/y/z");
         fs.create_dir_all(&deep).unwrap();
@@ -215,7 +215,7 @@ fn a_replaced_file_has_the_new_bytes() {
 }
 
 #[test]
-fn only_an_empty_folder_is_removed() {
+fn only_an_empty_directory_is_removed() {
     on_both(|fs, dir| {
         let sub = dir.join("sub");
         fails(fs.remove_dir(&sub), io::ErrorKind::NotFound);

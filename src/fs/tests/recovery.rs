@@ -132,7 +132,7 @@ fn a_missing_sync_of_the_file_is_caught() {
 }
 
 #[test]
-fn a_missing_sync_of_the_folder_is_caught() {
+fn a_missing_sync_of_the_directory_is_caught() {
     let fault = caught(|fs, path, bytes| careless(fs, path, bytes, "sync the directory"));
     assert!(fault.ends_with("Ok(()), Dropped 0: found Some(2000)"), "{fault}");
 }
@@ -172,7 +172,7 @@ fn a_sync_tried_again_is_caught() {
 }
 
 #[test]
-fn created_folders_are_durable_also_after_a_crash_amid() {
+fn created_directories_are_durable_also_after_a_crash_amid() {
     let deep = Path::new("/a/b/c");
     let calm = SimFs::new();
     calm.create_dir_all(deep).unwrap();
@@ -220,7 +220,7 @@ fn a_directory_whose_name_may_be_lost_is_created_again() {
 
 /// Nobody's directory to read, as `/` may be in a container.
 #[test]
-fn only_what_is_there_already_may_be_in_a_folder_that_cannot_be_synced() {
+fn only_what_is_there_already_may_be_in_a_directory_that_cannot_be_synced() {
     let disk = SimFs::new();
     disk.create_dir_all(Path::new("/a")).unwrap();
     // Create, list, sync.

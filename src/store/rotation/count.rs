@@ -40,7 +40,7 @@ impl Count {
     }
 
     /// Shows the next `budget` bytes of segments; `false` after the last.
-    pub(in crate::store) fn go_on(
+    pub(in crate::store) fn advance(
         &mut self,
         inner: &Inner,
         budget: u64,

@@ -99,7 +99,7 @@ impl Reseal {
 
     /// Writes the next entries, `budget` bytes of them or a single longer one, and makes them
     /// durable. Returns their number, or 0 after the last.
-    pub(super) fn go_on(&mut self, budget: u64) -> Result<u64> {
+    pub(super) fn advance(&mut self, budget: u64) -> Result<u64> {
         let inner = Arc::clone(&self.store.inner);
         self.next = inner.index().skip_lost(self.next);
         let span = Span::of_any(self.next, u64::MAX);
@@ -317,7 +317,7 @@ mod tests {
         let inner = Arc::clone(&store.inner);
         let copy = || {
             let mut reseal = Reseal::begin(&store, 0).unwrap().unwrap();
-            while reseal.go_on(u64::MAX).unwrap() != 0 {}
+            while reseal.advance(u64::MAX).unwrap() != 0 {}
             reseal.out.close().unwrap();
             inner.sync(reseal.announce(&inner).unwrap().unwrap()).unwrap();
             reseal
@@ -368,7 +368,7 @@ mod tests {
             }
             let inner = Arc::clone(&store.inner);
             let mut reseal = Reseal::begin(&store, 0).unwrap().unwrap();
-            while reseal.go_on(u64::MAX).unwrap() != 0 {}
+            while reseal.advance(u64::MAX).unwrap() != 0 {}
             reseal.out.close().unwrap();
             let announced = reseal.announce(&inner).unwrap().unwrap();
             inner.sync(announced).unwrap();

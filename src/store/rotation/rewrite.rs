@@ -62,7 +62,7 @@ impl Rewrite {
 
     /// Copies or reads back the next chunks, `budget` bytes of them or a single longer one. Returns
     /// how many bytes there were.
-    pub(super) fn go_on(&mut self, budget: u64) -> Result<u64> {
+    pub(super) fn advance(&mut self, budget: u64) -> Result<u64> {
         if !self.is_current() {
             (self.stage, self.left) = (Stage::Moot, 0);
             return Ok(0);

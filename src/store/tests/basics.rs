@@ -145,7 +145,7 @@ fn an_entry_that_fails_leaves_the_change_as_it_was() {
 
 /// A leader's snapshot may end with an entry of which the log holds another one, or had.
 #[test]
-fn the_log_goes_on_after_an_entry_that_it_did_not_hold() {
+fn the_log_continues_after_an_entry_that_it_did_not_hold() {
     for truncated in [None, Some(6), Some(3)] {
         for purged in 3..=12 {
             let (disk, keyring, store) = fresh();

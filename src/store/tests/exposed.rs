@@ -446,7 +446,7 @@ fn a_header_that_moves_on_while_it_is_looked_for_is_seen() {
         store.apply(entries(n..=n, 1)).unwrap();
     }
     assert!(segments(&disk).iter().all(|path| !before.contains(path)), "{before:?}");
-    while count.go_on(&store.inner, u64::MAX, &mut sweep).unwrap() {}
+    while count.advance(&store.inner, u64::MAX, &mut sweep).unwrap() {}
     count.finish(&store.inner, &mut sweep).unwrap();
     sweep.shown(NAME);
     assert_eq!(sweep.finish().unwrap().len(), 1, "the header names it");

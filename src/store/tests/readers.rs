@@ -13,7 +13,7 @@ fn purge(store: &Store, index: u64, term: u64) {
 }
 
 #[test]
-fn a_cursor_has_limits_and_goes_on() {
+fn a_cursor_has_limits_and_continues() {
     let (_disk, _keyring, store) = fresh();
     store.apply(entries(1..=40, 1)).unwrap();
     let take = |cursor: &mut Cursor, most: usize| {

@@ -87,8 +87,9 @@ impl Judge<'_> {
     ) {
         let certificate = Certificate::parse(der);
         if let Ok(certificate) = &certificate {
-            let (anew, before) = (&self.remedy.clone(), "a running dockerd renews it in time");
-            self.dates(path, certificate, [anew, before]);
+            let (once_expired, before) =
+                (&self.remedy.clone(), "a running dockerd renews it in time");
+            self.dates(path, certificate, [once_expired, before]);
         } else {
             let text = format!("the certificate is not valid X.509: {}", self.remedy);
             self.unfit(path, text);
@@ -136,19 +137,25 @@ impl Judge<'_> {
             return self.unfit(path, text.to_owned());
         }
         if let Ok(certificate) = Certificate::parse(der) {
-            let anew = "create a new swarm from the output of `secret`, `config` and `objects`";
-            self.dates(path, &certificate, [anew, "`docker swarm ca --rotate`"]);
+            let once_expired =
+                "create a new swarm from the output of `secret`, `config` and `objects`";
+            self.dates(path, &certificate, [once_expired, "`docker swarm ca --rotate`"]);
         }
     }
 
     /// Reports an expired certificate, or one that soon expires, each with what to do.
-    fn dates(&mut self, path: &Path, certificate: &Certificate<'_>, [anew, before]: [&str; 2]) {
+    fn dates(
+        &mut self,
+        path: &Path,
+        certificate: &Certificate<'_>,
+        [once_expired, before]: [&str; 2],
+    ) {
         let (from, to) = (certificate.not_before, certificate.not_after);
         let now = Duration::from_secs(Time::now().seconds());
         let (kind, place) = (FindingKind::CertificateDates, at(path, None, None));
         if now >= to.unix_duration() {
             let text = format!(
-                "the certificate expired at {to}, and dockerd does not start with it: {anew}"
+                "the certificate expired at {to}, and dockerd does not start with it: {once_expired}"
             );
             self.findings.error(kind, place, text, None);
         } else if now < from.unix_duration() {

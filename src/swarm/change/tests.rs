@@ -30,20 +30,20 @@ pub(super) fn key(byte: u8) -> UnlockKey {
 }
 
 /// A capture's directory on a simulated disk, its segments without most of the zeros after them.
-pub(super) struct Folder {
+pub(super) struct Fixture {
     pub(super) disk: SimFs,
     pub(super) key: Option<UnlockKey>,
     /// Every secret's payload, by name.
     secrets: BTreeMap<String, Vec<u8>>,
 }
 
-pub(super) fn load(name: &str) -> Folder {
+pub(super) fn load(name: &str) -> Fixture {
     let capture = Capture::unpack(name);
     let disk = SimFs::new();
     copy(&capture.dir(), Path::new(DIR), &disk);
     let key = capture.key();
     let secrets = secrets(&disk, key.as_ref()).unwrap();
-    Folder { disk, key, secrets }
+    Fixture { disk, key, secrets }
 }
 
 fn copy(from: &Path, to: &Path, disk: &SimFs) {
@@ -152,16 +152,16 @@ fn cluster_key(disk: &SimFs, key: Option<&UnlockKey>) -> (Option<UnlockKey>, u64
 
 /// Applies a change and checks it against its plan, which treats an interrupted rotation as part of the change.
 #[track_caller]
-fn as_planned(folder: &Folder, change: ManagerChange<'_>) -> (ChangeReport, ChangeReport) {
-    let key = folder.key.as_ref();
-    let planned = open(&folder.disk, key).unwrap().plan(change).unwrap();
-    let report = apply(&folder.disk, key, change).unwrap();
+fn as_planned(fixture: &Fixture, change: ManagerChange<'_>) -> (ChangeReport, ChangeReport) {
+    let key = fixture.key.as_ref();
+    let planned = open(&fixture.disk, key).unwrap().plan(change).unwrap();
+    let report = apply(&fixture.disk, key, change).unwrap();
     assert_eq!(planned.snapshot_index, report.snapshot_index);
     let after = match change {
         ManagerChange::RotateUnlockKey { new, .. } | ManagerChange::Lock { new } => Some(new),
         _ => key,
     };
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), after).unwrap();
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), after).unwrap();
     assert_eq!(state.raft.snapshots[0].index, Some(report.snapshot_index));
     // It is followed by a single manager's empty entry.
     let behind = u64::from(state.objects.members.len() == 1);
@@ -169,7 +169,7 @@ fn as_planned(folder: &Folder, change: ManagerChange<'_>) -> (ChangeReport, Chan
     (planned, report)
 }
 
-impl Folder {
+impl Fixture {
     /// Applies a change and checks that everything is present and sealed only under new keys.
     #[track_caller]
     fn check(&self, change: ManagerChange<'_>, after: Option<&UnlockKey>) -> ChangeReport {
@@ -204,29 +204,29 @@ impl Folder {
 #[test]
 fn the_unlock_key_changes_with_and_without_the_dek() {
     for name in ["1-autolocked", "2-snapshots", "5-kek-rotated-killed", "docker-26-2-snapshots"] {
-        let folder = load(name);
+        let fixture = load(name);
         let new = key(9);
         let change = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek };
-        let report = folder.check(change, Some(&new));
+        let report = fixture.check(change, Some(&new));
         assert!(report.new_dek && !report.finishes_rotation, "{name}");
         assert_eq!(report.protection, Protection::Locked);
         // Once more, without anything in between.
         let newer = key(10);
         let change = ManagerChange::RotateUnlockKey { new: &newer, rekey: Rekey::KeepDek };
-        let folder = Folder { key: Some(new), ..folder };
-        let again = folder.check(change, Some(&newer));
+        let fixture = Fixture { key: Some(new), ..fixture };
+        let again = fixture.check(change, Some(&newer));
         assert!(!again.new_dek && again.kek_version > report.kek_version, "{name}");
-        assert!(matches!(secrets(&folder.disk, folder.key.as_ref()), Err(Error::WrongKey)));
+        assert!(matches!(secrets(&fixture.disk, fixture.key.as_ref()), Err(Error::WrongKey)));
     }
 }
 
 #[test]
 fn the_dek_changes_in_any_cluster() {
     for name in ["1-autolocked", "3-unlocked", "4-dek-rotated", "three-managers-m1"] {
-        let folder = load(name);
-        let report = folder.check(ManagerChange::RotateDek, folder.key.as_ref());
+        let fixture = load(name);
+        let report = fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
         assert!(report.new_dek && report.members_removed.is_empty(), "{name}");
-        folder.check(ManagerChange::RotateDek, folder.key.as_ref());
+        fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
     }
 }
 
@@ -247,53 +247,53 @@ fn payload_in(request: &[u8], name: &str) -> Option<Vec<u8>> {
 /// In Swarm a removal is one more copy of the payload, and each stays until its segment goes.
 #[test]
 fn what_was_removed_is_gone() {
-    let folder = load("2-snapshots");
-    let old = dek(&folder.disk, folder.key.as_ref());
-    assert!(!folder.secrets.contains_key("s3"));
-    let named = opened(&folder.disk, &old);
+    let fixture = load("2-snapshots");
+    let old = dek(&fixture.disk, fixture.key.as_ref());
+    assert!(!fixture.secrets.contains_key("s3"));
+    let named = opened(&fixture.disk, &old);
     let removed = named.iter().find_map(|content| payload_in(content, "s3")).unwrap();
     let holds = |key: &SecretKey| {
-        let all = opened(&folder.disk, key);
+        let all = opened(&fixture.disk, key);
         all.iter().filter(|one| one.windows(removed.len()).any(|part| part == removed)).count()
     };
     assert!(holds(&old) >= 2, "its creation and its removal");
-    apply(&folder.disk, folder.key.as_ref(), ManagerChange::RotateDek).unwrap();
-    assert_eq!((holds(&old), holds(&dek(&folder.disk, folder.key.as_ref()))), (0, 0));
+    apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::RotateDek).unwrap();
+    assert_eq!((holds(&old), holds(&dek(&fixture.disk, fixture.key.as_ref()))), (0, 0));
 }
 
 #[test]
 fn a_manager_is_locked_and_unlocked_again() {
-    let folder = load("3-unlocked");
+    let fixture = load("3-unlocked");
     let new = key(9);
-    let report = folder.check(ManagerChange::Lock { new: &new }, Some(&new));
+    let report = fixture.check(ManagerChange::Lock { new: &new }, Some(&new));
     assert_eq!(report.protection, Protection::Locked);
-    let folder = Folder { key: Some(new), ..folder };
-    let report = folder.check(ManagerChange::AutolockOff, None);
+    let fixture = Fixture { key: Some(new), ..fixture };
+    let report = fixture.check(ManagerChange::AutolockOff, None);
     assert!(report.new_dek);
     assert_eq!(report.protection, Protection::Clear);
 }
 
 #[test]
 fn the_membership_is_cut_to_one() {
-    let folder = load("three-managers-m2");
+    let fixture = load("three-managers-m2");
     let report =
-        folder.check(ManagerChange::ForceNewCluster { address: None }, folder.key.as_ref());
+        fixture.check(ManagerChange::ForceNewCluster { address: None }, fixture.key.as_ref());
     assert_eq!(report.members_removed.len(), 2);
     assert!(!report.new_dek);
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let own = state.raft.member.unwrap().raft_id;
     assert_eq!(state.objects.members.keys().copied().collect::<Vec<_>>(), [own]);
     assert!(report.objects[&SwarmObjectKind::Node] == 3, "the nodes' objects stay");
     // Alone, it may have an unlock key of its own.
     let new = key(9);
-    folder.check(ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
+    fixture.check(ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
 }
 
 /// Leaves a rotation unfinished, with or without the rotation mark.
-fn begin(folder: &Folder, marked: bool) {
+fn begin(fixture: &Fixture, marked: bool) {
     let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
-    let keys = file.unlock(folder.key.as_ref()).unwrap();
+    let file = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
+    let keys = file.unlock(fixture.key.as_ref()).unwrap();
     let pending = SecretKey::init(|bytes| bytes.fill(7));
     let contents = crate::swarm::key_file::Contents {
         tls_key: &keys.tls_key,
@@ -303,56 +303,56 @@ fn begin(folder: &Folder, marked: bool) {
         needs_rotation: marked,
         cipher: file.cipher(),
     };
-    contents.replace(&folder.disk, &path, folder.key.as_ref()).unwrap();
+    contents.replace(&fixture.disk, &path, fixture.key.as_ref()).unwrap();
 }
 
 #[test]
 fn what_is_half_done_is_finished() {
-    let folder = load("1-autolocked");
-    let first = dek(&folder.disk, folder.key.as_ref());
-    begin(&folder, false);
-    let (_, report) = as_planned(&folder, ManagerChange::FinishRotation);
+    let fixture = load("1-autolocked");
+    let first = dek(&fixture.disk, fixture.key.as_ref());
+    begin(&fixture, false);
+    let (_, report) = as_planned(&fixture, ManagerChange::FinishRotation);
     assert!(report.finishes_rotation && report.new_dek);
-    let second = dek(&folder.disk, folder.key.as_ref());
+    let second = dek(&fixture.disk, fixture.key.as_ref());
     assert!(second.ct_eq(&SecretKey::init(|bytes| bytes.fill(7))), "the pending one");
-    assert!(opened_by(&folder.disk, &first).is_empty());
-    assert!(!opened_by(&folder.disk, &second).is_empty());
-    assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
+    assert!(opened_by(&fixture.disk, &first).is_empty());
+    assert!(!opened_by(&fixture.disk, &second).is_empty());
+    assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
 
     // Nothing is left to do, and nothing is done.
     let files = |disk: &SimFs| -> Vec<_> {
         disk.paths().into_iter().map(|path| (disk.read_file(&path), path)).collect()
     };
-    let before = files(&folder.disk);
-    let report = apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
+    let before = files(&fixture.disk);
+    let report = apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     assert!(!report.new_dek && report.replaced.is_empty());
-    assert!(files(&folder.disk) == before);
+    assert!(files(&fixture.disk) == before);
 
     // The mark alone asks for a new DEK.
-    begin(&folder, true);
-    let report = apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
+    begin(&fixture, true);
+    let report = apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     assert!(report.new_dek);
-    assert!(opened_by(&folder.disk, &second).is_empty());
+    assert!(opened_by(&fixture.disk, &second).is_empty());
 
     // A change finishes first, too.
-    begin(&folder, false);
-    let (_, report) = as_planned(&folder, ManagerChange::RotateDek);
+    begin(&fixture, false);
+    let (_, report) = as_planned(&fixture, ManagerChange::RotateDek);
     assert!(report.finishes_rotation && report.new_dek);
-    let last = dek(&folder.disk, folder.key.as_ref());
+    let last = dek(&fixture.disk, fixture.key.as_ref());
     assert!(!last.ct_eq(&SecretKey::init(|bytes| bytes.fill(7))), "one more round");
-    assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
+    assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
 }
 
 #[test]
 fn a_forged_version_does_not_keep_a_key_away() {
-    let folder = load("1-autolocked");
+    let fixture = load("1-autolocked");
     let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let text = String::from_utf8(folder.disk.read_file(&path).unwrap()).unwrap();
+    let text = String::from_utf8(fixture.disk.read_file(&path).unwrap()).unwrap();
     let forged = text.replacen("kek-version: 0", "kek-version: 18446744073709551615", 1);
     assert_ne!(forged, text);
-    folder.disk.write_file(&path, forged.as_bytes()).unwrap();
+    fixture.disk.write_file(&path, forged.as_bytes()).unwrap();
     let new = key(9);
-    let report = folder
+    let report = fixture
         .check(ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::NewDek }, Some(&new));
     assert!(report.kek_version < 1000);
 }
@@ -361,18 +361,18 @@ fn a_forged_version_does_not_keep_a_key_away() {
 fn a_forged_version_does_not_outlive_a_rotation() {
     for name in ["1-autolocked", "3-unlocked", "three-managers-m1"] {
         for change in [ManagerChange::RotateDek, ManagerChange::FinishRotation] {
-            let folder = load(name);
+            let fixture = load(name);
             let path = Path::new(DIR).join("certificates/swarm-node.key");
-            let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
+            let file = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
             let genuine = format!("kek-version: {}\n", file.kek_version().unwrap());
-            let text = String::from_utf8(folder.disk.read_file(&path).unwrap()).unwrap();
+            let text = String::from_utf8(fixture.disk.read_file(&path).unwrap()).unwrap();
             let forged = text.replacen(&genuine, "kek-version: 18446744073709551615\n", 1);
             assert_ne!(forged, text);
-            folder.disk.write_file(&path, forged.as_bytes()).unwrap();
-            let (_, report) = as_planned(&folder, change);
-            let (_, version, _) = cluster_key(&folder.disk, folder.key.as_ref());
+            fixture.disk.write_file(&path, forged.as_bytes()).unwrap();
+            let (_, report) = as_planned(&fixture, change);
+            let (_, version, _) = cluster_key(&fixture.disk, fixture.key.as_ref());
             assert_eq!(report.kek_version, version, "{name} {change:?}");
-            let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
+            let file = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
             assert_eq!(file.kek_version(), Some(version), "{name} {change:?}");
             assert_eq!(report.new_dek, matches!(change, ManagerChange::RotateDek));
         }
@@ -380,32 +380,32 @@ fn a_forged_version_does_not_outlive_a_rotation() {
 }
 
 /// Ends the log with a torn write. Returns the segment's path and bytes.
-fn tear(folder: &Folder) -> (PathBuf, Vec<u8>) {
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+fn tear(fixture: &Fixture) -> (PathBuf, Vec<u8>) {
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let segment = state.raft.segments.last().unwrap();
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(&segment.name);
-    let mut bytes = folder.disk.read_file(&path).unwrap();
+    let mut bytes = fixture.disk.read_file(&path).unwrap();
     bytes.truncate(usize::try_from(segment.used).unwrap());
     bytes.extend([0x40, 0, 0, 0, 0, 0, 0, 0, 8, 2]);
-    folder.disk.write_file(&path, &bytes).unwrap();
+    fixture.disk.write_file(&path, &bytes).unwrap();
     (path, bytes)
 }
 
 #[test]
 fn a_torn_tail_is_cut_off() {
-    let folder = load("5-kek-rotated-killed");
-    let (path, bytes) = tear(&folder);
-    let torn = folder.disk.after_kill();
-    folder.check(ManagerChange::RotateDek, folder.key.as_ref());
+    let fixture = load("5-kek-rotated-killed");
+    let (path, bytes) = tear(&fixture);
+    let torn = fixture.disk.after_kill();
+    fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
     let mut aside = path.clone().into_os_string();
     aside.push(".broken");
     let aside = PathBuf::from(aside);
-    assert!(folder.disk.read_file(&aside).is_none(), "nobody could read it");
+    assert!(fixture.disk.read_file(&aside).is_none(), "nobody could read it");
 
     // Under a DEK that stays it is kept aside, as dockerd does it.
     let new = key(9);
     let keep = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::KeepDek };
-    apply(&torn, folder.key.as_ref(), keep).unwrap();
+    apply(&torn, fixture.key.as_ref(), keep).unwrap();
     assert_eq!(torn.read_file(&aside).unwrap(), bytes);
-    assert_eq!(secrets(&torn, Some(&new)).unwrap(), folder.secrets);
+    assert_eq!(secrets(&torn, Some(&new)).unwrap(), fixture.secrets);
 }

@@ -202,7 +202,7 @@ fn a_clean_up_that_was_cut_short_can_be_ended() {
 }
 
 #[test]
-fn a_folder_in_use_is_left_alone() {
+fn a_directory_in_use_is_left_alone() {
     let disk = disk();
     let source = Path::new(SOURCE);
     let wal = source.join("raft/wal-v3-encrypted/0000000000000000-0000000000000000.wal");

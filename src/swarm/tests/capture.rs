@@ -9,15 +9,15 @@ use tempfile::TempDir;
 
 /// A capture, unpacked into a directory of its own.
 pub(crate) struct Capture {
-    folder: TempDir,
+    temp: TempDir,
     expected: Value,
 }
 
 /// The names of all captures.
 pub(crate) fn all() -> Vec<String> {
-    let folders = std::fs::read_dir(data()).unwrap().map(Result::unwrap);
-    let folders = folders.filter(|entry| entry.file_type().unwrap().is_dir());
-    let names: Vec<_> = folders.map(|one| one.file_name().into_string().unwrap()).collect();
+    let dirs = std::fs::read_dir(data()).unwrap().map(Result::unwrap);
+    let dirs = dirs.filter(|entry| entry.file_type().unwrap().is_dir());
+    let names: Vec<_> = dirs.map(|one| one.file_name().into_string().unwrap()).collect();
     assert!(names.len() >= 10, "{names:?}");
     names
 }
@@ -29,22 +29,22 @@ fn data() -> PathBuf {
 impl Capture {
     pub(crate) fn unpack(name: &str) -> Self {
         let data = data().join(name);
-        let folder = tempfile::tempdir().unwrap();
+        let temp = tempfile::tempdir().unwrap();
         // The segments are nearly all holes: 64 MB each without --sparse.
         let status = Command::new("tar")
             .args(["--sparse", "-xJf"])
             .arg(data.join("state.tar.xz"))
             .arg("-C")
-            .arg(folder.path())
+            .arg(temp.path())
             .status()
             .unwrap();
         assert!(status.success());
         let expected = std::fs::read(data.join("expected.json")).unwrap();
-        Self { folder, expected: serde_json::from_slice(&expected).unwrap() }
+        Self { temp, expected: serde_json::from_slice(&expected).unwrap() }
     }
 
     pub(crate) fn dir(&self) -> PathBuf {
-        self.folder.path().join("swarm")
+        self.temp.path().join("swarm")
     }
 
     /// The unlock key, also where the capture is not locked: `None` then.

@@ -218,7 +218,7 @@ proptest! {
 }
 
 #[test]
-fn the_chain_goes_on_from_segment_to_segment() {
+fn the_chain_continues_from_segment_to_segment() {
     let data = [vec![1, 2], vec![3]];
     let (bytes, _) = segment(&data);
     let file = Bytes::new(&bytes);

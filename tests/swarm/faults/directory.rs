@@ -122,7 +122,7 @@ fn workers(to: &Path) {
 }
 
 #[test]
-fn a_workers_folder_is_told_from_a_managers_that_lost_its_log() {
+fn a_workers_directory_is_told_from_a_managers_that_lost_its_log() {
     let dir = tempfile::tempdir().unwrap();
     workers(dir.path());
     let directory = Directory::open(dir.path(), None).unwrap();

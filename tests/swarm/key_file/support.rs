@@ -20,15 +20,15 @@ impl Case {
         Self::read("made", &format!("{name}.key"))
     }
 
-    fn read(folder: &str, file: &str) -> Self {
-        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+    fn read(dir: &str, file: &str) -> Self {
+        let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("tests/data/swarm-keys")
-            .join(folder);
-        let key = std::fs::read_to_string(folder.join("unlock-key")).ok();
+            .join(dir);
+        let key = std::fs::read_to_string(dir.join("unlock-key")).ok();
         Self {
-            text: std::fs::read(folder.join(file)).unwrap(),
+            text: std::fs::read(dir.join(file)).unwrap(),
             key: key.map(|text| UnlockKey::from_text(text.trim_end()).unwrap()),
-            sums: std::fs::read_to_string(folder.join("sha256")).unwrap(),
+            sums: std::fs::read_to_string(dir.join("sha256")).unwrap(),
         }
     }
 

@@ -173,7 +173,7 @@ fn an_uncommitted_entry_does_not_count_where_the_members_are_lost() {
 }
 
 #[test]
-fn a_folder_of_which_nothing_is_left_takes_no_other_clusters_objects() {
+fn a_directory_of_which_nothing_is_left_takes_no_other_clusters_objects() {
     let managers = Managers::new(&["1-autolocked", "three-managers-m1"]);
     fs::remove_dir_all(managers.all[0].0.dir().join("raft/snap-v3-encrypted")).unwrap();
     managers.entries(0).values().for_each(|at| segment::flip(&managers.all[0].1, at + 60));

@@ -213,7 +213,7 @@ fn no_payload_and_no_key_is_in_a_redacted_copy_and_all_else_is() {
 }
 
 #[test]
-fn a_damaged_folder_is_redacted_too() {
+fn a_damaged_directory_is_redacted_too() {
     let capture = Capture::unpack("1-autolocked");
     let wal = segment::only(&capture.dir());
     let frames = segment::frames(&wal);

@@ -80,7 +80,7 @@ impl Patient {
 }
 
 #[test]
-fn a_whole_folder_is_saved_whole() {
+fn a_whole_directory_is_saved_whole() {
     for name in captures() {
         let patient = Patient::new(&name);
         let original = read(&patient.capture.dir(), &patient.capture);

@@ -73,7 +73,7 @@ fn a_certificate_that_does_not_parse_is_reported_and_replaced() {
 }
 
 #[test]
-fn files_that_dockerd_needs_are_missed_and_made_anew() {
+fn files_that_dockerd_needs_are_missed_and_recreated() {
     let capture = Capture::unpack("3-unlocked");
     let (dir, key) = (capture.dir(), capture.key());
     let told = || findings(&capture, FindingKind::StartFile);

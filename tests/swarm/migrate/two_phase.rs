@@ -65,7 +65,7 @@ fn the_certificate_of_the_key_is_used_where_a_crash_left_it() {
 }
 
 #[test]
-fn a_folder_that_dockerd_would_delete_is_mended_or_not_touched() {
+fn a_directory_that_dockerd_would_delete_is_mended_or_not_touched() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, key) = (capture.dir(), capture.key());
     let erased = |dir: &Path| {

@@ -10,7 +10,7 @@ use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::time::Time;
 
-use super::session::whoever;
+use super::session::current_user;
 use crate::fail::{Failure, Result};
 
 /// The size limit in bytes (a few hundred attempts), so that a caller without a key cannot fill the disk.
@@ -28,7 +28,7 @@ impl Attempts {
     /// Records a failed attempt durably.
     fn note(&self, event: &Event) -> Result<()> {
         let mut event = event.clone();
-        event.by = whoever();
+        event.by = current_user();
         let event = event.encode();
         let mut options = OpenOptions::new();
         let file = options.append(true).create(true).mode(0o600).open(&self.0);

@@ -34,9 +34,9 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
         return empty(&open()?, &session.cluster, command);
     }
     let mut dispatch = granted(&session.cluster, &me, &NodeProgress::default())?;
-    let folder = open()?;
+    let deliveries = open()?;
     let (before, same) = follow(&session.cluster, &me, command)?;
-    let found = folder.recover(dispatch.tasks().map(|(task, _)| task.clone()))?;
+    let found = deliveries.recover(dispatch.tasks().map(|(task, _)| task.clone()))?;
     let mut kept: BTreeMap<TaskId, Delivery> =
         found.kept.into_iter().map(|delivery| (delivery.task().clone(), delivery)).collect();
     // Payloads that are already delivered need not be opened again. In another store, or a restored one, the same
@@ -78,7 +78,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
                     Err(error)
                 }
             },
-            None => folder.deliver(&secrets),
+            None => deliveries.deliver(&secrets),
         };
         match delivered {
             Ok(delivery) => {
@@ -126,10 +126,10 @@ fn is_removed(cluster: &Cluster, me: &Identity, command: &Deliver) -> bool {
 }
 
 /// Withdraws all secrets of a removed node. Like every delivery, records its progress first.
-fn empty(folder: &Deliveries, cluster: &Cluster, command: &Deliver) -> Result<ExitCode> {
+fn empty(deliveries: &Deliveries, cluster: &Cluster, command: &Deliver) -> Result<ExitCode> {
     Followed::read(&command.dir, &command.data.data_dir)
         .follow(Position::new(cluster.incarnation(), cluster.applied()));
-    let found = folder.recover([])?;
+    let found = deliveries.recover([])?;
     found.removed.iter().for_each(|name| tell!("withdrew the secrets of {name}"));
     found.failed.iter().for_each(|(name, error)| tell!("{name}: {error}"));
     Ok(if found.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -182,7 +182,7 @@ fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result
         return empty(&open()?, cluster, command).map(drop);
     }
     let dispatch = granted(cluster, &me, &NodeProgress::default())?;
-    let folder = open()?;
+    let deliveries = open()?;
     follow(cluster, &me, command)?;
     let tasks = dispatch.tasks();
     let changes =
@@ -190,7 +190,7 @@ fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result
     let (node, position) = (me.node_id().clone(), Position::default());
     let mut assigned = Assigned::new(node.clone());
     assigned.take(Assignment::new(node, Scope::Complete, position, changes))?;
-    let found = folder.recover(assigned.tasks().cloned())?;
+    let found = deliveries.recover(assigned.tasks().cloned())?;
     for name in &found.removed {
         tell!("withdrew the secrets of {name}");
     }

@@ -29,8 +29,8 @@ pub(super) struct Followed {
 
 impl Followed {
     /// Reads a directory's progress. An unreadable file must not block withdrawals, so it only causes a warning.
-    pub(super) fn read(folder: &Path, data_dir: &Path) -> Self {
-        let (file, marks) = (folder.join(PROGRESS), data_dir.join(MARKS));
+    pub(super) fn read(dir: &Path, data_dir: &Path) -> Self {
+        let (file, marks) = (dir.join(PROGRESS), data_dir.join(MARKS));
         let (mark, progress) = match read(&file) {
             Ok(Some((mark, progress))) => (Some(mark), progress),
             Ok(None) => (None, NodeProgress::default()),

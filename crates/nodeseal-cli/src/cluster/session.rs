@@ -84,7 +84,7 @@ impl Session {
         let ((replica, aside), turn) = data.wait.in_turn(&data.data_dir, || {
             let store = open_store(&files, key.as_ref())?;
             is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
-            Ok(Replica::restart_audit(store, &files.audit, &whoever())?)
+            Ok(Replica::restart_audit(store, &files.audit, &current_user())?)
         })?;
         Ok((Self::begin(&files, replica, turn)?, aside))
     }
@@ -94,7 +94,7 @@ impl Session {
         replica.audit().record_all(&attempts.read()?)?;
         attempts.forget()?;
         let cluster = replica.view();
-        let (by, key_change) = (whoever(), files.key_change.clone());
+        let (by, key_change) = (current_user(), files.key_change.clone());
         let (maintained, confirmed) = (false, false);
         Ok(Self { cluster, replica, by, maintained, confirmed, key_change, _turn: turn })
     }
@@ -214,6 +214,6 @@ fn is_confirmed(
 }
 
 /// Identifies the user who runs the command, for the audit file.
-pub(super) fn whoever() -> String {
+pub(super) fn current_user() -> String {
     format!("uid {}", rustix::process::geteuid().as_raw())
 }

@@ -54,7 +54,7 @@ fn what_repeats_or_follows_is_told_once() {
 }
 
 #[test]
-fn whose_a_salvaged_folder_must_become_is_told() {
+fn whose_a_salvaged_directory_must_become_is_told() {
     use std::os::unix::fs::{MetadataExt, chown};
     let capture = Capture::unpack("3-unlocked");
     if capture.dir().metadata().unwrap().uid() != 0 {
@@ -69,7 +69,7 @@ fn whose_a_salvaged_folder_must_become_is_told() {
 }
 
 #[test]
-fn that_dockerd_would_delete_the_folder_is_said_first() {
+fn that_dockerd_would_delete_the_directory_is_said_first() {
     let capture = Capture::unpack("1-autolocked");
     fs::remove_file(capture.dir().join("certificates/swarm-node.crt")).unwrap();
     for command in ["doctor", "inspect"] {
@@ -81,7 +81,7 @@ fn that_dockerd_would_delete_the_folder_is_said_first() {
 }
 
 #[test]
-fn a_folder_is_compared_with_its_manifest() {
+fn a_directory_is_compared_with_its_manifest() {
     let capture = Capture::unpack("2-snapshots");
     let file = capture.dir().parent().unwrap().join("manifest");
     let path = file.to_str().unwrap();
@@ -144,7 +144,7 @@ fn what_is_lost_is_told_and_the_rest_is_salvaged() {
 }
 
 #[test]
-fn a_copy_is_redacted_and_a_folder_goes_there_and_back() {
+fn a_copy_is_redacted_and_a_directory_goes_there_and_back() {
     let capture = Capture::unpack("2-snapshots");
     let beside = |name: &str| capture.dir().parent().unwrap().join(name);
     let (redacted, native, back) = (beside("redacted"), beside("native"), beside("back"));

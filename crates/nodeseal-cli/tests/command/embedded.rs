@@ -201,7 +201,7 @@ fn inspect_prints_what_docker_prints_and_never_a_payload() {
 }
 
 #[test]
-fn rm_goes_on_after_an_error_and_refuses_what_is_in_use() {
+fn rm_continues_after_an_error_and_refuses_what_is_in_use() {
     let data = Data::new();
     for name in ["a", "b", "c"] {
         data.ok_with(&["secret", "create", name, "-"], PAYLOAD);
@@ -553,7 +553,7 @@ fn a_long_log_is_compacted_and_nothing_is_lost() {
 /// Delivery in place, in memory: what needs no right to mount.
 #[cfg(target_os = "linux")]
 #[test]
-fn deliver_brings_the_folder_in_line_with_what_is_assigned() {
+fn deliver_brings_the_directory_in_line_with_what_is_assigned() {
     let data = Data::locked();
     let memory = tempfile::tempdir_in("/dev/shm").unwrap();
     let dir = memory.path().join("secrets");

@@ -225,7 +225,7 @@ impl<'a> Cluster<'a> {
 
     /// dockerd starts, is unlocked with the key and with no other, and has everything; it continues
     /// writing, takes snapshots, starts again, and our reader reads all of it.
-    pub(crate) fn goes_on(&mut self, wrong: Option<&str>) {
+    pub(crate) fn continues(&mut self, wrong: Option<&str>) {
         self.start(wrong);
         assert_eq!(self.daemon.unlock_key(), self.key);
         let before = self.snapshots();

@@ -59,7 +59,7 @@ fn dockerd_starts_from_what_is_sealed_as_in_fips_mode() {
     assert!(sealed == all && all > 5 && wrapped(&dir) == fernet);
 
     let names = |daemon: &daemon::Daemon<'_>| daemon.docker(&["secret", "ls", "-q"]);
-    let goes_on = |daemon: &mut daemon::Daemon<'_>, name: &str, count: usize| {
+    let continues = |daemon: &mut daemon::Daemon<'_>, name: &str, count: usize| {
         daemon.start();
         assert!(daemon.unlock(&text));
         daemon.ready();
@@ -69,7 +69,7 @@ fn dockerd_starts_from_what_is_sealed_as_in_fips_mode() {
         entries(&dir, &key)
     };
     // It continues in its own way, so that the log is mixed.
-    let (sealed, all) = goes_on(&mut daemon, "after1", 6);
+    let (sealed, all) = continues(&mut daemon, "after1", 6);
     assert!(sealed > 5 && sealed < all);
     // A change, and a salvage, are fernet again: snapshot, entries and key file.
     let directory = Directory::open(&dir, Some(&key)).unwrap();
@@ -77,13 +77,13 @@ fn dockerd_starts_from_what_is_sealed_as_in_fips_mode() {
     let state = Directory::open(&dir, Some(&key)).and_then(|it| it.state()).unwrap();
     assert_eq!(state.raft.snapshots[0].algorithm, Some("fernet"));
     assert_eq!(wrapped(&dir), fernet);
-    goes_on(&mut daemon, "after2", 7);
+    continues(&mut daemon, "after2", 7);
     let saved = dir.with_file_name("saved");
     Directory::open(&dir, Some(&key)).unwrap().salvage(&saved, &[]).and_then(Plan::apply).unwrap();
     assert_eq!(wrapped(&saved), fernet);
     fs::remove_dir_all(&dir).unwrap();
     // Nothing else is stored under that name any more.
-    #[expect(clippy::disallowed_methods, reason = "the folders are the test's own")]
+    #[expect(clippy::disallowed_methods, reason = "the directories are the test's own")]
     fs::rename(&saved, &dir).unwrap();
-    goes_on(&mut daemon, "after3", 8);
+    continues(&mut daemon, "after3", 8);
 }

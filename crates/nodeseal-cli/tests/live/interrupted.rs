@@ -144,10 +144,10 @@ impl Case {
     fn states(&self, begin: &SimFs, keys: &Keys, both: &[&UnlockKey]) -> Vec<states::State> {
         let long = std::env::var_os("NODESEAL_LONG").is_some();
         let distinct = if long { Distinct::Fine } else { Distinct::Coarse };
-        let folder = states::files(begin, SOURCE);
+        let source_files = states::files(begin, SOURCE);
         let found = states::interrupted(begin, both, distinct, |disk| {
             let _ = (self.run)(disk, keys);
-            assert!(!self.keeps || states::files(disk, SOURCE) == folder);
+            assert!(!self.keeps || states::files(disk, SOURCE) == source_files);
         });
         println!("{} distinct states", found.len());
         assert!(found.len() >= self.distinct, "{}", found.len());

@@ -224,7 +224,7 @@ impl Work {
 
     fn check_made(&self, round: &Path, ended_well: bool) -> bool {
         let (dir, made) = (round.join("swarm"), round.join("made"));
-        assert!(content(&dir) == content(&self.capture.dir()), "the folder stays as it is");
+        assert!(content(&dir) == content(&self.capture.dir()), "the directory stays as it is");
         let there = made.exists();
         assert!(there || !ended_well);
         if !there {

@@ -55,7 +55,7 @@ fn the_unlock_key_is_rotated() {
     cluster.done_with_new_key(&["rotate-unlock-key"]);
     cluster.read();
     cluster.nothing_is_left_of(&dek, Some(&old));
-    cluster.goes_on(Some(&old));
+    cluster.continues(Some(&old));
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn the_dek_is_rotated() {
     let second = cluster.dek();
     cluster.done(&["rotate-dek"]);
     cluster.nothing_is_left_of(&second, None);
-    cluster.goes_on(None);
+    cluster.continues(None);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_manager_is_locked() {
     cluster.done_with_new_key(&["lock"]);
     cluster.read();
     cluster.nothing_is_left_of(&dek, None);
-    cluster.goes_on(None);
+    cluster.continues(None);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn autolock_is_switched_off() {
     cluster.key = None;
     cluster.read();
     cluster.nothing_is_left_of(&dek, old.as_deref());
-    cluster.goes_on(None);
+    cluster.continues(None);
 }
 
 /// A rotation that dockerd could not end: as long as no snapshot can be written, there are two DEKs.
@@ -115,7 +115,7 @@ fn a_rotation_that_dockerd_left_half_done_is_finished() {
     }
     let snapshots = daemon.swarm().join("raft/snap-v3-encrypted");
     fs::remove_dir(&snapshots).unwrap();
-    segment::replace(&snapshots, b"no folder");
+    segment::replace(&snapshots, b"no directory");
     let pending = || {
         let text = fs::read(daemon.swarm().join("certificates/swarm-node.key")).unwrap();
         KeyFile::parse(&text).unwrap().dek(DekSlot::Pending) != DekHeader::Absent
@@ -137,11 +137,11 @@ fn a_rotation_that_dockerd_left_half_done_is_finished() {
     cluster.read();
     cluster.nothing_is_left_of(&keys.current.unwrap(), None);
     assert!(cluster.dek().ct_eq(&keys.pending.unwrap()));
-    cluster.goes_on(None);
+    cluster.continues(None);
 }
 
 #[test]
-fn one_of_two_managers_goes_on_alone() {
+fn one_of_two_managers_continues_alone() {
     let Some(docker) = Docker::find() else { return };
     let first = docker.daemon(1);
     first.init(&["--autolock"]);
@@ -157,7 +157,7 @@ fn one_of_two_managers_goes_on_alone() {
     // Those who are gone knew the DEK of their own only.
     assert!(cluster.dek().ct_eq(&dek));
     cluster.nothing_is_in_the_clear(&cluster.dir(), None);
-    cluster.goes_on(None);
+    cluster.continues(None);
     // It leads a cluster of one, from which the other one's node can be removed.
     cluster.start(None);
     let nodes = cluster.daemon.docker(&["node", "ls", "--format", "{{.ID}} {{.ManagerStatus}}"]);

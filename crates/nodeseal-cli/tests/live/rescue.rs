@@ -44,11 +44,11 @@ fn salvage(cluster: &Cluster<'_>, dek: &SecretKey, told: &str) {
 }
 
 /// dockerd continues from it with all but these.
-fn goes_on_without(cluster: &mut Cluster<'_>, lost: &[&str]) {
+fn continues_without(cluster: &mut Cluster<'_>, lost: &[&str]) {
     let whole = cluster.content.clone();
     cluster.content.lose(lost);
     cluster.read();
-    cluster.goes_on(Some(&UnlockKey::generate().unwrap().to_text()));
+    cluster.continues(Some(&UnlockKey::generate().unwrap().to_text()));
     cluster.content = whole;
 }
 
@@ -62,7 +62,7 @@ fn entry_of<'a>(cluster: &Cluster<'_>, name: &str, frames: &'a [Frame]) -> &'a F
 
 /// dockerd takes a directory without the node's certificate for that of no Swarm.
 #[test]
-fn dockerd_deletes_a_folder_without_certificate_and_not_what_was_salvaged_from_it() {
+fn dockerd_deletes_a_directory_without_certificate_and_not_what_was_salvaged_from_it() {
     let Some(docker) = Docker::find() else { return };
     let daemon = docker.daemon(1);
     daemon.init(&[]);
@@ -86,7 +86,7 @@ fn dockerd_deletes_a_folder_without_certificate_and_not_what_was_salvaged_from_i
 
 /// W27, W28: what dockerd reads before it looks at the log.
 #[test]
-fn dockerd_starts_with_a_renewed_certificate_and_with_files_that_were_made_anew() {
+fn dockerd_starts_with_a_renewed_certificate_and_with_files_that_were_recreated() {
     let Some(docker) = Docker::find() else { return };
     let daemon = docker.daemon(1);
     daemon.init(&[]);
@@ -352,7 +352,7 @@ fn after_each_fault_of_the_log_dockerd_starts_from_what_was_salvaged() {
             cluster.is_refused();
         }
         salvage(&cluster, &dek, told);
-        goes_on_without(&mut cluster, lost);
+        continues_without(&mut cluster, lost);
     }
 }
 
@@ -379,7 +379,7 @@ fn after_the_loss_of_log_or_snapshot_dockerd_starts_from_what_was_salvaged() {
     };
     cluster.damage(|dir| fs::remove_dir_all(only(dir).parent().unwrap()).unwrap());
     salvage(&cluster, &dek, "lost:");
-    goes_on_without(&mut cluster, &["late"]);
+    continues_without(&mut cluster, &["late"]);
 
     cluster.damage(|dir| segment::flip(&snapshot(dir), 2000));
     cluster.is_refused();
@@ -419,7 +419,7 @@ fn dockerd_starts_from_what_went_through_the_native_store() {
         cluster.nothing_is_left_of(&dek, None);
         cluster.done(&["manifest", "--to", manifest]);
         let wrong = UnlockKey::generate().unwrap();
-        cluster.goes_on(Some(&wrong.to_text()));
+        cluster.continues(Some(&wrong.to_text()));
         // Objects that dockerd added or collected are not faults.
         cluster.done(&["verify", "--manifest", manifest]);
         // While it runs, its directory is left alone.
@@ -453,13 +453,13 @@ fn a_redacted_copy_has_the_names_and_nothing_more() {
     let mut hidden = cluster.content.payloads.clone();
     hidden.values_mut().for_each(|payload| payload.fill(0));
     assert!(found == hidden);
-    cluster.goes_on(None);
+    cluster.continues(None);
 }
 
 /// Some are a killed dockerd's own: a segment that it had prepared, and a copy of the log that it
 /// repaired. In the latter is all that was ever sealed under the DEK so far.
 #[test]
-fn leftovers_go_and_dockerd_goes_on() {
+fn leftovers_go_and_dockerd_continues() {
     let Some(docker) = Docker::find() else { return };
     let mut cluster = Cluster::make(&docker, true);
     let wal = only(&cluster.dir());
@@ -487,5 +487,5 @@ fn leftovers_go_and_dockerd_goes_on() {
     assert!(!left.iter().any(|end| there(end)));
     cluster.nothing_is_in_the_clear(&cluster.dir(), None);
     cluster.read();
-    cluster.goes_on(None);
+    cluster.continues(None);
 }

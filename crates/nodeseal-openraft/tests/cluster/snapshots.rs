@@ -135,7 +135,7 @@ fn count(pieces: &[u64], offset: u64) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_piece_whose_reply_is_lost_comes_again_and_the_transfer_goes_on() {
+async fn a_piece_whose_reply_is_lost_comes_again_and_the_transfer_continues() {
     // The first piece and the third one, twice each.
     let mut lost = vec![0, 0, 500, 500];
     let pieces = late(4, steady, move |offset| {

@@ -10,7 +10,7 @@ async fn a_slower_build_gives_back_the_newer_snapshot_that_was_installed() {
     let (log, store) = on(&disk);
     append(&log, (0..=50).map(entry)).await.unwrap();
     let snapshots = log.snapshots();
-    let (go_on, wait) = std::sync::mpsc::channel::<()>();
+    let (proceed, wait) = std::sync::mpsc::channel::<()>();
     let building = snapshots.clone();
     // It writes its state, and takes its time.
     let build = tokio::spawn(async move {
@@ -29,7 +29,7 @@ async fn a_slower_build_gives_back_the_newer_snapshot_that_was_installed() {
     assert_eq!(told(installed).await, (100, b"state at 100".to_vec()));
     log.purge(id(1, 100)).await.unwrap();
 
-    go_on.send(()).unwrap();
+    proceed.send(()).unwrap();
     assert_eq!(told(build.await.unwrap()).await, (100, b"state at 100".to_vec()));
     assert_eq!(store.snapshot_at().unwrap().index, 100);
     // And so after a crash.

@@ -15,7 +15,7 @@ struct Case {
     /// `true` if the directory ends up locked with the new key, or `None` if it ends up unlocked.
     new_key: Option<bool>,
     /// Adds what an earlier crash left to the captured directory.
-    prepare: fn(&Folder),
+    prepare: fn(&Fixture),
 }
 
 fn long() -> bool {
@@ -30,25 +30,25 @@ fn outcomes(disk: &SimFs) -> Vec<(String, SimFs)> {
 
 impl Case {
     fn run(&self) {
-        let folder = load(self.capture);
-        (self.prepare)(&folder);
+        let fixture = load(self.capture);
+        (self.prepare)(&fixture);
         let new = key(9);
         let after = match self.new_key {
             Some(true) => Some(&new),
-            Some(false) => folder.key.as_ref(),
+            Some(false) => fixture.key.as_ref(),
             None => None,
         };
-        let whole = folder.disk.after_kill();
+        let whole = fixture.disk.after_kill();
         let from = whole.operations();
-        apply(&whole, folder.key.as_ref(), (self.change)(&new)).unwrap();
+        apply(&whole, fixture.key.as_ref(), (self.change)(&new)).unwrap();
         let operations = whole.operations() - from;
         let unchanged = |n: u64| {
-            let disk = folder.disk.after_kill();
+            let disk = fixture.disk.after_kill();
             disk.cut_at(n);
-            let _ = apply(&disk, folder.key.as_ref(), (self.change)(&new));
+            let _ = apply(&disk, fixture.key.as_ref(), (self.change)(&new));
             let left = disk.after_kill();
-            let same = |path: &PathBuf| left.read_file(path) == folder.disk.read_file(path);
-            left.paths() == folder.disk.paths() && left.paths().iter().all(same)
+            let same = |path: &PathBuf| left.read_file(path) == fixture.disk.read_file(path);
+            left.paths() == fixture.disk.paths() && left.paths().iter().all(same)
         };
         // Up to there nothing is written.
         let (mut start, mut writes) = (0, operations);
@@ -65,12 +65,12 @@ impl Case {
         };
         let (mut faults, mut disks) = (0, 0);
         for (n, fault) in Fault::at_each(start..=operations).filter(chosen) {
-            let disk = folder.disk.after_kill();
+            let disk = fixture.disk.after_kill();
             disk.inject(n, fault);
-            let done = apply(&disk, folder.key.as_ref(), (self.change)(&new));
+            let done = apply(&disk, fixture.key.as_ref(), (self.change)(&new));
             for (name, survivor) in outcomes(&disk) {
                 let name = format!("{} {fault:?} at {n} {name}", self.capture);
-                self.survives(&folder, &survivor, after, done.is_ok(), &name);
+                self.survives(&fixture, &survivor, after, done.is_ok(), &name);
                 disks += 1;
             }
             faults += 1;
@@ -113,7 +113,7 @@ impl Case {
     /// Checks that the directory opens and is complete, and that a second run finishes the change.
     fn survives(
         &self,
-        folder: &Folder,
+        fixture: &Fixture,
         disk: &SimFs,
         after: Option<&UnlockKey>,
         done: bool,
@@ -122,15 +122,15 @@ impl Case {
         let with = |key: Option<&UnlockKey>| secrets(disk, key);
         let opening = match with(after) {
             Ok(found) => {
-                assert!(found == folder.secrets, "{name}");
+                assert!(found == fixture.secrets, "{name}");
                 after
             }
             Err(error) => {
                 assert!(!done, "{name}: {error}");
                 assert!(matches!(error, Error::WrongKey | Error::KeyRequired), "{name}: {error}");
-                let found = with(folder.key.as_ref()).unwrap_or_else(|e| panic!("{name}: {e}"));
-                assert!(found == folder.secrets, "{name}");
-                folder.key.as_ref()
+                let found = with(fixture.key.as_ref()).unwrap_or_else(|e| panic!("{name}: {e}"));
+                assert!(found == fixture.secrets, "{name}");
+                fixture.key.as_ref()
             }
         };
         if !long() && !name.ends_with("killed") && !name.ends_with("Dropped") {
@@ -153,7 +153,7 @@ impl Case {
             self.agrees(disk, key, name);
         }
         let last = last.into_iter().find_map(|key| secrets(disk, key).ok());
-        assert!(last.as_ref() == Some(&folder.secrets), "{name}");
+        assert!(last.as_ref() == Some(&fixture.secrets), "{name}");
         let path = Path::new(DIR).join("certificates/swarm-node.key");
         let file = KeyFile::parse(&disk.read_file(&path).unwrap()).unwrap();
         assert!(!file.needs_rotation(), "{name}");
@@ -178,7 +178,7 @@ fn a_change_without_a_new_dek_of_a_torn_log_outlives_any_cut() {
         capture: "5-kek-rotated-killed",
         change: |new| ManagerChange::RotateUnlockKey { new, rekey: Rekey::KeepDek },
         new_key: Some(true),
-        prepare: |folder| drop(tear(folder)),
+        prepare: |fixture| drop(tear(fixture)),
     }
     .run();
 }
@@ -233,7 +233,7 @@ fn finishing_a_rotation_outlives_any_cut() {
         capture: "1-autolocked",
         change: |_| ManagerChange::FinishRotation,
         new_key: Some(false),
-        prepare: |folder| begin(folder, false),
+        prepare: |fixture| begin(fixture, false),
     }
     .run();
 }
@@ -244,7 +244,7 @@ fn a_repair_outlives_any_cut() {
         capture: "5-kek-rotated-killed",
         change: |_| ManagerChange::Repair,
         new_key: Some(false),
-        prepare: |folder| drop(tear(folder)),
+        prepare: |fixture| drop(tear(fixture)),
     }
     .run();
 }

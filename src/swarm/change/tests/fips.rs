@@ -11,12 +11,12 @@ use crate::swarm::{DekHeader, DekSlot};
 use crate::wal::{self, RecordType, SegmentItem, SegmentReader};
 
 /// Returns a capture's directory as a node in FIPS mode would have it.
-fn load_fips(name: &str) -> Folder {
-    let folder = load(name);
-    let mut manager = open(&folder.disk, folder.key.as_ref()).unwrap();
+fn load_fips(name: &str) -> Fixture {
+    let fixture = load(name);
+    let mut manager = open(&fixture.disk, fixture.key.as_ref()).unwrap();
     manager.state.cipher = Cipher::Fernet;
     manager.apply(ManagerChange::RotateDek, &mut |_| {}).unwrap();
-    folder
+    fixture
 }
 
 /// Returns the algorithms of everything that is sealed in a directory.
@@ -45,56 +45,56 @@ fn algorithms(disk: &SimFs, dir: &Path) -> Vec<Algorithm> {
 }
 
 /// All is fernet, and nothing is lost.
-fn check(folder: &Folder, dir: &str, key: Option<&UnlockKey>) {
+fn check(fixture: &Fixture, dir: &str, key: Option<&UnlockKey>) {
     let dir = Path::new(dir);
-    let found = algorithms(&folder.disk, dir);
+    let found = algorithms(&fixture.disk, dir);
     assert!(found.iter().all(|one| *one == Algorithm::Fernet), "{found:?}");
-    let state = ManagerState::read(&folder.disk, dir, key).unwrap();
+    let state = ManagerState::read(&fixture.disk, dir, key).unwrap();
     assert!(state.is_complete(), "{:?}", state.findings);
     assert_eq!(state.raft.snapshots[0].algorithm, Some("fernet"));
     let secrets = state.objects.secrets.into_values();
     let secrets: BTreeMap<_, _> =
         secrets.map(|one| (one.facts.name, one.payload.expose().to_vec())).collect();
-    assert_eq!(secrets, folder.secrets);
+    assert_eq!(secrets, fixture.secrets);
 }
 
 #[test]
 fn what_was_sealed_with_fernet_is_sealed_with_it_again() {
     for name in ["1-autolocked", "2-snapshots"] {
-        let folder = load_fips(name);
-        check(&folder, DIR, folder.key.as_ref());
+        let fixture = load_fips(name);
+        check(&fixture, DIR, fixture.key.as_ref());
         let (one, other) = (key(9), key(10));
         let rotate = |new| ManagerChange::RotateUnlockKey { new, rekey: Rekey::NewDek };
-        folder.check(rotate(&one), Some(&one));
-        check(&folder, DIR, Some(&one));
+        fixture.check(rotate(&one), Some(&one));
+        check(&fixture, DIR, Some(&one));
         // With an unlocked key file, only the sealed records reveal the cipher.
-        let folder = Folder { key: Some(one), ..folder };
-        folder.check(ManagerChange::AutolockOff, None);
-        check(&folder, DIR, None);
-        let folder = Folder { key: None, ..folder };
-        folder.check(ManagerChange::Lock { new: &other }, Some(&other));
-        check(&folder, DIR, Some(&other));
+        let fixture = Fixture { key: Some(one), ..fixture };
+        fixture.check(ManagerChange::AutolockOff, None);
+        check(&fixture, DIR, None);
+        let fixture = Fixture { key: None, ..fixture };
+        fixture.check(ManagerChange::Lock { new: &other }, Some(&other));
+        check(&fixture, DIR, Some(&other));
     }
-    let folder = load_fips("three-managers-m1");
-    folder.check(ManagerChange::ForceNewCluster { address: None }, folder.key.as_ref());
-    check(&folder, DIR, folder.key.as_ref());
-    assert!(algorithms(&folder.disk, Path::new(DIR)).len() > 2, "the removals are entries");
+    let fixture = load_fips("three-managers-m1");
+    fixture.check(ManagerChange::ForceNewCluster { address: None }, fixture.key.as_ref());
+    check(&fixture, DIR, fixture.key.as_ref());
+    assert!(algorithms(&fixture.disk, Path::new(DIR)).len() > 2, "the removals are entries");
 }
 
 #[test]
-fn other_folders_made_of_it_are_sealed_with_it_too() {
-    let folder = load_fips("1-autolocked");
-    let (disk, key) = (&folder.disk, folder.key.as_ref());
+fn other_directories_made_of_it_are_sealed_with_it_too() {
+    let fixture = load_fips("1-autolocked");
+    let (disk, key) = (&fixture.disk, fixture.key.as_ref());
     let at = Path::new;
     Salvage::read(&Source { fs: disk, dir: at(DIR), key }, &[])
         .unwrap()
         .write(disk, at("/saved"))
         .unwrap();
-    check(&folder, "/saved", key);
+    check(&fixture, "/saved", key);
     let shared: Arc<dyn Fs> = Arc::new(disk.clone());
     export(&shared, at(DIR), at("/native"), key).unwrap();
     import(&shared, at("/native"), at("/back"), key).unwrap();
-    check(&folder, "/back", key);
+    check(&fixture, "/back", key);
     // The cipher does not matter under an unencrypted DEK.
     let done = redact(disk, at(DIR), at("/redacted"), key).unwrap();
     assert_eq!((done.replaced, done.left_out), (0, 0));

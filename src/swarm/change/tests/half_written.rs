@@ -12,21 +12,21 @@ fn snapshot_at(term: u64, index: u64) -> PathBuf {
 }
 
 /// Appends the record of a snapshot at `index` to the log, and a state with `commit`.
-fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+fn name_snapshot(fixture: &Fixture, index: u64, commit: Option<u64>) -> PathBuf {
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let before = state.raft.hard_state.unwrap();
     let last = state.raft.last_index.unwrap();
     let dir = Path::new(DIR).join("raft/wal-v3-encrypted");
-    let scan = crate::swarm::log::scan(&folder.disk, &dir, 0, &mut Default::default()).unwrap();
+    let scan = crate::swarm::log::scan(&fixture.disk, &dir, 0, &mut Default::default()).unwrap();
     let segment = scan.segments.last().unwrap();
     // A segment that continues in another one ends with its frames.
     let path = dir.join(&segment.name);
-    let mut bytes = folder.disk.read_file(&path).unwrap();
+    let mut bytes = fixture.disk.read_file(&path).unwrap();
     bytes.truncate(usize::try_from(segment.used).unwrap());
-    folder.disk.write_file(&path, &bytes).unwrap();
+    fixture.disk.write_file(&path, &bytes).unwrap();
     let name = SegmentName { sequence: segment.sequence + 1, first_index: last + 1 };
     let metadata = scan.metadata.unwrap();
-    let disk = &folder.disk;
+    let disk = &fixture.disk;
     let mut draft =
         Draft::begin(disk, &dir, name, scan.chain.unwrap(), &metadata, 1 << 12).unwrap();
     draft.put(RecordType::State, &[&before.encode()]).unwrap();
@@ -42,49 +42,49 @@ fn name_snapshot(folder: &Folder, index: u64, commit: Option<u64>) -> PathBuf {
 }
 
 /// Returns the directory of a dockerd that was killed while writing the snapshot that ends a rotation.
-fn killed_in_rotation() -> Folder {
-    let folder = load("2-snapshots");
-    begin(&folder, false);
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
-    let half = name_snapshot(&folder, state.raft.last_index.unwrap(), None);
-    folder.disk.write_file(&half, b"").unwrap();
-    folder
+fn killed_in_rotation() -> Fixture {
+    let fixture = load("2-snapshots");
+    begin(&fixture, false);
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let half = name_snapshot(&fixture, state.raft.last_index.unwrap(), None);
+    fixture.disk.write_file(&half, b"").unwrap();
+    fixture
 }
 
 #[test]
 fn a_half_written_snapshot_keeps_no_change_away() {
-    let folder = killed_in_rotation();
-    let (_, report) = as_planned(&folder, ManagerChange::FinishRotation);
+    let fixture = killed_in_rotation();
+    let (_, report) = as_planned(&fixture, ManagerChange::FinishRotation);
     assert!(report.finishes_rotation && report.new_dek);
-    assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     assert_eq!(state.findings.iter().find(|one| one.severity == Severity::Error), None);
     assert_eq!((state.raft.segments.len(), state.raft.snapshots.len()), (1, 1));
 
     // Longer, and without its end.
-    let folder = load("2-snapshots");
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let fixture = load("2-snapshots");
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let newest = Path::new(DIR).join("raft/snap-v3-encrypted").join(&state.raft.snapshots[0].name);
-    let whole = folder.disk.read_file(&newest).unwrap();
-    let half = name_snapshot(&folder, state.raft.last_index.unwrap(), None);
-    folder.disk.write_file(&half, &whole[..whole.len() / 2]).unwrap();
-    folder.check(ManagerChange::RotateDek, folder.key.as_ref());
+    let whole = fixture.disk.read_file(&newest).unwrap();
+    let half = name_snapshot(&fixture, state.raft.last_index.unwrap(), None);
+    fixture.disk.write_file(&half, &whole[..whole.len() / 2]).unwrap();
+    fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
 }
 
 /// dockerd from 25 on does not start from every log that 20.10 cuts itself.
 #[test]
 fn a_repair_ends_a_log_behind_its_last_whole_record() {
-    let folder = load("1-autolocked");
-    let key = folder.key.as_ref();
-    let read = || ManagerState::read(&folder.disk, Path::new(DIR), key).unwrap();
+    let fixture = load("1-autolocked");
+    let key = fixture.key.as_ref();
+    let read = || ManagerState::read(&fixture.disk, Path::new(DIR), key).unwrap();
     let has_torn =
         |state: &ManagerState| state.findings.iter().any(|one| one.kind == FindingKind::TornTail);
-    let nothing = open(&folder.disk, key).unwrap().plan(ManagerChange::Repair).unwrap();
+    let nothing = open(&fixture.disk, key).unwrap().plan(ManagerChange::Repair).unwrap();
     assert!(nothing.replaced.is_empty(), "{nothing:?}");
     let state = read();
     let segment = state.raft.segments.last().unwrap();
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(&segment.name);
-    let mut bytes = folder.disk.read_file(&path).unwrap();
+    let mut bytes = fixture.disk.read_file(&path).unwrap();
     let used = usize::try_from(segment.used).unwrap();
     bytes.resize(used + 4096, 0);
     // A record of 2000 bytes of which one sector came through.
@@ -92,35 +92,35 @@ fn a_repair_ends_a_log_behind_its_last_whole_record() {
     bytes[used..end].fill(7);
     bytes[used..used + 8].copy_from_slice(&2000_u64.to_le_bytes());
     bytes[used + 8..used + 15].copy_from_slice(&[8, 2, 16, 1, 26, 0xc9, 15]);
-    folder.disk.write_file(&path, &bytes).unwrap();
+    fixture.disk.write_file(&path, &bytes).unwrap();
     assert!(has_torn(&read()));
-    let planned = open(&folder.disk, key).unwrap().plan(ManagerChange::Repair).unwrap();
-    let report = apply(&folder.disk, key, ManagerChange::Repair).unwrap();
+    let planned = open(&fixture.disk, key).unwrap().plan(ManagerChange::Repair).unwrap();
+    let report = apply(&fixture.disk, key, ManagerChange::Repair).unwrap();
     assert_eq!(
         (planned.snapshot_index, &planned.replaced),
         (report.snapshot_index, &report.replaced)
     );
     assert!(!report.new_dek && !report.replaced.is_empty());
     assert!(!has_torn(&read()));
-    assert_eq!(secrets(&folder.disk, key).unwrap(), folder.secrets);
+    assert_eq!(secrets(&fixture.disk, key).unwrap(), fixture.secrets);
 }
 
 #[test]
 fn a_change_over_a_half_written_snapshot_outlives_any_cut() {
-    let folder = killed_in_rotation();
-    let whole = folder.disk.after_kill();
+    let fixture = killed_in_rotation();
+    let whole = fixture.disk.after_kill();
     let from = whole.operations();
-    apply(&whole, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
+    apply(&whole, fixture.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     let operations = whole.operations() - from;
     for n in (operations.saturating_sub(60))..operations {
-        let disk = folder.disk.after_kill();
+        let disk = fixture.disk.after_kill();
         disk.cut_at(n);
-        let _ = apply(&disk, folder.key.as_ref(), ManagerChange::FinishRotation);
+        let _ = apply(&disk, fixture.key.as_ref(), ManagerChange::FinishRotation);
         let cuts = [Loss::Dropped, Loss::Kept].map(|loss| disk.after_power_cut(loss, 0));
         for left in cuts.into_iter().chain([disk.after_kill()]) {
-            assert_eq!(secrets(&left, folder.key.as_ref()).unwrap(), folder.secrets, "{n}");
-            apply(&left, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
-            assert_eq!(secrets(&left, folder.key.as_ref()).unwrap(), folder.secrets, "{n}");
+            assert_eq!(secrets(&left, fixture.key.as_ref()).unwrap(), fixture.secrets, "{n}");
+            apply(&left, fixture.key.as_ref(), ManagerChange::FinishRotation).unwrap();
+            assert_eq!(secrets(&left, fixture.key.as_ref()).unwrap(), fixture.secrets, "{n}");
         }
     }
 }
@@ -129,15 +129,16 @@ fn a_change_over_a_half_written_snapshot_outlives_any_cut() {
 #[test]
 fn a_leaders_snapshot_that_did_not_come_through_is_not_lost() {
     for half in [None, Some(&b"\x08\x01"[..])] {
-        let folder = load("three-managers-m1");
-        let path = name_snapshot(&folder, 5000, None);
+        let fixture = load("three-managers-m1");
+        let path = name_snapshot(&fixture, 5000, None);
         if let Some(half) = half {
-            folder.disk.write_file(&path, half).unwrap();
+            fixture.disk.write_file(&path, half).unwrap();
         }
-        let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+        let state =
+            ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
         assert!(state.is_complete(), "{:?}", state.findings);
         assert!(state.findings.iter().any(|one| one.kind == FindingKind::LogBehind));
-        let report = folder.check(ManagerChange::RotateDek, folder.key.as_ref());
+        let report = fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
         assert!(report.snapshot_index < 5000);
     }
 }
@@ -145,18 +146,19 @@ fn a_leaders_snapshot_that_did_not_come_through_is_not_lost() {
 /// Entries known to be committed count as lost, and so does data held only by a once complete snapshot.
 #[test]
 fn a_snapshot_that_came_through_is_missed() {
-    let lost = |folder: &Folder| {
-        let before = folder.disk.paths();
-        let error = apply(&folder.disk, folder.key.as_ref(), ManagerChange::RotateDek).unwrap_err();
+    let lost = |fixture: &Fixture| {
+        let before = fixture.disk.paths();
+        let error =
+            apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::RotateDek).unwrap_err();
         assert!(matches!(error, Error::Damaged { .. }), "{error}");
-        assert_eq!(folder.disk.paths(), before);
+        assert_eq!(fixture.disk.paths(), before);
     };
-    let folder = load("three-managers-m1");
-    name_snapshot(&folder, 5000, Some(5000));
-    lost(&folder);
+    let fixture = load("three-managers-m1");
+    name_snapshot(&fixture, 5000, Some(5000));
+    lost(&fixture);
 
     // No log names it, so that no crash left it so.
-    let folder = load("three-managers-m1");
-    folder.disk.write_file(&snapshot_at(2, 5000), b"").unwrap();
-    lost(&folder);
+    let fixture = load("three-managers-m1");
+    fixture.disk.write_file(&snapshot_at(2, 5000), b"").unwrap();
+    lost(&fixture);
 }

@@ -4,18 +4,18 @@ use super::*;
 use crate::fs::Loss;
 
 /// Returns the directory as it is left, locked with `new`.
-fn interrupted(name: &str, change: ManagerChange<'_>, new: &UnlockKey) -> Folder {
-    let folder = load(name);
+fn interrupted(name: &str, change: ManagerChange<'_>, new: &UnlockKey) -> Fixture {
+    let fixture = load(name);
     for n in 1.. {
-        let disk = folder.disk.after_kill();
+        let disk = fixture.disk.after_kill();
         disk.fail_at(n, std::io::ErrorKind::Other);
-        assert!(apply(&disk, folder.key.as_ref(), change).is_err(), "{n}");
+        assert!(apply(&disk, fixture.key.as_ref(), change).is_err(), "{n}");
         let left = disk.after_power_cut(Loss::Kept, 0);
         if locked(&left) && secrets(&left, Some(new)).is_ok() {
             let key = UnlockKey::from_key(new.secret().duplicate());
             let (cluster, ..) = cluster_key(&left, Some(&key));
             assert!(cluster.is_none_or(|one| !one.ct_eq(new)), "the cluster is behind");
-            return Folder { disk: left, key: Some(key), secrets: folder.secrets };
+            return Fixture { disk: left, key: Some(key), secrets: fixture.secrets };
         }
     }
     unreachable!()
@@ -27,18 +27,18 @@ fn locked(disk: &SimFs) -> bool {
 }
 
 #[track_caller]
-fn is_settled(folder: &Folder, report: &ChangeReport) {
-    let (cluster, version, autolock) = cluster_key(&folder.disk, folder.key.as_ref());
-    let own = folder.key.as_ref().unwrap();
+fn is_settled(fixture: &Fixture, report: &ChangeReport) {
+    let (cluster, version, autolock) = cluster_key(&fixture.disk, fixture.key.as_ref());
+    let own = fixture.key.as_ref().unwrap();
     assert!(cluster.unwrap().ct_eq(own) && autolock, "the cluster has the file's key");
     assert_eq!(version, report.kek_version);
     assert!(report.finishes_unlock_key);
-    assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
+    assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
 }
 
-fn is_found(folder: &Folder) -> bool {
-    let found = crate::swarm::inspect::inspect(&folder.disk, Path::new(DIR), folder.key.as_ref());
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+fn is_found(fixture: &Fixture) -> bool {
+    let found = crate::swarm::inspect::inspect(&fixture.disk, Path::new(DIR), fixture.key.as_ref());
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let ahead = |one: &Finding| one.kind == FindingKind::UnlockKeyAhead;
     let by_inspect = found.unwrap().findings.iter().any(ahead);
     assert_eq!(by_inspect, state.findings.iter().any(ahead));
@@ -49,15 +49,15 @@ fn is_found(folder: &Folder) -> bool {
 #[test]
 fn a_forged_version_does_not_bring_an_old_key_back() {
     let new = key(9);
-    let folder = interrupted("1-autolocked", change(Some(Rekey::KeepDek), &new), &new);
+    let fixture = interrupted("1-autolocked", change(Some(Rekey::KeepDek), &new), &new);
     let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let text = String::from_utf8(folder.disk.read_file(&path).unwrap()).unwrap();
+    let text = String::from_utf8(fixture.disk.read_file(&path).unwrap()).unwrap();
     let forged = text.replacen("kek-version: 21", "kek-version: 22", 1);
     assert_ne!(forged, text);
-    folder.disk.write_file(&path, forged.as_bytes()).unwrap();
-    let report = apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
+    fixture.disk.write_file(&path, forged.as_bytes()).unwrap();
+    let report = apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     assert!(report.replaced.is_empty());
-    let (cluster, ..) = cluster_key(&folder.disk, folder.key.as_ref());
+    let (cluster, ..) = cluster_key(&fixture.disk, fixture.key.as_ref());
     assert!(!cluster.unwrap().ct_eq(&new));
 }
 
@@ -79,23 +79,23 @@ fn change(rekey: Option<Rekey>, new: &UnlockKey) -> ManagerChange<'_> {
 fn the_cluster_gets_the_unlock_key_too() {
     let new = key(9);
     for (name, rekey) in NAMES {
-        let folder = interrupted(name, change(rekey, &new), &new);
-        assert!(is_found(&folder), "{name}");
-        let (_, report) = as_planned(&folder, ManagerChange::FinishRotation);
-        assert!(!is_found(&folder), "{name}");
-        is_settled(&folder, &report);
+        let fixture = interrupted(name, change(rekey, &new), &new);
+        assert!(is_found(&fixture), "{name}");
+        let (_, report) = as_planned(&fixture, ManagerChange::FinishRotation);
+        assert!(!is_found(&fixture), "{name}");
+        is_settled(&fixture, &report);
         // And nothing is left.
         let report =
-            apply(&folder.disk, folder.key.as_ref(), ManagerChange::FinishRotation).unwrap();
+            apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::FinishRotation).unwrap();
         assert!(report.replaced.is_empty() && !report.finishes_unlock_key, "{name}");
 
         // A new DEK finishes it on its way.
-        let folder = interrupted(name, change(rekey, &new), &new);
-        let old = dek_so_far(&folder);
-        let (_, report) = as_planned(&folder, ManagerChange::RotateDek);
+        let fixture = interrupted(name, change(rekey, &new), &new);
+        let old = dek_so_far(&fixture);
+        let (_, report) = as_planned(&fixture, ManagerChange::RotateDek);
         assert!(report.new_dek);
-        is_settled(&folder, &report);
-        assert!(opened_by(&folder.disk, &old).is_empty(), "{name}");
+        is_settled(&fixture, &report);
+        assert!(opened_by(&fixture.disk, &old).is_empty(), "{name}");
     }
 }
 
@@ -103,25 +103,25 @@ fn the_cluster_gets_the_unlock_key_too() {
 fn the_same_change_again_finishes_it() {
     let new = key(9);
     for (name, rekey) in NAMES {
-        let folder = interrupted(name, change(rekey, &new), &new);
-        let old = dek_so_far(&folder);
-        let (_, report) = as_planned(&folder, change(rekey, &new));
-        is_settled(&folder, &report);
+        let fixture = interrupted(name, change(rekey, &new), &new);
+        let old = dek_so_far(&fixture);
+        let (_, report) = as_planned(&fixture, change(rekey, &new));
+        is_settled(&fixture, &report);
         assert_eq!(report.new_dek, rekey != Some(Rekey::KeepDek), "{name}");
-        assert_eq!(opened_by(&folder.disk, &old).is_empty(), report.new_dek, "{name}");
-        let again = apply(&folder.disk, folder.key.as_ref(), change(rekey, &new));
+        assert_eq!(opened_by(&fixture.disk, &old).is_empty(), report.new_dek, "{name}");
+        let again = apply(&fixture.disk, fixture.key.as_ref(), change(rekey, &new));
         assert!(matches!(again, Err(Error::Misuse(_))), "{name}: it is done");
     }
     // Asked for more than before, it does more.
-    let folder = interrupted("1-autolocked", change(Some(Rekey::KeepDek), &new), &new);
-    let (_, report) = as_planned(&folder, change(Some(Rekey::NewDek), &new));
+    let fixture = interrupted("1-autolocked", change(Some(Rekey::KeepDek), &new), &new);
+    let (_, report) = as_planned(&fixture, change(Some(Rekey::NewDek), &new));
     assert!(report.new_dek);
-    is_settled(&folder, &report);
+    is_settled(&fixture, &report);
 }
 
 /// Returns the key file's previous DEK.
-fn dek_so_far(folder: &Folder) -> SecretKey {
+fn dek_so_far(fixture: &Fixture) -> SecretKey {
     let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
-    file.unlock(folder.key.as_ref()).unwrap().current.unwrap()
+    let file = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
+    file.unlock(fixture.key.as_ref()).unwrap().current.unwrap()
 }

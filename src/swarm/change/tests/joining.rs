@@ -12,8 +12,8 @@ use crate::wal::encode::Message;
 use crate::wal::{Frames, RecordType};
 
 /// Appends entries after the log's last one, that the last state does not know to be committed.
-fn append(folder: &Folder, entries: &[(EntryKind, Vec<u8>)]) {
-    let dek = dek(&folder.disk, folder.key.as_ref());
+fn append(fixture: &Fixture, entries: &[(EntryKind, Vec<u8>)]) {
+    let dek = dek(&fixture.disk, fixture.key.as_ref());
     let keys = crate::swarm::key_file::NodeKeys {
         current: Some(dek.duplicate()),
         pending: None,
@@ -21,7 +21,7 @@ fn append(folder: &Folder, entries: &[(EntryKind, Vec<u8>)]) {
     };
     let at = Layout::new(Path::new(DIR));
     let (mut objects, mut findings) = (Objects::default(), Findings::default());
-    let log = gather(&folder.disk, &at, Some(&keys), &mut objects, &mut findings).unwrap().log;
+    let log = gather(&fixture.disk, &at, Some(&keys), &mut objects, &mut findings).unwrap().log;
     let HardState { term, .. } = log.hard_state.unwrap();
     let mut frames = Frames::reuse(Vec::new(), log.chain.unwrap());
     for (index, (kind, content)) in (log.last_index().unwrap() + 1..).zip(entries) {
@@ -31,10 +31,10 @@ fn append(folder: &Folder, entries: &[(EntryKind, Vec<u8>)]) {
         frames.put(RecordType::Entry, &[&head, sealed.expose()]).unwrap();
     }
     let path = log.paths.last().unwrap();
-    let mut bytes = folder.disk.read_file(path).unwrap();
+    let mut bytes = fixture.disk.read_file(path).unwrap();
     bytes.truncate(usize::try_from(log.segments.last().unwrap().used).unwrap());
     bytes.extend_from_slice(frames.bytes());
-    folder.disk.write_file(path, &bytes).unwrap();
+    fixture.disk.write_file(path, &bytes).unwrap();
 }
 
 fn message(fields: &[(u32, &[u8])]) -> Vec<u8> {
@@ -69,21 +69,21 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
         &[create("a"), join(7), create("b"), join(8), create("c")],
     ];
     for tail in tails {
-        let mut folder = load("3-unlocked");
-        append(&folder, tail);
+        let mut fixture = load("3-unlocked");
+        append(&fixture, tail);
         for name in ["a", "b", "c"] {
             if tail.contains(&create(name)) {
-                folder.secrets.insert(name.to_owned(), name.as_bytes().to_vec());
+                fixture.secrets.insert(name.to_owned(), name.as_bytes().to_vec());
             }
         }
         let members = 1 + tail.iter().filter(|(kind, _)| *kind == EntryKind::Membership).count();
-        assert_eq!(secrets(&folder.disk, None).unwrap(), folder.secrets);
-        let before = ManagerState::read(&folder.disk, Path::new(DIR), None).unwrap();
+        assert_eq!(secrets(&fixture.disk, None).unwrap(), fixture.secrets);
+        let before = ManagerState::read(&fixture.disk, Path::new(DIR), None).unwrap();
         assert_eq!(before.objects.members.len(), members);
 
         // It can no longer make cluster-wide changes alone.
         let new = key(9);
-        let lock = apply(&folder.disk, None, ManagerChange::Lock { new: &new });
+        let lock = apply(&fixture.disk, None, ManagerChange::Lock { new: &new });
         assert!(matches!(lock, Err(Error::Misuse(_))));
 
         for change in [
@@ -91,9 +91,9 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
             ManagerChange::RotateDek,
             ManagerChange::ForceNewCluster { address: None },
         ] {
-            let (_, report) = as_planned(&folder, change);
-            assert_eq!(secrets(&folder.disk, None).unwrap(), folder.secrets);
-            let state = ManagerState::read(&folder.disk, Path::new(DIR), None).unwrap();
+            let (_, report) = as_planned(&fixture, change);
+            assert_eq!(secrets(&fixture.disk, None).unwrap(), fixture.secrets);
+            let state = ManagerState::read(&fixture.disk, Path::new(DIR), None).unwrap();
             let cut = matches!(change, ManagerChange::ForceNewCluster { .. });
             assert_eq!(state.objects.members.len(), if cut { 1 } else { members });
             if !cut {
@@ -108,19 +108,19 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
 /// With several managers an uncommitted tail is not applied, even if it removes the others.
 #[test]
 fn a_tail_of_several_managers_does_not_make_itself_count() {
-    let folder = load("three-managers-m1");
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let fixture = load("three-managers-m1");
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let own = state.raft.member.unwrap().raft_id;
     let others = state.objects.members.keys().filter(|id| **id != own);
     let removal = |id: &u64| {
         (EntryKind::Membership, crate::swarm::log::MembershipChange::removal(*id).to_vec())
     };
     let tail: Vec<_> = others.map(removal).chain([create("a")]).collect();
-    append(&folder, &tail);
-    assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
-    as_planned(&folder, ManagerChange::RotateDek);
-    assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
-    let again = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    append(&fixture, &tail);
+    assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
+    as_planned(&fixture, ManagerChange::RotateDek);
+    assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
+    let again = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     assert_eq!(again.objects.members.len(), 3);
     assert_eq!(again.raft.uncommitted, 3);
 }

@@ -12,27 +12,29 @@ fn file(name: &str) -> PathBuf {
 #[test]
 fn a_manager_that_moved_gets_its_new_address() {
     for name in ["2-snapshots", "three-managers-m2"] {
-        let folder = load(name);
+        let fixture = load(name);
         let known =
             br#"{"AdvertiseAddr":"10.9.9.9:2377","DataPathAddr":"10.9.9.9","DataPathPort":4789}"#;
-        folder.disk.write_file(&file("docker-state.json"), known).unwrap();
-        folder.disk.write_file(&file("state.json"), b"[]").unwrap();
+        fixture.disk.write_file(&file("docker-state.json"), known).unwrap();
+        fixture.disk.write_file(&file("state.json"), b"[]").unwrap();
         let address = Some("192.0.2.7:2377".parse().unwrap());
-        folder.check(ManagerChange::ForceNewCluster { address }, folder.key.as_ref());
-        let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+        fixture.check(ManagerChange::ForceNewCluster { address }, fixture.key.as_ref());
+        let state =
+            ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
         let members: Vec<_> = state.objects.members.into_values().collect();
         assert_eq!((members.len(), &*members[0].address), (1, "192.0.2.7:2377"), "{name}");
-        let told = folder.disk.read_file(&file("docker-state.json")).unwrap();
+        let told = fixture.disk.read_file(&file("docker-state.json")).unwrap();
         let told: serde_json::Value = serde_json::from_slice(&told).unwrap();
         let expected = serde_json::json!({
             "AdvertiseAddr": "192.0.2.7:2377", "ListenAddr": "0.0.0.0:2377",
             "LocalAddr": "192.0.2.7", "DataPathAddr": "192.0.2.7", "DataPathPort": 4789,
         });
         assert_eq!(told, expected, "{name}");
-        assert!(folder.disk.read_file(&file("state.json")).is_none());
+        assert!(fixture.disk.read_file(&file("state.json")).is_none());
         // It stays there.
-        folder.check(ManagerChange::RotateDek, folder.key.as_ref());
-        let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+        fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
+        let state =
+            ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
         assert_eq!(state.objects.members.into_values().next(), members.into_iter().next());
     }
 }
@@ -40,58 +42,58 @@ fn a_manager_that_moved_gets_its_new_address() {
 /// A log that lacks the commit index's last record: the last write may have been acknowledged.
 #[test]
 fn a_cut_membership_keeps_what_may_have_been_acknowledged() {
-    let folder = load("three-managers-m2");
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let fixture = load("three-managers-m2");
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let segment = state.raft.segments.last().unwrap();
     let path = file("raft/wal-v3-encrypted").join(&segment.name);
-    let mut bytes = folder.disk.read_file(&path).unwrap();
-    let opened = folder.disk.open_read(&path).unwrap();
+    let mut bytes = fixture.disk.read_file(&path).unwrap();
+    let opened = fixture.disk.open_read(&path).unwrap();
     let mut reader = SegmentReader::new(&*opened, &path, true, Some(0)).unwrap();
     let mut last = 0;
     while let Some(SegmentItem::Record(record)) = reader.next().unwrap() {
         last = if record.kind == RecordType::State { record.offset } else { last };
     }
     bytes[usize::try_from(last).unwrap()..].fill(0);
-    folder.disk.write_file(&path, &bytes).unwrap();
+    fixture.disk.write_file(&path, &bytes).unwrap();
     let change = ManagerChange::ForceNewCluster { address: None };
-    let plan = open(&folder.disk, folder.key.as_ref()).unwrap().plan(change).unwrap();
+    let plan = open(&fixture.disk, fixture.key.as_ref()).unwrap().plan(change).unwrap();
     assert!(plan.entries_committed > 0 && !plan.changes_committed.is_empty(), "{plan:?}");
-    assert_ne!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
-    let report = apply(&folder.disk, folder.key.as_ref(), change).unwrap();
+    assert_ne!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
+    let report = apply(&fixture.disk, fixture.key.as_ref(), change).unwrap();
     assert_eq!(
         (report.entries_committed, report.snapshot_index),
         (plan.entries_committed, plan.snapshot_index)
     );
-    assert_eq!(secrets(&folder.disk, folder.key.as_ref()).unwrap(), folder.secrets);
+    assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
 }
 
 /// dockerd takes the old key once, and never again.
 #[test]
 fn an_unlock_key_that_is_older_than_the_store_is_told() {
     for (name, change) in [("1-autolocked", true), ("3-unlocked", false)] {
-        let folder = load(name);
+        let fixture = load(name);
         let behind = |key: Option<&UnlockKey>| {
-            let found = crate::swarm::inspect::inspect(&folder.disk, Path::new(DIR), key).unwrap();
+            let found = crate::swarm::inspect::inspect(&fixture.disk, Path::new(DIR), key).unwrap();
             found.findings.iter().any(|one| one.kind == FindingKind::UnlockKeyBehind)
         };
-        let before = folder.disk.read_file(&file("certificates/swarm-node.key")).unwrap();
-        assert!(!behind(folder.key.as_ref()));
+        let before = fixture.disk.read_file(&file("certificates/swarm-node.key")).unwrap();
+        assert!(!behind(fixture.key.as_ref()));
         let new = key(9);
         if change {
             let change = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::KeepDek };
-            apply(&folder.disk, folder.key.as_ref(), change).unwrap();
+            apply(&fixture.disk, fixture.key.as_ref(), change).unwrap();
             assert!(!behind(Some(&new)), "{name}");
-            folder.disk.write_file(&file("certificates/swarm-node.key"), &before).unwrap();
-            assert!(behind(folder.key.as_ref()), "{name}");
+            fixture.disk.write_file(&file("certificates/swarm-node.key"), &before).unwrap();
+            assert!(behind(fixture.key.as_ref()), "{name}");
             // A change that keeps the old key says so too.
             let plan =
-                open(&folder.disk, folder.key.as_ref()).unwrap().plan(ManagerChange::RotateDek);
+                open(&fixture.disk, fixture.key.as_ref()).unwrap().plan(ManagerChange::RotateDek);
             let told = plan.unwrap().findings;
             assert!(told.iter().any(|one| one.kind == FindingKind::UnlockKeyBehind), "{name}");
             // Another key ends it.
             let newer = key(10);
             let change = ManagerChange::RotateUnlockKey { new: &newer, rekey: Rekey::KeepDek };
-            apply(&folder.disk, folder.key.as_ref(), change).unwrap();
+            apply(&fixture.disk, fixture.key.as_ref(), change).unwrap();
             assert!(!behind(Some(&newer)), "{name}");
         }
     }

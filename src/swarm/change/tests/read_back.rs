@@ -88,19 +88,20 @@ impl Fs for Flipping {
 
 #[test]
 fn what_does_not_read_back_replaces_nothing() {
-    let folder = load("1-autolocked");
+    let fixture = load("1-autolocked");
     let files = |disk: &SimFs| -> Vec<_> {
         disk.paths().into_iter().map(|path| (disk.read_file(&path), path)).collect()
     };
-    let before = files(&folder.disk);
+    let before = files(&fixture.disk);
     // The snapshot, the segment.
     for end in [".snap.tmp", "1.tmp"] {
-        let fs = Flipping { disk: folder.disk.clone(), end };
-        let mut manager = Manager::open(Arc::new(fs), Path::new(DIR), folder.key.as_ref()).unwrap();
+        let fs = Flipping { disk: fixture.disk.clone(), end };
+        let mut manager =
+            Manager::open(Arc::new(fs), Path::new(DIR), fixture.key.as_ref()).unwrap();
         manager.segment_size = 1 << 16;
         let error = manager.apply(ManagerChange::RotateDek, &mut |_| {}).unwrap_err();
         assert!(matches!(error, Error::Damaged { .. }), "{error}");
         assert!(error.to_string().contains("just written"), "{error}");
-        assert!(files(&folder.disk) == before, "{end}");
+        assert!(files(&fixture.disk) == before, "{end}");
     }
 }

@@ -9,16 +9,16 @@ fn files(disk: &SimFs) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[track_caller]
-fn refused(folder: &Folder, change: ManagerChange<'_>) -> Error {
-    let before = files(&folder.disk);
-    let error = apply(&folder.disk, folder.key.as_ref(), change).unwrap_err();
-    assert!(files(&folder.disk) == before, "nothing is changed");
+fn refused(fixture: &Fixture, change: ManagerChange<'_>) -> Error {
+    let before = files(&fixture.disk);
+    let error = apply(&fixture.disk, fixture.key.as_ref(), change).unwrap_err();
+    assert!(files(&fixture.disk) == before, "nothing is changed");
     error
 }
 
 #[track_caller]
-fn misuse(folder: &Folder, change: ManagerChange<'_>) {
-    let error = refused(folder, change);
+fn misuse(fixture: &Fixture, change: ManagerChange<'_>) {
+    let error = refused(fixture, change);
     assert!(matches!(error, Error::Misuse(Misuse::State(_))), "{error}");
 }
 
@@ -42,11 +42,11 @@ fn a_change_that_does_not_fit_is_refused() {
 }
 
 /// Returns a member's directory whose key file still has the key before the cluster's, and the cluster's key.
-fn lagging(kek_version: u64) -> (Folder, UnlockKey) {
-    let folder = load("three-managers-m1");
+fn lagging(kek_version: u64) -> (Fixture, UnlockKey) {
+    let fixture = load("three-managers-m1");
     let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let file = KeyFile::parse(&folder.disk.read_file(&path).unwrap()).unwrap();
-    let keys = file.unlock(folder.key.as_ref()).unwrap();
+    let file = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
+    let keys = file.unlock(fixture.key.as_ref()).unwrap();
     let old = key(3);
     let contents = crate::swarm::key_file::Contents {
         tls_key: &keys.tls_key,
@@ -56,87 +56,87 @@ fn lagging(kek_version: u64) -> (Folder, UnlockKey) {
         needs_rotation: false,
         cipher: crate::swarm::record::Cipher::SecretBox,
     };
-    contents.replace(&folder.disk, &path, Some(&old)).unwrap();
-    let cluster = UnlockKey::from_key(folder.key.as_ref().unwrap().secret().duplicate());
-    (Folder { key: Some(old), ..folder }, cluster)
+    contents.replace(&fixture.disk, &path, Some(&old)).unwrap();
+    let cluster = UnlockKey::from_key(fixture.key.as_ref().unwrap().secret().duplicate());
+    (Fixture { key: Some(old), ..fixture }, cluster)
 }
 
 #[test]
 fn a_member_takes_the_key_that_the_cluster_has() {
     // A version beyond the log does not keep it away.
     for kek_version in [0, u64::MAX] {
-        let (folder, cluster) = lagging(kek_version);
+        let (fixture, cluster) = lagging(kek_version);
         let change = ManagerChange::RotateUnlockKey { new: &cluster, rekey: Rekey::NewDek };
-        let report = folder.check(change, Some(&cluster));
+        let report = fixture.check(change, Some(&cluster));
         assert!(report.new_dek && report.kek_version > 0);
     }
     // Within it, the file's is newer than what the node knows of the cluster.
-    let (folder, cluster) = lagging(1);
-    let version = cluster_key(&folder.disk, folder.key.as_ref()).1;
-    let (folder, _) = lagging(version);
-    misuse(&folder, ManagerChange::RotateUnlockKey { new: &cluster, rekey: Rekey::NewDek });
+    let (fixture, cluster) = lagging(1);
+    let version = cluster_key(&fixture.disk, fixture.key.as_ref()).1;
+    let (fixture, _) = lagging(version);
+    misuse(&fixture, ManagerChange::RotateUnlockKey { new: &cluster, rekey: Rekey::NewDek });
 }
 
 #[test]
 fn a_wrong_key_and_a_running_manager_are_refused() {
-    let folder = load("1-autolocked");
-    let wrong = open(&folder.disk, Some(&key(1))).unwrap_err();
+    let fixture = load("1-autolocked");
+    let wrong = open(&fixture.disk, Some(&key(1))).unwrap_err();
     assert!(matches!(wrong, Error::WrongKey));
-    assert!(matches!(open(&folder.disk, None).unwrap_err(), Error::KeyRequired));
-    let held = open(&folder.disk, folder.key.as_ref()).unwrap();
-    let busy = open(&folder.disk, folder.key.as_ref()).unwrap_err();
+    assert!(matches!(open(&fixture.disk, None).unwrap_err(), Error::KeyRequired));
+    let held = open(&fixture.disk, fixture.key.as_ref()).unwrap();
+    let busy = open(&fixture.disk, fixture.key.as_ref()).unwrap_err();
     assert_eq!(busy.kind(), ErrorKind::Busy);
     drop(held);
-    open(&folder.disk, folder.key.as_ref()).unwrap();
+    open(&fixture.disk, fixture.key.as_ref()).unwrap();
 }
 
 /// Dockerd makes new ones, over what is there.
 #[test]
 fn a_missing_key_file_or_dek_is_not_replaced() {
-    let folder = load("1-autolocked");
+    let fixture = load("1-autolocked");
     let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let text = folder.disk.read_file(&path).unwrap();
+    let text = fixture.disk.read_file(&path).unwrap();
     let mut block = crate::swarm::pem::Block::parse(&text).unwrap();
     block.headers.retain(|(name, _)| !name.expose().starts_with(b"raft-dek"));
     for (content, kind) in [(None, ErrorKind::Missing), (Some(block.encode()), ErrorKind::Damaged)]
     {
         match &content {
-            Some(content) => folder.disk.write_file(&path, content.expose()).unwrap(),
-            None => folder.disk.remove(&path).unwrap(),
+            Some(content) => fixture.disk.write_file(&path, content.expose()).unwrap(),
+            None => fixture.disk.remove(&path).unwrap(),
         }
-        let before = files(&folder.disk);
-        assert_eq!(open(&folder.disk, folder.key.as_ref()).unwrap_err().kind(), kind);
-        assert!(files(&folder.disk) == before);
+        let before = files(&fixture.disk);
+        assert_eq!(open(&fixture.disk, fixture.key.as_ref()).unwrap_err().kind(), kind);
+        assert!(files(&fixture.disk) == before);
     }
 }
 
 #[test]
 fn damage_is_refused() {
-    let folder = load("1-autolocked");
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let fixture = load("1-autolocked");
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let name = &state.raft.segments[0].name;
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(name);
-    let whole = folder.disk.read_file(&path).unwrap();
+    let whole = fixture.disk.read_file(&path).unwrap();
     let used = usize::try_from(state.raft.segments[0].used).unwrap();
     for at in [used / 3, used / 2, used - 40] {
         let mut bytes = whole.clone();
         bytes[at] ^= 4;
-        folder.disk.write_file(&path, &bytes).unwrap();
-        let error = refused(&folder, ManagerChange::RotateDek);
+        fixture.disk.write_file(&path, &bytes).unwrap();
+        let error = refused(&fixture, ManagerChange::RotateDek);
         assert_eq!(error.kind(), ErrorKind::Damaged, "{at}: {error}");
     }
     // Cut off, with a state that knows of more.
-    folder.disk.write_file(&path, &whole[..used / 2 / 8 * 8]).unwrap();
-    let error = apply(&folder.disk, folder.key.as_ref(), ManagerChange::RotateDek);
-    assert!(error.is_err() || secrets(&folder.disk, folder.key.as_ref()).is_ok());
+    fixture.disk.write_file(&path, &whole[..used / 2 / 8 * 8]).unwrap();
+    let error = apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::RotateDek);
+    assert!(error.is_err() || secrets(&fixture.disk, fixture.key.as_ref()).is_ok());
 }
 
 /// Input that makes dockerd panic is an error here: a ciphertext with a partial block, or a huge length word.
 #[test]
 fn what_makes_dockerd_panic_is_an_error() {
-    let folder = load("1-autolocked");
+    let fixture = load("1-autolocked");
     let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let text = folder.disk.read_file(&path).unwrap();
+    let text = fixture.disk.read_file(&path).unwrap();
     let mut block = crate::swarm::pem::Block::parse(&text).unwrap();
     let body = block.body.expose().to_vec();
     // The OCTET STRING at the end, and all lengths around it, one byte shorter.
@@ -145,25 +145,25 @@ fn what_makes_dockerd_panic_is_an_error() {
     shorter[at] -= 1;
     shorter[2] -= 1;
     block.body = SecretBytes::from_vec(shorter);
-    folder.disk.write_file(&path, block.encode().expose()).unwrap();
-    let error = open(&folder.disk, folder.key.as_ref()).unwrap_err();
+    fixture.disk.write_file(&path, block.encode().expose()).unwrap();
+    let error = open(&fixture.disk, fixture.key.as_ref()).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
-    folder.disk.write_file(&path, &text).unwrap();
+    fixture.disk.write_file(&path, &text).unwrap();
 
-    let state = ManagerState::read(&folder.disk, Path::new(DIR), folder.key.as_ref()).unwrap();
+    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let segment = &state.raft.segments[0];
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(&segment.name);
-    let mut bytes = folder.disk.read_file(&path).unwrap();
+    let mut bytes = fixture.disk.read_file(&path).unwrap();
     let at = usize::try_from(segment.used).unwrap();
     bytes.resize(at + 64, 0);
     bytes[at..at + 8].copy_from_slice(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f, 0x81]);
-    folder.disk.write_file(&path, &bytes).unwrap();
+    fixture.disk.write_file(&path, &bytes).unwrap();
     // No write leaves such a length word; one that did not finish has written its record's beginning.
-    let refused = open(&folder.disk, folder.key.as_ref()).unwrap().plan(ManagerChange::Repair);
+    let refused = open(&fixture.disk, fixture.key.as_ref()).unwrap().plan(ManagerChange::Repair);
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::Damaged);
     let begun = [0x40, 0, 0, 0, 0, 0, 0, 0, 8, 2, 16, 1, 26, 0x3a, 8, 0];
     bytes.truncate(at);
     bytes.extend(begun);
-    folder.disk.write_file(&path, &bytes).unwrap();
-    folder.check(ManagerChange::RotateDek, folder.key.as_ref());
+    fixture.disk.write_file(&path, &bytes).unwrap();
+    fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
 }

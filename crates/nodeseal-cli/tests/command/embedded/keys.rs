@@ -207,7 +207,7 @@ fn a_backup_is_verified_and_becomes_another_store() {
 /// Killed once its request was in the log, before the key file followed. Finished by a command that has nothing to
 /// do with it, it would lock those out who threw the new key's file away.
 #[test]
-fn a_change_of_the_unlock_key_is_finished_for_whoever_has_the_new_one() {
+fn a_change_of_the_unlock_key_is_finished_for_the_holder_of_the_new_one() {
     for (leaked, lost) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut data = if leaked { Data::locked() } else { Data::new() };
         data.ok_with(&["secret", "create", "db_password", "-"], PAYLOAD);

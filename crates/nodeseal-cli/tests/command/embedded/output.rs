@@ -22,14 +22,14 @@ fn no_output_for_people_has_control_characters() {
     let lines = data.ok(&["node", "ls", "--format", "json"]);
     let line: Value = serde_json::from_str(lines.lines().last().unwrap()).unwrap();
     assert_eq!(line["Labels"], evil);
-    let folder = format!("{}/{evil}", data.path());
+    let evil_dir = format!("{}/{evil}", data.path());
     for words in [
         &["secret", "inspect", evil][..],
         &["secret", "ls", "-f", evil],
         &["service", "create", "x", "--secret", evil],
         &["task", "stop", evil],
         &["secret", "create", "x", evil],
-        &["deliver", "--node", "w1", "--in-place", "--dir", &folder],
+        &["deliver", "--node", "w1", "--in-place", "--dir", &evil_dir],
     ] {
         let (_, said) = data.fails(words, "");
         let line = said.strip_suffix('\n').unwrap();

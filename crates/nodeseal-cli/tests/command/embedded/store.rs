@@ -154,7 +154,7 @@ fn what_is_salvaged_opens_with_the_present_unlock_key_alone() {
 /// A change of the unlock key rewrites the log, without the states that say how far it was committed. Each
 /// command begins a term, so that no entry behind the damage vouches for those before it.
 #[test]
-fn what_comes_before_damage_is_salvaged_from_a_log_that_was_written_anew() {
+fn what_comes_before_damage_is_salvaged_from_a_log_that_was_rewritten() {
     for cut_off in [false, true] {
         let data = filled();
         let new = data.dir.path().join("new");
