@@ -1,10 +1,13 @@
 //! Command failures, their messages and their exit codes.
 
+mod advice;
+
 use core::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use nodeseal::cluster::{ObjectKind, Refusal};
 #[cfg(target_os = "linux")]
 use nodeseal::delivery::DeliveryError;
 use nodeseal::{Error, ErrorKind, Misuse};
@@ -53,6 +56,11 @@ pub(crate) enum Failure {
 impl Failure {
     pub(crate) fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
         |error| Self::Io(path.to_owned(), error)
+    }
+
+    /// Returns the failure for an object that the store does not have.
+    pub(crate) fn not_found(kind: ObjectKind, word: &str) -> Self {
+        Refusal::NotFound { kind, id: word.to_owned() }.into()
     }
 
     /// Returns `true` if a concurrent writer could have caused this failure in a reader.
@@ -105,6 +113,12 @@ impl From<Error> for Failure {
     }
 }
 
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(format!("{refusal}{}", advice::after_refusal(&refusal)))
+    }
+}
+
 #[cfg(target_os = "linux")]
 impl From<DeliveryError> for Failure {
     fn from(error: DeliveryError) -> Self {
@@ -131,13 +145,13 @@ impl fmt::Display for Failure {
                 "the key file is not locked, but a key was given: if it is meant to be \
                  unlocked, omit the unlock key (--unlock-key-file, NODESEAL_UNLOCK_KEY_FILE)"
             ),
-            // On the command line this is a usage error, not a bug in the caller.
-            Self::Library(Error::Misuse(misuse)) => misuse.fmt(f),
             Self::Library(Error::Poisoned) => {
                 f.write_str("an earlier write failed: check the disk, then run the command again")
             }
-            Self::Library(error) => write!(f, "{error}{}", next_step(error)),
-            Self::Io(path, error) => write!(f, "{}: {error}{}", path.display(), advice(error)),
+            Self::Library(error) => write!(f, "{error}{}", advice::after_error(error)),
+            Self::Io(path, error) => {
+                write!(f, "{}: {error}{}", path.display(), advice::after_io(error))
+            }
             Self::UnlockKey(path, why) => {
                 write!(f, "{}: {why}; check the path and the file's contents", path.display())
             }
@@ -182,51 +196,6 @@ impl fmt::Display for Failure {
             Self::NoSuchSecret(name) => {
                 write!(f, "there is no secret named {name:?}: run `swarm secrets` to list them")
             }
-        }
-    }
-}
-
-/// Returns the next step after a library error, as a suffix for its message.
-fn next_step(error: &Error) -> &'static str {
-    match error {
-        Error::Missing(_) => "; check the path, and that its volume is mounted",
-        Error::Exists(_) => "; choose a path that does not exist",
-        Error::Busy(_) => "; stop that process or wait for it, then try again",
-        Error::Io { source, .. } => match advice(source) {
-            "" => "; check the path and its file system",
-            advice => advice,
-        },
-        Error::Damaged { .. } => {
-            "; keep a copy of the data, then repair it or use an intact backup"
-        }
-        Error::RolledBack { .. } => "; check whether a file was replaced with an older copy",
-        Error::Unsupported { .. } => "; check which program and version wrote the data",
-        Error::OtherIdentity { .. } => "; check the paths and names that you passed",
-        _ => "",
-    }
-}
-
-/// Returns the next step after an I/O error, as a suffix for its message.
-fn advice(error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::NotFound => "; check the path",
-        io::ErrorKind::AlreadyExists => "; choose a path that does not exist",
-        io::ErrorKind::PermissionDenied => "; check the owner and permissions",
-        io::ErrorKind::StorageFull => "; free some disk space",
-        _ => "",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_library_error_ends_with_the_next_step() {
-        for make in [Error::Missing, Error::Exists, Error::Busy] {
-            let error = make("file".into());
-            let start = format!("{error}; ");
-            assert!(Failure::from(error).to_string().starts_with(&start));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nodeseal::cluster::{Cluster, NodeInfo, Request};
+use nodeseal::cluster::{Cluster, NodeInfo, ObjectKind, Request};
 use nodeseal::id::NodeId;
 
 use super::args::{LabelChange, List};
@@ -50,7 +50,9 @@ pub(super) fn update(session: &mut Session, word: &str, change: &LabelChange) ->
     let NodeInfo { id: node, labels, .. } = found(&session.cluster, word)?;
     // Docker makes this check for nodes only.
     if let Some(key) = change.remove.iter().find(|key| !labels.contains_key(*key)) {
-        return Err(Failure::Refused(format!("key {key} doesn't exist in node's labels")));
+        return Err(Failure::Refused(format!(
+            "key {key} doesn't exist in node's labels; run `node inspect {node}` to see them"
+        )));
     }
     let labels = words::changed(&labels, change);
     session.propose(Request::put_node(node, labels, None))?;
@@ -64,5 +66,5 @@ pub(super) fn remove(session: &mut Session, word: &str) -> Result<()> {
 
 fn found(cluster: &Cluster, word: &str) -> Result<NodeInfo> {
     let node = NodeId::new(word).ok().and_then(|id| cluster.node(&id));
-    node.ok_or_else(|| Failure::Refused(format!("node {word} not found")))
+    node.ok_or_else(|| Failure::not_found(ObjectKind::Node, word))
 }

@@ -127,7 +127,7 @@ pub(super) fn remove(session: &mut Session, word: &str) -> Result<()> {
     }
 }
 
-/// Returns the commands that release a secret that services no longer reference.
+/// Returns the commands that release a secret, as a suffix for the refusal to remove it.
 fn way_out(cluster: &Cluster, secret: &SecretId) -> String {
     let mut ways = Vec::new();
     for service in cluster.services() {
@@ -143,5 +143,8 @@ fn way_out(cluster: &Cluster, secret: &SecretId) -> String {
             ways.push(format!("`service update {}`, which discards its rollback", service.name));
         }
     }
-    if ways.is_empty() { String::new() } else { format!(": first run {}", ways.join(", then ")) }
+    if ways.is_empty() {
+        return "; first remove it from each service with `service update --secret-rm`".to_owned();
+    }
+    format!(": first run {}", ways.join(", then "))
 }

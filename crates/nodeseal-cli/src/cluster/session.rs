@@ -125,7 +125,7 @@ impl Session {
         })?;
         match outcome.result {
             Ok(()) => Ok(outcome),
-            Err(refusal) => Err(Failure::Refused(refusal.to_string())),
+            Err(refusal) => Err(refusal.into()),
         }
     }
 

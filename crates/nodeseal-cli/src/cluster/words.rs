@@ -1,7 +1,8 @@
 //! Parsing of user input: labels, filters and secret references.
 
 use nodeseal::cluster::{
-    Cluster, Filter, Found, Labels, Required, SecretInfo, Selector, ServiceInfo,
+    Cluster, Filter, Found, Labels, ObjectKind, Refusal, Required, SecretInfo, Selector,
+    ServiceInfo,
 };
 use nodeseal::grant::{Follow, Mode, Reference, Target, check_references, parse_owner};
 
@@ -123,21 +124,21 @@ pub(super) fn filter(texts: &[String]) -> Result<Filter> {
 
 /// Finds a secret by name, ID or ID prefix.
 pub(super) fn secret(cluster: &Cluster, word: &str) -> Result<SecretInfo> {
-    one(cluster.find_secret(word), "secret", word)
+    one(cluster.find_secret(word), ObjectKind::Secret, word)
 }
 
 /// Finds a service by name, ID or ID prefix.
 pub(super) fn service(cluster: &Cluster, word: &str) -> Result<ServiceInfo> {
-    one(cluster.find_service(word), "service", word)
+    one(cluster.find_service(word), ObjectKind::Service, word)
 }
 
-fn one<T>(found: Found<T>, kind: &str, word: &str) -> Result<T> {
+fn one<T>(found: Found<T>, kind: ObjectKind, word: &str) -> Result<T> {
     match found {
         Found::One(found) => Ok(found),
-        Found::None => Err(refused(format!("{kind} {word} not found"))),
-        Found::Several(n) => {
-            Err(refused(format!("{kind} {word} is ambiguous ({n} matches found)")))
-        }
+        Found::None => Err(Failure::not_found(kind, word)),
+        Found::Several(n) => Err(refused(format!(
+            "{kind} {word} is ambiguous ({n} matches found); use more of its ID"
+        ))),
     }
 }
 
@@ -148,7 +149,9 @@ pub(super) fn references(cluster: &Cluster, texts: &[String]) -> Result<Vec<Refe
     for (at, one) in references.iter().enumerate() {
         if references.iter().take(at).any(|other| other.target == one.target) {
             let name = &one.target;
-            return Err(usage(format!("duplicate secret target for {name} not allowed")));
+            return Err(usage(format!(
+                "duplicate secret target for {name} not allowed; give one of them another target="
+            )));
         }
     }
     check_references(&references).map_err(malformed)?;
@@ -180,19 +183,25 @@ fn reference(cluster: &Cluster, text: &str) -> Result<Reference> {
                         usage(format!("invalid version {value:?}, expected a number"))
                     })?);
                 }
-                _ => return Err(usage(format!("invalid field in secret request: {key}"))),
+                _ => {
+                    return Err(usage(format!(
+                        "invalid field in secret request: {key}; use source, target, uid, gid, mode or version"
+                    )));
+                }
             }
         }
     } else {
         source = Some(text);
     }
-    let source =
-        source.filter(|source| !source.is_empty()).ok_or_else(|| usage("source is required"))?;
+    let source = source
+        .filter(|source| !source.is_empty())
+        .ok_or_else(|| usage("source is required; add source=NAME"))?;
     // Look up by name only, because a reference must contain the name.
     let mut wanted = Filter::all();
     wanted.names.push(source.to_owned());
     let found = cluster.secrets(&wanted).into_iter().find(|secret| secret.name == source);
-    let found = found.ok_or_else(|| refused(format!("secret not found: {source}")))?;
+    let found = found
+        .ok_or_else(|| Refusal::SecretsNotFound { names: vec![source.to_owned()], more: 0 })?;
     let target = Target::new(target.unwrap_or(source)).map_err(malformed)?;
     let reference = Reference::new(found.id, &found.name).map_err(malformed)?.at(target);
     Ok(reference.following(follow).owned_by(uid, gid).with_mode(mode))

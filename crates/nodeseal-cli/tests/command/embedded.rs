@@ -211,7 +211,8 @@ fn rm_continues_after_an_error_and_refuses_what_is_in_use() {
     assert_eq!(output.status.code(), Some(1));
     assert_eq!(out(&output), "a\nc\n");
     assert!(err(&output).contains("secret 'b' is in use by the following service: web"));
-    assert!(err(&output).contains("secret nope not found"));
+    assert!(err(&output).contains("`service update --secret-rm`"));
+    assert!(err(&output).contains("secret nope not found; run `secret ls`"));
     // Neither does a service let go of a secret to which it may be rolled back.
     data.ok(&["service", "update", "web", "--secret-rm", "b"]);
     let (_, said) = data.fails(&["secret", "rm", "b"], "");

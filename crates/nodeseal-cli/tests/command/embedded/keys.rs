@@ -293,3 +293,11 @@ fn a_backup_takes_the_place_of_no_other_file() {
     data.ok(&["backup", &backup]);
     data.ok(&["backup", &backup]);
 }
+
+/// The command recognizes this state by the library's text.
+#[test]
+fn without_a_pending_key_the_advice_is_to_rotate() {
+    let data = Data::locked();
+    let (code, said) = data.fails(&["unlock-key", "withdraw"], "");
+    assert!(code == 1 && said.contains("is pending; run `unlock-key rotate"), "{said}");
+}

@@ -1,0 +1,220 @@
+//! The next step after an error, as a suffix for its message.
+//!
+//! The library cannot name commands or options, so they are added here. The suffix is empty if the message already says
+//! what to do.
+
+use std::io;
+
+use nodeseal::cluster::{ObjectKind, Refusal};
+use nodeseal::{Error, Misuse, RecoveryFault};
+
+const CHECK_FILE_SYSTEM: &str = "; check the path and its file system";
+const UNMOUNT: &str = "; unmount it, then try again";
+const OTHER_KEY: &str = "; use a different key";
+
+/// The next steps for states that the library reports only as text, by the end of that text.
+const STATES: [(&str, &str); 12] = [
+    ("no unlock key is pending", "; run `unlock-key rotate --to FILE` to start a change"),
+    ("the cluster is not locked", "; run `lock --to FILE` first"),
+    ("the recovery key would be exposed, too", "; run `status` to see what ends the exposure"),
+    ("does not have a previous specification", "; use --secret-add or --secret-rm instead"),
+    ("is mounted on the task's directory", UNMOUNT),
+    ("is mounted over the tmpfs", UNMOUNT),
+    ("the new unlock key is the current one", OTHER_KEY),
+    ("the new unlock key is the same as the current one", OTHER_KEY),
+    ("the manager is not locked", "; check --state-dir if you expected a locked one"),
+    ("is already the only manager", "; check --state-dir if you expected several"),
+    ("cannot reach this address", "; pass this node's own IP address and a port other than 0"),
+    ("and cannot begin a new one", "; use the directory of a manager that is still a member"),
+];
+
+/// Returns the next step after a library error.
+pub(super) fn after_error(error: &Error) -> &'static str {
+    match error {
+        Error::UnknownDek(_) => "; use the key file that belongs to this data, in its latest copy",
+        Error::UnknownKeyspace(_) => {
+            "; check the store's name, and use the latest copy of its key file"
+        }
+        Error::KeyText(_) => "; copy the key again",
+        Error::Recovery(fault) => after_recovery_fault(*fault),
+        Error::Unauthentic | Error::Damaged { .. } => {
+            "; keep a copy of the data, then repair it or use an intact backup"
+        }
+        Error::RolledBack { .. } => "; check whether a file was replaced with an older copy",
+        Error::Exposed(_) => {
+            "; restore a backup or, if nobody else could write to the disk, see the options with \
+             `store repair --dry-run`"
+        }
+        Error::Unsupported { what: "tmpfs", .. } => {
+            "; omit --require-no-swap if the secrets may be swapped"
+        }
+        Error::Unsupported { what: "SELinux context", .. } => {
+            "; check --selinux-context, or omit it if SELinux is off"
+        }
+        Error::Unsupported { .. } => "; check which program and version wrote the data",
+        Error::OtherIdentity { .. } => "; check the paths and names that you passed",
+        Error::Missing(_) => "; check the path, and that its volume is mounted",
+        Error::Exists(_) => "; choose a path that does not exist",
+        Error::Busy(_) => "; stop that process or wait for it, then try again",
+        Error::Compacted { .. } => "; if another process was writing, try again",
+        Error::Unprotected(_) => {
+            "; raise the limit on locked memory, or allow mlock and madvise in the sandbox"
+        }
+        Error::Unrecorded { .. } => "; check that store's disk: its next change records the keys",
+        Error::Unanchored(_) => "; make the anchor's device available, then try again",
+        Error::Io { op: "mount a tmpfs for", .. } => {
+            "; run the command as root, or use --in-place with a directory on a tmpfs"
+        }
+        Error::Io { source, .. } | Error::Stream(source) => match after_io(source) {
+            "" => CHECK_FILE_SYSTEM,
+            advice => advice,
+        },
+        Error::Random => "; check that no sandbox blocks getrandom",
+        Error::OutOfMemory => "; free some memory, or raise this process's limit",
+        Error::Misuse(Misuse::State(text)) => in_state(text),
+        Error::Misuse(Misuse::ReadOnly) => "; use that version to change it",
+        _ => "",
+    }
+}
+
+const fn after_recovery_fault(fault: RecoveryFault) -> &'static str {
+    match fault {
+        RecoveryFault::Name => "; check which file you passed",
+        RecoveryFault::Digit | RecoveryFault::Length => "; compare it with the original",
+        RecoveryFault::TooFew { .. } => "; add more shares of the same set",
+        RecoveryFault::Twice => "; pass each share once",
+        RecoveryFault::Altered => "; try other shares of the same set",
+        _ => "",
+    }
+}
+
+/// Returns the next step after an I/O error.
+pub(super) fn after_io(error: &io::Error) -> &'static str {
+    use io::ErrorKind as Kind;
+    match error.kind() {
+        Kind::NotFound | Kind::NotADirectory => "; check the path",
+        Kind::IsADirectory => "; pass the path of a file",
+        Kind::AlreadyExists => "; choose a path that does not exist",
+        Kind::PermissionDenied => "; check the owner and permissions",
+        Kind::StorageFull | Kind::QuotaExceeded => "; free some disk space",
+        Kind::ReadOnlyFilesystem => "; find out why it is read-only, then mount it for writing",
+        Kind::BrokenPipe => "; check the program that reads it",
+        // An error without a code is one of ours, and has its own text.
+        _ if error.raw_os_error().is_some() => CHECK_FILE_SYSTEM,
+        _ => "",
+    }
+}
+
+/// Returns the next step after the store refused a request.
+pub(super) fn after_refusal(refusal: &Refusal) -> &'static str {
+    match refusal {
+        Refusal::Exists { .. } => "; choose another name",
+        Refusal::NotFound { kind, .. } => after_not_found(*kind),
+        Refusal::SecretsNotFound { .. } => after_not_found(ObjectKind::Secret),
+        // `secret rm` adds the commands that release a secret.
+        Refusal::InUse { kind: ObjectKind::Node | ObjectKind::Service, .. } => {
+            "; find its tasks with `task ls`, and stop them with `task stop`"
+        }
+        Refusal::Denied { .. } => "; compare its labels with the policy in `secret inspect`",
+        Refusal::OutOfSequence { .. } | Refusal::PayloadKey { .. } => "; run the command again",
+        Refusal::State(text) => in_state(text),
+        _ => "",
+    }
+}
+
+/// Returns the next step after an object was not found.
+const fn after_not_found(kind: ObjectKind) -> &'static str {
+    match kind {
+        ObjectKind::Secret => "; run `secret ls` to list the secrets",
+        ObjectKind::Version => "; run `secret versions` to list the versions",
+        ObjectKind::Service => "; run `service ls` to list the services",
+        ObjectKind::Task => "; run `task ls` to list the tasks",
+        ObjectKind::Node => "; run `node ls` to list the nodes",
+        _ => "",
+    }
+}
+
+fn in_state(text: &str) -> &'static str {
+    STATES.iter().find(|(end, _)| text.ends_with(end)).map_or("", |(_, advice)| advice)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fail::Failure;
+
+    /// Fails unless `message` is `start` and a next step, whose commands and options exist.
+    fn check(message: &str, start: &str) {
+        let advice = message.strip_prefix(start).unwrap();
+        assert!(advice.starts_with("; "), "{message}");
+        let root = crate::help::command();
+        for quoted in advice.split('`').skip(1).step_by(2) {
+            let mut command = &root;
+            for word in quoted.split(' ').filter(|word| *word != "FILE") {
+                match word.strip_prefix("--") {
+                    Some(long) => {
+                        let mut options = command.get_arguments();
+                        assert!(options.any(|it| it.get_long() == Some(long)), "{message}");
+                    }
+                    None => command = command.find_subcommand(word).expect(message),
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_library_error_ends_with_the_next_step() {
+        let source = || io::Error::other("failed");
+        let errors = [
+            Error::UnknownDek("00".into()),
+            Error::UnknownKeyspace("log".into()),
+            Error::Recovery(RecoveryFault::Twice),
+            Error::Unauthentic,
+            Error::Exposed("file".into()),
+            Error::Missing("file".into()),
+            Error::Exists("file".into()),
+            Error::Busy("file".into()),
+            Error::Compacted { upto: 1 },
+            Error::Unprotected("may be swapped".into()),
+            Error::Unrecorded { store: "log".into(), source: Box::new(Error::Poisoned) },
+            Error::Unanchored("timed out".into()),
+            Error::Io { op: "open", path: "file".into(), source: source() },
+            Error::Stream(source()),
+            Error::Random,
+            Error::OutOfMemory,
+            Error::Misuse(Misuse::ReadOnly),
+        ];
+        let states = STATES.map(|(text, _)| Error::Misuse(Misuse::State(text)));
+        for error in errors.into_iter().chain(states) {
+            let start = error.to_string();
+            check(&Failure::from(error).to_string(), &start);
+        }
+    }
+
+    #[test]
+    fn a_system_error_ends_with_the_next_step() {
+        for code in 1..40 {
+            let error = io::Error::from_raw_os_error(code);
+            let start = format!("file: {error}");
+            check(&Failure::Io("file".into(), error).to_string(), &start);
+        }
+    }
+
+    #[test]
+    fn a_refusal_ends_with_the_next_step() {
+        use ObjectKind::{Node, Secret, Service, Task, Version};
+        let name = || "name".to_owned();
+        let refusals = [
+            Refusal::Exists { kind: Secret, name: name() },
+            Refusal::InUse { kind: Node, name: name(), by: Vec::new(), more: 0 },
+            Refusal::Denied { secret: name(), kind: Service, name: name() },
+            Refusal::State("no unlock key is pending".to_owned()),
+        ];
+        let kinds = [Secret, Version, Service, Task, Node];
+        let not_found = kinds.map(|kind| Refusal::NotFound { kind, id: name() });
+        for refusal in refusals.into_iter().chain(not_found) {
+            let start = refusal.to_string();
+            check(&Failure::from(refusal).to_string(), &start);
+        }
+    }
+}
