@@ -40,7 +40,13 @@ pub(crate) struct Data {
 
 impl Data {
     pub(super) fn unlock_key(&self) -> Result<Option<Key>> {
-        crate::keys::key(self.unlock_key_file.as_deref(), &Files::of(&self.data_dir).keys)
+        let files = Files::of(&self.data_dir);
+        let key = crate::keys::key(self.unlock_key_file.as_deref(), &files.keys);
+        if key.is_err() {
+            // Before `init`, the unlock key's file is missing because the store is.
+            files.check_exists()?;
+        }
+        key
     }
 }
 

@@ -68,10 +68,24 @@ impl Files {
         if self.unfinished.exists() {
             return Err(init::unfinished(self));
         }
+        self.check_exists()?;
         if access == Access::Write {
             self.is_for_root()?;
         }
         keys::open(&self.keys, key, access, Some(Arc::new(self.attempts())))
+    }
+
+    /// Fails if the directory has no part of a store. One that has lost only some files must not be created again.
+    pub(super) fn check_exists(&self) -> Result<()> {
+        let parts = [&self.keys, &self.log, &self.audit, &self.unfinished];
+        if parts.iter().all(|path| matches!(path.try_exists(), Ok(false))) {
+            return Err(Failure::Refused(format!(
+                "there is no store in {}: check --data-dir and that its volume is mounted, or \
+                 run `init` to create one",
+                self.dir.display()
+            )));
+        }
+        Ok(())
     }
 
     /// Keeps root from writing to another user's store, because the owner could not open the new files.

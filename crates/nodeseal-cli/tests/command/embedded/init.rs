@@ -15,6 +15,18 @@ fn with_key(words: &[&str], data: &Path, key: &Path) -> Output {
 }
 
 #[test]
+fn a_command_before_init_says_that_there_is_no_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, key) = (dir.path().join("data"), dir.path().join("unlock.key"));
+    let without_key = run(&["secret", "ls", "--data-dir", data.to_str().unwrap()], b"");
+    for output in [without_key, with_key(&["secret", "ls"], &data, &key)] {
+        let said = err(&output);
+        assert_eq!(output.status.code(), Some(1), "{said}");
+        assert!(said.contains("there is no store in") && said.contains("`init`"), "{said}");
+    }
+}
+
+#[test]
 fn init_writes_the_unlock_key_to_a_new_file() {
     let dir = tempfile::tempdir().unwrap();
     let (data, key) = (dir.path().join("data"), dir.path().join("unlock.key"));
