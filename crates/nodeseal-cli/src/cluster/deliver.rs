@@ -8,12 +8,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use nodeseal::Identity;
 use nodeseal::cluster::{Cluster, Dispatch};
-use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryOptions, Missing};
+use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryError, DeliveryOptions, Missing};
 use nodeseal::grant::{Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope};
 use nodeseal::id::{SecretId, TaskId};
 use nodeseal::time::Time;
+use nodeseal::{Error, Identity};
 
 use super::args::Deliver;
 use super::followed::Followed;
@@ -29,6 +29,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let open = || {
         let sink = Arc::clone(&sink) as Arc<_>;
         Deliveries::open_audited(&command.dir, &me, options(command), sink)
+            .map_err(|error| unopened_dir(command, error))
     };
     if is_removed(&session.cluster, &me, command) {
         return empty(&open()?, &session.cluster, command);
@@ -100,6 +101,20 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     }
     stdio::write_out(text.as_bytes())?;
     Ok(code)
+}
+
+/// Names the directory if it belongs to another node, which the library's error does not.
+fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
+    match error {
+        DeliveryError::Other(Error::OtherIdentity { expected, found, .. }) => {
+            Failure::Refused(format!(
+                "{} belongs to node {found:?}, not {expected:?}; nothing was changed: check \
+                 --dir, --node and --data-dir",
+                command.dir.display()
+            ))
+        }
+        other => other.into(),
+    }
 }
 
 /// Refuses an older or different copy of the store that delivered last, then records this delivery before anything is
@@ -177,7 +192,10 @@ pub(super) fn withdraw(command: &Deliver, key: Option<&Key>, why: &Failure) {
 
 fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result<()> {
     let me = Identity::new(store.cluster(), &command.node)?;
-    let open = || Deliveries::open(&command.dir, &me, options(command));
+    let open = || {
+        Deliveries::open(&command.dir, &me, options(command))
+            .map_err(|error| unopened_dir(command, error))
+    };
     if is_removed(cluster, &me, command) {
         return empty(&open()?, cluster, command).map(drop);
     }

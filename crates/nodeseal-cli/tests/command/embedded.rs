@@ -597,6 +597,7 @@ fn deliver_brings_the_directory_in_line_with_what_is_assigned() {
         let output = deliver(other);
         assert!(!output.status.success() && err(&output).contains("/w1"), "{}", err(&output));
     }
+    assert!(err(&deliver("w2")).contains(&format!("{dir} belongs to node")));
     assert_eq!(fs::read_to_string(file(&one)).unwrap(), PAYLOAD);
 
     // Nor does another store, whose node has the same name.
