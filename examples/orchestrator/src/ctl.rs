@@ -119,9 +119,19 @@ enum KeyChange {
 #[derive(Subcommand)]
 enum Secret {
     /// Create a secret from standard input.
-    Create { name: String },
+    Create {
+        name: String,
+        /// Standard input, as in Docker's command. It is also the default.
+        #[arg(value_parser = ["-"])]
+        input: Option<String>,
+    },
     /// Give a secret a new payload, from standard input.
-    Rotate { name: String },
+    Rotate {
+        name: String,
+        /// Standard input, as in Docker's command. It is also the default.
+        #[arg(value_parser = ["-"])]
+        input: Option<String>,
+    },
     /// Remove a secret.
     Rm { name: String },
     /// List the secrets.
@@ -184,10 +194,10 @@ impl Ctl {
         let ask = async |what: Call<'_>| print(call(&self.dir, &what).await?);
         match &self.what {
             What::Swarm(what) => self.swarm(what).await,
-            What::Secret(Secret::Create { name }) => {
+            What::Secret(Secret::Create { name, input: _ }) => {
                 ask(Call::CreateSecret { name, payload: read()?.expose() }).await
             }
-            What::Secret(Secret::Rotate { name }) => {
+            What::Secret(Secret::Rotate { name, input: _ }) => {
                 ask(Call::RotateSecret { name, payload: read()?.expose() }).await
             }
             What::Secret(Secret::Rm { name }) => ask(Call::RemoveSecret { name }).await,

@@ -119,6 +119,14 @@ pub(crate) struct Running {
     holder: Arc<Holder>,
 }
 
+/// Listens on `address`, or fails with an error that names it.
+async fn bind(address: &str) -> Result<TcpListener> {
+    TcpListener::bind(address).await.map_err(|error| {
+        format!("cannot listen on {address}: {error}; check the address, and that its port is free")
+            .into()
+    })
+}
+
 /// Runs a manager until it is killed.
 pub(crate) async fn run(settings: Settings) -> Result<()> {
     let (dir, socket) = (&settings.dir, settings.dir.join(SOCKET));
@@ -128,7 +136,10 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
         return Err("another manager uses this directory".into());
     }
     // So that this fails now, and not once the manager has joined.
-    drop(TcpListener::bind(&settings.listen).await?);
+    drop(bind(&settings.listen).await?);
+    if let Some(address) = &settings.metrics {
+        drop(bind(address).await?);
+    }
     let _ = fs::remove_file(&socket);
     let operators = UnixListener::bind(&socket)?;
     let daemon =
@@ -340,9 +351,9 @@ impl Daemon {
             ..Config::default()
         };
         let (config, audit) = (Arc::new(config.validate()?), dir.join("audit.log"));
-        let listener = TcpListener::bind(&settings.listen).await?;
+        let listener = bind(&settings.listen).await?;
         let metrics = match &settings.metrics {
-            Some(address) => Some(TcpListener::bind(address).await?),
+            Some(address) => Some(bind(address).await?),
             None => None,
         };
         let manager = Manager::start(id, config, network.clone(), store.clone(), audit).await?;
