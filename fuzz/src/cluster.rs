@@ -18,10 +18,14 @@ fn command(tag: u8, fields: &[&[u8]]) -> Vec<u8> {
 
 /// A payload of one byte, sealed for `version` of `secret` under the key that the history brings as
 /// `key`.
-fn payload(key: u8, secret: &[u8], version: u64) -> Vec<u8> {
+fn sealed(key: u8, secret: &[u8], version: u64) -> Vec<u8> {
     let context = [secret, &version.to_le_bytes()];
-    let sealed = xchacha(&[key + 2; 32], &[key; 24], &prefixed(&context), b"p");
-    [&[key], text(&sealed).as_slice()].concat()
+    xchacha(&[key + 2; 32], &[key; 24], &prefixed(&context), b"p")
+}
+
+/// The same, as a field of a command.
+fn payload(key: u8, secret: &[u8], version: u64) -> Vec<u8> {
+    [&[key], text(&sealed(key, secret, version)).as_slice()].concat()
 }
 
 fn reference(secret: &[u8], follow: &[u8], target: &[u8]) -> Vec<u8> {
@@ -62,7 +66,7 @@ pub fn commands() -> Vec<Vec<u8>> {
         command(21, &[&[7]]),
         command(22, &[&[7]]),
         command(19, &[&[2], &[4; 32], &[1]]),
-        command(20, &[&[1], &s1, &[1, 1], &payload(2, b"s1", 1)]),
+        command(20, &[&[1], &s1, &[1, 1], &sealed(2, b"s1", 1)[..40]]),
         command(10, &[&t1, &none, &[8]]),
         command(12, &[&t1]),
         command(3, &[&s1, &[2]]),

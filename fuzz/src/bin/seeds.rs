@@ -1,7 +1,6 @@
-//! Writes the seed corpora: the same bytes at every run, but for the backup. What a fuzzer
-//! added beside it, under names of 40 hexadecimal digits, stays.
+//! Writes the seed corpora to `corpus`, or to the directory that is its argument. Only the backup differs between runs.
 //!
-//! `cargo +nightly run --bin seeds`, in this directory. Needs `tar` and `xz`, for the captures.
+//! Run it with `cargo +nightly run --bin seeds` in this directory. It needs `tar` and `xz` for the captures.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -41,7 +40,8 @@ fn main() -> io::Result<()> {
     parsers(&mut seeds);
     lives(&mut seeds);
     captures(&mut seeds)?;
-    seeds.write(&Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus"))
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
+    seeds.write(&std::env::args_os().nth(1).map_or(corpus, PathBuf::from))
 }
 
 #[derive(Default)]
