@@ -3,7 +3,7 @@
 //! | kernel | needs | Salsa20 | Poly1305 |
 //! |---|---|---|---|
 //! | `avx512` | AVX-512 F, BW, VL, IFMA | 2 to 8 blocks by diagonals; 16 by lanes | eight blocks, or messages, by lanes |
-//! | `avx512-integers` | the same | subkey and block 0 on integers; 4 blocks by diagonals; 16 by lanes | the same |
+//! | `avx512-integers` | the same | subkey and block 0 on integers; 4 blocks by diagonals; 16 or 32 by lanes | the same |
 //! | `avx512f` | AVX-512 F, BW, VL | the same | eight blocks by lanes |
 //! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks by lanes |
 //! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same |
@@ -203,15 +203,18 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             Self::Avx512f(_) => avx512::basic::depth(call),
             #[cfg(target_arch = "x86_64")]
-            Self::Avx2(Avx2 { chains_on_integers }) => match call {
-                Call::Seal(..=portable::SHORT) | Call::Open(..=portable::SHORT)
-                    if chains_on_integers =>
-                {
-                    1280
-                }
-                _ => avx2::depth(call),
-            },
+            Self::Avx2(_) => avx2::depth(call),
             Self::Portable => portable::depth(call),
+        }
+    }
+
+    /// Returns the kernel for a single message of `len` bytes. Where vectors are slow to start, it takes none.
+    const fn for_message(self, len: usize) -> Self {
+        match (self, len) {
+            #[cfg(target_arch = "x86_64")]
+            (Self::Avx512(Avx512 { chains_on_integers: true }), ..=32)
+            | (Self::Avx2(Avx2 { chains_on_integers: true }), ..=portable::SHORT) => Self::Portable,
+            _ => self,
         }
     }
 
@@ -270,7 +273,8 @@ impl Kernel {
         suffix: &[u8; 8],
         data: &mut [u8],
     ) -> [u8; TAG_LEN] {
-        dispatch!(self, Call::Seal(data.len()), derive_seal(key, prefix, suffix, data))
+        let kernel = self.for_message(data.len());
+        dispatch!(kernel, Call::Seal(data.len()), derive_seal(key, prefix, suffix, data))
     }
 
     /// Like [`Kernel::open`], under the subkey of `key` and `prefix`.
@@ -282,7 +286,8 @@ impl Kernel {
         tag: &[u8; TAG_LEN],
         data: &mut [u8],
     ) -> bool {
-        dispatch!(self, Call::Open(data.len()), derive_open(key, prefix, suffix, tag, data))
+        let kernel = self.for_message(data.len());
+        dispatch!(kernel, Call::Open(data.len()), derive_open(key, prefix, suffix, tag, data))
     }
 
     /// Like [`Kernel::seal`], for each of `messages`.

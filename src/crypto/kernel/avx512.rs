@@ -10,6 +10,7 @@ mod poly;
 mod rows;
 mod short;
 mod transpose;
+pub(super) mod twice;
 
 use core::arch::x86_64::*;
 

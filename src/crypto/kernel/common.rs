@@ -51,7 +51,7 @@ impl Common {
 
     /// Returns the quarters of the block at `counter`. The last two are meaningless unless it is `whole`.
     #[inline(always)]
-    fn block(&self, counter: u32, whole: bool) -> [u128; 4] {
+    pub(super) fn block(&self, counter: u32, whole: bool) -> [u128; 4] {
         let mut start = self.input;
         start[8] = counter;
         let mut block = Block { start, x: self.first_round(counter) };
@@ -92,13 +92,4 @@ impl Common {
         x[15] ^= turned(x[14], x[13], 18);
         x
     }
-}
-
-/// Returns the quarters of block 0, and as many of block 1 as a message of `len` bytes needs.
-#[inline(always)]
-pub(super) fn two(start: [u32; 16], len: usize) -> [u128; 8] {
-    let common = Common::from(start);
-    let [a, b, c, d] = common.block(0, true);
-    let [e, f, g, h] = if len > 32 { common.block(1, len > 64) } else { [0; 4] };
-    [a, b, c, d, e, f, g, h]
 }

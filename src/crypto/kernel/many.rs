@@ -30,7 +30,7 @@ pub(super) trait Lanes: Copy {
     );
 
     /// XORs the stream from block `counter` onward into `data`.
-    fn stream(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
+    fn apply(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
 
     /// XORs a block into the beginning of `data`, up to the shorter length.
     fn xor(self, data: &mut [u8], block: &[u8; 64]);
@@ -107,7 +107,7 @@ fn begin<L: Lanes>(
     }
     if plan.alone > 0 {
         let alone = body.len().min(64 * plan.alone);
-        lanes.stream(key, &message.suffix, 1, &mut body[..alone]);
+        lanes.apply(key, &message.suffix, 1, &mut body[..alone]);
     }
 }
 

@@ -1,8 +1,9 @@
 //! The kernel for every processor: blocks on integers, and four at once where the architecture has vectors
 //! in any case.
 
+use super::common::Common;
 use super::words::{self, block, derived, xor, xor_quarters, xor_whole};
-use super::{Call, Message, Poly64, common, fours};
+use super::{Call, Message, Poly64, fours};
 use crate::crypto::TAG_LEN;
 use crate::crypto::verdict::equal;
 
@@ -88,17 +89,27 @@ pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
 
 #[inline(never)]
 fn seal_short(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
-    let [r, pad, stream @ ..] = common::two(words::start(key, suffix), data.len());
-    xor_quarters(data, &stream);
-    Poly64::new(r, pad).tag(data)
+    let common = Common::from(words::start(key, suffix));
+    let [r, pad, stream @ ..] = common.block(0, true);
+    let mut poly = Poly64::new(r, pad);
+    let Some((head, rest @ [_, ..])) = data.split_first_chunk_mut::<32>() else {
+        xor_quarters(data, &stream);
+        return poly.tag(data);
+    };
+    xor_quarters(head, &stream);
+    // This runs on the units that block 1 leaves idle.
+    poly.update(head);
+    xor_quarters(rest, &common.block(1, rest.len() > 32));
+    poly.tag(rest)
 }
 
 #[inline(never)]
 fn open_short(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
-    let [r, pad, stream @ ..] = common::two(words::start(key, suffix), data.len());
+    let common = Common::from(words::start(key, suffix));
+    let [r, pad, stream @ ..] = common.block(0, true);
     let right = equal(tag, Poly64::new(r, pad).tag(data));
-    if right {
-        xor_quarters(data, &stream);
+    if right && let rest @ [_, ..] = xor_quarters(data, &stream) {
+        xor_quarters(rest, &common.block(1, rest.len() > 32));
     }
     right
 }

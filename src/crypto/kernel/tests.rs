@@ -256,13 +256,13 @@ fn the_counter_carries_into_its_high_word() {
                 let mut data = vec![0; len];
                 match kernel {
                     Kernel::Avx512(kernel) => {
-                        many::Lanes::stream(kernel, &key, &suffix, counter, &mut data);
+                        many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
                     Kernel::Avx512f(kernel) => {
-                        many::Lanes::stream(kernel, &key, &suffix, counter, &mut data);
+                        many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
                     Kernel::Avx2(kernel) => {
-                        many::Lanes::stream(kernel, &key, &suffix, counter, &mut data);
+                        many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
                     Kernel::Portable => continue,
                 }

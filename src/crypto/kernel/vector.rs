@@ -3,17 +3,17 @@
 
 use core::arch::x86_64::__cpuid;
 
-use super::avx512::{basic, integers};
+use super::avx512::{basic, integers, twice};
 use super::family::Family;
 use super::many::{ABREAST, Direction, LANES, Lanes};
 use super::words::{self, derived};
-use super::{Message, Places, avx2, avx512, portable};
+use super::{Message, Places, avx2, avx512};
 use crate::crypto::TAG_LEN;
 
 /// The processor has AVX-512 F, BW, VL and IFMA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Avx512 {
-    /// `true` if subkeys, and block 0 of short messages, are computed on integers.
+    /// `true` if subkeys and block 0 are computed on integers, and long messages two passes at a time.
     pub(super) chains_on_integers: bool,
 }
 
@@ -114,7 +114,12 @@ methods! { Avx512, avx512;
     ) -> bool;
 }
 
+methods! { Avx2, avx2;
+    fn stream(key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
+}
+
 methods! { Avx512f, basic;
+    fn stream(key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
     fn at(key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]);
     fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]);
     fn derive_seal(
@@ -127,6 +132,18 @@ methods! { Avx512f, basic;
 
 /// A subkey that is derived in vectors stays in them.
 impl Avx512 {
+    #[inline]
+    fn stream(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]) {
+        // SAFETY: as in `methods`.
+        unsafe {
+            if self.chains_on_integers {
+                twice::stream(key, suffix, counter, data);
+            } else {
+                avx512::stream(key, suffix, counter, data);
+            }
+        }
+    }
+
     #[inline]
     pub(super) fn derive(self, key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
         if self.chains_on_integers {
@@ -198,11 +215,7 @@ impl Avx2 {
         suffix: &[u8; 8],
         data: &mut [u8],
     ) -> [u8; TAG_LEN] {
-        if self.chains_on_integers && data.len() <= portable::SHORT {
-            portable::derive_seal(key, prefix, suffix, data)
-        } else {
-            self.seal(&derived(key, prefix), suffix, data)
-        }
+        self.seal(&derived(key, prefix), suffix, data)
     }
 
     #[inline]
@@ -214,11 +227,7 @@ impl Avx2 {
         tag: &[u8; TAG_LEN],
         data: &mut [u8],
     ) -> bool {
-        if self.chains_on_integers && data.len() <= portable::SHORT {
-            portable::derive_open(key, prefix, suffix, tag, data)
-        } else {
-            self.open(&derived(key, prefix), suffix, tag, data)
-        }
+        self.open(&derived(key, prefix), suffix, tag, data)
     }
 }
 
@@ -250,9 +259,8 @@ macro_rules! batches {
             }
 
             #[inline]
-            fn stream(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]) {
-                // SAFETY: as in `methods`.
-                unsafe { $kernel::stream(key, suffix, counter, data) }
+            fn apply(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]) {
+                self.stream(key, suffix, counter, data);
             }
 
             #[inline]

@@ -5,18 +5,19 @@
 
 use core::arch::x86_64::*;
 
+use super::poly::{HighPowers, Sums};
 use super::rows::Rows;
 use super::short::xor_blocks;
-use super::{NEAR, Powers, authenticate_with, fours, lanes, open_long, room, seal_long, xor_near};
+use super::{
+    NEAR, PIECE, Powers, authenticate, authenticate_with, fours, lanes, room, split, twice,
+    xor_near, xor_start,
+};
 use crate::crypto::TAG_LEN;
+use crate::crypto::kernel::Call;
 use crate::crypto::kernel::poly64::{Poly64, halves};
 use crate::crypto::kernel::words::{self, Block, derived, xor_quarters};
-use crate::crypto::kernel::{Call, portable};
 use crate::crypto::verdict::equal;
 
-/// The maximum length at which a message needs only block 0, and no vectors, in bytes.
-const ONE: usize = room(1);
-const BEYOND_ONE: usize = ONE + 1;
 /// The maximum length at which a message is encrypted with block 0 and four blocks of diagonals, in bytes.
 const FIVE: usize = room(5);
 const BEYOND_FIVE: usize = FIVE + 1;
@@ -27,7 +28,8 @@ pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
         Call::Derive | Call::Seal(..=FIVE) => 1024,
         Call::Seal(..=NEAR) | Call::Open(..=FIVE) => 1280,
         Call::Open(..=NEAR) => 2560,
-        _ => super::depth(call) + 512,
+        Call::Seal(_) | Call::Open(_) => 3072,
+        Call::Many => 6144,
     }
 }
 
@@ -40,10 +42,9 @@ pub(in crate::crypto::kernel) fn derive_seal(
     data: &mut [u8],
 ) -> [u8; TAG_LEN] {
     match data.len() {
-        ..=ONE => portable::derive_seal(key, prefix, suffix, data),
-        BEYOND_ONE..=FIVE => seal_five(key, prefix, suffix, data),
+        ..=FIVE => seal_five(key, prefix, suffix, data),
         BEYOND_FIVE..=NEAR => seal_near(key, prefix, suffix, data),
-        _ => seal_long(&derived(key, prefix), suffix, data),
+        _ => seal_long(key, prefix, suffix, data),
     }
 }
 
@@ -57,10 +58,9 @@ pub(in crate::crypto::kernel) fn derive_open(
     data: &mut [u8],
 ) -> bool {
     match data.len() {
-        ..=ONE => portable::derive_open(key, prefix, suffix, tag, data),
-        BEYOND_ONE..=FIVE => open_five(key, prefix, suffix, tag, data),
+        ..=FIVE => open_five(key, prefix, suffix, tag, data),
         BEYOND_FIVE..=NEAR => open_near(key, prefix, suffix, tag, data),
-        _ => open_long(&derived(key, prefix), suffix, tag, data),
+        _ => open_long(key, prefix, suffix, tag, data),
     }
 }
 
@@ -138,6 +138,60 @@ fn open_near(
     let right = equal(tag, authenticate_with(&Powers::new(poly.r), poly, data));
     if right {
         xor_near(second_half(head), blocks, data);
+    }
+    right
+}
+
+/// Encrypts `data`, and authenticates each piece as soon as it is encrypted.
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+fn seal_long(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    data: &mut [u8],
+) -> [u8; TAG_LEN] {
+    let (key, mut zero) = (&derived(key, prefix), [0; 64]);
+    words::block(&words::start(key, suffix), 0, &mut zero);
+    let (mut poly, head) = split(&zero);
+    xor_start(data, head);
+    let powers = Powers::new(poly.r);
+    let (high, mut sums) = (HighPowers::new(&powers), Sums::none());
+    let mut left = 0;
+    for start in (0..data.len()).step_by(PIECE) {
+        // The stream runs half a block ahead.
+        let [from, end, to] = [32, PIECE, PIECE + 32].map(|offset| data.len().min(start + offset));
+        twice::stream(key, suffix, 1 + start as u64 / 64, &mut data[from..to]);
+        left = absorb(&mut sums, &powers, &high, &data[start..end]);
+    }
+    sums.finish(&powers, &mut poly);
+    poly.tag(&data[data.len() - left..])
+}
+
+/// Absorbs `piece` and returns the length of its rest. It is not inlined, so the factors leave the stack before more
+/// keystream is computed.
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+fn absorb(sums: &mut Sums, powers: &Powers, high: &HighPowers, piece: &[u8]) -> usize {
+    sums.update_long(powers, high, piece).len()
+}
+
+#[inline(never)]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+fn open_long(
+    key: &[u8; 32],
+    prefix: &[u8; 16],
+    suffix: &[u8; 8],
+    tag: &[u8; TAG_LEN],
+    data: &mut [u8],
+) -> bool {
+    let (key, mut zero) = (&derived(key, prefix), [0; 64]);
+    words::block(&words::start(key, suffix), 0, &mut zero);
+    let (poly, head) = split(&zero);
+    let right = equal(tag, authenticate(poly, data));
+    if right {
+        xor_start(data, head);
+        twice::stream(key, suffix, 1, &mut data[32..]);
     }
     right
 }

@@ -10,10 +10,10 @@ use crate::crypto::kernel::many::LANES;
 use crate::crypto::kernel::memory::{load_part, load_words512, load512, store_part, store512};
 use crate::crypto::kernel::words::{self, Block, CONSTANTS, key_words, split};
 
-type Words = [__m512i; LANES];
+pub(super) type Words = [__m512i; LANES];
 
 /// The length of sixteen blocks, in bytes.
-const CHUNK: usize = 64 * LANES;
+pub(super) const CHUNK: usize = 64 * LANES;
 
 /// Returns the initial state of sixteen blocks.
 #[inline]
@@ -29,7 +29,7 @@ fn start(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
 /// Reloads that state from memory, or the compiler would keep all its earlier results in registers or the frame.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn start_again(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
+pub(super) fn start_again(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
     start(black_box(key), nonce, counter)
 }
 
@@ -50,10 +50,22 @@ macro_rules! step {
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn double_round(x: &mut Words) {
+    columns(x);
+    rows(x);
+}
+
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+pub(super) fn columns(x: &mut Words) {
     step!(x, 7, [4, 0, 12], [9, 5, 1], [14, 10, 6], [3, 15, 11]);
     step!(x, 9, [8, 4, 0], [13, 9, 5], [2, 14, 10], [7, 3, 15]);
     step!(x, 13, [12, 8, 4], [1, 13, 9], [6, 2, 14], [11, 7, 3]);
     step!(x, 18, [0, 12, 8], [5, 1, 13], [10, 6, 2], [15, 11, 7]);
+}
+
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+pub(super) fn rows(x: &mut Words) {
     step!(x, 7, [1, 0, 3], [6, 5, 4], [11, 10, 9], [12, 15, 14]);
     step!(x, 9, [2, 1, 0], [7, 6, 5], [8, 11, 10], [13, 12, 15]);
     step!(x, 13, [3, 2, 1], [4, 7, 6], [9, 8, 11], [14, 13, 12]);
@@ -63,7 +75,7 @@ fn double_round(x: &mut Words) {
 /// Returns the sixteen blocks after their first double round.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn begun(common: &Common, counter: __m512i) -> Words {
+pub(super) fn begun(common: &Common, counter: __m512i) -> Words {
     // From memory, as in `start_again`.
     let common = black_box(common);
     let spread = |word: u32| _mm512_set1_epi32(word.cast_signed());
@@ -96,7 +108,7 @@ fn rounds(mut x: Words) -> Words {
 /// Returns counters from `first` on, as their low and high words.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn counters(first: u64) -> [__m512i; 2] {
+pub(super) fn counters(first: u64) -> [__m512i; 2] {
     let ones = _mm512_set1_epi64(first.cast_signed());
     halves(
         _mm512_add_epi64(ones, _mm512_setr_epi64(0, 1, 2, 3, 4, 5, 6, 7)),
@@ -238,7 +250,7 @@ pub(in crate::crypto::kernel) fn stream(
 /// Adds the blocks' initial state.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn sum(mut x: Words, start: Words) -> Words {
+pub(super) fn sum(mut x: Words, start: Words) -> Words {
     for (x, start) in x.iter_mut().zip(start) {
         *x = _mm512_add_epi32(*x, start);
     }
@@ -323,6 +335,6 @@ pub(in crate::crypto::kernel) fn at(
 
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn nonce(suffix: &[u8; 8]) -> [__m512i; 2] {
+pub(super) fn nonce(suffix: &[u8; 8]) -> [__m512i; 2] {
     split(u64::from_le_bytes(*suffix)).map(|word| _mm512_set1_epi32(word.cast_signed()))
 }
