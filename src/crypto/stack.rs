@@ -20,7 +20,9 @@ pub(crate) fn wiped<const N: usize, T>(call: impl FnOnce() -> T) -> T {
 /// Like [`wiped`], for a size known only at run time. It may wipe somewhat more.
 #[inline(always)]
 pub(crate) fn wiped_to<T>(bytes: usize, call: impl FnOnce() -> T) -> T {
-    let result = apart(call);
+    let mut result = apart(call);
+    // In a register, a `bool` shares its word with what was there before, and the overwriting call would save that.
+    black_box(&mut result);
     overwrite(bytes);
     result
 }
