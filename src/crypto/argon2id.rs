@@ -5,12 +5,12 @@ use core::fmt;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use zeroize::Zeroize;
 
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretKey;
 
 /// Stack that one derivation may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 128 << 10 } else { 32 << 10 };
+const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 32 << 10 };
 
 /// The Argon2id costs of one passphrase guess.
 ///

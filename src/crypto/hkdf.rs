@@ -2,12 +2,12 @@
 
 use sha2::Sha256;
 
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 use crate::length::wide;
 use crate::secret::{SecretBytes, SecretKey};
 
 /// Stack that one derivation may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 8 << 10 } else { 2 << 10 };
+const STACK: usize = if LARGE_FRAMES { 8 << 10 } else { 2 << 10 };
 
 /// Derives a key from `ikm`.
 ///

@@ -4,12 +4,12 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 use super::verdict;
 use crate::secret::SecretKey;
 
 /// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 8 << 10 } else { 2 << 10 };
+const STACK: usize = if LARGE_FRAMES { 8 << 10 } else { 2 << 10 };
 /// The length of a code, in bytes.
 pub(crate) const CODE_LEN: usize = 32;
 

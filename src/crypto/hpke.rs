@@ -8,7 +8,7 @@ use chacha20poly1305::aead::{AeadInOut, KeyInit};
 use chacha20poly1305::{ChaCha20Poly1305, Nonce, Tag};
 use zeroize::Zeroizing;
 
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 use super::xwing::{self, PUBLIC_LEN, RANDOMNESS_LEN, SHARE_LEN, Share};
 use super::{TAG_LEN, hkdf, random, verdict};
 use crate::error::{Error, Misuse, Result};
@@ -28,7 +28,7 @@ const NONCE_LEN: usize = 12;
 /// The longest message, of which the block counter has 32 bits.
 const LIMIT: u64 = (1 << 38) - 65;
 /// Stack that the AEAD may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 16 << 10 } else { 4 << 10 };
+const STACK: usize = if LARGE_FRAMES { 16 << 10 } else { 4 << 10 };
 
 /// The suite's name in derivations: `"HPKE"` and the three numbers.
 pub(crate) const SUITE: [u8; 10] = suite(KEM);

@@ -46,7 +46,7 @@ use std::sync::OnceLock;
 pub(super) use poly64::Poly64;
 
 use super::TAG_LEN;
-use super::stack::wiped_to;
+use super::stack::{LARGE_FRAMES, wiped_to};
 #[cfg(target_arch = "x86_64")]
 use vector::{Avx2, Avx512, Avx512f};
 
@@ -192,7 +192,7 @@ impl Kernel {
     /// Returns the maximum stack use of a call, in bytes.
     const fn depth(self, call: Call) -> usize {
         // Unoptimized code keeps every vector on the stack.
-        if cfg!(debug_assertions) {
+        if LARGE_FRAMES {
             return 64 << 10;
         }
         match self {

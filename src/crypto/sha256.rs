@@ -2,10 +2,10 @@
 
 use sha2::{Digest, Sha256};
 
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 
 /// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 8 << 10 } else { 2 << 10 };
+const STACK: usize = if LARGE_FRAMES { 8 << 10 } else { 2 << 10 };
 
 /// Returns the hash of all parts, one after the other, and leaves no copy of them on the stack.
 pub(crate) fn digest(parts: &[&[u8]]) -> [u8; 32] {

@@ -9,6 +9,11 @@ use core::hint::black_box;
 
 use zeroize::zeroize_stack;
 
+/// `true` unless this is an ordinary release build. At every other optimization level, fewer calls are inlined and
+/// more values are spilled, so callers wipe much more.
+pub(crate) const LARGE_FRAMES: bool =
+    cfg!(debug_assertions) || option_env!("NODESEAL_OPT_LEVEL_3").is_none();
+
 /// Runs `call`, then overwrites `N` bytes of the stack below the caller's frame.
 ///
 /// The return value of `call` is not wiped, so write secrets through a reference instead.

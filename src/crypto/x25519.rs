@@ -2,7 +2,7 @@
 
 use x25519_dalek::{PublicKey, StaticSecret};
 
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 use super::verdict;
 use crate::error::{Error, Result};
 use crate::secret::SecretKey;
@@ -11,7 +11,7 @@ use crate::secret::SecretKey;
 pub(crate) const POINT_LEN: usize = 32;
 
 /// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 64 << 10 } else { 8 << 10 };
+const STACK: usize = if LARGE_FRAMES { 64 << 10 } else { 8 << 10 };
 
 /// Returns the secret that `scalar` shares with the holder of `point`.
 ///

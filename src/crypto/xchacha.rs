@@ -7,7 +7,7 @@ use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use zeroize::Zeroize;
 
 use super::kernel::Poly64;
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 use super::verdict::equal;
 use super::{TAG_LEN, random};
 use crate::error::{Error, Misuse, Result};
@@ -15,7 +15,7 @@ use crate::length::wide;
 use crate::secret::KEY_LEN;
 
 /// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 16 << 10 } else { 4 << 10 };
+const STACK: usize = if LARGE_FRAMES { 16 << 10 } else { 4 << 10 };
 /// The longest message: the block counter has 32 bits, and its first value is the authenticator's.
 const LIMIT: u64 = (1 << 38) - 65;
 const NONCE_LEN: usize = 24;

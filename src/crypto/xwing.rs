@@ -8,7 +8,7 @@ use x_wing::{
     EncapsulationKey, KeyExport, TryDecapsulate,
 };
 
-use super::stack::wiped;
+use super::stack::{LARGE_FRAMES, wiped};
 use super::x25519;
 use crate::error::{Error, Result};
 use crate::secret::{KEY_LEN, SecretKey};
@@ -21,7 +21,7 @@ pub(crate) const SHARE_LEN: usize = x_wing::CIPHERTEXT_SIZE;
 pub(crate) const RANDOMNESS_LEN: usize = ENCAPSULATION_RANDOMNESS_SIZE;
 
 /// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if cfg!(debug_assertions) { 128 << 10 } else { 64 << 10 };
+const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 64 << 10 };
 
 /// A public key of X-Wing.
 pub(crate) type Public = Box<[u8; PUBLIC_LEN]>;

@@ -21,7 +21,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use crate::crypto::random;
-use crate::crypto::stack::wiped;
+use crate::crypto::stack::{LARGE_FRAMES, wiped};
 use crate::error::{Error, Result};
 use crate::secret::{SecretBytes, SecretKey};
 
@@ -32,7 +32,7 @@ const BLOCK_LEN: usize = 16;
 const MAC_LEN: usize = 32;
 const SIGNING_KEY_LEN: usize = 16;
 /// Stack that one call may use, in bytes. HMAC's padded key and AES's round keys are copied there.
-const STACK: usize = if cfg!(debug_assertions) { 128 << 10 } else { 32 << 10 };
+const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 32 << 10 };
 
 /// Returns the plaintext of `token`, whose time is ignored, as Docker does.
 ///
