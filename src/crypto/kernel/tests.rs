@@ -227,6 +227,7 @@ fn batches_agree() {
                 batch_agrees(kernel, count + len, &vec![len; count]);
             }
         }
+        batch_agrees(kernel, 0, &[2080, 2081, 3104, 3105, 4096, 4129, 9000]);
         for seed in 0..300 {
             let noise = pattern(seed + 40);
             let lens: Vec<_> =
@@ -245,7 +246,9 @@ fn the_counter_carries_into_its_high_word() {
     use salsa20::cipher::{KeyIvInit, StreamCipherCore, StreamCipherSeekCore};
 
     let (key, suffix) = (array::<32>(1), array::<8>(2));
-    for counter in [0, 1, 2, 3, 5, 8, 15, 16, 20, 40, 60, 80].map(|before| (1 << 32) - before) {
+    for counter in
+        [0, 1, 2, 3, 5, 8, 15, 16, 20, 31, 32, 33, 40, 60, 80].map(|before| (1 << 32) - before)
+    {
         for blocks in (1..20).chain([32, 33, 40, 48, 49, 55, 64, 65, 80, 81]) {
             let len = 64 * blocks - 7;
             let mut expected = vec![0; len];

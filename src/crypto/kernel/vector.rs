@@ -99,9 +99,13 @@ macro_rules! messages {
     };
 }
 
-messages!(Avx512, avx512);
 messages!(Avx512f, basic);
 messages!(Avx2, avx2);
+
+#[cfg(test)]
+methods! { Avx512, avx512;
+    fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN];
+}
 
 methods! { Avx512, avx512;
     fn at(key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]);
@@ -132,6 +136,26 @@ methods! { Avx512f, basic;
 
 /// A subkey that is derived in vectors stays in them.
 impl Avx512 {
+    #[inline]
+    pub(super) fn seal(self, key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
+        let seal = if self.chains_on_integers { integers::seal } else { avx512::seal };
+        // SAFETY: as in `methods`.
+        unsafe { seal(key, suffix, data) }
+    }
+
+    #[inline]
+    pub(super) fn open(
+        self,
+        key: &[u8; 32],
+        suffix: &[u8; 8],
+        tag: &[u8; TAG_LEN],
+        data: &mut [u8],
+    ) -> bool {
+        let open = if self.chains_on_integers { integers::open } else { avx512::open };
+        // SAFETY: as in `methods`.
+        unsafe { open(key, suffix, tag, data) }
+    }
+
     #[inline]
     fn stream(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]) {
         // SAFETY: as in `methods`.

@@ -33,6 +33,31 @@ pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     }
 }
 
+/// Seals `data` under a subkey.
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+pub(in crate::crypto::kernel) fn seal(
+    key: &[u8; 32],
+    suffix: &[u8; 8],
+    data: &mut [u8],
+) -> [u8; TAG_LEN] {
+    if data.len() > NEAR { seal_long(key, suffix, data) } else { super::seal(key, suffix, data) }
+}
+
+/// Opens `data` under a subkey if the tag is authentic.
+#[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
+pub(in crate::crypto::kernel) fn open(
+    key: &[u8; 32],
+    suffix: &[u8; 8],
+    tag: &[u8; TAG_LEN],
+    data: &mut [u8],
+) -> bool {
+    if data.len() > NEAR {
+        open_long(key, suffix, tag, data)
+    } else {
+        super::open(key, suffix, tag, data)
+    }
+}
+
 /// Seals `data` under the subkey of `key` and `prefix`.
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(in crate::crypto::kernel) fn derive_seal(
@@ -44,7 +69,7 @@ pub(in crate::crypto::kernel) fn derive_seal(
     match data.len() {
         ..=FIVE => seal_five(key, prefix, suffix, data),
         BEYOND_FIVE..=NEAR => seal_near(key, prefix, suffix, data),
-        _ => seal_long(key, prefix, suffix, data),
+        _ => with_subkey(key, prefix, |key| seal_long(key, suffix, data)),
     }
 }
 
@@ -60,8 +85,14 @@ pub(in crate::crypto::kernel) fn derive_open(
     match data.len() {
         ..=FIVE => open_five(key, prefix, suffix, tag, data),
         BEYOND_FIVE..=NEAR => open_near(key, prefix, suffix, tag, data),
-        _ => open_long(key, prefix, suffix, tag, data),
+        _ => with_subkey(key, prefix, |key| open_long(key, suffix, tag, data)),
     }
+}
+
+/// Runs `call` with the subkey. It is not inlined, so short messages do not pay for its frame.
+#[inline(never)]
+fn with_subkey<T>(key: &[u8; 32], prefix: &[u8; 16], call: impl FnOnce(&[u8; 32]) -> T) -> T {
+    call(&derived(key, prefix))
 }
 
 #[inline(never)]
@@ -145,13 +176,8 @@ fn open_near(
 /// Encrypts `data`, and authenticates each piece as soon as it is encrypted.
 #[inline(never)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
-fn seal_long(
-    key: &[u8; 32],
-    prefix: &[u8; 16],
-    suffix: &[u8; 8],
-    data: &mut [u8],
-) -> [u8; TAG_LEN] {
-    let (key, mut zero) = (&derived(key, prefix), [0; 64]);
+fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
+    let mut zero = [0; 64];
     words::block(&words::start(key, suffix), 0, &mut zero);
     let (mut poly, head) = split(&zero);
     xor_start(data, head);
@@ -178,14 +204,8 @@ fn absorb(sums: &mut Sums, powers: &Powers, high: &HighPowers, piece: &[u8]) -> 
 
 #[inline(never)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
-fn open_long(
-    key: &[u8; 32],
-    prefix: &[u8; 16],
-    suffix: &[u8; 8],
-    tag: &[u8; TAG_LEN],
-    data: &mut [u8],
-) -> bool {
-    let (key, mut zero) = (&derived(key, prefix), [0; 64]);
+fn open_long(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
+    let mut zero = [0; 64];
     words::block(&words::start(key, suffix), 0, &mut zero);
     let (poly, head) = split(&zero);
     let right = equal(tag, authenticate(poly, data));
