@@ -202,11 +202,13 @@ fn call(case: &mut dyn Case, path: Path) {
 
 /// Returns the number of calls that fill a sample.
 fn calibrate(case: &mut dyn Case, path: Path) -> u32 {
-    let mut calls = 1;
-    while calls < 1 << 24 && time(calls, || call(case, path)) < SAMPLE.as_secs_f64() * 1e9 {
-        calls *= 2;
-    }
-    calls
+    on(case.kernel().unwrap_or(hazmat::kernel()), || {
+        let mut calls = 1;
+        while calls < 1 << 24 && time(calls, || call(case, path)) < SAMPLE.as_secs_f64() * 1e9 {
+            calls *= 2;
+        }
+        calls
+    })
 }
 
 /// One sample: nanoseconds a call.
