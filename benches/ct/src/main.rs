@@ -3,7 +3,7 @@
 //! - `secrets KERNEL`, under valgrind: keys and plaintexts are marked as undefined memory, and memcheck
 //!   reports every branch and every address that depends on them.
 //! - `planted branch|index|opened|verdict-KERNEL`, under valgrind: a mistake that memcheck must find.
-//! - `timing [SAMPLES]`: a statistical test of every kernel, for those that valgrind cannot run.
+//! - `timing SAMPLES BYTES`: a statistical test of every kernel, for those that valgrind cannot run.
 
 mod memcheck;
 mod timing;
@@ -17,15 +17,17 @@ fn main() -> ExitCode {
     match &*arguments {
         ["secrets", kernel] => memcheck::secrets(kernel),
         ["planted", mistake] => memcheck::planted(mistake),
-        ["timing"] => timing::run(200_000),
-        ["timing", samples] if samples.parse::<usize>().is_ok() => {
-            timing::run(samples.parse().unwrap_or_default())
-        }
-        _ => {
-            eprintln!(
-                "usage: secrets KERNEL | planted branch|index|opened|verdict-KERNEL | timing [SAMPLES]"
-            );
-            ExitCode::from(2)
-        }
+        ["timing", samples, len] => match (samples.parse(), len.parse()) {
+            (Ok(samples), Ok(len)) => timing::run(samples, len),
+            _ => usage(),
+        },
+        _ => usage(),
     }
+}
+
+fn usage() -> ExitCode {
+    eprintln!(
+        "usage: secrets KERNEL | planted branch|index|opened|verdict-KERNEL | timing SAMPLES BYTES"
+    );
+    ExitCode::from(2)
 }

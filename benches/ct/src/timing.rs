@@ -22,8 +22,6 @@ use nodeseal::secret::SecretKey;
 
 use crate::work::{BOXES, CURVES, OTHERS, Work};
 
-/// Length of a text, in bytes.
-const LEN: usize = 1024;
 /// Inputs that are prepared before they are timed.
 const POOL: usize = 512;
 /// Consecutive samples that are compared with their own median.
@@ -86,11 +84,11 @@ struct Input {
 }
 
 /// All classes' inputs are drawn, masked and stored by the same instructions.
-fn inputs(noise: &mut Noise, fixed: u64) -> Vec<Input> {
+fn inputs(noise: &mut Noise, fixed: u64, len: usize) -> Vec<Input> {
     let input = |_| {
         let (class, seed) = (usize::from(noise.word().to_le_bytes()[0] & 3), noise.word());
         let (seed, mask) = black_box([(seed, !0), (seed, !0), (fixed, !0), (seed, 0)])[class];
-        let (mut noise, mut text) = (Noise(seed), vec![0; LEN]);
+        let (mut noise, mut text) = (Noise(seed), vec![0; len]);
         noise.fill(&mut text, mask);
         Input { class, key: SecretKey::init(|bytes| noise.fill(bytes, mask)), text }
     };
@@ -98,11 +96,17 @@ fn inputs(noise: &mut Noise, fixed: u64) -> Vec<Input> {
 }
 
 /// Takes `samples` of each pair of classes, prints a row, and returns the greater |t| of the two fixed classes.
-fn compare(name: &str, run: fn(&SecretKey, &mut [u8]), samples: usize, noise: &mut Noise) -> f64 {
+fn compare(
+    name: &str,
+    run: fn(&SecretKey, &mut [u8]),
+    samples: usize,
+    len: usize,
+    noise: &mut Noise,
+) -> f64 {
     let (mut classes, mut medians) = <([Moments; 4], Moments)>::default();
     let (mut taken, fixed) = (Vec::with_capacity(POOL), noise.word());
     for _ in 0..(2 * samples).div_ceil(POOL) {
-        for input in &mut inputs(noise, fixed) {
+        for input in &mut inputs(noise, fixed, len) {
             let start = Instant::now();
             run(black_box(&input.key), black_box(&mut input.text));
             taken.push((start.elapsed().as_secs_f64() * 1e9, input.class));
@@ -147,13 +151,14 @@ fn leaks(key: &SecretKey, text: &mut [u8]) {
 }
 
 /// Tests every box on every kernel, the other works, those with a curve with a 200th of the samples, and a
-/// planted leak.
-pub(crate) fn run(samples: usize) -> ExitCode {
+/// planted leak, on texts of `len` bytes.
+pub(crate) fn run(samples: usize, len: usize) -> ExitCode {
     let mut noise = Noise(u64::from(std::process::id()));
     let mut worst: f64 = 0.0;
     let mut test = |kernel: &str, work: &Work, samples: usize| {
         let name = format!("{kernel}: {}", work.name);
-        let found = hazmat::on_kernel(kernel, || compare(&name, work.run, samples, &mut noise));
+        let found =
+            hazmat::on_kernel(kernel, || compare(&name, work.run, samples, len, &mut noise));
         worst = worst.max(found.unwrap_or_default());
     };
     println!(
@@ -165,8 +170,8 @@ pub(crate) fn run(samples: usize) -> ExitCode {
     }
     OTHERS.iter().for_each(|work| test(hazmat::kernel(), work, samples));
     CURVES.iter().for_each(|work| test(hazmat::kernel(), work, samples / 200));
-    compare("plain arithmetic", arithmetic, samples, &mut noise);
-    if compare("a planted leak", leaks, samples, &mut noise) < LEAK {
+    compare("plain arithmetic", arithmetic, samples, len, &mut noise);
+    if compare("a planted leak", leaks, samples, len, &mut noise) < LEAK {
         println!("too few samples, or too much noise: the planted leak was not found");
         return ExitCode::FAILURE;
     }
