@@ -49,7 +49,7 @@ impl Common {
         Self { input, x, column4, row8, row12 }
     }
 
-    /// Returns the quarters of the block at `counter`. The last two are meaningless unless it is `whole`.
+    /// Returns the quarters of the block at `counter`. The last two are zero unless it is `whole`.
     #[inline(always)]
     pub(super) fn block(&self, counter: u32, whole: bool) -> [u128; 4] {
         let mut start = self.input;
@@ -68,10 +68,12 @@ impl Common {
         quarter(x, [15, 3, 7, 11]);
         quarter(x, [0, 1, 2, 3]);
         quarter(x, [5, 6, 7, 4]);
-        if whole {
-            quarter(x, [10, 11, 8, 9]);
-            quarter(x, [15, 12, 13, 14]);
+        if !whole {
+            let [first, second, ..] = block.quarters();
+            return [first, second, 0, 0];
         }
+        quarter(x, [10, 11, 8, 9]);
+        quarter(x, [15, 12, 13, 14]);
         block.quarters()
     }
 
