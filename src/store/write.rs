@@ -13,7 +13,7 @@ use super::table::Part;
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
 use crate::length::wide;
-use crate::seal::{Era, LogId, LogState, SealedCell, StreamId};
+use crate::seal::{Era, InFlight, LogId, LogState, SealedCell, StreamId};
 use crate::secret::SecretBytes;
 use crate::wal::{Appender, Frames, Unwritten, Use};
 
@@ -240,17 +240,8 @@ impl Inner {
             named.for_each(|held| segment.name_dek(held.dek()));
             sealed.header.iter().for_each(|(_, dek)| segment.name_dek(*dek));
         }
-        drop(index);
 
-        let mut stats = self.stats.add();
-        stats.changes += 1;
-        if let Some(entries) = &sealed.entries {
-            let count = wide(change.entries.len());
-            let bytes = change.entries.iter().map(|(_, range)| range.len()).sum::<usize>();
-            stats.sealed(entries.dek(), count, wide(bytes));
-        }
-        drop(stats);
-        self.spare.put(sealed.frames);
+        let entries = sealed.entries.as_ref().map(InFlight::dek);
         writer.in_flight.extend(sealed.entries);
         writer.in_flight.push(sealed.state_cell.into_in_flight());
         if let Some(old) = writer.state.snapshot.filter(|_| sealed.header.is_some()) {
@@ -266,7 +257,17 @@ impl Inner {
         if let Some(((header, file), _)) = sealed.header {
             (writer.snapshot, writer.snapshot_file) = (Some(header), file);
         }
+        // Under the index's lock, so that a reader who finds entries purged also finds the snapshot that covers them.
         self.view.show(writer, meta, header);
+        drop(index);
+
+        self.spare.put(sealed.frames);
+        let mut stats = self.stats.add();
+        stats.changes += 1;
+        if let Some(dek) = entries {
+            let bytes = change.entries.iter().map(|(_, range)| range.len()).sum::<usize>();
+            stats.sealed(dek, wide(change.entries.len()), wide(bytes));
+        }
     }
 }
 
