@@ -144,9 +144,7 @@ impl Store {
         self.inner.sync_high_water()?;
         let mut count = Count::new(&self.inner);
         while count.advance(&self.inner, u64::MAX, sweep)? {}
-        count.finish(&self.inner, sweep)?;
-        self.inner.shown_to(sweep);
-        Ok(())
+        count.finish(&self.inner, sweep)
     }
 }
 
@@ -250,12 +248,14 @@ impl Rotation {
                 }
             };
         }
-        inner.sync_high_water()?;
-        match inner.keyring.sweep() {
-            Ok(sweep) => self.work = Work::Count(Count::new(&inner), sweep),
+        inner.sync_written()?;
+        let sweep = match inner.keyring.sweep() {
             Err(Error::Misuse(Misuse::InFlight)) => return Ok(RotationStep::Waiting),
-            Err(other) => return Err(other),
-        }
+            sweep => sweep?,
+        };
+        // Only now is it certain that the mark's DEK is none that the sweep may drop.
+        inner.sync_high_water()?;
+        self.work = Work::Count(Count::new(&inner), sweep);
         Ok(RotationStep::Counted)
     }
 
@@ -291,7 +291,6 @@ impl Rotation {
             return Ok(RotationStep::Counted);
         }
         count.finish(inner, &mut sweep)?;
-        inner.shown_to(&mut sweep);
         if let Some(also) = &mut self.also {
             also(&mut sweep)?;
         }
@@ -310,13 +309,6 @@ impl Inner {
     fn retiring(&self) -> BTreeSet<DekId> {
         let deks = self.keyring.status().deks;
         deks.iter().filter(|dek| !dek.active).map(|dek| dek.id).collect()
-    }
-
-    /// Marks the store's keyspace as shown.
-    fn shown_to(&self, sweep: &mut Sweep) {
-        if self.next.is_some() {
-            sweep.shown_keyspace(self.keyspace.id());
-        }
     }
 
     /// Rolls the last segment if it names a retiring DEK.
@@ -360,13 +352,17 @@ impl Inner {
         })
     }
 
+    fn sync_written(&self) -> Result<()> {
+        let sequence = self.writer().state.sequence;
+        self.sync(sequence)
+    }
+
     /// Rewrites the high-water mark and makes it and all in-flight data durable.
     fn sync_high_water(&self) -> Result<()> {
         if self.next.is_some() {
             self.process.check()?;
         }
-        let sequence = self.writer().state.sequence;
-        self.sync(sequence)?;
+        self.sync_written()?;
         let mut synced = self.synced();
         let sequence = synced.sequence;
         self.intact()?;

@@ -9,15 +9,18 @@ use crate::keyring::Sweep;
 use crate::store::Inner;
 use crate::store::format::{META, RECORD, RECORD_HEAD, SNAPSHOT, STATE, SnapshotHeader};
 use crate::store::high_water::HighWater;
+use crate::store::index::SegmentVersion;
 use crate::wal::{Record, SegmentItem, SegmentReader, Tail};
 
-/// A segment that is counted: its number, its file and name.
-type Counted = (u32, Arc<dyn File>, PathBuf);
+/// A segment that is counted: its number and version, its file and name.
+type Counted = (SegmentVersion, Arc<dyn File>, PathBuf);
 
 /// The progress of a count.
 pub(in crate::store) struct Count {
     /// The segment that is looked at, or is next.
     segment: u32,
+    /// The file that `offset` refers to. Another rotation may replace it between two steps.
+    file: Option<SegmentVersion>,
     /// The offset in that segment, and the chain at that offset.
     offset: u64,
     chain: u32,
@@ -36,7 +39,7 @@ impl Count {
         let writer = inner.writer();
         let (last, end) = (writer.segment, writer.out.end());
         let header = writer.snapshot.clone();
-        Self { segment: 0, offset: 0, chain: 0, last, end, header }
+        Self { segment: 0, file: None, offset: 0, chain: 0, last, end, header }
     }
 
     /// Shows the next `budget` bytes of segments; `false` after the last.
@@ -46,9 +49,10 @@ impl Count {
         budget: u64,
         sweep: &mut Sweep,
     ) -> Result<bool> {
-        let Some((id, file, path)) = self.at(inner)? else { return Ok(false) };
-        if id != self.segment {
-            (self.segment, self.offset, self.chain) = (id, 0, 0);
+        let Some((place, file, path)) = self.at(inner)? else { return Ok(false) };
+        let id = place.segment;
+        if self.file.replace(place) != Some(place) {
+            self.go_to(id);
         }
         let open = id == self.last;
         let reader = SegmentReader::new(&*file, &path, open, Some(self.chain))?;
@@ -97,7 +101,7 @@ impl Count {
                 || inner.index().segments.get(&place.segment).is_none_or(|entry| entry.going);
             from = place.segment;
             match inner.open_segment(place, &path) {
-                Ok(Some(file)) => return Ok(Some((place.segment, file, path))),
+                Ok(Some(file)) => return Ok(Some((place, file, path))),
                 // Replaced or removed just now.
                 Ok(None) => {}
                 Err(Error::Missing(_)) if is_going() => from = from.saturating_add(1),
@@ -112,11 +116,18 @@ impl Count {
         true
     }
 
-    /// Shows the data stored outside segments.
+    /// Shows the data stored outside segments, and marks the keyspace as shown unless the store is read-only.
     pub(in crate::store) fn finish(self, inner: &Inner, sweep: &mut Sweep) -> Result<()> {
         self.header.iter().try_for_each(|header| sweep.see(&header[..]))?;
         let cells = HighWater::sealed(&*inner.fs, &inner.dir)?;
-        cells.iter().try_for_each(|cell| sweep.see(cell))
+        cells.iter().try_for_each(|cell| sweep.see(cell))?;
+        if inner.next.is_some() {
+            // A file that was counted may be a copy that another rotation has just renamed. Until that is durable, a
+            // power cut brings back the original, which names the retiring DEK.
+            inner.sync_dir()?;
+            sweep.shown_keyspace(inner.keyspace.id());
+        }
+        Ok(())
     }
 }
 

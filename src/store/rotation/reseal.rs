@@ -117,6 +117,10 @@ impl Reseal {
         let stale = records.iter().map(|(_, record)| stale(record)).collect::<Result<Vec<_>>>()?;
         if stale.contains(&true) {
             if let Err((n, error)) = inner.log.open_batch(after, &mut records) {
+                // Another rotation has replaced the segment since it was read, and has dropped the DEK.
+                if inner.index().place(self.old.segment) != Some(self.old) {
+                    return Ok(0);
+                }
                 return Err(match records.get(n) {
                     Some((id, _)) => run.placed(error, *id),
                     None => error,
@@ -347,6 +351,36 @@ mod tests {
         let Opened::Unlocked(keyring) = opened else { panic!("it is not locked") };
         let store = Store::open(at(&up, "/raft"), &keyring, options()).unwrap();
         assert_eq!(store.state().last.index, 20);
+    }
+
+    /// Another rotation has renamed its copy, but not synced the directory yet.
+    #[test]
+    fn no_dek_is_dropped_that_a_power_cut_would_bring_back() {
+        let (me, disk) = (Identity::new("prod", "m1").unwrap(), SimFs::new());
+        let at = |disk: &SimFs, dir: &str| Location::on(Arc::new(disk.clone()), dir);
+        let options = || Options::new("raft").prepare_ahead(false);
+        let keyring = Keyring::create(at(&disk, "/keys"), &me, Protector::none(), &[]).unwrap();
+        let store = Store::create(at(&disk, "/raft"), &keyring, options()).unwrap();
+        let mut change = Change::new();
+        change.push(LogId::new(1, Era::term(1)), |out| out.extend_from_slice(b"kept")).unwrap();
+        store.apply(change).unwrap();
+        keyring.rotate_dek(Reason::Requested).unwrap();
+        let inner = &store.inner;
+        inner.leave_last_segment(&inner.retiring()).unwrap();
+        let mut reseal = Reseal::begin(&store, 0).unwrap().unwrap();
+        while reseal.advance(u64::MAX).unwrap() != 0 {}
+        reseal.out.close().unwrap();
+        inner.sync(reseal.announce(inner).unwrap().unwrap()).unwrap();
+        reseal.rename(inner).unwrap().unwrap();
+
+        let mut sweep = keyring.sweep().unwrap();
+        store.show(&mut sweep).unwrap();
+        assert_eq!(sweep.finish().unwrap(), []);
+        let up = disk.after_power_cut(fs::Loss::Dropped, 0);
+        let opened = Keyring::open(at(&up, "/keys"), &me, LockPolicy::Any).unwrap();
+        let Opened::Unlocked(keyring) = opened else { panic!("it is not locked") };
+        let store = Store::open(at(&up, "/raft"), &keyring, options()).unwrap();
+        assert_eq!(store.entry(1).unwrap().unwrap().1.expose(), b"kept");
     }
 
     /// The key file may have a fence by then, over the file that a copy is about to replace.

@@ -39,11 +39,13 @@ enum Stage {
 impl Rewrite {
     /// Begins if the snapshot's content key was exposed.
     pub(super) fn begin(store: &Store) -> Result<Option<Self>> {
-        let header = store.inner.view.seen().header.clone();
-        let Some(header) = header else { return Ok(None) };
-        if !store.inner.streams.must_rewrite(&header)? {
+        // Under the view's lock, or another rotation could replace the header and drop its DEK first.
+        let seen = store.inner.view.seen();
+        let Some(header) = &seen.header else { return Ok(None) };
+        if !store.inner.streams.must_rewrite(header)? {
             return Ok(None);
         }
+        drop(seen);
         let Some(reader) = store.inner.snapshot()? else { return Ok(None) };
         let (old, left) = (reader.info().id, reader.info().len.saturating_mul(2));
         let path = store.inner.snapshot_path(old);

@@ -226,3 +226,18 @@ fn it_runs_at_a_rate_and_can_be_broken_off() {
     assert_eq!(rotation::pause(256 << 10, 1 << 20), second / 4);
     assert_eq!(rotation::pause(1, 0), second);
 }
+
+#[test]
+fn a_count_survives_that_another_rotation_replaces_its_segment() {
+    let (_disk, keyring, store) = fresh();
+    store.apply(entries(1..=6, 1)).unwrap();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut first = store.rotation().budget(300);
+    // The first of these steps begins the count, and the second stops inside a segment.
+    while first.step().unwrap() != RotationStep::Counted {}
+    assert_eq!(first.step().unwrap(), RotationStep::Counted);
+    keyring.rotate_dek(Reason::Leaked).unwrap();
+    rotate(&store);
+    while first.step().unwrap() != RotationStep::Done {}
+    assert_eq!(all(&store).unwrap(), ids(1..=6, 1));
+}
