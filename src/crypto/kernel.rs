@@ -313,7 +313,7 @@ pub(crate) mod force {
     }
 
     pub(super) fn get() -> Option<Kernel> {
-        FORCED.get()
+        FORCED.with(Cell::get)
     }
 
     /// Runs `call` on `kernel`.
@@ -322,10 +322,10 @@ pub(crate) mod force {
         struct Restore(Option<Kernel>);
         impl Drop for Restore {
             fn drop(&mut self) {
-                FORCED.set(self.0);
+                FORCED.with(|forced| forced.set(self.0));
             }
         }
-        let _restore = Restore(FORCED.replace(Some(kernel)));
+        let _restore = Restore(FORCED.with(|forced| forced.replace(Some(kernel))));
         call()
     }
 }
