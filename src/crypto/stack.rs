@@ -6,8 +6,9 @@
 //! frames deeper than was allowed for, stay.
 
 use core::hint::black_box;
+use core::mem::MaybeUninit;
 
-use zeroize::zeroize_stack;
+use zeroize::{optimization_barrier, zeroize_stack};
 
 /// `true` unless this is an ordinary release build. At every other optimization level, fewer calls are inlined and
 /// more values are spilled, so callers wipe much more.
@@ -32,30 +33,41 @@ pub(crate) fn wiped_to<T>(bytes: usize, call: impl FnOnce() -> T) -> T {
     result
 }
 
-/// The length of one frame of zeros, in bytes: libc fills longer ones with `rep stos`, whose startup costs as much as
-/// filling a few KiB.
-const FRAME: usize = 1536;
+/// The number of bytes that are filled at a time. For more, libc uses `rep stos`, whose startup costs as much as filling
+/// a few KiB.
+const PIECE: usize = 1536;
+/// The number of pieces that can be overwritten: 129 KiB.
+const MAX_PIECES: usize = 86;
 
 /// Overwrites at least so many bytes of the stack below the caller's frame.
 #[inline(always)]
 fn overwrite(bytes: usize) {
+    debug_assert!(bytes <= MAX_PIECES * PIECE);
     match bytes {
         ..=1024 => zeroize_stack::<1024>(),
         1025..=1280 => zeroize_stack::<1280>(),
-        _ => zeros(bytes.div_ceil(FRAME)),
+        _ => match bytes.div_ceil(PIECE) {
+            ..=1 => zeros::<1>(),
+            2 => zeros::<2>(),
+            3 => zeros::<3>(),
+            4 => zeros::<4>(),
+            5..=6 => zeros::<6>(),
+            7 => zeros::<7>(),
+            8..=11 => zeros::<11>(),
+            12..=22 => zeros::<22>(),
+            23..=43 => zeros::<43>(),
+            _ => zeros::<MAX_PIECES>(),
+        },
     }
 }
 
-/// Writes `frames` nested frames of zeros.
+/// Writes zeros to one frame. Several smaller frames would not do: the padding between them is never written.
 #[inline(never)]
-fn zeros(frames: usize) {
-    let mut frame = [0u8; FRAME];
-    black_box(&mut frame);
-    if frames > 1 {
-        zeros(frames - 1);
+fn zeros<const PIECES: usize>() {
+    let mut frame = [MaybeUninit::<[u8; PIECE]>::uninit(); PIECES];
+    for piece in &mut frame {
+        optimization_barrier(piece.write([0; PIECE]));
     }
-    // It is in use until those below it are.
-    black_box(&frame);
 }
 
 /// Keeps the frames of `call` below the caller's, and below what of its own frame the overwriting

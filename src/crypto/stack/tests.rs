@@ -101,6 +101,17 @@ fn a_copy_is_found_unless_it_is_wiped() {
     assert_none(&[key.expose()], || wiped::<1024, _>(|| leave_a_copy(&key)));
 }
 
+#[test]
+fn the_overwritten_stack_has_no_gaps() {
+    for bytes in
+        [1024, 1280, 1536, 3072, 4096, 6144, 8192, 10_240, 16 << 10, 32 << 10, 64 << 10, 128 << 10]
+    {
+        let stack = stack_after(paint, || wiped_to(bytes, || ()));
+        let longest = stack.split(|byte| *byte != 0).map(<[u8]>::len).max().unwrap();
+        assert!(longest >= bytes, "{longest} of {bytes}");
+    }
+}
+
 /// The most that may remain below the overwritten stack: the return address of the overwriting call.
 const RETURN: usize = 16;
 
