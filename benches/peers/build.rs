@@ -32,10 +32,10 @@ fn main() {
         .env_remove("RUSTFLAGS")
         .status();
     if built.is_ok_and(|status| status.success()) {
-        let folder = target.join("release");
-        println!("cargo::rustc-link-search=native={}", folder.display());
+        let dir = target.join("release");
+        println!("cargo::rustc-link-search=native={}", dir.display());
         println!("cargo::rustc-link-lib=dylib=dryoc_avx2");
-        println!("cargo::rustc-link-arg=-Wl,-rpath,{}", folder.display());
+        println!("cargo::rustc-link-arg=-Wl,-rpath,{}", dir.display());
         println!("cargo::rustc-cfg=dryoc_avx2");
     } else {
         println!("cargo::warning=dryoc held to AVX2 could not be built: its rows are left out");

@@ -57,10 +57,10 @@ impl Seeds {
 
     fn write(&self, corpus: &Path) -> io::Result<()> {
         for ((target, name), seed) in &self.0 {
-            let folder = corpus.join(target);
-            fs::create_dir_all(&folder)?;
+            let dir = corpus.join(target);
+            fs::create_dir_all(&dir)?;
             #[expect(clippy::disallowed_methods, reason = "nothing depends on its durability")]
-            fs::write(folder.join(name), seed)?;
+            fs::write(dir.join(name), seed)?;
         }
         Ok(())
     }
@@ -327,35 +327,35 @@ fn swarm_made(seeds: &mut Seeds) {
 /// Key files, logs, snapshots and their content, of genuine managers.
 fn captures(seeds: &mut Seeds) -> io::Result<()> {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data");
-    for folder in sorted(&data.join("swarm-keys"))? {
-        for file in sorted(&folder).unwrap_or_default() {
+    for dir in sorted(&data.join("swarm-keys"))? {
+        for file in sorted(&dir).unwrap_or_default() {
             if file.extension().is_some_and(|extension| extension == "key") {
-                let name = format!("{}-{}", name_of(&folder), name_of(&file));
+                let name = format!("{}-{}", name_of(&dir), name_of(&file));
                 seeds.add("swarm_key_file", name, with_mode(0, &fs::read(file)?));
             }
         }
     }
-    for folder in sorted(&data.join("swarm"))? {
-        if folder.join("state.tar.xz").exists() {
-            capture(seeds, &folder)?;
+    for dir in sorted(&data.join("swarm"))? {
+        if dir.join("state.tar.xz").exists() {
+            capture(seeds, &dir)?;
         }
     }
     Ok(())
 }
 
-fn capture(seeds: &mut Seeds, folder: &Path) -> io::Result<()> {
-    let capture = name_of(folder);
+fn capture(seeds: &mut Seeds, path: &Path) -> io::Result<()> {
+    let capture = name_of(path);
     let unpacked = std::env::temp_dir().join(format!("nodeseal-seeds-{}", std::process::id()));
     fs::create_dir_all(&unpacked)?;
     let tar = Command::new("tar")
         .args(["--sparse", "-xJf"])
-        .arg(folder.join("state.tar.xz"))
+        .arg(path.join("state.tar.xz"))
         .arg("-C")
         .arg(&unpacked)
         .status()?;
     assert!(tar.success());
     let dir = unpacked.join("swarm");
-    let expected = fs::read_to_string(folder.join("expected.json"))?;
+    let expected = fs::read_to_string(path.join("expected.json"))?;
     let keys = deks(&dir, &expected);
     let manifest =
         Directory::open(&dir, unlock_key(&expected).as_ref()).and_then(|it| it.manifest());
@@ -452,8 +452,8 @@ fn part(message: &[u8], wanted: u64) -> &[u8] {
     found.unwrap_or_default()
 }
 
-fn sorted(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries: io::Result<Vec<_>> = fs::read_dir(folder)?.map(|e| e.map(|e| e.path())).collect();
+fn sorted(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries: io::Result<Vec<_>> = fs::read_dir(dir)?.map(|e| e.map(|e| e.path())).collect();
     let mut entries = entries?;
     entries.sort();
     Ok(entries)

@@ -34,12 +34,12 @@ struct Way {
 }
 
 impl Way {
-    fn new(folder: &std::path::Path, sealer: Option<Box<dyn Records>>) -> io::Result<Self> {
+    fn new(dir: &std::path::Path, sealer: Option<Box<dyn Records>>) -> io::Result<Self> {
         let name = match &sealer {
             None => "not sealed".into(),
             Some(sealer) => format!("{} {}", sealer.name(), sealer.kernel().unwrap_or_default()),
         };
-        let path = folder.join(format!("nodeseal-durable-{}", name.replace([' ', '+'], "-")));
+        let path = dir.join(format!("nodeseal-durable-{}", name.replace([' ', '+'], "-")));
         let file =
             File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
         // Gone with the program.
@@ -80,8 +80,8 @@ fn median(samples: &mut [f64]) -> f64 {
 }
 
 fn main() -> io::Result<()> {
-    let folder = std::env::args_os().nth(1).map_or_else(|| PathBuf::from("."), PathBuf::from);
-    let mut ways = vec![Way::new(&folder, None)?];
+    let dir = std::env::args_os().nth(1).map_or_else(|| PathBuf::from("."), PathBuf::from);
+    let mut ways = vec![Way::new(&dir, None)?];
     for sealer in batches(RECORDS, SIZE) {
         let kernel = sealer.kernel();
         let fastest = sealer.name() == "nodeseal" && ways.len() == 1;
@@ -89,7 +89,7 @@ fn main() -> io::Result<()> {
             || (sealer.name() == "dryoc" && kernel.is_none())
             || sealer.name() == "salsa20+poly1305"
         {
-            ways.push(Way::new(&folder, Some(sealer))?);
+            ways.push(Way::new(&dir, Some(sealer))?);
         }
     }
     for round in 0..ROUNDS {
