@@ -147,6 +147,12 @@ impl Index {
         Some(SegmentVersion { segment, version })
     }
 
+    /// Returns `true` unless the file was replaced, or is being removed.
+    pub(super) fn stays(&self, place: SegmentVersion) -> bool {
+        let entry = self.segments.get(&place.segment);
+        entry.is_some_and(|entry| entry.version == place.version && !entry.going)
+    }
+
     /// Returns the number of truncations so far.
     pub(super) const fn truncations(&self) -> u64 {
         self.truncations.count

@@ -122,9 +122,10 @@ impl Count {
         let cells = HighWater::sealed(&*inner.fs, &inner.dir)?;
         cells.iter().try_for_each(|cell| sweep.see(cell))?;
         if inner.next.is_some() {
-            // A file that was counted may be a copy that another rotation has just renamed. Until that is durable, a
-            // power cut brings back the original, which names the retiring DEK.
-            inner.sync_dir()?;
+            // A file that was counted may be a copy that another rotation has just renamed. That rotation holds the
+            // writer's lock until a power cut can no longer bring back the original, which names the retiring DEK.
+            drop(inner.writer());
+            inner.intact()?;
             sweep.shown_keyspace(inner.keyspace.id());
         }
         Ok(())
