@@ -152,10 +152,9 @@ impl Cursor {
                 }
             }
             match failed {
-                // A rotation won the race: the entries are now in another file, under an available
-                // DEK.
-                Some(Error::UnknownDek(_))
-                    if inner.index().place(run.place.segment) != Some(run.place) => {}
+                // A rotation won the race: the entries are now purged, or in another file under an
+                // available DEK.
+                Some(Error::UnknownDek(_)) if !inner.index().stays(run.place) => {}
                 Some(error) => return Err(inner.read_failed(error).into()),
                 None => {}
             }

@@ -60,7 +60,9 @@ impl Inner {
         }
         let opened = self.fs.open_read(path);
         // Check after opening, so that the opened file is known to be the requested version.
-        if self.index().place(place.segment) != Some(place) {
+        // The lock is held until the file is cached, or one that is removed meanwhile would stay open.
+        let index = self.index();
+        if index.place(place.segment) != Some(place) {
             return Ok(None);
         }
         let file: Arc<dyn File> = opened.map_err(|e| Error::io("open", path, e))?.into();

@@ -108,7 +108,9 @@ impl Store {
     /// frame to `each`.
     ///
     /// With keys, all sealed data is opened. Without them, only its structure is checked. This
-    /// takes no lock and writes nothing, so it also works while another process has the store open.
+    /// takes no lock and writes nothing, so it can run while another process has the store open.
+    /// If that process is writing, a finding may be transient, and a file that is removed or trimmed
+    /// meanwhile fails the call with [`Error::Missing`] or [`Error::Damaged`]. Inspect again.
     ///
     /// # Errors
     ///

@@ -89,7 +89,10 @@ impl Inner {
         loop {
             let planned = self.planned(span, limit)?;
             let Some(mut run) = planned else { return Ok(None) };
-            run.file = self.open_segment(run.place, &run.path)?;
+            run.file = match self.open_segment(run.place, &run.path) {
+                Err(Error::Missing(_)) if !self.index().stays(run.place) => None,
+                opened => opened?,
+            };
             if run.file.is_some() {
                 return Ok(Some(run));
             }
