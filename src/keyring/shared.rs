@@ -236,6 +236,13 @@ impl Shared {
         Ok(())
     }
 
+    /// Waits for a change of the keys, which may hold the last handle of a store that was dropped.
+    pub(crate) fn wait_for_change(&self) -> Result<()> {
+        self.process.check()?;
+        drop(self.followers.changing());
+        Ok(())
+    }
+
     /// Makes a caller that declares a leak wait for the store `name` until the result is dropped.
     pub(crate) fn opening(&self, name: &str) -> Opening<'_> {
         self.followers.opening(name)

@@ -56,6 +56,7 @@ impl Store {
         if options.read_only {
             return read_only::open((fs, dir), keyring, options);
         }
+        keyring.shared().wait_for_change()?;
         let lock = lock(&*fs, &dir)?;
         let claim = keyring.claim(&options.name)?;
         let _opening = keyring.shared().opening(&options.name);
