@@ -1,11 +1,16 @@
 //! The store's locks: appends, syncs, reads, snapshots and rotations, with faults and power cuts.
 
+mod follower;
+mod stalls;
+mod stores;
+
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::io::{Read, Write};
 use std::sync::Mutex;
 use std::thread;
 
 use nodeseal::fs::{Fault, Loss, SimFs};
+use nodeseal::keyring::Location;
 use nodeseal::seal::{Era, LogId};
 use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::{Error, Misuse, Reason, Result, Store, UnlockKey};
@@ -69,8 +74,12 @@ fn last_of(store: &Store) -> Result<u64> {
 
 impl Node {
     fn new() -> Self {
+        Self::at(|disk| at(disk, "/raft"))
+    }
+
+    fn at(location: impl FnOnce(&SimFs) -> Location) -> Self {
         let (disk, key, keyring) = locked();
-        let store = Store::create(at(&disk, "/raft"), &keyring, options("raft")).unwrap();
+        let store = Store::create(location(&disk), &keyring, options("raft")).unwrap();
         (1..=ENTRIES).for_each(|index| store.apply(entry(index)).unwrap());
         let (proposed, acknowledged) = (Mutex::new(ENTRIES), ENTRIES.into());
         Self { disk, key, store, proposed, acknowledged, faulty: false.into() }
@@ -143,6 +152,11 @@ impl Node {
             Err(Error::Misuse(Misuse::Unfenced(_))) => return,
             rotated => self.ok(rotated),
         };
+        self.reseal();
+    }
+
+    /// Drops the DEKs that are retiring.
+    fn reseal(&self) {
         let mut rotation = self.store.rotation().budget(600);
         // The scheduler fails a run that does not end.
         loop {
