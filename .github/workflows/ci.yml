@@ -44,7 +44,20 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stages: [features, msrv minimal semver targets, s390x, builds, benches, vet, package, dist, reproducible, faults]
+        stages:
+          - features
+          - msrv minimal semver targets
+          - s390x
+          - builds
+          - benches
+          - vet
+          - package
+          - dist
+          - reproducible
+          - faults
+          - schedules
+          - miri
+          - sanitizers
     steps:
       - uses: actions/checkout@v4
         with:

@@ -5,6 +5,8 @@ use core::slice;
 use std::io;
 
 use super::MARK;
+#[cfg(all(test, miri))]
+use super::tests::miri as libc;
 use crate::secret::bytes::wipe;
 use crate::secret::report::{LOCKED, MemoryGuard as Guard, SWAPPABLE, Total, refused};
 

@@ -15,6 +15,8 @@ use crate::{Error, Identity, Keyring, LockPolicy, Protector};
 #[cfg(all(feature = "cluster", feature = "delivery"))]
 mod absence;
 mod maps;
+#[cfg(miri)]
+pub(super) mod miri;
 #[cfg(all(feature = "cluster", feature = "delivery"))]
 mod search;
 #[cfg(all(feature = "cluster", feature = "delivery"))]
