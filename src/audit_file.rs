@@ -331,8 +331,14 @@ impl Sink for FileSink {
 
     fn record_each(&self, events: &[Event]) -> Vec<Result<()>> {
         // No event is repeated: a batch that fails has either written none, or poisoned the sink.
-        let recorded = self.record_all(events).is_ok();
-        events.iter().map(|event| if recorded { Ok(()) } else { self.record(event) }).collect()
+        let mut cause = self.record_all(events).err();
+        let failed = cause.is_some();
+        let retry = |event| match failed.then(|| self.record(event)) {
+            // The first to be refused reports what has poisoned the sink.
+            Some(Err(Error::Poisoned)) => Err(cause.take().unwrap_or(Error::Poisoned)),
+            retried => retried.unwrap_or(Ok(())),
+        };
+        events.iter().map(retry).collect()
     }
 }
 

@@ -63,3 +63,19 @@ fn no_fault_in_a_rotation_loses_an_acknowledged_event() {
         base = calm;
     }
 }
+
+#[test]
+fn a_batch_that_fails_reports_the_cause() {
+    let events = [event(1), event(2)];
+    let mut failures = 0;
+    for n in 0..10 {
+        let disk = SimFs::new();
+        let sink = create(&disk);
+        disk.fail_at(n, std::io::ErrorKind::Other);
+        if let Some(first) = sink.record_each(&events).into_iter().find_map(Result::err) {
+            assert!(matches!(first, Error::Io { .. }), "{n}: {first:?}");
+            failures += 1;
+        }
+    }
+    assert!(failures > 0);
+}
