@@ -229,7 +229,7 @@ fn keys_that_are_filled_half_way_are_wiped() {
 #[test]
 fn threads_get_slots_of_their_own() {
     let work = |mark: u8| {
-        for _ in 0..500 {
+        for _ in 0..if cfg!(miri) { 2 } else { 500 } {
             let mut slots: Vec<_> = (0..200).map(|_| KeyCell::take().unwrap()).collect();
             slots.iter_mut().for_each(|slot| slot.get_mut().fill(mark));
             assert!(slots.iter().all(|slot| *slot.get() == [mark; KEY_LEN]));
