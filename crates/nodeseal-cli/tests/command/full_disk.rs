@@ -214,6 +214,8 @@ impl Made {
         let (dir, trace) = (self.copy(), self.path("trace"));
         if line.starts_with("lock ") {
             self.ok(&dir, "unlock", "");
+        } else if line.starts_with("unlock-key rotate --to") {
+            self.ok(&dir, "unlock-key withdraw", "");
         }
         let mut child = Command::new("strace")
             .args(["-f", "-qq", "-o", trace.to_str().unwrap(), "-e", &format!("trace={call}")])
