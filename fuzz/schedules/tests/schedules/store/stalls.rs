@@ -16,7 +16,7 @@ use crate::{at, below, explore, one_of, together, unlock};
 #[derive(Debug)]
 struct Stalling {
     disk: SimFs,
-    /// What a power cut would have left just before each sync of the directory.
+    /// The disk as a power cut would have left it just before each sync of the directory.
     cuts: Arc<Mutex<Vec<(Loss, SimFs)>>>,
 }
 
