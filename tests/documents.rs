@@ -131,13 +131,14 @@ fn predicates(source: &str) -> Vec<&str> {
 
 /// The names in a predicate that are set from outside, but for those of the compiler and of cargo.
 fn plain_names(predicate: &str) -> Vec<&str> {
-    const KNOWN: [&str; 12] = [
+    const KNOWN: [&str; 13] = [
         "all",
         "any",
         "debug_assertions",
         "docsrs",
         "doctest",
         "feature",
+        "miri",
         "not",
         "target_arch",
         "target_endian",
