@@ -122,6 +122,9 @@ fn native(seeds: &mut Seeds) {
     let mut set = fixed::key_set(1);
     set[2] = Field::rotation(2, 9, 0x81, 0x42);
     seeds.add("key_set", "unlocking", with_mode(0xff, &Field::encode(&set)));
+    let mut set = fixed::key_set(0);
+    set.iter_mut().filter(|field| field.tag == 6).for_each(|keyspace| keyspace.value[17] = 1);
+    seeds.add("key_set", "floor", with_mode(0, &Field::encode(&set)));
 }
 
 /// A backup of a cluster with one command.
