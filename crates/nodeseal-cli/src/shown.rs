@@ -4,6 +4,8 @@ use core::fmt::{self, Display, Formatter, Write};
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
 use crate::fail::{Result, USAGE};
 use crate::stdio;
 
@@ -75,7 +77,13 @@ pub(crate) fn tell(message: impl Display) {
 
 /// Writes a usage error to standard error, escaping the arguments that it echoes.
 pub(crate) fn usage(error: &clap::Error) -> ExitCode {
-    let text = error.render().to_string();
+    let mut text = error.render().to_string();
+    if let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg)
+        && error.kind() == ErrorKind::MissingRequiredArgument
+        && missing.iter().any(|argument| argument.starts_with("--data-dir"))
+    {
+        text += "Set NODESEAL_DATA_DIR to omit --data-dir.\n";
+    }
     for line in text.lines() {
         let _ = writeln!(std::io::stderr(), "{}", short(line));
     }

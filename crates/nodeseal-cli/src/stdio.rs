@@ -78,7 +78,15 @@ pub(crate) fn secret<T>(
 
 /// Reads a raw payload from a file, or from standard input for `-`. Stops one byte past the size limit.
 pub(crate) fn payload(path: &Path) -> Result<SecretBytes> {
-    read(path, MAX_PAYLOAD, "payload (one line)").map_err(Failure::io(path))
+    read(path, MAX_PAYLOAD, "payload (one line)").map_err(|error| match error.kind() {
+        // The argument may be the payload itself, so the message does not repeat it.
+        io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename => Failure::Refused(
+            "the payload's file does not exist: pass the path of a file, or `-` for standard \
+             input, but never the payload itself"
+                .to_owned(),
+        ),
+        _ => Failure::io(path)(error),
+    })
 }
 
 /// Reads at most `limit + 1` bytes. On a terminal, prompts for `what`.

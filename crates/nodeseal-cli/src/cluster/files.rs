@@ -101,6 +101,17 @@ impl Files {
     }
 
     pub(super) fn store(&self, keyring: &Keyring, options: Options<'_>) -> Result<Store> {
+        let keyspaces = keyring.status().keyspaces;
+        if let Some(other) = keyspaces.first()
+            && keyspaces.iter().all(|keyspace| keyspace.name != LOG)
+        {
+            return Err(Failure::Refused(format!(
+                "{} was not created by `init`, but by a program whose store is named {:?}: use \
+                 that program's commands, or check --data-dir",
+                self.dir.display(),
+                other.name
+            )));
+        }
         let store = Store::open(&self.log, keyring, options);
         store.map_err(|error| self.lost(error))
     }

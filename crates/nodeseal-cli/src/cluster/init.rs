@@ -173,7 +173,11 @@ fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
     }
     let Ok(mut entries) = fs::read_dir(&files.dir) else { return Ok(None) };
     if entries.any(|entry| entry.is_ok_and(|entry| entry.file_name() != LOCK)) {
-        return Err(Error::Exists(files.dir.clone()).into());
+        let why = match files.keys.exists() {
+            true => "already has a store: use it, or choose another --data-dir",
+            false => "is not empty: choose a new or empty --data-dir",
+        };
+        return Err(Failure::Refused(format!("{} {why}", files.dir.display())));
     }
     Ok(None)
 }

@@ -38,8 +38,8 @@ pub(super) fn unlock(session: &mut Session) -> Result<ExitCode> {
         tell!("the recovery key was removed: run `recovery enroll` again after the next `lock`");
     }
     tell!(
-        "the key file is NOT locked, so anyone who can read it has every key: run `lock --to \
-         FILE` to lock it"
+        "removed the lock permanently, so anyone who can read the key file has every key: run \
+         `lock --to FILE` to lock it with a new unlock key"
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -76,8 +76,10 @@ fn selected(before: Required, given: &[String], any: bool) -> Result<Required> {
 pub(super) fn payload_key(session: &Session, payload: &SecretBytes) -> Result<PayloadKey> {
     if payload.is_empty() || payload.len() > MAX_PAYLOAD {
         let limit = MAX_PAYLOAD + 1;
+        let found = if payload.is_empty() { "empty" } else { "longer" };
         return Err(Failure::Refused(format!(
-            "secret data must be larger than 0 and less than {limit} bytes"
+            "secret data must be larger than 0 and less than {limit} bytes, but the input is \
+             {found}: check the file or the pipe"
         )));
     }
     let key = session.cluster.payload_key();

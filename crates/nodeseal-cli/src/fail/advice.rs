@@ -108,6 +108,9 @@ pub(super) fn after_io(error: &io::Error) -> &'static str {
 /// Returns the next step after the store refused a request.
 pub(super) fn after_refusal(refusal: &Refusal) -> &'static str {
     match refusal {
+        Refusal::Exists { kind: ObjectKind::Secret, .. } => {
+            "; choose another name, or give it a new payload with `secret rotate`"
+        }
         Refusal::Exists { .. } => "; choose another name",
         Refusal::NotFound { kind, .. } => after_not_found(*kind),
         Refusal::SecretsNotFound { .. } => after_not_found(ObjectKind::Secret),

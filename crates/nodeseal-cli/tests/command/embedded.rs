@@ -400,7 +400,8 @@ fn keys_are_told_apart_from_damage_and_nothing_opens_without_one() {
     assert_eq!(run(&["init", "--data-dir", &path], b"").status.code(), Some(1));
     // A payload is no argument.
     let argument = ["secret", "create", "x", PAYLOAD];
-    assert!(data.fails(&argument, "").1.contains("No such file"));
+    let (_, said) = data.fails(&argument, "");
+    assert!(said.contains("`-` for standard input") && !said.contains(PAYLOAD), "{said}");
     data.ok(&["audit", "verify"]);
 }
 

@@ -27,6 +27,32 @@ fn a_command_before_init_says_that_there_is_no_store() {
 }
 
 #[test]
+fn init_tells_a_store_from_other_files() {
+    let data = Data::new();
+    assert!(data.fails(&["init"], "").1.contains("already has a store"));
+    let other = run(&["init", "--data-dir", data.dir.path().to_str().unwrap()], b"");
+    assert!(err(&other).contains("is not empty"), "{}", err(&other));
+}
+
+#[test]
+fn another_programs_store_is_not_reported_as_corrupted() {
+    use nodeseal::{Identity, Keyring, Protector, Store, store::Options};
+    let data = Data { dir: tempfile::tempdir().unwrap(), key: None };
+    let (dir, me) = (data.dir.path().join("data"), Identity::new("prod", "m1").unwrap());
+    let keyring = Keyring::create(dir.join("keys"), &me, Protector::none(), &[]).unwrap();
+    drop((Store::create(dir.join("log"), &keyring, Options::new("raft")).unwrap(), keyring));
+    for words in [&["secret", "ls"][..], &["node", "add", "w1"]] {
+        let (code, said) = data.fails(words, "");
+        assert!(code == 1 && said.contains("use that program's commands"), "{said}");
+    }
+}
+
+#[test]
+fn a_missing_data_directory_names_its_variable() {
+    assert!(err(&run(&["secret", "ls"], b"")).contains("NODESEAL_DATA_DIR"));
+}
+
+#[test]
 fn init_writes_the_unlock_key_to_a_new_file() {
     let dir = tempfile::tempdir().unwrap();
     let (data, key) = (dir.path().join("data"), dir.path().join("unlock.key"));
@@ -87,7 +113,7 @@ fn a_killed_init_is_finished_by_the_next_one() {
         child.kill().unwrap();
         let complete = child.wait().unwrap().success();
         let again = with_key(&["init"], &data, &key);
-        let exists = err(&again).contains("exists");
+        let exists = err(&again).contains("already has a store");
         assert!(again.status.success() || exists && key.exists(), "{round}: {}", err(&again));
         assert!(!complete || exists);
         let listed = with_key(&["secret", "ls"], &data, &key);
