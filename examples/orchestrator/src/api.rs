@@ -25,6 +25,10 @@ pub enum Call<'a> {
     Unlock { unlock_key: &'a str },
     /// Lets this manager open the keys of a locked one, although it knows of no leader or was asked too often.
     Approve { node: &'a str },
+    /// Fails if this manager is in a cluster.
+    ExpectNew,
+    /// Fails unless autolock is on, or off.
+    ExpectAutolock(bool),
 
     /// Returns the join token for nodes of this role.
     Token(Role),
@@ -104,7 +108,11 @@ pub enum Reply {
 pub async fn call(dir: &Path, call: &Call<'_>) -> Result<Reply> {
     let mut stream = UnixStream::connect(dir.join(manager::SOCKET)).await.map_err(|error| {
         // Callers tell by the kind that nothing was sent.
-        let text = format!("no manager answers in {}: {error}", dir.display());
+        let text = format!(
+            "no manager answers in {}: {error}; start one with this --dir, or read its standard \
+             error to see why it ended",
+            dir.display()
+        );
         std::io::Error::new(error.kind(), text)
     })?;
     wire::send(&mut stream, call).await?;

@@ -188,13 +188,13 @@ impl Parts<'_> {
     }
 }
 
-/// Returns the role that a join token is for, and the SHA-256 of the authority's certificate.
-pub(crate) fn read_token(token: &str) -> Option<(Role, String)> {
-    let mut parts = token.split('-');
-    let role = [Role::Manager, Role::Worker]
-        .into_iter()
-        .find(|role| Some(role.name()) == parts.clone().next())?;
-    Some((role, parts.nth(1)?.to_owned()))
+/// Returns the SHA-256 of the authority's certificate, from a join token for nodes of this role.
+pub(crate) fn read_token(role: Role, token: &str) -> Result<String> {
+    let (mut parts, role) = (token.split('-'), role.name());
+    let root = parts.next().filter(|first| *first == role).and_then(|_| parts.next());
+    root.map(str::to_owned).ok_or_else(|| {
+        format!("this is not a {role}'s join token: get one with `swarm join-token {role}`").into()
+    })
 }
 
 /// Checks the number of seconds for which certificates are to be valid.

@@ -1,14 +1,16 @@
 //! The command line for operators, with Docker's verbs. Keys, tokens and payloads come from standard input.
 
 use std::io::{self, Read, Write};
+use std::ops::Deref;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use nodeseal::UnlockKey;
 use nodeseal::secret::SecretBytes;
+use nodeseal::{Identity, UnlockKey};
 
 use crate::api::{Call, Reply, call};
-use crate::{Result, Role};
+use crate::authority::{check_lifetime, check_name};
+use crate::{Error, Result, Role};
 
 /// A command for a manager on this machine.
 #[derive(Args)]
@@ -68,6 +70,9 @@ enum Swarm {
         cert_expiry: u64,
     },
     /// Join a cluster. The token comes from standard input.
+    #[command(
+        override_usage = "orchestrator ctl --dir <DIR> swarm join --node <NODE> <MANAGER> < TOKEN_FILE"
+    )]
     Join {
         #[arg(long)]
         node: String,
@@ -76,6 +81,7 @@ enum Swarm {
     /// Print a join token.
     JoinToken { role: Role },
     /// Unlock this manager. The unlock key comes from standard input.
+    #[command(override_usage = "orchestrator ctl --dir <DIR> swarm unlock < KEY_FILE")]
     Unlock,
     /// Turn autolock on, with a new unlock key that is printed, or off.
     Update {
@@ -100,7 +106,7 @@ enum Swarm {
     },
 }
 
-#[derive(Clone, Copy, PartialEq, ValueEnum)]
+#[derive(Clone, Copy, ValueEnum)]
 enum Switch {
     On,
     Off,
@@ -216,9 +222,12 @@ impl Ctl {
             What::Node(Node::Ls) => ask(Call::Nodes).await,
             What::Node(Node::Keys) => ask(Call::Keys).await,
             What::Node(Node::Approve { node }) => ask(Call::Approve { node }).await,
-            What::Node(Node::Rm { node, new_unlock_key }) => {
-                let key = new_key(*new_unlock_key)?;
-                ask(Call::RemoveNode { node, unlock_key: key.as_deref().map(|key| &**key) }).await
+            What::Node(Node::Rm { node, new_unlock_key: false }) => {
+                ask(Call::RemoveNode { node, unlock_key: None }).await
+            }
+            What::Node(Node::Rm { node, new_unlock_key: true }) => {
+                let key = self.new_key(Call::ExpectAutolock(true)).await?;
+                ask(Call::RemoveNode { node, unlock_key: Some(&key) }).await.map_err(keep_keys)
             }
             What::PayloadKey => ask(Call::NewPayloadKey).await,
             What::Dek => ask(Call::NewDek).await,
@@ -235,27 +244,35 @@ impl Ctl {
         let ask = async |what: Call<'_>| print(call(&self.dir, &what).await?);
         match what {
             Swarm::Init { cluster, node, autolock, cert_expiry } => {
-                let key = new_key(*autolock)?;
-                let (unlock_key, lifetime) = (key.as_deref().map(|key| &**key), *cert_expiry);
-                ask(Call::Init { cluster, node, unlock_key, lifetime }).await
+                Identity::new(cluster, check_name(node)?.as_str())?;
+                check_lifetime(*cert_expiry)?;
+                let init =
+                    |unlock_key| Call::Init { cluster, node, unlock_key, lifetime: *cert_expiry };
+                if !autolock {
+                    return ask(init(None)).await;
+                }
+                let key = self.new_key(Call::ExpectNew).await?;
+                ask(init(Some(&key))).await.map_err(keep_keys)
             }
             Swarm::Join { node, manager } => {
                 ask(Call::Join { node, token: text(&read()?)?, manager }).await
             }
             Swarm::JoinToken { role } => ask(Call::Token(*role)).await,
             Swarm::Unlock => ask(Call::Unlock { unlock_key: text(&read()?)? }).await,
-            Swarm::Update { autolock } => {
-                let key = new_key(*autolock == Switch::On)?;
-                ask(Call::Autolock { unlock_key: key.as_deref().map(|key| &**key) }).await
+            Swarm::Update { autolock: Switch::Off } => {
+                ask(Call::Autolock { unlock_key: None }).await
+            }
+            Swarm::Update { autolock: Switch::On } => {
+                let key = self.new_key(Call::ExpectAutolock(false)).await?;
+                ask(Call::Autolock { unlock_key: Some(&key) }).await.map_err(keep_keys)
             }
             Swarm::UnlockKey { what: KeyChange::Confirm } => {
                 ask(Call::ConfirmUnlockKey { unlock_key: text(&read()?)? }).await
             }
             Swarm::UnlockKey { what } => {
-                let key = UnlockKey::generate()?.to_text();
-                println!("{}", *key);
+                let key = self.new_key(Call::ExpectAutolock(true)).await?;
                 let leaked = matches!(what, KeyChange::Leaked);
-                ask(Call::NewUnlockKey { unlock_key: &key, leaked }).await
+                ask(Call::NewUnlockKey { unlock_key: &key, leaked }).await.map_err(keep_keys)
             }
             Swarm::Ca { rotate } => ask(Call::Authority { rotate: *rotate }).await,
             Swarm::Restore { node, backup } => {
@@ -266,15 +283,22 @@ impl Ctl {
             }
         }
     }
+
+    /// Generates an unlock key, and prints it before anything is locked with it. Prints none if `expected` fails, so that
+    /// a key which opens nothing is not saved in place of the real one.
+    async fn new_key(&self, expected: Call<'_>) -> Result<impl Deref<Target = String>> {
+        call(&self.dir, &expected).await?;
+        let key = UnlockKey::generate()?.to_text();
+        writeln!(io::stdout(), "{}", *key)?;
+        Ok(key)
+    }
 }
 
-/// Generates an unlock key if one is wanted, and prints it before anything is locked with it.
-fn new_key(wanted: bool) -> Result<Option<impl std::ops::Deref<Target = String>>> {
-    let key = wanted.then(UnlockKey::generate).transpose()?.map(|key| key.to_text());
-    if let Some(key) = &key {
-        println!("{}", **key);
-    }
-    Ok(key)
+/// Adds advice to the error of a call that may have taken effect with a new key.
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn keep_keys(error: Error) -> Error {
+    format!("{error}\nthe printed key may not be in use: keep it, and keep the previous one too")
+        .into()
 }
 
 fn read() -> io::Result<SecretBytes> {

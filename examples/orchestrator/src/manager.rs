@@ -16,8 +16,8 @@ use nodeseal::{
     Identity, Keyring, LockPolicy, LockRecord, LockedKeyring, Opened, Protector, Store, UnlockKey,
 };
 use openraft::{Config, SnapshotPolicy};
-use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::sync::Mutex;
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::sync::{Mutex, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
@@ -54,6 +54,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The attachment with a manager's id in openraft. One that loses its log gets a new id: otherwise it could vote twice.
 const RAFT_ID: &str = "raft-id";
 
+const WRONG_KEY: &str = "wrong key: use this cluster's unlock key or, if that was changed while \
+    this manager was down, the previous one";
+
 /// The command-line arguments of a manager.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Settings {
@@ -74,6 +77,8 @@ pub(crate) struct Settings {
 struct Daemon {
     settings: Settings,
     phase: Mutex<Phase>,
+    /// The manager once it runs, for the listeners. `phase` is held for long while it joins.
+    running: OnceLock<Arc<Running>>,
     /// The data with which it last asked to join, to ask with the same again if there was no answer.
     joining: Mutex<Option<New>>,
 }
@@ -117,14 +122,8 @@ pub(crate) struct Running {
     enrolled: enroll::Enrolled,
     /// The shares of other managers' keys.
     holder: Arc<Holder>,
-}
-
-/// Listens on `address`, or fails with an error that names it.
-async fn bind(address: &str) -> Result<TcpListener> {
-    TcpListener::bind(address).await.map_err(|error| {
-        format!("cannot listen on {address}: {error}; check the address, and that its port is free")
-            .into()
-    })
+    /// Limits the callers without a certificate.
+    strangers: Semaphore,
 }
 
 /// Runs a manager until it is killed.
@@ -133,17 +132,16 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     fs::set_permissions(dir, Permissions::from_mode(0o700))?;
     if UnixStream::connect(&socket).await.is_ok() {
-        return Err("another manager uses this directory".into());
+        return Err("another manager uses this directory: stop it, or change --dir".into());
     }
-    // So that this fails now, and not once the manager has joined.
-    drop(bind(&settings.listen).await?);
-    if let Some(address) = &settings.metrics {
-        drop(bind(address).await?);
+    let (phase, running, joining) = (Mutex::new(Phase::New), OnceLock::new(), Mutex::default());
+    let daemon = Arc::new(Daemon { settings, phase, running, joining });
+    daemon.listen(&daemon.settings.listen, Running::serve).await?;
+    if let Some(address) = &daemon.settings.metrics {
+        daemon.listen(address, Running::report_metrics).await?;
     }
     let _ = fs::remove_file(&socket);
     let operators = UnixListener::bind(&socket)?;
-    let daemon =
-        Arc::new(Daemon { phase: Mutex::new(Phase::New), joining: Mutex::default(), settings });
     daemon.begin().await?;
     if !daemon.settings.operator_only {
         tokio::spawn(Arc::clone(&daemon).ask_peers());
@@ -160,6 +158,35 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
 impl Daemon {
     fn keys(&self) -> PathBuf {
         self.settings.dir.join("keys")
+    }
+
+    /// Holds a port from now on, so that a manager cannot join and then find it taken. Connections are closed until the
+    /// manager runs.
+    async fn listen<F: Future<Output = Result<()>> + Send + 'static>(
+        self: &Arc<Self>,
+        address: &str,
+        serve: fn(Arc<Running>, TcpStream) -> F,
+    ) -> Result<()> {
+        let listener = TcpListener::bind(address).await.map_err(|error| {
+            format!(
+                "cannot listen on {address}: {error}; check the address, and that its port is free"
+            )
+        })?;
+        let daemon = Arc::clone(self);
+        tokio::spawn(async move {
+            loop {
+                match (listener.accept().await, daemon.running.get()) {
+                    // An error ends the connection: the other side sees no more than that.
+                    (Ok((stream, _)), Some(running)) => {
+                        tokio::spawn(serve(Arc::clone(running), stream));
+                    }
+                    (Ok(_), None) => {}
+                    // There are too many open files, for example.
+                    (Err(_), _) => sleep(PAUSE).await,
+                }
+            }
+        });
+        Ok(())
     }
 
     /// Opens the keys, if there are any and they are not locked.
@@ -199,18 +226,22 @@ impl Daemon {
                 return running.operate(by, call).await;
             }
             (Phase::Locked(locked), Call::Unlock { unlock_key }) => {
-                let key = UnlockKey::from_text(unlock_key)?;
+                let key = UnlockKey::from_text(unlock_key)
+                    .map_err(|error| format!("{error}; run `swarm unlock < KEY_FILE`"))?;
                 let given = locked.take().map_or_else(|| self.open_locked(), Ok)?;
                 match given.unlock(&key) {
                     Ok(keyring) => self.open(keyring).await?,
                     Err(failed) => {
                         *locked = Some(failed.locked);
-                        return Err(failed.error.into());
+                        return Err(match failed.error {
+                            nodeseal::Error::WrongKey => WRONG_KEY.into(),
+                            error => error.into(),
+                        });
                     }
                 }
             }
             (Phase::Locked(_), _) => {
-                return Err("the manager is locked: run `swarm unlock` first".into());
+                return Err("the manager is locked: run `swarm unlock < KEY_FILE` first".into());
             }
             (Phase::New, Call::Init { cluster, node, unlock_key, lifetime }) => {
                 check_lifetime(lifetime)?;
@@ -225,7 +256,12 @@ impl Daemon {
             (Phase::New, Call::Restore { node, backup, unlock_key }) => {
                 self.restore(node, Path::new(backup), unlock_key).await?
             }
-            (Phase::New, _) => return Err("the manager is in no cluster yet".into()),
+            (Phase::New, Call::ExpectNew) => return Ok(Reply::Done),
+            (Phase::New, _) => {
+                return Err(
+                    "the manager is in no cluster yet: run `swarm init` or `swarm join`".into()
+                );
+            }
         };
         *phase = Phase::Running(Arc::clone(&running));
         drop(phase);
@@ -236,10 +272,7 @@ impl Daemon {
     }
 
     async fn join(&self, node: &str, token: &str, manager: &str) -> Result<Arc<Running>> {
-        let (role, root) = authority::read_token(token).ok_or("this is not a join token")?;
-        if role != Role::Manager {
-            return Err("the token is for workers".into());
-        }
+        let root = authority::read_token(Role::Manager, token)?;
         let mut joining = self.joining.lock().await;
         let new = joining.get_or_insert(New::empty()?);
         let at = Some((new.raft_id, self.settings.listen.clone()));
@@ -351,11 +384,6 @@ impl Daemon {
             ..Config::default()
         };
         let (config, audit) = (Arc::new(config.validate()?), dir.join("audit.log"));
-        let listener = bind(&settings.listen).await?;
-        let metrics = match &settings.metrics {
-            Some(address) => Some(bind(address).await?),
-            None => None,
-        };
         let manager = Manager::start(id, config, network.clone(), store.clone(), audit).await?;
         let _ = network.manager.set(manager.clone());
         // openraft's metrics are zeros until it answers.
@@ -364,14 +392,23 @@ impl Daemon {
         let audit = manager.run(|replica| Arc::clone(replica.audit())).await?;
         let holder = Arc::new(Holder::new(&keyring, audit));
         let (lead, enrolled) = Default::default();
-        let running = Running { settings, me, id, store, manager, network, lead, enrolled, holder };
+        let strangers = Semaphore::new(server::STRANGERS);
+        let running = Running {
+            settings,
+            me,
+            id,
+            store,
+            manager,
+            network,
+            lead,
+            enrolled,
+            holder,
+            strangers,
+        };
         let running = Arc::new(running);
-        tokio::spawn(Arc::clone(&running).listen(listener));
+        let _ = self.running.set(Arc::clone(&running));
         tokio::spawn(Arc::clone(&running).stay_enrolled());
         tokio::spawn(Arc::clone(&running).lead());
-        if let Some(listener) = metrics {
-            tokio::spawn(Arc::clone(&running).report_metrics(listener));
-        }
         Ok(running)
     }
 }

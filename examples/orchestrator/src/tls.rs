@@ -232,7 +232,10 @@ impl Connection {
 
     /// Connects to a manager of the cluster of a join token, without a certificate.
     pub(crate) async fn join(address: &str, root: String) -> Result<Self> {
-        Self::without_certificate(address, Some(root)).await
+        Self::without_certificate(address, Some(root)).await.map_err(|error| {
+            let advice = "check that a manager of the token's cluster runs there, and is unlocked";
+            format!("cannot join through {address}: {error}; {advice}").into()
+        })
     }
 
     /// Connects to any peer, for messages that need no protection.

@@ -153,7 +153,7 @@ fn on_disk(node: &Daemon, bytes: &[u8]) -> Result<bool> {
 async fn strangers(cluster: &Local) -> Result<()> {
     let manager = &cluster.managers[0];
     let token = manager.text(Call::Token(Role::Worker)).await?;
-    let (_, root) = read_token(&token).ok_or("no token")?;
+    let root = read_token(Role::Worker, &token)?;
     let (key, public_key) = generate_key()?;
     let join = async |token| {
         let ask = Ask::Join { token, node: "w9", public_key: &public_key, manager: None };
@@ -210,7 +210,7 @@ async fn is_refused(tls: &Tls, manager: &Daemon, ask: &Ask<'_>) -> bool {
 /// Returns the certificate that a manager shows.
 async fn shown_by(cluster: &Local, manager: usize) -> Result<Vec<u8>> {
     let token = cluster.managers[0].text(Call::Token(Role::Worker)).await?;
-    let (_, root) = read_token(&token).ok_or("no token")?;
+    let root = read_token(Role::Worker, &token)?;
     Ok(Connection::join(&cluster.managers[manager].address, root).await?.certificate())
 }
 

@@ -110,10 +110,7 @@ async fn join(settings: &Settings) -> Result<()> {
         return Err("the first start needs --node and --token-file".into());
     };
     let token = fs::read_to_string(file)?;
-    let (role, root) = read_token(token.trim()).ok_or("this is not a join token")?;
-    if role != Role::Worker {
-        return Err("the token is for managers".into());
-    }
+    let root = read_token(Role::Worker, token.trim())?;
     let (key, public_key) = generate_key()?;
     let ask = Ask::Join { token: token.trim(), node, public_key: &public_key, manager: None };
     let mut last = "no manager".into();

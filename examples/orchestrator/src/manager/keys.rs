@@ -1,7 +1,7 @@
 //! The cluster's keys, and those of each manager.
 
 use nodeseal::UnlockKey;
-use nodeseal::cluster::Request;
+use nodeseal::cluster::{Cluster, Request};
 use nodeseal::id::NodeId;
 use nodeseal::{LockRecord, Protection};
 use tokio::time::{sleep, timeout};
@@ -11,19 +11,30 @@ use crate::Result;
 use crate::labels::Place;
 use crate::messages::{Ask, Keys, Member};
 
+const NOT_LOCKED: &str = "the cluster is not locked: `swarm update --autolock on` locks it";
+
+/// Fails unless autolock is on, or off.
+pub(super) fn expect_autolock(view: &Cluster, on: bool) -> Result<()> {
+    match (view.lock_record().is_some_and(|record| record.is_locked()), on) {
+        (true, false) => {
+            Err("the cluster is already locked: `swarm unlock-key rotate` changes its key".into())
+        }
+        (false, true) => Err(NOT_LOCKED.into()),
+        _ => Ok(()),
+    }
+}
+
 impl Running {
     /// Locks the cluster, or turns autolock off if there is no unlock key.
     pub(super) async fn autolock(&self, by: &str, unlock_key: Option<&str>) -> Result<()> {
         let view = self.current().await?;
         let record = view.lock_record();
         let record = if let Some(key) = unlock_key {
-            if record.is_some_and(|record| record.is_locked()) {
-                return Err("the cluster is already locked".into());
-            }
+            expect_autolock(&view, false)?;
             let version = record.map_or(1, |record| record.version() + 1);
             LockRecord::locked(version, &UnlockKey::from_text(key)?)
         } else {
-            record.ok_or("the cluster is not locked")?.turned_off()?
+            record.ok_or(NOT_LOCKED)?.turned_off()?
         };
         self.propose(by, Request::set_lock(record)).await.map(drop)
     }
@@ -32,7 +43,7 @@ impl Running {
     pub(super) async fn change_unlock_key(&self, by: &str, key: &str, leaked: bool) -> Result<()> {
         let (view, key) = (self.current().await?, UnlockKey::from_text(key)?);
         let record = view.lock_record().filter(|record| record.is_locked());
-        let record = record.ok_or("the cluster is not locked")?;
+        let record = record.ok_or(NOT_LOCKED)?;
         let next = match leaked {
             true => record.with_key(&key)?.with_leak(),
             false => record.with_pending(&key)?,
@@ -43,19 +54,17 @@ impl Running {
     /// Removes a node, and replaces the keys that it may still know. After an error it can be called again.
     pub(super) async fn remove_node(&self, by: &str, node: &str, key: Option<&str>) -> Result<()> {
         let (view, id) = (self.current().await?, NodeId::new(node)?);
-        let row = view.node(&id).ok_or("there is no such node")?;
+        let row = view.node(&id).ok_or("there is no such node: run `node ls` to list them")?;
         let place = Place::of(&row.labels);
         let raft_id = place.as_ref().and_then(|place| Some(place.manager.as_ref()?.0));
         if let Some(raft_id) = raft_id {
             let locked = view.lock_record().is_some_and(|record| record.is_locked());
             if locked != key.is_some() {
-                return Err(
-                    "a new unlock key is needed if, and only if, the cluster is locked".into()
-                );
+                return Err("pass --new-unlock-key if, and only if, the cluster is locked".into());
             }
             self.check_majority(raft_id).await?;
         } else if key.is_some() {
-            return Err("a worker knows no unlock key: it stays as it is".into());
+            return Err("a worker knows no unlock key: omit --new-unlock-key".into());
         }
         if let Some(place) = place {
             let mut labels = row.labels.clone();

@@ -4,24 +4,19 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::TcpStream;
 
 use super::Running;
 use crate::Result;
 
 impl Running {
-    /// Answers every HTTP request with the metrics.
-    pub(super) async fn report_metrics(self: Arc<Self>, listener: TcpListener) {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            let running = Arc::clone(&self);
-            tokio::spawn(async move {
-                let _ = stream.read(&mut [0; 4096]).await;
-                let body = running.metrics().await.unwrap_or_default();
-                let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\n";
-                let answer = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
-                let _ = stream.write_all(answer.as_bytes()).await;
-            });
-        }
+    /// Answers any HTTP request with the metrics.
+    pub(super) async fn report_metrics(self: Arc<Self>, mut stream: TcpStream) -> Result<()> {
+        let _ = stream.read(&mut [0; 4096]).await;
+        let body = self.metrics().await.unwrap_or_default();
+        let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\n";
+        let answer = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+        Ok(stream.write_all(answer.as_bytes()).await?)
     }
 
     pub(super) async fn metrics(&self) -> Result<String> {

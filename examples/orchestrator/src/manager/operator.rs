@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 
 use super::Running;
 use super::enroll::MANAGERS;
+use super::keys::expect_autolock;
 use crate::Result;
 use crate::api::{Call, Reply};
 use crate::authority::{Role, hex};
@@ -18,10 +19,12 @@ use crate::labels::{Place, Spec};
 impl Running {
     pub(super) async fn operate(&self, by: &str, call: Call<'_>) -> Result<Reply> {
         match call {
-            Call::Init { .. } | Call::Join { .. } | Call::Restore { .. } => {
-                return Err("the manager is already in a cluster".into());
+            Call::Init { .. } | Call::Join { .. } | Call::Restore { .. } | Call::ExpectNew => {
+                let advice = "run `node ls` to see it, or start a manager with another --dir";
+                return Err(format!("the manager is already in a cluster: {advice}").into());
             }
-            Call::Unlock { .. } => return Err("the manager is not locked".into()),
+            Call::Unlock { .. } => return Err("the manager is not locked: it needs no key".into()),
+            Call::ExpectAutolock(on) => expect_autolock(&self.current().await?, on)?,
             Call::Approve { node } => self.holder.approve(&node.parse()?),
 
             Call::Token(role) => return Ok(Reply::Text(self.authority()?.token(role)?)),
@@ -218,21 +221,13 @@ fn secret(view: &Cluster, word: &str) -> Result<SecretInfo> {
     let found = one(view.find_secret(word), "secret", word)?;
     let whole = found.name.eq_ignore_ascii_case(word) || found.id.as_str() == word;
     // A prefix of an id is not enough to name what is to be changed.
-    if whole && !found.internal {
-        Ok(found)
-    } else {
-        Err(format!("there is no secret {word}").into())
-    }
+    if whole && !found.internal { Ok(found) } else { Err(not_found("secret", word)) }
 }
 
 fn service(view: &Cluster, word: &str) -> Result<ServiceInfo> {
     let found = one(view.find_service(word), "service", word)?;
     let whole = found.name.eq_ignore_ascii_case(word) || found.id.as_str() == word;
-    if whole && found.name != MANAGERS {
-        Ok(found)
-    } else {
-        Err(format!("there is no service {word}").into())
-    }
+    if whole && found.name != MANAGERS { Ok(found) } else { Err(not_found("service", word)) }
 }
 
 fn reference(view: &Cluster, word: &str) -> Result<Reference> {
@@ -243,7 +238,13 @@ fn reference(view: &Cluster, word: &str) -> Result<Reference> {
 fn one<T>(found: Found<T>, kind: &str, word: &str) -> Result<T> {
     match found {
         Found::One(found) => Ok(found),
-        Found::None => Err(format!("there is no {kind} {word}").into()),
-        Found::Several(count) => Err(format!("{word} is a prefix of {count} ids").into()),
+        Found::None => Err(not_found(kind, word)),
+        Found::Several(count) => {
+            Err(format!("{word} is a prefix of {count} ids: use the whole id").into())
+        }
     }
+}
+
+fn not_found(kind: &str, word: &str) -> crate::Error {
+    format!("there is no {kind} {word}: run `{kind} ls` to list them").into()
 }

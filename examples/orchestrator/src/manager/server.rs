@@ -6,11 +6,10 @@ use std::time::Duration;
 use nodeseal::cluster::{Cluster, Request, TaskInfo, TaskState};
 use nodeseal::grant::NodeProgress;
 use nodeseal::id::NodeId;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{PAUSE, Running};
+use super::Running;
 use crate::authority::{self, Role, pin};
 use crate::labels::{Place, Spec};
 use crate::messages::{Answer, Ask, Joined, Noted, Work};
@@ -18,31 +17,17 @@ use crate::tls::{Caller, Connection, Papers};
 use crate::{Result, wire};
 
 /// Nodes that may join at a time.
-const STRANGERS: usize = 64;
+pub(super) const STRANGERS: usize = 64;
 /// The time after which a worker is notified that nothing has changed.
 const WAIT: Duration = Duration::from_secs(1);
 
 impl Running {
-    pub(super) async fn listen(self: Arc<Self>, listener: TcpListener) {
-        let strangers = Arc::new(Semaphore::new(STRANGERS));
-        loop {
-            match listener.accept().await {
-                Ok((stream, _)) => {
-                    let (running, strangers) = (Arc::clone(&self), Arc::clone(&strangers));
-                    // An error ends the connection: the other side sees no more than that.
-                    tokio::spawn(async move { running.serve(stream, &strangers).await });
-                }
-                // There are too many open files, for example.
-                Err(_) => sleep(PAUSE).await,
-            }
-        }
-    }
-
-    async fn serve(&self, stream: TcpStream, strangers: &Semaphore) -> Result<()> {
+    /// Answers a node until it closes the connection.
+    pub(super) async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
         let mut connection = self.network.tls.accept(stream).await?;
         if connection.peer.is_none() {
             // It can only join, or is a manager that is locked.
-            let _place = timeout(WAIT, strangers.acquire()).await??;
+            let _place = timeout(WAIT, self.strangers.acquire()).await??;
             let bytes = timeout(WAIT, connection.receive_short()).await??;
             return self.answer(&mut connection, wire::decode(bytes.expose())?).await;
         }
@@ -130,7 +115,8 @@ impl Running {
         public_key: &[u8],
         place: &Place,
     ) -> Result<(String, Papers)> {
-        let refused = "the join token is not valid, or no longer valid";
+        let refused =
+            "the join token is not valid, or no longer valid: get one with `swarm join-token`";
         // Before anything is written for a stranger.
         if !self.authority()?.admits(place.role(), token)? {
             return Err(refused.into());
@@ -144,7 +130,10 @@ impl Running {
             None => drop(self.propose("", Request::put_node(id, place.labels(), None)).await?),
             // The node did not get the answer, and asks again.
             Some(row) if Place::of(&row.labels).as_ref() == Some(place) => {}
-            Some(_) => return Err("there is a node of this name: remove it first".into()),
+            Some(_) => {
+                let advice = "choose another name or, if that node is gone for good, run `node rm`";
+                return Err(format!("there is a node of this name, {id}: {advice}").into());
+            }
         }
         let papers = self.papers(node, place.role(), public_key)?;
         let cluster = self.keyring(|keyring| keyring.identity().cluster().to_owned()).await?;
