@@ -43,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         Some(node.clone()),
         TaskState::Assigned,
     ))?;
-    assert_eq!(started.woken.first(), Some(&node));
+    assert_eq!(started.to_notify.first(), Some(&node));
     deliver(&replica, &node)?;
 
     // A new version: running tasks keep theirs until each is refreshed or replaced.

@@ -82,7 +82,7 @@ fn native(dir: &Path) -> Result<()> {
     let (segment, whole) = only_segment(&raft)?;
     put(&segment, &altered(&whole))?;
     let refused = Store::open(&raft, &keyring, Options::new("raft"));
-    fact!(matches!(refused, Err(Error::Damaged { .. })), "a modified entry is refused");
+    fact!(matches!(refused, Err(Error::Corrupted { .. })), "a modified entry is refused");
     put(&segment, &whole)?;
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     store.apply(entries(ENTRIES + 1, 1, &["a vote, or an entry"])?)?;

@@ -201,7 +201,7 @@ impl Event {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or
+    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) for malformed input, or
     /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("an audit event", FORMAT, bytes)

@@ -163,7 +163,7 @@ impl FileSink {
     ///
     /// # Errors
     ///
-    /// - [`Error::Damaged`] if a line was altered or is missing. The location's index is the number of the first such
+    /// - [`Error::Corrupted`] if a line was altered or is missing. The location's index is the number of the first such
     ///   line, or 1 if it is only known to predate the current key. For an earlier file, the error names only the file.
     ///   A wrong key causes the same error, because it is indistinguishable from an altered end mark.
     /// - [`Error::RolledBack`] if the file is older than the anchor.

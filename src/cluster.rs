@@ -51,7 +51,7 @@
 //! let (task, state) = (TaskId::new("t1")?, TaskState::Assigned);
 //! let run = Request::create_task(task, service, Some(node.clone()), state);
 //! let started = apply(&mut cluster, run);
-//! assert_eq!(started.woken, [node.clone()]);
+//! assert_eq!(started.to_notify, [node.clone()]);
 //!
 //! // Build the assignment for an authenticated node from the progress that it reports.
 //! let shown = NodeProgress::default();

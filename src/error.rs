@@ -45,11 +45,11 @@ pub enum Error {
     /// The key matches, but the data does not authenticate: it was altered, moved or replaced.
     Unauthentic,
     /// The data is malformed.
-    Damaged {
+    Corrupted {
         /// A description of the corruption, without any of the data.
         what: &'static str,
         /// The location of the corruption.
-        place: Place,
+        location: ErrorLocation,
     },
     /// The data is authentic, but older than related data shows it must be: an earlier copy was restored.
     RolledBack {
@@ -150,7 +150,7 @@ pub enum Error {
 /// The location of corruption. Unknown parts are `None`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Place {
+pub struct ErrorLocation {
     /// The file.
     pub file: Option<PathBuf>,
     /// The offset in the file, in bytes.
@@ -285,7 +285,7 @@ pub enum ErrorKind {
     /// Wrong, unknown or absent key.
     Key,
     /// Corrupted, altered, moved or replaced data.
-    Damaged,
+    Corrupted,
     /// A version or kind that is not known.
     Unsupported,
     /// Not the state or identity that the caller expects.
@@ -314,9 +314,9 @@ impl Error {
             | Self::KeyText(_)
             | Self::Recovery(_) => ErrorKind::Key,
             Self::Unauthentic
-            | Self::Damaged { .. }
+            | Self::Corrupted { .. }
             | Self::RolledBack { .. }
-            | Self::Exposed(_) => ErrorKind::Damaged,
+            | Self::Exposed(_) => ErrorKind::Corrupted,
             Self::Unsupported { .. } => ErrorKind::Unsupported,
             Self::ExpectedLocked
             | Self::TooCostly { .. }
@@ -339,8 +339,8 @@ impl Error {
         }
     }
 
-    pub(crate) fn damaged(what: &'static str) -> Self {
-        Self::Damaged { what, place: Place::default() }
+    pub(crate) fn corrupted(what: &'static str) -> Self {
+        Self::Corrupted { what, location: ErrorLocation::default() }
     }
 
     pub(crate) fn unsupported(what: &'static str, found: impl fmt::Display) -> Self {
@@ -360,24 +360,24 @@ impl Error {
 
     /// Adds the file to the location of corruption. Leaves other errors and a known file alone.
     pub(crate) fn in_file(mut self, path: &Path) -> Self {
-        if let Self::Damaged { place, .. } = &mut self {
-            place.file.get_or_insert_with(|| path.to_owned());
+        if let Self::Corrupted { location, .. } = &mut self {
+            location.file.get_or_insert_with(|| path.to_owned());
         }
         self
     }
 
     /// Adds the log entry's index to the location of corruption. Leaves other errors and a known index alone.
     pub(crate) fn at_index(mut self, index: u64) -> Self {
-        if let Self::Damaged { place, .. } = &mut self {
-            place.index.get_or_insert(index);
+        if let Self::Corrupted { location, .. } = &mut self {
+            location.index.get_or_insert(index);
         }
         self
     }
 
     /// Adds the offset to the location of corruption. Leaves other errors and a known offset alone.
     pub(crate) fn at_offset(mut self, offset: u64) -> Self {
-        if let Self::Damaged { place, .. } = &mut self {
-            place.offset.get_or_insert(offset);
+        if let Self::Corrupted { location, .. } = &mut self {
+            location.offset.get_or_insert(offset);
         }
         self
     }
@@ -410,7 +410,7 @@ mod tests {
         assert!(std::error::Error::source(&error).is_some());
         assert_eq!(error.kind(), ErrorKind::Io);
 
-        let error = Error::damaged("no end").in_file(Path::new("a")).in_file(Path::new("b"));
+        let error = Error::corrupted("no end").in_file(Path::new("a")).in_file(Path::new("b"));
         assert_eq!(error.to_string(), "corrupted: no end in a");
     }
 }

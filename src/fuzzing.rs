@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::audit_file::{AuditAnchor, AuditKey, FileSink, Verified};
 use crate::cluster::Replica;
 use crate::delivery::Mounts;
-use crate::error::{Place, Result};
+use crate::error::{ErrorLocation, Result};
 use crate::fs::SimFs;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::store::Store;
@@ -25,9 +25,9 @@ pub fn swarm_record(message: &[u8], key: Option<&SecretKey>) -> Result<SecretByt
 #[must_use]
 pub fn swarm_objects(snapshot: &[u8], requests: &[&[u8]]) -> (Objects, Vec<Finding>) {
     let (mut objects, mut findings) = (Objects::default(), Findings::default());
-    objects.load(snapshot, &Place::default(), &mut findings);
+    objects.load(snapshot, &ErrorLocation::default(), &mut findings);
     for request in requests {
-        objects.apply(request, &Place::default(), &mut findings);
+        objects.apply(request, &ErrorLocation::default(), &mut findings);
     }
     (objects, findings.finish())
 }

@@ -107,7 +107,7 @@ pub mod time;
 mod wal;
 mod wire;
 
-pub use error::{Error, ErrorKind, KeyTextFault, Misuse, Place, RecoveryFault, Result};
+pub use error::{Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result};
 pub use key::{
     Costs, DekId, Identity, LockRecord, Passphrase, Protection, Reason, RecoveryKey, Rekey,
     UnlockKey,

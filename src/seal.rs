@@ -96,8 +96,8 @@ fn named(format: u8, sealed: &[u8]) -> Result<DekId> {
         Some([found, ..]) if (0x01..=0x07).contains(found) => {
             Err(Error::unsupported("sealed format", format_args!("0x{found:02x}")))
         }
-        Some(_) => Err(Error::damaged("the data is not in the expected sealed format")),
-        None => Err(Error::damaged("the sealed data is too short")),
+        Some(_) => Err(Error::corrupted("the data is not in the expected sealed format")),
+        None => Err(Error::corrupted("the sealed data is too short")),
     }
 }
 

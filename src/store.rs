@@ -127,10 +127,10 @@ pub use accept::Accept;
 pub use anchor::StoreAnchor;
 pub use change::Change;
 pub use cursor::Cursor;
-pub use inspect::{FileReport, FrameReport, StoreFileKind, StoreInspection, Verdict};
+pub use inspect::{Condition, FileReport, FrameReport, StoreFileKind, StoreInspection};
 pub use options::{Options, VerifyProgress};
 pub use queue::{Queued, Written};
-pub use replay::Damage;
+pub use replay::Corruption;
 pub use rotation::{Rotation, RotationStep};
 pub use snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
 pub use stats::{DekStats, StoreStats};
@@ -172,7 +172,7 @@ struct Inner {
     cells: Cells,
     streams: Streams,
     segment_size: u64,
-    damages: Vec<Damage>,
+    corruptions: Vec<Corruption>,
     /// Held by everything that syncs a segment.
     synced: Mutex<Synced>,
     writer: Mutex<LogWriter>,
@@ -259,8 +259,8 @@ impl Store {
 
     /// Returns the corruption that was skipped when the store was opened, and its location.
     #[must_use]
-    pub fn damages(&self) -> &[Damage] {
-        &self.inner.damages
+    pub fn corruptions(&self) -> &[Corruption] {
+        &self.inner.corruptions
     }
 
     /// Returns activity counters since the store was opened.

@@ -34,7 +34,7 @@ pub(crate) fn encode<T: Wire>(version: u8, value: &T, capacity: usize) -> Secret
 
 /// Decodes the output of [`encode`]; `what` names it in errors.
 pub(crate) fn decode<T: Wire>(what: &'static str, version: u8, bytes: &[u8]) -> Result<T> {
-    let (&found, rest) = bytes.split_first().ok_or(Error::damaged(what))?;
+    let (&found, rest) = bytes.split_first().ok_or(Error::corrupted(what))?;
     if found != version {
         return Err(Error::unsupported(what, found));
     }
@@ -52,7 +52,7 @@ pub(crate) struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     pub(crate) fn damaged(&self) -> Error {
-        Error::damaged(self.what)
+        Error::corrupted(self.what)
     }
 
     #[inline]

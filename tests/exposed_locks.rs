@@ -324,7 +324,7 @@ fn a_lock_record_with_a_flipped_bit_locks_nobody_out() {
             flipped[bit / 8] ^= 1 << (bit % 8);
             let decoded = LockRecord::decode(&flipped);
             assert!(
-                matches!(decoded, Err(Error::Damaged { .. } | Error::Unsupported { .. })),
+                matches!(decoded, Err(Error::Corrupted { .. } | Error::Unsupported { .. })),
                 "bit {bit}"
             );
         }
@@ -341,7 +341,7 @@ fn no_version_leaves_no_room_for_the_next() {
     }
     keyring.reconcile(&LockRecord::locked(1 << 32, &key(2))).unwrap();
     let far = LockRecord::locked(u64::MAX, &key(2)).encode();
-    assert!(matches!(LockRecord::decode(far.expose()), Err(Error::Damaged { .. })));
+    assert!(matches!(LockRecord::decode(far.expose()), Err(Error::Corrupted { .. })));
     let joins = Keyring::create(
         place(&SimFs::new()),
         &me(),

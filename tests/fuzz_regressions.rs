@@ -24,7 +24,7 @@ fn inspect_error(lines: &str) -> Error {
 #[test]
 fn an_error_does_not_repeat_a_key_file() {
     let error = inspect_error(&format!("nodeseal-keys {}\n", "\u{1b}[2J".repeat(1000)));
-    assert!(matches!(error, Error::Damaged { .. }), "{error:?}");
+    assert!(matches!(error, Error::Corrupted { .. }), "{error:?}");
     let error = inspect_error("nodeseal-keys 2\nanything else\n");
     assert!(matches!(error, Error::Unsupported { ref found, .. } if found == "2"), "{error:?}");
 }

@@ -81,7 +81,7 @@ impl Waiting {
         let outcome = self.replica.apply(view.applied() + 1, command.expose()).expect("applied");
         self.answer();
         let taken = begun.elapsed();
-        assert_eq!(outcome.woken.len(), self.nodes.len(), "every node is woken");
+        assert_eq!(outcome.to_notify.len(), self.nodes.len(), "every node is notified");
         taken
     }
 

@@ -201,7 +201,7 @@ impl World {
         let seen = Some(Position::new(Incarnation::default(), index - 1));
         let mut shown = NodeProgress::default();
         (shown.seen, shown.holds) = (seen, true);
-        for node in &outcome.woken {
+        for node in &outcome.to_notify {
             black_box(self.cluster.dispatch(node, &shown).expect("a node"));
         }
         outcome.result.expect("done");

@@ -35,7 +35,7 @@ use nodeseal::fs::{File, Fs, Lock};
 use nodeseal::keyring::Keyspace;
 use nodeseal::seal::{Cells, Era, InFlight, Log, LogId, LogState, SealedCell};
 use nodeseal::secret::SecretBytes;
-use nodeseal::{Error, Keyring, Place, Result};
+use nodeseal::{Error, ErrorLocation, Keyring, Result};
 
 mod batch;
 
@@ -120,8 +120,8 @@ impl PlainLog {
         file.write_all_at(&bytes, self.end).map_err(|e| failed("write", &self.path, e))?;
         file.sync_data().map_err(|e| failed("sync", &self.path, e))?;
         self.still_ends_with(cell.bytes(), self.end + wide(bytes.len()))?;
-        let place = if state.sequence.is_multiple_of(2) { 0 } else { wide(SECTOR) };
-        file.write_all_at(mark.bytes(), place).map_err(|e| failed("write", &self.path, e))?;
+        let offset = if state.sequence.is_multiple_of(2) { 0 } else { wide(SECTOR) };
+        file.write_all_at(mark.bytes(), offset).map_err(|e| failed("write", &self.path, e))?;
 
         // Only now may the entries be acknowledged, and the DEK be dropped by a later sweep.
         self.end += wide(bytes.len());
@@ -245,8 +245,8 @@ impl PlainLog {
     fn replace(&mut self, batches: &[u8], state: LogState) -> Result<()> {
         let mark = self.mark(state.sequence)?;
         let mut bytes = vec![0; HEAD];
-        for place in bytes.chunks_exact_mut(SECTOR) {
-            place[..mark.bytes().len()].copy_from_slice(mark.bytes());
+        for sector in bytes.chunks_exact_mut(SECTOR) {
+            sector[..mark.bytes().len()].copy_from_slice(mark.bytes());
         }
         bytes.extend_from_slice(batches);
 
@@ -302,9 +302,9 @@ impl PlainLog {
     }
 
     fn damaged(&self, what: &'static str, offset: usize) -> Error {
-        let mut place = Place::default();
-        (place.file, place.offset) = (Some(self.path.clone()), Some(wide(offset)));
-        Error::Damaged { what, place }
+        let mut location = ErrorLocation::default();
+        (location.file, location.offset) = (Some(self.path.clone()), Some(wide(offset)));
+        Error::Corrupted { what, location }
     }
 }
 

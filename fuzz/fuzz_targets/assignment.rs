@@ -14,7 +14,7 @@ use nodeseal_fuzz::split_mode;
 fn known(error: &Error) -> bool {
     matches!(
         error,
-        Error::Damaged { .. }
+        Error::Corrupted { .. }
             | Error::Unsupported { .. }
             | Error::Unauthentic
             | Error::OutOfOrder { .. }

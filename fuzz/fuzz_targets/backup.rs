@@ -20,7 +20,7 @@ fuzz_target!(|data: &[u8]| {
         // Anyone can make one that is not locked.
         Err(Error::ExpectedLocked) => {}
         Err(error) => assert!(
-            matches!(error.kind(), ErrorKind::Damaged | ErrorKind::Unsupported | ErrorKind::Key),
+            matches!(error.kind(), ErrorKind::Corrupted | ErrorKind::Unsupported | ErrorKind::Key),
             "{error}"
         ),
     }

@@ -44,14 +44,14 @@ fuzz_target!(|data: &[u8]| {
                 let seen = Some(Position::new(incarnation, index - 1));
                 let mut shown = NodeProgress::default();
                 (shown.seen, shown.holds) = (seen, true);
-                for node in &outcome.woken {
+                for node in &outcome.to_notify {
                     // More may have changed than a node's memory holds.
                     let dispatch = cluster.dispatch(node, &shown).expect("a node");
                     assert!(!dispatch.is_empty() || dispatch.scope() == Scope::Complete);
                 }
             }
             Err(error) => {
-                assert!(matches!(error, Error::Damaged { .. } | Error::Unsupported { .. }));
+                assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
             }
         }
     }

@@ -13,7 +13,7 @@ fuzz_target!(|data: &[u8]| {
     let mut cluster = match Cluster::decode(data) {
         Ok(cluster) => cluster,
         Err(error) => {
-            assert!(matches!(error, Error::Damaged { .. } | Error::Unsupported { .. }));
+            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
             return;
         }
     };
@@ -30,7 +30,7 @@ fuzz_target!(|data: &[u8]| {
             let again = Cluster::decode(bytes.expose()).expect("a state");
             assert_eq!(again.encode().expose(), bytes.expose());
         } else {
-            assert!(outcome.woken.is_empty());
+            assert!(outcome.to_notify.is_empty());
         }
     };
     drop(cluster.reseal(now, "", &Ignore));

@@ -20,7 +20,7 @@ fuzz_target!(|data: &[u8]| {
     let keyring = match fixed::open(location.clone()) {
         Ok(keyring) => keyring,
         Err(error) => {
-            assert!(matches!(error, Error::Damaged { .. } | Error::Unsupported { .. }));
+            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
             return;
         }
     };

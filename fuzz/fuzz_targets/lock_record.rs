@@ -11,7 +11,7 @@ fuzz_target!(|data: &[u8]| {
             assert!(record.is_locked() || record.unlock_key().is_none());
         }
         Err(error) => {
-            assert!(matches!(error, Error::Damaged { .. } | Error::Unsupported { .. }));
+            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
         }
     }
 });

@@ -34,7 +34,7 @@ fuzz_target!(|plain: &[u8]| {
             assert!(expected > epoch(&written));
         }
         Err(error) => {
-            assert!(matches!(error, Error::Damaged { .. } | Error::Unsupported { .. }));
+            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
             assert!(!well_formed(plain));
         }
     }

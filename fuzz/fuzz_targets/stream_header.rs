@@ -42,7 +42,7 @@ fuzz_target!(|data: &[u8]| {
             assert!(matches!(reader.verify(), Err(Error::Unauthentic)));
         }
         Err(error) => {
-            assert!(matches!(error, Error::Damaged { .. } | Error::Unsupported { .. }));
+            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
             assert_eq!(fits, None);
         }
     }

@@ -183,7 +183,7 @@ impl Manager {
         self.disk.write_file(path, &bytes).expect("a plain file");
         let directory = self.directory();
         let report = match directory.salvage(COPY, &[]).and_then(Plan::apply) {
-            Err(Error::Damaged { .. }) => return,
+            Err(Error::Corrupted { .. }) => return,
             report => report.expect("no fault is injected"),
         };
         let copy = open(&self.disk, COPY, self.unlock().0);

@@ -77,7 +77,7 @@ fn check(text: &[u8]) -> Option<NodeKeys> {
     let file = match KeyFile::parse(text) {
         Ok(file) => file,
         Err(error) => {
-            assert!(matches!(error, Error::Damaged { .. }), "{error}");
+            assert!(matches!(error, Error::Corrupted { .. }), "{error}");
             return None;
         }
     };
@@ -103,7 +103,7 @@ fn check(text: &[u8]) -> Option<NodeKeys> {
             assert!(!file.locked() || !clear(DekSlot::Current) && !clear(DekSlot::Pending));
             Some(keys)
         }
-        Err(Error::WrongKey | Error::Damaged { .. } | Error::Unsupported { .. }) => None,
+        Err(Error::WrongKey | Error::Corrupted { .. } | Error::Unsupported { .. }) => None,
         Err(other) => panic!("{other}"),
     }
 }

@@ -12,6 +12,6 @@ fuzz_target!(|data: &[u8]| match Manifest::parse(data) {
         assert!(manifest.records() <= lines as u64);
     }
     Err(error) => {
-        assert!(matches!(error, Error::Damaged { .. } | Error::Unsupported { .. }));
+        assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
     }
 });

@@ -41,9 +41,9 @@ impl AuditAnchor {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if the input is not 48 bytes long.
+    /// Fails with [`Error::Corrupted`] if the input is not 48 bytes long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
-        let damaged = || Error::damaged("the audit anchor is not 48 bytes long");
+        let damaged = || Error::corrupted("the audit anchor is not 48 bytes long");
         let (numbers, chain) = bytes.split_first_chunk::<16>().ok_or_else(damaged)?;
         let [file, lines] =
             [0, 8].map(|at| u64::from_le_bytes(core::array::from_fn(|n| numbers[at + n])));

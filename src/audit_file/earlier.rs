@@ -84,10 +84,10 @@ pub(super) fn check(
         }
         if sha256(&digest) != next.sha256 {
             let what = "an earlier audit file was altered, truncated or replaced";
-            return Err(Error::damaged(what).in_file(&path_of));
+            return Err(Error::corrupted(what).in_file(&path_of));
         }
         if sought.is_some() {
-            return Err(Error::damaged(ANOTHER).in_file(&path_of));
+            return Err(Error::corrupted(ANOTHER).in_file(&path_of));
         }
     }
     Ok(found)

@@ -62,7 +62,7 @@ impl End {
         });
         let latest = marks.into_iter().flatten().max_by_key(AuditAnchor::place);
         let what = "the audit file's end mark was altered, or is under another key";
-        latest.ok_or_else(|| Error::damaged(what).in_file(&path))
+        latest.ok_or_else(|| Error::corrupted(what).in_file(&path))
     }
 
     pub(super) fn write(&mut self, at: &AuditAnchor) -> Result<()> {

@@ -38,10 +38,10 @@ impl AuditKey {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if the input is not 32 bytes long.
+    /// Fails with [`Error::Corrupted`] if the input is not 32 bytes long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         let bytes: &[u8; 32] =
-            bytes.try_into().map_err(|_| Error::damaged("the audit key is not 32 bytes long"))?;
+            bytes.try_into().map_err(|_| Error::corrupted("the audit key is not 32 bytes long"))?;
         Ok(Self(SecretKey::init(|key| key.copy_from_slice(bytes))))
     }
 

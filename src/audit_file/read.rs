@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::line::{self, Before, Line, MAX_LINE};
 use super::{AuditAnchor, Tail};
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::{File, Fs};
 use crate::secret::SecretKey;
 
@@ -112,7 +112,10 @@ fn altered(path: &Path, tail: &Tail, line: Option<&[u8]>, keyed: bool) -> Error 
 /// Returns a corruption error for the line after `tail`.
 fn damaged(what: &'static str, path: &Path, tail: &Tail) -> Error {
     let (offset, index) = (Some(tail.len), Some(tail.at.lines + 1));
-    Error::Damaged { what, place: Place { file: Some(path.to_owned()), offset, index } }
+    Error::Corrupted {
+        what,
+        location: ErrorLocation { file: Some(path.to_owned()), offset, index },
+    }
 }
 
 pub(super) struct Reader<'a> {

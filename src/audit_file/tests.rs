@@ -57,7 +57,7 @@ fn bytes(disk: &SimFs, path: &Path) -> Vec<u8> {
 /// The line at which a check fails.
 fn bad_line(disk: &SimFs) -> u64 {
     match check(disk, None) {
-        Err(Error::Damaged { place, .. }) => place.index.unwrap(),
+        Err(Error::Corrupted { location, .. }) => location.index.unwrap(),
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("not found out"),
     }
@@ -176,7 +176,7 @@ fn what_is_put_back_with_its_end_mark_shows_by_the_anchor() {
     let other = SimFs::new();
     let sink = create(&other);
     (4..=6).for_each(|n| sink.record(&event(n)).unwrap());
-    assert!(matches!(check(&other, Some(&anchor)), Err(Error::Damaged { .. })));
+    assert!(matches!(check(&other, Some(&anchor)), Err(Error::Corrupted { .. })));
     let at_end = disk.remove(&end_mark::path(&log()));
     at_end.unwrap();
     assert!(matches!(check(&disk, None), Err(Error::Missing(_))));

@@ -29,7 +29,7 @@ struct Applier<'a> {
     index: u64,
     at: Time,
     by: String,
-    woken: BTreeSet<NodeId>,
+    to_notify: BTreeSet<NodeId>,
     events: Vec<Event>,
 }
 
@@ -41,23 +41,23 @@ impl Cluster {
     pub fn apply(&mut self, index: u64, mut command: Command) -> Outcome {
         if index <= self.applied {
             let result = Err(Refusal::Applied { last: self.applied });
-            return Outcome { index, result, woken: Vec::new(), events: Vec::new() };
+            return Outcome { index, result, to_notify: Vec::new(), events: Vec::new() };
         }
         self.applied = index;
         let fits = command.check();
         let (at, by) = (command.at, command.take_by());
         let mut step =
-            Applier { state: self, index, at, by, woken: BTreeSet::new(), events: Vec::new() };
+            Applier { state: self, index, at, by, to_notify: BTreeSet::new(), events: Vec::new() };
         let result = fits.and_then(|()| step.request(command.request));
         if let Err(refusal) = &result {
-            debug_assert!(step.events.is_empty() && step.woken.is_empty());
+            debug_assert!(step.events.is_empty() && step.to_notify.is_empty());
             step.event(Action::Refused).detail = Some(refusal.to_string());
         }
-        let Applier { woken, events, .. } = step;
+        let Applier { to_notify, events, .. } = step;
         let refused = u64::from(result.is_err());
         self.counters.applied += 1;
         self.counters.refused += refused;
-        Outcome { index, result, woken: woken.into_iter().collect(), events }
+        Outcome { index, result, to_notify: to_notify.into_iter().collect(), events }
     }
 }
 

@@ -192,7 +192,7 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if the file is unfinished or not a backup, [`Error::Unsupported`] for a newer
+    /// Fails with [`Error::Corrupted`] if the file is unfinished or not a backup, [`Error::Unsupported`] for a newer
     /// version, [`Error::Missing`] or [`Error::Io`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
         Self::open_on(&RealFs, path.as_ref())
@@ -255,7 +255,7 @@ impl Backup {
     ///
     /// - [`Error::ExpectedLocked`] if the backup is not locked, because anyone could have written it.
     /// - [`Error::WrongKey`] if the key does not open it.
-    /// - [`Error::Unauthentic`] or [`Error::Damaged`] if the key is correct but the file was altered or truncated.
+    /// - [`Error::Unauthentic`] or [`Error::Corrupted`] if the key is correct but the file was altered or truncated.
     pub fn unlock(self, key: &(impl Credential + ?Sized)) -> Result<Cluster> {
         if matches!(self.keys, Opened::Unlocked(_)) {
             return Err(Error::ExpectedLocked);
@@ -288,7 +288,7 @@ impl Backup {
         let streams = keyring.keyspace(KEYSPACE)?.streams();
         let mut stream = streams.open(STREAM, file)?;
         if stream.info().meta != hash {
-            return Err(Error::damaged("the backup's metadata was altered"));
+            return Err(Error::corrupted("the backup's metadata was altered"));
         }
         let mut state = SecretBytes::new();
         stream.copy_to(&mut state, NonZeroUsize::MIN).map_err(|error| match error {
@@ -327,12 +327,12 @@ fn number(text: &str) -> Result<u64> {
 }
 
 fn malformed() -> Error {
-    Error::damaged("not a valid backup")
+    Error::corrupted("not a valid backup")
 }
 
 fn cut_short(error: io::Error) -> Error {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => Error::damaged("the backup is truncated"),
+        io::ErrorKind::UnexpectedEof => Error::corrupted("the backup is truncated"),
         _ => Error::Stream(error),
     }
 }

@@ -176,11 +176,11 @@ impl Cluster {
 impl Dispatch {
     /// Returns `true` if nothing changed. Payloads that the node still lacks do not count.
     ///
-    /// A manager that serves long polls then waits for [`Outcome::woken`]. If the node reports missing payloads, answer
+    /// A manager that serves long polls then waits for [`Outcome::to_notify`]. If the node reports missing payloads, answer
     /// after a few seconds anyway: each answer includes those that can be opened by then. This avoids both a busy loop
     /// and waiting for a change that may never come.
     ///
-    /// [`Outcome::woken`]: super::Outcome::woken
+    /// [`Outcome::to_notify`]: super::Outcome::to_notify
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let removed = self.tasks_removed.is_empty() && self.secrets_removed.is_empty();

@@ -25,12 +25,12 @@ pub struct Outcome {
     /// Success, or the reason for the refusal. A refused command changes nothing.
     pub result: Result<(), Refusal>,
     /// The nodes to notify because their assignments changed.
-    pub woken: Vec<NodeId>,
+    pub to_notify: Vec<NodeId>,
     /// The events for the audit sink. Replaying the command produces the same events, recognizable by their index.
     pub events: Vec<Event>,
 }
 
-record!(Outcome { index, result, woken, events });
+record!(Outcome { index, result, to_notify, events });
 
 impl Outcome {
     /// Encodes the outcome.
@@ -43,7 +43,7 @@ impl Outcome {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or
+    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) for malformed input, or
     /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("an outcome", FORMAT, bytes)

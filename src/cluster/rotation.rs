@@ -94,7 +94,7 @@ impl Cluster {
         let (mut step, mut bytes) = (Vec::new(), 0);
         for (key, (secret, number)) in left.take(MAX_RESEALED) {
             let version = self.secrets.get(secret).and_then(|s| s.versions.get(number));
-            let payload = version.ok_or(Error::damaged("a payload is missing"))?.payload.clone();
+            let payload = version.ok_or(Error::corrupted("a payload is missing"))?.payload.clone();
             bytes += payload.sealed_len();
             step.push(Stale { key: key.clone(), secret: secret.clone(), number: *number, payload });
             if bytes >= STEP_BYTES {

@@ -43,7 +43,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`](crate::Error::Damaged) for malformed input, or if the objects contradict each
+    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) for malformed input, or if the objects contradict each
     /// other, or [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("the cluster's state", FORMAT, bytes)

@@ -102,7 +102,7 @@ impl Bench {
         let before = self.cluster.encode();
         let outcome = self.ask(request);
         // Only the index changed, no node is notified, and the refusal was reported.
-        assert!(outcome.woken.is_empty());
+        assert!(outcome.to_notify.is_empty());
         let actions: Vec<_> = outcome.events.iter().map(|event| event.action).collect();
         assert_eq!(actions, [Action::Refused]);
         let mut again = Cluster::decode(before.expose()).unwrap();

@@ -52,7 +52,7 @@ impl Sender {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Random`] if the system's generator fails, or with [`Error::Damaged`] if nothing can be
+    /// Fails with [`Error::Random`] if the system's generator fails, or with [`Error::Corrupted`] if nothing can be
     /// sealed to `recipient`.
     pub(crate) fn new(
         recipient: &[u8; PUBLIC_LEN],
@@ -108,7 +108,7 @@ impl Receiver {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] for a share that no honest sender makes.
+    /// Fails with [`Error::Corrupted`] for a share that no honest sender makes.
     pub(crate) fn new(
         key: &SecretKey,
         share: &[u8; SHARE_LEN],
@@ -123,7 +123,7 @@ impl Receiver {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Unauthentic`], or [`Error::Damaged`] for less than 16 bytes.
+    /// Fails with [`Error::Unauthentic`], or [`Error::Corrupted`] for less than 16 bytes.
     pub(crate) fn open<'a>(&mut self, aad: &[u8], message: &'a mut [u8]) -> Result<&'a mut [u8]> {
         let (body, tag) = split(message)?;
         let (nonce, tag) = (self.0.nonce(), Tag::from(*tag));
@@ -210,7 +210,7 @@ const fn suite(kem: u16) -> [u8; 10] {
 }
 
 fn split(message: &mut [u8]) -> Result<(&mut [u8], &mut [u8; TAG_LEN])> {
-    message.split_last_chunk_mut().ok_or(Error::damaged("a sealed message is too short"))
+    message.split_last_chunk_mut().ok_or(Error::corrupted("a sealed message is too short"))
 }
 
 #[cfg(test)]

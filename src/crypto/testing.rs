@@ -108,7 +108,7 @@ pub(crate) fn run<S: Sealer>(sealer: &S, other: &S) {
         for cut in 0..sealed.len() {
             match refused(sealer, &sealed[..cut]) {
                 Error::Unauthentic => assert!(cut >= S::OVERHEAD),
-                Error::Damaged { .. } => assert!(cut < S::OVERHEAD),
+                Error::Corrupted { .. } => assert!(cut < S::OVERHEAD),
                 error => panic!("{error}"),
             }
         }

@@ -22,7 +22,7 @@ pub(crate) fn shared(scalar: &SecretKey, point: &[u8; POINT_LEN]) -> Result<Secr
             let secret = StaticSecret::from(*scalar.expose());
             let shared = secret.diffie_hellman(&PublicKey::from(*point));
             if !verdict::public(shared.was_contributory()) {
-                return Err(Error::damaged("a public key of low order"));
+                return Err(Error::corrupted("a public key of low order"));
             }
             bytes.copy_from_slice(shared.as_bytes());
             Ok(())

@@ -144,7 +144,7 @@ fn length(bytes: &[u8]) -> u64 {
 }
 
 fn split(message: &mut [u8]) -> Result<(&mut [u8; OVERHEAD], &mut [u8])> {
-    message.split_first_chunk_mut().ok_or(Error::damaged("a sealed message is too short"))
+    message.split_first_chunk_mut().ok_or(Error::corrupted("a sealed message is too short"))
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub(crate) fn public(key: &SecretKey) -> Public {
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Damaged`] if it is not the encoding of an ML-KEM key and a point of X25519 that is not of low
+/// Fails with [`Error::Corrupted`] if it is not the encoding of an ML-KEM key and a point of X25519 that is not of low
 /// order.
 pub(crate) fn check(public: &[u8; PUBLIC_LEN]) -> Result<()> {
     parse(public).map(drop)
@@ -77,7 +77,7 @@ pub(crate) fn encapsulate(
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Damaged`] if the share's point of X25519 is of low order.
+/// Fails with [`Error::Corrupted`] if the share's point of X25519 is of low order.
 pub(crate) fn decapsulate(key: &SecretKey, share: &[u8; SHARE_LEN]) -> Result<SecretKey> {
     SecretKey::try_init(|secret| {
         // An error is made after the wiping: moved out of there, its unused bytes would take along what
@@ -90,7 +90,7 @@ pub(crate) fn decapsulate(key: &SecretKey, share: &[u8; SHARE_LEN]) -> Result<Se
                 true
             })
         });
-        if contributory { Ok(()) } else { Err(Error::damaged("a share of low order")) }
+        if contributory { Ok(()) } else { Err(Error::corrupted("a share of low order")) }
     })
 }
 
@@ -103,7 +103,7 @@ fn parse(public: &[u8; PUBLIC_LEN]) -> Result<EncapsulationKey> {
 }
 
 fn malformed() -> Error {
-    Error::damaged("not an X-Wing public key")
+    Error::corrupted("not an X-Wing public key")
 }
 
 #[cfg(test)]

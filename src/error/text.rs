@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::{Error, KeyTextFault, Misuse, Place, RecoveryFault};
+use super::{Error, ErrorLocation, KeyTextFault, Misuse, RecoveryFault};
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -18,7 +18,7 @@ impl fmt::Display for Error {
             Self::KeyText(fault) => write!(f, "not an unlock key: {fault}"),
             Self::Recovery(fault) => fault.fmt(f),
             Self::Unauthentic => f.write_str("the data does not authenticate"),
-            Self::Damaged { what, place } => write!(f, "corrupted: {what}{place}"),
+            Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
             Self::RolledBack { what, found, expected } => {
                 write!(f, "rolled back: the {what} is at {found}, it was at {expected}")
             }
@@ -75,7 +75,7 @@ impl fmt::Display for Error {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ErrorLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(file) = &self.file {
             write!(f, " in {}", file.display())?;

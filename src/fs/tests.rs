@@ -14,7 +14,7 @@ fn a_file_is_read_up_to_the_limit() {
     disk.write_file(path, b"0123456789").unwrap();
     assert_eq!(read(&disk, path, 10).unwrap(), b"0123456789");
     match read(&disk, path, 9) {
-        Err(Error::Damaged { place, .. }) => assert_eq!(place.file.as_deref(), Some(path)),
+        Err(Error::Corrupted { location, .. }) => assert_eq!(location.file.as_deref(), Some(path)),
         other => panic!("{other:?}"),
     }
 }
@@ -28,7 +28,7 @@ fn what_is_allocated_is_the_files_length_and_not_the_limit() {
     // A length that cannot be held is refused before anything is allocated for it.
     let huge = disk.open_write(Path::new("keys")).unwrap();
     huge.set_len(1 << 62).unwrap();
-    assert!(matches!(read(&disk, Path::new("keys"), 100), Err(Error::Damaged { .. })));
+    assert!(matches!(read(&disk, Path::new("keys"), 100), Err(Error::Corrupted { .. })));
 }
 
 #[test]

@@ -18,10 +18,9 @@ const COPIED: usize = 64 << 10;
 pub(crate) fn read(fs: &dyn Fs, path: &Path, limit: usize) -> Result<Vec<u8>> {
     let file = fs.at(path).open_read()?;
     let len = file.at(path).len()?;
-    let len = usize::try_from(len)
-        .ok()
-        .filter(|len| *len <= limit)
-        .ok_or_else(|| Error::damaged("the file is larger than its format allows").in_file(path))?;
+    let len = usize::try_from(len).ok().filter(|len| *len <= limit).ok_or_else(|| {
+        Error::corrupted("the file is larger than its format allows").in_file(path)
+    })?;
     let mut bytes = Zeroizing::new(vec![0; len]);
     let mut offset = 0;
     let mut rest = bytes.as_mut_slice();

@@ -55,10 +55,10 @@ impl NodeKey {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] for any other length.
+    /// Fails with [`Error::Corrupted`] for any other length.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         let bytes: &[u8; KEY_LEN] =
-            bytes.try_into().map_err(|_| Error::damaged("a node key is not 32 bytes"))?;
+            bytes.try_into().map_err(|_| Error::corrupted("a node key is not 32 bytes"))?;
         Ok(Self(SecretKey::init(|key| key.copy_from_slice(bytes))))
     }
 
@@ -122,7 +122,7 @@ impl NodeCard {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] for malformed bytes, or a public key to which nothing can be sealed.
+    /// Fails with [`Error::Corrupted`] for malformed bytes, or a public key to which nothing can be sealed.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         Ok(Self(Arc::new(Card::read(bytes)?)))
     }
@@ -131,7 +131,7 @@ impl NodeCard {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Random`] if the system's generator fails, or with [`Error::Damaged`] if nothing can be
+    /// Fails with [`Error::Random`] if the system's generator fails, or with [`Error::Corrupted`] if nothing can be
     /// sealed to the card.
     pub fn outbox(&self, node: &Identity, session: [u8; 16]) -> Result<Outbox> {
         Outbox::new(&self.0, node, session)

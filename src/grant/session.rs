@@ -115,7 +115,7 @@ impl Inbox {
     ///
     /// - [`Error::OutOfOrder`] if an assignment was lost or repeated.
     /// - [`Error::Unauthentic`] if it was altered, or sealed for another session, node or cluster.
-    /// - [`Error::Damaged`] or [`Error::Unsupported`] if it is not an assignment of this version.
+    /// - [`Error::Corrupted`] or [`Error::Unsupported`] if it is not an assignment of this version.
     pub fn open(&mut self, sealed: &[u8]) -> Result<Assignment> {
         self.key.check()?;
         let (number, rest) = sealed.split_first_chunk().ok_or_else(short)?;
@@ -163,7 +163,7 @@ fn info(node: &Identity, session: &[u8; 16]) -> Vec<u8> {
 }
 
 fn short() -> Error {
-    Error::damaged("a sealed assignment is too short")
+    Error::corrupted("a sealed assignment is too short")
 }
 
 #[cfg(test)]

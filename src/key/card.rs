@@ -55,7 +55,7 @@ impl Card {
 
     /// Decodes the output of [`Card::put`]. The recipient's public key is validated.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self> {
-        let form = || Error::damaged("not a card");
+        let form = || Error::corrupted("not a card");
         let (recipient, auth) = bytes.split_first_chunk::<PUBLIC_LEN>().ok_or_else(form)?;
         let auth: &[u8; KEY_LEN] = auth.try_into().map_err(|_| form())?;
         xwing::check(recipient)?;

@@ -5,7 +5,7 @@
 //! that write fails.
 //!
 //! A rotation activates a new DEK immediately. The previous one starts retiring, and is dropped once nothing references
-//! it. [`Transition::settle`] enforces the invariants of every state.
+//! it. [`Transition::enforce_invariants`] enforces the invariants of every state.
 
 use std::collections::BTreeMap;
 
@@ -147,7 +147,7 @@ pub(crate) enum KeyEvent<'a> {
     /// An attachment was removed.
     Detached(&'a str),
     /// Only enforces the invariants.
-    Settle,
+    Normalize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -312,7 +312,7 @@ impl Lifecycle {
                 turn.next.attachments.remove(name);
                 Reconciled::Applied
             }
-            KeyEvent::Settle => Reconciled::Unchanged,
+            KeyEvent::Normalize => Reconciled::Unchanged,
         };
         turn.enforce_invariants()?;
         Ok(Successor { next: turn.next, effects: turn.effects, reconciled })

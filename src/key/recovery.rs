@@ -148,13 +148,13 @@ impl RecoveryCard {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] for malformed bytes or a wrong check.
+    /// Fails with [`Error::Corrupted`] for malformed bytes or a wrong check.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self> {
         match bytes.split_last_chunk::<32>() {
             Some((card, found)) if verdict::public(check(card).ct_eq(found).into()) => {
                 Ok(Self(Arc::new(Card::read(card)?)))
             }
-            _ => Err(Error::damaged("not the card of a recovery key")),
+            _ => Err(Error::corrupted("not the card of a recovery key")),
         }
     }
 

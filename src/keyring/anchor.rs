@@ -171,7 +171,7 @@ impl FileAnchor {
             let epoch: u64 = text.strip_prefix(FORMAT)?.strip_suffix('\n')?.parse().ok()?;
             (format!("{FORMAT}{epoch}\n") == text).then_some(epoch)
         });
-        epoch.ok_or_else(|| Error::damaged("not an anchor").in_file(&self.path))
+        epoch.ok_or_else(|| Error::corrupted("not an anchor").in_file(&self.path))
     }
 }
 

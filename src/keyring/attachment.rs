@@ -49,7 +49,7 @@ impl Keyring {
                 let old = set.attachments.get(name);
                 let was_secret = set.lifecycle.attachments.contains_key(name);
                 if was_secret == secret && old.is_some_and(|old| old.expose().ct_eq(bytes).into()) {
-                    return Ok((KeyEvent::Settle, Edits::default()));
+                    return Ok((KeyEvent::Normalize, Edits::default()));
                 }
                 let edit = Edits::edit(|set| {
                     set.attachments.insert(key, value);
@@ -73,7 +73,7 @@ impl Keyring {
         self.shared.drive(|set| {
             same = are_same(set.attachments.get(name).map(|bytes| bytes.expose()), before);
             if !same {
-                return Ok((KeyEvent::Settle, Edits::default()));
+                return Ok((KeyEvent::Normalize, Edits::default()));
             }
             if let Some(bytes) = after {
                 let others = set.attachments.iter().filter(|(other, _)| *other != name);
@@ -109,7 +109,7 @@ impl Keyring {
         self.shared.drive(|set| {
             found = set.attachments.contains_key(name);
             if !found {
-                return Ok((KeyEvent::Settle, Edits::default()));
+                return Ok((KeyEvent::Normalize, Edits::default()));
             }
             let key = name.to_owned();
             let edit = Edits::edit(move |set| {

@@ -47,7 +47,7 @@ impl KeyFile {
     pub(super) fn set(&self, file_key: &SecretKey) -> Result<KeySet> {
         let commit = commitment(file_key).ct_eq(&self.header.commit);
         if !verdict::public(commit.into()) {
-            return Err(Error::damaged("the key file commits to another file key"));
+            return Err(Error::corrupted("the key file commits to another file key"));
         }
         let header = self.header.encode();
         let mut sealed = SecretBytes::from(self.sealed.as_slice());
@@ -55,7 +55,7 @@ impl KeyFile {
         let set = KeySet::decode(opened, self.header.kek_version, |cards| self.slots(cards))?;
         let clear = matches!(self.header.slots, Slots::Clear(_));
         if clear != (set.lifecycle.mode == Mode::Clear) {
-            return Err(Error::damaged("the key set does not match its slots"));
+            return Err(Error::corrupted("the key set does not match its slots"));
         }
         Ok(set)
     }
@@ -80,7 +80,7 @@ impl KeyFile {
         ids.sort_unstable();
         ids.dedup();
         if ids.len() != cards.len() || known.len() != cards.len() || !fit {
-            return Err(Error::damaged("the key set does not match its slots"));
+            return Err(Error::corrupted("the key set does not match its slots"));
         }
         let slot = |(line, card): (&&super::slot::WrappedSlot, Card)| {
             Arc::new(Slot { head: line.head.clone(), card })

@@ -125,7 +125,7 @@ impl Keyring {
         let replace = |set: &KeySet| {
             let old = set.own_slots().find(|old| old.head.kind == slot.head.kind);
             let Some(old) = old.map(|old| old.head.id) else {
-                return Ok((KeyEvent::Settle, Edits::default()));
+                return Ok((KeyEvent::Normalize, Edits::default()));
             };
             let new = slot.head.id;
             let edit = Edits::edit(move |set| {
@@ -239,7 +239,7 @@ impl Keyring {
             let named = set.own_slots().filter(|slot| which(&set.slot_status(slot)));
             let removed: SlotIds = named.map(|slot| slot.head.id).collect();
             if removed.is_empty() {
-                return Ok((KeyEvent::Settle, Edits::default()));
+                return Ok((KeyEvent::Normalize, Edits::default()));
             }
             let stays = move |slot: &Arc<Slot>| removed.iter().all(|id| id != slot.head.id);
             let opened = |slot: &&Arc<Slot>| set.proven.contains(&slot.head.id);

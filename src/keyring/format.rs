@@ -120,7 +120,7 @@ impl Header {
                 slots.push(parse_slot(slot)?);
             }
             if slots.len() > MAX_SLOTS || too_many(&slots) {
-                return Err(Error::damaged("the key file has too many slots"));
+                return Err(Error::corrupted("the key file has too many slots"));
             }
         }
     }
@@ -141,14 +141,14 @@ impl KeyFile {
 
     pub(super) fn parse(bytes: &SecretBytes) -> Result<Self> {
         if bytes.len() > MAX_FILE {
-            return Err(Error::damaged("the key file is larger than its format allows"));
+            return Err(Error::corrupted("the key file is larger than its format allows"));
         }
         let text = core::str::from_utf8(bytes.expose()).map_err(|_| malformed())?;
         // The checksum comes first: it distinguishes accidental corruption from everything else.
         let above = text.trim_end_matches(|c| c != '\n').trim_end_matches('\n');
         let above = above.rfind('\n').map_or("", |end| &text[..=end]);
         if text[above.len()..] != format!("check {}\n", check(above.as_bytes())) {
-            return Err(Error::damaged("the key file's checksum is wrong"));
+            return Err(Error::corrupted("the key file's checksum is wrong"));
         }
         let mut lines = Lines(above.split('\n'));
         let version: u32 = number(lines.fact(MAGIC)?)?;
@@ -159,10 +159,10 @@ impl KeyFile {
         let sealed = Base64Unpadded::decode_vec(sealed).map_err(|_| malformed())?;
         let encoded = header.encode();
         if encoded.len() > MAX_HEADER {
-            return Err(Error::damaged("the key file's header is larger than its format allows"));
+            return Err(Error::corrupted("the key file's header is larger than its format allows"));
         }
         if Self::encode(&encoded, &sealed).expose() != bytes.expose() {
-            return Err(Error::damaged("the key file is not in its canonical form"));
+            return Err(Error::corrupted("the key file is not in its canonical form"));
         }
         Ok(Self { header, sealed })
     }
@@ -236,7 +236,7 @@ fn parse_costs(text: &str) -> Result<Costs> {
     let mut parts = text.split(',').map(number::<u32>);
     let mut part = || parts.next().unwrap_or_else(|| Err(malformed()));
     let costs = Costs::new(part()?, part()?, part()?)
-        .map_err(|_| Error::damaged("a passphrase slot's costs are out of bounds"))?;
+        .map_err(|_| Error::corrupted("a passphrase slot's costs are out of bounds"))?;
     if parts.next().is_some() { Err(malformed()) } else { Ok(costs) }
 }
 
@@ -250,7 +250,7 @@ fn check(above: &[u8]) -> String {
 }
 
 fn malformed() -> Error {
-    Error::damaged("the key file is malformed")
+    Error::corrupted("the key file is malformed")
 }
 
 fn number<T: FromStr>(text: &str) -> Result<T> {

@@ -58,7 +58,7 @@ impl KeyFileInspection {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Missing`](crate::Error::Missing), [`Error::Damaged`](crate::Error::Damaged),
+    /// Fails with [`Error::Missing`](crate::Error::Missing), [`Error::Corrupted`](crate::Error::Corrupted),
     /// [`Error::Unsupported`](crate::Error::Unsupported), [`Error::Io`](crate::Error::Io).
     pub fn read(path: impl AsRef<Path>) -> Result<Self> {
         Self::read_in(&RealFs::default(), path.as_ref())

@@ -203,7 +203,7 @@ impl Shared {
             // A file rolled back to before this point cannot open the new store, so the other stores need not record
             // the change.
             let unrecorded = registered.owner != Owner::Caller;
-            Ok((KeyEvent::Settle, Edits { unrecorded, ..edit }))
+            Ok((KeyEvent::Normalize, Edits { unrecorded, ..edit }))
         })
         .map(drop)
     }
@@ -256,7 +256,7 @@ impl Keyring {
             let edit = Edits::edit(move |set| {
                 set.keyspaces.remove(&forgotten);
             });
-            self.shared().drive(|_| Ok((KeyEvent::Settle, edit)))?;
+            self.shared().drive(|_| Ok((KeyEvent::Normalize, edit)))?;
         }
         Ok(found)
     }

@@ -94,7 +94,7 @@ impl Keyring {
     ///
     /// - [`Error::Missing`] if there is no key file (it is never created here).
     /// - [`Error::Busy`] if another handle has it open.
-    /// - [`Error::Damaged`].
+    /// - [`Error::Corrupted`].
     /// - [`Error::Unsupported`] for a later version.
     /// - [`Error::OtherIdentity`].
     /// - [`Error::ExpectedLocked`] if it is not locked and `policy` does not allow that.
@@ -210,7 +210,7 @@ impl LockedKeyring {
     /// Returns the locked keyring together with the error:
     ///
     /// - [`Error::WrongKey`] if the credential matches no slot.
-    /// - [`Error::Unauthentic`] or [`Error::Damaged`] if the key is correct but the file was altered.
+    /// - [`Error::Unauthentic`] or [`Error::Corrupted`] if the key is correct but the file was altered.
     /// - [`Error::Unsupported`] if a later version wrote the file.
     /// - [`Error::TooCostly`] if no passphrase slot opened and one was skipped.
     pub fn unlock(self, credential: &(impl Credential + ?Sized)) -> Result<Keyring, UnlockError> {

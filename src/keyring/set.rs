@@ -325,5 +325,5 @@ fn u64_at(bytes: &[u8], at: usize) -> Result<u64> {
 }
 
 fn unreadable() -> Error {
-    Error::damaged("the key set is not well formed")
+    Error::corrupted("the key set is not well formed")
 }

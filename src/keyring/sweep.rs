@@ -64,14 +64,14 @@ impl Sweep {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if it is shorter than nine bytes or not of a sealed format.
+    /// Fails with [`Error::Corrupted`] if it is shorter than nine bytes or not of a sealed format.
     pub fn see(&mut self, sealed: &[u8]) -> Result<()> {
         match sealed.first_chunk::<9>() {
             Some([0x01..=0x03, id @ ..]) => {
                 self.named.entry(DekId::from_bytes(*id)).and_modify(|count| *count += 1);
                 Ok(())
             }
-            _ => Err(Error::damaged("not a sealed record, stream or cell")),
+            _ => Err(Error::corrupted("not a sealed record, stream or cell")),
         }
     }
 

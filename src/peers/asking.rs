@@ -125,7 +125,7 @@ fn open(
     holder: &ShareHolder,
 ) -> Result<SecretKey, WayError> {
     let Reply::Share(mut sealed) = reply else { return Err(WayError::Wrong) };
-    let short = || Error::damaged("the answer of a manager is too short");
+    let short = || Error::corrupted("the answer of a manager is too short");
     let (sent, sealed) =
         sealed.expose_mut().split_first_chunk_mut::<SHARE_LEN>().ok_or_else(short)?;
     let psk = psk(auth);

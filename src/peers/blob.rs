@@ -46,7 +46,7 @@ impl Blob {
         let numbers: BTreeSet<_> = blob.holders.iter().map(|holder| holder.number).collect();
         let differ = numbers.len() == blob.holders.len() && !numbers.contains(&0);
         if blob.holders.len() > HOLDERS || !differ || blob.threshold == 0 {
-            return Err(Error::damaged(WHAT));
+            return Err(Error::corrupted(WHAT));
         }
         Ok(blob)
     }

@@ -130,7 +130,7 @@ impl Cells {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] or [`Error::Unsupported`] if the bytes are not a cell of this version.
+    /// Fails with [`Error::Corrupted`] or [`Error::Unsupported`] if the bytes are not a cell of this version.
     pub fn dek_of(sealed: &[u8]) -> Result<DekId> {
         named(CELL, sealed)
     }

@@ -134,7 +134,7 @@ impl Log {
     ///
     /// - [`Error::UnknownDek`](crate::Error::UnknownDek) if the keyring does not hold its DEK.
     /// - [`Error::Unauthentic`](crate::Error::Unauthentic) if it was altered, or belongs to another location.
-    /// - [`Error::Damaged`](crate::Error::Damaged) and [`Error::Unsupported`](crate::Error::Unsupported) if it is not a
+    /// - [`Error::Corrupted`](crate::Error::Corrupted) and [`Error::Unsupported`](crate::Error::Unsupported) if it is not a
     ///   record of this version.
     ///
     /// On failure, `record` is unchanged.
@@ -194,7 +194,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`](crate::Error::Damaged) or [`Error::Unsupported`](crate::Error::Unsupported) if the
+    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) or [`Error::Unsupported`](crate::Error::Unsupported) if the
     /// bytes are not a record of this version.
     pub fn dek_of(record: &[u8]) -> Result<DekId> {
         named(RECORD, record)

@@ -183,11 +183,11 @@ pub(super) fn open_all(
 /// Splits a sealed record into its head and the rest.
 fn parts(record: &mut [u8]) -> Result<(&Head, &mut [u8])> {
     if record.len().saturating_sub(RECORD_OVERHEAD) > MAX_PLAINTEXT {
-        return Err(Error::damaged("longer than a record can be"));
+        return Err(Error::corrupted("longer than a record can be"));
     }
     match record.split_first_chunk_mut() {
         Some((head, sealed)) if sealed.len() >= TAG_LEN => Ok((head, sealed)),
-        _ => Err(Error::damaged("too short for a record")),
+        _ => Err(Error::corrupted("too short for a record")),
     }
 }
 

@@ -118,7 +118,7 @@ impl fmt::Debug for LogState {
 }
 
 fn decode(plain: &[u8]) -> Result<(LogState, u64)> {
-    let damaged = || Error::damaged("a state cell is malformed");
+    let damaged = || Error::corrupted("a state cell is malformed");
     let (format, rest) = plain.split_first().ok_or_else(damaged)?;
     if *format != FORMAT {
         return Err(Error::unsupported("state cell format", format));

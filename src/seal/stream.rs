@@ -256,7 +256,7 @@ impl Streams {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if the stream is incomplete, or the bytes are not a stream.
+    /// Fails with [`Error::Corrupted`] if the stream is incomplete, or the bytes are not a stream.
     pub fn dek_of(header: &[u8]) -> Result<DekId> {
         named(STREAM, header)
     }
@@ -286,7 +286,7 @@ impl Streams {
 
     fn open_header(&self, name: &str, header: &[u8; STREAM_HEADER_LEN]) -> Result<Header> {
         if header.iter().all(|byte| *byte == 0) {
-            return Err(Error::damaged("the stream was not finished"));
+            return Err(Error::corrupted("the stream was not finished"));
         }
         let dek = self.keyspace.shared().find(named(STREAM, header)?)?;
         let key = key(&self.keyspace, &dek, STREAM);
@@ -326,7 +326,7 @@ impl Header {
     }
 
     fn decode(plain: &[u8]) -> Result<Self> {
-        let damaged = || Error::damaged("a stream header is malformed");
+        let damaged = || Error::corrupted("a stream header is malformed");
         let (key, rest) = plain.split_first_chunk::<KEY_LEN>().ok_or_else(damaged)?;
         let (numbers, rest) = rest.split_first_chunk::<24>().ok_or_else(damaged)?;
         let (chunk_size, rest) = rest.split_first_chunk().ok_or_else(damaged)?;

@@ -19,12 +19,12 @@ pub enum Accept {
     /// the reason. The entries after the snapshot can still be read.
     Snapshot,
     /// Entries are missing, corrupted or swapped. The remaining entries are served, unless a lost
-    /// part of the log may have replaced them. [`Store::damages`](super::Store::damages) lists the
+    /// part of the log may have replaced them. [`Store::corruptions`](super::Store::corruptions) lists the
     /// rest.
     ///
     /// This protects only against accidents. An attacker with write access to the disk can restore
     /// replaced entries, but cannot add any that this node did not seal.
-    Damage,
+    Corruption,
     /// The log and its high-water mark may have been rolled back together: the key file records
     /// later changes. The consequences are the same as for [`Accept::HighWater`].
     Floor,
@@ -37,13 +37,13 @@ pub enum Accept {
 
 impl Accept {
     const ALL: [Self; 5] =
-        [Self::HighWater, Self::Snapshot, Self::Damage, Self::Floor, Self::Fence];
+        [Self::HighWater, Self::Snapshot, Self::Corruption, Self::Floor, Self::Fence];
 
     const fn bit(self) -> u8 {
         match self {
             Self::HighWater => 1,
             Self::Snapshot => 2,
-            Self::Damage => 4,
+            Self::Corruption => 4,
             Self::Floor => 8,
             Self::Fence => 16,
         }

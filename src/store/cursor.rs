@@ -121,7 +121,7 @@ impl Cursor {
     /// - [`Error::Compacted`] if the next entry was purged, and [`Error::Truncated`] if it or an
     ///   entry already read was replaced or truncated. Create a new cursor.
     /// - [`Error::Unauthentic`] if an entry was altered, or comes from another location or node.
-    /// - [`Error::Damaged`], with the location, if an entry cannot be read.
+    /// - [`Error::Corrupted`], with the location, if an entry cannot be read.
     /// - [`Error::Busy`] if the store is read-only and a concurrent writer has replaced the data.
     ///   Reopen the store.
     /// - [`Error::UnknownDek`], [`Error::Io`], or the error from `each`.

@@ -8,8 +8,8 @@ use super::format::{self, Extra, Meta, SnapshotHeader};
 use super::high_water::HighWater;
 use super::names;
 use super::options::{Options, VerifyProgress};
-use super::replay::{self, Damage, Found, Reading};
-use crate::error::{Error, Place, Result};
+use super::replay::{self, Corruption, Found, Reading};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::keyring::Keyspace;
 use crate::seal::{Cells, LogId, LogState, StreamId};
@@ -97,7 +97,7 @@ pub(super) fn look(
     };
     let known = [(reached, Accept::HighWater), (keyspace.floor(), Accept::Floor)];
     let reached = reached.max(keyspace.floor());
-    let accept = options.accept.has(Accept::Damage);
+    let accept = options.accept.has(Accept::Corruption);
     let log = keyspace.log();
     let authentic = |id: LogId, prev, sealed: &[u8]| {
         let mut record = SecretBytes::from(sealed);
@@ -125,19 +125,19 @@ pub(super) fn look(
     }
     found.hold_to_chain(&extra);
     let meta = found.metadata(&cells, options, &mut extra)?;
-    if !found.damages.is_empty() && !accept {
-        return Err(first(&found.damages));
+    if !found.corruptions.is_empty() && !accept {
+        return Err(first(&found.corruptions));
     }
     found.trim_to(&state, &reading)?;
-    if !found.damages.is_empty() {
-        needed.add(Accept::Damage);
+    if !found.corruptions.is_empty() {
+        needed.add(Accept::Corruption);
     }
     let standing =
         found.hold_to_fence((fs, dir), keyspace, (&state, &extra), options, &mut needed)?;
     let raised = state.sequence < reached;
     if raised {
         let torn = found.torn.take();
-        found.damages.extend(torn);
+        found.corruptions.extend(torn);
         // Monotonic values must stay monotonic after a rescue.
         state.sequence = reached;
     }
@@ -147,7 +147,7 @@ pub(super) fn look(
         return Err(Error::RolledBack { what: "snapshot", found: covered, expected });
     }
     if state.committed.index > state.last.index {
-        return Err(Error::damaged("the log ends before its commit index").in_file(dir));
+        return Err(Error::corrupted("the log ends before its commit index").in_file(dir));
     }
     Ok(Looked { found, state, extra, meta, raised, standing, needed, epoch: sealed_at })
 }
@@ -157,7 +157,7 @@ pub(super) const fn is_lost(error: &Error) -> bool {
     matches!(
         error,
         Error::Missing(_)
-            | Error::Damaged { .. }
+            | Error::Corrupted { .. }
             | Error::Unauthentic
             | Error::UnknownDek(_)
             | Error::RolledBack { .. }
@@ -165,10 +165,12 @@ pub(super) const fn is_lost(error: &Error) -> bool {
     )
 }
 
-fn first(damages: &[Damage]) -> Error {
-    match damages.first() {
-        Some(Damage { what, place }) => Error::Damaged { what, place: place.clone() },
-        None => Error::damaged("nothing"),
+fn first(corruptions: &[Corruption]) -> Error {
+    match corruptions.first() {
+        Some(Corruption { what, location }) => {
+            Error::Corrupted { what, location: location.clone() }
+        }
+        None => Error::corrupted("nothing"),
     }
 }
 
@@ -178,14 +180,14 @@ impl Found {
     pub(super) fn state(&mut self, cells: &Cells) -> Result<(LogState, Extra, u64)> {
         if self.state.is_empty() {
             return Err(match self.torn.take() {
-                Some(damage) => Error::Damaged { what: damage.what, place: damage.place },
-                None => Error::damaged("a log without a state cell"),
+                Some(damage) => Error::Corrupted { what: damage.what, location: damage.location },
+                None => Error::corrupted("a log without a state cell"),
             });
         }
         let (state, epoch) = cells.open_state_at(&self.state)?;
         let (state, extra) = format::without_extra(state)?;
         if state.sequence != self.sequence {
-            return Err(Error::damaged("the state cell has the wrong sequence number"));
+            return Err(Error::corrupted("the state cell has the wrong sequence number"));
         }
         Ok((state, extra, epoch))
     }
@@ -210,7 +212,7 @@ impl Found {
             }
             if !options.accept.has(accept) {
                 return match self.torn.take() {
-                    Some(Damage { what, place }) => Err(Error::Damaged { what, place }),
+                    Some(Corruption { what, location }) => Err(Error::Corrupted { what, location }),
                     None => rolled_back(sequence),
                 };
             }
@@ -221,9 +223,10 @@ impl Found {
 
     /// Records corruption if the last segment's records do not match its state cell.
     fn hold_to_chain(&mut self, extra: &Extra) {
-        if self.damages.is_empty() && self.heads.chain() != extra.chain {
+        if self.corruptions.is_empty() && self.heads.chain() != extra.chain {
             let path = self.last_path().unwrap_or_default();
-            self.damages.push(Damage::in_file("the records differ from those written", &path));
+            self.corruptions
+                .push(Corruption::in_file("the records differ from those written", &path));
         }
     }
 
@@ -236,12 +239,12 @@ impl Found {
     ) -> Result<Meta> {
         let found = self.meta.as_ref().map_or(0, |(sequence, _)| *sequence);
         if found != extra.meta {
-            if self.damages.is_empty() || !options.accept.has(Accept::Damage) {
+            if self.corruptions.is_empty() || !options.accept.has(Accept::Corruption) {
                 return Err(Error::RolledBack { what: "metadata", found, expected: extra.meta });
             }
             extra.meta = 0;
             let what = "the metadata is lost";
-            self.damages.push(Damage { what, place: Place::default() });
+            self.corruptions.push(Corruption { what, location: ErrorLocation::default() });
             return Ok(Meta::new());
         }
         match &self.meta {

@@ -274,7 +274,7 @@ impl Held<'_> {
         let begun = inner.roll(&mut self.synced, &mut self.writer).and_then(|()| {
             let sequence = self.synced.sequence;
             match &mut self.synced.high_water {
-                Some(high_water) => high_water.settle(&inner.cells, sequence),
+                Some(high_water) => high_water.write_both(&inner.cells, sequence),
                 None => Ok(()),
             }
         });

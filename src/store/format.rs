@@ -35,7 +35,8 @@ pub(super) type Meta = BTreeMap<String, Arc<SecretBytes>>;
 pub(super) fn parse_owner(data: &[u8]) -> Result<KeyspaceId> {
     let other = || Error::unsupported("segment", "of another version");
     let id = data.strip_prefix(MAGIC).ok_or_else(other)?;
-    let id = id.try_into().map_err(|_| Error::damaged("a segment without a valid keyspace id"))?;
+    let id =
+        id.try_into().map_err(|_| Error::corrupted("a segment without a valid keyspace id"))?;
     Ok(KeyspaceId::from_bytes(id))
 }
 
@@ -50,10 +51,10 @@ pub(super) fn record_head(id: LogId, prev: Era) -> [u8; RECORD_HEAD] {
 
 /// Parses an entry frame into its id, the previous era and the sealed record.
 pub(super) fn parse_record(data: &[u8]) -> Result<(LogId, Era, &[u8])> {
-    let short = || Error::damaged("the frame is too short for an entry");
+    let short = || Error::corrupted("the frame is too short for an entry");
     let (index, rest) = number(data).ok_or_else(short)?;
     if index == u64::MAX {
-        return Err(Error::damaged("an entry's index is out of range"));
+        return Err(Error::corrupted("an entry's index is out of range"));
     }
     let (era, rest) = number(rest).ok_or_else(short)?;
     let (prev, sealed) = number(rest).ok_or_else(short)?;
@@ -95,7 +96,7 @@ impl Extra {
 
 /// Takes [`Extra`] off the front of the vote.
 pub(super) fn without_extra(mut state: LogState) -> Result<(LogState, Extra)> {
-    let damaged = || Error::damaged("the state cell does not belong to a store");
+    let damaged = || Error::corrupted("the state cell does not belong to a store");
     let (index, rest) = number(&state.vote).ok_or_else(damaged)?;
     let (era, rest) = number(rest).ok_or_else(damaged)?;
     let (meta, rest) = number(rest).ok_or_else(damaged)?;
@@ -125,7 +126,7 @@ pub(super) fn encode_meta(meta: &Meta) -> Result<SecretBytes> {
 }
 
 pub(super) fn decode_meta(plain: &[u8]) -> Result<Meta> {
-    let damaged = || Error::damaged("malformed metadata");
+    let damaged = || Error::corrupted("malformed metadata");
     let mut meta = Meta::new();
     let mut rest = plain;
     while let Some((len, after)) = rest.split_first() {
@@ -149,7 +150,7 @@ pub(super) type SnapshotHeader = Box<[u8; STREAM_HEADER_LEN]>;
 
 /// Parses a snapshot frame into the header and the optional file hash.
 pub(super) fn parse_snapshot(data: &[u8]) -> Result<Header> {
-    let damaged = || Error::damaged("malformed snapshot header");
+    let damaged = || Error::corrupted("malformed snapshot header");
     let (header, file) = data.split_first_chunk().ok_or_else(damaged)?;
     let hash = file.first_chunk().copied();
     if file.len() != hash.as_slice().as_flattened().len() {

@@ -56,12 +56,7 @@ impl HighWater {
 
     /// Makes the existing file durable, with `sequence` in both sectors. This needs no free space.
     /// A missing, incomplete or oversized file is recreated.
-    pub(super) fn settle_found(
-        fs: &dyn Fs,
-        dir: &Path,
-        cells: &Cells,
-        sequence: u64,
-    ) -> Result<Self> {
+    pub(super) fn settle(fs: &dyn Fs, dir: &Path, cells: &Cells, sequence: u64) -> Result<Self> {
         let path = Self::path(dir);
         let whole = wide(PLACE + CELL)..=wide(2 * PLACE);
         let file = match fs.open_write(&path) {
@@ -75,7 +70,7 @@ impl HighWater {
             (one, _) => one.is_ok(),
         };
         let mut high_water = Self { file: file.into(), path, second };
-        high_water.settle(cells, sequence)?;
+        high_water.write_both(cells, sequence)?;
         Ok(high_water)
     }
 
@@ -127,7 +122,7 @@ impl HighWater {
     }
 
     /// Writes both sectors, one after the other, and makes each durable.
-    pub(super) fn settle(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
+    pub(super) fn write_both(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
         for _ in 0..2 {
             self.write(cells, sequence)?;
             self.file.at(&self.path).sync()?;
@@ -140,5 +135,5 @@ impl HighWater {
 pub(super) fn open(cells: &Cells, cell: &[u8]) -> Result<u64> {
     let plain = cells.open_any(TABLE, &[], cell)?;
     let sequence = plain.expose().try_into().map(u64::from_le_bytes);
-    sequence.map_err(|_| Error::damaged("malformed high-water mark"))
+    sequence.map_err(|_| Error::corrupted("malformed high-water mark"))
 }

@@ -36,7 +36,7 @@ pub enum StoreFileKind {
 /// The result of checking a file or frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Verdict {
+pub enum Condition {
     /// It opens successfully.
     Good,
     /// It is well formed, but cannot be checked further without the keys.
@@ -67,7 +67,7 @@ pub struct FrameReport<'a> {
     /// The id that the frame claims, if it is an entry.
     pub entry: Option<LogId>,
     /// The result of the check.
-    pub verdict: Verdict,
+    pub condition: Condition,
 }
 
 /// A report on one file in a store's directory.
@@ -79,7 +79,7 @@ pub struct FileReport {
     /// The kind of file.
     pub kind: StoreFileKind,
     /// The worst result for any part of the file.
-    pub verdict: Verdict,
+    pub condition: Condition,
     /// The number of frames found.
     pub frames: u64,
 }
@@ -110,7 +110,7 @@ impl Store {
     /// With keys, all sealed data is opened. Without them, only its structure is checked. This
     /// takes no lock and writes nothing, so it can run while another process has the store open.
     /// If that process is writing, a finding may be transient, and a file that is removed or trimmed
-    /// meanwhile fails the call with [`Error::Missing`] or [`Error::Damaged`]. Inspect again.
+    /// meanwhile fails the call with [`Error::Missing`] or [`Error::Corrupted`]. Inspect again.
     ///
     /// # Errors
     ///
@@ -149,7 +149,7 @@ impl Store {
         }
         for path in [HighWater::path(&dir)].into_iter().filter(|_| count > 0) {
             if files.iter().all(|file| file.path != path) {
-                files.push(FileReport::of(path, StoreFileKind::HighWater, Verdict::Missing));
+                files.push(FileReport::of(path, StoreFileKind::HighWater, Condition::Missing));
             }
         }
         if let Some(keyspace) = keyspace {
@@ -161,12 +161,12 @@ impl Store {
                             files.push(FileReport::of(
                                 path.clone(),
                                 StoreFileKind::Snapshot,
-                                Verdict::Missing,
+                                Condition::Missing,
                             ));
                         }
                         let file = fs.at(&path).open_read()?;
                         let header = header
-                            .ok_or_else(|| Error::damaged("a snapshot without its header"))?;
+                            .ok_or_else(|| Error::corrupted("a snapshot without its header"))?;
                         open_stream(&keyspace.streams(), file.into(), header)
                             .map_err(|e| e.in_file(&path))
                     });
@@ -191,41 +191,41 @@ struct Looking<'a> {
 
 impl Looking<'_> {
     fn segment(&mut self, path: &Path, last: bool) -> Result<FileReport> {
-        let mut report = FileReport::of(path.to_owned(), StoreFileKind::Segment, Verdict::Good);
+        let mut report = FileReport::of(path.to_owned(), StoreFileKind::Segment, Condition::Good);
         let file = self.fs.at(path).open_read()?;
         let mut reader = SegmentReader::new(&*file, path, last, Some(0))?;
         while let Some(step) = reader.next()? {
-            let (offset, entry, verdict) = match step {
+            let (offset, entry, condition) = match step {
                 SegmentItem::Record(record) => {
                     let (entry, opened) = self.frame(record.kind, reader.data());
-                    let verdict = match record.check {
+                    let condition = match record.check {
                         Check::DataAltered | Check::Unfollowed => {
-                            Verdict::Corrupted("an altered frame")
+                            Condition::Corrupted("an altered frame")
                         }
-                        Check::FieldAltered => Verdict::Corrupted("an altered CRC"),
-                        Check::Good | Check::Unverified => Verdict::of(opened),
+                        Check::FieldAltered => Condition::Corrupted("an altered CRC"),
+                        Check::Good | Check::Unverified => Condition::of(opened),
                     };
-                    (record.offset, entry, verdict)
+                    (record.offset, entry, condition)
                 }
                 SegmentItem::ChainBroken { offset } => {
-                    (offset, None, Verdict::Corrupted("a broken chain of CRCs"))
+                    (offset, None, Condition::Corrupted("a broken chain of CRCs"))
                 }
-                SegmentItem::Damage { offset, what, .. } => {
-                    (offset, None, Verdict::Corrupted(what))
+                SegmentItem::Corruption { offset, what, .. } => {
+                    (offset, None, Condition::Corrupted(what))
                 }
                 SegmentItem::End { offset, tail } => match tail {
                     Tail::Clean => continue,
-                    Tail::Torn(what) => (offset, None, Verdict::Torn(what)),
-                    Tail::Damaged(what) => (offset, None, Verdict::Corrupted(what)),
+                    Tail::Torn(what) => (offset, None, Condition::Torn(what)),
+                    Tail::Corrupted(what) => (offset, None, Condition::Corrupted(what)),
                     Tail::Garbage { at, .. } if last => {
-                        (at, None, Verdict::Torn("bytes after the last frame"))
+                        (at, None, Condition::Torn("bytes after the last frame"))
                     }
                     Tail::Garbage { at, .. } => {
-                        (at, None, Verdict::Corrupted("bytes after the last frame"))
+                        (at, None, Condition::Corrupted("bytes after the last frame"))
                     }
                 },
             };
-            self.report(&mut report, offset, entry, verdict);
+            self.report(&mut report, offset, entry, condition);
         }
         Ok(report)
     }
@@ -235,19 +235,19 @@ impl Looking<'_> {
         file: &mut FileReport,
         offset: u64,
         entry: Option<LogId>,
-        verdict: Verdict,
+        condition: Condition,
     ) {
-        (self.each)(&FrameReport { path: &file.path, offset, entry, verdict: verdict.clone() });
+        (self.each)(&FrameReport { path: &file.path, offset, entry, condition: condition.clone() });
         file.frames += 1;
-        if verdict.severity() > file.verdict.severity() {
-            file.verdict = verdict;
+        if condition.severity() > file.condition.severity() {
+            file.condition = condition;
         }
     }
 
     /// Returns the entry id that a frame claims and the result of opening it, which is `None`
     /// without keys.
     fn frame(&mut self, kind: Frame, data: &[u8]) -> (Option<LogId>, Option<Result<()>>) {
-        let short = || Error::damaged("the frame is too short");
+        let short = || Error::corrupted("the frame is too short");
         let mut entry = None;
         let mut open = || match kind {
             RECORD => {
@@ -288,7 +288,7 @@ impl Looking<'_> {
                 let owner = format::parse_owner(data)?;
                 match &self.keys {
                     Some(keys) if keys.keyspace.id() != owner => {
-                        Err(Error::damaged("of another keyspace"))
+                        Err(Error::corrupted("of another keyspace"))
                     }
                     _ => Ok(true),
                 }
@@ -308,64 +308,64 @@ impl Looking<'_> {
             return self.high_water(dir, path);
         }
         if names::is_temp(&path) || path == dir.join("store.lock") {
-            return Ok(FileReport::of(path, StoreFileKind::Temporary, Verdict::Unused));
+            return Ok(FileReport::of(path, StoreFileKind::Temporary, Condition::Unused));
         }
         if !names::is_snapshot(&path) {
-            return Ok(FileReport::of(path, StoreFileKind::Foreign, Verdict::Unused));
+            return Ok(FileReport::of(path, StoreFileKind::Foreign, Condition::Unused));
         }
         let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
         let named = self.headers.iter().find(|(id, _)| id.to_string() == stem);
-        let verdict = match (&self.keys, named) {
+        let condition = match (&self.keys, named) {
             (Some(keys), Some((_, header))) => {
                 let file = self.fs.at(&path).open_read()?;
                 let reader = open_stream(&keys.streams, Arc::from(file), header.clone());
-                Verdict::of(Some(reader.and_then(|mut reader| reader.verify())))
+                Condition::of(Some(reader.and_then(|mut reader| reader.verify())))
             }
-            (None, _) => Verdict::Unopened,
-            (Some(_), None) => Verdict::Unused,
+            (None, _) => Condition::Unopened,
+            (Some(_), None) => Condition::Unused,
         };
-        Ok(FileReport::of(path, StoreFileKind::Snapshot, verdict))
+        Ok(FileReport::of(path, StoreFileKind::Snapshot, condition))
     }
 
     fn high_water(&mut self, dir: &Path, path: PathBuf) -> Result<FileReport> {
-        let mut report = FileReport::of(path, StoreFileKind::HighWater, Verdict::Good);
-        let mut verdicts = Vec::new();
+        let mut report = FileReport::of(path, StoreFileKind::HighWater, Condition::Good);
+        let mut conditions = Vec::new();
         let cells = match HighWater::sealed(self.fs, dir) {
-            Err(Error::Damaged { what, .. }) => {
-                report.verdict = Verdict::Corrupted(what);
+            Err(Error::Corrupted { what, .. }) => {
+                report.condition = Condition::Corrupted(what);
                 return Ok(report);
             }
             cells => cells?,
         };
         for cell in cells {
-            verdicts.push(Verdict::of(match &self.keys {
+            conditions.push(Condition::of(match &self.keys {
                 Some(keys) => Some(high_water::open(&keys.cells, &cell).map(drop)),
                 None => Cells::dek_of(&cell).map(drop).map_or_else(|e| Some(Err(e)), |()| None),
             }));
         }
-        for (offset, verdict) in [0, 512].into_iter().zip(&verdicts) {
-            self.report(&mut report, offset, None, verdict.clone());
+        for (offset, condition) in [0, 512].into_iter().zip(&conditions) {
+            self.report(&mut report, offset, None, condition.clone());
         }
         // One of the two is enough.
-        if let Some(verdict) = verdicts.into_iter().min_by_key(Verdict::severity) {
-            report.verdict = verdict;
+        if let Some(condition) = conditions.into_iter().min_by_key(Condition::severity) {
+            report.condition = condition;
         }
         Ok(report)
     }
 }
 
 impl FileReport {
-    const fn of(path: PathBuf, kind: StoreFileKind, verdict: Verdict) -> Self {
-        Self { path, kind, verdict, frames: 0 }
+    const fn of(path: PathBuf, kind: StoreFileKind, condition: Condition) -> Self {
+        Self { path, kind, condition, frames: 0 }
     }
 }
 
-impl Verdict {
+impl Condition {
     fn of(opened: Option<Result<()>>) -> Self {
         match opened {
             None => Self::Unopened,
             Some(Ok(())) => Self::Good,
-            Some(Err(Error::Damaged { what, .. })) => Self::Corrupted(what),
+            Some(Err(Error::Corrupted { what, .. })) => Self::Corrupted(what),
             Some(Err(Error::UnknownDek(id))) => Self::UnknownDek(id),
             Some(Err(Error::Unauthentic)) => Self::Unauthentic,
             Some(Err(Error::RolledBack { .. })) => Self::Corrupted("newer than the key file"),

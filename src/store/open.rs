@@ -41,7 +41,7 @@ impl Store {
     /// - [`Error::UnknownKeyspace`] if the log exists but its name is not registered.
     /// - [`Error::UnknownDek`] if the keyring does not hold the store's keys.
     /// - [`Error::RolledBack`] if the log, key file, metadata or snapshot was rolled back.
-    /// - [`Error::Damaged`], with the location, for corruption or a segment from another keyspace.
+    /// - [`Error::Corrupted`], with the location, for corruption or a segment from another keyspace.
     /// - [`Error::Busy`], [`Misuse::KeyspaceOpen`](crate::Misuse::KeyspaceOpen),
     ///   [`Error::Unauthentic`], [`Error::Unsupported`] or [`Error::Io`].
     ///
@@ -76,7 +76,7 @@ impl Store {
         let cut_short = looked.needed.has(Accept::HighWater) || looked.needed.has(Accept::Floor);
         settle_replaced(&*fs, &dir, &mut looked.found)?;
         let out = settle(&*fs, &dir, &mut looked.found, cut_short)?;
-        let high_water = HighWater::settle_found(&*fs, &dir, &keyspace.cells(), sequence)?;
+        let high_water = HighWater::settle(&*fs, &dir, &keyspace.cells(), sequence)?;
         let verify = options.verify.take();
         let lock = (Some(lock), false);
         let leftovers = core::mem::take(&mut looked.found.leftovers);
@@ -132,13 +132,13 @@ impl Store {
             checked => checked?,
         }
         if let Some(progress) = verify {
-            let skip = options.accept.has(Accept::Damage);
+            let skip = options.accept.has(Accept::Corruption);
             let lost = store.verify(progress, options.threads, skip)?;
             if !lost.is_empty() {
-                needed.add(Accept::Damage);
+                needed.add(Accept::Corruption);
             }
             if let Some(inner) = Arc::get_mut(&mut store.inner) {
-                inner.damages.extend(lost);
+                inner.corruptions.extend(lost);
             }
         }
         store.inner.keep_accepted(needed)?;
@@ -207,7 +207,7 @@ impl Inner {
             next,
             beside,
             process: Process::current(),
-            damages: found.damages,
+            corruptions: found.corruptions,
             synced: Mutex::new(synced),
             view: View::of(&writer),
             writer: Mutex::new(writer),

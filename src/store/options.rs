@@ -128,8 +128,8 @@ impl<'a> Options<'a> {
     /// Verifies every entry and the snapshot when the store opens, and calls `progress`
     /// periodically.
     ///
-    /// Without this option, a bad entry is detected only when it is read. With [`Accept::Damage`],
-    /// a bad entry is listed in [`Store::damages`](super::Store::damages) and still fails when it
+    /// Without this option, a bad entry is detected only when it is read. With [`Accept::Corruption`],
+    /// a bad entry is listed in [`Store::corruptions`](super::Store::corruptions) and still fails when it
     /// is read.
     #[must_use]
     pub fn verify(mut self, progress: impl FnMut(VerifyProgress) + Send + 'a) -> Self {

@@ -74,7 +74,7 @@ fn look_up(fs: &dyn Fs, file: FileId, path: &Path) -> Result<()> {
     match fs.id_of(path).map_err(|e| Error::io("stat", path, e))? {
         Some(named) if named != file => {
             let what = "the file was moved away or replaced while it was open";
-            Err(Error::damaged(what).in_file(path))
+            Err(Error::corrupted(what).in_file(path))
         }
         _ => Ok(()),
     }

@@ -110,7 +110,7 @@ impl Inner {
                 if run.is_some() {
                     break;
                 }
-                return Err(Error::damaged("the entry is lost").in_file(&self.dir).at_index(at));
+                return Err(Error::corrupted("the entry is lost").in_file(&self.dir).at_index(at));
             }
             let id = LogId::new(at, Era::term(slot.era));
             match &mut run {
@@ -136,8 +136,8 @@ impl Inner {
     pub(super) fn read_failed(&self, error: Error) -> Error {
         self.stats.failed(&error);
         match error {
-            Error::Damaged { .. } | Error::Missing(_) | Error::UnknownDek(_)
-                if self.beside && self.damages.is_empty() =>
+            Error::Corrupted { .. } | Error::Missing(_) | Error::UnknownDek(_)
+                if self.beside && self.corruptions.is_empty() =>
             {
                 Error::Busy(self.dir.clone())
             }
@@ -255,7 +255,7 @@ impl Run {
 }
 
 fn other() -> Error {
-    Error::damaged("the entry is not the one that was written")
+    Error::corrupted("the entry is not the one that was written")
 }
 
 /// Fills `out` from `offset`.
@@ -269,7 +269,7 @@ pub(super) fn read_exact(
     while !rest.is_empty() {
         match file.read_at(rest, offset) {
             Ok(0) => {
-                return Err(Error::damaged("the file is shorter than it was")
+                return Err(Error::corrupted("the file is shorter than it was")
                     .in_file(path)
                     .at_offset(offset));
             }

@@ -87,7 +87,7 @@ const fn may_pass(error: &Error) -> bool {
     matches!(
         error,
         Error::Missing(_)
-            | Error::Damaged { .. }
+            | Error::Corrupted { .. }
             | Error::RolledBack { .. }
             | Error::Exposed(_)
             | Error::Unauthentic

@@ -22,7 +22,7 @@ use super::format::{FileHash, SnapshotHeader};
 use super::index::{FrameRef, FrameRefs, Index, Segment};
 use super::names;
 use super::table::Table;
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::key::DekId;
 use crate::keyring::KeyspaceId;
@@ -37,17 +37,17 @@ use change::StoredChange;
 /// Corruption that was skipped when a log was opened, and its location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Damage {
+pub struct Corruption {
     /// A description of the corruption.
     pub what: &'static str,
     /// The location of the corruption.
-    pub place: Place,
+    pub location: ErrorLocation,
 }
 
-impl Damage {
+impl Corruption {
     pub(super) fn in_file(what: &'static str, path: &Path) -> Self {
-        let place = Place { file: Some(path.to_owned()), ..Place::default() };
-        Self { what, place }
+        let location = ErrorLocation { file: Some(path.to_owned()), ..ErrorLocation::default() };
+        Self { what, location }
     }
 }
 
@@ -114,11 +114,11 @@ pub(super) struct Found {
     /// Only zeros follow that end.
     pub(super) clean: bool,
     /// The start of the last segment's torn tail, if any.
-    pub(super) torn: Option<Damage>,
+    pub(super) torn: Option<Corruption>,
     /// Segments that do not count anymore.
     pub(super) leftovers: Vec<PathBuf>,
     /// Corruption between intact changes.
-    pub(super) damages: Vec<Damage>,
+    pub(super) corruptions: Vec<Corruption>,
 }
 
 /// An entry that does not name the era of the one before it.
@@ -173,20 +173,20 @@ pub(super) fn hold_to_keyspace(fs: &dyn Fs, segment: &Path, keyspace: KeyspaceId
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Damaged`] for a segment from another keyspace regardless of overrides,
+/// Fails with [`Error::Corrupted`] for a segment from another keyspace regardless of overrides,
 /// because nothing in it opens. Also fails with [`Error::Unsupported`] for another format version,
 /// or with an I/O error.
 pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<Found> {
     let mut segments = names::segments(fs, dir)?;
     let mut found = Found::default();
     let Some(last) = segments.pop() else { return Ok(found) };
-    let id = |n| u32::try_from(n).map_err(|_| Error::damaged("too many segments").in_file(dir));
+    let id = |n| u32::try_from(n).map_err(|_| Error::corrupted("too many segments").in_file(dir));
     let last_id = id(segments.len())?;
     // The last segment lists the live ones.
     let last_read = found.read(fs, &last, (last_id, true), reading)?;
     let table = last_read.table(reading);
     if table.is_none() && !reading.accept {
-        found.damages.push(Damage::in_file("a segment without its table", &last.path));
+        found.corruptions.push(Corruption::in_file("a segment without its table", &last.path));
     }
     for (n, segment) in segments.into_iter().enumerate() {
         let number = segment.name.sequence;
@@ -199,7 +199,9 @@ pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<F
         }
         let listed = listed.flatten();
         if number == found.named {
-            found.damages.push(Damage::in_file("a duplicate segment number", &segment.path));
+            found
+                .corruptions
+                .push(Corruption::in_file("a duplicate segment number", &segment.path));
             continue;
         }
         found.miss(table.as_ref(), number, dir, reading);
@@ -223,7 +225,9 @@ pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<F
             read.is_copied();
         }
         if other && whole {
-            found.damages.push(Damage::in_file("the segment is not the one written", &entry.path));
+            found
+                .corruptions
+                .push(Corruption::in_file("the segment is not the one written", &entry.path));
         }
         found.index.segments.insert(id, entry);
         found.named = number;
@@ -270,7 +274,7 @@ impl Found {
             (self.room, self.gone) = (self.room + more, self.gone + more);
         }
         if table.is_some() && missing != 0 {
-            self.damages.push(Damage::in_file("a segment is missing", dir));
+            self.corruptions.push(Corruption::in_file("a segment is missing", dir));
         }
     }
 
@@ -308,7 +312,7 @@ impl Found {
             let (before, all) = found.gap.unwrap_or((committed, 0));
             found.gap = Some((before.min(committed), all.saturating_add(room)));
         };
-        self.damages.extend(change.damage);
+        self.corruptions.extend(change.damage);
         let mut gaps = change.gaps.into_iter().peekable();
         for (n, (id, prev, slot)) in change.records.into_iter().enumerate() {
             while let Some(lost) = gaps.next_if(|lost| lost.before <= n) {
@@ -353,7 +357,7 @@ impl Found {
         let contradicted = before.filter(|(_, last)| other(*last)).map(|(end, _)| end);
         match self.runs.last_mut() {
             Some(run) if run.end() >= id.index => {}
-            Some(run) if !self.damages.is_empty() && id.index - run.end() <= self.room => {
+            Some(run) if !self.corruptions.is_empty() && id.index - run.end() <= self.room => {
                 self.room -= id.index - run.end();
                 let before = run.slots.last().map_or(0, |slot| slot.segment);
                 run.lose(id.index - run.end(), lost_in(&self.index, before, slot.segment));
@@ -399,8 +403,8 @@ impl Found {
     }
 
     fn may_be_replaced(&mut self, first: u64) {
-        let place = Place { file: None, offset: None, index: Some(first) };
-        self.damages.push(Damage { what: "entries that may have been replaced", place });
+        let location = ErrorLocation { file: None, offset: None, index: Some(first) };
+        self.corruptions.push(Corruption { what: "entries that may have been replaced", location });
     }
 }
 
@@ -412,9 +416,9 @@ mod tests {
     /// between.
     #[test]
     fn no_more_is_taken_for_lost_than_there_was_room_for() {
-        let place = Place { file: None, offset: None, index: None };
-        let damages = vec![Damage { what: "a test", place }];
-        let mut found = Found { room: 10, damages, ..Found::default() };
+        let location = ErrorLocation { file: None, offset: None, index: None };
+        let corruptions = vec![Corruption { what: "a test", location }];
+        let mut found = Found { room: 10, corruptions, ..Found::default() };
         let era = Era::term(1);
         let mut ends = Vec::new();
         for index in [1, 5, 13, 15, 1 << 40] {

@@ -139,7 +139,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if some data cannot be read, or with [`Error::Io`].
+    /// Fails with [`Error::Corrupted`] if some data cannot be read, or with [`Error::Io`].
     pub fn show(&self, sweep: &mut Sweep) -> Result<()> {
         self.inner.sync_high_water()?;
         let mut count = Count::new(&self.inner);
@@ -214,7 +214,7 @@ impl Rotation {
     ///
     /// - [`Misuse::NotShown`] if the store is under the active DEK, but the keyring has other
     ///   keyspaces that [`Rotation::also`] did not show.
-    /// - [`Error::Damaged`] if corruption keeps the sweep from completing.
+    /// - [`Error::Corrupted`] if corruption keeps the sweep from completing.
     /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
     pub fn step(&mut self) -> Result<RotationStep> {
         let work = core::mem::replace(&mut self.work, Work::Nothing);
@@ -367,7 +367,7 @@ impl Inner {
         let sequence = synced.sequence;
         self.intact()?;
         let Some(high_water) = &mut synced.high_water else { return Ok(()) };
-        let written = high_water.settle(&self.cells, sequence);
+        let written = high_water.write_both(&self.cells, sequence);
         self.or_poison(written)
     }
 }

@@ -28,7 +28,7 @@ const BLOCK: u64 = 1 << 20;
 /// Settles the last segment, and returns it to be appended to. With `keep`, what is behind the log's
 /// end is copied to `<segment>.broken` before it is overwritten.
 pub(super) fn settle(fs: &dyn Fs, dir: &Path, found: &mut Found, keep: bool) -> Result<Appender> {
-    let gone = || Error::damaged("no segment").in_file(dir);
+    let gone = || Error::corrupted("no segment").in_file(dir);
     let path = found.last_path().ok_or_else(gone)?;
     let file: Arc<dyn File> = fs.at(&path).open_write()?.into();
     let len = file.at(&path).len()?;

@@ -163,7 +163,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Missing`], [`Error::Damaged`], [`Error::Unauthentic`],
+    /// Fails with [`Error::Missing`], [`Error::Corrupted`], [`Error::Unauthentic`],
     /// [`Error::UnknownDek`] or [`Error::Io`], or with [`Error::Busy`] as described for
     /// [`Cursor::read`](super::Cursor::read).
     pub fn snapshot(&self) -> Result<Option<SnapshotReader>> {
@@ -263,7 +263,7 @@ impl Inner {
                 let Some(id) = seen.state.snapshot else { return Ok(None) };
                 (seen.header.clone(), id, seen.snapshot_at)
             };
-            let header = header.ok_or_else(|| Error::damaged("a snapshot without its header"))?;
+            let header = header.ok_or_else(|| Error::corrupted("a snapshot without its header"))?;
             let opened = self.open_installed(id, at, SnapshotHeader::clone(&header));
             let same = |now: &Arc<SnapshotHeader>| Arc::ptr_eq(now, &header);
             match opened {
@@ -291,7 +291,7 @@ impl Inner {
         }
         if found.at != at {
             // The state may be under a better DEK than the header.
-            return Err(Error::damaged("the snapshot does not match the log").in_file(&path));
+            return Err(Error::corrupted("the snapshot does not match the log").in_file(&path));
         }
         Ok(reader)
     }
@@ -336,7 +336,7 @@ pub(super) fn is_marked(fs: &dyn Fs, path: &Path, name: &str) -> Result<bool> {
     let mut found = vec![0; expected.len()];
     match read_exact(&*file, path, 0, &mut found) {
         Ok(()) => Ok(found == expected),
-        Err(Error::Damaged { .. }) => Ok(false),
+        Err(Error::Corrupted { .. }) => Ok(false),
         Err(error) => Err(error),
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn encode(parts: &[Part]) -> Result<Vec<u8>> {
 }
 
 pub(super) fn decode(mut data: &[u8]) -> Result<Vec<Part>> {
-    let damaged = || Error::damaged("malformed segment table");
+    let damaged = || Error::corrupted("malformed segment table");
     let hashes = |data: &mut &[u8], count: u8| {
         let (hashes, rest) = data.split_at_checked(32 * usize::from(count))?;
         *data = rest;

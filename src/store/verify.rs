@@ -5,9 +5,9 @@ use core::ops::Range;
 
 use super::options::VerifyProgress;
 use super::read::{BLOCK, Span};
-use super::replay::Damage;
+use super::replay::Corruption;
 use super::{Inner, Store};
-use crate::error::{Error, ErrorKind, Place, Result};
+use crate::error::{Error, ErrorKind, ErrorLocation, Result};
 use crate::length::wide;
 use crate::seal::ordered;
 use crate::secret::SecretBytes;
@@ -21,7 +21,7 @@ struct Job {
     range: Range<u64>,
     block: SecretBytes,
     /// The entries that failed to open.
-    lost: Vec<Damage>,
+    lost: Vec<Corruption>,
 }
 
 impl Store {
@@ -31,7 +31,7 @@ impl Store {
         mut progress: Box<dyn FnMut(VerifyProgress) + Send + '_>,
         threads: NonZeroUsize,
         skip: bool,
-    ) -> Result<Vec<Damage>> {
+    ) -> Result<Vec<Corruption>> {
         let held = self.inner.index().range();
         let of = held.end - held.start;
         let (mut next, mut lost) = (held.start, Vec::new());
@@ -61,15 +61,15 @@ impl Inner {
                 continue;
             };
             self.stats.failed(&error);
-            if !skip || !matches!(error.kind(), ErrorKind::Damaged | ErrorKind::Key) {
+            if !skip || !matches!(error.kind(), ErrorKind::Corrupted | ErrorKind::Key) {
                 return Err(error);
             }
-            let (what, mut place) = match error {
-                Error::Damaged { what, place } => (what, place),
-                _ => ("an entry that does not open", Place::default()),
+            let (what, mut location) = match error {
+                Error::Corrupted { what, location } => (what, location),
+                _ => ("an entry that does not open", ErrorLocation::default()),
             };
-            place.index = Some(from);
-            job.lost.push(Damage { what, place });
+            location.index = Some(from);
+            job.lost.push(Corruption { what, location });
             from += 1;
         }
         Ok(())

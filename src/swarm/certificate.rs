@@ -77,7 +77,7 @@ fn is_there(fs: &dyn Fs, layout: &Layout) -> Result<bool> {
 ///
 /// # Errors
 ///
-/// Returns [`Error::Damaged`] if no certificate matches the node's key: dockerd would delete the directory.
+/// Returns [`Error::Corrupted`] if no certificate matches the node's key: dockerd would delete the directory.
 pub(crate) fn misplaced(
     fs: &dyn Fs,
     layout: &Layout,
@@ -91,7 +91,7 @@ pub(crate) fn misplaced(
         let what =
             "the node has no certificate (`renew-certificate`), and dockerd would delete the \
              whole directory at startup";
-        Error::damaged(what).in_file(&layout.certificate())
+        Error::corrupted(what).in_file(&layout.certificate())
     })?;
     Ok(Some(held.path))
 }
@@ -134,7 +134,7 @@ pub(crate) fn unfit_root(
 ///
 /// # Errors
 ///
-/// - [`Error::Damaged`] if `root` is not a certificate.
+/// - [`Error::Corrupted`] if `root` is not a certificate.
 /// - [`Error::Unsupported`] if the CA's key is not in the cluster object or does not match `root`, or if a key is not
 ///   of the type that Swarm uses.
 pub(crate) fn issue(
@@ -145,7 +145,8 @@ pub(crate) fn issue(
     now: Time,
 ) -> Result<(SecretBytes, Time)> {
     let key = ca.key.as_ref().ok_or_else(|| Error::unsupported("the cluster's CA", "external"))?;
-    let root = Block::parse(root).map_err(|_| Error::damaged("the CA's certificate is damaged"))?;
+    let root =
+        Block::parse(root).map_err(|_| Error::corrupted("the CA's certificate is damaged"))?;
     let root = root.body.expose();
     if !ec_key::point(key.expose()).is_some_and(|point| contains(root, point)) {
         return Err(Error::unsupported("the CA's key", "not that of swarm-root-ca.crt"));
@@ -236,7 +237,7 @@ fn read(fs: &dyn Fs, path: &Path) -> Result<Result<Vec<u8>, &'static str>> {
     let text = match fs::read(fs, path, MAX_CERTIFICATE) {
         Ok(text) => text,
         Err(Error::Missing(_)) => return Ok(Err(MISSING)),
-        Err(Error::Damaged { .. }) => return Ok(Err("the file is too large for a certificate")),
+        Err(Error::Corrupted { .. }) => return Ok(Err("the file is too large for a certificate")),
         Err(error) => return Err(error),
     };
     Ok(match Block::parse(&text) {

@@ -128,7 +128,7 @@ impl Manager {
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
     /// - [`Error::Missing`] if there is no key file or no log.
-    /// - [`Error::Damaged`] if the key file is corrupted or has no DEK.
+    /// - [`Error::Corrupted`] if the key file is corrupted or has no DEK.
     /// - [`Error::Io`] if an I/O operation fails, and on systems other than Linux, which lack these locks.
     pub(crate) fn open(fs: Arc<dyn Fs>, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let layout = Layout::new(dir);
@@ -193,7 +193,7 @@ impl Manager {
     ///
     /// # Errors
     ///
-    /// - [`Error::Damaged`] if data in the log or snapshots would be lost, or the node has no certificate. Nothing is
+    /// - [`Error::Corrupted`] if data in the log or snapshots would be lost, or the node has no certificate. Nothing is
     ///   changed in that case.
     /// - [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, such as locking a locked
     ///   manager, or if one of several managers cannot make it alone.

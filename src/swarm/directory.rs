@@ -121,7 +121,7 @@ impl Directory {
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong. The key file alone
     ///   decides this, so any later failure to open a record is corruption.
-    /// - [`Error::Damaged`] if the key file is corrupted or has no DEK.
+    /// - [`Error::Corrupted`] if the key file is corrupted or has no DEK.
     /// - [`Error::Missing`] if there is no key file, or neither a log nor a snapshot.
     /// - [`Misuse::State`](crate::Misuse::State) for a worker's directory or a log in an older format.
     /// - [`Error::Io`] if an I/O operation fails.
@@ -182,7 +182,7 @@ impl Directory {
     /// # Errors
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
-    /// - [`Error::Damaged`], with the first corrupted location, if the directory is corrupted.
+    /// - [`Error::Corrupted`], with the first corrupted location, if the directory is corrupted.
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
     pub fn manifest(&self) -> Result<Manifest> {
@@ -201,7 +201,7 @@ impl Directory {
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
     /// - [`Error::WrongKey`] also if the directory has none of the keys that the manifest was created with.
     /// - [`Error::Unauthentic`] if the manifest was altered.
-    /// - [`Error::Damaged`] if the key file is corrupted.
+    /// - [`Error::Corrupted`] if the key file is corrupted.
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
     pub fn verify(&self, manifest: &Manifest) -> Result<Verification> {
@@ -220,7 +220,7 @@ impl Directory {
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
     /// - [`Error::Missing`] if there is no key file or no log.
-    /// - [`Error::Damaged`] if data in the log or snapshots would be lost, or the node has no certificate.
+    /// - [`Error::Corrupted`] if data in the log or snapshots would be lost, or the node has no certificate.
     /// - [`Misuse::State`](crate::Misuse::State) if the change does not fit the state, such as locking a locked
     ///   manager, or if one of several managers cannot make it alone.
     /// - [`Error::Io`] if an I/O operation fails.
@@ -240,7 +240,7 @@ impl Directory {
     ///
     /// # Errors
     ///
-    /// - [`Error::Damaged`] if the store cannot be read.
+    /// - [`Error::Corrupted`] if the store cannot be read.
     /// - [`Error::Unsupported`] if the CA is external, in which case that CA must sign the certificate, or if the CA's
     ///   key does not match `swarm-root-ca.crt`, as can happen during a root rotation.
     /// - The errors of [`Directory::change`].
@@ -269,7 +269,7 @@ impl Directory {
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong. The keys are needed to
     ///   determine whether the state is complete.
-    /// - [`Error::Damaged`] if the key file is corrupted.
+    /// - [`Error::Corrupted`] if the key file is corrupted.
     /// - [`Error::Busy`] if dockerd is running when the plan is applied.
     /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
     ///
@@ -301,7 +301,7 @@ impl Directory {
     /// # Errors
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
-    /// - [`Error::Damaged`] if no key file is usable or nothing can be opened.
+    /// - [`Error::Corrupted`] if no key file is usable or nothing can be opened.
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::Exists`] if `to` exists and is not an empty directory.
     /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
@@ -340,7 +340,7 @@ impl Directory {
     /// # Errors
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
-    /// - [`Error::Damaged`] if the key file is corrupted.
+    /// - [`Error::Corrupted`] if the key file is corrupted.
     /// - [`Error::Exists`] if `to` exists and is not an empty directory.
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
@@ -362,7 +362,7 @@ impl Directory {
     /// # Errors
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
-    /// - [`Error::Damaged`] if part of the state is lost. Salvage the directory first.
+    /// - [`Error::Corrupted`] if part of the state is lost. Salvage the directory first.
     /// - [`Error::Exists`] if `to` exists and is not an empty directory.
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.
@@ -385,7 +385,7 @@ impl Directory {
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
     /// - Any error from opening a keyring or a store.
-    /// - [`Error::Damaged`] if their contents were not written by [`Directory::export`].
+    /// - [`Error::Corrupted`] if their contents were not written by [`Directory::export`].
     /// - [`Error::Exists`] if `to` exists and is not an empty directory.
     /// - [`Error::Io`] if an I/O operation fails.
     ///

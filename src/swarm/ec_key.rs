@@ -68,16 +68,16 @@ pub(crate) fn point(der: &[u8]) -> Option<&[u8]> {
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Damaged`] if it is neither.
+/// Fails with [`Error::Corrupted`] if it is neither.
 pub(crate) fn to_pkcs8(key: &SecretBytes) -> crate::error::Result<SecretBytes> {
     let der = key.expose();
     if is_pkcs8(der) {
         return Ok(SecretBytes::from(der));
     }
     if !is_sec1(der) {
-        return Err(Error::damaged("the TLS key has no known form"));
+        return Err(Error::corrupted("the TLS key has no known form"));
     }
-    convert(der).map_err(|_| Error::damaged("the TLS key cannot be converted to PKCS#8"))
+    convert(der).map_err(|_| Error::corrupted("the TLS key cannot be converted to PKCS#8"))
 }
 
 fn convert(der: &[u8]) -> Result<SecretBytes> {

@@ -40,7 +40,7 @@ const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 32 << 10 };
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Unauthentic`] if the MAC is wrong, [`Error::Damaged`] if it is not a token,
+/// Fails with [`Error::Unauthentic`] if the MAC is wrong, [`Error::Corrupted`] if it is not a token,
 /// [`Error::Unsupported`] if it is authentic and of another version.
 pub(crate) fn open(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
     wiped::<STACK, _>(|| verify_and_decrypt(key, token))
@@ -50,8 +50,8 @@ fn verify_and_decrypt(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
     let mut buffer = SecretBytes::new();
     buffer.resize(token.len() / 4 * 3);
     let raw = Base64Url::decode(token, buffer.expose_mut())
-        .map_err(|_| Error::damaged("a fernet token that is not base64"))?;
-    let too_short = || Error::damaged("a fernet token that is too short");
+        .map_err(|_| Error::corrupted("a fernet token that is not base64"))?;
+    let too_short = || Error::corrupted("a fernet token that is too short");
 
     let (signed, mac) = raw.split_last_chunk::<MAC_LEN>().ok_or_else(too_short)?;
     let (start, rest) = signed.split_first_chunk::<VERSION_AND_TIME_LEN>().ok_or_else(too_short)?;
@@ -65,7 +65,7 @@ fn verify_and_decrypt(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
     if start[0] != VERSION {
         return Err(Error::unsupported("fernet version", start[0]));
     }
-    let malformed = || Error::damaged("an authentic fernet token with malformed padding");
+    let malformed = || Error::corrupted("an authentic fernet token with malformed padding");
     let decryptor =
         Decryptor::<Aes128>::new_from_slices(encryption, iv).map_err(|_| malformed())?;
     // Decrypt in place: the plaintext may be a whole store.
@@ -186,7 +186,7 @@ mod tests {
             "gAAAAAAdwJ6xBQECAwQFBgcICQoLDA0OD3HkMATM5lFqGaerZ-fWPAkLhFLHpGtDBRLRTZeUfWgHSv49TF2AUEZ1TIvcZjK1zQ==",
         ];
         for token in damaged {
-            assert!(matches!(opened(token), Err(Error::Damaged { .. })), "{token}");
+            assert!(matches!(opened(token), Err(Error::Corrupted { .. })), "{token}");
         }
         let untimely = [
             "gAAAAAAdwStRAAECAwQFBgcICQoLDA0OD3HkMATM5lFqGaerZ-fWPAnja1xKYyhd-Y6mSkTOyTGJmw2Xc2a6kBd-iX9b_qXQcw==",

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use crate::error::Place;
+use crate::error::ErrorLocation;
 
 /// Findings beyond this limit are only counted, so that a forged file cannot exhaust memory.
 const MAX_KEPT: usize = 4096;
@@ -157,7 +157,7 @@ pub struct Finding {
     pub kind: FindingKind,
     /// The location that the finding refers to.
     #[cfg_attr(feature = "serde", serde(serialize_with = "location"))]
-    pub location: Place,
+    pub location: ErrorLocation,
     /// A human-readable description. Its wording is not part of the API.
     pub text: String,
     /// The lost data, or `None` if nothing is lost.
@@ -206,22 +206,32 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    pub(crate) fn note(&mut self, kind: FindingKind, place: Place, text: impl Into<String>) {
-        self.push(Severity::Note, kind, place, text.into(), None);
+    pub(crate) fn note(
+        &mut self,
+        kind: FindingKind,
+        location: ErrorLocation,
+        text: impl Into<String>,
+    ) {
+        self.push(Severity::Note, kind, location, text.into(), None);
     }
 
-    pub(crate) fn warn(&mut self, kind: FindingKind, place: Place, text: impl Into<String>) {
-        self.push(Severity::Warning, kind, place, text.into(), None);
+    pub(crate) fn warn(
+        &mut self,
+        kind: FindingKind,
+        location: ErrorLocation,
+        text: impl Into<String>,
+    ) {
+        self.push(Severity::Warning, kind, location, text.into(), None);
     }
 
     pub(crate) fn error(
         &mut self,
         kind: FindingKind,
-        place: Place,
+        location: ErrorLocation,
         text: impl Into<String>,
         loss: Option<DataLoss>,
     ) -> Option<usize> {
-        self.push(Severity::Error, kind, place, text.into(), loss)
+        self.push(Severity::Error, kind, location, text.into(), loss)
     }
 
     /// Updates the loss of an earlier finding.
@@ -255,7 +265,7 @@ impl Findings {
             self.kept.push(Finding {
                 severity: Severity::Error,
                 kind: FindingKind::Omitted,
-                location: Place::default(),
+                location: ErrorLocation::default(),
                 text: format!("{} more findings are not listed", self.omitted),
                 loss: self.omitted_loss.then_some(DataLoss::Unknown),
             });
@@ -267,7 +277,7 @@ impl Findings {
         &mut self,
         severity: Severity,
         kind: FindingKind,
-        location: Place,
+        location: ErrorLocation,
         text: String,
         loss: Option<DataLoss>,
     ) -> Option<usize> {
@@ -282,17 +292,20 @@ impl Findings {
 }
 
 /// Returns a location in a file.
-pub(crate) fn at(file: &std::path::Path, offset: Option<u64>, index: Option<u64>) -> Place {
-    Place { file: Some(file.to_owned()), offset, index }
+pub(crate) fn at(file: &std::path::Path, offset: Option<u64>, index: Option<u64>) -> ErrorLocation {
+    ErrorLocation { file: Some(file.to_owned()), offset, index }
 }
 
 #[cfg(feature = "serde")]
-fn location<S: serde::Serializer>(place: &Place, serializer: S) -> Result<S::Ok, S::Error> {
+fn location<S: serde::Serializer>(
+    location: &ErrorLocation,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     use serde::ser::SerializeStruct;
-    let mut fields = serializer.serialize_struct("Place", 3)?;
-    let file = place.file.as_ref().map(|file| file.display().to_string());
+    let mut fields = serializer.serialize_struct("ErrorLocation", 3)?;
+    let file = location.file.as_ref().map(|file| file.display().to_string());
     fields.serialize_field("file", &file)?;
-    fields.serialize_field("offset", &place.offset)?;
-    fields.serialize_field("index", &place.index)?;
+    fields.serialize_field("offset", &location.offset)?;
+    fields.serialize_field("index", &location.index)?;
     fields.end()
 }

@@ -29,14 +29,14 @@ impl Image {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if there is not exactly one.
+    /// Fails with [`Error::Corrupted`] if there is not exactly one.
     pub(crate) fn cluster(&self) -> Result<&SecretBytes> {
         let table = self.table(SwarmObjectKind::Cluster).into_iter().flatten();
         let mut objects = table.map(|(_, object)| object);
         match (objects.next(), objects.next()) {
             (Some(object), None) => Ok(object),
-            (None, _) => Err(Error::damaged("the store has no cluster object")),
-            (Some(_), Some(_)) => Err(Error::damaged("the store has several cluster objects")),
+            (None, _) => Err(Error::corrupted("the store has no cluster object")),
+            (Some(_), Some(_)) => Err(Error::corrupted("the store has several cluster objects")),
         }
     }
 

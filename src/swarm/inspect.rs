@@ -103,7 +103,7 @@ pub(crate) fn inspect_observed(
             let keys = file.unlock(key).map_err(|error| error.in_file(&path));
             (Some(file), keys)
         }
-        Err(error @ (Error::Damaged { .. } | Error::Unsupported { .. } | Error::Missing(_))) => {
+        Err(error @ (Error::Corrupted { .. } | Error::Unsupported { .. } | Error::Missing(_))) => {
             (None, Err(error))
         }
         Err(error) => return Err(error),

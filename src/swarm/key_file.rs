@@ -58,7 +58,7 @@ const DEK_INFO: &str = "DEK-Info";
 /// }
 ///
 /// let damaged = keys(b"", &UnlockKey::generate()?);
-/// assert!(matches!(damaged, Err(Error::Damaged { .. })));
+/// assert!(matches!(damaged, Err(Error::Corrupted { .. })));
 /// # Ok::<(), Error>(())
 /// ```
 pub struct KeyFile {
@@ -86,7 +86,7 @@ impl KeyFile {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Damaged`] if there is no PEM block, as in an empty file, or its body is not a private key in a
+    /// Returns [`Error::Corrupted`] if there is no PEM block, as in an empty file, or its body is not a private key in a
     /// known form.
     pub fn parse(text: &[u8]) -> Result<Self> {
         let block = Block::parse(text)?;
@@ -259,12 +259,12 @@ fn form(block: &Block) -> Result<KeyForm> {
     };
     match clear {
         Some(_) if dek_info => {
-            Err(Error::damaged("the private key is marked as encrypted but is not"))
+            Err(Error::corrupted("the private key is marked as encrypted but is not"))
         }
         Some(form) => Ok(form),
         None if pkcs8::Encrypted::parse(body).is_some() => Ok(KeyForm::EncryptedPkcs8),
         None if dek_info => Ok(KeyForm::EncryptedSec1),
-        None => Err(Error::damaged("the PEM block's body is not a private key in a known form")),
+        None => Err(Error::corrupted("the PEM block's body is not a private key in a known form")),
     }
 }
 

@@ -47,12 +47,12 @@ impl Block {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if there is no such block, or the text is larger than 1 MiB.
+    /// Fails with [`Error::Corrupted`] if there is no such block, or the text is larger than 1 MiB.
     pub(crate) fn parse(text: &[u8]) -> Result<Self> {
         if text.len() > LIMIT {
-            return Err(Error::damaged("the PEM file is too large"));
+            return Err(Error::corrupted("the PEM file is too large"));
         }
-        let none = || Error::damaged("no PEM block");
+        let none = || Error::corrupted("no PEM block");
         let mut rest = text;
         loop {
             rest = after_begin(rest).ok_or_else(none)?;
@@ -231,7 +231,7 @@ mod tests {
     fn refused(text: &str) -> bool {
         match Block::parse(text.as_bytes()) {
             Ok(_) => false,
-            Err(Error::Damaged { what: "no PEM block", .. }) => true,
+            Err(Error::Corrupted { what: "no PEM block", .. }) => true,
             Err(other) => panic!("{other}"),
         }
     }

@@ -66,12 +66,12 @@ impl<'a> Encrypted<'a> {
     /// # Errors
     ///
     /// Fails with [`Error::Unauthentic`] if the padding is wrong, [`Error::Unsupported`] for anything but PBES2 with
-    /// PBKDF2 and AES-256-CBC, or more than 10 million iterations; [`Error::Damaged`] if parameters or ciphertext are
+    /// PBKDF2 and AES-256-CBC, or more than 10 million iterations; [`Error::Corrupted`] if parameters or ciphertext are
     /// malformed.
     pub(crate) fn decrypt(&self, password: &[u8]) -> Result<SecretBytes> {
         let parameters = self.parameters()?;
         if self.ciphertext.is_empty() || !self.ciphertext.len().is_multiple_of(BLOCK_LEN) {
-            return Err(Error::damaged(
+            return Err(Error::corrupted(
                 "the encrypted private key is not a whole number of blocks",
             ));
         }
@@ -168,7 +168,7 @@ fn decrypt_in_place(parameters: &Parameters, password: &[u8], data: &mut [u8]) -
 }
 
 fn malformed() -> Error {
-    Error::damaged("malformed parameters of the private key's encryption")
+    Error::corrupted("malformed parameters of the private key's encryption")
 }
 
 #[cfg(test)]
@@ -201,13 +201,13 @@ mod tests {
     }
 
     fn decrypt(der: &[u8], password: &[u8]) -> Result<Vec<u8>> {
-        let encrypted = Encrypted::parse(der).ok_or(Error::damaged("another form"))?;
+        let encrypted = Encrypted::parse(der).ok_or(Error::corrupted("another form"))?;
         encrypted.decrypt(password).map(|key| key.expose().to_vec())
     }
 
     fn what(result: Result<Vec<u8>>) -> &'static str {
         match result {
-            Err(Error::Damaged { what, .. }) => what,
+            Err(Error::Corrupted { what, .. }) => what,
             other => panic!("{other:?}"),
         }
     }

@@ -48,7 +48,7 @@ impl<'a> Record<'a> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if it is malformed.
+    /// Fails with [`Error::Corrupted`] if it is malformed.
     pub(crate) fn parse(message: &'a [u8]) -> Result<Self> {
         let mut record = Self { algorithm: Algorithm::None, data: &[], nonce: &[] };
         for field in Fields::of(message) {
@@ -72,14 +72,14 @@ impl<'a> Record<'a> {
     ///
     /// - [`Error::Unauthentic`] if the key is wrong or the record was altered.
     /// - [`Error::KeyRequired`] if the record is sealed and there is no key.
-    /// - [`Error::Damaged`] if no key could open it, or it is plaintext although there is a key.
+    /// - [`Error::Corrupted`] if no key could open it, or it is plaintext although there is a key.
     /// - [`Error::Unsupported`] for an unknown algorithm.
     pub(crate) fn open(&self, key: Option<&SecretKey>) -> Result<SecretBytes> {
         match (self.algorithm, key) {
             (Algorithm::Other(number), _) => Err(Error::unsupported("record algorithm", number)),
             (Algorithm::None, None) => Ok(SecretBytes::from(self.data)),
             (Algorithm::None, Some(_)) => {
-                Err(Error::damaged("a plaintext record where a key is in force"))
+                Err(Error::corrupted("a plaintext record where a key is in force"))
             }
             (_, None) => Err(Error::KeyRequired),
             (Algorithm::SecretBox, Some(key)) => self.open_secretbox(key),
@@ -106,11 +106,11 @@ impl<'a> Record<'a> {
         let nonce = self
             .nonce
             .try_into()
-            .map_err(|_| Error::damaged("a secretbox nonce that is not 24 bytes"))?;
+            .map_err(|_| Error::corrupted("a secretbox nonce that is not 24 bytes"))?;
         let (tag, ciphertext) = self
             .data
             .split_first_chunk::<TAG_LEN>()
-            .ok_or(Error::damaged("a secretbox shorter than its tag"))?;
+            .ok_or(Error::corrupted("a secretbox shorter than its tag"))?;
         Ok((nonce, tag, ciphertext))
     }
 }
@@ -280,7 +280,7 @@ mod tests {
 
     fn what(result: Result<Vec<u8>>) -> &'static str {
         match result {
-            Err(Error::Damaged { what, .. }) => what,
+            Err(Error::Corrupted { what, .. }) => what,
             other => panic!("{other:?}"),
         }
     }

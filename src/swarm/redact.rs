@@ -125,7 +125,7 @@ impl Copy<'_> {
         // Replace the scalar but keep the public point, which is in the certificate.
         let mut other = ec_key::to_pkcs8(tls_key)?;
         let scalar = ec_key::scalar(other.expose())
-            .ok_or_else(|| Error::damaged("the TLS key is malformed"))?;
+            .ok_or_else(|| Error::corrupted("the TLS key is malformed"))?;
         if let Some(scalar) = other.expose_mut().get_mut(scalar) {
             scalar.fill(0);
         }
@@ -163,7 +163,7 @@ impl Copy<'_> {
             }
             match fs::read(self.fs, &path, limit) {
                 Ok(content) => self.file(name, &content)?,
-                Err(Error::Missing(_) | Error::Damaged { .. }) => {}
+                Err(Error::Missing(_) | Error::Corrupted { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
@@ -200,7 +200,7 @@ impl Copy<'_> {
         while let Some(step) = reader.next()? {
             let record = match step {
                 SegmentItem::Record(record) => record,
-                SegmentItem::Damage { .. } => {
+                SegmentItem::Corruption { .. } => {
                     self.report.left_out += 1;
                     continue;
                 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{DataLoss, FindingKind, Findings};
 use crate::swarm::log::{EntryRecord, MembershipChange, RaftMember};
@@ -93,31 +93,36 @@ pub(crate) trait Replay {
     fn left_out(&mut self, _entry: &EntryRecord, _content: &SecretBytes) {}
 
     /// Loads the content of a snapshot. An unreadable object is reported as a finding.
-    fn load(&mut self, content: &[u8], place: &Place, findings: &mut Findings) {
-        if let Err(error) = try_load(self, content, place, findings) {
-            content_damaged(findings, place, "the snapshot", &error);
+    fn load(&mut self, content: &[u8], location: &ErrorLocation, findings: &mut Findings) {
+        if let Err(error) = try_load(self, content, location, findings) {
+            content_damaged(findings, location, "the snapshot", &error);
         }
     }
 
     /// Applies the request of an entry; an empty one changes nothing.
-    fn apply(&mut self, request: &[u8], place: &Place, findings: &mut Findings) {
+    fn apply(&mut self, request: &[u8], location: &ErrorLocation, findings: &mut Findings) {
         for field in Fields::of(request) {
             let applied = field.and_then(|(number, value)| match number {
-                2 => act(self, value.bytes()?, place, findings),
+                2 => act(self, value.bytes()?, location, findings),
                 _ => Ok(()),
             });
             if let Err(error) = applied {
-                content_damaged(findings, place, "a change in the entry", &error);
+                content_damaged(findings, location, "a change in the entry", &error);
             }
         }
     }
 
     /// Applies a change of the raft group.
-    fn apply_membership(&mut self, change: &[u8], place: &Place, findings: &mut Findings) {
+    fn apply_membership(
+        &mut self,
+        change: &[u8],
+        location: &ErrorLocation,
+        findings: &mut Findings,
+    ) {
         match MembershipChange::parse(change) {
             Ok(change) if change.removes => self.remove_member(change.raft_id),
             Ok(change) => self.put_member(change.member),
-            Err(error) => content_damaged(findings, place, "a membership change", &error),
+            Err(error) => content_damaged(findings, location, "a membership change", &error),
         }
     }
 }
@@ -125,7 +130,7 @@ pub(crate) trait Replay {
 fn try_load<R: Replay + ?Sized>(
     to: &mut R,
     content: &[u8],
-    place: &Place,
+    location: &ErrorLocation,
     findings: &mut Findings,
 ) -> Result<()> {
     for field in Fields::of(content) {
@@ -152,7 +157,7 @@ fn try_load<R: Replay + ?Sized>(
                     let kind = SwarmObjectKind::in_store(table);
                     let loaded = object.bytes().and_then(|object| to.put(kind, object));
                     if let Err(error) = loaded {
-                        content_damaged(findings, place, "an object in the snapshot", &error);
+                        content_damaged(findings, location, "an object in the snapshot", &error);
                     }
                 }
             }
@@ -168,7 +173,7 @@ fn try_load<R: Replay + ?Sized>(
 fn act<R: Replay + ?Sized>(
     on: &mut R,
     action: &[u8],
-    place: &Place,
+    location: &ErrorLocation,
     findings: &mut Findings,
 ) -> Result<()> {
     let (mut what, mut target) = (0, None);
@@ -180,7 +185,7 @@ fn act<R: Replay + ?Sized>(
     }
     let action = Action::of(what)?;
     let Some((kind, object)) = target else {
-        return Err(Error::damaged("a change without an object"));
+        return Err(Error::corrupted("a change without an object"));
     };
     let existed = match action {
         Action::Remove => on.remove(kind, &id(object)?),
@@ -192,7 +197,7 @@ fn act<R: Replay + ?Sized>(
             Action::Update => "a change updates an object that does not exist",
             Action::Remove => "a change removes an object that does not exist",
         };
-        findings.warn(FindingKind::ChangeConflict, place.clone(), format!("{text}: {kind}"));
+        findings.warn(FindingKind::ChangeConflict, location.clone(), format!("{text}: {kind}"));
     }
     Ok(())
 }
@@ -300,9 +305,9 @@ impl Replay for Passing {
     }
 }
 
-fn content_damaged(findings: &mut Findings, place: &Place, what: &str, error: &Error) {
+fn content_damaged(findings: &mut Findings, location: &ErrorLocation, what: &str, error: &Error) {
     let text = format!("{what} opens, but cannot be read: {error}");
-    findings.error(FindingKind::ContentCorrupted, place.clone(), text, Some(DataLoss::Content));
+    findings.error(FindingKind::ContentCorrupted, location.clone(), text, Some(DataLoss::Content));
 }
 
 #[cfg(test)]
@@ -324,7 +329,7 @@ mod tests {
 
     fn apply(objects: &mut Objects, request: &[u8]) -> Vec<FindingKind> {
         let mut findings = Findings::default();
-        objects.apply(request, &Place::default(), &mut findings);
+        objects.apply(request, &ErrorLocation::default(), &mut findings);
         findings.finish().iter().map(|finding| finding.kind).collect()
     }
 

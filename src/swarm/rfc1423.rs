@@ -49,9 +49,9 @@ impl DekInfo {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Unsupported`] for another cipher, [`Error::Damaged`] if the IV is not one.
+    /// Fails with [`Error::Unsupported`] for another cipher, [`Error::Corrupted`] if the IV is not one.
     pub(crate) fn parse(value: &[u8]) -> Result<Self> {
-        let malformed = || Error::damaged("a malformed DEK-Info header");
+        let malformed = || Error::corrupted("a malformed DEK-Info header");
         let value = core::str::from_utf8(value).map_err(|_| malformed())?;
         let (name, hex) = value.split_once(',').ok_or_else(malformed)?;
         let cipher = match name {
@@ -79,7 +79,7 @@ impl DekInfo {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Unauthentic`] if the padding is wrong, [`Error::Damaged`] if `body` is not a positive number
+    /// Fails with [`Error::Unauthentic`] if the padding is wrong, [`Error::Corrupted`] if `body` is not a positive number
     /// of blocks.
     pub(crate) fn decrypt(&self, body: &[u8], password: &[u8]) -> Result<SecretBytes> {
         wiped::<STACK, _>(|| match self.cipher {
@@ -97,7 +97,7 @@ impl DekInfo {
     {
         let block = self.cipher.block_len();
         let malformed =
-            || Error::damaged("the encrypted private key is not a whole number of blocks");
+            || Error::corrupted("the encrypted private key is not a whole number of blocks");
         if body.is_empty() || !body.len().is_multiple_of(block) {
             return Err(malformed());
         }
@@ -148,7 +148,7 @@ mod tests {
 
     fn what(result: Result<impl Sized>) -> &'static str {
         match result.map(drop) {
-            Err(Error::Damaged { what, .. }) => what,
+            Err(Error::Corrupted { what, .. }) => what,
             other => panic!("{other:?}"),
         }
     }

@@ -127,7 +127,7 @@ impl Salvage {
         let Opening { keys, locked, kek_version, cipher, taken: mut image, found, findings } =
             opening;
         if image.is_empty() {
-            return Err(Error::damaged(
+            return Err(Error::corrupted(
                 "nothing can be salvaged: the log is empty, or the key file does not belong to it",
             )
             .in_file(dir));
@@ -235,7 +235,7 @@ impl Parts<'_> {
             None => image.members.values().next().filter(|_| image.members.len() == 1),
         };
         let Some(member) = member else {
-            return Err(Error::damaged("cannot determine which cluster member the node was"));
+            return Err(Error::corrupted("cannot determine which cluster member the node was"));
         };
         self.note(format!("without a log, the node is assumed to be member {}", member.node_id));
         Ok(member.clone())

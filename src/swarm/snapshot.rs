@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use format::{BROKEN, checked, name_of, parts, sealed_at, stem};
 use sha2::{Digest, Sha256};
 
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::{self, Fs};
 use crate::length::wide;
 use crate::secret::SecretBytes;
@@ -177,7 +177,7 @@ pub(crate) fn scan(
                 }
                 scan.whole.push(point);
             }
-            Err(Error::Damaged { what, .. }) => {
+            Err(Error::Corrupted { what, .. }) => {
                 if let Some(keys) = keys.filter(|_| scan.loaded.is_none())
                     && let Some((content, point)) = rescue(fs, &path, &facts.name, keys)?
                 {
@@ -246,7 +246,7 @@ fn read(
         SnapshotPoint::parse_metadata(metadata)?
     };
     if point.index == 0 || point.index == u64::MAX {
-        return Err(Error::damaged("an impossible index"));
+        return Err(Error::corrupted("an impossible index"));
     }
     Ok((file, point))
 }
@@ -261,7 +261,7 @@ fn rescue(
 ) -> Result<Option<(SecretBytes, SnapshotPoint)>> {
     let file = match fs::read(fs, path, MAX_SNAPSHOT) {
         Ok(file) => SecretBytes::from_vec(file),
-        Err(Error::Damaged { .. }) => return Ok(None),
+        Err(Error::Corrupted { .. }) => return Ok(None),
         Err(error) => return Err(error),
     };
     let Some((term, index)) = name_of(name).filter(|(_, index)| (1..u64::MAX).contains(index))
@@ -305,7 +305,7 @@ pub(crate) fn open_file(
     };
     match read(fs, path, &mut facts) {
         Ok((file, point)) => Ok(open(file, keys).ok().map(|content| (content, point))),
-        Err(Error::Damaged { .. }) => Ok(None),
+        Err(Error::Corrupted { .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -326,8 +326,8 @@ fn unopened(reason: Unopened, path: &Path, index: u64, findings: &mut Findings) 
         Unopened::NotARecord => "the snapshot's content is not a sealed record",
         Unopened::UnknownAlgorithm => "the snapshot is sealed with an unknown algorithm",
     };
-    let place = at(path, None, Some(index));
-    findings.error(FindingKind::SnapshotUnopened, place, text, None);
+    let location = at(path, None, Some(index));
+    findings.error(FindingKind::SnapshotUnopened, location, text, None);
 }
 
 fn check_name(name: &str, point: &SnapshotPoint, path: &Path, findings: &mut Findings) {
@@ -336,7 +336,7 @@ fn check_name(name: &str, point: &SnapshotPoint, path: &Path, findings: &mut Fin
             "the name does not match the content, which has term {} and index {}",
             point.term, point.index
         );
-        let place = Place { index: Some(point.index), ..at(path, None, None) };
-        findings.warn(FindingKind::SnapshotName, place, text);
+        let location = ErrorLocation { index: Some(point.index), ..at(path, None, None) };
+        findings.warn(FindingKind::SnapshotName, location, text);
     }
 }

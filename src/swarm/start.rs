@@ -39,7 +39,7 @@ pub(crate) enum Found {
 pub(crate) fn look(fs: &dyn Fs, dir: &Path, name: &str) -> Result<Found> {
     let bytes = match fs::read(fs, &dir.join(name), MAX_LEN) {
         Err(Error::Missing(_)) => return Ok(Found::Missing),
-        Err(Error::Damaged { .. }) => return Ok(Found::Corrupted),
+        Err(Error::Corrupted { .. }) => return Ok(Found::Corrupted),
         read => read?,
     };
     let fits = match serde_json::from_slice(&bytes) {
@@ -76,7 +76,7 @@ pub(crate) fn unfit(fs: &dyn Fs, dir: &Path) -> Result<Vec<PathBuf>> {
 ///
 /// # Errors
 ///
-/// Fails on an I/O error. Returns [`Error::Damaged`] and changes nothing if `address` is not `host:port`: without the
+/// Fails on an I/O error. Returns [`Error::Corrupted`] and changes nothing if `address` is not `host:port`: without the
 /// first file dockerd would leave the swarm.
 pub(crate) fn mend(fs: &dyn Fs, dir: &Path, address: &str) -> Result<Vec<PathBuf>> {
     let unfit = unfit(fs, dir)?;
@@ -84,7 +84,7 @@ pub(crate) fn mend(fs: &dyn Fs, dir: &Path, address: &str) -> Result<Vec<PathBuf
     for path in &unfit {
         if path.ends_with(ADDRESSES) {
             let made = addresses(address)
-                .ok_or_else(|| Error::damaged("the node's address is not host:port"))?;
+                .ok_or_else(|| Error::corrupted("the node's address is not host:port"))?;
             fs::replace(fs, path, &made)?;
         } else {
             fs::remove_if_there(fs, path)?;
@@ -128,7 +128,7 @@ pub(crate) fn check(
 pub(crate) fn move_to(fs: &dyn Fs, dir: &Path, address: SocketAddr) -> Result<()> {
     let path = dir.join(ADDRESSES);
     let known = match fs::read(fs, &path, MAX_LEN) {
-        Err(Error::Missing(_) | Error::Damaged { .. }) => Vec::new(),
+        Err(Error::Missing(_) | Error::Corrupted { .. }) => Vec::new(),
         read => read?,
     };
     let mut state = match serde_json::from_slice(&known) {
@@ -212,7 +212,7 @@ mod tests {
         for name in [ADDRESSES, MANAGERS] {
             disk.write_file(&dir.join(name), b"\0").unwrap();
         }
-        assert!(matches!(mend(&disk, dir, ""), Err(Error::Damaged { .. })));
+        assert!(matches!(mend(&disk, dir, ""), Err(Error::Corrupted { .. })));
         assert_eq!(unfit(&disk, dir).unwrap().len(), 2);
         assert!(look(&disk, dir, MANAGERS).unwrap() == Found::Corrupted);
         assert_eq!(mend(&disk, dir, "10.0.0.1:2377").unwrap().len(), 2);

@@ -112,7 +112,7 @@ impl ManagerState {
         if keys.current.is_none() {
             // A worker has none, but it has no log either.
             fs.at(&layout.log()).list()?;
-            return Err(Error::damaged("the key file has no DEK").in_file(&path));
+            return Err(Error::corrupted("the key file has no DEK").in_file(&path));
         }
         let mut findings = Findings::default();
         let mut objects = Objects::default();
@@ -279,7 +279,7 @@ pub(crate) fn gather_observed(
     let mut applier = EntryApplier::new(&log, base, objects);
     let entries = log::open_entries(fs, &log, keys, base, findings, |visit, findings| {
         match visit.opened.filter(|_| visit.counts) {
-            Some(Ok(content)) => applier.entry(visit.entry, visit.place, content, findings),
+            Some(Ok(content)) => applier.entry(visit.entry, visit.location, content, findings),
             Some(Err(_)) => applier.members_lost |= visit.entry.kind == EntryKind::Membership,
             None => {}
         }

@@ -195,7 +195,7 @@ fn one(kind: &FieldType, value: Value<'_>) -> Result<Json> {
         FieldType::Bool => (value.uint()? != 0).into(),
         FieldType::Float => match value {
             Value::Fixed32(bits) => f32::from_bits(bits).into(),
-            _ => return Err(Error::damaged("a protobuf field of another type")),
+            _ => return Err(Error::corrupted("a protobuf field of another type")),
         },
         FieldType::Time => Timestamp::parse(value.bytes()?)?.to_string().into(),
         FieldType::Span => {

@@ -14,7 +14,7 @@ use super::pem::Block;
 use super::replay::Replay;
 use super::{KeyFile, KeyForm, key_file, pkcs8, record, snapshot};
 use crate::UnlockKey;
-use crate::error::Place;
+use crate::error::ErrorLocation;
 use crate::fs::{Fs, RealFs, SimFs};
 use crate::secret::SecretKey;
 use crate::swarm::finding::Findings;
@@ -164,7 +164,7 @@ fn segments_are_written_as_dockerd_writes_them() {
                     RecordType::Snapshot => {
                         let point = SnapshotPoint::parse_record(&data).unwrap();
                         let newer = name.starts_with("docker-26") && point.index > 0;
-                        let members = if newer { Members::VotersSettled } else { Members::Voters };
+                        let members = if newer { Members::VotersNotJoint } else { Members::Voters };
                         assert_eq!(point.encode_record(members), data, "{name}");
                     }
                     other => panic!("{other:?}"),
@@ -193,15 +193,15 @@ fn snapshots_are_written_as_dockerd_writes_them() {
             return;
         };
         let Some(loaded) = scan.loaded.take() else { return };
-        let place = Place::default();
+        let location = ErrorLocation::default();
         let mut image = Image::default();
-        image.load(loaded.content.expose(), &place, &mut findings);
+        image.load(loaded.content.expose(), &location, &mut findings);
         assert_eq!(findings.finish(), [], "{name}");
         let content = image.into_snapshot();
         assert!(content.expose() == loaded.content.expose(), "{name}");
 
         let members = match name.starts_with("docker-26") {
-            true => Members::VotersSettled,
+            true => Members::VotersNotJoint,
             false => Members::Voters,
         };
         let original = std::fs::read(&loaded.path).unwrap();

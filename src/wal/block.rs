@@ -43,7 +43,7 @@ impl<'a> BlockFile<'a> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if the file has shrunk, or with an I/O error.
+    /// Fails with [`Error::Corrupted`] if the file has shrunk, or with an I/O error.
     pub(crate) fn read(&mut self, mut offset: u64, out: &mut [u8]) -> Result<()> {
         let mut rest = out;
         while !rest.is_empty() {
@@ -113,7 +113,7 @@ impl<'a> BlockFile<'a> {
     }
 
     fn shorter(&self, offset: u64) -> Error {
-        Error::damaged("the file became shorter while it was read")
+        Error::corrupted("the file became shorter while it was read")
             .in_file(self.path)
             .at_offset(offset)
     }

@@ -109,7 +109,7 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if it does not, or any other I/O error.
+    /// Fails with [`Error::Corrupted`] if it does not, or any other I/O error.
     pub(crate) fn read_back(&self) -> Result<()> {
         let file = self.fs.at(&self.temp).open_read()?;
         let mut reader = SegmentReader::new(&*file, &self.temp, true, None)?;
@@ -118,14 +118,14 @@ impl<'a> Draft<'a> {
             sound &= match step {
                 SegmentItem::Record(record) => record.check.is_sound(),
                 SegmentItem::End { tail, .. } => tail == Tail::Clean,
-                SegmentItem::Damage { .. } | SegmentItem::ChainBroken { .. } => false,
+                SegmentItem::Corruption { .. } | SegmentItem::ChainBroken { .. } => false,
             };
         }
         if sound && reader.chain() == Some(self.chain()) {
             return Ok(());
         }
         let what = "the segment that was just written cannot be read back";
-        Err(Error::damaged(what).in_file(&self.temp))
+        Err(Error::corrupted(what).in_file(&self.temp))
     }
 
     /// Gives the segment its name, once [`Draft::sync`] returned, and makes that durable.

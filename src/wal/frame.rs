@@ -198,7 +198,7 @@ fn stated(head: &[u8]) -> Result<Option<u64>> {
         .iter()
         .any(|(tag, due)| tag.is_some_and(|tag| tag != *due))
     {
-        return Err(Error::damaged("invalid record header"));
+        return Err(Error::corrupted("invalid record header"));
     }
     let behind = wide(head.len() - fields.left());
     Ok(size.map(|size| behind.saturating_add(size)))
@@ -247,7 +247,7 @@ pub(super) fn parse(record: &[u8]) -> Result<(RecordType, u32, Option<Range<usiz
             (1, value) => kind = Some(RecordType::of(value.uint()?)),
             (2, value) => {
                 let value = u32::try_from(value.uint()?);
-                crc = Some(value.map_err(|_| Error::damaged("a CRC of more than 32 bits"))?);
+                crc = Some(value.map_err(|_| Error::corrupted("a CRC of more than 32 bits"))?);
             }
             (3, value) => {
                 let bytes = value.bytes()?;
@@ -260,7 +260,7 @@ pub(super) fn parse(record: &[u8]) -> Result<(RecordType, u32, Option<Range<usiz
     }
     match (kind, crc) {
         (Some(kind), Some(crc)) => Ok((kind, crc, data)),
-        _ => Err(Error::damaged("a record without a type or a CRC")),
+        _ => Err(Error::corrupted("a record without a type or a CRC")),
     }
 }
 

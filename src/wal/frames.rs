@@ -185,9 +185,9 @@ impl Varints {
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Damaged`] if no frame of exactly this length is stored there.
+/// Fails with [`Error::Corrupted`] if no frame of exactly this length is stored there.
 pub(crate) fn take_frame(bytes: &[u8]) -> Result<(RecordType, Range<usize>)> {
-    let damaged = || Error::damaged("no frame where one was written");
+    let damaged = || Error::corrupted("no frame where one was written");
     let (word, rest) = bytes.split_first_chunk::<8>().ok_or_else(damaged)?;
     let word = u64::from_le_bytes(*word);
     let len = word & ((1 << 56) - 1);

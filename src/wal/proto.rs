@@ -20,7 +20,7 @@ impl<'a> Value<'a> {
         match self {
             Self::Varint(v) | Self::Fixed64(v) => Ok(v),
             Self::Fixed32(v) => Ok(u64::from(v)),
-            Self::Bytes(_) => Err(Error::damaged("a protobuf field of another type")),
+            Self::Bytes(_) => Err(Error::corrupted("a protobuf field of another type")),
         }
     }
 
@@ -28,7 +28,7 @@ impl<'a> Value<'a> {
     pub(crate) fn bytes(self) -> Result<&'a [u8]> {
         match self {
             Self::Bytes(bytes) => Ok(bytes),
-            _ => Err(Error::damaged("a protobuf field of another type")),
+            _ => Err(Error::corrupted("a protobuf field of another type")),
         }
     }
 
@@ -36,7 +36,7 @@ impl<'a> Value<'a> {
     #[cfg(feature = "swarm")]
     pub(crate) fn text(self) -> Result<&'a str> {
         core::str::from_utf8(self.bytes()?)
-            .map_err(|_| Error::damaged("a protobuf string is not UTF-8"))
+            .map_err(|_| Error::corrupted("a protobuf string is not UTF-8"))
     }
 }
 
@@ -53,7 +53,7 @@ impl<'a> Fields<'a> {
         let (taken, rest) = usize::try_from(len)
             .ok()
             .and_then(|len| self.0.split_at_checked(len))
-            .ok_or(Error::damaged("a protobuf field runs over the end of its message"))?;
+            .ok_or(Error::corrupted("a protobuf field runs over the end of its message"))?;
         self.0 = rest;
         Ok(taken)
     }
@@ -77,14 +77,14 @@ impl<'a> Fields<'a> {
                 return Ok(value);
             }
         }
-        Err(Error::damaged("a protobuf integer that does not end"))
+        Err(Error::corrupted("a protobuf integer that does not end"))
     }
 
     fn field(&mut self) -> Result<(u64, Value<'a>)> {
         let tag = self.varint()?;
         let number = tag >> 3;
         if number == 0 || number >= 1 << 29 {
-            return Err(Error::damaged("a protobuf field number out of range"));
+            return Err(Error::corrupted("a protobuf field number out of range"));
         }
         let value = match tag & 7 {
             0 => Value::Varint(self.varint()?),
@@ -102,7 +102,7 @@ impl<'a> Fields<'a> {
                 bytes.copy_from_slice(self.take(4)?);
                 Value::Fixed32(u32::from_le_bytes(bytes))
             }
-            _ => return Err(Error::damaged("a protobuf wire type that is not used here")),
+            _ => return Err(Error::corrupted("a protobuf wire type that is not used here")),
         };
         Ok((number, value))
     }

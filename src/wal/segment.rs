@@ -43,7 +43,7 @@ pub(crate) enum SegmentItem {
         offset: u64,
     },
     /// Bytes from `offset` to `end` that cannot be read as frames, with frames after them.
-    Damage {
+    Corruption {
         offset: u64,
         #[cfg_attr(not(feature = "swarm"), allow(dead_code, reason = "what Docker would do"))]
         end: u64,
@@ -67,7 +67,7 @@ pub(crate) enum Tail {
     /// A write that did not finish; a repair cuts the file there. In a log's last segment only.
     Torn(&'static str),
     /// Bytes that are no frame and no torn write.
-    Damaged(&'static str),
+    Corrupted(&'static str),
     /// The log ends, but from `at` on not all bytes are zero.
     Garbage {
         at: u64,
@@ -283,12 +283,12 @@ impl<'a> SegmentReader<'a> {
             && let Some(end) = self.scan(offset.saturating_add(WORD))?
         {
             self.resume(end);
-            return Ok(SegmentItem::Damage { offset, end, what, cuttable });
+            return Ok(SegmentItem::Corruption { offset, end, what, cuttable });
         }
         self.ended = true;
         // After a torn write, which is cut off, the log continues where it began.
         self.chain = self.chain.filter(|_| cuttable);
-        let tail = if cuttable { Tail::Torn(what) } else { Tail::Damaged(what) };
+        let tail = if cuttable { Tail::Torn(what) } else { Tail::Corrupted(what) };
         Ok(SegmentItem::End { offset, tail })
     }
 
@@ -300,7 +300,7 @@ impl<'a> SegmentReader<'a> {
         if let Some(end) = self.scan(at - at % 8)? {
             self.resume(end);
             let what = "zeros where a frame should be";
-            return Ok(SegmentItem::Damage { offset, end, what, cuttable: false });
+            return Ok(SegmentItem::Corruption { offset, end, what, cuttable: false });
         }
         self.ended = true;
         let frame = match read_raw(&mut self.file, at - at % 8, &mut self.body)? {

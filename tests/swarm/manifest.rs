@@ -423,5 +423,5 @@ fn a_damaged_directory_gets_no_manifest() {
     segment::flip(&wal, last.start + 20);
     let refused =
         Directory::open(capture.dir(), capture.key().as_ref()).and_then(|it| it.manifest());
-    assert!(matches!(refused, Err(Error::Damaged { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(Error::Corrupted { .. })), "{refused:?}");
 }

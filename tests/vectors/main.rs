@@ -137,7 +137,7 @@ fn word(error: &Error) -> &'static str {
         Error::KeyText(_) => "key-text",
         Error::UnknownDek(_) => "unknown-dek",
         Error::Unauthentic => "unauthentic",
-        Error::Damaged { .. } => "damaged",
+        Error::Corrupted { .. } => "damaged",
         Error::Unsupported { .. } => "unsupported",
         Error::OtherIdentity { .. } => "other-identity",
         Error::TooCostly { .. } => "too-costly",

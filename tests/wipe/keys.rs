@@ -154,7 +154,7 @@ fn a_locked_key_file_through_its_life() {
         drop(failed);
         put(dir, &text[..text.len() - 9]);
         let opened = Keyring::open(dir, &me(), LockPolicy::Locked);
-        assert!(matches!(opened, Err(Error::Damaged { .. })));
+        assert!(matches!(opened, Err(Error::Corrupted { .. })));
     });
     put(dir, &text);
     wiped("destroy", &secrets, || {

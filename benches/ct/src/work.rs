@@ -58,7 +58,7 @@ pub(crate) const CURVES: &[Work] = &[
     Work { name: "key file's slot", run: |key, _| slot(key, key, |_| (), Slot::Opens) },
     Work {
         name: "the same, tag wrong",
-        run: |key, _| slot(key, key, |w| w[24] ^= 1, Slot::Damaged),
+        run: |key, _| slot(key, key, |w| w[24] ^= 1, Slot::Corrupted),
     },
     Work {
         name: "the same, unlock key wrong",
@@ -116,7 +116,7 @@ fn xchacha(key: &SecretKey, text: &[u8], altered: Option<usize>) {
 #[derive(Debug, PartialEq)]
 enum Slot {
     Opens,
-    Damaged,
+    Corrupted,
     Foreign,
 }
 
@@ -125,7 +125,7 @@ fn slot(key: &SecretKey, other: &SecretKey, alter: fn(&mut [u8]), expected: Slot
     let found = match hazmat::wrap_unwrap(key, key, alter, other) {
         Ok(Some(_)) => Slot::Opens,
         Ok(None) => Slot::Foreign,
-        Err(_) => Slot::Damaged,
+        Err(_) => Slot::Corrupted,
     };
     assert_eq!(found, expected);
 }

@@ -11,6 +11,6 @@ pub(crate) fn seal(_: &[u8; KEY_LEN], _: &[u8], message: &mut [u8]) -> Result<()
 }
 
 pub(crate) fn open<'a>(_: &[u8; KEY_LEN], _: &[u8], message: &'a mut [u8]) -> Result<&'a mut [u8]> {
-    let short = || Error::damaged("a message is too short");
+    let short = || Error::corrupted("a message is too short");
     message.get_mut(OVERHEAD..).ok_or_else(short)
 }

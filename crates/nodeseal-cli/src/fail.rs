@@ -16,7 +16,7 @@ use crate::cluster::Wait;
 
 pub(crate) const USAGE: u8 = 2;
 pub(crate) const KEY: u8 = 3;
-pub(crate) const DAMAGED: u8 = 4;
+pub(crate) const CORRUPTED: u8 = 4;
 
 pub(crate) type Result<T> = core::result::Result<T, Failure>;
 
@@ -72,7 +72,7 @@ impl Failure {
                 error,
                 E::Busy(_)
                     | E::Missing(_)
-                    | E::Damaged { .. }
+                    | E::Corrupted { .. }
                     | E::RolledBack { .. }
                     | E::Exposed(_)
                     | E::Unauthentic
@@ -89,12 +89,12 @@ impl Failure {
         match self {
             Self::Library(error) => ExitCode::from(match error.kind() {
                 ErrorKind::Key => KEY,
-                ErrorKind::Damaged => DAMAGED,
+                ErrorKind::Corrupted => CORRUPTED,
                 _ if matches!(error, Error::Misuse(Misuse::Name(_) | Misuse::Grant(_))) => USAGE,
                 _ => 1,
             }),
             Self::Log(..) | Self::Audit(_) | Self::EarlierAudit(_) | Self::OlderLog { .. } => {
-                ExitCode::from(DAMAGED)
+                ExitCode::from(CORRUPTED)
             }
             Self::Usage(_) => ExitCode::from(USAGE),
             Self::UnlockKey(..) => ExitCode::from(KEY),

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use nodeseal::store::{FileReport, FrameReport, Options, StoreFileKind, Verdict};
+use nodeseal::store::{Condition, FileReport, FrameReport, Options, StoreFileKind};
 use nodeseal::{Error, ErrorKind, Keyring, Store as Native};
 
-use crate::fail::{DAMAGED, Failure, KEY, Result};
+use crate::fail::{CORRUPTED, Failure, KEY, Result};
 use crate::keys::{self, Access};
 use crate::shown::Shown;
 use crate::stdio;
@@ -22,7 +22,7 @@ pub(crate) enum Store {
     /// Without the unlock key, checks only what is stored unencrypted.
     Inspect {
         #[command(flatten)]
-        place: Place,
+        args: StoreArgs,
         /// Lists all frames, not only those with a problem.
         #[arg(long)]
         frames: bool,
@@ -30,7 +30,7 @@ pub(crate) enum Store {
     /// Decrypts and authenticates every entry and the snapshot.
     Verify {
         #[command(flatten)]
-        place: Place,
+        args: StoreArgs,
     },
     /// Prints the risks of opening a store that is refused, and lets you accept them.
     ///
@@ -38,7 +38,7 @@ pub(crate) enum Store {
     #[command(group = clap::ArgGroup::new("do").required(true).args(["dry_run", "accept"]))]
     Repair {
         #[command(flatten)]
-        place: Place,
+        args: StoreArgs,
         /// Prints the risks without changing anything.
         #[arg(long)]
         dry_run: bool,
@@ -50,7 +50,7 @@ pub(crate) enum Store {
 
 /// The location of a store and its keys.
 #[derive(clap::Args)]
-pub(crate) struct Place {
+pub(crate) struct StoreArgs {
     /// The store's directory.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
@@ -67,7 +67,7 @@ pub(crate) struct Place {
     unlock_key_file: Option<PathBuf>,
 }
 
-impl Place {
+impl StoreArgs {
     fn keyring(&self, access: Access) -> Result<Keyring> {
         let key = keys::key(self.unlock_key_file.as_deref(), &self.keys)?;
         keys::open(&self.keys, key.as_ref(), access, None)
@@ -85,14 +85,14 @@ impl Place {
 
 pub(crate) fn run(command: &Store) -> Result<ExitCode> {
     match command {
-        Store::Inspect { place, frames } => inspect(place, *frames),
-        Store::Verify { place } => verify(place),
-        Store::Repair { place, accept, dry_run: _ } => repair::run(place, *accept),
+        Store::Inspect { args, frames } => inspect(args, *frames),
+        Store::Verify { args } => verify(args),
+        Store::Repair { args, accept, dry_run: _ } => repair::run(args, *accept),
     }
 }
 
-fn inspect(place: &Place, frames: bool) -> Result<ExitCode> {
-    let (keyring, code) = match place.keyring(Access::Read) {
+fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
+    let (keyring, code) = match args.keyring(Access::Read) {
         Ok(keyring) => (Some(keyring), ExitCode::SUCCESS),
         Err(Failure::Library(Error::KeyRequired)) => {
             tell!(
@@ -107,17 +107,17 @@ fn inspect(place: &Place, frames: bool) -> Result<ExitCode> {
         }
     };
     let mut lines: Vec<(PathBuf, String)> = Vec::new();
-    let found = Native::inspect(&place.dir, keyring.as_ref(), &place.options(), |frame| {
-        if frames || is_wrong(&frame.verdict) {
+    let found = Native::inspect(&args.dir, keyring.as_ref(), &args.options(), |frame| {
+        if frames || is_wrong(&frame.condition) {
             lines.push((frame.path.to_owned(), line(frame)));
         }
     })?;
     let mut text = String::new();
-    for FileReport { path, kind, verdict, frames, .. } in &found.files {
+    for FileReport { path, kind, condition, frames, .. } in &found.files {
         let status = match kind {
             StoreFileKind::Foreign => "foreign",
             StoreFileKind::Temporary if path.ends_with("store.lock") => "lock",
-            _ => status(verdict),
+            _ => status(condition),
         };
         // Writing to a string does not fail.
         let _ = writeln!(text, "{status:<12} {}", Shown(path.display()));
@@ -131,54 +131,57 @@ fn inspect(place: &Place, frames: bool) -> Result<ExitCode> {
         tell!(
             "the store does not open: {refusal}; run `store repair --dry-run` to see the options"
         );
-        return Ok(ExitCode::from(if refusal.kind() == ErrorKind::Key { KEY } else { DAMAGED }));
+        return Ok(ExitCode::from(if refusal.kind() == ErrorKind::Key { KEY } else { CORRUPTED }));
     }
-    let wrong = keyring.is_none() && found.files.iter().any(|file| is_wrong(&file.verdict));
-    Ok(if wrong && code == ExitCode::SUCCESS { ExitCode::from(DAMAGED) } else { code })
+    let wrong = keyring.is_none() && found.files.iter().any(|file| is_wrong(&file.condition));
+    Ok(if wrong && code == ExitCode::SUCCESS { ExitCode::from(CORRUPTED) } else { code })
 }
 
 fn line(frame: &FrameReport<'_>) -> String {
     let entry = frame.entry.map_or_else(String::new, |id| format!(" entry {}", id.index));
-    let why = match &frame.verdict {
-        Verdict::Torn(what) | Verdict::Corrupted(what) => format!(": {what}"),
-        Verdict::Unauthentic => ": it does not authenticate".to_owned(),
-        Verdict::UnknownDek(id) => format!(": sealed under DEK {id}"),
+    let why = match &frame.condition {
+        Condition::Torn(what) | Condition::Corrupted(what) => format!(": {what}"),
+        Condition::Unauthentic => ": it does not authenticate".to_owned(),
+        Condition::UnknownDek(id) => format!(": sealed under DEK {id}"),
         _ => String::new(),
     };
-    format!("  {:<12}{entry} at {}{why}\n", status(&frame.verdict), frame.offset)
+    format!("  {:<12}{entry} at {}{why}\n", status(&frame.condition), frame.offset)
 }
 
 /// Returns the same status words as `swarm doctor`.
-const fn status(verdict: &Verdict) -> &'static str {
-    match verdict {
-        Verdict::Good => "good",
-        Verdict::Unopened => "sealed",
-        Verdict::Unused => "leftover",
-        Verdict::Torn(_) => "truncated",
-        Verdict::Corrupted(_) | Verdict::Unauthentic => "corrupted",
-        Verdict::UnknownDek(_) => "wrong key",
-        Verdict::Missing => "missing",
+const fn status(condition: &Condition) -> &'static str {
+    match condition {
+        Condition::Good => "good",
+        Condition::Unopened => "sealed",
+        Condition::Unused => "leftover",
+        Condition::Torn(_) => "truncated",
+        Condition::Corrupted(_) | Condition::Unauthentic => "corrupted",
+        Condition::UnknownDek(_) => "wrong key",
+        Condition::Missing => "missing",
         _ => "unknown",
     }
 }
 
 /// Returns `true` for a real problem. A torn write at the end is not one.
-const fn is_wrong(verdict: &Verdict) -> bool {
+const fn is_wrong(condition: &Condition) -> bool {
     matches!(
-        verdict,
-        Verdict::Corrupted(_) | Verdict::Unauthentic | Verdict::UnknownDek(_) | Verdict::Missing
+        condition,
+        Condition::Corrupted(_)
+            | Condition::Unauthentic
+            | Condition::UnknownDek(_)
+            | Condition::Missing
     )
 }
 
-fn verify(place: &Place) -> Result<ExitCode> {
-    let keyring = place.keyring(Access::Read)?;
-    let store = match place.open(&keyring, place.options()) {
-        Err(error) if is_damage(&error, &place.dir) => {
+fn verify(args: &StoreArgs) -> Result<ExitCode> {
+    let keyring = args.keyring(Access::Read)?;
+    let store = match args.open(&keyring, args.options()) {
+        Err(error) if is_damage(&error, &args.dir) => {
             tell!(
                 "{error}; run `store inspect` for details, or `store repair --dry-run` to see \
                  the options"
             );
-            return Ok(ExitCode::from(DAMAGED));
+            return Ok(ExitCode::from(CORRUPTED));
         }
         store => store?,
     };
@@ -194,7 +197,7 @@ fn verify(place: &Place) -> Result<ExitCode> {
 /// Returns `true` for corruption, which includes a missing file but not a missing directory.
 fn is_damage(error: &Error, dir: &Path) -> bool {
     match error.kind() {
-        ErrorKind::Damaged => true,
+        ErrorKind::Corrupted => true,
         ErrorKind::Missing => dir.is_dir(),
         _ => false,
     }

@@ -26,7 +26,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use crate::args::{Changing, State, Swarm};
-use crate::fail::{DAMAGED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -195,7 +195,7 @@ fn secret(name: String, state: &State) -> Result<ExitCode> {
             "there is no secret named {name:?} in the readable data: try another manager or \
              an older copy"
         );
-        return Ok(ExitCode::from(DAMAGED));
+        return Ok(ExitCode::from(CORRUPTED));
     }
     Err(Failure::NoSuchSecret(name))
 }

@@ -19,7 +19,7 @@ fn settled() -> SimFs {
 fn is_refused(disk: &SimFs, what: &str) {
     let before = bytes(disk);
     match open(disk) {
-        Err(e) => assert_eq!(e.kind(), ErrorKind::Damaged, "{what}: {e}"),
+        Err(e) => assert_eq!(e.kind(), ErrorKind::Corrupted, "{what}: {e}"),
         Ok((_, log)) => panic!("{what}: opened with {:?}", view(&log)),
     }
     assert_eq!(bytes(disk), before, "{what}");
@@ -192,7 +192,7 @@ fn what_is_corrupted_under_an_open_log_is_neither_left_out_nor_written_again() {
         write(&disk, &damaged);
         let errors = [view(&log).map(drop), log.sealed(|_| Ok(())), log.reseal()];
         for error in errors.map(Result::unwrap_err) {
-            assert_eq!(error.kind(), ErrorKind::Damaged, "{at}: {error}");
+            assert_eq!(error.kind(), ErrorKind::Corrupted, "{at}: {error}");
         }
         assert_eq!(bytes(&disk), damaged, "{at}");
     }

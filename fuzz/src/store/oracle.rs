@@ -7,14 +7,14 @@ use std::path::PathBuf;
 
 use nodeseal::fs::SimFs;
 use nodeseal::seal::{Era, LogId, LogState};
-use nodeseal::store::{Accept, Change, Options, Verdict};
+use nodeseal::store::{Accept, Change, Condition, Options};
 use nodeseal::{Error, ErrorKind, Result, Store};
 
 use super::{Contents, Kind, Point, Scene, files, payload, place, push};
 
 /// Everything that may be accepted.
 pub const ALL: &[Accept] =
-    &[Accept::HighWater, Accept::Damage, Accept::Snapshot, Accept::Floor, Accept::Fence];
+    &[Accept::HighWater, Accept::Corruption, Accept::Snapshot, Accept::Floor, Accept::Fence];
 
 /// Files that were changed, and what holds for them.
 pub struct Trial<'a> {
@@ -41,7 +41,7 @@ impl Trial<'_> {
     pub fn run(&self) {
         let opens = self.plain();
         self.inspect(opens);
-        self.rescue(&[Accept::Damage]);
+        self.rescue(&[Accept::Corruption]);
         let left = self.rescue(ALL);
         self.look_only(opens, left.as_ref());
     }
@@ -93,7 +93,7 @@ impl Trial<'_> {
         assert_eq!(view.entries, closed.entries);
         assert_eq!((&view.state, &view.meta), (&unnumbered(&closed.state), &closed.meta));
         assert_eq!(snapshot(store).expect("verified"), closed.snapshot);
-        assert!(store.damages().is_empty() && store.accepted().is_empty());
+        assert!(store.corruptions().is_empty() && store.accepted().is_empty());
     }
 
     /// With acceptance: entries of the log as it was at the reported state, or errors. The
@@ -177,10 +177,10 @@ impl Trial<'_> {
             point.entries
         );
         let whole = found.entries.len() == point.entries.len();
-        assert!(whole || accepted.contains(&Accept::Damage), "entries are missing");
-        assert!(whole || !store.damages().is_empty());
+        assert!(whole || accepted.contains(&Accept::Corruption), "entries are missing");
+        assert!(whole || !store.corruptions().is_empty());
         if found.meta != point.meta {
-            assert!(found.meta.is_none() && accepted.contains(&Accept::Damage));
+            assert!(found.meta.is_none() && accepted.contains(&Accept::Corruption));
         }
         match snapshot(store) {
             Ok(snapshot) => assert_eq!(snapshot, point.snapshot),
@@ -232,8 +232,10 @@ impl Trial<'_> {
                 assert!(found.refusal.is_none());
             } else if accept.is_empty() {
                 assert!(!opens || found.refusal.is_none(), "{:?}", found.refusal);
-                let well = |verdict: &Verdict| matches!(verdict, Verdict::Good | Verdict::Unused);
-                let well = found.files.iter().all(|file| well(&file.verdict));
+                let well = |condition: &Condition| {
+                    matches!(condition, Condition::Good | Condition::Unused)
+                };
+                let well = found.files.iter().all(|file| well(&file.condition));
                 assert!(opens || !well || found.refusal.is_some(), "nothing is found wrong");
             }
         }
@@ -254,8 +256,11 @@ impl Trial<'_> {
                 }
                 Ok(None) => panic!("entry {index} is not even lost"),
                 Err(error) => {
-                    assert!(matches!(error.kind(), ErrorKind::Damaged | ErrorKind::Key), "{error}");
-                    assert!(!self.lost_only || matches!(error, Error::Damaged { .. }), "{error}");
+                    assert!(
+                        matches!(error.kind(), ErrorKind::Corrupted | ErrorKind::Key),
+                        "{error}"
+                    );
+                    assert!(!self.lost_only || matches!(error, Error::Corrupted { .. }), "{error}");
                 }
             }
         }
@@ -326,7 +331,7 @@ const fn is_lost(error: &Error) -> bool {
     matches!(
         error,
         Error::Missing(_)
-            | Error::Damaged { .. }
+            | Error::Corrupted { .. }
             | Error::Unauthentic
             | Error::UnknownDek(_)
             | Error::RolledBack { .. }

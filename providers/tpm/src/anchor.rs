@@ -18,7 +18,7 @@ const FORMAT: u8 = 1;
 /// Largest number of increments in one call: they take seconds, and other calls wait.
 const MOST: u64 = 256;
 
-const DAMAGED: &str = "the bytes are not a valid TPM anchor";
+const CORRUPTED: &str = "the bytes are not a valid TPM anchor";
 const NO_INDEX: &str = "NV indices are 0x01000000 to 0x01ffffff";
 const NO_COUNTER: &str = "the anchor's NV index is missing: it was removed, or the TPM was cleared";
 const TAKEN: &str = "the NV index is in use: choose another, or remove it with tpm2_nvundefine";
@@ -146,7 +146,7 @@ impl TpmAnchor {
                 base: u64::from_be_bytes(base.try_into().ok()?),
             })
         };
-        Ok(parse().ok_or(Fault::refused(DAMAGED))?)
+        Ok(parse().ok_or(Fault::refused(CORRUPTED))?)
     }
 
     /// Finds the counter, and checks that it is the one that was created.

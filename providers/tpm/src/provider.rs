@@ -21,7 +21,7 @@ use crate::tpm::Tpm;
 /// Maximum number of attempts when another program extends a PCR concurrently.
 const TRIES: usize = 16;
 
-const DAMAGED: &str = "the slot's blob is corrupted: replace it with Keyring::renew_provider";
+const CORRUPTED: &str = "the slot's blob is corrupted: replace it with Keyring::renew_provider";
 const ANOTHER_KEY: &str = "the signing key";
 const NOT_SIGNED: &str =
     "no signature matches the software that this machine booted: pass the one that came with it";
@@ -116,7 +116,7 @@ impl Provider for TpmProvider {
     }
 
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
-        let blob = Blob::from_bytes(blob).ok_or(Fault::refused(DAMAGED))?;
+        let blob = Blob::from_bytes(blob).ok_or(Fault::refused(CORRUPTED))?;
         let mut tpm = Tpm::connect(&self.tcti)?;
         if tpm.name != blob.storage_key {
             return Err(WayError::Wrong);

@@ -56,7 +56,7 @@ fn it_continues_under_the_new_key_alone() {
     sink.record(&event(6)).unwrap();
     drop(sink);
     for old in [&key(), &new] {
-        assert!(matches!(open_under(&disk, old, None), Err(Error::Damaged { .. })));
+        assert!(matches!(open_under(&disk, old, None), Err(Error::Corrupted { .. })));
     }
     assert_eq!(open_under(&disk, &newer, None).unwrap().anchor().lines(), 8);
 
@@ -100,7 +100,7 @@ fn what_the_leaked_key_forges_afterwards_shows() {
     assert!(open_under(&disk, &new, None).is_err());
     disk.write_file(&log(), &[&forged, genuine.as_bytes()].concat()).unwrap();
     match open_under(&disk, &new, None) {
-        Err(Error::Damaged { place, .. }) => assert_eq!(place.index, Some(1)),
+        Err(Error::Corrupted { location, .. }) => assert_eq!(location.index, Some(1)),
         other => panic!("{other:?}"),
     }
     // The chain that the new key's first line continues is in the file: they can leave it there.
@@ -126,13 +126,13 @@ fn what_the_leaked_key_forged_earlier_shows_by_the_anchor_alone() {
     open(&disk).unwrap().record(&event(4)).unwrap();
     forge(&disk, &[1, 7, 3, 4]);
     assert!(open(&disk).is_ok(), "this is what the anchor is for");
-    assert!(matches!(open_under(&disk, &key(), Some(&anchor)), Err(Error::Damaged { .. })));
+    assert!(matches!(open_under(&disk, &key(), Some(&anchor)), Err(Error::Corrupted { .. })));
 
     // It also holds under the new key.
     let (disk, new) = dealt_with();
     drop(open_under(&disk, &new, Some(&anchor)).unwrap());
     let other = AuditAnchor { chain: [7; 32], ..anchor };
-    assert!(matches!(open_under(&disk, &new, Some(&other)), Err(Error::Damaged { .. })));
+    assert!(matches!(open_under(&disk, &new, Some(&other)), Err(Error::Corrupted { .. })));
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn an_earlier_file_that_is_altered_cut_exchanged_or_missing_shows() {
     let disk = row();
     let genuine = [1, 2, 3, 4].map(|n| bytes(&disk, &number(n)));
     let damaged = |file: u64| match verify(&disk, &key(), None) {
-        Err(Error::Damaged { place, .. }) => assert_eq!(place.file, Some(number(file))),
+        Err(Error::Corrupted { location, .. }) => assert_eq!(location.file, Some(number(file))),
         other => panic!("{other:?}"),
     };
     for (n, bytes) in (1..).zip(&genuine) {
@@ -102,13 +102,13 @@ fn a_file_that_is_put_in_the_place_of_the_current_one_shows() {
     let (current, mark) = (bytes(&disk, &log()), end_mark::path(&log()));
     for n in 1..=4 {
         disk.write_file(&log(), &bytes(&disk, &number(n))).unwrap();
-        assert!(matches!(open(&disk), Err(Error::Damaged { .. })), "{n}");
+        assert!(matches!(open(&disk), Err(Error::Corrupted { .. })), "{n}");
     }
     // One that claims to be later than the mark, by a writer without the key.
     let text = String::from_utf8(current).unwrap();
     for later in [text.replace("\"file\":5", "\"file\":6"), text.replace("ops 5", "ops 6")] {
         disk.write_file(&log(), later.as_bytes()).unwrap();
-        assert!(matches!(open(&disk), Err(Error::Damaged { .. })));
+        assert!(matches!(open(&disk), Err(Error::Corrupted { .. })));
     }
     // Together with the mark of its time: only the anchor knows.
     let disk = row();
@@ -167,7 +167,7 @@ fn after_a_new_key_the_old_one_changes_no_earlier_file() {
     for n in 1..=7 {
         let genuine = bytes(&disk, &number(n));
         disk.write_file(&number(n), &bytes(&forged, &number(n))).unwrap();
-        assert!(matches!(verify(&disk, &new, None), Err(Error::Damaged { .. })), "{n}");
+        assert!(matches!(verify(&disk, &new, None), Err(Error::Corrupted { .. })), "{n}");
         disk.write_file(&number(n), &genuine).unwrap();
     }
     assert!(verify(&disk, &new, None).is_ok());

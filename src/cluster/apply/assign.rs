@@ -133,7 +133,7 @@ impl Applier<'_> {
             }
         }
         node.journal.note(index, Touched::Task(task.clone()));
-        self.woken.insert(id.clone());
+        self.to_notify.insert(id.clone());
         let come = come.into_iter().map(|what| (Action::Assigned, what));
         let gone = gone.into_iter().map(|what| (Action::Released, what));
         for (action, (secret, version)) in come.chain(gone) {

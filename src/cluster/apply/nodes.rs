@@ -75,7 +75,7 @@ impl Applier<'_> {
             return Err(Refusal::OutOfSequence { version });
         }
         self.state.incarnation = next;
-        self.woken.extend(self.state.nodes.keys().cloned());
+        self.to_notify.extend(self.state.nodes.keys().cloned());
         Ok(())
     }
 

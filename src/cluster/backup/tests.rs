@@ -84,7 +84,7 @@ fn a_power_cut_leaves_the_old_one_or_the_new_one() {
                 match Backup::open_on(&disk, &left).and_then(|left| left.unlock(&key(1))) {
                     Ok(whole) => assert_eq!(whole.applied(), new.applied()),
                     Err(error) => {
-                        assert_eq!(error.kind(), ErrorKind::Damaged, "cut {cut}: {error}");
+                        assert_eq!(error.kind(), ErrorKind::Corrupted, "cut {cut}: {error}");
                     }
                 }
             }
@@ -122,7 +122,7 @@ fn an_altered_or_shortened_one_is_refused() {
         let error = read(&disk, 1).map(|state| state.applied()).expect_err(what);
         let kind = error.kind();
         assert!(
-            matches!(kind, ErrorKind::Damaged | ErrorKind::Unsupported | ErrorKind::Key),
+            matches!(kind, ErrorKind::Corrupted | ErrorKind::Unsupported | ErrorKind::Key),
             "{what}: {error}"
         );
     };

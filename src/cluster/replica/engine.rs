@@ -69,7 +69,7 @@ impl Replica<Engine> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`](crate::Error::Damaged) or [`Error::Unsupported`](crate::Error::Unsupported) if
+    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) or [`Error::Unsupported`](crate::Error::Unsupported) if
     /// this version cannot decode the command, or with an audit file error. The engine must then stop, or the replicas
     /// would diverge. A refused command is not an error (see [`Outcome::result`]).
     pub fn apply(&self, index: u64, command: &[u8]) -> Result<Outcome> {

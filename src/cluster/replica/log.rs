@@ -35,7 +35,7 @@ impl Replica {
         replay(store).map(|(cluster, _)| cluster)
     }
 
-    /// Like [`Replica::read`], for a log with [corruption](crate::store::Accept::Damage).
+    /// Like [`Replica::read`], for a log with [corruption](crate::store::Accept::Corruption).
     ///
     /// Returns the state up to the first missing or corrupted entry, and the error for that entry. To continue from
     /// there, write a [backup](super::super::Backup) of the state and [restore](Replica::restore) it.
@@ -50,7 +50,7 @@ impl Replica {
     pub fn salvage(store: &Store) -> Result<(Cluster, Option<Error>)> {
         let mut cluster = snapshot(store)?;
         let lost = match follow(store, &mut cluster, &mut Vec::new()) {
-            Err(error) if error.kind() == ErrorKind::Damaged => Some(error),
+            Err(error) if error.kind() == ErrorKind::Corrupted => Some(error),
             followed => followed.map(|()| None)?,
         };
         // This also applies if the log is merely truncated.
@@ -59,7 +59,7 @@ impl Replica {
             let request = Request::SetLock { record: Arc::new(record), rotation: false };
             let command = Command { at: Time::now(), by: String::new(), request };
             if cluster.apply(cluster.applied() + 1, command).result.is_err() {
-                return Err(Error::damaged("the log's state rejects the key file's lock record"));
+                return Err(Error::corrupted("the log's state rejects the key file's lock record"));
             }
         }
         Ok((cluster, lost))
@@ -79,7 +79,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if the saved anchor is malformed.
+    /// Fails with [`Error::Corrupted`] if the saved anchor is malformed.
     pub fn audit_anchor(store: &Store) -> Result<Option<AuditAnchor>> {
         store.meta(ANCHOR).map(|bytes| AuditAnchor::from_bytes(bytes.expose())).transpose()
     }

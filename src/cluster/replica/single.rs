@@ -181,7 +181,7 @@ impl Replica {
         event.detail = Some(refusal.to_string());
         self.audit.record(&event)?;
         let index = self.cluster().applied();
-        Ok(Outcome { index, result: Err(refusal), woken: Vec::new(), events: vec![event] })
+        Ok(Outcome { index, result: Err(refusal), to_notify: Vec::new(), events: vec![event] })
     }
 
     /// Returns the store that holds the log, for re-sealing ([`Store::rotation`]) and monitoring. Do not change its

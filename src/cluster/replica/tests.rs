@@ -498,7 +498,7 @@ fn an_engine_applies_what_it_has_committed() {
     assert_eq!(names(&replica.view()), ["a"]);
     let key = AuditKey::from_bytes(keyring.attachment("audit-key").unwrap().expose()).unwrap();
     assert_eq!(FileSink::verify(&audit, &key, Some(&anchor)).unwrap().lines, anchor.lines());
-    assert!(matches!(replica.apply(9, b"\x01"), Err(Error::Damaged { .. })));
+    assert!(matches!(replica.apply(9, b"\x01"), Err(Error::Corrupted { .. })));
 }
 
 /// The key was stored unencrypted until the cluster was locked. Replacing it needs no restart.

@@ -44,7 +44,7 @@ impl Replica {
     /// # let (log, audit) = (dir.path().join("log"), dir.path().join("audit.log"));
     /// # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, Protector::none(), &[])?;
     /// # Replica::open(Store::create(&log, &keyring, Options::new("cluster"))?, &audit)?.close()?;
-    /// let store = Store::open(&log, &keyring, Options::new("cluster").read_only().accept(Accept::Damage))?;
+    /// let store = Store::open(&log, &keyring, Options::new("cluster").read_only().accept(Accept::Corruption))?;
     /// for (service, secret) in Replica::untrusted(&store, &audit)?.grants {
     ///     println!("check whether {service} may have {secret}");
     /// }
@@ -53,7 +53,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Fails like [`Store::snapshot`] and [`FileSink::verify`], or with [`Error::Damaged`] if the audit files of that
+    /// Fails like [`Store::snapshot`] and [`FileSink::verify`], or with [`Error::Corrupted`] if the audit files of that
     /// time were deleted. No object can be trusted then.
     pub fn untrusted(store: &Store, audit: impl AsRef<Path>) -> Result<Untrusted> {
         let whole = last_whole(store)?;
@@ -66,7 +66,7 @@ impl Replica {
         let verified = FileSink::read_on(&*fs, audit.as_ref(), &key, anchor.as_ref(), &mut each)?;
         if verified.deleted > 0 && !reaches_back {
             let what = "the audit files with the events of the lost entries were deleted";
-            return Err(Error::damaged(what).in_file(audit.as_ref()));
+            return Err(Error::corrupted(what).in_file(audit.as_ref()));
         }
         Ok(untrusted)
     }
@@ -81,7 +81,7 @@ fn last_whole(store: &Store) -> Result<u64> {
         Ok::<_, Error>(())
     });
     match read {
-        Err(error) if error.kind() != ErrorKind::Damaged => Err(error),
+        Err(error) if error.kind() != ErrorKind::Corrupted => Err(error),
         _ => Ok(whole),
     }
 }

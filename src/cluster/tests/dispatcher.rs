@@ -35,16 +35,16 @@ fn the_first_assignment_is_complete_and_later_ones_tell_the_difference() {
 
     // s1 is still needed, s2 is not.
     let outcome = bench.end("t2", TaskState::Failed);
-    assert_eq!(outcome.woken, [node("w1")]);
+    assert_eq!(outcome.to_notify, [node("w1")]);
     let (sent, sequence) = bench.sent("w1", Some(sequence));
     assert_eq!(sent, ["-t2", "-s2:1"]);
     let outcome = bench.ok(Request::RemoveTask { task: task("t1") });
-    assert_eq!(outcome.woken, [node("w1")]);
+    assert_eq!(outcome.to_notify, [node("w1")]);
     let (sent, sequence) = bench.sent("w1", Some(sequence));
     assert_eq!(sent, ["-t1", "-s1:1"]);
     assert!(bench.sent("w1", None).0.is_empty());
     // Nothing more happens when a task that ended is removed.
-    assert!(bench.ok(Request::RemoveTask { task: task("t2") }).woken.is_empty());
+    assert!(bench.ok(Request::RemoveTask { task: task("t2") }).to_notify.is_empty());
     assert_eq!(bench.sent("w1", Some(sequence)), (vec![], sequence));
 }
 
@@ -55,8 +55,8 @@ fn tasks_that_come_bring_only_what_the_node_lacks() {
     let mut bench = two_secrets();
     let (sent, sequence) = bench.sent("w1", None);
     assert!(sent.is_empty());
-    assert!(bench.run("t0", "v3", "w1").woken.is_empty());
-    assert_eq!(bench.run("t1", "v1", "w1").woken, [node("w1")]);
+    assert!(bench.run("t0", "v3", "w1").to_notify.is_empty());
+    assert_eq!(bench.run("t1", "v1", "w1").to_notify, [node("w1")]);
     let (sent, sequence) = bench.sent("w1", Some(sequence));
     assert_eq!(sent, ["+s1:1", "+t1 a=s1:1"]);
     bench.run("t2", "v2", "w1");
@@ -80,8 +80,8 @@ fn changes_of_a_secret_wake_nobody() {
     let index = bench.cluster.secret(&secret("s1")).unwrap().index;
     let change = SecretChange::Labels(labels(&[("a", "b")]));
     let update = Request::UpdateSecret { secret: secret("s1"), version: index, change };
-    assert!(bench.ok(update).woken.is_empty());
-    assert!(bench.ok(Request::RemoveSecret { secret: secret("s3") }).woken.is_empty());
+    assert!(bench.ok(update).to_notify.is_empty());
+    assert!(bench.ok(Request::RemoveSecret { secret: secret("s3") }).to_notify.is_empty());
     bench.add_version("s1", 2);
     assert_eq!(bench.sent("w1", Some(sequence)), (vec![], sequence));
 }
@@ -94,11 +94,11 @@ fn changes_of_a_tasks_state_are_not_echoed() {
     for state in
         [TaskState::Accepted, TaskState::Preparing, TaskState::Starting, TaskState::Running]
     {
-        assert!(bench.end("t1", state).woken.is_empty(), "{state:?}");
+        assert!(bench.end("t1", state).to_notify.is_empty(), "{state:?}");
     }
-    assert_eq!(bench.end("t1", TaskState::Complete).woken, [node("w1")]);
+    assert_eq!(bench.end("t1", TaskState::Complete).to_notify, [node("w1")]);
     // Swarm's dispatcher forgets that an ended task has ended if anything else changes with it.
-    assert!(bench.end("t1", TaskState::Remove).woken.is_empty());
+    assert!(bench.end("t1", TaskState::Remove).to_notify.is_empty());
 }
 
 /// TestTasksBatch, and gaps in the sequence: many changes form one message, and a node that has missed too many, or has
@@ -164,7 +164,7 @@ fn a_running_task_keeps_its_grants() {
     let mut bench = two_secrets();
     bench.run("t1", "v1", "w1");
     let (sent, _) = bench.sent("w1", None);
-    assert!(bench.ok(bench.update("v1", &[reference("s2", "b")])).woken.is_empty());
+    assert!(bench.ok(bench.update("v1", &[reference("s2", "b")])).to_notify.is_empty());
     assert_eq!(bench.sent("w1", None).0, sent);
     assert_eq!(bench.cluster.tasks_behind(&service("v1")), [task("t1")]);
     bench.run("t2", "v1", "w1");
@@ -189,7 +189,7 @@ fn a_task_neither_moves_nor_goes_back() {
     bench.refused(new_task("t1", "v1", None, TaskState::Pending));
     bench.refused(update(TaskState::Assigned, None));
     bench.refused(update(TaskState::Complete, Some("w9")));
-    assert_eq!(bench.ok(update(TaskState::Assigned, Some("w1"))).woken, [node("w1")]);
+    assert_eq!(bench.ok(update(TaskState::Assigned, Some("w1"))).to_notify, [node("w1")]);
     bench.refused(update(TaskState::Assigned, Some("w2")));
     bench.refused(update(TaskState::Pending, None));
     bench.ok(update(TaskState::Running, Some("w1")));

@@ -9,7 +9,8 @@ const SHORT: usize = 1500;
 fn briefly(bench: &mut Bench, request: Request) -> String {
     let refusal = bench.refused(request);
     assert!(refusal.to_string().len() < SHORT, "{} bytes", refusal.to_string().len());
-    let outcome = Outcome { index: 1, result: Err(refusal.clone()), woken: vec![], events: vec![] };
+    let outcome =
+        Outcome { index: 1, result: Err(refusal.clone()), to_notify: vec![], events: vec![] };
     assert!(outcome.encode().len() < SHORT);
     refusal.to_string()
 }

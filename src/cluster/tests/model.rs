@@ -91,12 +91,12 @@ impl Run {
         let outcome = self.bench.ask(request);
         assert_eq!(outcome.result.is_ok(), done, "{text}: {:?}", outcome.result);
         let nodes: BTreeSet<_> = before.nodes.keys().chain(self.model.nodes.keys()).collect();
-        let woken: Vec<_> = nodes
+        let to_notify: Vec<_> = nodes
             .into_iter()
             .filter(|node| before.view(node) != self.model.view(node))
             .cloned()
             .collect();
-        assert_eq!(outcome.woken, woken, "{text}");
+        assert_eq!(outcome.to_notify, to_notify, "{text}");
     }
 
     /// A node asks for what it missed, or for all; it then has exactly what it may have.
@@ -149,7 +149,7 @@ proptest! {
     })]
 
     /// The set of (node, payload) ever handed out is what grants and policies allowed at the time;
-    /// who is woken, and what is refused, is what the plain rules say; a restart changes nothing.
+    /// who is notified, and what is refused, is what the plain rules say; a restart changes nothing.
     #[test]
     fn random_histories_follow_the_plain_rules(
         steps in prop::collection::vec((0..63_u8, any::<u8>(), any::<u8>(), any::<u8>()), 1..250),

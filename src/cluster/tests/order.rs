@@ -124,7 +124,7 @@ impl World {
         let request = cluster.next_incarnation().unwrap();
         let command = Command { at: Time::default(), by: String::new(), request };
         let outcome = cluster.apply(applied + 1, command.clone());
-        assert_eq!(outcome.woken, [node("w1")]);
+        assert_eq!(outcome.to_notify, [node("w1")]);
         branch.log.push((applied + 1, command));
         branch.name = (branch.name.0 + 1, self.branches.len());
         *from = self.branches.len();
@@ -247,7 +247,7 @@ fn an_incarnation_begins_once() {
     let mut bench = Bench::new();
     bench.add_node("w1", Labels::new());
     let (one, other) = (bench.cluster.next_incarnation(), bench.cluster.next_incarnation());
-    assert_eq!(bench.ok(one.unwrap()).woken, [node("w1")]);
+    assert_eq!(bench.ok(one.unwrap()).to_notify, [node("w1")]);
     assert_eq!(bench.refused(other.unwrap()), Refusal::OutOfSequence { version: 1 });
     assert_eq!(bench.cluster.incarnation().number(), 1);
     let again = Cluster::decode(bench.cluster.encode().expose()).unwrap();

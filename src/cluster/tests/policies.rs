@@ -59,7 +59,7 @@ fn and_again_when_a_task_comes_to_a_node() {
         state: TaskState::Assigned,
     };
     assert_eq!(bench.refused(assign("w1")).to_string(), text);
-    assert_eq!(bench.ok(assign("w2")).woken, [node("w2")]);
+    assert_eq!(bench.ok(assign("w2")).to_notify, [node("w2")]);
     // The labels that the service had when it was granted are not those that count now.
     set(&mut bench, "s1", selector(&[("team", None)], &[]));
     bench.refused(new_task("t2", "v1", Some("w2"), TaskState::Assigned));
@@ -108,7 +108,7 @@ fn a_stricter_policy_takes_a_secret_away_and_a_milder_one_gives_it_back() {
     let (_, sequence) = bench.sent("w2", None);
 
     let outcome = set(&mut bench, "s1", selector(&[], &[("zone", Some("pci"))]));
-    assert_eq!(outcome.woken, [node("w2")]);
+    assert_eq!(outcome.to_notify, [node("w2")]);
     assert_eq!(outcome.events.last().unwrap().action, Action::Released);
     let (sent, sequence) = bench.sent("w2", Some(sequence));
     assert_eq!(sent, ["+t2 b=s2:1", "-s1:1"]);
@@ -116,19 +116,19 @@ fn a_stricter_policy_takes_a_secret_away_and_a_milder_one_gives_it_back() {
     // A node's labels count too.
     let put =
         |zone| Request::PutNode { node: node("w2"), labels: labels(&[("zone", zone)]), card: None };
-    assert_eq!(bench.ok(put("pci")).woken, [node("w2")]);
+    assert_eq!(bench.ok(put("pci")).to_notify, [node("w2")]);
     let (sent, sequence) = bench.sent("w2", Some(sequence));
     assert_eq!(sent, ["+s1:1", "+t2 a=s1:1 b=s2:1"]);
-    assert!(bench.ok(put("pci")).woken.is_empty());
+    assert!(bench.ok(put("pci")).to_notify.is_empty());
 
     // And a service's.
     let outcome = set(&mut bench, "s2", selector(&[("team", Some("pay"))], &[]));
-    assert!(outcome.woken.is_empty());
+    assert!(outcome.to_notify.is_empty());
     let version = bench.cluster.service(&service("v1")).unwrap().index;
     let references = vec![reference("s1", "a")];
     let (service, labels) = (service("v1"), labels(&[("team", "web")]));
     let update = Request::UpdateService { service, version, labels, references };
-    assert_eq!(bench.ok(update).woken, [node("w1"), node("w2")]);
+    assert_eq!(bench.ok(update).to_notify, [node("w1"), node("w2")]);
     let (sent, sequence) = bench.sent("w2", Some(sequence));
     assert_eq!(sent, ["+t2 a=s1:1", "-s2:1"]);
 
@@ -138,6 +138,6 @@ fn a_stricter_policy_takes_a_secret_away_and_a_milder_one_gives_it_back() {
     // A task that ends while a policy withholds its secrets is still removed from the counts.
     bench.end("t2", TaskState::Complete);
     let outcome = set(&mut bench, "s1", Selector::default());
-    assert_eq!(outcome.woken, [node("w1")]);
+    assert_eq!(outcome.to_notify, [node("w1")]);
     assert!(bench.sent("w2", None).0.is_empty());
 }

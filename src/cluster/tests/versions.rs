@@ -37,7 +37,7 @@ fn a_new_version_is_rolled_out_task_by_task_and_back() {
 
     // One in place, one replaced.
     let outcome = bench.ok(Request::RefreshTask { task: task("f1") });
-    assert_eq!(outcome.woken, [node("w1")]);
+    assert_eq!(outcome.to_notify, [node("w1")]);
     let (sent, sequence) = bench.sent("w1", Some(sequence));
     assert_eq!(sent, ["+s1:2", "+f1 f=s1:2"]);
     bench.run("f3", "follows", "w1");

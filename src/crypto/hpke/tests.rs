@@ -115,7 +115,7 @@ fn another_key_psk_id_info_or_aad_opens_nothing() {
         assert_eq!(altered, before, "nothing of the plaintext shows");
     }
     let mut receiver = Receiver::new(&recipient, &share, right, INFO).unwrap();
-    assert!(matches!(receiver.open(AAD, &mut [0; 15]), Err(Error::Damaged { .. })));
+    assert!(matches!(receiver.open(AAD, &mut [0; 15]), Err(Error::Corrupted { .. })));
 }
 
 #[test]

@@ -27,7 +27,7 @@ impl Sealer for Secretbox {
 
     fn open<'a>(&self, sealed: &'a mut [u8]) -> Result<&'a [u8]> {
         let (tag, data) =
-            sealed.split_first_chunk_mut().ok_or(Error::damaged("shorter than a tag"))?;
+            sealed.split_first_chunk_mut().ok_or(Error::corrupted("shorter than a tag"))?;
         open(&self.key, &self.nonce, tag, data)?;
         Ok(data)
     }

@@ -18,7 +18,7 @@ fn published_secrets_are_shared_and_zero_is_refused() {
                 assert!(case.yes("valid"));
                 assert_eq!(secret.expose(), &case.array("shared"));
             }
-            Err(Error::Damaged { .. }) => {
+            Err(Error::Corrupted { .. }) => {
                 assert!(!case.yes("valid"));
                 refused += 1;
             }

@@ -43,12 +43,12 @@ fn a_point_of_low_order_is_refused_by_both_sides() {
     for point in low_order() {
         let mut recipient = honest.clone();
         recipient[PUBLIC_LEN - 32..].copy_from_slice(&point);
-        assert!(matches!(check(&recipient), Err(Error::Damaged { .. })));
+        assert!(matches!(check(&recipient), Err(Error::Corrupted { .. })));
         let refused = encapsulate(&recipient, &[3; RANDOMNESS_LEN]).map(drop);
-        assert!(matches!(refused, Err(Error::Damaged { .. })), "{point:?}");
+        assert!(matches!(refused, Err(Error::Corrupted { .. })), "{point:?}");
         let mut share = share.clone();
         share[SHARE_LEN - 32..].copy_from_slice(&point);
-        assert!(matches!(decapsulate(&key, &share), Err(Error::Damaged { .. })), "{point:?}");
+        assert!(matches!(decapsulate(&key, &share), Err(Error::Corrupted { .. })), "{point:?}");
     }
 }
 
@@ -57,7 +57,7 @@ fn a_point_of_low_order_is_refused_by_both_sides() {
 fn a_key_that_is_not_reduced_is_refused() {
     let mut recipient = public(&key(&[7; 32]));
     recipient[..2].copy_from_slice(&[0xff, 0x0f]);
-    assert!(matches!(encapsulate(&recipient, &[3; 64]), Err(Error::Damaged { .. })));
+    assert!(matches!(encapsulate(&recipient, &[3; 64]), Err(Error::Corrupted { .. })));
 }
 
 #[test]

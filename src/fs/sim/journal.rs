@@ -68,8 +68,8 @@ impl<S: Journaled> Journal<S> {
     }
 
     fn compact(&mut self) {
-        let settled = self.log.iter().take_while(|(_, mark)| *mark == Mark::Durable).count();
-        for (change, _) in self.log.drain(..settled) {
+        let durable = self.log.iter().take_while(|(_, mark)| *mark == Mark::Durable).count();
+        for (change, _) in self.log.drain(..durable) {
             self.base.apply(&change, &mut || true);
         }
     }

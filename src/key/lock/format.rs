@@ -51,7 +51,7 @@ impl LockRecord {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] for malformed bytes, a wrong check or a version of `u64::MAX`, or with
+    /// Fails with [`Error::Corrupted`] for malformed bytes, a wrong check or a version of `u64::MAX`, or with
     /// [`Error::Unsupported`] for a later format.
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         match bytes.first() {
@@ -85,7 +85,7 @@ impl LockRecord {
             (None, _) => return Err(malformed()),
         };
         if version > MAX_VERSION || leaked > version {
-            return Err(Error::damaged("a lock record's version is out of bounds"));
+            return Err(Error::corrupted("a lock record's version is out of bounds"));
         }
         Ok(Self { version, leaked, lock })
     }
@@ -116,7 +116,7 @@ fn get(rest: &mut &[u8]) -> Result<Option<Holder>> {
             if holder.card.same(&Card::read(card)?) {
                 Ok(Some(holder))
             } else {
-                Err(Error::damaged("a lock record's key does not match its card"))
+                Err(Error::corrupted("a lock record's key does not match its card"))
             }
         }
         _ => Err(malformed()),
@@ -142,5 +142,5 @@ pub(super) fn check(auth: Option<&SecretKey>, above: &[u8]) -> [u8; CHECK_LEN] {
 }
 
 fn malformed() -> Error {
-    Error::damaged("not a lock record")
+    Error::corrupted("not a lock record")
 }

@@ -101,7 +101,7 @@ fn what_contradicts_itself_does_not_decode() {
         let mut altered = locked.clone();
         altered[at].copy_from_slice(&value);
         let decoded = checked(altered, Some(&auth));
-        assert!(matches!(decoded, Err(Error::Damaged { .. })), "{what}: {decoded:?}");
+        assert!(matches!(decoded, Err(Error::Corrupted { .. })), "{what}: {decoded:?}");
     }
     let off = LockRecord::off(5).encode().expose().to_vec();
     let pending = &locked[17..17 + 1 + PUBLIC_LEN + 2 * KEY_LEN];

@@ -55,11 +55,11 @@ fn all() -> Vec<(ErrorKind, Error)> {
         put(&disk, &checked(text.as_bytes()));
         unlock(&disk, &key(1)).unwrap_err()
     };
-    errors.push((ErrorKind::Damaged, altered(lines.replacen("epoch 2", "epoch 3", 1))));
-    errors.push((ErrorKind::Damaged, altered(lines.replacen("epoch 2", "epoch x", 1))));
+    errors.push((ErrorKind::Corrupted, altered(lines.replacen("epoch 2", "epoch 3", 1))));
+    errors.push((ErrorKind::Corrupted, altered(lines.replacen("epoch 2", "epoch x", 1))));
     errors.push((ErrorKind::Unsupported, altered(lines.replacen("keys 1", "keys 9", 1))));
     put(&disk, &whole[1..]);
-    errors.push((ErrorKind::Damaged, open_locked(&disk)));
+    errors.push((ErrorKind::Corrupted, open_locked(&disk)));
     let clear = SimFs::new();
     drop(create(&clear, Protector::none()));
     errors.push((ErrorKind::Expectation, open_locked(&clear)));
@@ -89,7 +89,7 @@ fn variants_are_told_apart() {
         Error::UnknownDek(_),
         Error::KeyText(_),
         Error::Unauthentic,
-        Error::Damaged { .. },
+        Error::Corrupted { .. },
         Error::Unsupported { .. },
         Error::ExpectedLocked,
         Error::OtherIdentity { .. },

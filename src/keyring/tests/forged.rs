@@ -67,7 +67,7 @@ fn an_old_confirmation_with_a_new_wrapped_key_does_not_authenticate() {
 fn an_old_slot_does_not_open_new_keys() {
     let forger = Forger::new();
     let error = forger.put(|_| copy(&forger.seen));
-    assert!(matches!(error, Error::Damaged { .. }), "{error:?}");
+    assert!(matches!(error, Error::Corrupted { .. }), "{error:?}");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_share_of_low_order_is_damage() {
         share[1088..].fill(0);
         share[1088] = first;
         let error = forger.put(|_| WrappedSlot { share, ..copy(&forger.seen) });
-        assert!(matches!(error, Error::Damaged { .. }), "{error:?}");
+        assert!(matches!(error, Error::Corrupted { .. }), "{error:?}");
     }
 }
 
@@ -123,7 +123,7 @@ fn a_directory_or_a_huge_file_is_no_key_file() {
     assert!(matches!(unlock(&disk, &key(1)), Err(Error::Io { op: "open", .. })));
     let disk = SimFs::new();
     put(&disk, &vec![b'\n'; MAX_FILE]);
-    assert!(matches!(unlock(&disk, &key(1)), Err(Error::Damaged { .. })));
+    assert!(matches!(unlock(&disk, &key(1)), Err(Error::Corrupted { .. })));
 }
 
 fn copy(slot: &WrappedSlot) -> WrappedSlot {

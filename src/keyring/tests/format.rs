@@ -14,7 +14,9 @@ fn damaged(disk: &SimFs, what: &str) {
         [Keyring::open(place(disk), &me(), LockPolicy::Any).map(drop), inspect(disk).map(drop)]
     {
         match opened {
-            Err(Error::Damaged { place, .. }) => assert_eq!(place.file.unwrap(), Path::new(FILE)),
+            Err(Error::Corrupted { location, .. }) => {
+                assert_eq!(location.file.unwrap(), Path::new(FILE))
+            }
             other => panic!("{what}: {other:?}"),
         }
     }
@@ -30,7 +32,7 @@ fn refused(disk: &SimFs, what: impl Fn() -> String) -> Error {
         Err(
             error @ (Error::WrongKey
             | Error::Unauthentic
-            | Error::Damaged { .. }
+            | Error::Corrupted { .. }
             | Error::Unsupported { .. }
             | Error::OtherIdentity { .. }),
         ) => error,

@@ -163,7 +163,7 @@ fn an_authentic_key_set_of_another_form_is_damage() {
     {
         put(&disk, &file);
         let opened = unlock(&disk, &key(1));
-        assert!(matches!(opened, Err(Error::Damaged { .. })), "{what}: {opened:?}");
+        assert!(matches!(opened, Err(Error::Corrupted { .. })), "{what}: {opened:?}");
     }
 }
 
@@ -193,7 +193,7 @@ fn too_many_slots_and_too_large_costs_are_damage() {
         ("a header that is too large", format!("slot later {}\n", "x".repeat(256 << 10))),
     ] {
         let opened = slots(&wrong);
-        assert!(matches!(opened, Err(Error::Damaged { .. })), "{what}: {opened:?}");
+        assert!(matches!(opened, Err(Error::Corrupted { .. })), "{what}: {opened:?}");
     }
     for costs in [
         "8191,1,1",
@@ -212,7 +212,7 @@ fn too_many_slots_and_too_large_costs_are_damage() {
         "4294967296,1,1",
     ] {
         let opened = slots(&passphrase(costs));
-        assert!(matches!(opened, Err(Error::Damaged { .. })), "{costs}: {opened:?}");
+        assert!(matches!(opened, Err(Error::Corrupted { .. })), "{costs}: {opened:?}");
     }
 }
 
@@ -239,7 +239,7 @@ fn the_parameters_of_slots_are_checked() {
         assert!(right.iter().all(|parameter| of(kind, parameter).is_ok()), "{kind}");
         for wrong in wrong {
             let opened = of(kind, wrong);
-            assert!(matches!(opened, Err(Error::Damaged { .. })), "{kind} {wrong}: {opened:?}");
+            assert!(matches!(opened, Err(Error::Corrupted { .. })), "{kind} {wrong}: {opened:?}");
         }
     }
 }
@@ -258,7 +258,7 @@ fn a_blob_is_kept_and_bound_and_has_a_limit() {
     let files = [with_blob(MAX_BLOB + 1), with_blob(MAX_BLOB)];
     drop(keyring);
     put(&disk, &files[0]);
-    assert!(matches!(unlock(&disk, &key(1)), Err(Error::Damaged { .. })));
+    assert!(matches!(unlock(&disk, &key(1)), Err(Error::Corrupted { .. })));
     put(&disk, &files[1]);
     unlock(&disk, &key(1)).unwrap().attach("more", b"").unwrap();
     let lines = above(&disk);
@@ -289,7 +289,7 @@ fn slots_that_hold_two_file_keys_open_one_file_only() {
         panic!("not locked")
     };
     let failed = file.unlock(&passphrases::phrase("passphrase")).unwrap_err();
-    assert!(matches!(failed.error, Error::Damaged { .. }), "{failed}");
+    assert!(matches!(failed.error, Error::Corrupted { .. }), "{failed}");
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn a_file_that_is_too_large_is_damage_and_is_never_written() {
     drop(restart(&disk, keyring, &key(1)));
 
     put(&disk, &vec![b'a'; MAX_FILE + 1]);
-    assert!(matches!(unlock(&disk, &key(1)), Err(Error::Damaged { .. })));
+    assert!(matches!(unlock(&disk, &key(1)), Err(Error::Corrupted { .. })));
 }
 
 #[test]
@@ -322,5 +322,5 @@ fn a_slots_card_must_be_its_keys() {
     put(&disk, &written(&keyring, |_| {}, other));
     drop(keyring);
     let error = unlock(&disk, &key(1)).unwrap_err();
-    assert!(matches!(error, Error::Damaged { .. }), "{error}");
+    assert!(matches!(error, Error::Corrupted { .. }), "{error}");
 }

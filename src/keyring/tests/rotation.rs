@@ -70,7 +70,7 @@ fn a_sweep_waits_for_what_is_on_its_way() {
 
     let mut sweep = shown(&keyring).unwrap();
     for not_sealed in [&b""[..], b"\x01short", b"\0 twelve bytes", b"\x04 twelve bytes"] {
-        assert!(matches!(sweep.see(not_sealed), Err(Error::Damaged { .. })));
+        assert!(matches!(sweep.see(not_sealed), Err(Error::Corrupted { .. })));
     }
     sweep.see(&entry.record).unwrap();
     sweep.finish().unwrap();

@@ -39,7 +39,7 @@ impl Streams {
     ///
     /// Fails with:
     ///
-    /// - [`Error::Damaged`] if it was not finished, is truncated or has trailing data.
+    /// - [`Error::Corrupted`] if it was not finished, is truncated or has trailing data.
     /// - [`Error::UnknownDek`].
     /// - [`Error::Unauthentic`] if its header was altered or belongs to another stream, node or cluster.
     /// - [`Error::Unsupported`].
@@ -51,13 +51,15 @@ impl Streams {
         input.seek(SeekFrom::Start(start)).map_err(Error::Stream)?;
         let mut header = [0; STREAM_HEADER_LEN];
         input.read_exact(&mut header).map_err(|e| match e.kind() {
-            io::ErrorKind::UnexpectedEof => Error::damaged("a stream is too short for its header"),
+            io::ErrorKind::UnexpectedEof => {
+                Error::corrupted("a stream is too short for its header")
+            }
             _ => Error::Stream(e),
         })?;
         let header = self.open_header(name, &header)?;
         match (sealed_len(&header.info), end.checked_sub(start)) {
             (Some(told), Some(found)) if told == found => {}
-            _ => return Err(Error::damaged("a stream's length does not match its header")),
+            _ => return Err(Error::corrupted("a stream's length does not match its header")),
         }
         let chunk = SecretBytes::new();
         Ok(StreamReader { input, start, header, position: 0, chunk, loaded: None })
@@ -208,7 +210,7 @@ fn read_chunk(
     index: u64,
     chunk: &mut SecretBytes,
 ) -> Result<()> {
-    let damaged = || Error::damaged("a stream's length is out of range");
+    let damaged = || Error::corrupted("a stream's length is out of range");
     let info = &header.info;
     let size = u64::from(info.chunk_size);
     let before = index.checked_mul(size).ok_or_else(damaged)?;
@@ -224,7 +226,7 @@ fn read_chunk(
 /// Opens a chunk in place; its plaintext is then stored after [`CHUNK_OVERHEAD`] bytes.
 fn open_chunk(header: &Header, index: u64, chunk: &mut [u8]) -> Result<()> {
     header.content.check()?;
-    let short = || Error::damaged("a chunk of a stream is too short");
+    let short = || Error::corrupted("a chunk of a stream is too short");
     let (head, body) = chunk.split_first_chunk_mut::<CHUNK_OVERHEAD>().ok_or_else(short)?;
     let (prefix, tag) = head.split_first_chunk::<PREFIX_LEN>().ok_or_else(short)?;
     let tag = tag.first_chunk().ok_or_else(short)?;

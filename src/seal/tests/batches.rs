@@ -91,9 +91,9 @@ fn an_entry_that_fails_leaves_the_batch_as_it_was() {
     batch.push(entry(1, 1), |out| out.extend_from_slice(b"first")).unwrap();
     let failed = batch.try_push(entry(2, 1), |out| {
         out.extend_from_slice(b"half of the secon");
-        Err(Error::damaged("the encoder failed"))
+        Err(Error::corrupted("the encoder failed"))
     });
-    assert!(matches!(failed, Err(Error::Damaged { .. })));
+    assert!(matches!(failed, Err(Error::Corrupted { .. })));
     let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         batch.push(entry(2, 1), |out| {
             out.extend_from_slice(b"half of the secon");
@@ -228,7 +228,7 @@ fn the_first_record_that_does_not_open_is_told() {
             assert_eq!(found, at);
             assert!(matches!(
                 (fault, error),
-                (0 | 2, Error::Unauthentic) | (1, Error::Damaged { .. })
+                (0 | 2, Error::Unauthentic) | (1, Error::Corrupted { .. })
             ));
             assert_eq!(records[at].1, altered);
             for (i, (_, record)) in records[..at].iter().enumerate() {

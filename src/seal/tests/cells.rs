@@ -88,16 +88,16 @@ fn a_state_of_another_form_is_damaged_or_unsupported() {
     };
     assert!(open(&plain).is_ok());
     for len in 0..plain.len() {
-        assert!(matches!(open(&plain[..len]), Err(Error::Damaged { .. })), "{len}");
+        assert!(matches!(open(&plain[..len]), Err(Error::Corrupted { .. })), "{len}");
     }
     let mut other = plain.clone();
     other[65] = 2;
-    assert!(matches!(open(&other), Err(Error::Damaged { .. })));
+    assert!(matches!(open(&other), Err(Error::Corrupted { .. })));
     other = plain.clone();
     other[0] = 2;
     assert!(matches!(open(&other), Err(Error::Unsupported { .. })));
     let vote = [&plain[..], &[0; 4097]].concat();
-    assert!(matches!(open(&vote), Err(Error::Damaged { .. })));
+    assert!(matches!(open(&vote), Err(Error::Corrupted { .. })));
 }
 
 #[test]

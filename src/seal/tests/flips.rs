@@ -12,7 +12,7 @@ fn right(format: u8, bit: usize, error: &Error) -> bool {
         0..8 if (1..=7).contains(&(format ^ 1 << bit)) => {
             matches!(error, Error::Unsupported { .. })
         }
-        0..8 => matches!(error, Error::Damaged { .. }),
+        0..8 => matches!(error, Error::Corrupted { .. }),
         8..72 => matches!(error, Error::UnknownDek(_)),
         _ => matches!(error, Error::Unauthentic),
     }
@@ -79,8 +79,8 @@ fn cut_at_every_length_or_made_longer() {
     let record = sealed(&log, entry(3, 2), 1, b"plain");
     for len in 0..record.len() {
         let error = refused(&log, entry(3, 2), 1, &record[..len]);
-        assert_eq!(matches!(error, Error::Damaged { .. }), len < 41, "{len}: {error}");
-        assert!(matches!(error, Error::Damaged { .. } | Error::Unauthentic), "{len}: {error}");
+        assert_eq!(matches!(error, Error::Corrupted { .. }), len < 41, "{len}: {error}");
+        assert!(matches!(error, Error::Corrupted { .. } | Error::Unauthentic), "{len}: {error}");
     }
     let error = refused(&log, entry(3, 2), 1, &[&record[..], &[0]].concat());
     assert!(matches!(error, Error::Unauthentic));
@@ -88,8 +88,8 @@ fn cut_at_every_length_or_made_longer() {
     let cell = cells.seal("t", b"r", b"plain").unwrap();
     for len in 0..cell.bytes().len() {
         let error = cells.open("t", b"r", &cell.bytes()[..len]).unwrap_err();
-        assert_eq!(matches!(error, Error::Damaged { .. }), len < 49, "{len}: {error}");
-        assert!(matches!(error, Error::Damaged { .. } | Error::Unauthentic), "{len}: {error}");
+        assert_eq!(matches!(error, Error::Corrupted { .. }), len < 49, "{len}: {error}");
+        assert!(matches!(error, Error::Corrupted { .. } | Error::Unauthentic), "{len}: {error}");
     }
     assert!(cells.open("t", b"r", &[cell.bytes(), &[0]].concat()).is_err());
 
@@ -99,10 +99,10 @@ fn cut_at_every_length_or_made_longer() {
     let stream = node(&keyring).stream("s", &plan);
     for len in (0..4096).step_by(31).chain(4096..stream.len()) {
         let error = streams.open("s", Cursor::new(&stream[..len])).unwrap_err();
-        assert!(matches!(error, Error::Damaged { .. }), "{len}: {error}");
+        assert!(matches!(error, Error::Corrupted { .. }), "{len}: {error}");
     }
     for more in [1, 32, 1056] {
         let longer = [&stream[..], &vec![0; more]].concat();
-        assert!(matches!(streams.open("s", Cursor::new(longer)), Err(Error::Damaged { .. })));
+        assert!(matches!(streams.open("s", Cursor::new(longer)), Err(Error::Corrupted { .. })));
     }
 }

@@ -128,5 +128,5 @@ fn one_format_does_not_open_as_another() {
         assert!(matches!(cells.open("t", b"r", &bytes), Err(Error::Unauthentic)));
     }
     // What Docker Swarm stores begins with a protobuf tag.
-    assert!(matches!(refused(&log, entry(1, 1), 0, &[0x0a; 64]), Error::Damaged { .. }));
+    assert!(matches!(refused(&log, entry(1, 1), 0, &[0x0a; 64]), Error::Corrupted { .. }));
 }

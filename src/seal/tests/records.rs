@@ -97,7 +97,7 @@ fn a_plaintext_over_a_gibibyte_is_refused_before_it_is_touched() {
     assert!(matches!(error, Error::Misuse(crate::Misuse::TooLarge { .. })));
     put_name(RECORD, keyring.status().deks[0].id, large.first_chunk_mut().unwrap());
     let error = log.open_in_place(entry(1, 1), Era::NONE, &mut large).unwrap_err();
-    assert!(matches!(error, Error::Damaged { .. }));
+    assert!(matches!(error, Error::Corrupted { .. }));
     let error = log.seal_in_place(entry(1, 1), Era::NONE, &mut [0; 40]).unwrap_err();
     assert!(matches!(error, Error::Misuse(crate::Misuse::Buffer)));
 }

@@ -108,7 +108,7 @@ fn a_header_that_lies_is_damaged_before_anything_is_allocated_for_it() {
     for len in [0, 2, 4, 1024, 1 << 40, u64::MAX - 4096, u64::MAX] {
         for size in [1024_u32, 64 << 10, 16 << 20] {
             let head = with(48, &[&len.to_le_bytes()[..], &size.to_le_bytes()].concat());
-            assert!(matches!(open(head), Err(Error::Damaged { .. })), "{len} of {size}");
+            assert!(matches!(open(head), Err(Error::Corrupted { .. })), "{len} of {size}");
         }
     }
     for len in [3982_u16, u16::MAX] {
@@ -184,7 +184,7 @@ fn chunks_that_were_moved_dropped_or_repeated_do_not_open() {
         ("none", vec![]),
     ] {
         let verdict = verdict(&streams, "s", &built(&chunks));
-        assert!(matches!(verdict, Err(Error::Damaged { .. })), "{what}: {verdict:?}");
+        assert!(matches!(verdict, Err(Error::Corrupted { .. })), "{what}: {verdict:?}");
     }
     let foreign = [other[..HEAD].to_vec(), stream[HEAD..].to_vec()].concat();
     assert!(matches!(verdict(&streams, "s", &foreign), Err(Error::Unauthentic)));
@@ -212,7 +212,7 @@ fn an_unfinished_stream_does_not_open() {
     let mut writer = streams.create("s", &mut file).unwrap();
     writer.write_all(&pattern(CHUNK + 1)).unwrap();
     drop(writer);
-    let Err(Error::Damaged { what, .. }) = verdict(&streams, "s", file.get_ref()) else {
+    let Err(Error::Corrupted { what, .. }) = verdict(&streams, "s", file.get_ref()) else {
         panic!("an unfinished stream opened")
     };
     assert_eq!(what, "the stream was not finished");

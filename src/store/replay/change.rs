@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::{Damage, LEAST, Reading};
-use crate::error::{Error, Place, Result};
+use super::{Corruption, LEAST, Reading};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::File;
 use crate::key::DekId;
 use crate::keyring::KeyspaceId;
@@ -35,7 +35,7 @@ pub(super) struct StoredChange {
     /// The chain up to its end, in the last segment.
     pub(super) heads: Option<Heads>,
     /// The first corruption since the change before.
-    pub(super) damage: Option<Damage>,
+    pub(super) damage: Option<Corruption>,
     pub(super) gaps: Vec<Gap>,
 }
 
@@ -68,8 +68,9 @@ pub(super) fn read(
     let (mut changes, mut clean, mut owned) = (Vec::new(), false, false);
     let (mut change, mut heads) = (StoredChange::default(), Heads::new(number));
     let note = |change: &mut StoredChange, offset, what| {
-        let place = Place { file: Some(path.to_owned()), offset: Some(offset), index: None };
-        change.damage.get_or_insert(Damage { what, place });
+        let location =
+            ErrorLocation { file: Some(path.to_owned()), offset: Some(offset), index: None };
+        change.damage.get_or_insert(Corruption { what, location });
     };
     let lose = |change: &mut StoredChange, offset, end: Option<u64>, what| {
         note(change, offset, what);
@@ -104,7 +105,7 @@ pub(super) fn read(
                         changes.push(core::mem::take(&mut change));
                     }
                     Ok(false) => {}
-                    Err(Error::Damaged { what, .. }) => {
+                    Err(Error::Corrupted { what, .. }) => {
                         lose(&mut change, record.offset, Some(reader.position()), what);
                     }
                     // No CRC covers a frame's kind, so that this may be corruption too.
@@ -118,12 +119,12 @@ pub(super) fn read(
             SegmentItem::ChainBroken { offset } => {
                 lose(&mut change, offset, None, "a broken chain of CRCs");
             }
-            SegmentItem::Damage { offset, end, what, .. } => {
+            SegmentItem::Corruption { offset, end, what, .. } => {
                 lose(&mut change, offset, Some(end), what);
             }
             SegmentItem::End { offset, tail } => match tail {
                 Tail::Clean => clean = true,
-                Tail::Torn(what) | Tail::Damaged(what) => {
+                Tail::Torn(what) | Tail::Corrupted(what) => {
                     lose(&mut change, offset, None, what);
                 }
                 Tail::Garbage { at, .. } => {
@@ -198,7 +199,7 @@ fn hold(record: Record, reader: &SegmentReader<'_>, keyspace: KeyspaceId) -> Res
                 && record.check == Check::Good
                 && owner != keyspace =>
         {
-            Err(Error::damaged("a segment of another keyspace").at_offset(record.offset))
+            Err(Error::corrupted("a segment of another keyspace").at_offset(record.offset))
         }
         _ => Ok(()),
     }
@@ -214,7 +215,7 @@ impl StoredChange {
         reading: &Reading<'_>,
     ) -> Result<bool> {
         let data = reader.data();
-        let short = || Error::damaged("the frame is too short");
+        let short = || Error::corrupted("the frame is too short");
         match record.kind {
             RecordType::Crc => {}
             RecordType::Metadata => drop(format::parse_owner(data)?),
@@ -228,9 +229,9 @@ impl StoredChange {
                 // After a gap, no CRC verifies this entry, yet it must vouch for others.
                 let unverified = reading.accept && record.check == Check::Unverified;
                 if unverified && !(reading.authentic)(id, prev, sealed) {
-                    return Err(Error::damaged("an altered frame"));
+                    return Err(Error::corrupted("an altered frame"));
                 }
-                let out_of_range = || Error::damaged("a frame out of range");
+                let out_of_range = || Error::corrupted("a frame out of range");
                 let slot = FrameRef {
                     era: id.era.get(),
                     segment,

@@ -1,7 +1,7 @@
 //! Trims the replayed entries to the state of the log, and accounts for lost ones.
 
-use super::{Break, Damage, Found, Reading, Run, lost_in};
-use crate::error::{Error, Place, Result};
+use super::{Break, Corruption, Found, Reading, Run, lost_in};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::seal::{Era, LogId, LogState};
 use crate::store::index::FrameRefs;
 
@@ -40,7 +40,7 @@ impl Found {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if they are not all there, or do not follow each other.
+    /// Fails with [`Error::Corrupted`] if they are not all there, or do not follow each other.
     pub(in crate::store) fn trim_to(
         &mut self,
         state: &LogState,
@@ -64,7 +64,7 @@ impl Found {
             self.close_gaps(start, last);
             self.lose_contradicted(start, last);
         }
-        let missing = |index| Err(Error::damaged("entries are missing").at_index(index));
+        let missing = |index| Err(Error::corrupted("entries are missing").at_index(index));
         let Some(run) = self.runs.pop() else { return missing(last.index) };
         let (first, prev, end) = (run.first, run.prev, run.end());
         self.index.adopt(first, run.slots);
@@ -86,11 +86,11 @@ impl Found {
         self.index.drop_before(start);
         if prev != purged.era || (!end_lost && self.index.id_at(last.index) != Some(last)) {
             let index = if prev != purged.era { start } else { last.index };
-            return Err(Error::damaged("an entry of another history").at_index(index));
+            return Err(Error::corrupted("an entry of another history").at_index(index));
         }
         match self.breaks.range(start.saturating_add(1)..).next() {
             Some((index, _)) if *index <= last.index => {
-                Err(Error::damaged("an entry of another history").at_index(*index))
+                Err(Error::corrupted("an entry of another history").at_index(*index))
             }
             _ => Ok(()),
         }
@@ -136,8 +136,8 @@ impl Found {
             joined.lose(gap, lost_in(&self.index, before, self.last));
         }
         for (index, _) in lost {
-            let place = Place { file: None, offset: None, index: Some(index) };
-            self.damages.push(Damage { what: "entries are missing", place });
+            let location = ErrorLocation { file: None, offset: None, index: Some(index) };
+            self.corruptions.push(Corruption { what: "entries are missing", location });
         }
         self.runs.push(joined);
     }

@@ -70,18 +70,18 @@ impl Count {
                 }
                 Some(
                     SegmentItem::End { offset, .. }
-                    | SegmentItem::Damage { offset, .. }
+                    | SegmentItem::Corruption { offset, .. }
                     | SegmentItem::ChainBroken { offset },
                 ) => {
                     let what = "part of the segment is unreadable";
-                    return Err(Error::damaged(what).in_file(&path).at_offset(offset));
+                    return Err(Error::corrupted(what).in_file(&path).at_offset(offset));
                 }
             }
         }
         if open && reader.position() >= self.end {
             return Ok(self.go_to(id.saturating_add(1)));
         }
-        let lost = || Error::damaged("a broken chain of CRCs").in_file(&path);
+        let lost = || Error::corrupted("a broken chain of CRCs").in_file(&path);
         (self.offset, self.chain) = (reader.position(), reader.chain().ok_or_else(lost)?);
         Ok(true)
     }
@@ -141,5 +141,5 @@ fn see(reader: &SegmentReader<'_>, record: Record, sweep: &mut Sweep) -> Result<
         SNAPSHOT => Some(data),
         _ => return Ok(()),
     };
-    sweep.see(sealed.ok_or_else(|| Error::damaged("the frame is too short"))?)
+    sweep.see(sealed.ok_or_else(|| Error::corrupted("the frame is too short"))?)
 }

@@ -56,9 +56,8 @@ impl Reseal {
             let (Some(entry), Some(old)) = (entry, index.place(segment)) else { return Ok(None) };
             if entry.damaged {
                 // The copy would hide the loss.
-                return Err(
-                    Error::damaged("a corrupted segment cannot be re-sealed").in_file(&entry.path)
-                );
+                return Err(Error::corrupted("a corrupted segment cannot be re-sealed")
+                    .in_file(&entry.path));
             }
             (old, entry.number, index.first_in(segment))
         };
@@ -146,7 +145,7 @@ impl Reseal {
             let head = record_head(*id, prev);
             self.heads.entry(&head, record);
             let frame = frames.put(RECORD, &[&head, record])?;
-            let out_of_range = || Error::damaged("a segment that is too long");
+            let out_of_range = || Error::corrupted("a segment that is too long");
             let start = self.out.end() + wide(frame.start);
             let new = FrameRef {
                 place: u32::try_from(start / 8).map_err(|_| out_of_range())?,

@@ -66,10 +66,10 @@ fn attacked(attack: impl FnOnce(&mut Vec<Frame>)) -> Error {
 /// served where an operator accepts that.
 fn attacked_entry(index: u64, attack: impl FnOnce(&mut Vec<Frame>)) -> Error {
     let (disk, error) = attacked_disk(attack);
-    assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+    assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
     let keyring = open_keyring(&disk).unwrap();
-    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap();
-    assert_eq!(store.accepted(), [Accept::Damage]);
+    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Corruption)).unwrap();
+    assert_eq!(store.accepted(), [Accept::Corruption]);
     store.entry(index).unwrap_err()
 }
 
@@ -98,7 +98,7 @@ fn rows_that_were_swapped_do_not_open() {
         let rows = of_kind(frames, RECORD);
         frames.swap(rows[0], rows[1]);
     });
-    assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+    assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn a_row_of_an_older_copy_is_refused() {
         let rows = of_kind(frames, RECORD);
         frames[rows[7]] = frames[rows[4]].clone();
     });
-    let Error::Damaged { place, .. } = &error else { panic!("{error}") };
-    assert!(place.index.is_some(), "{error}");
+    let Error::Corrupted { location, .. } = &error else { panic!("{error}") };
+    assert!(location.index.is_some(), "{error}");
     let error = attacked_entry(5, |frames| {
         let rows = of_kind(frames, RECORD);
         let old = frames[rows[4]].1.clone();
@@ -129,7 +129,7 @@ fn a_row_that_is_gone_is_missed() {
         forge(&disk, &path, &frames);
         // Also of entries 4 to 6 as they were first, which were replaced.
         let error = opened(&disk).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Damaged, "{row}: {error}");
+        assert_eq!(error.kind(), ErrorKind::Corrupted, "{row}: {error}");
     }
 }
 
@@ -144,7 +144,7 @@ fn a_tail_that_was_cut_off_is_missed() {
         let states = of_kind(frames, STATE);
         frames.truncate(states[states.len() - 2] + 3);
     });
-    assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+    assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn a_vote_that_was_put_back_is_found_out() {
         let old = frames[states[states.len() - 2]].1.clone();
         frames.last_mut().unwrap().1.splice(16.., old[16..].iter().copied());
     });
-    assert!(matches!(error, Error::Damaged { .. }), "{error}");
+    assert!(matches!(error, Error::Corrupted { .. }), "{error}");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn an_older_snapshot_is_refused() {
         drop((store, keyring));
         disk.write_file(&new, &old).unwrap();
         let error = opened(&disk).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+        assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
         disk.remove(&new).unwrap();
         assert!(matches!(opened(&disk), Err(Error::Missing(path)) if path == new));
     }
@@ -287,10 +287,11 @@ fn an_older_snapshot_with_its_own_header_is_known_to_be_older() {
     frames[headers[1]] = frames[headers[0]].clone();
     forge(&disk, &path, &frames);
     let error = opened(&disk).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+    assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
     // Even if an operator accepts the wrong chain.
     let keyring = open_keyring(&disk).unwrap();
-    let error = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap_err();
+    let error =
+        Store::open(place(&disk), &keyring, options().accept(Accept::Corruption)).unwrap_err();
     let older = Error::RolledBack { what: "snapshot", found: 3, expected: 5 };
     assert_eq!(error.to_string(), older.to_string());
 }
@@ -316,10 +317,10 @@ fn rows_of_another_node_are_refused() {
     let row = of_kind(&frames, RECORD)[0];
     frames[row] = foreign;
     forge(&disk, &path, &frames);
-    assert_eq!(opened(&disk).unwrap_err().kind(), ErrorKind::Damaged);
+    assert_eq!(opened(&disk).unwrap_err().kind(), ErrorKind::Corrupted);
     // Even if an operator accepts the wrong chain.
     let keyring = open_keyring(&disk).unwrap();
-    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap();
+    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Corruption)).unwrap();
     assert!(matches!(store.entry(1), Err(Error::UnknownDek(_))));
 }
 
@@ -338,22 +339,25 @@ fn damage_is_told_with_its_place_and_can_be_left_out() {
     disk.write_file(&path, &bytes).unwrap();
     let keyring = open_keyring(&disk).unwrap();
     let error = Store::open(place(&disk), &keyring, options()).unwrap_err();
-    let Error::Damaged { place: found, .. } = &error else { panic!("{error}") };
+    let Error::Corrupted { location: found, .. } = &error else { panic!("{error}") };
     assert_eq!((found.file.as_ref(), found.offset), (Some(&path), Some(slot.offset())));
 
-    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap();
-    assert_eq!(store.damages().len(), 1);
+    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Corruption)).unwrap();
+    assert_eq!(store.corruptions().len(), 1);
     let error = all(&store).unwrap_err();
-    assert!(matches!(&error, Error::Damaged { place, .. } if place.index == Some(17)), "{error}");
+    assert!(
+        matches!(&error, Error::Corrupted { location, .. } if location.index == Some(17)),
+        "{error}"
+    );
     drop(store);
     for threads in [1, 3] {
         let threads = core::num::NonZeroUsize::new(threads).unwrap();
-        let options = options().accept(Accept::Damage).verify(|_| {}).threads(threads);
+        let options = options().accept(Accept::Corruption).verify(|_| {}).threads(threads);
         let store = Store::open(place(&disk), &keyring, options).unwrap();
-        let lost: Vec<_> = store.damages().iter().map(|damage| damage.place.index).collect();
+        let lost: Vec<_> = store.corruptions().iter().map(|damage| damage.location.index).collect();
         assert_eq!(lost, [None, Some(17)]);
     }
-    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap();
+    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Corruption)).unwrap();
     for n in (1..=40).filter(|n| *n != 17) {
         assert_eq!(store.entry(n).unwrap().unwrap().1.expose(), payload(n, 1));
     }

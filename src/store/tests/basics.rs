@@ -123,9 +123,9 @@ fn an_entry_that_fails_leaves_the_change_as_it_was() {
         let mut change = entries(1..=1, 1);
         let failed: Result<()> = change.try_push(id(2, 1), |out| {
             out.extend_from_slice(&vec![b'x'; len]);
-            Err(Error::damaged("the encoder failed"))
+            Err(Error::corrupted("the encoder failed"))
         });
-        assert!(matches!(failed, Err(Error::Damaged { .. })));
+        assert!(matches!(failed, Err(Error::Corrupted { .. })));
         let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             change.push(id(2, 1), |out| {
                 out.extend_from_slice(&vec![b'x'; len]);
@@ -225,8 +225,8 @@ fn keys_without_a_log_and_a_log_without_keys_are_refused() {
     assert!(matches!(opened, Err(Error::UnknownKeyspace(_))));
     drop(other.keyspace(NAME).unwrap());
     match Store::open(place(&disk), &other, options()) {
-        Err(Error::Damaged { what: "a segment of another keyspace", place }) => {
-            assert!(place.file.is_some() && place.offset.is_some());
+        Err(Error::Corrupted { what: "a segment of another keyspace", location }) => {
+            assert!(location.file.is_some() && location.offset.is_some());
         }
         other => panic!("{other:?}"),
     }

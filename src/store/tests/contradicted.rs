@@ -54,10 +54,10 @@ fn rescued(disk: &SimFs) -> Vec<LogId> {
     assert!(reopen(disk).is_err(), "it is not whole");
     let before = names(disk);
     let opened = [(), ()].map(|()| {
-        let (_keyring, store) = accepting(disk, &[Accept::Damage]).unwrap();
-        assert_eq!(store.accepted(), [Accept::Damage]);
+        let (_keyring, store) = accepting(disk, &[Accept::Corruption]).unwrap();
+        assert_eq!(store.accepted(), [Accept::Corruption]);
         assert_eq!(store.state().last, id(9, 2));
-        assert!(!store.damages().is_empty());
+        assert!(!store.corruptions().is_empty());
         left(&store)
     });
     assert!(none_gone(&before, disk));
@@ -130,7 +130,7 @@ fn a_frame_whose_kind_was_altered_is_lost_and_no_more() {
         assert!(reopen(&disk).is_err(), "{kind}");
         for _ in 0..2 {
             let (_keyring, store) =
-                accepting(&disk, &[Accept::Damage]).unwrap_or_else(|e| panic!("{kind}: {e}"));
+                accepting(&disk, &[Accept::Corruption]).unwrap_or_else(|e| panic!("{kind}: {e}"));
             let found = left(&store);
             assert!(found.ends_with(&ids(5..=6, 2)), "{kind}: {found:?}");
             assert!(found.iter().all(|found| found.era == Era::term(2) || found.index < 3));
@@ -151,7 +151,7 @@ fn an_entry_that_is_not_authentic_vouches_for_nothing() {
     let at = bytes.windows(head.len()).position(|window| window == head).unwrap();
     bytes[at + 16] = 1;
     disk.write_file(&path, &bytes).unwrap();
-    let (_keyring, store) = accepting(&disk, &[Accept::Damage]).unwrap();
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
     assert_eq!(left(&store), ids(5..=6, 2));
 }
 
@@ -247,7 +247,7 @@ fn no_damage_to_any_history_brings_back_what_was_replaced() {
             let disk = disk.after_kill();
             let told: Vec<String> =
                 (0..1 + draw.below(3)).map(|_| damage(&mut draw, &disk)).collect();
-            let Ok((_keyring, store)) = accepting(&disk, &[Accept::Damage]) else {
+            let Ok((_keyring, store)) = accepting(&disk, &[Accept::Corruption]) else {
                 continue;
             };
             let found = left(&store);

@@ -249,11 +249,11 @@ fn a_header_does_not_say_that_the_snapshot_covers_something_else() {
         put_header(&disk, thief.node.stream_header(STREAM, plan.head()));
         let keyring = unlocked(&disk, &[1]);
         let opened = Store::open(place(&disk), &keyring, options().verify(|_| {}));
-        assert!(matches!(opened, Err(Error::Damaged { .. })), "{index}: the chain is another");
+        assert!(matches!(opened, Err(Error::Corrupted { .. })), "{index}: the chain is another");
         // Even if an operator accepts that, and that the header may be forged.
-        let options = options().accept(Accept::Damage).accept(Accept::Fence).verify(|_| {});
+        let options = options().accept(Accept::Corruption).accept(Accept::Fence).verify(|_| {});
         let opened = Store::open(place(&disk), &keyring, options);
-        let refused = matches!(opened, Err(Error::Damaged { .. }));
+        let refused = matches!(opened, Err(Error::Corrupted { .. }));
         assert_eq!((opened.is_ok(), refused), (opens, !opens), "{index}");
     }
 }

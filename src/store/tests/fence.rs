@@ -202,7 +202,7 @@ fn corruption_that_is_accepted_brings_no_forgery_in() {
     parts[0].file = Some(hash_file(&disk, &first, None).unwrap());
     frames[row].1 = table::encode(&parts).unwrap();
     forge(&disk, &last, &frames);
-    let error = opens(&disk, &[Accept::Damage]).map(drop).unwrap_err();
+    let error = opens(&disk, &[Accept::Corruption]).map(drop).unwrap_err();
     assert!(matches!(error, Error::Exposed(_)), "{error}");
 }
 

@@ -75,8 +75,8 @@ fn nothing_of_an_earlier_life_opens_in_the_next() {
         put(&disk, taken);
         let before = files(&disk, "/raft");
         match opened(&disk, &keyring) {
-            Err(Error::Damaged { what: OTHER, place }) => {
-                assert!(place.file.is_some_and(|path| is_segment(&path)), "{what}");
+            Err(Error::Corrupted { what: OTHER, location }) => {
+                assert!(location.file.is_some_and(|path| is_segment(&path)), "{what}");
                 assert!(files(&disk, "/raft") == before, "changed: {what}");
             }
             Err(error) => {
@@ -113,7 +113,7 @@ fn nothing_of_an_earlier_life_opens_under_the_id_of_the_next() {
         put(&disk, &second);
         put(&disk, &renamed[n..=n]);
         let error = opened(&disk, &keyring).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Damaged, "{}: {error}", path.display());
+        assert_eq!(error.kind(), ErrorKind::Corrupted, "{}: {error}", path.display());
     }
     clear(&disk, "/raft");
     put(&disk, &renamed);
@@ -140,14 +140,14 @@ fn no_record_of_an_earlier_life_opens_in_the_next() {
     new[to] = old[from].clone();
     forge(&disk, &path, &new);
     let error = opened(&disk, &keyring).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
-    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Damage)).unwrap();
+    assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
+    let store = Store::open(place(&disk), &keyring, options().accept(Accept::Corruption)).unwrap();
     let mut read = 0;
     let refused = store.read(1..=1, |_, _| {
         read += 1;
         Ok::<(), Error>(())
     });
-    assert!(matches!(refused, Err(Error::Unauthentic | Error::Damaged { .. })) && read == 0);
+    assert!(matches!(refused, Err(Error::Unauthentic | Error::Corrupted { .. })) && read == 0);
 }
 
 #[test]
@@ -182,15 +182,15 @@ fn two_stores_whose_directories_were_exchanged_say_so() {
     }
     for name in names {
         let before = files(&disk, &format!("/{name}"));
-        let Err(Error::Damaged { what: OTHER, place }) = open(name) else { panic!("{name}") };
-        assert!(place.file.is_some_and(|path| path.starts_with(format!("/{name}"))));
+        let Err(Error::Corrupted { what: OTHER, location }) = open(name) else { panic!("{name}") };
+        assert!(location.file.is_some_and(|path| path.starts_with(format!("/{name}"))));
         assert!(files(&disk, &format!("/{name}")) == before, "changed by an opening that failed");
-        let mut verdicts = Vec::new();
+        let mut conditions = Vec::new();
         let inspected = Store::inspect(at(name), Some(&keyring), &Options::new(name), |frame| {
-            verdicts.push(frame.verdict.clone());
+            conditions.push(frame.condition.clone());
         });
-        assert!(verdicts.contains(&Verdict::Corrupted("of another keyspace")));
-        assert!(matches!(inspected.unwrap().refusal, Some(Error::Damaged { what: OTHER, .. })));
+        assert!(conditions.contains(&Condition::Corrupted("of another keyspace")));
+        assert!(matches!(inspected.unwrap().refusal, Some(Error::Corrupted { what: OTHER, .. })));
     }
     // Each is where the other was, and opens under its own name.
     for (name, dir) in [("one", "two"), ("two", "one")] {
@@ -214,7 +214,7 @@ fn a_segment_of_another_store_is_not_removed_as_left_over() {
     let theirs = Path::new("/raft/0000000000000000-0000000000000000.wal");
     disk.write_file(theirs, &segment).unwrap();
     let refused = opened(&disk, &keyring).unwrap_err();
-    assert!(matches!(&refused, Error::Damaged { what: OTHER, .. }), "{refused}");
+    assert!(matches!(&refused, Error::Corrupted { what: OTHER, .. }), "{refused}");
     assert!(disk.read_file(theirs).is_some());
     disk.remove(theirs).unwrap();
     opened(&disk, &keyring).unwrap();

@@ -31,7 +31,7 @@ fn history(disk: &SimFs) -> Result<Vec<String>> {
 
 fn refused(disk: &SimFs, what: &str) {
     match history(disk) {
-        Err(error) => assert_eq!(error.kind(), ErrorKind::Damaged, "{what}: {error}"),
+        Err(error) => assert_eq!(error.kind(), ErrorKind::Corrupted, "{what}: {error}"),
         Ok(texts) => panic!("{what}: it opens as {texts:?}"),
     }
 }
@@ -133,7 +133,7 @@ fn no_crash_lets_a_replaced_row_be_mixed_in() {
             let up = disk.after_power_cut(*loss, cut);
             let whole = |disk: &SimFs| match history(disk) {
                 Ok(texts) => texts == old || texts == new,
-                Err(error) => error.kind() == ErrorKind::Damaged,
+                Err(error) => error.kind() == ErrorKind::Corrupted,
             };
             assert!(history(&copy(&up)).is_ok() && whole(&copy(&up)), "{cut}, {loss:?}");
             let path = last_segment(&up);
@@ -271,9 +271,9 @@ fn an_exchanged_segment_that_was_accepted_is_not_whole_later() {
     let path = segments(&a).into_iter().skip(1).find(|path| both.contains(path)).unwrap();
     a.write_file(&path, &b.read_file(&path).unwrap()).unwrap();
     let keyring = open_keyring(&a).unwrap();
-    let store = Store::open(place(&a), &keyring, options().accept(Accept::Damage)).unwrap();
-    assert_eq!(store.accepted(), [Accept::Damage]);
-    assert_eq!(store.damages().len(), 1);
+    let store = Store::open(place(&a), &keyring, options().accept(Accept::Corruption)).unwrap();
+    assert_eq!(store.accepted(), [Accept::Corruption]);
+    assert_eq!(store.corruptions().len(), 1);
     let last = store.state().last.index;
     for n in last + 1..last + 40 {
         write(&store, n, &[&format!("more {n} {}", "-".repeat(200))]);

@@ -39,7 +39,7 @@ pub(super) fn left(store: &Store) -> Vec<LogId> {
         }
         Ok(None) => panic!("entry {index} is not even lost"),
         Err(error) => {
-            assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+            assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
             None
         }
     };
@@ -112,17 +112,17 @@ fn an_entry_that_may_have_been_replaced_is_not_given() {
         let from = frames.iter().find(|(index, _)| *index == 15).unwrap().1;
         let to = frames.iter().rfind(|(index, _)| *index == 17).unwrap().1;
         overwrite(&disk, &path, from, to);
-        assert_eq!(reopen(&disk).map(drop).unwrap_err().kind(), ErrorKind::Damaged);
+        assert_eq!(reopen(&disk).map(drop).unwrap_err().kind(), ErrorKind::Corrupted);
         let before = names(&disk);
         let mut seen = Vec::new();
         for _ in 0..3 {
-            let (_keyring, store) = accepting(&disk, &[Accept::Damage]).unwrap();
+            let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
             assert_eq!(left(&store), expected, "{committed:?}");
             assert_eq!(store.state().last, id(17, 2));
-            assert_eq!(store.accepted(), [Accept::Damage]);
-            seen.push(store.damages().to_vec());
+            assert_eq!(store.accepted(), [Accept::Corruption]);
+            seen.push(store.corruptions().to_vec());
         }
-        assert!(seen.iter().all(|damages| *damages == seen[0] && damages.len() >= 2));
+        assert!(seen.iter().all(|corruptions| *corruptions == seen[0] && corruptions.len() >= 2));
         assert!(none_gone(&before, &disk));
     }
 }
@@ -143,13 +143,13 @@ fn whatever_is_lost_nothing_is_given_that_is_not_the_logs() {
         for length in [1, 40, 700, 2500, 6000] {
             let disk = disk.after_kill();
             overwrite(&disk, &path, from, (from + length).min(end));
-            let accepted = accepting(&disk, &[Accept::Damage]);
+            let accepted = accepting(&disk, &[Accept::Corruption]);
             let Ok((keyring, store)) = accepted else { continue };
             let found = left(&store);
             assert!(found.iter().all(|id| log.contains(id)), "{from} {length}: {found:?}");
             assert_eq!(store.state().last, id(17, 2));
             drop((keyring, store));
-            let (_keyring, store) = accepting(&disk, &[Accept::Damage]).unwrap();
+            let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
             assert_eq!(left(&store), found, "{from} {length}");
             opened += 1;
             all_of_it += usize::from(found.len() == log.len());
@@ -189,7 +189,7 @@ fn one_lost_entry_takes_no_other_with_it() {
             let disk = disk.after_kill();
             overwrite(&disk, &path, reader.position() - 9, reader.position() - 8);
             for _ in 0..2 {
-                let (_keyring, store) = accepting(&disk, &[Accept::Damage]).unwrap();
+                let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
                 let found = left(&store);
                 let gone: Vec<_> = whole.iter().filter(|id| !found.contains(id)).collect();
                 // In a log that was not rotated a longer frame leaves room for more.
@@ -228,7 +228,7 @@ fn segments_that_are_lost_whole_stay_where_they_are() {
             let expected: Vec<LogId> = ids((1..=60).filter(|n| !lost_entries.contains(n)), 1);
             let before = names(&disk);
             for n in 0..3 {
-                let (_keyring, store) = accepting(&disk, &[Accept::Damage])
+                let (_keyring, store) = accepting(&disk, &[Accept::Corruption])
                     .unwrap_or_else(|e| panic!("{lost} {gone} {n}: {e}"));
                 assert_eq!(left(&store), expected, "{lost} {gone} {n}");
                 assert!(none_gone(&before, &disk));
@@ -280,11 +280,11 @@ fn a_peers_snapshot_ends_a_rescue() {
     let path = segments(&disk)[1].clone();
     let len = u64::try_from(disk.read_file(&path).unwrap().len()).unwrap();
     overwrite(&disk, &path, 0, len);
-    let (keyring, store) = accepting(&disk, &[Accept::Damage]).unwrap();
+    let (keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
     keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation();
     let refused = (0..100).find_map(|_| rotation.step().err()).unwrap();
-    assert_eq!(refused.kind(), ErrorKind::Damaged, "{refused}");
+    assert_eq!(refused.kind(), ErrorKind::Corrupted, "{refused}");
     let mut change = Change::new();
     change.purge(id(50, 3)).clear_accepted();
     store.install(take_snapshot(&store, id(50, 3), b"a peer's"), change).unwrap();
@@ -313,8 +313,12 @@ fn a_high_water_that_is_lost_can_be_accepted() {
         lose(&disk, high_water);
         let found = Store::inspect(place(&disk), None, &options(), |_| {}).unwrap();
         let mark = found.files.iter().find(|file| file.path == high_water).unwrap();
-        assert!(!matches!(mark.verdict, Verdict::Good | Verdict::Unopened), "{:?}", mark.verdict);
-        for what in [&[][..], &[Accept::Damage, Accept::Snapshot]] {
+        assert!(
+            !matches!(mark.condition, Condition::Good | Condition::Unopened),
+            "{:?}",
+            mark.condition
+        );
+        for what in [&[][..], &[Accept::Corruption, Accept::Snapshot]] {
             assert!(accepting(&disk, what).is_err());
         }
         let (keyring, store) = accepting(&disk, &[Accept::HighWater]).unwrap();
@@ -337,10 +341,10 @@ fn a_log_that_ends_too_early_can_be_accepted_and_nothing_is_thrown_away() {
     drop((store, keyring));
     overwrite(&disk, &path, end - 60, end - 59);
     let before = disk.read_file(&path).unwrap();
-    assert!(accepting(&disk, &[Accept::Damage]).is_err());
+    assert!(accepting(&disk, &[Accept::Corruption]).is_err());
     let (keyring, store) = accepting(&disk, &[Accept::HighWater]).unwrap();
     assert_eq!(all(&store).unwrap(), ids(1..=3, 1));
-    assert_eq!(store.damages().len(), 1);
+    assert_eq!(store.corruptions().len(), 1);
     drop((store, keyring));
     let mut kept = path.into_os_string();
     kept.push(".broken");
@@ -558,7 +562,12 @@ fn an_inspection_names_what_is_wrong_and_writes_nothing() {
     let inspect = |keys: Option<&Keyring>| {
         let mut frames = Vec::new();
         let found = Store::inspect(place(&disk), keys, &options(), |frame| {
-            frames.push((frame.path.to_owned(), frame.offset, frame.entry, frame.verdict.clone()));
+            frames.push((
+                frame.path.to_owned(),
+                frame.offset,
+                frame.entry,
+                frame.condition.clone(),
+            ));
         });
         (found.unwrap(), frames)
     };
@@ -568,22 +577,22 @@ fn an_inspection_names_what_is_wrong_and_writes_nothing() {
     assert!(found.refusal.is_none(), "{:?}", found.refusal);
     let entries: Vec<LogId> = frames.iter().filter_map(|(_, _, id, _)| *id).collect();
     assert_eq!(entries, ids(1..=30, 1));
-    assert!(frames.iter().all(|(.., verdict)| *verdict == Verdict::Good));
+    assert!(frames.iter().all(|(.., condition)| *condition == Condition::Good));
     for file in &found.files {
         let expected = match file.kind {
             StoreFileKind::Segment | StoreFileKind::Snapshot | StoreFileKind::HighWater => {
-                Verdict::Good
+                Condition::Good
             }
-            _ => Verdict::Unused,
+            _ => Condition::Unused,
         };
-        assert_eq!(file.verdict, expected, "{file:?}");
+        assert_eq!(file.condition, expected, "{file:?}");
     }
     let foreign: Vec<_> =
         found.files.iter().filter(|file| file.kind == StoreFileKind::Foreign).collect();
     assert_eq!(foreign.len(), 1, "mine.tmp");
     let (found, frames) = inspect(None);
     assert!(found.refusal.is_none());
-    let judged = frames.iter().filter(|(.., verdict)| *verdict == Verdict::Unopened).count();
+    let judged = frames.iter().filter(|(.., condition)| *condition == Condition::Unopened).count();
     assert!(judged >= 60, "{judged} entries and states");
     drop((store, keyring));
     assert_eq!(files(&disk), before);
@@ -595,28 +604,29 @@ fn an_inspection_names_what_is_wrong_and_writes_nothing() {
     for keys in [None, Some(&keyring)] {
         let mut wrong = Vec::new();
         let found = Store::inspect(place(&disk), keys, &options(), |frame| {
-            if matches!(frame.verdict, Verdict::Corrupted(_)) {
+            if matches!(frame.condition, Condition::Corrupted(_)) {
                 wrong.push((frame.path.to_owned(), frame.offset));
             }
         });
         let found = found.unwrap();
         assert_eq!(wrong, [(segment.clone(), slot.offset())]);
         let of = |path: &Path| found.files.iter().find(|file| file.path == path).unwrap();
-        assert!(matches!(of(&segment).verdict, Verdict::Corrupted(_)));
-        assert_eq!(of(Path::new("/raft/store.high-water")).verdict, Verdict::Missing);
+        assert!(matches!(of(&segment).condition, Condition::Corrupted(_)));
+        assert_eq!(of(Path::new("/raft/store.high-water")).condition, Condition::Missing);
         assert_eq!(found.refusal.is_some(), keys.is_some());
     }
     let found = Store::inspect(
         place(&disk),
         Some(&keyring),
-        &options().accept(Accept::HighWater).accept(Accept::Damage),
+        &options().accept(Accept::HighWater).accept(Accept::Corruption),
         |_| {},
     );
     let found = found.unwrap();
     assert!(matches!(&found.refusal, Some(Error::Missing(path)) if *path == snapshot));
-    let missing = found.files.iter().filter(|file| file.verdict == Verdict::Missing).count();
+    let missing = found.files.iter().filter(|file| file.condition == Condition::Missing).count();
     assert_eq!(missing, 2);
-    let all = options().accept(Accept::HighWater).accept(Accept::Damage).accept(Accept::Snapshot);
+    let all =
+        options().accept(Accept::HighWater).accept(Accept::Corruption).accept(Accept::Snapshot);
     let found = Store::inspect(place(&disk), Some(&keyring), &all, |_| {}).unwrap();
     assert!(found.refusal.is_none(), "as opening says: {:?}", found.refusal);
     Store::open(place(&disk), &keyring, all).unwrap();

@@ -48,7 +48,7 @@ impl Ca {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Damaged`] for a malformed object and [`Error::Unsupported`] if the key is not an EC key.
+    /// Returns [`Error::Corrupted`] for a malformed object and [`Error::Unsupported`] if the key is not an EC key.
     pub(crate) fn of(cluster: &[u8]) -> Result<Self> {
         let expiry = match certificate_seconds(last_bytes(cluster, 3)?)? {
             0 => EXPIRY,

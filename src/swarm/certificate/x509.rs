@@ -77,9 +77,9 @@ pub(crate) struct Manager<'a> {
 impl<'a> Certificate<'a> {
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] for anything but a certificate.
+    /// Fails with [`Error::Corrupted`] for anything but a certificate.
     pub(crate) fn parse(der: &'a [u8]) -> Result<Self> {
-        Self::take_apart(der).map_err(|_| Error::damaged("not an X.509 certificate"))
+        Self::take_apart(der).map_err(|_| Error::corrupted("not an X.509 certificate"))
     }
 
     fn take_apart(der: &'a [u8]) -> der::Result<Self> {
@@ -150,7 +150,7 @@ impl<'a> Certificate<'a> {
         serial[0] = serial[0] & 0x3f | 0x40;
         let validity = [from, from.saturating_add(long)].map(encoded);
         let [Some(from), Some(to)] = validity else {
-            return Err(Error::damaged("a certificate date is out of range"));
+            return Err(Error::corrupted("a certificate date is out of range"));
         };
         let signed = self.unsigned(manager, &serial, &[&from, &to]);
         let signature = wiped::<STACK, _>(|| {

@@ -30,7 +30,7 @@ pub(super) struct KeyState {
 impl KeyState {
     /// Returns the state of a file that was unlocked with `kek`.
     pub(super) fn new(file: &KeyFile, keys: NodeKeys, kek: Option<&UnlockKey>) -> Result<Self> {
-        let no_dek = || Error::damaged("the key file has no DEK");
+        let no_dek = || Error::corrupted("the key file has no DEK");
         let current = Dek::from_key(keys.current.ok_or_else(no_dek)?);
         let (active, retiring) = match keys.pending {
             Some(pending) => (Dek::from_key(pending), Some(current)),

@@ -93,7 +93,7 @@ impl<'a> ResolvedChange<'a> {
                 let new_dek = matches!(change, ManagerChange::RotateDek);
                 let Some(kek) = owed(reading, state) else {
                     let rotate = KeyEvent::Rotate(Reason::Requested);
-                    let event = if new_dek { rotate } else { KeyEvent::Settle };
+                    let event = if new_dek { rotate } else { KeyEvent::Normalize };
                     let version = mended(reading, state);
                     let repairs = matches!(change, ManagerChange::Repair)
                         && (reading.is_torn() || reading.is_corrupted());

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use super::report::{ChangeReport, ChangeStage};
 use crate::crypto::random;
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::{self, Fs, Lock, with_suffix};
 use crate::key::UnlockKey;
 use crate::length::wide;
@@ -72,7 +72,7 @@ impl Reading {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Damaged`] if anything is lost, or a record of the log is corrupted or violates raft's rules.
+    /// Fails with [`Error::Corrupted`] if anything is lost, or a record of the log is corrupted or violates raft's rules.
     pub(super) fn of(fs: &dyn Fs, layout: &Layout, keys: &NodeKeys) -> Result<Self> {
         let (mut findings, mut image) = (Findings::default(), Image::default());
         let gathered = gather(fs, layout, Some(keys), &mut image, &mut findings)?;
@@ -89,9 +89,9 @@ impl Reading {
             } else {
                 "part of the log or snapshots cannot be read and would be lost (`salvage` saves the rest)"
             };
-            return Err(Error::Damaged { what, place: finding.location.clone() });
+            return Err(Error::Corrupted { what, location: finding.location.clone() });
         }
-        let damaged = |what| Error::damaged(what).in_file(&layout.log());
+        let damaged = |what| Error::corrupted(what).in_file(&layout.log());
         let member = gathered
             .log
             .member
@@ -124,9 +124,10 @@ impl Reading {
             (self.index, self.term) = (entry.index, entry.term);
             self.committed.0 += 1;
             if entry.kind == EntryKind::Normal {
-                let place = Place { index: Some(entry.index), ..Place::default() };
+                let location =
+                    ErrorLocation { index: Some(entry.index), ..ErrorLocation::default() };
                 let mut findings = Findings::default();
-                self.image.apply(content.expose(), &place, &mut findings);
+                self.image.apply(content.expose(), &location, &mut findings);
                 self.findings.extend(findings.finish());
                 self.committed.1.extend(table::changes(content.expose()).unwrap_or_default());
             }
@@ -236,7 +237,7 @@ impl Reading {
         let Rewrite { edit, sealer, segment_size, keep_torn } = *with;
         let entries = self.entries(edit)?;
         let last = self.gathered.log.segments.last().zip(self.gathered.log.paths.last());
-        let damaged = |what| Error::damaged(what).in_file(&layout.log());
+        let damaged = |what| Error::corrupted(what).in_file(&layout.log());
         let (last, last_path) = last.ok_or_else(|| damaged("there is no segment"))?;
         let chain =
             self.gathered.log.chain.ok_or_else(|| damaged("the end of the CRC chain is lost"))?;
@@ -244,7 +245,7 @@ impl Reading {
         let index = self.index.saturating_add(wide(entries.len()));
         let term = if entries.is_empty() { self.term } else { self.state.term };
         let newer = self.gathered.log.snapshots.iter().any(|point| !point.voters.is_empty());
-        let members = if newer { Members::VotersSettled } else { Members::Voters };
+        let members = if newer { Members::VotersNotJoint } else { Members::Voters };
         let voters = self.image.members.keys().copied().collect();
         let point = SnapshotPoint { index, term, voters };
         let commit = self.last_index_after(index);

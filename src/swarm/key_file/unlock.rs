@@ -71,7 +71,7 @@ impl KeyFile {
     ///
     /// - [`Error::KeyRequired`] if the file is locked and `key` is `None`.
     /// - [`Error::WrongKey`] if the key opens nothing.
-    /// - [`Error::Damaged`], naming the corrupted part.
+    /// - [`Error::Corrupted`], naming the corrupted part.
     /// - [`Error::Unsupported`] for an unknown record algorithm or encryption scheme.
     pub fn unlock(&self, key: Option<&UnlockKey>) -> Result<NodeKeys> {
         let key = match (self.locked(), key) {
@@ -83,7 +83,7 @@ impl KeyFile {
         if self.dek(DekSlot::Current) == DekHeader::Absent
             && self.dek(DekSlot::Pending) != DekHeader::Absent
         {
-            return Err(Error::damaged("a pending DEK without a current one"));
+            return Err(Error::corrupted("a pending DEK without a current one"));
         }
         let current = self.open_dek(DekSlot::Current, key)?;
         let pending = self.open_dek(DekSlot::Pending, key)?;
@@ -100,7 +100,7 @@ impl KeyFile {
             return Err(Error::WrongKey);
         }
         let Answer::Opened(tls_key) = tls_key else {
-            return Err(Error::damaged("the private key does not open, but the DEK does"));
+            return Err(Error::corrupted("the private key does not open, but the DEK does"));
         };
         Ok(NodeKeys {
             current: current.dek(DekSlot::Current)?,
@@ -110,7 +110,7 @@ impl KeyFile {
     }
 
     fn open_dek(&self, slot: DekSlot, key: Option<&SecretKey>) -> Result<Answer<SecretKey>> {
-        let damaged = |fault| Error::damaged(fault_of(slot, fault));
+        let damaged = |fault| Error::corrupted(fault_of(slot, fault));
         let record = match self.value(slot) {
             DekValue::Absent => return Ok(Answer::Absent),
             DekValue::NotBase64 => return Err(damaged(Fault::NotBase64)),
@@ -127,7 +127,7 @@ impl KeyFile {
                 Ok(Answer::Opened(SecretKey::init(|dek| dek.copy_from_slice(bytes))))
             }
             Err(Error::Unauthentic) => Ok(Answer::Refused),
-            Err(Error::Damaged { .. }) => Err(damaged(Fault::Malformed)),
+            Err(Error::Corrupted { .. }) => Err(damaged(Fault::Malformed)),
             Err(error) => Err(error),
         }
     }
@@ -136,7 +136,7 @@ impl KeyFile {
     fn open_body(&self, key: Option<&SecretKey>) -> Result<Answer<SecretBytes>> {
         let body = self.block.body.expose();
         let password = || key.map(|key| &key.expose()[..]).ok_or(Error::KeyRequired);
-        let no_form = || Error::damaged("the PEM block's body is malformed");
+        let no_form = || Error::corrupted("the PEM block's body is malformed");
         let decrypted = match self.form {
             KeyForm::Pkcs8 | KeyForm::Sec1 => return Ok(Answer::Opened(SecretBytes::from(body))),
             KeyForm::EncryptedPkcs8 => {
@@ -174,7 +174,7 @@ impl Answer<SecretKey> {
     fn dek(self, slot: DekSlot) -> Result<Option<SecretKey>> {
         match self {
             Self::Absent => Ok(None),
-            Self::Refused => Err(Error::damaged(fault_of(slot, Fault::Refused))),
+            Self::Refused => Err(Error::corrupted(fault_of(slot, Fault::Refused))),
             Self::Opened(dek) => Ok(Some(dek)),
         }
     }

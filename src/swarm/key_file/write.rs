@@ -30,7 +30,7 @@ impl Contents<'_> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Random`], or with [`Error::Damaged`] if the TLS key is malformed.
+    /// Fails with [`Error::Random`], or with [`Error::Corrupted`] if the TLS key is malformed.
     pub(crate) fn encode(&self, kek: Option<&UnlockKey>) -> Result<SecretBytes> {
         let kek = kek.map(UnlockKey::secret);
         let der = ec_key::to_pkcs8(self.tls_key)?;

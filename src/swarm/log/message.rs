@@ -45,11 +45,11 @@ impl<'a> Entry<'a> {
         }
         // The CRC does not cover a record's type: another record must not pass for an entry.
         if !has_data {
-            return Err(Error::damaged("an entry without content"));
+            return Err(Error::corrupted("an entry without content"));
         }
         // Raft counts from 1; the greatest number would leave no room for the next.
         if entry.index == 0 || entry.index == u64::MAX {
-            return Err(Error::damaged("an entry with an impossible index"));
+            return Err(Error::corrupted("an entry with an impossible index"));
         }
         Ok(entry)
     }
@@ -97,7 +97,7 @@ impl HardState {
                 (2, value) => state.vote = value.uint()?,
                 (3, value) => state.commit = value.uint()?,
                 // Nor must an entry pass for a state.
-                _ => return Err(Error::damaged("a state record has an unknown field")),
+                _ => return Err(Error::corrupted("a state record has an unknown field")),
             }
         }
         Ok(state)
@@ -203,7 +203,7 @@ pub(crate) enum Members {
     /// As etcd 3.3 writes them: the voters.
     Voters,
     /// As etcd 3.5 does: the voters, and a last field that says that no change is under way.
-    VotersSettled,
+    VotersNotJoint,
 }
 
 impl SnapshotPoint {
@@ -222,7 +222,7 @@ impl SnapshotPoint {
         let mut message = Message::new();
         message.uint(1, self.index);
         message.uint(2, self.term);
-        if members == Members::VotersSettled {
+        if members == Members::VotersNotJoint {
             message.bytes(3, self.encode_members(members).as_bytes());
         }
         message.into_public()
@@ -240,7 +240,7 @@ impl SnapshotPoint {
     fn encode_members(&self, members: Members) -> Message {
         let mut message = Message::new();
         self.voters.iter().for_each(|voter| message.uint(1, *voter));
-        if members == Members::VotersSettled {
+        if members == Members::VotersNotJoint {
             message.uint(5, 0);
         }
         message

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::message::Entry;
 use super::scan::{EntryRecord, LogScan};
 use crate::crypto::TAG_LEN;
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
@@ -62,7 +62,7 @@ impl Keys<'_> {
         for (key, by) in [(self.pending, OpenedBy::Pending), (self.current, OpenedBy::Current)] {
             match key.map(&mut open) {
                 Some(Ok(opened)) => return Ok((opened, by)),
-                Some(Err(Error::Damaged { .. })) => reason = Unopened::NotARecord,
+                Some(Err(Error::Corrupted { .. })) => reason = Unopened::NotARecord,
                 Some(Err(_)) | None => {}
             }
         }
@@ -134,7 +134,7 @@ pub(crate) fn algorithm_name(sealed: &[u8]) -> &'static str {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Visit<'a> {
     pub(crate) entry: &'a EntryRecord,
-    pub(crate) place: &'a Place,
+    pub(crate) location: &'a ErrorLocation,
     /// `None` without keys, or if the entry is corrupted.
     pub(crate) opened: Option<Result<&'a SecretBytes, Unopened>>,
     /// `true` if the entry is not superseded by a later entry or the snapshot.
@@ -164,22 +164,22 @@ pub(crate) fn open_entries(
         let mut file = BlockFile::new(&*file, path)?;
         while let Some(entry) = entries.next_if(|entry| entry.segment == number) {
             facts.total += 1;
-            let place = at(path, Some(entry.offset), Some(entry.index));
+            let location = at(path, Some(entry.offset), Some(entry.index));
             let raw = match read_raw(&mut file, entry.offset, &mut body)? {
                 Raw::Frame(frame) => Raw::Frame(frame),
                 // As in the first pass, whose CRC proved it.
                 _ => read_stated(&mut file, entry.offset, &mut body)?,
             };
-            let Raw::Frame(frame) = raw else { return Err(changed(&place)) };
+            let Raw::Frame(frame) = raw else { return Err(changed(&location)) };
             let message = body.expose().get(frame.data.unwrap_or(0..0)).unwrap_or_default();
             let sealed = match Entry::parse(message) {
                 Ok(again) if again.index == entry.index && again.term == entry.term => again.data,
-                _ => return Err(changed(&place)),
+                _ => return Err(changed(&location)),
             };
             *facts.by_algorithm.entry(algorithm_name(sealed)).or_default() += 1;
             let counts = entry.live && entry.index > base;
             if entry.sound {
-                copied(&mut contents, sealed, entry, &place, findings);
+                copied(&mut contents, sealed, entry, &location, findings);
             }
             let opened = keys.filter(|_| entry.sound).map(|keys| keys.open(sealed));
             match &opened {
@@ -190,9 +190,9 @@ pub(crate) fn open_entries(
                     facts.unopened.add(entry.index);
                     if *reason == Unopened::NoKeyOpens && !counts {
                         retired.entries.add(entry.index);
-                        retired.place.get_or_insert_with(|| place.clone());
+                        retired.location.get_or_insert_with(|| location.clone());
                     } else {
-                        report(findings, place.clone(), entry.index, *reason, counts);
+                        report(findings, location.clone(), entry.index, *reason, counts);
                     }
                 }
             }
@@ -200,7 +200,7 @@ pub(crate) fn open_entries(
                 Ok((plaintext, _)) => Ok(plaintext),
                 Err(reason) => Err(*reason),
             });
-            show(&Visit { entry, place: &place, opened, counts }, findings);
+            show(&Visit { entry, location: &location, opened, counts }, findings);
         }
     }
     retired.report(findings);
@@ -213,7 +213,7 @@ fn copied(
     contents: &mut BTreeMap<[u8; TAG_LEN], (u64, bool)>,
     sealed: &[u8],
     entry: &EntryRecord,
-    place: &Place,
+    location: &ErrorLocation,
     findings: &mut Findings,
 ) {
     let tag = Record::parse(sealed).ok().and_then(|record| record.tag());
@@ -228,17 +228,23 @@ fn copied(
     );
     if live && entry.live {
         let loss = Some(DataLoss::Unknown);
-        findings.error(FindingKind::RecordCopied, place.clone(), text, loss);
+        findings.error(FindingKind::RecordCopied, location.clone(), text, loss);
     } else {
-        findings.warn(FindingKind::RecordCopied, place.clone(), text);
+        findings.warn(FindingKind::RecordCopied, location.clone(), text);
     }
 }
 
-fn changed(place: &Place) -> Error {
-    Error::Damaged { what: "the log was changed while it was read", place: place.clone() }
+fn changed(location: &ErrorLocation) -> Error {
+    Error::Corrupted { what: "the log was changed while it was read", location: location.clone() }
 }
 
-fn report(findings: &mut Findings, place: Place, index: u64, reason: Unopened, counts: bool) {
+fn report(
+    findings: &mut Findings,
+    location: ErrorLocation,
+    index: u64,
+    reason: Unopened,
+    counts: bool,
+) {
     let (kind, text) = match reason {
         Unopened::NoKeyOpens => (
             FindingKind::EntryUnopened,
@@ -257,9 +263,9 @@ fn report(findings: &mut Findings, place: Place, index: u64, reason: Unopened, c
     };
     if counts {
         let loss = DataLoss::Entries { first: index, last: Some(index) };
-        findings.error(kind, place, text, Some(loss));
+        findings.error(kind, location, text, Some(loss));
     } else {
-        findings.warn(kind, place, text);
+        findings.warn(kind, location, text);
     }
 }
 
@@ -268,7 +274,7 @@ fn report(findings: &mut Findings, place: Place, index: u64, reason: Unopened, c
 struct Retired {
     entries: EntryRange,
     /// The location of the first one.
-    place: Option<Place>,
+    location: Option<ErrorLocation>,
 }
 
 impl Retired {
@@ -281,6 +287,6 @@ impl Retired {
              snapshot or later entries replaced: anyone who kept their old key can still read \
              them"
         );
-        findings.warn(FindingKind::RetiredKey, self.place.unwrap_or_default(), text);
+        findings.warn(FindingKind::RetiredKey, self.location.unwrap_or_default(), text);
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::message::{Entry, EntryKind, HardState, RaftMember, SnapshotPoint};
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
 use crate::wal::{self, Check, Record, RecordType, Segment, SegmentItem, SegmentReader, Tail};
@@ -152,8 +152,8 @@ impl Scanner<'_> {
         }
         let text =
             format!("segments are missing before it: the sequence should continue at {expected}");
-        let place = at(&segment.path, None, None);
-        self.doubt(FindingKind::SegmentGap, place, text);
+        let location = at(&segment.path, None, None);
+        self.doubt(FindingKind::SegmentGap, location, text);
         true
     }
 
@@ -190,7 +190,7 @@ impl Scanner<'_> {
                                 was replaced or truncated";
                     self.doubt(FindingKind::ChainBroken, at(path, Some(offset), None), text);
                 }
-                SegmentItem::Damage { offset, end, what, cuttable } => {
+                SegmentItem::Corruption { offset, end, what, cuttable } => {
                     let mut text = format!("{what}, unreadable up to offset {end}");
                     if cuttable {
                         text.push_str("; Swarm would truncate the file here and lose what follows");
@@ -209,42 +209,42 @@ impl Scanner<'_> {
     }
 
     fn tail(&mut self, path: &Path, offset: u64, tail: Tail) {
-        let place = at(path, Some(offset), None);
+        let location = at(path, Some(offset), None);
         match tail {
             Tail::Clean => {}
             Tail::Torn(what) => {
                 let text = format!("{what}: a write that did not finish; a repair cuts it off");
-                self.doubt(FindingKind::TornTail, place, text);
+                self.doubt(FindingKind::TornTail, location, text);
             }
-            Tail::Damaged(what) => {
+            Tail::Corrupted(what) => {
                 let text = format!("{what}; nothing after it can be read");
-                self.doubt(FindingKind::FrameCorrupted, place, text);
+                self.doubt(FindingKind::FrameCorrupted, location, text);
             }
             Tail::Garbage { frame: true, .. } => {
                 let text = "zeros where a frame should be, followed by one frame that cannot be \
                             verified";
-                self.doubt(FindingKind::FrameCorrupted, place, text);
+                self.doubt(FindingKind::FrameCorrupted, location, text);
             }
             Tail::Garbage { at: from, frame: false } => {
-                let place = at(path, Some(from), None);
+                let location = at(path, Some(from), None);
                 let text =
                     format!("unexpected bytes after the end of the segment, which is at {offset}");
-                self.findings.warn(FindingKind::Garbage, place, text);
+                self.findings.warn(FindingKind::Garbage, location, text);
             }
         }
     }
 
     fn record(&mut self, path: &Path, record: &Record, data: &[u8]) {
-        let place = at(path, Some(record.offset), None);
+        let location = at(path, Some(record.offset), None);
         if record.odd_word {
             let text = "bits of a length word were altered that its CRC does not cover";
-            self.findings.warn(FindingKind::ChecksumCorrupted, place.clone(), text);
+            self.findings.warn(FindingKind::ChecksumCorrupted, location.clone(), text);
         }
         match record.check {
             Check::Good => {}
             Check::FieldAltered => {
                 let text = "the CRC of a record was altered, the record itself was not";
-                self.findings.warn(FindingKind::ChecksumCorrupted, place.clone(), text);
+                self.findings.warn(FindingKind::ChecksumCorrupted, location.clone(), text);
             }
             Check::DataAltered | Check::Unfollowed => {
                 let text = match record.kind {
@@ -253,7 +253,11 @@ impl Scanner<'_> {
                 };
                 let index = Entry::parse(data).ok().map(|entry| entry.index);
                 let index = index.filter(|_| record.kind == RecordType::Entry);
-                self.doubt(FindingKind::RecordCorrupted, Place { index, ..place.clone() }, text);
+                self.doubt(
+                    FindingKind::RecordCorrupted,
+                    ErrorLocation { index, ..location.clone() },
+                    text,
+                );
             }
             // It follows corruption, which was reported, and says nothing of its own.
             Check::Unverified => {}
@@ -262,25 +266,25 @@ impl Scanner<'_> {
         let parsed = match record.kind {
             RecordType::Entry => self.entry(path, record, data, sound),
             _ if !sound => Ok(()),
-            RecordType::Metadata => self.metadata(&place, data),
-            RecordType::State => HardState::parse(data).map(|state| self.state(&place, state)),
+            RecordType::Metadata => self.metadata(&location, data),
+            RecordType::State => HardState::parse(data).map(|state| self.state(&location, state)),
             RecordType::Snapshot => SnapshotPoint::parse_record(data).map(|point| {
                 if point.index > 0 {
                     self.log.snapshots.push(point);
                 }
             }),
             RecordType::Crc if data.is_empty() => Ok(()),
-            RecordType::Crc => Err(Error::damaged("a CRC record with data")),
+            RecordType::Crc => Err(Error::corrupted("a CRC record with data")),
             RecordType::Own(number) => Err(Error::unsupported("type of a log record", number)),
             RecordType::Other(number) => Err(Error::unsupported("type of a log record", number)),
         };
         if let Err(error) = parsed {
             let text = format!("a record is malformed although its CRC matches: {error}");
-            self.doubt(FindingKind::RecordMalformed, place, text);
+            self.doubt(FindingKind::RecordMalformed, location, text);
         }
     }
 
-    fn metadata(&mut self, place: &Place, data: &[u8]) -> Result<()> {
+    fn metadata(&mut self, location: &ErrorLocation, data: &[u8]) -> Result<()> {
         match &self.log.metadata {
             None => {
                 self.log.member = Some(RaftMember::parse(data)?);
@@ -289,20 +293,20 @@ impl Scanner<'_> {
             Some(first) if first == data => {}
             Some(_) => {
                 let text = "the log names a different node here than at its start";
-                self.doubt(FindingKind::MetadataDiffers, place.clone(), text);
+                self.doubt(FindingKind::MetadataDiffers, location.clone(), text);
             }
         }
         Ok(())
     }
 
-    fn state(&mut self, place: &Place, state: HardState) {
+    fn state(&mut self, location: &ErrorLocation, state: HardState) {
         if state == HardState::default() {
             return;
         }
         let before = self.log.hard_state.unwrap_or_default();
         if state.commit < before.commit || state.term < before.term {
             let text = "the commit index or the term decreases";
-            self.findings.error(FindingKind::RaftViolated, place.clone(), text, None);
+            self.findings.error(FindingKind::RaftViolated, location.clone(), text, None);
         }
         self.log.hard_state = Some(state);
         self.log.committed = self.log.committed.max(state.commit);
@@ -345,7 +349,7 @@ impl Scanner<'_> {
     }
 
     /// Appends an intact entry to those currently in effect.
-    fn follow(&mut self, place: &Place, entry: &Entry<'_>) {
+    fn follow(&mut self, location: &ErrorLocation, entry: &Entry<'_>) {
         let last = self.last().unwrap_or(0);
         let reach = last.max(self.base);
         // Before `base` nothing can be lost, and a follower's log has a gap where it was sent a
@@ -359,18 +363,18 @@ impl Scanner<'_> {
                 (first, last) if first == last => format!("entry {first} is missing"),
                 (first, last) => format!("entries {first} to {last} are missing"),
             };
-            self.findings.error(FindingKind::IndexGap, place.clone(), text, loss);
+            self.findings.error(FindingKind::IndexGap, location.clone(), text, loss);
         }
         if entry.index <= last && entry.index <= self.log.committed {
             let text = "an entry replaces one that was committed";
-            self.findings.error(FindingKind::RaftViolated, place.clone(), text, None);
+            self.findings.error(FindingKind::RaftViolated, location.clone(), text, None);
         }
         while let Some(number) = self.live.last().copied() {
             let Some(top) = self.log.entries.get_mut(number) else { break };
             if top.index < entry.index {
                 if top.term > entry.term {
                     let text = format!("term {} after term {}", entry.term, top.term);
-                    self.findings.error(FindingKind::RaftViolated, place.clone(), text, None);
+                    self.findings.error(FindingKind::RaftViolated, location.clone(), text, None);
                 }
                 break;
             }
@@ -406,11 +410,11 @@ impl Scanner<'_> {
     }
 
     /// Reports corruption whose loss is not known yet.
-    fn doubt(&mut self, kind: FindingKind, place: Place, text: impl Into<String>) {
+    fn doubt(&mut self, kind: FindingKind, location: ErrorLocation, text: impl Into<String>) {
         if self.doubts.is_empty() {
             self.known = self.log.committed;
         }
-        let finding = self.findings.error(kind, place, text, None);
+        let finding = self.findings.error(kind, location, text, None);
         self.doubts.push(finding);
     }
 

@@ -44,7 +44,7 @@ impl See {
 
     pub(super) fn body(&self) -> Result<Body> {
         let raft = &self.inspection.raft;
-        let missing = || Error::damaged("there is no log");
+        let missing = || Error::corrupted("there is no log");
         let key = self.inspection.key.as_ref().ok_or_else(missing)?;
         let member = raft.member.as_ref().ok_or_else(missing)?;
         let mut records = self.records.iter();

@@ -67,7 +67,7 @@ pub(super) fn of_dir(
     let file = read_key_file(fs, &path)?;
     let keys = file.unlock(key).map_err(|error| error.in_file(&path))?;
     if keys.current.is_none() {
-        return Err(Error::damaged("the key file has no DEK").in_file(&path));
+        return Err(Error::corrupted("the key file has no DEK").in_file(&path));
     }
     let digest = Sha256::digest(body.to_text().as_bytes());
     let deks = keys.current.iter().chain(&keys.pending).map(|dek| (TagKey::Dek, dek));

@@ -17,12 +17,12 @@ impl Manifest {
     /// # Errors
     ///
     /// - [`Error::Unsupported`] for a later version.
-    /// - [`Error::Damaged`] if the text is not a manifest in canonical form.
+    /// - [`Error::Corrupted`] if the text is not a manifest in canonical form.
     pub fn parse(text: &[u8]) -> Result<Self> {
         if text.len() > LIMIT {
-            return Err(Error::damaged("the manifest is too large"));
+            return Err(Error::corrupted("the manifest is too large"));
         }
-        let no_text = |_| Error::damaged("the manifest is not UTF-8 text");
+        let no_text = |_| Error::corrupted("the manifest is not UTF-8 text");
         let text = core::str::from_utf8(text).map_err(no_text)?;
         let Some(rest) = text.strip_prefix(HEAD) else {
             let later = text.strip_prefix("nodeseal-swarm-manifest ");
@@ -30,20 +30,20 @@ impl Manifest {
                 Some(version) if version.len() <= 20 => {
                     Error::unsupported("version of an integrity manifest", version)
                 }
-                _ => Error::damaged("not an integrity manifest"),
+                _ => Error::corrupted("not an integrity manifest"),
             });
         };
         let mut parsed = Self { body: Body::default(), tags: Vec::new() };
         for line in rest.lines() {
             let fields: Vec<&str> = line.split(' ').take(6).collect();
-            parsed.line(&fields).ok_or(Error::damaged("the manifest has an invalid line"))?;
+            parsed.line(&fields).ok_or(Error::corrupted("the manifest has an invalid line"))?;
         }
         valid_name("node", &parsed.body.node)
-            .map_err(|_| Error::damaged("a manifest without a node"))?;
+            .map_err(|_| Error::corrupted("a manifest without a node"))?;
         if parsed.to_text() == text {
             Ok(parsed)
         } else {
-            Err(Error::damaged("the manifest is not in canonical form"))
+            Err(Error::corrupted("the manifest is not in canonical form"))
         }
     }
 

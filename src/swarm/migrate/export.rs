@@ -75,11 +75,11 @@ impl<'a> Source<'a> {
         let state = ManagerState::read(fs, dir, key)?;
         if let Some(finding) = state.losses().next() {
             let what = "some of the state is lost; salvage what is left first";
-            return Err(Error::Damaged { what, place: finding.location.clone() });
+            return Err(Error::Corrupted { what, location: finding.location.clone() });
         }
         let file = read_key_file(fs, &layout.key_file())?;
         let keys = file.unlock(key).map_err(|error| error.in_file(&layout.key_file()))?;
-        let lost = |what| Error::damaged(what).in_file(&layout.log());
+        let lost = |what| Error::corrupted(what).in_file(&layout.log());
         let ManagerState { objects, raft, .. } = state;
         let member = raft.member.clone().ok_or_else(|| lost("the log names no node"))?;
         let cluster = objects.clusters.keys().next();

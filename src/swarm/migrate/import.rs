@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{CERTIFICATES, CIPHER, FERNET, FILES, LOG, MEMBER, Migrated, TLS_KEY};
 use crate::crypto::random;
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::keyring::{self, Keyring, Location, LockPolicy, Opened};
@@ -69,19 +69,19 @@ impl<'a> Native<'a> {
         };
         let options = Options::new(LOG).read_only();
         let store = Store::open(at(&from.join(LOG)), &keyring, options)?;
-        let lost = || Error::damaged("the node's raft member is missing").in_file(from);
+        let lost = || Error::corrupted("the node's raft member is missing").in_file(from);
         let member = RaftMember::parse(store.meta(MEMBER).ok_or_else(lost)?.expose())?;
         let hard_state = HardState::parse(&store.state().vote)?;
         let cipher = match store.meta(CIPHER) {
             None => Cipher::SecretBox,
             Some(name) if name.expose() == FERNET => Cipher::Fernet,
-            Some(_) => return Err(Error::damaged("an unknown cipher").in_file(from)),
+            Some(_) => return Err(Error::corrupted("an unknown cipher").in_file(from)),
         };
         Ok(Self { from, facts, keyring, store, member, hard_state, cipher })
     }
 
     fn damaged(&self, what: &'static str) -> Error {
-        Error::damaged(what).in_file(self.from)
+        Error::corrupted(what).in_file(self.from)
     }
 
     /// Returns the snapshot, and the last entry that it covers.
@@ -109,9 +109,10 @@ impl<'a> Native<'a> {
     fn plan(&self) -> Result<Migrated> {
         let mut migrated = Migrated { locked: self.facts.is_locked(), ..Migrated::default() };
         let (mut objects, mut findings) = (Objects::default(), Findings::default());
-        let place = Place { file: Some(self.from.to_owned()), ..Place::default() };
+        let location =
+            ErrorLocation { file: Some(self.from.to_owned()), ..ErrorLocation::default() };
         if let Some((at, content)) = self.snapshot()? {
-            objects.load(content.expose(), &place, &mut findings);
+            objects.load(content.expose(), &location, &mut findings);
             (migrated.snapshot, migrated.last_index) = (Some(at.index), at.index);
         }
         let commit = self.hard_state.commit.max(migrated.last_index);
@@ -123,9 +124,9 @@ impl<'a> Native<'a> {
             let is_alone = || objects.is_sole_member(self.member.raft_id);
             if entry.index <= commit || *alone.get_or_insert_with(is_alone) {
                 match entry.kind {
-                    EntryKind::Normal => objects.apply(entry.data, &place, &mut findings),
+                    EntryKind::Normal => objects.apply(entry.data, &location, &mut findings),
                     EntryKind::Membership => {
-                        objects.apply_membership(entry.data, &place, &mut findings);
+                        objects.apply_membership(entry.data, &location, &mut findings);
                     }
                     EntryKind::Other(_) => {}
                 }
@@ -208,6 +209,6 @@ impl<'a> Native<'a> {
 /// Returns the members of the raft group in a snapshot.
 fn voters(content: &[u8]) -> Vec<u64> {
     let mut objects = Objects::default();
-    objects.load(content, &Place::default(), &mut Findings::default());
+    objects.load(content, &ErrorLocation::default(), &mut Findings::default());
     objects.members.into_keys().collect()
 }

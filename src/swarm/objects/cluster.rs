@@ -115,7 +115,7 @@ pub(crate) fn certificate_seconds(spec: &[u8]) -> Result<u64> {
 impl ClusterUnlockKey {
     fn parse(message: &[u8]) -> Result<Self> {
         let subsystem = core::str::from_utf8(last_bytes(message, 1)?)
-            .map_err(|_| Error::damaged("a protobuf string is not UTF-8"))?;
+            .map_err(|_| Error::corrupted("a protobuf string is not UTF-8"))?;
         let bytes = last_bytes(message, 3)?;
         let key = SecretKey::try_init(|key| {
             if key.len() != bytes.len() {

@@ -24,7 +24,7 @@ const ENCRYPTION: u64 = 8;
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Damaged`] if it is not a cluster object.
+/// Fails with [`Error::Corrupted`] if it is not a cluster object.
 pub(crate) fn with_unlock_key(
     cluster: &[u8],
     version: u64,
@@ -52,7 +52,7 @@ pub(crate) fn with_unlock_key(
         }
     }
     if !has_meta || !has_spec {
-        return Err(Error::damaged("a cluster object without version or settings"));
+        return Err(Error::corrupted("a cluster object without version or settings"));
     }
     edited.raw(before.as_bytes());
     edited.raw(kept.as_bytes());

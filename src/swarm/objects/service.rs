@@ -114,7 +114,7 @@ impl FileTarget {
                 (4, value) => {
                     let mode = u32::try_from(value.uint()?);
                     target.mode =
-                        mode.map_err(|_| Error::damaged("a file mode exceeds 32 bits"))?;
+                        mode.map_err(|_| Error::corrupted("a file mode exceeds 32 bits"))?;
                 }
                 _ => {}
             }

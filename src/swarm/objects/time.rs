@@ -35,7 +35,7 @@ impl Timestamp {
                 (1, value) => time.seconds = value.uint()?.cast_signed(),
                 (2, value) => {
                     let nanos = u32::try_from(value.uint()?).ok().filter(|n| *n < 1_000_000_000);
-                    time.nanos = nanos.ok_or(Error::damaged("nanoseconds are out of range"))?;
+                    time.nanos = nanos.ok_or(Error::corrupted("nanoseconds are out of range"))?;
                 }
                 _ => {}
             }

@@ -121,7 +121,7 @@ const ENCRYPTION_KEY: Schema = &[(1, Keep), (3, Blank)];
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Damaged`](crate::Error::Damaged) if it is malformed.
+/// Fails with [`Error::Corrupted`](crate::Error::Corrupted) if it is malformed.
 pub(super) fn redacted(message: &[u8], schema: Schema) -> Result<SecretBytes> {
     let mut out = Message::with_capacity(len(message, schema)?);
     write(message, schema, &mut out)?;

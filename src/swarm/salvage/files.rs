@@ -67,7 +67,7 @@ impl Files {
         let root = match fs::read(fs, &layout.root_certificate(), MAX_CERTIFICATE) {
             // One of another CA, or none at all, keeps dockerd from starting.
             Ok(text) if known.is_none() || ca.is_some_and(|ca| ca.is(&text)) => Some(text),
-            Ok(_) | Err(Error::Missing(_) | Error::Damaged { .. }) => known,
+            Ok(_) | Err(Error::Missing(_) | Error::Corrupted { .. }) => known,
             Err(error) => return Err(error),
         };
         let (held, now) = (certificate::of_key(fs, layout, Some(&keys.tls_key))?, Time::now());

@@ -10,7 +10,7 @@ use subtle::ConstantTimeEq;
 
 use super::read::{Opening, Taken, read_best};
 use super::{Reach, Source};
-use crate::error::{Error, Place, Result};
+use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Lock;
 use crate::secret::SecretBytes;
 use crate::swarm::certificate;
@@ -24,7 +24,7 @@ use crate::swarm::replay::{Passing, Replay};
 /// A snapshot, and the entries after it.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    snapshot: Option<(Place, SecretBytes)>,
+    snapshot: Option<(ErrorLocation, SecretBytes)>,
     /// The committed entries.
     entries: BTreeMap<u64, Held>,
     /// The later entries, which count as committed if this was the only manager.
@@ -38,7 +38,7 @@ pub(super) struct History {
 struct Held {
     membership: bool,
     content: SecretBytes,
-    place: Place,
+    location: ErrorLocation,
 }
 
 /// The part that two histories have in common.
@@ -78,24 +78,24 @@ impl Replay for History {
         self.members.is_sole_member(raft_id)
     }
 
-    fn load(&mut self, content: &[u8], place: &Place, _: &mut Findings) {
+    fn load(&mut self, content: &[u8], location: &ErrorLocation, _: &mut Findings) {
         // Problems are reported later, when the objects are built.
-        self.members.load(content, place, &mut Findings::default());
-        self.snapshot = Some((place.clone(), SecretBytes::from(content)));
+        self.members.load(content, location, &mut Findings::default());
+        self.snapshot = Some((location.clone(), SecretBytes::from(content)));
     }
 
-    fn apply(&mut self, request: &[u8], place: &Place, _: &mut Findings) {
-        self.hold(request, place, false);
+    fn apply(&mut self, request: &[u8], location: &ErrorLocation, _: &mut Findings) {
+        self.hold(request, location, false);
     }
 
-    fn apply_membership(&mut self, change: &[u8], place: &Place, _: &mut Findings) {
-        self.members.apply_membership(change, place, &mut Findings::default());
-        self.hold(change, place, true);
+    fn apply_membership(&mut self, change: &[u8], location: &ErrorLocation, _: &mut Findings) {
+        self.members.apply_membership(change, location, &mut Findings::default());
+        self.hold(change, location, true);
     }
 
     fn left_out(&mut self, entry: &EntryRecord, content: &SecretBytes) {
-        let place = Place { index: Some(entry.index), ..Place::default() };
-        self.hold(content.expose(), &place, entry.kind == EntryKind::Membership);
+        let location = ErrorLocation { index: Some(entry.index), ..ErrorLocation::default() };
+        self.hold(content.expose(), &location, entry.kind == EntryKind::Membership);
     }
 }
 
@@ -106,15 +106,15 @@ impl Taken for History {
 }
 
 impl History {
-    fn hold(&mut self, content: &[u8], place: &Place, membership: bool) {
-        let Some(index) = place.index else { return };
-        let (content, place) = (SecretBytes::from(content), place.clone());
-        self.entries.insert(index, Held { membership, content, place });
+    fn hold(&mut self, content: &[u8], location: &ErrorLocation, membership: bool) {
+        let Some(index) = location.index else { return };
+        let (content, location) = (SecretBytes::from(content), location.clone());
+        self.entries.insert(index, Held { membership, content, location });
     }
 
     /// Returns the index of the last entry in the snapshot.
     fn base(&self) -> u64 {
-        self.snapshot.as_ref().and_then(|(place, _)| place.index).unwrap_or(0)
+        self.snapshot.as_ref().and_then(|(location, _)| location.index).unwrap_or(0)
     }
 
     fn has(&self, index: u64) -> bool {
@@ -201,15 +201,15 @@ impl History {
         // Another directory may know a part of them to be committed.
         self.tail = self.tail.split_off(&end.saturating_add(1));
         let mut image = Image::default();
-        if let Some((place, content)) = self.snapshot {
-            image.load(content.expose(), &place, findings);
+        if let Some((location, content)) = self.snapshot {
+            image.load(content.expose(), &location, findings);
         }
         let put = |image: &mut Image, held: Held, findings: &mut Findings| {
-            let Held { membership, content, place } = held;
+            let Held { membership, content, location } = held;
             if membership {
-                image.apply_membership(content.expose(), &place, findings);
+                image.apply_membership(content.expose(), &location, findings);
             } else {
-                image.apply(content.expose(), &place, findings);
+                image.apply(content.expose(), &location, findings);
             }
         };
         self.entries.into_values().for_each(|held| put(&mut image, held, findings));
@@ -221,7 +221,7 @@ impl History {
         } else if let Some(last) = last {
             let text =
                 format!("entries up to {last} are not known to be committed; they are not applied");
-            findings.warn(FindingKind::Uncommitted, Place::default(), text);
+            findings.warn(FindingKind::Uncommitted, ErrorLocation::default(), text);
         }
         image
     }
@@ -361,7 +361,7 @@ pub(super) fn read_merged(
         let loss = DataLoss::Entries { first: end.saturating_add(1), last: None };
         let text = "the end of a log is corrupted, and there are too few other managers' logs to \
                     determine what it held";
-        left.error(FindingKind::LogBehind, Place::default(), text, Some(loss));
+        left.error(FindingKind::LogBehind, ErrorLocation::default(), text, Some(loss));
     }
     let findings = left.finish();
     Ok((Opening { keys, locked, kek_version, cipher, taken, found, findings }, reach))

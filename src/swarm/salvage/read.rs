@@ -147,10 +147,10 @@ fn candidates(
     match candidate(fs, &own, key) {
         Ok(opened) if opened.keys.current.is_some() => candidates.push(opened),
         Ok(opened) => {
-            unusable = Some(Error::damaged("the key file has no DEK").in_file(&own));
+            unusable = Some(Error::corrupted("the key file has no DEK").in_file(&own));
             without_dek = Some(opened);
         }
-        Err(error @ (Error::Damaged { .. } | Error::Missing(_) | Error::Unsupported { .. })) => {
+        Err(error @ (Error::Corrupted { .. } | Error::Missing(_) | Error::Unsupported { .. })) => {
             unusable = Some(error);
         }
         Err(error) => return Err(error),

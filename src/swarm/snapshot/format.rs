@@ -35,9 +35,9 @@ fn frame(file: &[u8]) -> Result<(u64, Option<&[u8]>)> {
 pub(super) fn checked(file: &[u8]) -> Result<&[u8]> {
     let (crc, data) = frame(file)?;
     let data = data.filter(|data| !data.is_empty());
-    let data = data.ok_or(Error::damaged("it is empty"))?;
+    let data = data.ok_or(Error::corrupted("it is empty"))?;
     if u64::from(crc32c::crc32c(data)) != crc {
-        return Err(Error::damaged("its CRC is wrong"));
+        return Err(Error::corrupted("its CRC is wrong"));
     }
     Ok(data)
 }
@@ -59,7 +59,7 @@ pub(super) fn parts(snapshot: &[u8]) -> Result<(&[u8], &[u8])> {
 pub(super) fn sealed_at(file: &[u8]) -> Result<Range<usize>> {
     let (_, data) = frame(file)?;
     let sealed = parts(data.unwrap_or_default())?.0;
-    place_of(sealed, file).ok_or_else(|| Error::damaged("a record outside its file"))
+    place_of(sealed, file).ok_or_else(|| Error::corrupted("a record outside its file"))
 }
 
 #[cfg(test)]
@@ -101,7 +101,7 @@ mod tests {
             for bit in 0..8 {
                 let mut file = file();
                 file[at] ^= 1 << bit;
-                assert!(matches!(checked(&file), Err(Error::Damaged { .. })), "{at} {bit}");
+                assert!(matches!(checked(&file), Err(Error::Corrupted { .. })), "{at} {bit}");
             }
         }
         assert!(checked(b"").is_err());

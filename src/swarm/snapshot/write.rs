@@ -25,7 +25,7 @@ impl Draft {
     ///
     /// # Errors
     ///
-    /// Fails on an I/O error, or with [`Error::Damaged`] if the file cannot be read back.
+    /// Fails on an I/O error, or with [`Error::Corrupted`] if the file cannot be read back.
     pub(crate) fn write(
         fs: &dyn Fs,
         dir: &Path,
@@ -58,7 +58,7 @@ impl Draft {
             Some((_, found)) if found == *point => Ok(()),
             _ => {
                 let what = "the snapshot that was just written cannot be read back";
-                Err(Error::damaged(what).in_file(&self.temp))
+                Err(Error::corrupted(what).in_file(&self.temp))
             }
         }
     }

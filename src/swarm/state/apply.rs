@@ -1,6 +1,6 @@
 //! Applies log entries to a manager's objects.
 
-use crate::error::Place;
+use crate::error::ErrorLocation;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
 use crate::swarm::layout::Layout;
@@ -46,7 +46,7 @@ impl<'a> EntryApplier<'a> {
     pub(super) fn entry(
         &mut self,
         entry: &EntryRecord,
-        place: &Place,
+        location: &ErrorLocation,
         content: &SecretBytes,
         findings: &mut Findings,
     ) {
@@ -64,14 +64,14 @@ impl<'a> EntryApplier<'a> {
             return;
         }
         match entry.kind {
-            EntryKind::Normal => self.objects.apply(content.expose(), place, findings),
+            EntryKind::Normal => self.objects.apply(content.expose(), location, findings),
             EntryKind::Membership => {
-                self.objects.apply_membership(content.expose(), place, findings);
+                self.objects.apply_membership(content.expose(), location, findings);
             }
             EntryKind::Other(number) => {
                 let text = format!("an entry of unknown type {number}");
                 let loss = Some(DataLoss::Content);
-                findings.error(FindingKind::ContentCorrupted, place.clone(), text, loss);
+                findings.error(FindingKind::ContentCorrupted, location.clone(), text, loss);
             }
         }
     }
@@ -83,27 +83,27 @@ impl<'a> EntryApplier<'a> {
     }
 
     pub(super) fn report(self, layout: &Layout, findings: &mut Findings) {
-        let place = |index| at(&layout.log(), None, Some(index));
+        let location = |index| at(&layout.log(), None, Some(index));
         if let Some((first, last)) = self.doubtful {
             let text = format!(
                 "entries {first} to {last} are not applied: the corrupted range after them may \
                  hold the ones that replaced them"
             );
             let loss = DataLoss::Entries { first, last: Some(last) };
-            findings.error(FindingKind::IndexGap, place(first), text, Some(loss));
+            findings.error(FindingKind::IndexGap, location(first), text, Some(loss));
         }
         if let Some((first, last)) = self.applied {
             let text = format!(
                 "entries {first} to {last} come after the commit index; they are applied, as the \
                  node was the only manager at that index"
             );
-            findings.note(FindingKind::Uncommitted, place(first), text);
+            findings.note(FindingKind::Uncommitted, location(first), text);
         }
         if let Some((first, last)) = self.left_out {
             let text = format!(
                 "entries {first} to {last} are not known to be committed; they are not applied"
             );
-            findings.warn(FindingKind::Uncommitted, place(first), text);
+            findings.warn(FindingKind::Uncommitted, location(first), text);
         }
     }
 }

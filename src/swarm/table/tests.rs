@@ -37,7 +37,7 @@ fn a_damaged_config_hides_no_other() {
     let configs = || [(&first, &damaged), (&second, &good)].into_iter();
     let found = config_payload(configs(), "app").unwrap().unwrap();
     assert_eq!(found.expose(), b"payload");
-    assert!(matches!(config_payload(configs(), "other"), Err(Error::Damaged { .. })));
+    assert!(matches!(config_payload(configs(), "other"), Err(Error::Corrupted { .. })));
     assert!(config_payload(configs().skip(1), "other").unwrap().is_none());
 }
 

@@ -70,7 +70,7 @@ fn read_file(file: &Bytes, last: bool) -> Outcome {
                 }
             }
             SegmentItem::ChainBroken { offset } => assert!(offset >= reached),
-            SegmentItem::Damage { offset, end, .. } => {
+            SegmentItem::Corruption { offset, end, .. } => {
                 assert!(offset >= reached && end > offset);
                 reached = end;
                 damages.push((offset, end));
@@ -138,7 +138,7 @@ proptest! {
         prop_assert_eq!(outcome.sound, whole(&records, &offsets));
     }
 
-    /// Damage costs the record that it is in, the one after it at most, and no other.
+    /// Corruption costs the record that it is in, the one after it at most, and no other.
     #[test]
     fn one_altered_byte_costs_two_records_at_most(
         records in records(),
@@ -191,7 +191,7 @@ proptest! {
         match outcome.tail {
             Tail::Clean => prop_assert!(between),
             Tail::Torn(_) => prop_assert!(last && begun == Some(outcome.end)),
-            Tail::Damaged(_) => prop_assert!(!last && begun == Some(outcome.end)),
+            Tail::Corrupted(_) => prop_assert!(!last && begun == Some(outcome.end)),
             Tail::Garbage { .. } => prop_assert!(false, "garbage"),
         }
     }

@@ -53,7 +53,7 @@ fn without_the_key_the_outside_is_still_told() {
     segment::replace(&dir.join("certificates/swarm-node.key"), b"");
     let inspection = Directory::open(&dir, None).and_then(|it| it.inspect()).unwrap();
     assert!(inspection.key.is_none());
-    assert!(matches!(inspection.key_error, Some(Error::Damaged { .. })));
+    assert!(matches!(inspection.key_error, Some(Error::Corrupted { .. })));
     assert_eq!(inspection.raft.entries.total, raft.entries.total);
 }
 

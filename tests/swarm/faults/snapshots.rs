@@ -48,7 +48,7 @@ fn a_snapshot_altered_under_a_good_crc_does_not_open() {
     assert_eq!(names(&state).len(), patient.expected_secrets());
 }
 
-/// Damage behind the sealed store, be it a second one, costs nothing.
+/// Corruption behind the sealed store, be it a second one, costs nothing.
 #[test]
 fn a_store_that_opens_is_used_whatever_comes_after_it() {
     for rubbish in [&b"\x53"[..], b"\x0a\x01x\x53", b"\x0a\xff"] {

@@ -12,7 +12,7 @@ fn open(text: &[u8], key: Option<&UnlockKey>) -> Result<NodeKeys, Error> {
 
 fn damage(text: &[u8], key: Option<&UnlockKey>) -> &'static str {
     match open(text, key) {
-        Err(Error::Damaged { what, .. }) => what,
+        Err(Error::Corrupted { what, .. }) => what,
         other => panic!("{other:?}"),
     }
 }
@@ -29,7 +29,7 @@ fn a_flipped_bit_in_the_dek_record_is_no_wrong_key() {
     for (bit, record) in flips(&parts.record("raft-dek")) {
         let text = parts.clone().with_record("raft-dek", &record).text();
         match open(&text, case.key.as_ref()) {
-            Err(Error::Damaged { .. }) => (),
+            Err(Error::Corrupted { .. }) => (),
             // Another algorithm's number: it may be a later version's.
             Err(Error::Unsupported { .. }) if bit / 8 == 1 => (),
             other => panic!("bit {bit}: {other:?}"),
@@ -52,7 +52,7 @@ fn flip_the_body(case: &Case, flipped: impl Fn(usize) -> bool) -> usize {
         let text = Parts { body, ..parts.clone() }.text();
         match open(&text, case.key.as_ref()) {
             // Parameters that name another algorithm or take too long.
-            Err(Error::Damaged { .. } | Error::Unsupported { .. }) => (),
+            Err(Error::Corrupted { .. } | Error::Unsupported { .. }) => (),
             Ok(keys) => {
                 passed += 1;
                 assert!(same_deks(&keys, &original));
@@ -95,7 +95,7 @@ fn a_flipped_bit_anywhere_in_the_file_is_no_wrong_key() {
         let original = open(&case.text, case.key.as_ref()).unwrap();
         for (bit, text) in flips(&case.text) {
             match open(&text, case.key.as_ref()) {
-                Err(Error::Damaged { .. } | Error::Unsupported { .. }) => (),
+                Err(Error::Corrupted { .. } | Error::Unsupported { .. }) => (),
                 Ok(keys) if keys.current.is_none() => {
                     let findings = findings(&text);
                     assert!(findings.contains(&KeyFileFinding::NoDek), "{name} bit {bit}");

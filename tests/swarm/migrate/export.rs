@@ -111,7 +111,7 @@ fn what_is_not_whole_is_not_exported_and_what_is_taken_is_not_written_over() {
     let last = segment::frames(&wal).pop().unwrap().range;
     segment::flip(&wal, last.start - 40);
     let again = beside(&capture, "again");
-    assert!(matches!(to(&again), Err(Error::Damaged { .. })));
+    assert!(matches!(to(&again), Err(Error::Corrupted { .. })));
     assert!(!again.exists());
     assert_eq!(fs::read_dir(again.parent().unwrap()).unwrap().count(), 2, "nothing is left over");
 }

@@ -180,7 +180,7 @@ fn a_directory_of_which_nothing_is_left_takes_no_other_clusters_objects() {
     let to = beside(&managers.all[0].0, "saved");
     let own = managers.directory(0);
     let salvaged = own.salvage(to, &[managers.directory(1)]);
-    assert!(matches!(salvaged, Err(Error::Damaged { .. })));
+    assert!(matches!(salvaged, Err(Error::Corrupted { .. })));
 }
 
 /// Its commit index is behind, and the older copy knows a part of what counts.

@@ -20,8 +20,8 @@ fn secrets(state: &ManagerState) -> Vec<(&str, Vec<u8>)> {
 
 #[test]
 fn one_repair_mends_what_is_corrupted_and_not_lost() {
-    type Damage = fn(&Path);
-    let damages: [(&str, &str, Damage); 7] = [
+    type Corruption = fn(&Path);
+    let damages: [(&str, &str, Corruption); 7] = [
         ("a bit of the last length word, and a record behind it", "3-unlocked", |dir| {
             let wal = only(dir);
             let frames = segment::frames(&wal);

@@ -287,7 +287,7 @@ fn keys_are_judged_and_mended() {
 
     // Empty, with a whole one that a crash left beside it.
     segment::replace(&path, b"");
-    assert!(matches!(refused(key.as_ref()), Error::Damaged { .. }));
+    assert!(matches!(refused(key.as_ref()), Error::Corrupted { .. }));
     segment::replace(&dir.join("certificates/.tmp-swarm-node.key12"), text.as_bytes());
     let (report, state) = patient.save();
     assert!(patient.lost(&state).is_empty());
@@ -340,5 +340,5 @@ fn nothing_is_written_where_something_stands_or_nothing_opens() {
     drop(salvage);
 
     patient.rewrite(&patient.frames[..2]);
-    assert!(matches!(directory.salvage(&dir, &[]), Err(Error::Damaged { .. })));
+    assert!(matches!(directory.salvage(&dir, &[]), Err(Error::Corrupted { .. })));
 }

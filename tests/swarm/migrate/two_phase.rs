@@ -85,7 +85,7 @@ fn a_directory_that_dockerd_would_delete_is_mended_or_not_touched() {
     assert!(!erased(&dir));
 
     fs::remove_file(dir.join(OWN)).unwrap();
-    assert!(matches!(directory.change(ManagerChange::RotateDek), Err(Error::Damaged { .. })));
+    assert!(matches!(directory.change(ManagerChange::RotateDek), Err(Error::Corrupted { .. })));
     // The cluster's own CA signs a new one.
     let whole = |dir: &Path| !erased(dir) && certificate_errors(dir, &capture).is_empty();
     let saved = beside(&capture, "saved");

@@ -15,7 +15,7 @@ use super::args::{self, Data};
 use super::files::{Files, LOG};
 use super::init;
 use super::view::View;
-use crate::fail::{DAMAGED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::keys::{Access, Key};
 use crate::stdio;
 
@@ -53,7 +53,7 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         );
     }
     let written = print(&Backup::write(&command.file, &cluster, &identity, protector)?)?;
-    Ok(if whole { written } else { ExitCode::from(DAMAGED) })
+    Ok(if whole { written } else { ExitCode::from(CORRUPTED) })
 }
 
 type Saved = (Cluster, Arc<LockRecord>, Identity);
@@ -64,15 +64,15 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
     let files = Files::of(&data.data_dir);
     let keyring = files.keyring(data.unlock_key()?.as_ref(), Access::Read)?;
     let options = Options::new(LOG).read_only();
-    let accepted = [Accept::HighWater, Accept::Floor, Accept::Damage];
+    let accepted = [Accept::HighWater, Accept::Floor, Accept::Corruption];
     let options = accepted.into_iter().fold(options, Options::accept);
     let store = files.store(&keyring, options)?;
     let salvaged = Replica::salvage(&store).inspect_err(|_| {
         tell!("the log cannot be salvaged without its snapshot: `restore` a backup");
     });
     let (cluster, error) = salvaged?;
-    for damage in store.damages() {
-        tell!("corrupted: {}{}", damage.what, damage.place);
+    for damage in store.corruptions() {
+        tell!("corrupted: {}{}", damage.what, damage.location);
     }
     let last = store.state().last.index;
     match &error {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nodeseal::store::Options;
-use nodeseal::{Error, ErrorKind, Keyring, Place, Store};
+use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, Store};
 
 use super::attempts::Attempts;
 use super::init;
@@ -55,7 +55,8 @@ impl Files {
                 Failure::OlderLog { log: *log, audit: *audit }
             }
             Error::RolledBack { what: "audit file", .. } => Failure::Audit(error),
-            Error::Missing(path) | Error::Damaged { place: Place { file: Some(path), .. }, .. }
+            Error::Missing(path)
+            | Error::Corrupted { location: ErrorLocation { file: Some(path), .. }, .. }
                 if is_audit(path) =>
             {
                 Failure::Audit(error)
@@ -124,6 +125,6 @@ impl Files {
 
 /// Applies `failure` to errors about corrupted or missing files, and passes other errors through.
 pub(super) fn lost(error: Error, failure: impl FnOnce(Error) -> Failure) -> Failure {
-    let lost = matches!(error.kind(), ErrorKind::Damaged | ErrorKind::Missing);
+    let lost = matches!(error.kind(), ErrorKind::Corrupted | ErrorKind::Missing);
     if lost { failure(error) } else { error.into() }
 }

@@ -15,7 +15,7 @@ use super::ledger::{Ledger, Period};
 use super::session::KeyChange;
 use super::view::View;
 use super::{in_key_change, keys};
-use crate::fail::{DAMAGED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::stdio;
 
 /// A step that the command can take.
@@ -66,7 +66,7 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
     } else {
         stdio::write_out(plan.text().as_bytes())?;
     }
-    Ok(if plan.unseen.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) })
+    Ok(if plan.unseen.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CORRUPTED) })
 }
 
 impl Plan {

@@ -37,7 +37,7 @@ pub(super) fn after_error(error: &Error) -> &'static str {
         }
         Error::KeyText(_) => "; copy the key again",
         Error::Recovery(fault) => after_recovery_fault(*fault),
-        Error::Unauthentic | Error::Damaged { .. } => {
+        Error::Unauthentic | Error::Corrupted { .. } => {
             "; keep a copy of the data, then repair it or use an intact backup"
         }
         Error::RolledBack { .. } => "; check whether a file was replaced with an older copy",

@@ -5,49 +5,49 @@ use std::process::ExitCode;
 use nodeseal::store::{Accept, Options};
 use nodeseal::{Keyring, Store};
 
-use super::{Place, is_damage};
-use crate::fail::{DAMAGED, Failure, Result};
+use super::{StoreArgs, is_damage};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::keys::Access;
 
 const ALL: [Accept; 5] =
-    [Accept::HighWater, Accept::Snapshot, Accept::Damage, Accept::Floor, Accept::Fence];
+    [Accept::HighWater, Accept::Snapshot, Accept::Corruption, Accept::Floor, Accept::Fence];
 
-pub(super) fn run(place: &Place, accept: bool) -> Result<ExitCode> {
+pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     // Holding the keyring keeps other processes from opening the store.
-    let keyring = place.keyring(if accept { Access::Write } else { Access::Read })?;
-    match place.open(&keyring, place.options()) {
+    let keyring = args.keyring(if accept { Access::Write } else { Access::Read })?;
+    match args.open(&keyring, args.options()) {
         Ok(_) => {
             say!("the store opens: nothing to repair")?;
             return Ok(ExitCode::SUCCESS);
         }
-        Err(error) if is_damage(&error, &place.dir) => say!("refused: {error}")?,
+        Err(error) if is_damage(&error, &args.dir) => say!("refused: {error}")?,
         Err(error) => return Err(error.into()),
     }
-    let needed = match plan(place, &keyring) {
+    let needed = match plan(args, &keyring) {
         // The store does not open even with everything accepted.
-        Err(Failure::Library(error)) if is_damage(&error, &place.dir) => vec![Accept::Damage],
+        Err(Failure::Library(error)) if is_damage(&error, &args.dir) => vec![Accept::Corruption],
         needed => needed?,
     };
-    if needed.iter().any(|one| matches!(one, Accept::Snapshot | Accept::Damage)) {
+    if needed.iter().any(|one| matches!(one, Accept::Snapshot | Accept::Corruption)) {
         tell!(
             "repair cannot recover lost data, so nothing was changed: restore a backup, or \
              let a peer's snapshot replace the log"
         );
-        return Ok(ExitCode::from(DAMAGED));
+        return Ok(ExitCode::from(CORRUPTED));
     }
     if !accept {
         say!("planned only: nothing was changed")?;
         return Ok(ExitCode::SUCCESS);
     }
-    drop(Store::open(&place.dir, &keyring, accepting(place, &needed))?);
-    place.open(&keyring, place.options())?;
+    drop(Store::open(&args.dir, &keyring, accepting(args, &needed))?);
+    args.open(&keyring, args.options())?;
     say!("done: the store opens")?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Finds the minimal set of risks to accept, and prints them.
-fn plan(place: &Place, keyring: &Keyring) -> Result<Vec<Accept>> {
-    let open = |what: &[Accept]| place.open(keyring, accepting(place, what));
+fn plan(args: &StoreArgs, keyring: &Keyring) -> Result<Vec<Accept>> {
+    let open = |what: &[Accept]| args.open(keyring, accepting(args, what));
     // This includes risks that were accepted earlier or that follow from others.
     let mut needed = open(&ALL)?.accepted();
     for one in ALL {
@@ -60,15 +60,15 @@ fn plan(place: &Place, keyring: &Keyring) -> Result<Vec<Accept>> {
         say!("to accept: {}", meaning(*one))?;
     }
     let store = open(&needed)?;
-    for damage in store.damages() {
-        say!("corrupted: {}{}", damage.what, damage.place)?;
+    for damage in store.corruptions() {
+        say!("corrupted: {}{}", damage.what, damage.location)?;
     }
     say!("the log ends with entry {}", store.state().last.index)?;
     Ok(needed)
 }
 
-fn accepting(place: &Place, what: &[Accept]) -> Options<'static> {
-    what.iter().fold(place.options(), |options, one| options.accept(*one))
+fn accepting(args: &StoreArgs, what: &[Accept]) -> Options<'static> {
+    what.iter().fold(args.options(), |options, one| options.accept(*one))
 }
 
 const fn meaning(accept: Accept) -> &'static str {
@@ -77,7 +77,7 @@ const fn meaning(accept: Accept) -> &'static str {
             "the end of the log may have been truncated; a raft node must not vote"
         }
         Accept::Snapshot => "the snapshot is missing or corrupted",
-        Accept::Damage => "entries are missing or corrupted",
+        Accept::Corruption => "entries are missing or corrupted",
         Accept::Floor => {
             "the log may have been replaced with an older copy; a raft node must not vote"
         }

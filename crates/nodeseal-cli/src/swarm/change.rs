@@ -13,7 +13,7 @@ use nodeseal::{Error, Protection, Rekey, UnlockKey};
 
 use super::progress::Work;
 use crate::args::{Changing, NewKey};
-use crate::fail::{DAMAGED, Result};
+use crate::fail::{CORRUPTED, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -92,7 +92,7 @@ fn left(of: &Changing, key: Option<&UnlockKey>) -> Result<ExitCode> {
     if left.iter().any(|finding| finding.loss.is_some()) {
         tell!("data is lost: run `swarm salvage --to NEW` to copy the rest to a new directory");
     }
-    Ok(if left.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) })
+    Ok(if left.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CORRUPTED) })
 }
 
 /// Reports which key opens the directory after a failed change.

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use nodeseal::swarm::objects::SwarmObjectKind;
 use nodeseal::swarm::{Directory, FindingKind, ManagerState};
 
-use crate::fail::{DAMAGED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -142,7 +142,7 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
         "the newest manager has lost data: run `swarm salvage` on it, and pass the others to \
          --with"
     );
-    Ok(ExitCode::from(DAMAGED))
+    Ok(ExitCode::from(CORRUPTED))
 }
 
 type Named<'a> = BTreeMap<(SwarmObjectKind, &'a str), &'a str>;

@@ -12,7 +12,7 @@ use nodeseal::swarm::{Directory, Migrated};
 use super::findings;
 use super::progress::Work;
 use crate::args::State;
-use crate::fail::{DAMAGED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::stdio;
 
 /// Refuses a destination inside the source directory.
@@ -92,7 +92,7 @@ pub(crate) fn salvage(
         "the state is NOT complete: review the losses above; if you have other managers or \
          older copies, pass them to --with"
     );
-    Ok(ExitCode::from(DAMAGED))
+    Ok(ExitCode::from(CORRUPTED))
 }
 
 pub(crate) fn redact(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode> {

@@ -11,7 +11,7 @@ use nodeseal::{Error, ErrorKind};
 use super::findings;
 use super::progress::Work;
 use crate::args::State;
-use crate::fail::{DAMAGED, KEY, Result};
+use crate::fail::{CORRUPTED, KEY, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -39,7 +39,7 @@ pub(crate) fn doctor(state: &State, records: bool, json: bool) -> Result<ExitCod
         Some(error) if !matches!(error, Error::KeyRequired) && error.kind() == ErrorKind::Key => {
             ExitCode::from(KEY)
         }
-        _ if !found.is_healthy() => ExitCode::from(DAMAGED),
+        _ if !found.is_healthy() => ExitCode::from(CORRUPTED),
         _ => ExitCode::SUCCESS,
     })
 }

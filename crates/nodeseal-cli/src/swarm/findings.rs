@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use nodeseal::swarm::{DataLoss, Finding, FindingKind};
 
-use crate::fail::DAMAGED;
+use crate::fail::CORRUPTED;
 
 /// Returns one line for each distinct finding.
 pub(super) fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
@@ -79,5 +79,5 @@ pub(super) fn losses(findings: &[Finding]) -> ExitCode {
         "the state is NOT complete, so only the readable part is shown: run `swarm doctor` \
          for details"
     );
-    ExitCode::from(DAMAGED)
+    ExitCode::from(CORRUPTED)
 }

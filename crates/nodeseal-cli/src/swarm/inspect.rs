@@ -9,7 +9,7 @@ use nodeseal::{Error, ErrorKind};
 use super::findings;
 use super::progress::Work;
 use crate::args::State;
-use crate::fail::{DAMAGED, KEY, Result};
+use crate::fail::{CORRUPTED, KEY, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -43,7 +43,7 @@ fn code(found: &ManagerInspection) -> ExitCode {
         Some(error) if !matches!(error, Error::KeyRequired) && error.kind() == ErrorKind::Key => {
             ExitCode::from(KEY)
         }
-        _ if damaged => ExitCode::from(DAMAGED),
+        _ if damaged => ExitCode::from(CORRUPTED),
         _ => ExitCode::SUCCESS,
     }
 }

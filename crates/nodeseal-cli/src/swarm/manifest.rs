@@ -9,7 +9,7 @@ use nodeseal::swarm::{Manifest, Severity};
 
 use super::progress::Work;
 use crate::args::State;
-use crate::fail::{DAMAGED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::stdio;
 
 /// Longest manifest that is read, in bytes.
@@ -66,5 +66,5 @@ pub(crate) fn verify(state: &State, from: &Path, json: bool) -> Result<ExitCode>
         "the directory does NOT match the manifest: review the differences before you start \
          dockerd"
     );
-    Ok(ExitCode::from(DAMAGED))
+    Ok(ExitCode::from(CORRUPTED))
 }

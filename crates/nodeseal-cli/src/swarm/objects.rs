@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::findings;
 use super::progress::Work;
 use crate::args::State;
-use crate::fail::{DAMAGED, Failure, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -80,7 +80,7 @@ pub(super) fn config(name: &str, state: &State) -> Result<ExitCode> {
         tell!(
             "there is no config {name:?} in the readable data: try another manager or an older copy"
         );
-        return Ok(ExitCode::from(DAMAGED));
+        return Ok(ExitCode::from(CORRUPTED));
     }
     let payload = payload.ok_or_else(|| {
         Failure::Refused(format!(
@@ -132,7 +132,7 @@ pub(super) fn ca(state: &State) -> Result<ExitCode> {
     let code = findings::losses(&state.findings);
     let Some(cluster) = state.objects.clusters.values().next().map(|one| &one.facts) else {
         tell!("the store has no cluster object: run `swarm doctor` to look for corruption");
-        return Ok(ExitCode::from(DAMAGED));
+        return Ok(ExitCode::from(CORRUPTED));
     };
     for line in cluster.root_ca_certificate.lines() {
         say!("{line}")?;

@@ -137,14 +137,15 @@ async fn one_flipped_record_is_refused_accepted_and_healed() {
         }
     }
     let copy = disk.after_kill();
-    let (keyring, store) = open(&copy, |options| options.read_only().accept(Accept::Damage)).await;
+    let (keyring, store) =
+        open(&copy, |options| options.read_only().accept(Accept::Corruption)).await;
     let lost: Vec<_> =
         (1..=40).filter(|index| !matches!(store.entry(*index), Ok(Some(_)))).collect();
     assert_eq!(lost, [20], "all others are served");
     assert!(LogStore::<Types>::new(store).unwrap_err().to_string().contains("must not vote"));
     let refused =
         Store::open(Location::on(Arc::new(copy), "/raft"), &keyring, Options::new("raft"));
-    assert!(matches!(refused, Err(Error::Damaged { .. })), "{refused:?}");
+    assert!(matches!(refused, Err(Error::Corrupted { .. })), "{refused:?}");
 
     let healed = send_snapshot(&nodes, bring_back(&network, 3, disk, config)).await;
     // An ordinary opening takes it again.

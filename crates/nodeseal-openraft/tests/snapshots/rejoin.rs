@@ -26,7 +26,7 @@ const VOTED: u64 = 7;
 fn accepting(disk: &SimFs) -> Store {
     let options = || {
         let options = Options::new("raft").segment_size(4096);
-        options.accept(Accept::HighWater).accept(Accept::Snapshot).accept(Accept::Damage)
+        options.accept(Accept::HighWater).accept(Accept::Snapshot).accept(Accept::Corruption)
     };
     open_with(Arc::new(disk.clone()), Path::new("/"), options).1
 }
@@ -102,7 +102,7 @@ async fn raised(rejoin: &Rejoin<Types>) -> u64 {
 
 #[tokio::test]
 async fn only_a_snapshot_of_a_leader_elected_since_brings_a_node_back() {
-    for what in [Accept::HighWater, Accept::Snapshot, Accept::Damage] {
+    for what in [Accept::HighWater, Accept::Snapshot, Accept::Corruption] {
         let disk = lost(what).await;
         let store = accepting(&disk);
         assert!(LogStore::<Types>::new(store.clone()).is_err());

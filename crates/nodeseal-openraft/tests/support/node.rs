@@ -83,7 +83,8 @@ impl Node {
     /// Starts a node that lost a part of its log. Returns once it is a member again.
     pub async fn rejoin(disk: SimFs, network: &Network, id: u64, config: Config) -> Self {
         let (keyring, store) =
-            open(&disk, |options| options.accept(Accept::HighWater).accept(Accept::Damage)).await;
+            open(&disk, |options| options.accept(Accept::HighWater).accept(Accept::Corruption))
+                .await;
         let rejoin = Arc::new(Rejoin::new(id, store.clone()).unwrap());
         network.rejoin(id, Arc::clone(&rejoin));
         rejoin.done().await;

@@ -15,7 +15,7 @@ fn segment(disk: &SimFs) -> (std::path::PathBuf, Vec<u8>) {
 }
 
 fn untrusted(disk: &SimFs) -> Result<Untrusted> {
-    let (keyring, options) = (keyring(disk, &[key(1)])?, options().accept(Accept::Damage));
+    let (keyring, options) = (keyring(disk, &[key(1)])?, options().accept(Accept::Corruption));
     Replica::untrusted(&Store::open(at(disk, "/log"), &keyring, options)?, AUDIT)
 }
 
@@ -50,7 +50,7 @@ fn exactly_what_changed_from_a_corrupted_entry_on_is_named() {
         let mut bytes = disk.read_file(&path).unwrap();
         bytes[start + 100] ^= 1;
         disk.write_file(&path, &bytes).unwrap();
-        assert!(matches!(open(&disk), Err(Error::Damaged { .. })));
+        assert!(matches!(open(&disk), Err(Error::Corrupted { .. })));
         let expected = Untrusted {
             keys: n == 0,
             tasks: (n <= 3).then(|| task.clone()).into_iter().collect(),

@@ -134,7 +134,7 @@ impl Node {
             Move::Attach(n) => self.event(KeyEvent::Attached(&n.to_string()), lost),
             Move::Detach(n) => self.event(KeyEvent::Detached(&n.to_string()), lost),
             Move::LostWrite(inner) => self.run(inner, true),
-            Move::Restart => self.event(KeyEvent::Settle, lost),
+            Move::Restart => self.event(KeyEvent::Normalize, lost),
         }
     }
 
@@ -160,8 +160,8 @@ impl Node {
             }
         }
         assert_eq!(state.retiring.is_empty(), state.running.is_empty());
-        // Opening what was written brings nothing new: every write is settled.
-        let opened = state.apply(KeyEvent::Settle, offer(u64::MAX)).unwrap();
+        // Opening what was written brings nothing new: every write is normalized.
+        let opened = state.apply(KeyEvent::Normalize, offer(u64::MAX)).unwrap();
         assert_eq!(opened.next, *state);
     }
 }

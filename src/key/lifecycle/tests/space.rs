@@ -70,7 +70,7 @@ enum Action {
     RemovePassphrases,
     /// A passphrase opens the file, and has another slot if its own was exposed.
     EnrollAgain,
-    Settle,
+    Normalize,
 }
 
 impl Action {
@@ -106,7 +106,7 @@ fn actions() -> Vec<Action> {
         Action::AddPassphrase,
         Action::RemovePassphrases,
         Action::EnrollAgain,
-        Action::Settle,
+        Action::Normalize,
     ];
     let few = &[None, Some(OTHER_KEY)];
     let (all_rekeys, two) = (&[Rekey::NewDek, Rekey::Leaked, Rekey::KeepDek], 2);

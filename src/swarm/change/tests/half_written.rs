@@ -150,7 +150,7 @@ fn a_snapshot_that_came_through_is_missed() {
         let before = fixture.disk.paths();
         let error =
             apply(&fixture.disk, fixture.key.as_ref(), ManagerChange::RotateDek).unwrap_err();
-        assert!(matches!(error, Error::Damaged { .. }), "{error}");
+        assert!(matches!(error, Error::Corrupted { .. }), "{error}");
         assert_eq!(fixture.disk.paths(), before);
     };
     let fixture = load("three-managers-m1");

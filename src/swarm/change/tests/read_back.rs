@@ -100,7 +100,7 @@ fn what_does_not_read_back_replaces_nothing() {
             Manager::open(Arc::new(fs), Path::new(DIR), fixture.key.as_ref()).unwrap();
         manager.segment_size = 1 << 16;
         let error = manager.apply(ManagerChange::RotateDek, &mut |_| {}).unwrap_err();
-        assert!(matches!(error, Error::Damaged { .. }), "{error}");
+        assert!(matches!(error, Error::Corrupted { .. }), "{error}");
         assert!(error.to_string().contains("just written"), "{error}");
         assert!(files(&fixture.disk) == before, "{end}");
     }

@@ -98,7 +98,8 @@ fn a_missing_key_file_or_dek_is_not_replaced() {
     let text = fixture.disk.read_file(&path).unwrap();
     let mut block = crate::swarm::pem::Block::parse(&text).unwrap();
     block.headers.retain(|(name, _)| !name.expose().starts_with(b"raft-dek"));
-    for (content, kind) in [(None, ErrorKind::Missing), (Some(block.encode()), ErrorKind::Damaged)]
+    for (content, kind) in
+        [(None, ErrorKind::Missing), (Some(block.encode()), ErrorKind::Corrupted)]
     {
         match &content {
             Some(content) => fixture.disk.write_file(&path, content.expose()).unwrap(),
@@ -123,7 +124,7 @@ fn damage_is_refused() {
         bytes[at] ^= 4;
         fixture.disk.write_file(&path, &bytes).unwrap();
         let error = refused(&fixture, ManagerChange::RotateDek);
-        assert_eq!(error.kind(), ErrorKind::Damaged, "{at}: {error}");
+        assert_eq!(error.kind(), ErrorKind::Corrupted, "{at}: {error}");
     }
     // Cut off, with a state that knows of more.
     fixture.disk.write_file(&path, &whole[..used / 2 / 8 * 8]).unwrap();
@@ -147,7 +148,7 @@ fn what_makes_dockerd_panic_is_an_error() {
     block.body = SecretBytes::from_vec(shorter);
     fixture.disk.write_file(&path, block.encode().expose()).unwrap();
     let error = open(&fixture.disk, fixture.key.as_ref()).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Damaged, "{error}");
+    assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
     fixture.disk.write_file(&path, &text).unwrap();
 
     let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
@@ -160,7 +161,7 @@ fn what_makes_dockerd_panic_is_an_error() {
     fixture.disk.write_file(&path, &bytes).unwrap();
     // No write leaves such a length word; one that did not finish has written its record's beginning.
     let refused = open(&fixture.disk, fixture.key.as_ref()).unwrap().plan(ManagerChange::Repair);
-    assert_eq!(refused.unwrap_err().kind(), ErrorKind::Damaged);
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::Corrupted);
     let begun = [0x40, 0, 0, 0, 0, 0, 0, 0, 8, 2, 16, 1, 26, 0x3a, 8, 0];
     bytes.truncate(at);
     bytes.extend(begun);

@@ -83,7 +83,7 @@ impl KeyFile {
                 next.check(action);
                 return Some((next, Vec::new()));
             }
-            Action::Settle => KeyEvent::Settle,
+            Action::Normalize => KeyEvent::Normalize,
         };
         let done = self.state.apply_within::<MAX>(event, FRESH_DEK);
         let answer = match &done {
@@ -156,7 +156,7 @@ impl KeyFile {
         Some((if same { Wanted::SameKey } else { Wanted::OtherKey }, change))
     }
 
-    /// Checks what must hold in every state. That opening it again changes nothing is [`Action::Settle`].
+    /// Checks what must hold in every state. That opening it again changes nothing is [`Action::Normalize`].
     fn check(&self, action: Action) {
         let Self { state, oracle } = self;
         oracle.check();

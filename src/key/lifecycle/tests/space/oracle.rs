@@ -88,7 +88,7 @@ impl Oracle {
             }
             Action::Record { newer: 0, .. } if changes => Answer::Conflict,
             Action::Record { newer: 0, .. } if !action.leaks() => unchanged,
-            Action::Settle => unchanged,
+            Action::Normalize => unchanged,
             _ => Answer::Done(Reconciled::Applied),
         };
         let acts = answer == Answer::Done(Reconciled::Applied);
