@@ -186,7 +186,8 @@ impl Cluster {
     /// Fails with [`Error::Random`](crate::Error::Random) if the system's random number generator fails.
     pub fn next_incarnation(&self) -> Result<Request> {
         let next = self.incarnation.number().checked_add(1);
-        let next = next.ok_or(Misuse::OutOfBounds("a cluster's incarnation"))?;
+        let next =
+            next.ok_or(Misuse::OutOfBounds("the cluster has used up its incarnation numbers"))?;
         Ok(Request::BeginIncarnation { incarnation: Incarnation::new(next, random::array()?) })
     }
 

@@ -3,6 +3,7 @@
 //! Wrong key, corrupted data and misuse are three different errors. A failed authentication reveals nothing more than
 //! that it failed.
 
+mod advice;
 mod text;
 
 use core::fmt;
@@ -17,6 +18,7 @@ pub type Result<T, E = Error> = core::result::Result<T, E>;
 /// The error type of this crate.
 ///
 /// The text is meant for humans and is not part of the API. Match on the variant, or on [`Error::kind`].
+/// [`Error::advice`] returns the next step, to print after it.
 ///
 /// # Examples
 ///
@@ -226,7 +228,7 @@ pub enum Misuse {
         /// The maximum size.
         limit: u64,
     },
-    /// A parameter is outside its bounds.
+    /// A parameter or a counter is outside its bounds, which the text states.
     OutOfBounds(&'static str),
     /// The passphrase or the costs of a new slot are too weak.
     TooWeak {

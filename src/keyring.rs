@@ -217,7 +217,10 @@ impl Keyring {
         let done = self.shared.drive_once_open(|set| {
             let applied = set.lifecycle.applied_version();
             if version > MAX_VERSION || version.saturating_sub(applied) > MAX_STEP {
-                return Err(Misuse::OutOfBounds("version of a lock record").into());
+                return Err(Misuse::OutOfBounds(
+                    "the lock record's version is too far ahead of the key file's",
+                )
+                .into());
             }
             let (wanted, slots, record_slots) = match record.lock() {
                 LockSetting::Off => (Wanted::Off, SlotChange::default(), Vec::new()),

@@ -150,7 +150,9 @@ pub fn maintain(
         return Ok(Vec::new());
     }
     if threshold == 0 || usize::from(threshold) > others.len() {
-        return Err(WayError::File(Misuse::OutOfBounds("threshold of a node's peers").into()));
+        return Err(WayError::File(
+            Misuse::OutOfBounds("the threshold must be from 1 to the number of peers").into(),
+        ));
     }
     // A former holder with an older copy of the file must not open anything that is sealed from now on.
     let mut rekey = held.iter().any(|peer| !peers.contains(peer));

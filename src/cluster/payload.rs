@@ -47,7 +47,10 @@ impl PayloadKey {
         payload: &[u8],
     ) -> Result<SealedPayload> {
         if payload.is_empty() {
-            return Err(Misuse::OutOfBounds("an empty payload is").into());
+            return Err(Misuse::OutOfBounds(
+                "the payload is empty: it must have at least one byte",
+            )
+            .into());
         }
         if payload.len() > MAX_PAYLOAD {
             return Err(Error::too_large("a payload", payload.len(), MAX_PAYLOAD));

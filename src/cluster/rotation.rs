@@ -59,7 +59,9 @@ impl Cluster {
     /// Fails with [`Error::Random`] if the system's random number generator fails.
     pub fn new_payload_key(&self, exposed: bool) -> Result<Request> {
         let last = self.keys.current().map_or(0, |held| held.key.version());
-        let next = last.checked_add(1).ok_or(Misuse::OutOfBounds("a payload key's version"))?;
+        let next = last
+            .checked_add(1)
+            .ok_or(Misuse::OutOfBounds("the payload key has used up its version numbers"))?;
         Ok(Request::AddPayloadKey { key: PayloadKey::generate(next)?, exposed })
     }
 

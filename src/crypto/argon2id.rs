@@ -9,6 +9,8 @@ use super::stack::{LARGE_FRAMES, wiped};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretKey;
 
+const BOUNDS: &str = "Argon2id needs 8 MiB to 1 GiB of memory, 1 to 16 passes and 1 to 16 lanes";
+
 /// Stack that one derivation may use, in bytes. Unoptimized builds use more.
 const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 32 << 10 };
 
@@ -52,7 +54,7 @@ impl Costs {
             && (1..=16).contains(&passes)
             && (1..=16).contains(&lanes);
         if !fits {
-            return Err(Misuse::OutOfBounds("Argon2id costs").into());
+            return Err(Misuse::OutOfBounds(BOUNDS).into());
         }
         Ok(Self { memory_kib, passes, lanes })
     }
@@ -101,13 +103,17 @@ impl Default for Costs {
 /// Fails with [`Error::OutOfMemory`] if the memory that the costs ask for cannot be allocated.
 pub(crate) fn derive(passphrase: &[u8], salt: &[u8; 16], costs: Costs) -> Result<SecretKey> {
     let params = Params::new(costs.memory_kib, costs.passes, costs.lanes, Some(32))
-        .map_err(|_| Misuse::OutOfBounds("Argon2id costs"))?;
+        .map_err(|_| Misuse::OutOfBounds(BOUNDS))?;
     let mut memory = Memory::new(params.block_count())?;
     SecretKey::try_init(|out| {
         wiped::<STACK, _>(|| {
             Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
                 .hash_password_into_with_memory(passphrase, salt, out, &mut memory.0)
-                .map_err(|_| Error::from(Misuse::OutOfBounds("passphrase")))
+                .map_err(|_| {
+                    Error::from(Misuse::OutOfBounds(
+                        "Argon2id does not accept the passphrase or its salt",
+                    ))
+                })
         })
     })
 }

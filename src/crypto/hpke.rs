@@ -184,8 +184,10 @@ impl Context {
 
     /// Counts a message, so that no nonce comes twice.
     fn count(&mut self) -> Result<()> {
-        self.sequence =
-            self.sequence.checked_add(1).ok_or(Misuse::OutOfBounds("messages of one sender"))?;
+        self.sequence = self
+            .sequence
+            .checked_add(1)
+            .ok_or(Misuse::OutOfBounds("the session has used up its message numbers"))?;
         Ok(())
     }
 }

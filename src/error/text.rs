@@ -38,7 +38,7 @@ impl fmt::Display for Error {
                 f.write_str("the key file is not locked, although a locked one is expected")
             }
             Self::OtherIdentity { what, expected, found } => {
-                write!(f, "it belongs to {what} {found:?}, expected {expected:?}")
+                write!(f, "the file or message belongs to {what} {found:?}, expected {expected:?}")
             }
             Self::Missing(path) => write!(f, "{} is missing", path.display()),
             Self::Exists(path) => write!(f, "{} already exists", path.display()),
@@ -67,7 +67,7 @@ impl fmt::Display for Error {
             ),
             Self::Unanchored(why) => write!(f, "the key file's anchor does not answer: {why}"),
             Self::Io { op, path, source } => write!(f, "{op} {}: {source}", path.display()),
-            Self::Stream(source) => write!(f, "stream: {source}"),
+            Self::Stream(source) => write!(f, "cannot read or write the stream: {source}"),
             Self::Random => f.write_str("the system's random generator failed"),
             Self::OutOfMemory => f.write_str("not enough memory"),
             Self::Misuse(misuse) => misuse.fmt(f),
@@ -127,16 +127,16 @@ impl fmt::Display for Misuse {
                 f,
                 "the {what} must be 1 to 64 characters of [A-Za-z0-9._-] and begin with a letter or digit"
             ),
-            Self::Grant(fault) => f.write_str(fault),
             Self::NotIncreasing { index, after } => {
                 write!(f, "index {index} does not come after {after}")
             }
             Self::TooLarge { what, actual, limit } => {
                 write!(f, "limit exceeded for {what}: {actual}, at most {limit}")
             }
-            Self::OutOfBounds(what) => write!(f, "{what} out of bounds"),
             Self::TooWeak { what, least } => write!(f, "{what} too weak: at least {least}"),
-            Self::Buffer => f.write_str("the buffer is too short"),
+            Self::Buffer => {
+                f.write_str("the buffer is too short for the output: pass a longer one")
+            }
             Self::ConflictingLockRecord { version } => {
                 write!(f, "lock record version {version} was already applied with different keys")
             }
@@ -149,7 +149,7 @@ impl fmt::Display for Misuse {
                  data and finish a Keyring::sweep, then try again"
             ),
             Self::ReadOnly => f.write_str("the key file was written by a later version"),
-            Self::State(what) => f.write_str(what),
+            Self::Grant(text) | Self::OutOfBounds(text) | Self::State(text) => f.write_str(text),
             Self::InFlight => f.write_str("sealed data is not yet acknowledged as durable"),
             Self::ExposedStream => f.write_str(
                 "the DEK of the stream's header was exposed, and its content key with it: copy the \

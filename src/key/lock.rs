@@ -397,7 +397,8 @@ impl LockRecord {
 
     fn next(&self, lock: LockSetting) -> Result<Self> {
         let version = self.version.checked_add(1).filter(|version| *version <= MAX_VERSION);
-        let version = version.ok_or(Misuse::OutOfBounds("version of a lock record"))?;
+        let version = version
+            .ok_or(Misuse::OutOfBounds("the lock record has used up its version numbers"))?;
         Ok(Self { version, leaked: self.leaked, lock })
     }
 }

@@ -33,7 +33,7 @@ impl Passphrase {
         if (1..=1024).contains(&bytes.len()) {
             Ok(Self(GuardedBytes::key(bytes.expose())))
         } else {
-            Err(Misuse::OutOfBounds("passphrase length").into())
+            Err(Misuse::OutOfBounds("a passphrase must have 1 to 1024 bytes").into())
         }
     }
 

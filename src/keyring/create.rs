@@ -99,7 +99,9 @@ impl Keyring {
         let location = at.into();
         let attachments = collect(attachments)?;
         if protector.kek_version > MAX_VERSION {
-            return Err(Misuse::OutOfBounds("version of a lock record").into());
+            return Err(
+                Misuse::OutOfBounds("a lock record's version must be below 2^64 - 1").into()
+            );
         }
         let slot = |(kind, card)| Slot::for_card(kind, card).map(Arc::new);
         let slots = protector.cards.into_iter().map(slot).collect::<Result<Vec<_>>>()?;

@@ -204,7 +204,7 @@ impl Shared {
             .live
             .taken()
             .checked_add(uses.max(RESERVE))
-            .ok_or(Misuse::OutOfBounds("uses of a DEK"))?;
+            .ok_or(Misuse::OutOfBounds("the DEK's count of uses is at its maximum"))?;
         match self.write(&mut writer, set) {
             Err(Error::Io { source, .. })
                 if fs::is_full(&source) && self.overdraw(&writer, id, uses) =>
@@ -291,7 +291,10 @@ impl Shared {
             let sequence = floors.get(&found.id).copied().unwrap_or_default();
             found.floor = found.floor.max(sequence);
         }
-        let epoch = self.epoch().checked_add(1).ok_or(Misuse::OutOfBounds("epoch"))?;
+        let epoch = self
+            .epoch()
+            .checked_add(1)
+            .ok_or(Misuse::OutOfBounds("the key file has used up its epochs"))?;
         let next = live(&set, epoch)?;
         let file = encode(&self.identity, epoch, &set)?;
         match fs::try_replace(&*self.location.fs, &self.location.file(), file.expose()) {

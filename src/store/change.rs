@@ -93,7 +93,10 @@ impl Change {
         write: impl FnOnce(&mut Plaintext<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         if id == LogId::START || id.index == u64::MAX {
-            return Err(Error::from(Misuse::OutOfBounds("an entry's id")).into());
+            return Err(Error::from(Misuse::OutOfBounds(
+                "an entry's id must not be LogId::START or have the largest index",
+            ))
+            .into());
         }
         if let Some((before, _)) = self.entries.last()
             && before.index.checked_add(1) != Some(id.index)
@@ -374,7 +377,8 @@ fn follow(first: u64, next: &mut LogState, snapshot: Option<LogId>) -> Result<()
 
 /// Returns the entry before `from`, where the log ends after a truncation.
 fn before(from: u64, state: &LogState, index: &Index) -> Result<LogId> {
-    let outside = Error::from(Misuse::OutOfBounds("truncation"));
+    let outside =
+        Error::from(Misuse::OutOfBounds("a truncation must begin after the purged entries"));
     if from > state.last.index {
         // Nothing to remove.
         return Ok(state.last);

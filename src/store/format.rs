@@ -116,7 +116,8 @@ pub(super) fn encode_meta(meta: &Meta) -> Result<SecretBytes> {
     let mut plain = SecretBytes::with_capacity(sum);
     for (name, value) in meta {
         let name_len = u8::try_from(name.len()).map_err(|_| Misuse::Name("metadata"))?;
-        let value_len = u32::try_from(value.len()).map_err(|_| Misuse::OutOfBounds("metadata"))?;
+        let value_len = u32::try_from(value.len())
+            .map_err(|_| Misuse::OutOfBounds("a metadata value must be shorter than 4 GiB"))?;
         plain.extend_from_slice(&[name_len]);
         plain.extend_from_slice(name.as_bytes());
         plain.extend_from_slice(&value_len.to_le_bytes());

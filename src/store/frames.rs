@@ -148,7 +148,8 @@ pub(super) fn open_meta(cells: &Cells, sequence: u64, sealed: &[u8]) -> Result<M
 impl LogWriter {
     /// Returns the slot of a frame that begins `start` bytes past the current end.
     fn slot(&self, id: LogId, start: usize, len: usize) -> Result<FrameRef> {
-        let too_large = || Error::from(Misuse::OutOfBounds("a segment"));
+        let too_large =
+            || Error::from(Misuse::OutOfBounds("the change does not fit in a segment: split it"));
         let start = u64::try_from(start).map_err(|_| too_large())?;
         let place = self.out.end().checked_add(start).ok_or_else(too_large)? / 8;
         Ok(FrameRef {

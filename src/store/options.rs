@@ -148,7 +148,9 @@ impl<'a> Options<'a> {
     pub(super) fn check(&self) -> Result<()> {
         valid_name("store", &self.name)?;
         if !SEGMENTS.contains(&self.segment_size) {
-            return Err(Misuse::OutOfBounds("a segment's size").into());
+            return Err(
+                Misuse::OutOfBounds("a segment's size must be from 512 bytes to 1 GiB").into()
+            );
         }
         Ok(())
     }

@@ -63,8 +63,14 @@ impl Inner {
     ///
     /// If it fails without poisoning the store, the last segment is still in use.
     pub(super) fn roll(&self, synced: &mut Synced, writer: &mut LogWriter) -> Result<()> {
-        let named = writer.named.checked_add(1).ok_or(Misuse::OutOfBounds("segments"))?;
-        let segment = writer.segment.checked_add(1).ok_or(Misuse::OutOfBounds("segments"))?;
+        let named = writer
+            .named
+            .checked_add(1)
+            .ok_or(Misuse::OutOfBounds("the store has used up its segment numbers"))?;
+        let segment = writer
+            .segment
+            .checked_add(1)
+            .ok_or(Misuse::OutOfBounds("the store has used up its segment numbers"))?;
         let first_index = writer.state.last.index.saturating_add(1);
         let path = self.dir.join(SegmentName { sequence: named, first_index }.to_string());
         let parts = {

@@ -38,7 +38,9 @@ impl Part {
 pub(super) fn encode(parts: &[Part]) -> Result<Vec<u8>> {
     let mut out = Vec::new();
     for Part { number, chains, file, copied } in parts {
-        let count = u8::try_from(chains.len()).map_err(|_| Misuse::OutOfBounds("chains"))?;
+        let count = u8::try_from(chains.len()).map_err(|_| {
+            Misuse::OutOfBounds("a segment has too many unfinished re-seals: finish the rotation")
+        })?;
         out.extend_from_slice(&number.to_le_bytes());
         out.push(count);
         out.extend_from_slice(chains.as_flattened());

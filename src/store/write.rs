@@ -131,8 +131,11 @@ impl Inner {
         (after, mut state): (LogId, LogState),
         parts: Option<&[Part]>,
     ) -> Result<u64> {
-        state.sequence =
-            writer.state.sequence.checked_add(1).ok_or(Misuse::OutOfBounds("sequence"))?;
+        state.sequence = writer
+            .state
+            .sequence
+            .checked_add(1)
+            .ok_or(Misuse::OutOfBounds("the store has used up its sequence numbers"))?;
         let mut extra = writer.extra;
         let meta = changed_meta(&writer.meta, &mut change)?;
         if meta.is_some() {

@@ -46,6 +46,33 @@ pub fn restart_audit(
 
 /// The cluster's state, with what an engine asks of a state machine: the entry that was applied
 /// last, the last membership, and snapshots in the log's store.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{Identity, Keyring, Protector, Store, store::Options};
+/// use nodeseal_raft::Log;
+/// use nodeseal_raft::format::{Entry, LeaderId, LogId, Payload};
+/// use nodeseal_raft::machine::Machine;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let dir = tempfile::tempdir()?;
+/// # let me = Identity::new("prod", "m1")?;
+/// # let keyring = Keyring::create(dir.path().join("keys"), &me, Protector::none(), &[])?;
+/// # let store = Store::create(dir.path().join("raft"), &keyring, Options::new("raft"))?;
+/// let log = Log::new(store)?;
+/// let mut machine = Machine::<u64, ()>::start(&log, dir.path().join("audit.log")).await?;
+///
+/// // The engine has committed a new leader's first entry.
+/// let id = LogId { leader: LeaderId { term: 1, node: Some(7) }, index: 0 };
+/// let entry = || Entry { id: id.clone(), payload: Payload::Blank };
+/// log.append([entry()], |durable| assert!(durable.is_ok())).await?;
+/// machine.apply([entry()]).await?;
+/// assert_eq!(machine.covers().last, Some(id));
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Machine<N, M> {
     replica: AsyncReplica,

@@ -121,7 +121,10 @@ impl SealedStorage {
         members: &ConfState,
         mut change: Change,
     ) -> Result<()> {
-        let id = self.store.id_at(at).ok_or(Misuse::OutOfBounds("a snapshot"))?;
+        let id = self
+            .store
+            .id_at(at)
+            .ok_or(Misuse::OutOfBounds("the snapshot's last entry is not in the log"))?;
         if let Some(old) = self.store.id_at(at.saturating_sub(KEPT)) {
             change.purge(old);
         }

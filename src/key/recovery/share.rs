@@ -98,7 +98,9 @@ impl RecoveryShare {
 
 pub(super) fn split(key: &SecretKey, threshold: u8, count: u8) -> Result<Vec<RecoveryShare>> {
     if threshold < 2 || threshold > count {
-        return Err(Misuse::OutOfBounds("threshold of a recovery key's shares").into());
+        return Err(
+            Misuse::OutOfBounds("the threshold must be from 2 to the number of shares").into()
+        );
     }
     let set = set(key, random::array()?);
     let share = |(number, share)| RecoveryShare { threshold, number, set, share };

@@ -1,14 +1,13 @@
 //! The next step after an error, as a suffix for its message.
 //!
-//! The library cannot name commands or options, so they are added here. The suffix is empty if the message already says
+//! The library's advice cannot name commands or options, so they are added here. The suffix is empty if the message already says
 //! what to do.
 
-use std::io;
+use std::io::{self, ErrorKind};
 
 use nodeseal::cluster::{ObjectKind, Refusal};
-use nodeseal::{Error, Misuse, RecoveryFault};
+use nodeseal::{Error, Misuse};
 
-const CHECK_FILE_SYSTEM: &str = "; check the path and its file system";
 const UNMOUNT: &str = "; unmount it, then try again";
 const OTHER_KEY: &str = "; use a different key";
 
@@ -29,18 +28,8 @@ const STATES: [(&str, &str); 12] = [
 ];
 
 /// Returns the next step after a library error.
-pub(super) fn after_error(error: &Error) -> &'static str {
-    match error {
-        Error::UnknownDek(_) => "; use the key file that belongs to this data, in its latest copy",
-        Error::UnknownKeyspace(_) => {
-            "; check the store's name, and use the latest copy of its key file"
-        }
-        Error::KeyText(_) => "; copy the key again",
-        Error::Recovery(fault) => after_recovery_fault(*fault),
-        Error::Unauthentic | Error::Corrupted { .. } => {
-            "; keep a copy of the data, then repair it or use an intact backup"
-        }
-        Error::RolledBack { .. } => "; check whether a file was replaced with an older copy",
+pub(super) fn after_error(error: &Error) -> String {
+    let own = match error {
         Error::Exposed(_) => {
             "; restore a backup or, if nobody else could write to the disk, see the options with \
              `store repair --dry-run`"
@@ -51,58 +40,28 @@ pub(super) fn after_error(error: &Error) -> &'static str {
         Error::Unsupported { what: "SELinux context", .. } => {
             "; check --selinux-context, or omit it if SELinux is off"
         }
-        Error::Unsupported { .. } => "; check which program and version wrote the data",
-        Error::OtherIdentity { .. } => "; check the paths and names that you passed",
-        Error::Missing(_) => "; check the path, and that its volume is mounted",
-        Error::Exists(_) => "; choose a path that does not exist",
-        Error::Busy(_) => "; stop that process or wait for it, then try again",
         Error::Compacted { .. } => "; if another process was writing, try again",
-        Error::Unprotected(_) => {
-            "; raise the limit on locked memory, or allow mlock and madvise in the sandbox"
-        }
-        Error::Unrecorded { .. } => "; check that store's disk: its next change records the keys",
-        Error::Unanchored(_) => "; make the anchor's device available, then try again",
         Error::Io { op: "mount a tmpfs for", .. } => {
             "; run the command as root, or use --in-place with a directory on a tmpfs"
         }
-        Error::Io { source, .. } | Error::Stream(source) => match after_io(source) {
-            "" => CHECK_FILE_SYSTEM,
-            advice => advice,
-        },
-        Error::Random => "; check that no sandbox blocks getrandom",
-        Error::OutOfMemory => "; free some memory, or raise this process's limit",
         Error::Misuse(Misuse::State(text)) => in_state(text),
-        Error::Misuse(Misuse::ReadOnly) => "; use that version to change it",
-        _ => "",
-    }
-}
-
-const fn after_recovery_fault(fault: RecoveryFault) -> &'static str {
-    match fault {
-        RecoveryFault::Name => "; check which file you passed",
-        RecoveryFault::Digit | RecoveryFault::Length => "; compare it with the original",
-        RecoveryFault::TooFew { .. } => "; add more shares of the same set",
-        RecoveryFault::Twice => "; pass each share once",
-        RecoveryFault::Altered => "; try other shares of the same set",
-        _ => "",
-    }
+        _ => return error.advice().map(|advice| format!("; {advice}")).unwrap_or_default(),
+    };
+    own.to_owned()
 }
 
 /// Returns the next step after an I/O error.
-pub(super) fn after_io(error: &io::Error) -> &'static str {
-    use io::ErrorKind as Kind;
-    match error.kind() {
-        Kind::NotFound | Kind::NotADirectory => "; check the path",
-        Kind::IsADirectory => "; pass the path of a file",
-        Kind::AlreadyExists => "; choose a path that does not exist",
-        Kind::PermissionDenied => "; check the owner and permissions",
-        Kind::StorageFull | Kind::QuotaExceeded => "; free some disk space",
-        Kind::ReadOnlyFilesystem => "; find out why it is read-only, then mount it for writing",
-        Kind::BrokenPipe => "; check the program that reads it",
-        // An error without a code is one of ours, and has its own text.
-        _ if error.raw_os_error().is_some() => CHECK_FILE_SYSTEM,
-        _ => "",
+pub(super) fn after_io(error: &io::Error) -> String {
+    // An error of no known kind and without a code is one of ours, and has its own text.
+    if error.raw_os_error().is_none()
+        && matches!(
+            error.kind(),
+            ErrorKind::Other | ErrorKind::InvalidInput | ErrorKind::InvalidData
+        )
+    {
+        return String::new();
     }
+    after_error(&Error::Stream(error.kind().into()))
 }
 
 /// Returns the next step after the store refused a request.
@@ -143,6 +102,8 @@ fn in_state(text: &str) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use nodeseal::RecoveryFault;
+
     use super::*;
     use crate::fail::Failure;
 

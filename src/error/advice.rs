@@ -1,0 +1,95 @@
+//! The next step after an error.
+
+use std::io;
+
+use super::{Error, Misuse, RecoveryFault};
+
+impl Error {
+    /// Returns the operator's next step, in lower case and without a full stop.
+    ///
+    /// It is kept apart from the message so that a program can name its own commands instead, and so that an error
+    /// within another has advice only once. Returns `None` if the message already says what to do, or if the mistake is
+    /// the calling program's.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let error = nodeseal::UnlockKey::from_text("SWMKEY-1-short").unwrap_err();
+    /// match error.advice() {
+    ///     Some(advice) => eprintln!("{error}; {advice}"),
+    ///     None => eprintln!("{error}"),
+    /// }
+    /// # assert_eq!(error.advice(), Some("copy the key again"));
+    /// ```
+    #[must_use]
+    pub fn advice(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::WrongKey => "use the key that was current when the file was last written",
+            Self::UnknownDek(_) => "use the key file that belongs to this data, in its latest copy",
+            Self::UnknownKeyspace(_) => {
+                "check the store's name, and use the latest copy of its key file"
+            }
+            Self::KeyRequired => "pass the unlock key",
+            Self::KeyText(_) => "copy the key again",
+            Self::Recovery(fault) => return fault.advice(),
+            Self::Unauthentic | Self::Corrupted { .. } => {
+                "keep a copy of the data, then repair it or use an intact backup"
+            }
+            Self::RolledBack { .. } => "check whether a file was replaced with an older copy",
+            Self::Exposed(_) => "restore a backup, unless nobody else could write to the disk",
+            Self::Unsupported { what: "tmpfs" | "SELinux context", .. } => {
+                "check the delivery's options against what this kernel supports"
+            }
+            Self::Unsupported { .. } => "check which program and version wrote the data",
+            Self::ExpectedLocked => {
+                "unless the lock was removed on purpose, treat the file as forged"
+            }
+            Self::OtherIdentity { .. } => "check the paths and names that you passed",
+            Self::Missing(_) => "check the path, and that its volume is mounted",
+            Self::Exists(_) => "choose a path that does not exist",
+            Self::Busy(_) => "stop that process or wait for it, then try again",
+            Self::Unprotected(_) => {
+                "raise the limit on locked memory, or allow mlock and madvise in the sandbox"
+            }
+            Self::Unrecorded { .. } => "check that store's disk: its next change records the keys",
+            Self::Unanchored(_) => "make the anchor's device available, then try again",
+            Self::Io { source, .. } | Self::Stream(source) => after_io(source),
+            Self::Random => "check that no sandbox blocks getrandom",
+            Self::OutOfMemory => "free some memory, or raise this process's limit",
+            Self::Misuse(Misuse::ReadOnly) => "use that version to change it",
+            Self::TooCostly { .. }
+            | Self::OutOfOrder { .. }
+            | Self::Compacted { .. }
+            | Self::Truncated { .. }
+            | Self::Poisoned
+            | Self::Misuse(_) => return None,
+        })
+    }
+}
+
+impl RecoveryFault {
+    const fn advice(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Name => "check which file you passed",
+            Self::Digit | Self::Length => "compare it with the original",
+            Self::TooFew { .. } => "add more shares of the same set",
+            Self::Twice => "pass each share once",
+            Self::Altered => "try other shares of the same set",
+            Self::Misread | Self::OtherSet => return None,
+        })
+    }
+}
+
+fn after_io(error: &io::Error) -> &'static str {
+    use io::ErrorKind as Kind;
+    match error.kind() {
+        Kind::NotFound | Kind::NotADirectory => "check the path",
+        Kind::IsADirectory => "pass the path of a file",
+        Kind::AlreadyExists => "choose a path that does not exist",
+        Kind::PermissionDenied => "check the owner and permissions",
+        Kind::StorageFull | Kind::QuotaExceeded => "free some disk space",
+        Kind::ReadOnlyFilesystem => "find out why it is read-only, then mount it for writing",
+        Kind::BrokenPipe => "check the program that reads it",
+        _ => "check the path and its file system",
+    }
+}
