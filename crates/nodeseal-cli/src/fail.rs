@@ -142,8 +142,8 @@ impl fmt::Display for Failure {
             ),
             Self::Library(Error::ExpectedLocked) => write!(
                 f,
-                "the key file is not locked, but a key was given: if it is meant to be \
-                 unlocked, omit the unlock key (--unlock-key-file, NODESEAL_UNLOCK_KEY_FILE)"
+                "the key file is not locked, but a key was given: if its lock was removed \
+                 on purpose, omit the unlock key (--unlock-key-file, NODESEAL_UNLOCK_KEY_FILE)"
             ),
             Self::Library(Error::Poisoned) => {
                 f.write_str("an earlier write failed: check the disk, then run the command again")

@@ -81,6 +81,8 @@ pub(crate) fn usage(error: &clap::Error) -> ExitCode {
     if let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg)
         && error.kind() == ErrorKind::MissingRequiredArgument
         && missing.iter().any(|argument| argument.starts_with("--data-dir"))
+        // It creates a store, so it ignores the variable.
+        && !text.contains("nodeseal restore")
     {
         text += "Set NODESEAL_DATA_DIR to omit --data-dir.\n";
     }

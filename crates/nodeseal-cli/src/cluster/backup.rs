@@ -45,6 +45,11 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         let view = View::of(&command.data)?;
         ((view.cluster, view.lock_record, view.identity), true)
     };
+    // After a lost volume and a new `init`, the nightly backup would replace the only copy with an empty store.
+    let earlier = Backup::open(&command.file).ok();
+    if earlier.is_some_and(|earlier| earlier.info().identity.cluster() != identity.cluster()) {
+        return refused("is the backup of another cluster");
+    }
     let protector = Protector::lock_record(&lock_record);
     if !lock_record.is_locked() {
         tell!(

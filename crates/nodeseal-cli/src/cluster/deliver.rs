@@ -109,7 +109,8 @@ fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
         DeliveryError::Other(Error::OtherIdentity { expected, found, .. }) => {
             Failure::Refused(format!(
                 "{} belongs to node {found:?}, not {expected:?}; nothing was changed: check \
-                 --dir, --node and --data-dir",
+                 --dir, --node and --data-dir or, if that store is gone, `umount` the directories \
+                 in it and remove it",
                 command.dir.display()
             ))
         }

@@ -28,6 +28,7 @@ pub(super) fn lock(session: &mut Session, was_open: bool, to: &Path) -> Result<E
     let version = record.map_or(1, |record| record.version() + 1);
     let key = new_key(to)?;
     change_to(session, to, Request::set_lock(LockRecord::locked(version, &key)))
+        .inspect(|_| tell!("locked the store: pass the new unlock key from now on"))
 }
 
 /// Turns the lock off.
@@ -38,8 +39,9 @@ pub(super) fn unlock(session: &mut Session) -> Result<ExitCode> {
         tell!("the recovery key was removed: run `recovery enroll` again after the next `lock`");
     }
     tell!(
-        "removed the lock permanently, so anyone who can read the key file has every key: run \
-         `lock --to FILE` to lock it with a new unlock key"
+        "removed the lock permanently, so anyone who can read the key file has every key: omit \
+         the unlock key from now on (unset NODESEAL_UNLOCK_KEY_FILE), and run `lock --to FILE` to \
+         lock it with a new one"
     );
     Ok(ExitCode::SUCCESS)
 }

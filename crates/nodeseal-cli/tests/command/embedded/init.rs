@@ -50,6 +50,20 @@ fn another_programs_store_is_not_reported_as_corrupted() {
 #[test]
 fn a_missing_data_directory_names_its_variable() {
     assert!(err(&run(&["secret", "ls"], b"")).contains("NODESEAL_DATA_DIR"));
+    assert!(!err(&run(&["restore", "file"], b"")).contains("NODESEAL_DATA_DIR"));
+}
+
+#[test]
+fn a_new_store_does_not_replace_the_backup_of_a_lost_one() {
+    let (lost, new) = (Data::new(), Data { dir: tempfile::tempdir().unwrap(), key: None });
+    let file = lost.dir.path().join("nightly");
+    let backup = ["backup", file.to_str().unwrap()];
+    lost.ok(&backup);
+    lost.ok(&backup);
+    let before = fs::read(&file).unwrap();
+    new.ok(&["init"]);
+    assert!(new.fails(&backup, "").1.contains("another cluster"));
+    assert_eq!(fs::read(&file).unwrap(), before);
 }
 
 #[test]
