@@ -108,11 +108,11 @@ pub enum Reply {
 pub async fn call(dir: &Path, call: &Call<'_>) -> Result<Reply> {
     let mut stream = UnixStream::connect(dir.join(manager::SOCKET)).await.map_err(|error| {
         // Callers tell by the kind that nothing was sent.
-        let text = format!(
-            "no manager answers in {}: {error}; start one with this --dir, or read its standard \
-             error to see why it ended",
-            dir.display()
-        );
+        let advice = match dir.exists() {
+            true => "start one with this --dir, or read its standard error to see why it ended",
+            false => "the directory does not exist: check --dir and the current directory",
+        };
+        let text = format!("no manager answers in {}: {error}; {advice}", dir.display());
         std::io::Error::new(error.kind(), text)
     })?;
     wire::send(&mut stream, call).await?;

@@ -1,8 +1,10 @@
 //! The command line for operators, with Docker's verbs. Keys, tokens and payloads come from standard input.
 
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::ops::Deref;
-use std::path::PathBuf;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand, ValueEnum};
 use nodeseal::secret::SecretBytes;
@@ -18,6 +20,9 @@ pub(crate) struct Ctl {
     /// The manager's directory.
     #[arg(long)]
     dir: PathBuf,
+    /// Write a new unlock key to this file, which must not exist, instead of printing it.
+    #[arg(long, global = true, value_name = "FILE")]
+    key_to: Option<PathBuf>,
     #[command(subcommand)]
     what: What,
 }
@@ -114,7 +119,8 @@ enum Switch {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum KeyChange {
-    /// Print a new unlock key. Both keys open the managers until the new one is confirmed.
+    /// Print a new unlock key. Both keys open the managers until the new one is confirmed. It replaces an earlier
+    /// key that was not confirmed.
     Rotate,
     /// Make the new unlock key the only one. It comes from standard input.
     Confirm,
@@ -128,14 +134,14 @@ enum Secret {
     Create {
         name: String,
         /// Standard input, as in Docker's command. It is also the default.
-        #[arg(value_parser = ["-"])]
+        #[arg(value_name = "-")]
         input: Option<String>,
     },
     /// Give a secret a new payload, from standard input.
     Rotate {
         name: String,
         /// Standard input, as in Docker's command. It is also the default.
-        #[arg(value_parser = ["-"])]
+        #[arg(value_name = "-")]
         input: Option<String>,
     },
     /// Remove a secret.
@@ -200,11 +206,11 @@ impl Ctl {
         let ask = async |what: Call<'_>| print(call(&self.dir, &what).await?);
         match &self.what {
             What::Swarm(what) => self.swarm(what).await,
-            What::Secret(Secret::Create { name, input: _ }) => {
-                ask(Call::CreateSecret { name, payload: read()?.expose() }).await
+            What::Secret(Secret::Create { name, input }) => {
+                ask(Call::CreateSecret { name, payload: payload(input.as_deref())?.expose() }).await
             }
-            What::Secret(Secret::Rotate { name, input: _ }) => {
-                ask(Call::RotateSecret { name, payload: read()?.expose() }).await
+            What::Secret(Secret::Rotate { name, input }) => {
+                ask(Call::RotateSecret { name, payload: payload(input.as_deref())?.expose() }).await
             }
             What::Secret(Secret::Rm { name }) => ask(Call::RemoveSecret { name }).await,
             What::Secret(Secret::Ls) => ask(Call::Secrets).await,
@@ -255,10 +261,10 @@ impl Ctl {
                 ask(init(Some(&key))).await.map_err(keep_keys)
             }
             Swarm::Join { node, manager } => {
-                ask(Call::Join { node, token: text(&read()?)?, manager }).await
+                ask(Call::Join { node, token: text(&read_text()?)?, manager }).await
             }
             Swarm::JoinToken { role } => ask(Call::Token(*role)).await,
-            Swarm::Unlock => ask(Call::Unlock { unlock_key: text(&read()?)? }).await,
+            Swarm::Unlock => ask(Call::Unlock { unlock_key: text(&read_text()?)? }).await,
             Swarm::Update { autolock: Switch::Off } => {
                 ask(Call::Autolock { unlock_key: None }).await
             }
@@ -267,12 +273,19 @@ impl Ctl {
                 ask(Call::Autolock { unlock_key: Some(&key) }).await.map_err(keep_keys)
             }
             Swarm::UnlockKey { what: KeyChange::Confirm } => {
-                ask(Call::ConfirmUnlockKey { unlock_key: text(&read()?)? }).await
+                ask(Call::ConfirmUnlockKey { unlock_key: text(&read_text()?)? }).await
             }
             Swarm::UnlockKey { what } => {
                 let key = self.new_key(Call::ExpectAutolock(true)).await?;
                 let leaked = matches!(what, KeyChange::Leaked);
-                ask(Call::NewUnlockKey { unlock_key: &key, leaked }).await.map_err(keep_keys)
+                ask(Call::NewUnlockKey { unlock_key: &key, leaked }).await.map_err(keep_keys)?;
+                if !leaked {
+                    crate::say(
+                        "keep the current key until you have passed this one to `swarm unlock-key \
+                         confirm`; a key from an earlier, unconfirmed `rotate` no longer counts",
+                    );
+                }
+                Ok(())
             }
             Swarm::Ca { rotate } => ask(Call::Authority { rotate: *rotate }).await,
             Swarm::Restore { node, backup } => {
@@ -284,21 +297,52 @@ impl Ctl {
         }
     }
 
-    /// Generates an unlock key, and prints it before anything is locked with it. Prints none if `expected` fails, so that
-    /// a key which opens nothing is not saved in place of the real one.
+    /// Generates an unlock key, and saves or prints it before anything is locked with it. There is none if `expected`
+    /// fails, so that a key which opens nothing is not kept in place of the real one.
     async fn new_key(&self, expected: Call<'_>) -> Result<impl Deref<Target = String>> {
         call(&self.dir, &expected).await?;
         let key = UnlockKey::generate()?.to_text();
-        writeln!(io::stdout(), "{}", *key)?;
+        match &self.key_to {
+            Some(path) => save(path, &key).map_err(|error| {
+                format!("cannot create {}: {error}; choose another --key-to", path.display())
+            })?,
+            None => writeln!(io::stdout(), "{}", *key)?,
+        }
         Ok(key)
     }
+}
+
+/// Writes a key durably to a new file that only its owner can read.
+fn save(path: &Path, key: &str) -> io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    writeln!(file, "{key}")?;
+    file.sync_all()?;
+    File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all()
 }
 
 /// Adds advice to the error of a call that may have taken effect with a new key.
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 fn keep_keys(error: Error) -> Error {
-    format!("{error}\nthe printed key may not be in use: keep it, and keep the previous one too")
-        .into()
+    format!("{error}\nthe new key may not be in use: keep it, and keep the previous one too").into()
+}
+
+/// Reads a payload from standard input. An argument other than `-` may be the payload, so the error does not repeat it.
+fn payload(input: Option<&str>) -> Result<SecretBytes> {
+    if input.is_some_and(|input| input != "-") {
+        return Err("the payload must come from standard input: pipe it in".into());
+    }
+    Ok(read()?)
+}
+
+/// Reads a key or a token from standard input.
+fn read_text() -> Result<SecretBytes> {
+    let bytes = read()?;
+    match text(&bytes)? {
+        "" => {
+            Err("standard input is empty: redirect it from the file with the key or token".into())
+        }
+        _ => Ok(bytes),
+    }
 }
 
 fn read() -> io::Result<SecretBytes> {

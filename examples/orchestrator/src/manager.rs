@@ -1,6 +1,7 @@
 //! A manager: a daemon that is new, locked or running.
 
 use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -44,7 +45,7 @@ type Manager = nodeseal_openraft::Manager<Types, Network>;
 pub(crate) const SOCKET: &str = "api.sock";
 /// The attachment with the number of seconds for which certificates are to be valid.
 const LIFETIME_OF: &str = "cert-expiry";
-/// An empty file that marks keys and log as complete. Without it they are created again.
+/// A file that marks keys and log as complete, and holds the manager's address. Without it they are created again.
 const MADE: &str = "made";
 /// The time between two checks for work to do.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -53,9 +54,6 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The attachment with a manager's id in openraft. One that loses its log gets a new id: otherwise it could vote twice.
 const RAFT_ID: &str = "raft-id";
-
-const WRONG_KEY: &str = "wrong key: use this cluster's unlock key or, if that was changed while \
-    this manager was down, the previous one";
 
 /// The command-line arguments of a manager.
 #[derive(Debug, Clone, clap::Args)]
@@ -168,9 +166,7 @@ impl Daemon {
         serve: fn(Arc<Running>, TcpStream) -> F,
     ) -> Result<()> {
         let listener = TcpListener::bind(address).await.map_err(|error| {
-            format!(
-                "cannot listen on {address}: {error}; check the address, and that its port is free"
-            )
+            format!("cannot listen on {address}: {error}; pass HOST:PORT, with a port that is free")
         })?;
         let daemon = Arc::clone(self);
         tokio::spawn(async move {
@@ -194,6 +190,11 @@ impl Daemon {
         if !self.settings.dir.join(MADE).exists() {
             return Ok(());
         }
+        // The others would never reach it. The file is empty if a crash interrupted its write.
+        let joined = fs::read_to_string(self.settings.dir.join(MADE))?;
+        if !joined.trim_matches('\0').is_empty() && joined != self.settings.listen {
+            return Err(format!("this manager's address is {joined}: pass it as --listen").into());
+        }
         let me = Keyring::inspect(self.keys())?.identity;
         let mut phase = self.phase.lock().await;
         *phase = match Keyring::open(self.keys(), &me, LockPolicy::Any)? {
@@ -207,7 +208,7 @@ impl Daemon {
         let by = stream.peer_cred().map(|who| format!("uid {}", who.uid())).unwrap_or_default();
         while let Ok(bytes) = wire::receive(&mut stream).await {
             let reply: Answer<Reply> = match wire::decode(bytes.expose()) {
-                Ok(call) => self.answer(&by, call).await.map_err(|error| error.to_string()),
+                Ok(call) => self.answer(&by, call).await.map_err(|error| with_advice(&error)),
                 Err(error) => Err(error.to_string()),
             };
             if wire::send(&mut stream, &reply).await.is_err() {
@@ -226,17 +227,13 @@ impl Daemon {
                 return running.operate(by, call).await;
             }
             (Phase::Locked(locked), Call::Unlock { unlock_key }) => {
-                let key = UnlockKey::from_text(unlock_key)
-                    .map_err(|error| format!("{error}; run `swarm unlock < KEY_FILE`"))?;
+                let key = UnlockKey::from_text(unlock_key)?;
                 let given = locked.take().map_or_else(|| self.open_locked(), Ok)?;
                 match given.unlock(&key) {
                     Ok(keyring) => self.open(keyring).await?,
                     Err(failed) => {
                         *locked = Some(failed.locked);
-                        return Err(match failed.error {
-                            nodeseal::Error::WrongKey => WRONG_KEY.into(),
-                            error => error.into(),
-                        });
+                        return Err(failed.error.into());
                     }
                 }
             }
@@ -346,7 +343,9 @@ impl Daemon {
             let member = Member { node: me.node().to_owned(), address };
             nodeseal_openraft::restore::<Types>(&store, new.raft_id, member, state)?;
         }
-        File::create(self.settings.dir.join(MADE))?.sync_all()?;
+        let mut made = File::create(self.settings.dir.join(MADE))?;
+        made.write_all(self.settings.listen.as_bytes())?;
+        made.sync_all()?;
         File::open(&self.settings.dir)?.sync_all()?;
         self.start(keyring, store).await
     }
@@ -434,6 +433,12 @@ impl Running {
         let keyring = self.store.keyring().clone();
         Ok(spawn_blocking(move || job(&keyring)).await?)
     }
+}
+
+/// Returns the text of an error, with the library's next step if it has one.
+fn with_advice(error: &crate::Error) -> String {
+    let advice = error.downcast_ref().and_then(nodeseal::Error::advice);
+    advice.map_or_else(|| error.to_string(), |advice| format!("{error}; {advice}"))
 }
 
 fn protector(unlock_key: Option<&str>) -> Result<Protector> {

@@ -1,7 +1,9 @@
 //! Mistakes that newcomers made on the command line.
 #![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -40,8 +42,14 @@ async fn a_refused_command_prints_no_unlock_key() {
     manager.start().await.unwrap();
     refused("swarm init --cluster prod --node M_1 --autolock", "a node's name");
     refused("swarm unlock-key rotate", "`swarm init`");
-    assert!(ctl(&dir, init).0.starts_with("SWMKEY-1-"));
+    let file = base.path().join("cluster.key");
+    let to_file = |words: &str| format!("{words} --key-to {}", file.display());
+    assert_eq!(ctl(&dir, &to_file(init)), Default::default());
+    let key = std::fs::read_to_string(&file).unwrap();
+    assert!(key.starts_with("SWMKEY-1-") && file.metadata().unwrap().mode() & 0o077 == 0);
     refused(init, "already in a cluster");
+    refused(&to_file("swarm unlock-key rotate"), "choose another --key-to");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), key);
     refused("swarm update --autolock on", "already locked");
     assert_eq!(ctl(&dir, "swarm update --autolock off"), Default::default());
     refused("swarm unlock-key rotate", "not locked");
@@ -62,15 +70,32 @@ fn a_port_in_use_is_named_at_the_start() {
     }
 }
 
+#[tokio::test]
+async fn a_manager_keeps_its_address() {
+    let base = tempfile::tempdir().unwrap();
+    let manager = || Daemon::manager(&[PROGRAM], base.path(), "m1", &free_address().unwrap());
+    let mut first = manager();
+    first.start().await.unwrap();
+    let mut moved = manager();
+    assert_eq!(ctl(&first.dir, "swarm init --cluster prod --node m1"), Default::default());
+    first.kill();
+    let said = moved.start().await.unwrap_err().to_string();
+    assert!(said.contains(&format!("address is {}", first.address)), "{said}");
+    first.start().await.unwrap();
+}
+
 #[test]
-fn a_dash_stands_for_standard_input() {
+fn keys_and_payloads_come_only_from_standard_input() {
     let dir = tempfile::tempdir().unwrap();
     for verb in ["create", "rotate"] {
-        // No manager runs, so an accepted command fails with 1. A usage error is 2.
-        for (input, code) in [("-", 1), ("file", 2)] {
-            let mut ctl = Command::new(PROGRAM);
-            ctl.args(["ctl", "--dir"]).arg(dir.path()).args(["secret", verb, "name", input]);
-            assert_eq!(ctl.output().unwrap().status.code(), Some(code), "{verb} {input}");
-        }
+        assert!(ctl(dir.path(), &format!("secret {verb} name -")).1.contains("no manager answers"));
+    }
+    for words in [
+        "secret create name hunter2",
+        "secret rotate name hunter2",
+        "swarm unlock SWMKEY-1-hunter2",
+    ] {
+        let (_, said) = ctl(dir.path(), words);
+        assert!(said.contains("standard input") && !said.contains("hunter2"), "{said}");
     }
 }

@@ -41,7 +41,11 @@ impl Running {
             }
             Call::ConfirmUnlockKey { unlock_key } => {
                 let key = nodeseal::UnlockKey::from_text(unlock_key)?;
-                self.propose(by, self.current().await?.confirm_unlock_key(&key)?).await?;
+                let confirmed =
+                    self.current().await?.confirm_unlock_key(&key).map_err(|error| {
+                        format!("{error}; pass the key from the latest `swarm unlock-key rotate`")
+                    })?;
+                self.propose(by, confirmed).await?;
             }
             Call::NewPayloadKey => {
                 self.propose(by, self.current().await?.new_payload_key(false)?).await?;
