@@ -7,10 +7,10 @@ import time
 from array import array
 from dataclasses import dataclass
 
-from schemata import TREE
+from schemata import TREE, WORK
 
 SYSTEM = [word for path in ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc") for word in ("--ro-bind-try", path, path)]
-BWRAP = ["bwrap", "--unshare-pid", "--unshare-net", "--die-with-parent", *SYSTEM, "--proc", "/proc", "--dev", "/dev",
+BWRAP = ["bwrap", "--unshare-pid", "--die-with-parent", *SYSTEM, "--proc", "/proc", "--dev", "/dev",
          "--perms", "1777", "--size", str(1 << 30), "--tmpfs", "/tmp", "--ro-bind", TREE, TREE, "--chdir", TREE]
 ENV = {"PATH": "/usr/sbin:/usr/bin", "PROPTEST_MAX_SHRINK_ITERS": "0", "PROPTEST_RNG_SEED": "1"}
 
@@ -24,12 +24,15 @@ class Test:
 
     def run(self, mutant, limit, mounts=()):
         """Returns "passed", "killed" or "timeout"."""
-        command = [*BWRAP, *mounts, "prlimit", f"--data={2 << 30}", "--core=0", self.program, "--exact", self.name]
-        try:
-            done = subprocess.run(command, env={**ENV, "MUTANT": str(mutant)}, timeout=limit, stdin=subprocess.DEVNULL,
-                                  stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True)
-        except subprocess.TimeoutExpired:
-            return "timeout"
+        # The tests of delivery need a directory that is not in memory.
+        with tempfile.TemporaryDirectory(dir=WORK, ignore_cleanup_errors=True) as disk:
+            command = [*BWRAP, *mounts, "--bind", disk, TREE / "target" / "tmp", "prlimit", f"--data={2 << 30}",
+                       "--core=0", self.program, "--exact", self.name]
+            try:
+                done = subprocess.run(command, env={**ENV, "MUTANT": str(mutant)}, timeout=limit, start_new_session=True,
+                                      stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+            except subprocess.TimeoutExpired:
+                return "timeout"
         if b"running 1 test" not in done.stdout:
             raise RuntimeError(f"{self.name} did not start in the sandbox")
         return "killed" if done.returncode else "passed"

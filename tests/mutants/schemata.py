@@ -15,9 +15,9 @@ ROOT = Path(__file__).resolve().parents[2]
 WORK = ROOT / "target" / "mutants"
 TREE = WORK / "tree"
 MODULES = ["audit", "audit_file", "cluster/apply", "delivery", "key", "keyring", "seal", "store", "wal"]
-FEATURES = "bytes,cluster,oci,serde,tracing"
-PROGRAMS = ["delivery", "exposed_locks", "forged_log", "fork", "keyring_files", "keyring_format", "keyspaces",
-            "put_back_keys", "seal_properties", "thief"]
+FEATURES = "bytes,cluster,oci,serde,swarm,tracing"
+PROGRAMS = ["alloc", "delivery", "exposed_locks", "forged_log", "fork", "keyring_files", "keyring_format", "keyspaces",
+            "put_back_keys", "seal_properties", "swarm", "thief", "vectors", "wipe"]
 
 
 @dataclass
