@@ -9,6 +9,7 @@ use crate::time::Time;
 mod applied;
 mod faults;
 mod long;
+mod reading;
 mod rekey;
 mod restart;
 mod rotate;
