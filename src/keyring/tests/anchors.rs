@@ -117,3 +117,23 @@ fn an_anchor_in_a_file_only_grows_and_says_when_it_is_gone() {
     std::fs::remove_file(&path).unwrap();
     assert!(matches!(anchor.epoch(), Err(WayError::File(Error::Missing(_)))));
 }
+
+#[test]
+fn an_anchor_in_a_file_is_not_rewritten_for_the_epoch_that_it_has() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("anchor");
+    let anchor = FileAnchor::create(&path).unwrap();
+    let file = RealFs.id_of(&path).unwrap();
+    anchor.raise(0).unwrap();
+    assert_eq!(RealFs.id_of(&path).unwrap(), file);
+}
+
+#[test]
+fn a_reader_checks_the_anchor_and_does_not_raise_it() {
+    let (disk, anchor) = (SimFs::new(), Arc::new(Elsewhere::default()));
+    drop(create(&disk, Protector::none()));
+    let opened = Keyring::open_read_only(place(&disk), &me(), LockPolicy::Any).unwrap();
+    let Opened::Unlocked(keyring) = opened else { panic!("locked") };
+    keyring.set_anchor(Arc::<Elsewhere>::clone(&anchor), Duration::from_secs(60)).unwrap();
+    assert_eq!(anchor.epoch().unwrap(), 0);
+}

@@ -234,3 +234,15 @@ fn an_exposed_passphrase_is_enrolled_again_when_it_next_opens() {
         unlock_with(&disk, passphrase).unwrap();
     }
 }
+
+#[test]
+fn a_passphrase_keeps_its_costs_when_it_is_enrolled_again() {
+    let (disk, keyring) = locked();
+    keyring.add_passphrase(&phrase("number one"), cheap()).unwrap();
+    keyring.rotate_dek(Reason::Leaked).unwrap();
+    drop(keyring);
+    let slots = unlock_with(&disk, "number one").unwrap().status().slots;
+    assert_eq!(slots.iter().map(|slot| slot.exposed).collect::<Vec<_>>(), [true, false]);
+    let slots = Keyring::inspect(place(&disk)).unwrap().slots;
+    assert_eq!(slots, [SlotInfo::Unlock, SlotInfo::Passphrase(cheap())]);
+}

@@ -1,0 +1,62 @@
+//! Tests that a broken disk is told apart from a missing file and from a full disk.
+
+use std::io::ErrorKind::{Other, QuotaExceeded, StorageFull};
+
+use super::*;
+
+fn clear() -> SimFs {
+    let disk = SimFs::new();
+    drop(create(&disk, Protector::none()));
+    disk
+}
+
+/// Returns `true` for each operation of `call` whose failure with `kind` it tolerates.
+fn tolerated(kind: std::io::ErrorKind, call: impl Fn(&SimFs) -> Result<Opened>) -> Vec<bool> {
+    let base = clear();
+    let calm = base.after_kill();
+    call(&calm).unwrap();
+    let at = |n| {
+        let disk = base.after_kill();
+        disk.fail_at(n, kind);
+        call(&disk).is_ok()
+    };
+    (0..calm.operations()).map(at).collect()
+}
+
+#[test]
+fn opening_needs_no_space_but_a_directory_that_syncs() {
+    let open = |disk: &SimFs| Keyring::open(place(disk), &me(), LockPolicy::Any);
+    assert!(!tolerated(Other, open).contains(&true));
+    for full in [StorageFull, QuotaExceeded] {
+        // The last operations write, sync and rename a copy, and sync the directory.
+        let tolerated = tolerated(full, open);
+        assert!(tolerated.ends_with(&[true, true, true, false]), "{full}: {tolerated:?}");
+    }
+}
+
+#[test]
+fn a_reader_does_not_continue_without_a_lock_that_failed() {
+    let read = |disk: &SimFs| Keyring::open_read_only(place(disk), &me(), LockPolicy::Any);
+    assert!(!tolerated(Other, read).contains(&true));
+}
+
+#[test]
+fn no_fault_lets_a_new_key_file_replace_an_existing_one() {
+    let base = clear();
+    for n in 0..12 {
+        let disk = base.after_kill();
+        disk.fail_at(n, Other);
+        assert!(Keyring::create(place(&disk), &me(), Protector::none(), &[]).is_err(), "{n}");
+        assert_eq!(bytes(&disk), bytes(&base), "{n}");
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn an_anchor_that_cannot_be_opened_is_not_created_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("anchor");
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    let created = FileAnchor::create(&path);
+    assert!(matches!(created, Err(Error::Io { op: "open", .. })), "{created:?}");
+}
