@@ -159,4 +159,15 @@ mod tests {
         assert_eq!(refused(&format!("SWMKEY-1-{body}\r")), KeyTextFault::Alphabet);
         assert_eq!(refused(&format!("SWMKEY-1-{}é", &body[2..])), KeyTextFault::Alphabet);
     }
+
+    #[test]
+    fn plus_and_slash_are_in_the_alphabet() {
+        assert_eq!(refused("SWMKEY-1-A+/"), KeyTextFault::Length);
+    }
+
+    #[test]
+    fn keys_that_differ_in_one_bit_are_not_equal() {
+        let key = |last: u8| UnlockKey::from_key(SecretKey::init(|bytes| bytes[31] = last));
+        assert!(key(0).ct_eq(&key(0)) && !key(0).ct_eq(&key(1)));
+    }
 }

@@ -162,3 +162,14 @@ fn a_recovery_key_stays_when_the_unlock_key_changes() {
         assert!(LockRecord::decode(&wrong).is_err());
     }
 }
+
+#[test]
+fn a_record_that_is_off_ends_in_a_hash_and_has_no_recovery_key() {
+    let hashed = |above: &[u8]| [above, &crate::crypto::sha256::digest(&[above])].concat();
+    let above = [&[1][..], &5_u64.to_le_bytes(), &[0; 8], &[0, 0]].concat();
+    assert_eq!(LockRecord::off(5).encode().expose(), hashed(&above));
+    let mut with_card = crate::secret::SecretBytes::from(above.as_slice());
+    Card::of_recovery_key(key(7).secret()).put(&mut with_card);
+    let decoded = LockRecord::decode(&hashed(with_card.expose()));
+    assert!(matches!(decoded, Err(Error::Corrupted { .. })), "{decoded:?}");
+}

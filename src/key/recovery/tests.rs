@@ -96,3 +96,24 @@ fn a_card_is_read_again_and_is_no_other_keys() {
         assert!(RecoveryCard::from_bytes(&other).is_err(), "{at}");
     }
 }
+
+#[test]
+fn a_share_has_a_threshold_from_two_and_a_number_from_one() {
+    let read = |threshold: u8, number: u8| {
+        let bytes = [&[threshold, number][..], &[7; 48]].concat();
+        RecoveryShare::from_text(&text::write("NSSHARE-1", &bytes))
+    };
+    for (threshold, number) in [(2, 1), (3, 255)] {
+        let share = read(threshold, number).unwrap();
+        assert_eq!((share.threshold(), share.number()), (threshold, number));
+    }
+    for (threshold, number) in [(0, 1), (1, 1), (2, 0)] {
+        assert_eq!(fault(read(threshold, number)), RecoveryFault::Misread);
+    }
+}
+
+#[test]
+fn a_dash_from_a_word_processor_is_a_wrong_digit_and_not_a_wrong_length() {
+    let text = key(0xab).to_text().replacen("ab-ab", "ab\u{2013}ab", 1);
+    assert_eq!(fault(RecoveryKey::from_text(&text)), RecoveryFault::Digit);
+}

@@ -69,3 +69,11 @@ fn a_replaced_slot_brings_a_new_dek_only_on_request() {
     assert_eq!(rekeyed.effects, [Effect::NewDek(id(3))]);
     assert_eq!(running(&rekeyed.next), [Reason::Age, Reason::UnlockKeyChanged]);
 }
+
+#[test]
+fn a_dek_is_newly_exposed_only_once() {
+    let locked = first(Mode::Locked);
+    let leaked = step(&locked, KeyEvent::Rotate(Reason::Leaked), 2).next;
+    let later = step(&leaked, KeyEvent::Attached("tls"), 3).next;
+    assert!(leaked.exposes_since(&locked) && !later.exposes_since(&leaked));
+}
