@@ -8,6 +8,7 @@ use crate::key::{Identity, UnlockKey};
 use crate::keyring::{Keyring, Location, Protector, Sweep};
 
 mod batches;
+mod bounds;
 mod cells;
 mod flips;
 mod golden;
@@ -18,6 +19,7 @@ mod records;
 mod stack;
 mod streams;
 mod sweeps;
+mod texts;
 mod threads;
 
 use independent::Node;

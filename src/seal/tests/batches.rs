@@ -240,3 +240,47 @@ fn the_first_record_that_does_not_open_is_told() {
     let mut records = whole;
     assert_eq!(log.open_batch(elsewhere, &mut borrowed(&mut records)).unwrap_err().0, 0);
 }
+
+#[test]
+fn a_batch_counts_its_records_and_returns_its_buffer_empty() {
+    let log = raft(&keyring()).log();
+    let mut batch =
+        log.batch(LogId::START).with_buffer(crate::secret::SecretBytes::with_capacity(4096));
+    assert_eq!((batch.len(), batch.is_empty()), (0, true));
+    for index in 1..=2 {
+        batch.push(entry(index, 1), |out| out.extend_from_slice(b"entry")).unwrap();
+    }
+    assert_eq!((batch.len(), batch.is_empty()), (2, false));
+    let buffer = batch.seal().unwrap().durable();
+    assert!(buffer.is_empty() && buffer.capacity() >= 4096);
+}
+
+#[test]
+#[cfg(feature = "bytes")]
+fn an_encoder_writes_a_plaintext_through_buf_mut() {
+    use bytes::BufMut;
+
+    let log = raft(&keyring()).log();
+    let mut batch = log.batch(LogId::START);
+    let write = |out: &mut Plaintext<'_>| {
+        // Encoders such as prost ask first.
+        assert!(out.remaining_mut() >= MAX_PLAINTEXT);
+        out.put_slice(b"entry");
+        out.put_bytes(b'!', 2);
+    };
+    batch.push(entry(1, 1), write).unwrap();
+    let mut record = batch.seal().unwrap().bytes().to_vec();
+    assert_eq!(log.open_in_place(entry(1, 1), Era::NONE, &mut record).unwrap(), b"entry!!");
+}
+
+#[test]
+fn opening_in_bulk_reports_progress_after_each_long_record() {
+    let log = raft(&keyring()).log();
+    let mut stored = [1, 2].map(|n| sealed(&log, entry(n, 1), n - 1, &vec![7; 256 << 10]));
+    let mut records: Vec<_> =
+        (1..).zip(&mut stored).map(|(n, record)| (entry(n, 1), &mut record[..])).collect();
+    let mut told = Vec::new();
+    let threads = core::num::NonZeroUsize::MIN;
+    log.open_bulk(LogId::START, &mut records, threads, |open| told.push(open)).unwrap();
+    assert_eq!(told, [1, 2]);
+}

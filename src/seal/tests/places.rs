@@ -130,3 +130,9 @@ fn one_format_does_not_open_as_another() {
     // What Docker Swarm stores begins with a protobuf tag.
     assert!(matches!(refused(&log, entry(1, 1), 0, &[0x0a; 64]), Error::Corrupted { .. }));
 }
+
+#[test]
+fn the_era_of_a_leader_is_the_documented_hash() {
+    // The first 8 bytes of `printf leaderm1 | sha256sum`.
+    assert_eq!(Era::of_leader(b"m1").get().to_le_bytes(), 0xf58d_ceab_fddd_6330_u64.to_be_bytes());
+}
