@@ -20,6 +20,7 @@ mod encoding;
 mod events;
 mod keys;
 mod limits;
+mod locks;
 mod maintenance;
 mod model;
 #[cfg(all(feature = "delivery", target_os = "linux"))]

@@ -141,3 +141,16 @@ fn a_stricter_policy_takes_a_secret_away_and_a_milder_one_gives_it_back() {
     assert_eq!(outcome.to_notify, [node("w1")]);
     assert!(bench.sent("w2", None).0.is_empty());
 }
+
+#[test]
+fn a_task_that_waits_on_a_node_is_checked_when_it_starts_and_may_always_end() {
+    let mut bench = Bench::new();
+    bench.add_secret("s1");
+    bench.add_service("v1", &[reference("s1", "a")]);
+    bench.add_node("w1", Labels::new());
+    bench.ok(new_task("t1", "v1", Some("w1"), TaskState::Pending));
+    set(&mut bench, "s1", selector(&[], &[("zone", Some("pci"))]));
+    let start = Request::UpdateTask { task: task("t1"), node: None, state: TaskState::Assigned };
+    assert!(matches!(bench.refused(start), Refusal::Denied { .. }));
+    bench.end("t1", TaskState::Failed);
+}

@@ -1,0 +1,93 @@
+//! Tests of how a new lock record is reported, and of which keys it leaves exposed.
+
+use super::*;
+use crate::key::RecoveryKey;
+
+type Next = fn(&LockRecord) -> Result<LockRecord>;
+
+const NEW_KEY: Next = |record| record.with_key(&UnlockKey::generate()?);
+const PENDING: Next = |record| record.with_pending(&UnlockKey::generate()?);
+const RECOVERY: Next = |record| record.with_recovery(&RecoveryKey::generate()?.card());
+const SAME: Next = LockRecord::renewed;
+const CONFIRM: Next = LockRecord::confirm;
+const LEAK: Next = |record| Ok(record.renewed()?.with_leak());
+
+fn report(bench: &mut Bench, locked: bool) {
+    let report = KeyReport { kek_version: 100, locked, ..KeyReport::default() };
+    bench.ok(Request::ReportKeys { node: node("m1"), report });
+}
+
+/// Sets a record, and returns the detail of its audit event.
+fn set(bench: &mut Bench, record: LockRecord) -> String {
+    let outcome = bench.ok(Request::SetLock { record: Arc::new(record), rotation: false });
+    outcome.events[0].detail.clone().unwrap()
+}
+
+fn change(bench: &mut Bench, next: Next) -> String {
+    let record = next(bench.cluster.lock_record().unwrap()).unwrap();
+    set(bench, record)
+}
+
+/// Returns a cluster whose only manager was locked before the first record came.
+fn locked() -> Bench {
+    let mut bench = Bench::new();
+    bench.add_node("m1", Labels::new());
+    report(&mut bench, true);
+    set(&mut bench, LockRecord::locked(1, &UnlockKey::generate().unwrap()));
+    bench
+}
+
+#[test]
+fn a_record_may_be_as_far_ahead_as_a_key_file_follows() {
+    set(&mut locked(), LockRecord::off(1 + crate::keyring::MAX_STEP));
+}
+
+#[test]
+fn the_audit_event_names_the_recovery_key_if_nothing_else_changed() {
+    let steps: [(Next, &str); 11] = [
+        (SAME, "locked"),
+        (RECOVERY, "recovery key"),
+        (SAME, "locked"),
+        (RECOVERY, "recovery key"),
+        (LockRecord::without_recovery, "recovery key"),
+        (|record| RECOVERY(&NEW_KEY(record)?), "locked"),
+        (|record| RECOVERY(&PENDING(record)?), "pending"),
+        (RECOVERY, "recovery key"),
+        (SAME, "pending"),
+        (LockRecord::turned_off, "off"),
+        (SAME, "off"),
+    ];
+    let mut bench = locked();
+    for (at, (next, detail)) in steps.into_iter().enumerate() {
+        assert_eq!(change(&mut bench, next), detail, "step {at}");
+    }
+}
+
+#[test]
+fn a_key_is_exposed_by_a_leak_or_by_arriving_in_an_exposed_log() {
+    // Each step comes with whether the manager is locked by then. The results say whether the
+    // unlock key and the payload key are to be replaced.
+    type Case<'a> = (&'a [(Next, bool)], [bool; 2]);
+    let cases: [Case<'_>; 10] = [
+        (&[], [false, false]),
+        (&[(NEW_KEY, true)], [false, false]),
+        (&[(NEW_KEY, false)], [true, false]),
+        (&[(NEW_KEY, false), (SAME, true)], [true, false]),
+        (&[(NEW_KEY, false), (NEW_KEY, true)], [false, false]),
+        (&[(SAME, false)], [false, false]),
+        (&[(LEAK, true)], [true, true]),
+        (&[(PENDING, true), (SAME, false), (CONFIRM, false)], [false, false]),
+        (&[(PENDING, false), (SAME, true), (CONFIRM, true)], [true, false]),
+        (&[(PENDING, true), (LEAK, true), (CONFIRM, true)], [true, true]),
+    ];
+    for (at, (steps, due)) in cases.into_iter().enumerate() {
+        let mut bench = locked();
+        for (next, locked) in steps {
+            report(&mut bench, *locked);
+            change(&mut bench, *next);
+        }
+        report(&mut bench, true);
+        let unlock_key = bench.cluster.unlock_key_task() == Some(UnlockKeyTask::Change);
+        assert_eq!([unlock_key, bench.cluster.payload_key_is_due()], due, "case {at}");
+    }
+}
