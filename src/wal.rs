@@ -33,6 +33,8 @@ mod frames;
 mod name;
 pub(crate) mod proto;
 mod segment;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use append::{Appender, RESERVE, Unwritten, Use};
 #[cfg(feature = "swarm")]

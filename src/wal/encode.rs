@@ -156,4 +156,17 @@ mod tests {
         message.raw(b"ab");
         assert_eq!(message.into_public(), b"\x0a\x02ab");
     }
+
+    #[test]
+    fn the_size_of_a_field_is_known_before_it_is_written() {
+        let values =
+            [Value::Varint(300), Value::Fixed64(1), Value::Bytes(b"abc"), Value::Fixed32(1)];
+        for field in [1, 15, 16, 2047, 2048] {
+            for value in values {
+                let mut message = Message::new();
+                message.value(field, value);
+                assert_eq!(value_len(field, value, 3), message.len(), "{field}: {value:?}");
+            }
+        }
+    }
 }

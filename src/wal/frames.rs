@@ -250,4 +250,19 @@ mod tests {
         }
         frames.put_around(RecordType::Own(16), &[1], HEAD + 1..HEAD + 2).unwrap();
     }
+
+    #[test]
+    fn no_record_is_written_that_a_reader_would_refuse() {
+        let longest = usize::try_from(MAX_RECORD).unwrap() - (HEAD - WORD_LEN);
+        head_of(RecordType::Own(16), 0, longest).unwrap();
+        let refused = head_of(RecordType::Own(16), 0, longest + 1);
+        assert!(matches!(refused, Err(Error::Misuse(Misuse::TooLarge { .. }))));
+    }
+
+    #[test]
+    fn the_buffer_that_is_handed_back_holds_the_frames() {
+        let mut frames = Frames::new(0);
+        frames.put_crc().unwrap();
+        assert_eq!(frames.into_bytes(), [4, 0, 0, 0, 0, 0, 0, 0x84, 8, 4, 16, 0, 0, 0, 0, 0]);
+    }
 }

@@ -7,6 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 
+mod verdicts;
+
 /// A file in memory that counts the bytes that are read.
 #[derive(Debug)]
 struct Bytes(Vec<u8>, AtomicU64);
