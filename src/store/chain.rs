@@ -117,3 +117,34 @@ impl fmt::Debug for Heads {
         f.write_str("Heads(..)")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::format::record_head;
+    use super::*;
+    use crate::seal::{Era, LogId};
+
+    /// The heads are buffered, so every mix of long and short ones must reach the hash.
+    #[test]
+    fn the_chain_covers_the_head_of_every_entry() {
+        for per_era in [1, 2, 7, 100] {
+            let mut heads = Heads::new(9);
+            let mut expected = [&b"nodeseal/v1/segment"[..], &9_u64.to_le_bytes()].concat();
+            let mut prev = Era::NONE;
+            for n in 0..60_u8 {
+                let era = Era::term(u64::from(n / per_era) + 1);
+                let ids = record_head(LogId::new(u64::from(n) + 1, era), prev);
+                heads.entry(&ids, &[n; RECORD_OVERHEAD + 5]);
+                if era == prev {
+                    expected.push(0);
+                } else {
+                    expected.push(16);
+                    expected.extend(ids);
+                }
+                expected.extend([n; 16]);
+                assert_eq!(heads.chain()[..], Sha256::digest(&expected)[..], "{per_era}: {n}");
+                prev = era;
+            }
+        }
+    }
+}

@@ -325,6 +325,8 @@ mod tests {
 
     use super::*;
 
+    mod bookkeeping;
+
     fn slot(era: u64) -> FrameRef {
         FrameRef { era, segment: 0, place: 0, len: 8 }
     }

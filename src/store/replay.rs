@@ -412,6 +412,8 @@ impl Found {
 mod tests {
     use super::*;
 
+    mod histories;
+
     /// Otherwise a record that names a far index would make it allocate for all that might be
     /// between.
     #[test]
