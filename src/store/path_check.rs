@@ -79,3 +79,6 @@ fn look_up(fs: &dyn Fs, file: FileId, path: &Path) -> Result<()> {
         _ => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,166 @@
+//! A full disk leaves the store usable, and other failures are not mistaken for one.
+
+use super::faulty::{BROKEN, FULL, Faulty, io_kind, size};
+use super::gate::returns;
+use super::*;
+use crate::fs::Loss;
+use crate::wal::RESERVE;
+
+const NEXT: &str = "/raft/store.next.tmp";
+
+/// Returns a store whose next change needs a new segment.
+fn with_full_segment() -> (Faulty, Keyring, Store) {
+    let (fs, keyring, store) = Faulty::fresh();
+    store.apply(entries(1..=12, 1)).unwrap();
+    assert!(store.inner.writer().out.end() >= SEGMENT);
+    (fs, keyring, store)
+}
+
+#[test]
+fn the_reserve_is_for_votes_and_not_for_entries() {
+    for (fs, _keyring, store) in [Faulty::fresh(), with_full_segment()] {
+        let next = store.state().last.index + 1;
+        fs.fill_up();
+        assert_eq!(io_kind(store.apply(entries(next..=next, 1))), Some(FULL));
+        store.apply(change(|c| c.vote(b"vote"))).unwrap();
+        let (_keyring, store) = reopen(&fs.disk.after_power_cut(Loss::Dropped, 0)).unwrap();
+        assert_eq!((store.state().vote, store.state().last.index), (b"vote".to_vec(), next - 1));
+    }
+}
+
+#[test]
+fn the_prepared_segment_gives_its_space_to_entries() {
+    let (fs, _keyring, store) = Faulty::fresh();
+    store.inner.next.as_ref().unwrap().prepare().unwrap();
+    fs.fill_up();
+    store.apply(entries(1..=2, 1)).unwrap();
+    assert_eq!(fs.disk.read_file(Path::new(NEXT)), None);
+}
+
+#[test]
+fn a_write_is_not_repeated_if_no_space_was_freed() {
+    let (fs, _keyring, store) = Faulty::fresh();
+    fs.fail("write", ".wal", 0, FULL);
+    assert_eq!(io_kind(store.apply(entries(1..=2, 1))), Some(FULL));
+    store.apply(entries(1..=2, 1)).unwrap();
+}
+
+#[test]
+fn a_roll_that_fails_poisons_the_store_only_if_the_name_is_in_doubt() {
+    for (op, end, kind, usable) in [
+        ("create", ".tmp", FULL, true),
+        ("write", ".tmp", FULL, true),
+        ("rename", ".wal", FULL, true),
+        ("rename", ".wal", BROKEN, false),
+    ] {
+        let (fs, _keyring, store) = with_full_segment();
+        let paths = fs.disk.paths();
+        fs.fail(op, end, 0, kind);
+        assert_eq!(io_kind(store.apply(entries(13..=13, 1))), Some(kind), "{op}");
+        assert!(!usable || fs.disk.paths() == paths, "{op}");
+        assert_eq!(store.apply(entries(13..=13, 1)).is_ok(), usable, "{op} {kind}");
+    }
+}
+
+#[test]
+fn a_vote_stays_in_a_full_segment_only_for_lack_of_space() {
+    let (fs, _keyring, store) = with_full_segment();
+    fs.fail("create", ".tmp", 0, BROKEN);
+    assert_eq!(io_kind(store.apply(change(|c| c.vote(b"vote")))), Some(BROKEN));
+}
+
+/// `StorageFull` would tell the caller that the store is still usable.
+#[test]
+fn a_failed_sync_is_never_reported_as_a_full_disk() {
+    let denied = io::ErrorKind::PermissionDenied;
+    for (kind, reported) in [(FULL, io::ErrorKind::Other), (denied, denied)] {
+        let (fs, _keyring, store) = Faulty::fresh();
+        fs.fail("sync", ".wal", 0, kind);
+        assert_eq!(io_kind(store.apply(entries(1..=1, 1))), Some(reported));
+        assert!(matches!(store.apply(Change::new()), Err(Error::Poisoned)));
+    }
+}
+
+#[test]
+fn a_purge_succeeds_without_space_to_unlist_its_segments() {
+    for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
+        let (fs, _keyring, store) = with_full_segment();
+        store.apply(entries(13..=13, 1)).unwrap();
+        let pending = store.write(change(|c| c.committed(id(12, 1)).purge(id(12, 1)))).unwrap();
+        fs.fail("write", ".wal", 0, kind);
+        assert_eq!(io_kind(pending.wait()), error);
+        assert_eq!(segments(&fs.disk).len(), 2);
+    }
+}
+
+#[test]
+fn a_segment_is_resealed_without_space_to_unlist_the_old_file() {
+    for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
+        let (fs, keyring, store) = with_full_segment();
+        keyring.rotate_dek(Reason::Requested).unwrap();
+        fs.fail_once_replaced(&segments(&fs.disk)[0], "write", kind);
+        let mut rotation = store.rotation();
+        assert_eq!(io_kind((0..20).try_for_each(|_| rotation.step().map(drop))), error);
+    }
+}
+
+#[test]
+fn the_space_set_aside_for_a_segment_holds_its_head_and_twice_the_reserve() {
+    for names in [0, 4000] {
+        let (fs, _keyring, store) = Faulty::fresh();
+        let mut change = Change::new();
+        for n in 0..names {
+            change.put_meta(&format!("{n:05}"), &[7; 20]);
+        }
+        store.apply(change).unwrap();
+        let inner = &store.inner;
+        inner.make_room_for_next(&inner.writer()).unwrap();
+        let set_aside = size(&fs.disk, Path::new(NEXT));
+        fs.fill_up();
+        inner.roll(&mut inner.synced(), &mut inner.writer()).unwrap();
+        let left = set_aside - inner.writer().out.end();
+        assert!((2 * RESERVE..4 * RESERVE).contains(&left), "{names}: {left}");
+    }
+}
+
+#[test]
+fn a_segment_is_prepared_again_after_there_was_no_space_for_one() {
+    let fs = Faulty::new(&SimFs::new());
+    let store =
+        Store::create(fs.place(), &new_keyring(&fs.disk), Options::new(NAME).segment_size(SEGMENT))
+            .unwrap();
+    fs.fail("create", NEXT, 0, FULL);
+    returns("the wait for the file", move || {
+        while store.inner.take_next().is_none() {
+            store.inner.want_next();
+            std::thread::yield_now();
+        }
+    });
+}
+
+#[test]
+fn opening_needs_no_space_to_take_a_fence_out_of_the_key_file() {
+    let (base, _keyring, store) = fresh();
+    store.apply(entries(1..=2, 1)).unwrap();
+    // Only an interrupted declaration leaves the fence in the key file.
+    let fenced = (0..200).find_map(|n| {
+        let disk = base.after_kill();
+        let (keyring, _store) = reopen(&disk).unwrap();
+        disk.cut_at(n);
+        let _ = keyring.rotate_dek(Reason::Leaked);
+        let disk = disk.after_kill();
+        let keyspace = open_keyring(&disk).unwrap().keyspace_to_read(NAME).unwrap();
+        keyspace.fence().map(|_| disk.after_kill())
+    });
+    let fenced = fenced.unwrap();
+    for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
+        let fs = Faulty::new(&fenced.after_kill());
+        let keys = Location::on(Arc::new(fs.clone()), "/keys");
+        let Ok(Opened::Locked(locked)) = Keyring::open(keys, &me("m1"), LockPolicy::Locked) else {
+            panic!("not locked")
+        };
+        let keyring = locked.unlock(&unlock_key()).unwrap();
+        fs.rule(move |op, path| (op == "create" && path.starts_with("/keys")).then_some(kind));
+        assert_eq!(io_kind(Store::open(fs.place(), &keyring, options())), error);
+    }
+}

@@ -1,0 +1,157 @@
+//! Opening makes the segments durable, with and without space for a copy.
+
+use super::faulty::{BROKEN, FULL, Faulty, io_kind};
+use super::rescue::{accepting, overwrite};
+use super::*;
+use crate::fs::{Loss, with_suffix};
+
+/// Returns `disk` after a kill, with no space for a copy. `op` fails on paths that end with `end`.
+fn cramped(disk: &SimFs, fails: Option<(&'static str, &'static str, io::ErrorKind)>) -> Faulty {
+    let fs = Faulty::new(&disk.after_kill());
+    fs.rule(move |now, path| {
+        let copies = now == "create" && path.ends_with("store.settle.tmp");
+        let fails = fails.filter(|(op, end, _)| now == *op && path.ends_with(end));
+        copies.then_some(FULL).or(fails.map(|(_, _, kind)| kind))
+    });
+    fs
+}
+
+/// Returns a disk whose log has two entries and a corrupted third, its segment, and the valid length.
+fn torn(acknowledged: bool) -> (SimFs, PathBuf, usize) {
+    let (disk, _keyring, store) = fresh();
+    store.apply(entries(1..=2, 1)).unwrap();
+    let valid = store.inner.writer().out.end();
+    let pending = store.write(entries(3..=3, 1)).unwrap();
+    if acknowledged {
+        pending.wait().unwrap();
+    }
+    let (path, end) = (segments(&disk).pop().unwrap(), store.inner.writer().out.end());
+    let disk = disk.after_kill();
+    overwrite(&disk, &path, end - 60, end - 59);
+    (disk, path, usize::try_from(valid).unwrap())
+}
+
+#[test]
+fn what_a_failed_sync_left_is_durable_once_it_is_opened_without_space() {
+    let (disk, _keyring, store) = fresh();
+    let pending = store.write(entries(1..=3, 1)).unwrap();
+    disk.fail_at(0, BROKEN);
+    pending.wait().unwrap_err();
+    let fs = cramped(&disk, None);
+    assert_eq!(all(&fs.open(options()).unwrap()).unwrap(), ids(1..=3, 1));
+    let (_keyring, store) = reopen(&fs.disk.after_power_cut(Loss::Dropped, 0)).unwrap();
+    assert_eq!(all(&store).unwrap(), ids(1..=3, 1));
+}
+
+#[test]
+fn without_space_a_torn_write_is_zeroed_in_place() {
+    let (disk, path, valid) = torn(false);
+    let mut expected = disk.read_file(&path).unwrap();
+    expected[valid..].fill(0);
+    let fs = cramped(&disk, None);
+    assert_eq!(all(&fs.open(options()).unwrap()).unwrap(), ids(1..=2, 1));
+    assert!(fs.disk.read_file(&path).unwrap() == expected);
+    assert_eq!(fs.disk.paths(), disk.paths());
+}
+
+#[test]
+fn a_torn_write_that_was_never_acknowledged_is_not_kept() {
+    let (disk, path, valid) = torn(false);
+    let (paths, bytes) = (disk.paths(), disk.read_file(&path).unwrap());
+    reopen(&disk).unwrap();
+    assert!(disk.read_file(&path).unwrap() == bytes[..valid]);
+    assert_eq!(disk.paths(), paths);
+}
+
+#[test]
+fn settling_in_place_tolerates_a_full_disk_and_no_other_error() {
+    let (disk, _keyring, store) = fresh();
+    store.apply(entries(1..=2, 1)).unwrap();
+    for (op, end) in [("write", ".wal"), ("rename", ".wal.settle")] {
+        for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
+            let opened = cramped(&disk, Some((op, end, kind))).open(options());
+            assert_eq!(io_kind(opened), error, "{op}");
+        }
+    }
+}
+
+#[test]
+fn a_segment_under_its_interim_name_gets_its_own_again() {
+    let (disk, _keyring, store) = fresh();
+    (1..=12).for_each(|n| store.apply(entries(n..=n, 1)).unwrap());
+    let (disk, paths, last) = (disk.after_kill(), disk.paths(), segments(&disk).pop().unwrap());
+    disk.rename(&last, &with_suffix(&last, ".settle")).unwrap();
+    for fs in [cramped(&disk, None), Faulty::new(&disk)] {
+        assert_eq!(all(&fs.open(options()).unwrap()).unwrap(), ids(1..=12, 1));
+        assert_eq!(fs.disk.paths(), paths);
+    }
+}
+
+#[test]
+fn a_segment_of_more_than_1_mib_is_copied_and_hashed_up_to_its_end() {
+    use sha2::{Digest, Sha256};
+    let (disk, _keyring, store) = fresh();
+    let mut change = Change::new();
+    change.push(id(1, 1), |out| out.extend_from_slice(&vec![7; 1 << 20])).unwrap();
+    store.apply(change).unwrap();
+    let (path, end) = (segments(&disk).pop().unwrap(), store.inner.writer().out.end());
+    let valid = &disk.read_file(&path).unwrap()[..usize::try_from(end).unwrap()];
+    let hash = file_hash::hash_file(&disk, &path, Some(end)).unwrap();
+    assert_eq!(hash[..], Sha256::digest(valid)[..]);
+    let disk = disk.after_kill();
+    reopen(&disk).unwrap();
+    assert!(disk.read_file(&path).unwrap() == valid);
+}
+
+#[test]
+fn a_broken_segment_is_kept_again_only_if_it_differs() {
+    let (disk, path, _) = torn(true);
+    let mut bytes = disk.read_file(&path).unwrap();
+    bytes.resize((1 << 20) + 8, 0);
+    disk.write_file(&path, &bytes).unwrap();
+    for last in [0, 1] {
+        let (disk, mut earlier) = (disk.after_kill(), bytes.clone());
+        *earlier.last_mut().unwrap() = last;
+        disk.write_file(&with_suffix(&path, ".broken"), &earlier).unwrap();
+        accepting(&disk, &[Accept::HighWater]).unwrap();
+        assert!(disk.read_file(&with_suffix(&path, ".broken")).unwrap() == earlier);
+        let second = disk.read_file(&with_suffix(&path, ".broken.1"));
+        assert!(second.as_ref() == (last == 1).then_some(&bytes), "{last}");
+    }
+}
+
+#[test]
+fn an_earlier_broken_segment_that_cannot_be_read_is_not_replaced() {
+    let (disk, path, _) = torn(true);
+    let kept = with_suffix(&path, ".broken");
+    disk.write_file(&kept, b"earlier").unwrap();
+    let fs = Faulty::new(&disk);
+    fs.fail("open", ".broken", 0, BROKEN);
+    assert_eq!(io_kind(fs.open(options().accept(Accept::HighWater))), Some(BROKEN));
+    assert_eq!(disk.read_file(&kept).unwrap(), b"earlier");
+}
+
+/// A power cut could bring back the file that the rotation replaced.
+#[test]
+fn a_segment_whose_replacement_may_not_be_durable_is_copied() {
+    let (fs, keyring, store) = Faulty::fresh();
+    (1..=20).for_each(|n| store.apply(entries(n..=n, 1)).unwrap());
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    fs.fail_once_replaced(&segments(&fs.disk)[0], "sync_dir", BROKEN);
+    let mut rotation = store.rotation();
+    assert!((0..10).any(|_| rotation.step().is_err()));
+    let paths = segments(&fs.disk);
+
+    let disk = fs.disk.after_kill();
+    let files = || paths.iter().map(|path| disk.id_of(path).unwrap()).collect::<Vec<_>>();
+    let before = files();
+    reopen(&disk).unwrap();
+    let copied: Vec<_> = (0..paths.len()).filter(|n| files()[*n] != before[*n]).collect();
+    assert_eq!(copied, [0, paths.len() - 1]);
+
+    for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
+        let fs = Faulty::new(&fs.disk.after_kill());
+        fs.fail("create", "store.settle.tmp", 0, kind);
+        assert_eq!(io_kind(fs.open(options())), error);
+    }
+}
