@@ -146,4 +146,12 @@ mod tests {
             assert_eq!(Mount::parse(short.as_bytes()), None, "{short:?}");
         }
     }
+
+    #[test]
+    fn swap_is_in_use_if_the_kernel_counts_any() {
+        let memory = fs::read_to_string("/proc/meminfo").unwrap();
+        let total = memory.lines().find_map(|line| line.strip_prefix("SwapTotal:"));
+        let any = total.is_some_and(|total| total.trim() != "0 kB");
+        assert_eq!(swap_in_use(), fs::exists("/proc/swaps").unwrap().then_some(any));
+    }
 }

@@ -399,4 +399,24 @@ mod tests {
         assert!(set.finish_pending().is_err());
         assert!(!dir.path().join("cert").exists());
     }
+
+    #[test]
+    fn a_list_of_grants_that_is_too_long_to_read_back_is_not_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let set = Set::new(tree::open_dir(fs::CWD, dir.path()).unwrap(), dir.path(), false);
+        let target = Target::new(&"t".repeat(255)).unwrap();
+        let grant = Grant::new(SecretId::new("s").unwrap(), 1, target);
+        let item = |_| Item { grant: &grant, content: Some(b""), is_there: false };
+        let refused = set.put(&(0..MAX_GRANTS / 255).map(item).collect::<Vec<_>>());
+        assert!(matches!(refused, Err(Error::Misuse(crate::Misuse::TooLarge { .. }))));
+        assert!(tree::names(set.root()).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_wipe_that_leaves_something_behind_fails() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("d/".repeat(65))).unwrap();
+        let set = Set::new(tree::open_dir(fs::CWD, dir.path()).unwrap(), dir.path(), false);
+        assert!(matches!(set.wipe(), Err(Error::Io { op: "wipe", .. })));
+    }
 }

@@ -311,3 +311,6 @@ fn own_path(file: &OwnedFd) -> String {
 fn is_file(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile
 }
+
+#[cfg(test)]
+mod tests;

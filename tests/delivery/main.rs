@@ -15,4 +15,5 @@ mod races;
 mod runtimes;
 mod sets;
 mod support;
+mod updates;
 mod withdrawal;
