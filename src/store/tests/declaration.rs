@@ -4,7 +4,7 @@ use super::super::format::META;
 use super::attacks::{forge, frames_of, last_segment, of_kind};
 use super::fence::{leaked, opens, replace_first, store};
 use super::gate::Gate;
-use super::opens::{failing, has_extension, watched};
+use super::open_files::{failing, has_extension, watched};
 use super::*;
 use crate::seal::tests::independent::Node;
 

@@ -1,4 +1,5 @@
 //! Tests of when the store opens its files, and of what it does if one does not open.
+#![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
 use std::ffi::OsString;
 use std::sync::{OnceLock, Weak};
