@@ -137,6 +137,8 @@ impl Inner {
             .checked_add(1)
             .ok_or(Misuse::OutOfBounds("the store has used up its sequence numbers"))?;
         let mut extra = writer.extra;
+        // Before the metadata is taken out of the change.
+        let use_of_room = change.use_of_room();
         let meta = changed_meta(&writer.meta, &mut change)?;
         if meta.is_some() {
             extra.meta = state.sequence;
@@ -149,7 +151,7 @@ impl Inner {
         }
         let header = snapshot.map(|installed| self.with_hash(installed)).transpose()?;
         let sealed = self.seal(writer, after, &mut change, (state, extra, meta, header), parts)?;
-        self.append(&mut writer.out, &sealed.frames, change.use_of_room())?;
+        self.append(&mut writer.out, &sealed.frames, use_of_room)?;
         if writer.out.end() >= self.segment_size / 2 {
             self.want_next();
         }

@@ -17,11 +17,12 @@ fn with_full_segment() -> (Faulty, Keyring, Store) {
 }
 
 #[test]
-fn the_reserve_is_for_votes_and_not_for_entries() {
+fn the_reserve_is_for_votes_and_not_for_entries_or_metadata() {
     for (fs, _keyring, store) in [Faulty::fresh(), with_full_segment()] {
         let next = store.state().last.index + 1;
         fs.fill_up();
         assert_eq!(io_kind(store.apply(entries(next..=next, 1))), Some(FULL));
+        assert_eq!(io_kind(store.apply(change(|c| c.put_meta("name", b"value")))), Some(FULL));
         store.apply(change(|c| c.vote(b"vote"))).unwrap();
         let (_keyring, store) = reopen(&fs.disk.after_power_cut(Loss::Dropped, 0)).unwrap();
         assert_eq!((store.state().vote, store.state().last.index), (b"vote".to_vec(), next - 1));
