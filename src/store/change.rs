@@ -17,6 +17,8 @@ const MAX_VOTE: usize = 4000;
 /// Largest sum of all metadata, in bytes.
 pub(super) const MAX_META: usize = 1 << 20;
 
+const NOT_IN_LOG: Misuse = Misuse::State("cannot commit an entry that is not in the log");
+
 /// An atomic set of modifications to a [`Store`](super::Store).
 ///
 /// Regardless of the order of the calls, the truncation is applied first, then the entries, then
@@ -158,15 +160,21 @@ impl Change {
     }
 
     /// Splits off the entries that come right after `at`, up to which the change purges.
-    pub(super) fn split_behind(&mut self, at: LogId) -> Option<Self> {
-        let (first, _) = self.entries.first()?;
-        if self.purge != Some(at) || at.index.checked_add(1) != Some(first.index) {
-            return None;
+    pub(super) fn split_behind(&mut self, at: LogId) -> Result<Option<Self>> {
+        let first = self.entries.first().map(|(first, _)| first.index);
+        if self.purge != Some(at)
+            || first.is_none_or(|first| at.index.checked_add(1) != Some(first))
+        {
+            return Ok(None);
         }
         let mut behind = Self::reuse(core::mem::take(&mut self.buffer));
         behind.entries = core::mem::take(&mut self.entries);
         behind.committed = self.committed.take_if(|id| id.index > at.index);
-        Some(behind)
+        // Their own plan comes too late: by then the snapshot has replaced the log.
+        if behind.committed.is_some_and(|id| behind.entries.iter().all(|(entry, _)| *entry != id)) {
+            return Err(NOT_IN_LOG.into());
+        }
+        Ok(Some(behind))
     }
 
     /// Returns the size of the entries in bytes.
@@ -315,7 +323,7 @@ impl Change {
         if let Some(id) = committed
             && id.index > next.committed.index
         {
-            return Err(Misuse::State("cannot commit an entry that is not in the log").into());
+            return Err(NOT_IN_LOG.into());
         }
         if let Some(vote) = &self.vote {
             if vote.len() > MAX_VOTE {

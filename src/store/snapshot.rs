@@ -142,7 +142,7 @@ impl Store {
             let index = inner.index();
             !index.holds(at) && index.purged != at
         };
-        let behind = if replaced { change.split_behind(at) } else { None };
+        let behind = if replaced { change.split_behind(at)? } else { None };
         let installed = Installed { id, at, header: snapshot.header.clone(), copy_of };
         let written = inner.write(change, Some(installed));
         // The log may reference the file even if the write fails.

@@ -45,6 +45,21 @@ fn a_snapshot_is_not_installed_with_entries_that_leave_a_gap() {
 }
 
 #[test]
+fn a_snapshot_is_not_installed_if_its_change_commits_an_unknown_entry() {
+    let (_disk, _keyring, store) = fresh();
+    store.apply(entries(1..=3, 1)).unwrap();
+    let before = store.state();
+    for (committed, is_known) in [(id(8, 1), false), (id(7, 2), false), (id(7, 1), true)] {
+        assert_eq!(store.state(), before);
+        let mut change = entries(6..=7, 1);
+        change.purge(id(5, 1)).committed(committed);
+        let installed = store.install(take_snapshot(&store, id(5, 1), b"state"), change);
+        assert_eq!(installed.is_ok(), is_known, "{committed:?}");
+    }
+    assert_eq!(store.state().committed, id(7, 1));
+}
+
+#[test]
 fn a_snapshot_is_durable_even_if_its_entries_do_not_fit() {
     let (fs, _keyring, store) = Faulty::fresh();
     store.apply(entries(1..=2, 1)).unwrap();
