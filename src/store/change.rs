@@ -270,12 +270,11 @@ impl Change {
                 None => id == next.purged,
             }
         };
-        if let Some(at) = snapshot.filter(|at| at.index > next.committed.index && held(*at, &next))
-        {
+        if let Some(at) = snapshot.filter(|at| is_beyond(*at, next.committed) && held(*at, &next)) {
             // A snapshot covers only committed entries.
             next.committed = at;
         }
-        let committed = self.committed.filter(|id| id.index > next.committed.index);
+        let committed = self.committed.filter(|id| is_beyond(*id, next.committed));
         if let Some(id) = committed.filter(|id| held(*id, &next)) {
             next.committed = id;
         }
@@ -321,7 +320,7 @@ impl Change {
             return Err(Misuse::State("the entries to commit conflict with the snapshot").into());
         }
         if let Some(id) = committed
-            && id.index > next.committed.index
+            && is_beyond(id, next.committed)
         {
             return Err(NOT_IN_LOG.into());
         }
@@ -363,6 +362,11 @@ impl Change {
         next.last = id;
         Ok(())
     }
+}
+
+/// Returns `true` if `id` comes after `known`. Entry 0 comes after [`LogId::START`], although their indexes are equal.
+fn is_beyond(id: LogId, known: LogId) -> bool {
+    id.index > known.index || (known == LogId::START && id != LogId::START)
 }
 
 /// Refuses a gap before the entry `first`. A new log may begin at any index, and everything before

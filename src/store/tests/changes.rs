@@ -108,3 +108,15 @@ fn a_store_keeps_at_most_four_buffers_and_no_large_one() {
     store.apply(large).unwrap();
     assert_eq!(kept(), 0);
 }
+
+#[test]
+fn entry_zero_can_be_committed_and_then_not_truncated() {
+    let (disk, _keyring, store) = fresh();
+    store.apply(entries(0..=1, 1)).unwrap();
+    store.apply(change(|c| c.committed(id(0, 2)))).unwrap_err();
+    store.apply(change(|c| c.committed(id(0, 1)))).unwrap();
+    let (_keyring, store) = reopen(&disk.after_kill()).unwrap();
+    assert_eq!(store.state().committed, id(0, 1));
+    store.apply(change(|c| c.truncate(0))).unwrap_err();
+    store.apply(change(|c| c.truncate(1))).unwrap();
+}
