@@ -153,7 +153,8 @@ impl Rotation {
     /// entry, or 64 KiB of a snapshot, is written even if it exceeds the budget.
     #[must_use]
     pub const fn budget(mut self, bytes: u64) -> Self {
-        self.budget = bytes;
+        // A step must make progress.
+        self.budget = if bytes == 0 { 1 } else { bytes };
         self
     }
 

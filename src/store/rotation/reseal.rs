@@ -171,11 +171,11 @@ impl Reseal {
         announced.map(|sequence| inner.sync(sequence)).transpose()?;
         if let Some(replaced) = self.rename(&inner)? {
             withdraw_old(&inner, &replaced)?;
+            let mut stats = inner.stats.add();
+            stats.segments_resealed += 1;
+            stats.bytes_resealed += self.bytes;
         }
         self.in_flight.drain(..).for_each(InFlight::durable);
-        let mut stats = inner.stats.add();
-        stats.segments_resealed += 1;
-        stats.bytes_resealed += self.bytes;
         Ok(())
     }
 

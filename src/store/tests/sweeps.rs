@@ -68,3 +68,12 @@ fn a_segment_with_a_forged_entry_is_not_replaced_by_a_shorter_one() {
     store.rotation().step().unwrap_err();
     assert!(disk.read_file(&path) == forged);
 }
+
+#[test]
+fn a_rotation_without_a_budget_still_finishes() {
+    let (_disk, keyring, store) = fresh();
+    store.apply(entries(1..=3, 1)).unwrap();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut rotation = store.rotation().budget(0);
+    assert!((0..1000).any(|_| rotation.step().is_ok() && keyring.status().deks.len() == 1));
+}
