@@ -184,7 +184,6 @@ pub(super) fn hold_to_keyspace(file: &dyn File, path: &Path, keyspace: KeyspaceI
     while let Some(SegmentItem::Record(record)) = reader.next()? {
         match record.kind {
             RecordType::Crc => {}
-            _ if record.check != Check::Good => break,
             _ => return hold(record, &reader, keyspace).map_err(|e| e.in_file(path)),
         }
     }
