@@ -35,12 +35,16 @@ struct Net {
     lies: Mutex<Vec<String>>,
     sent: Mutex<Vec<(Peer, Vec<u8>)>>,
     answers: Mutex<Vec<(Vec<u8>, bool)>>,
-    events: Mutex<Vec<Event>>,
+    /// Apart from the rest, because the holders keep it alive.
+    events: Arc<Events>,
 }
 
-impl Sink for Net {
+#[derive(Default)]
+struct Events(Mutex<Vec<Event>>);
+
+impl Sink for Events {
     fn record(&self, event: &Event) -> Result<()> {
-        self.events.lock().unwrap().push(event.clone());
+        self.0.lock().unwrap().push(event.clone());
         Ok(())
     }
 }
@@ -77,7 +81,7 @@ fn key() -> UnlockKey {
 }
 
 impl Net {
-    fn machine(self: &Arc<Self>, name: &'static str) -> Machine {
+    fn machine(&self, name: &'static str) -> Machine {
         let dir = tempfile::tempdir().unwrap();
         let me = Identity::new("prod", name).unwrap();
         let keyring = Keyring::create(dir.path(), &me, Protector::unlock_key(&key()), &[]).unwrap();
@@ -86,8 +90,8 @@ impl Net {
     }
 
     /// The manager answers the others from now on.
-    fn runs(self: &Arc<Self>, name: &str, keyring: &Keyring) {
-        let sink: Arc<dyn Sink> = Arc::<Self>::clone(self);
+    fn runs(&self, name: &str, keyring: &Keyring) {
+        let sink: Arc<dyn Sink> = Arc::<Events>::clone(&self.events);
         let holder = Arc::new(Holder::new(keyring, sink));
         self.holders.lock().unwrap().insert(name.to_owned(), holder);
     }
@@ -189,7 +193,7 @@ fn a_manager_restarts_without_an_operator_as_long_as_enough_others_run() {
             assert!(down != 0 || a.generation() > generation, "after a start");
         }
         let given = |event: &&Event| event.action == Action::ShareGiven;
-        let given = net.events.lock().unwrap().iter().filter(given).count();
+        let given = net.events.0.lock().unwrap().iter().filter(given).count();
         assert!(given >= if opens { usize::from(threshold) } else { 0 });
     }
 }
@@ -200,7 +204,7 @@ fn a_share_is_recorded_with_its_giver_and_its_receiver() {
     let [a, _b] = ["a", "b"].map(|name| net.machine(name));
     net.enroll(&a, &["b"], 1).unwrap();
     drop(net.restart(&a).unwrap());
-    let events = net.events.lock().unwrap();
+    let events = net.events.0.lock().unwrap();
     let given = events.iter().find(|event| event.action == Action::ShareGiven).unwrap();
     assert_eq!((given.by.as_str(), &given.node), ("b", &Some(id("a"))));
 }

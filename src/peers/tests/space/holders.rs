@@ -107,7 +107,7 @@ impl Holders {
         let accepted = if let Sent::Ask(start) = sent {
             self.ask(&keyring, &mut stored, start, message.expose())
         } else {
-            let holder = Holder::new(&keyring, Arc::new(Net::default()));
+            let holder = Holder::new(&keyring, Arc::new(Events::default()));
             let answer = holder.answer(Some(&id("a")), message.expose(), |_| Standing::Manager);
             matches!(Reply::decode(&answer.message).unwrap(), Reply::Done(_))
         };
@@ -136,8 +136,8 @@ impl Holders {
         start: Start,
         message: &[u8],
     ) -> bool {
-        let audit = Arc::new(Net::default());
-        let holder = Holder::new(keyring, Arc::<Net>::clone(&audit));
+        let audit = Arc::new(Events::default());
+        let holder = Holder::new(keyring, Arc::<Events>::clone(&audit));
         let ask = |standing| {
             let answer = holder.answer(None, message, |_| standing);
             matches!(Reply::decode(&answer.message).unwrap(), Reply::Share(_)).then_some(answer)
@@ -153,7 +153,7 @@ impl Holders {
         }
         let Some(answer) = ask(Standing::Manager) else { return false };
         assert!(start.generation >= stored.confirmed, "an older disk gets a share");
-        let counted = (audit.events.lock().unwrap().len(), answer.alarm);
+        let counted = (audit.0.lock().unwrap().len(), answer.alarm);
         assert!(counted == (is_new.into(), is_new && earlier != 0), "{start:?} is miscounted");
         stored.answered.insert(start);
         self.replies.entry((stored.holder, start)).or_insert(answer.message);
