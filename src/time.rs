@@ -73,7 +73,7 @@ impl FromStr for Time {
 
     fn from_str(text: &str) -> Result<Self> {
         let wrong = Misuse::OutOfBounds(
-            "a time must have the form 2026-01-31T12:00:00Z, and not be before 1970",
+            "a time must have the form 2026-01-31T12:00:00Z, and be between 1970 and 2554",
         );
         let (seconds, nanos) = read_rfc3339(text).ok_or_else(|| wrong.clone())?;
         let nanos = u64::try_from(seconds)

@@ -90,6 +90,6 @@ fn after_io(error: &io::Error) -> &'static str {
         Kind::StorageFull | Kind::QuotaExceeded => "free some disk space",
         Kind::ReadOnlyFilesystem => "find out why it is read-only, then mount it for writing",
         Kind::BrokenPipe => "check the program that reads it",
-        _ => "check the path and its file system",
+        _ => "check the file system or device",
     }
 }
