@@ -80,11 +80,13 @@ pub(crate) fn secret<T>(
 pub(crate) fn payload(path: &Path) -> Result<SecretBytes> {
     read(path, MAX_PAYLOAD, "payload (one line)").map_err(|error| match error.kind() {
         // The argument may be the payload itself, so the message does not repeat it.
-        io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename => Failure::Refused(
-            "the payload's file does not exist: pass the path of a file, or `-` for standard \
+        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::InvalidFilename => {
+            Failure::Refused(
+                "the payload's file does not exist: pass the path of a file, or `-` for standard \
              input, but never the payload itself"
-                .to_owned(),
-        ),
+                    .to_owned(),
+            )
+        }
         _ => Failure::io(path)(error),
     })
 }

@@ -46,9 +46,15 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         ((view.cluster, view.lock_record, view.identity), true)
     };
     // After a lost volume and a new `init`, the nightly backup would replace the only copy with an empty store.
-    let earlier = Backup::open(&command.file).ok();
-    if earlier.is_some_and(|earlier| earlier.info().identity.cluster() != identity.cluster()) {
-        return refused("is the backup of another cluster");
+    if let Ok(earlier) = Backup::open(&command.file) {
+        let earlier = earlier.info();
+        if earlier.identity.cluster() != identity.cluster() {
+            return refused("is the backup of another cluster");
+        }
+        let position = (cluster.incarnation().number(), cluster.applied());
+        if (earlier.incarnation.number(), earlier.index) > position {
+            return refused("has later changes than this store");
+        }
     }
     let protector = Protector::lock_record(&lock_record);
     if !lock_record.is_locked() {

@@ -69,7 +69,7 @@ pub(crate) struct Status {
 
 #[derive(clap::Args)]
 pub(crate) struct Backup {
-    /// The file to write. An existing backup of the same cluster is replaced.
+    /// The file to write. An earlier backup of the same cluster is replaced.
     pub(crate) file: PathBuf,
     /// Backs up a store that does not open, up to its first missing or corrupted entry. Never replaces a file.
     #[arg(long)]

@@ -59,10 +59,12 @@ fn a_new_store_does_not_replace_the_backup_of_a_lost_one() {
     let file = lost.dir.path().join("nightly");
     let backup = ["backup", file.to_str().unwrap()];
     lost.ok(&backup);
+    lost.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
     lost.ok(&backup);
     let before = fs::read(&file).unwrap();
     new.ok(&["init"]);
     assert!(new.fails(&backup, "").1.contains("another cluster"));
+    assert!(Data::new().fails(&backup, "").1.contains("later changes"));
     assert_eq!(fs::read(&file).unwrap(), before);
 }
 
