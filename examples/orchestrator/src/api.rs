@@ -29,6 +29,8 @@ pub enum Call<'a> {
     ExpectNew,
     /// Fails unless autolock is on, or off.
     ExpectAutolock(bool),
+    /// Fails unless this node can be removed now, with a new unlock key.
+    ExpectRemovable { node: &'a str },
 
     /// Returns the join token for nodes of this role.
     Token(Role),

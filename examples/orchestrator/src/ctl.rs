@@ -201,9 +201,28 @@ enum Node {
     },
 }
 
+impl What {
+    const fn generates_key(&self) -> bool {
+        matches!(
+            self,
+            Self::Node(Node::Rm { new_unlock_key: true, .. })
+                | Self::Swarm(
+                    Swarm::Init { autolock: true, .. }
+                        | Swarm::Update { autolock: Switch::On }
+                        | Swarm::UnlockKey { what: KeyChange::Rotate | KeyChange::Leaked }
+                )
+        )
+    }
+}
+
 impl Ctl {
     pub(crate) async fn run(self) -> Result<()> {
         let ask = async |what: Call<'_>| print(call(&self.dir, &what).await?);
+        if self.key_to.is_some() && !self.what.generates_key() {
+            return Err("this command generates no key: omit --key-to, or pass --autolock or \
+                --new-unlock-key"
+                .into());
+        }
         match &self.what {
             What::Swarm(what) => self.swarm(what).await,
             What::Secret(Secret::Create { name, input }) => {
@@ -232,7 +251,7 @@ impl Ctl {
                 ask(Call::RemoveNode { node, unlock_key: None }).await
             }
             What::Node(Node::Rm { node, new_unlock_key: true }) => {
-                let key = self.new_key(Call::ExpectAutolock(true)).await?;
+                let key = self.new_key(Call::ExpectRemovable { node }).await?;
                 ask(Call::RemoveNode { node, unlock_key: Some(&key) }).await.map_err(keep_keys)
             }
             What::PayloadKey => ask(Call::NewPayloadKey).await,

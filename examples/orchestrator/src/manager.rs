@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nodeseal::cluster::{Backup, Cluster, Command, Found, Outcome, Request};
+use nodeseal::fs::{Fs, RealFs};
 use nodeseal::id::NodeId;
 use nodeseal::peers::Holder;
 use nodeseal::secret::SecretBytes;
@@ -190,9 +191,9 @@ impl Daemon {
         if !self.settings.dir.join(MADE).exists() {
             return Ok(());
         }
-        // The others would never reach it. The file is empty if a crash interrupted its write.
+        // The others would never reach it.
         let joined = fs::read_to_string(self.settings.dir.join(MADE))?;
-        if !joined.trim_matches('\0').is_empty() && joined != self.settings.listen {
+        if joined != self.settings.listen {
             return Err(format!("this manager's address is {joined}: pass it as --listen").into());
         }
         let me = Keyring::inspect(self.keys())?.identity;
@@ -343,9 +344,11 @@ impl Daemon {
             let member = Member { node: me.node().to_owned(), address };
             nodeseal_openraft::restore::<Types>(&store, new.raft_id, member, state)?;
         }
-        let mut made = File::create(self.settings.dir.join(MADE))?;
+        let temp = self.settings.dir.join(MADE).with_extension("tmp");
+        let mut made = File::create(&temp)?;
         made.write_all(self.settings.listen.as_bytes())?;
         made.sync_all()?;
+        RealFs::default().rename(&temp, &self.settings.dir.join(MADE))?;
         File::open(&self.settings.dir)?.sync_all()?;
         self.start(keyring, store).await
     }

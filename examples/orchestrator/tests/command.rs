@@ -44,12 +44,14 @@ async fn a_refused_command_prints_no_unlock_key() {
     refused("swarm unlock-key rotate", "`swarm init`");
     let file = base.path().join("cluster.key");
     let to_file = |words: &str| format!("{words} --key-to {}", file.display());
+    refused(&to_file("swarm init --cluster prod --node m1"), "--autolock");
     assert_eq!(ctl(&dir, &to_file(init)), Default::default());
     let key = std::fs::read_to_string(&file).unwrap();
     assert!(key.starts_with("SWMKEY-1-") && file.metadata().unwrap().mode() & 0o077 == 0);
     refused(init, "already in a cluster");
     refused(&to_file("swarm unlock-key rotate"), "choose another --key-to");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), key);
+    refused("node rm m9 --new-unlock-key", "no such node");
     refused("swarm update --autolock on", "already locked");
     assert_eq!(ctl(&dir, "swarm update --autolock off"), Default::default());
     refused("swarm unlock-key rotate", "not locked");

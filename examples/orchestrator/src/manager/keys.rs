@@ -1,7 +1,7 @@
 //! The cluster's keys, and those of each manager.
 
 use nodeseal::UnlockKey;
-use nodeseal::cluster::{Cluster, Request};
+use nodeseal::cluster::{Cluster, NodeInfo, Request};
 use nodeseal::id::NodeId;
 use nodeseal::{LockRecord, Protection};
 use tokio::time::{sleep, timeout};
@@ -51,22 +51,33 @@ impl Running {
         self.propose(by, Request::replace_unlock_key(next)).await.map(drop)
     }
 
-    /// Removes a node, and replaces the keys that it may still know. After an error it can be called again.
-    pub(super) async fn remove_node(&self, by: &str, node: &str, key: Option<&str>) -> Result<()> {
+    /// Returns a node and its id in openraft, or the reason why it cannot be removed now.
+    pub(super) async fn removable(
+        &self,
+        node: &str,
+        with_key: bool,
+    ) -> Result<(NodeInfo, Option<u64>)> {
         let (view, id) = (self.current().await?, NodeId::new(node)?);
         let row = view.node(&id).ok_or("there is no such node: run `node ls` to list them")?;
         let place = Place::of(&row.labels);
         let raft_id = place.as_ref().and_then(|place| Some(place.manager.as_ref()?.0));
         if let Some(raft_id) = raft_id {
             let locked = view.lock_record().is_some_and(|record| record.is_locked());
-            if locked != key.is_some() {
+            if locked != with_key {
                 return Err("pass --new-unlock-key if, and only if, the cluster is locked".into());
             }
             self.check_majority(raft_id).await?;
-        } else if key.is_some() {
+        } else if with_key {
             return Err("a worker knows no unlock key: omit --new-unlock-key".into());
         }
-        if let Some(place) = place {
+        Ok((row, raft_id))
+    }
+
+    /// Removes a node, and replaces the keys that it may still know. After an error it can be called again.
+    pub(super) async fn remove_node(&self, by: &str, node: &str, key: Option<&str>) -> Result<()> {
+        let (row, raft_id) = self.removable(node, key.is_some()).await?;
+        let id = row.id;
+        if let Some(place) = Place::of(&row.labels) {
             let mut labels = row.labels.clone();
             labels.extend(Place { leaves: true, ..place }.labels());
             self.propose(by, Request::put_node(id.clone(), labels, None)).await?;

@@ -25,6 +25,7 @@ impl Running {
             }
             Call::Unlock { .. } => return Err("the manager is not locked: it needs no key".into()),
             Call::ExpectAutolock(on) => expect_autolock(&self.current().await?, on)?,
+            Call::ExpectRemovable { node } => drop(self.removable(node, true).await?),
             Call::Approve { node } => self.holder.approve(&node.parse()?),
 
             Call::Token(role) => return Ok(Reply::Text(self.authority()?.token(role)?)),
