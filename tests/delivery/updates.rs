@@ -1,4 +1,4 @@
-//! What an update refuses, repairs and leaves alone, and how a delivery describes itself.
+//! Tests of updates that refuse, repair or keep files, and of the description of a delivery.
 
 use std::error::Error as _;
 use std::fs::{self, File};

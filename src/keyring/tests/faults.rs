@@ -1,4 +1,4 @@
-//! Tests that a broken disk is told apart from a missing file and from a full disk.
+//! Tests that distinguish a broken disk from a missing file and from a full disk.
 
 use std::io::ErrorKind::{Other, QuotaExceeded, StorageFull};
 
