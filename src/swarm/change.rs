@@ -35,7 +35,7 @@ use resolve::{ResolvedChange, again};
 use rewrite::{Edit, Reading, Rewrite};
 
 use super::layout::NodeKind;
-use crate::error::{Error, Misuse, Result};
+use crate::error::{Error, ErrorKind, Misuse, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::key::{Rekey, UnlockKey};
 use crate::secret::SecretBytes;
@@ -314,8 +314,11 @@ impl Manager {
                 }
                 held => !held.is_some_and(|held| held.is_fit(ca.as_ref(), now)),
             };
-            if signs && let Ok((text, _)) = self.sign(reading, now) {
-                return Ok(Some(Certificate::Signed(text)));
+            match signs.then(|| self.sign(reading, now)) {
+                Some(Ok((text, _))) => return Ok(Some(Certificate::Signed(text))),
+                Some(Err(error)) if error.kind() == ErrorKind::Io => return Err(error),
+                // A CA that cannot sign here, such as an external one, does not block the other repairs.
+                _ => {}
             }
         }
         let beside = certificate::misplaced(&*self.fs, &self.layout, &tls_key)?;

@@ -248,3 +248,20 @@ fn a_repair_outlives_any_cut() {
     }
     .run();
 }
+
+/// Found by fuzzing: an error while signing was taken for a CA that cannot sign.
+#[test]
+fn a_repair_that_cannot_read_does_not_report_success_without_the_certificate() {
+    let fixture = load("3-unlocked");
+    let path = Path::new(DIR).join("certificates/swarm-node.crt");
+    fixture.disk.write_file(&path, b"-----BEGIN CERT").unwrap();
+    let repair = |disk: &SimFs| apply(disk, None, ManagerChange::Repair);
+    let whole = fixture.disk.after_kill();
+    let from = whole.operations();
+    assert!(repair(&whole).unwrap().restores_certificate);
+    for n in 0..whole.operations() - from {
+        let disk = fixture.disk.after_kill();
+        disk.inject(n, Fault::Broken);
+        assert!(repair(&disk).ok().is_none_or(|report| report.restores_certificate), "{n}");
+    }
+}
