@@ -196,6 +196,7 @@ fn a_backup_is_verified_and_becomes_another_store() {
     assert_eq!(with(&key).status.code(), Some(4));
 
     // One that an attacker made, who has no key.
+    std::fs::remove_file(&backup).unwrap();
     Data::new().ok(&["backup", text(&backup)]);
     let forged = with(&key);
     assert!(
