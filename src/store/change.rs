@@ -49,6 +49,8 @@ pub struct Change {
     pub(super) committed: Option<LogId>,
     pub(super) vote: Option<Vec<u8>>,
     pub(super) meta: Vec<(String, Option<SecretBytes>)>,
+    /// Lets the metadata use the reserve on a full disk. Only for rare changes that a repair or a purge depends on.
+    pub(crate) is_urgent: bool,
 }
 
 impl Change {
@@ -346,7 +348,8 @@ impl Change {
     /// Returns the space that the change may use on a full disk. Changes that are small or free
     /// space may use the reserve.
     pub(super) const fn use_of_room(&self) -> Use {
-        if self.entries.is_empty() && self.meta.is_empty() { Use::Reserve } else { Use::Entries }
+        let is_small = self.entries.is_empty() && (self.meta.is_empty() || self.is_urgent);
+        if is_small { Use::Reserve } else { Use::Entries }
     }
 
     /// Empties the log and continues it after `id`.

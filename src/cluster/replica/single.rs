@@ -73,7 +73,13 @@ impl Replica {
         by: &str,
     ) -> Result<(Self, Option<PathBuf>)> {
         let (audit, aside) = audit::restart(Arc::new(RealFs), store.keyring(), audit.into(), by)?;
-        Ok((Self::replay(store, audit)?.begin()?, aside))
+        let replica = Self::replay(store, audit)?;
+        // Until this is saved, the previous anchor refuses the new file.
+        let mut change = Change::new();
+        change.is_urgent = true;
+        replica.note_audit(&replica.log, &mut change);
+        replica.log.apply(change)?;
+        Ok((replica.begin()?, aside))
     }
 
     fn replay(store: Store, audit: FileSink) -> Result<Self> {
