@@ -59,18 +59,19 @@ impl Found {
             (LogId::START, _) => 1,
             (purged, _) => purged.index.saturating_add(1),
         };
+        let gap = self.first_missing(start);
         if accept {
             self.end_with(last, reading.committed);
             self.close_gaps(start, last);
             self.lose_contradicted(start, last);
         }
-        let missing = |index| Err(Error::corrupted("entries are missing").at_index(index));
-        let Some(run) = self.runs.pop() else { return missing(last.index) };
+        let missing = || Err(Error::corrupted("entries are missing").at_index(gap));
+        let Some(run) = self.runs.pop() else { return missing() };
         let (first, prev, end) = (run.first, run.prev, run.end());
         self.index.adopt(first, run.slots);
         self.index.truncate(last.index.saturating_add(1));
         if first > start || end <= last.index {
-            return missing(if first > start { start } else { end });
+            return missing();
         }
         let lost = |index: u64| self.index.get(index).is_some_and(|slot| slot.len == 0);
         let prev = match (self.breaks.get(&start), self.index.get(purged.index)) {
@@ -94,6 +95,13 @@ impl Found {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the first index from `start` on that no run holds.
+    fn first_missing(&self, start: u64) -> u64 {
+        let past =
+            |next: u64, run: &Run| if run.first <= next { next.max(run.end()) } else { next };
+        self.runs.iter().fold(start, past)
     }
 
     /// Makes one run of what is left between `start` and `last`, with lost entries where the log has

@@ -120,6 +120,7 @@ fn entries_lead_from_the_purge_point_to_the_last_one_of_the_state() {
         ("1.1<0 2.1 3.2", "0.0 2.1", Ok("1.1 2.1")),
         ("3.1 4.1", "0.0 4.1", Err((MISSING, 1))),
         ("1.1<0 2.1", "0.0 4.1", Err((MISSING, 3))),
+        ("3.1 4.1 / 7.1", "2.1 7.1", Err((MISSING, 5))),
         ("0.1<5 1.1", "0.0 1.1", Err((OTHER, 0))),
         ("3.1 4.1", "2.2 4.1", Err((OTHER, 3))),
         ("1.1<0 2.1 3.1 4.1", "2.2 4.1", Err((OTHER, 3))),
