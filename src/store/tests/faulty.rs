@@ -152,6 +152,10 @@ impl Fs for Faulty {
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         self.disk.try_lock(path)
     }
+    fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
+        self.ask("lock_shared", path)?;
+        self.disk.try_lock_shared(path)
+    }
     fn id_of(&self, path: &Path) -> io::Result<Option<FileId>> {
         self.disk.id_of(path)
     }

@@ -1,80 +1,27 @@
 //! Tests of when the store opens its files, and of what it does if one does not open.
 #![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
-use std::ffi::OsString;
 use std::sync::{OnceLock, Weak};
 
+use super::faulty::Faulty;
 use super::fence::store;
 use super::*;
-use crate::fs::{File, FileId};
 
-type Hook = Box<dyn Fn(&Path, Option<&Inner>) -> io::Result<()> + Send + Sync>;
-
-/// A disk that calls a hook before a file is opened for reading or locked by a reader. The hook
-/// also gets the store, once that is open.
-pub(super) struct Watched {
-    disk: SimFs,
-    hook: Hook,
-    store: OnceLock<Weak<Inner>>,
-}
-
-impl Watched {
-    fn call(&self, path: &Path) -> io::Result<()> {
-        (self.hook)(path, self.store.get().and_then(Weak::upgrade).as_deref())
-    }
-}
-
-impl fmt::Debug for Watched {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Watched")
-    }
-}
-
-impl Fs for Watched {
-    fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.disk.create_new(path)
-    }
-    fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.call(path).and_then(|()| self.disk.open_read(path))
-    }
-    fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.disk.open_write(path)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.sync_dir(dir)
-    }
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.create_dir(dir)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        self.disk.list(dir)
-    }
-    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.disk.try_lock(path)
-    }
-    fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.call(path).and_then(|()| self.disk.try_lock_shared(path))
-    }
-    fn id_of(&self, path: &Path) -> io::Result<Option<FileId>> {
-        self.disk.id_of(path)
-    }
-}
-
-/// Opens the store on a [`Watched`] disk.
+/// Opens the store with a hook that runs before a file is opened for reading or locked by a reader. The hook also
+/// gets the store, once that is open.
 pub(super) fn watched(
     (disk, keyring): (&SimFs, &Keyring),
     options: Options<'_>,
     hook: impl Fn(&Path, Option<&Inner>) -> io::Result<()> + Send + Sync + 'static,
 ) -> Result<Store> {
-    let fs = Arc::new(Watched { disk: disk.clone(), hook: Box::new(hook), store: OnceLock::new() });
-    let store = Store::open(Location::on(Arc::clone(&fs) as _, "/raft"), keyring, options)?;
-    fs.store.set(Arc::downgrade(&store.inner)).unwrap();
+    let (fs, opened) = (Faulty::new(disk), Arc::new(OnceLock::new()));
+    let store = Arc::clone(&opened);
+    fs.rule(move |op, path| {
+        let call = || hook(Path::new(path), store.get().and_then(Weak::upgrade).as_deref());
+        matches!(op, "open" | "lock_shared").then(call)?.err().map(|error| error.kind())
+    });
+    let store = Store::open(fs.place(), keyring, options)?;
+    opened.set(Arc::downgrade(&store.inner)).unwrap();
     Ok(store)
 }
 
