@@ -64,7 +64,9 @@ impl Case {
             long() || *fault == Fault::CrashAmid || turn == Some(fault)
         };
         let (mut faults, mut disks) = (0, 0);
-        for (n, fault) in Fault::at_each(start..=operations).filter(chosen) {
+        // An error that is swallowed while reading could decide what is written.
+        let reads = (0..start).step_by(if long() { 1 } else { 16 }).map(|n| (n, Fault::Broken));
+        for (n, fault) in reads.chain(Fault::at_each(start..=operations).filter(chosen)) {
             let disk = fixture.disk.after_kill();
             disk.inject(n, fault);
             let done = apply(&disk, fixture.key.as_ref(), (self.change)(&new));
@@ -75,7 +77,7 @@ impl Case {
             }
             faults += 1;
         }
-        println!("{} operations, {faults} faults, {disks} disks", operations - start);
+        println!("{operations} operations, {faults} faults, {disks} disks");
     }
 
     /// Checks that repeating the change with the same key finishes it or has nothing left to do.
