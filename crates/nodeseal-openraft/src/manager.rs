@@ -302,8 +302,9 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// Returns an error if the store fails, or if a task of openraft panicked.
     pub async fn stop(self) -> io::Result<()> {
         self.raft.shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
-        self.replica.note_audit().await?;
-        self.replica.sync_log().await
+        let noted = self.replica.note_audit().await;
+        // On a full disk there is no room for the note, but what was written can still be synced.
+        self.replica.sync_log().await.and(noted)
     }
 }
 
