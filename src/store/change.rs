@@ -49,8 +49,7 @@ pub struct Change {
     pub(super) committed: Option<LogId>,
     pub(super) vote: Option<Vec<u8>>,
     pub(super) meta: Vec<(String, Option<SecretBytes>)>,
-    /// Lets the metadata use the reserve on a full disk. Only for rare changes that a repair or a purge depends on.
-    pub(crate) is_urgent: bool,
+    is_urgent: bool,
 }
 
 impl Change {
@@ -241,6 +240,15 @@ impl Change {
     /// Removes the metadata saved under `name`.
     pub fn remove_meta(&mut self, name: &str) -> &mut Self {
         self.meta.push((name.to_owned(), None));
+        self
+    }
+
+    /// Lets the metadata use the 16 KiB that the store reserves for a full disk, unless the change has entries.
+    ///
+    /// Use it only for rare changes that a purge or a repair depends on. Votes and purges fail once the reserve is
+    /// used up.
+    pub const fn urgent(&mut self) -> &mut Self {
+        self.is_urgent = true;
         self
     }
 

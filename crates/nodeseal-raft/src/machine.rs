@@ -39,7 +39,7 @@ pub fn restart_audit(
 ) -> Result<Option<PathBuf>, nodeseal::Error> {
     let (replica, aside) = Replica::with_new_audit(store.keyring(), audit, by)?;
     let mut change = Change::new();
-    replica.note_audit(store, &mut change);
+    replica.note_audit(store, change.urgent());
     store.apply(change)?;
     Ok(aside)
 }

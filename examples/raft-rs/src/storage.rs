@@ -138,7 +138,7 @@ impl SealedStorage {
         members: &ConfState,
         mut change: Change,
     ) -> Result<()> {
-        change.put_meta(MEMBERS, &members.write_to_bytes().map_err(stream)?);
+        change.put_meta(MEMBERS, &members.write_to_bytes().map_err(stream)?).urgent();
         let mut snapshot = self.store.write_snapshot()?;
         snapshot.write_all(state).map_err(Error::Stream)?;
         self.store.install(snapshot.finish(at, &[])?, change)

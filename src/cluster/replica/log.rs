@@ -141,7 +141,7 @@ impl Replica {
         let bytes = self.view().encode();
         snapshot.write_all(bytes.expose()).map_err(Error::Stream)?;
         let mut change = Change::new();
-        change.purge(last).is_urgent = true;
+        change.purge(last).urgent();
         self.note_audit(&self.log, &mut change);
         self.log.install(snapshot.finish(last, b"")?, change)
     }

@@ -66,18 +66,19 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Fails like [`FileSink::restart`] and [`Replica::open`].
+    /// Fails like [`FileSink::restart`] and [`Replica::open`]. After an error or a crash, [`Replica::open`] may refuse
+    /// the audit file until this call is repeated.
     pub fn restart_audit(
         store: Store,
         audit: impl Into<PathBuf>,
         by: &str,
     ) -> Result<(Self, Option<PathBuf>)> {
-        let (audit, aside) = audit::restart(Arc::new(RealFs), store.keyring(), audit.into(), by)?;
+        let fs = store.keyring().shared().fs();
+        let (audit, aside) = audit::restart(fs, store.keyring(), audit.into(), by)?;
         let replica = Self::replay(store, audit)?;
         // Until this is saved, the previous anchor refuses the new file.
         let mut change = Change::new();
-        change.is_urgent = true;
-        replica.note_audit(&replica.log, &mut change);
+        replica.note_audit(&replica.log, change.urgent());
         replica.log.apply(change)?;
         Ok((replica.begin()?, aside))
     }

@@ -9,7 +9,7 @@ use crate::cluster::{
     Backup, Cluster, Command, Labels, NewSecret, NotDispatched, Request, TaskState, UnlockKeyTask,
 };
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{Loss, SimFs};
+use crate::fs::{Fault, Loss, SimFs};
 use crate::grant::{NodeProgress, Reference};
 use crate::id::{NodeId, SecretId, ServiceId, TaskId};
 use crate::key::{Identity, LockRecord, Protection, Reason, UnlockKey};
@@ -562,4 +562,35 @@ fn behind_an_engine_each_manager_says_what_the_cluster_needs() {
     settle(&managers, &mut index);
     assert!(managers[1].view().node(names[1].node_id()).is_none());
     assert_eq!(managers[0].view().encode().expose(), managers[1].view().encode().expose());
+}
+
+#[test]
+fn an_interrupted_restart_of_the_audit_file_is_finished_by_the_next() {
+    let base = SimFs::new();
+    let replica = create(&base, Protector::unlock_key(&key(1))).unwrap();
+    add(&replica, "a").unwrap();
+    replica.close().unwrap();
+    base.write_file(Path::new(AUDIT), b"junk").unwrap();
+    let store = |disk: &SimFs| {
+        Store::open(at(disk, "/log"), &keyring(disk, &[key(1)]).unwrap(), options()).unwrap()
+    };
+    let restart = |store| Replica::restart_audit(store, AUDIT, "alice").map(drop);
+    let whole = base.after_kill();
+    let (opened, from) = (store(&whole), whole.operations());
+    restart(opened).unwrap();
+    for n in 0..whole.operations() - from {
+        for fault in [Fault::CrashAmid, Fault::Full] {
+            let disk = base.after_kill();
+            let opened = store(&disk);
+            disk.inject(n, fault);
+            let restarted = restart(opened);
+            for left in [disk.after_kill(), disk.after_power_cut(Loss::Dropped, 0)] {
+                if restarted.is_err() {
+                    restart(store(&left)).unwrap_or_else(|e| panic!("{fault:?} at {n}: {e}"));
+                }
+                let replica = open(&left).unwrap_or_else(|e| panic!("{fault:?} at {n}: {e}"));
+                assert_eq!(names(&replica.view()), ["a"]);
+            }
+        }
+    }
 }

@@ -23,9 +23,7 @@ fn the_reserve_is_for_votes_and_not_for_entries_or_metadata() {
         fs.fill_up();
         assert_eq!(io_kind(store.apply(entries(next..=next, 1))), Some(FULL));
         assert_eq!(io_kind(store.apply(change(|c| c.put_meta("name", b"value")))), Some(FULL));
-        let mut urgent = change(|c| c.put_meta("name", b"value"));
-        urgent.is_urgent = true;
-        store.apply(urgent).unwrap();
+        store.apply(change(|c| c.put_meta("name", b"value").urgent())).unwrap();
         store.apply(change(|c| c.vote(b"vote"))).unwrap();
         let (_keyring, store) = reopen(&fs.disk.after_power_cut(Loss::Dropped, 0)).unwrap();
         assert_eq!((store.state().vote, store.state().last.index), (b"vote".to_vec(), next - 1));
