@@ -57,6 +57,12 @@ impl LogId {
     pub const fn new(index: u64, era: Era) -> Self {
         Self { index, era }
     }
+
+    /// Returns the index, or `None` for [`LogId::START`]. Compare these rather than indexes, which put entry 0 level
+    /// with the start.
+    pub(crate) fn position(self) -> Option<u64> {
+        (self != Self::START).then_some(self.index)
+    }
 }
 
 /// Enforces increasing indices. The very first entry may have index 0, as in some engines.
@@ -65,7 +71,7 @@ pub(super) struct Rising(Option<u64>);
 
 impl Rising {
     pub(super) fn after(after: LogId) -> Self {
-        Self((after != LogId::START).then_some(after.index))
+        Self(after.position())
     }
 
     /// Returns the state after `id`, if `id` comes after what was before.

@@ -170,7 +170,7 @@ impl Change {
         }
         let mut behind = Self::reuse(core::mem::take(&mut self.buffer));
         behind.entries = core::mem::take(&mut self.entries);
-        behind.committed = self.committed.take_if(|id| id.index > at.index);
+        behind.committed = self.committed.take_if(|id| id.position() > at.position());
         // Their own plan comes too late: by then the snapshot has replaced the log.
         if behind.committed.is_some_and(|id| behind.entries.iter().all(|(entry, _)| *entry != id)) {
             return Err(NOT_IN_LOG.into());
@@ -276,26 +276,27 @@ impl Change {
             let mut new = self.entries.iter().map(|(id, _)| *id);
             match new.find(|entry| entry.index == id.index) {
                 Some(entry) => entry == id,
-                None if id.index <= after.index => index.holds(id),
+                None if id.position() <= after.position() => index.holds(id),
                 None => id == next.purged,
             }
         };
-        if let Some(at) = snapshot.filter(|at| is_beyond(*at, next.committed) && held(*at, &next)) {
+        let is_open = |id: LogId, next: &LogState| id.position() > next.committed.position();
+        if let Some(at) = snapshot.filter(|at| is_open(*at, &next) && held(*at, &next)) {
             // A snapshot covers only committed entries.
             next.committed = at;
         }
-        let committed = self.committed.filter(|id| is_beyond(*id, next.committed));
+        let committed = self.committed.filter(|id| is_open(*id, &next));
         if let Some(id) = committed.filter(|id| held(*id, &next)) {
             next.committed = id;
         }
         if let Some(id) = self.purge
-            && (state.purged == LogId::START || id.index > state.purged.index)
+            && id.position() > state.purged.position()
         {
             let held = held(id, &next);
             // A snapshot taken before anything was applied covers nothing, not even entry 0.
             let covered = match snapshot.filter(|at| *at != LogId::START) {
                 Some(at) => (held && id.index <= at.index) || id == at,
-                None => held && id.index <= next.committed.index,
+                None => held && !is_open(id, &next),
             };
             if !covered {
                 let what = "cannot purge past the snapshot, or past the last committed entry";
@@ -307,7 +308,7 @@ impl Change {
             }
         }
         if let Some(id) = self.restart {
-            if snapshot.is_some() || id.index <= next.last.index {
+            if snapshot.is_some() || id.position() <= next.last.position() {
                 let what =
                     "cannot restart the log: it has a snapshot or already reaches that index";
                 return Err(Misuse::State(what).into());
@@ -315,22 +316,18 @@ impl Change {
             next.purged = id;
             self.all_go(&mut next, id)?;
         }
-        if (self.purge.is_some() || self.restart.is_some())
-            && next.purged.index > next.committed.index
-        {
+        if (self.purge.is_some() || self.restart.is_some()) && is_open(next.purged, &next) {
             next.committed = next.purged;
         }
         let contradicted = snapshot.is_some_and(|at| {
-            let other = index.id_at(at.index).is_some() && !index.holds(at);
-            other
-                && (next.purged.index.saturating_add(1)..=after.index).contains(&at.index)
-                && next.committed.index >= at.index
+            let kept = next.purged.position() < at.position() && at.position() <= after.position();
+            index.contradicts(at) && kept && !is_open(at, &next)
         });
         if contradicted && next.committed != state.committed {
             return Err(Misuse::State("the entries to commit conflict with the snapshot").into());
         }
         if let Some(id) = committed
-            && is_beyond(id, next.committed)
+            && is_open(id, &next)
         {
             return Err(NOT_IN_LOG.into());
         }
@@ -365,7 +362,7 @@ impl Change {
         if !self.entries.is_empty() {
             return Err(Misuse::State("the purge would drop entries of the same change").into());
         }
-        if id.index <= next.committed.index {
+        if id.position() <= next.committed.position() {
             return Err(
                 Misuse::State("the snapshot conflicts with already committed entries").into()
             );
@@ -373,11 +370,6 @@ impl Change {
         next.last = id;
         Ok(())
     }
-}
-
-/// Returns `true` if `id` comes after `known`. Entry 0 comes after [`LogId::START`], although their indexes are equal.
-fn is_beyond(id: LogId, known: LogId) -> bool {
-    id.index > known.index || (known == LogId::START && id != LogId::START)
 }
 
 /// Refuses a gap before the entry `first`. A new log may begin at any index, and everything before
@@ -402,17 +394,15 @@ fn follow(first: u64, next: &mut LogState, snapshot: Option<LogId>) -> Result<()
 fn before(from: u64, state: &LogState, index: &Index) -> Result<LogId> {
     let outside =
         Error::from(Misuse::OutOfBounds("a truncation must begin after the purged entries"));
-    if from > state.last.index {
+    if Some(from) > state.last.position() {
         // Nothing to remove.
         return Ok(state.last);
     }
-    if state.committed != LogId::START && from <= state.committed.index {
+    if Some(from) <= state.committed.position() {
         return Err(Misuse::State("cannot truncate entries that are known to be committed").into());
     }
     match from.checked_sub(1) {
-        Some(last) if last == state.purged.index && state.purged != LogId::START => {
-            Ok(state.purged)
-        }
+        Some(last) if Some(last) == state.purged.position() => Ok(state.purged),
         Some(last) => match index.id_at(last) {
             Some(id) => Ok(id),
             None if state.purged == LogId::START => Ok(LogId::START),

@@ -78,7 +78,7 @@ impl Store {
             Bound::Unbounded => u64::MAX,
         };
         let empty = from >= end || matches!(range.start_bound(), Bound::Unbounded);
-        if !empty && index.purged != LogId::START && from <= index.purged.index {
+        if !empty && Some(from) <= index.purged.position() {
             return Err(Error::Compacted { upto: index.purged.index });
         }
         let (next, end) = (from.max(held.start), end.min(held.end));

@@ -243,6 +243,11 @@ impl Index {
         self.get(id.index).is_some_and(|slot| slot.len == 0 || slot.era == id.era.get())
     }
 
+    /// Returns `true` if the log holds another entry in the place of `id`.
+    pub(super) fn contradicts(&self, id: LogId) -> bool {
+        id.position().is_some_and(|index| self.id_at(index).is_some()) && !self.holds(id)
+    }
+
     /// Takes the entries from `first` on; there are none yet.
     pub(super) fn adopt(&mut self, first: u64, slots: FrameRefs) {
         for of_one in slots.chunks.iter().flat_map(|chunk| chunk.chunk_by(same_segment)) {

@@ -307,7 +307,7 @@ impl Span {
         if self.since == u64::MAX {
             return Ok(self.end);
         }
-        if index.purged != LogId::START && self.next <= index.purged.index {
+        if Some(self.next) <= index.purged.position() {
             return Err(Error::Compacted { upto: index.purged.index });
         }
         match index.truncated_since(self.since) {

@@ -20,6 +20,7 @@ mod contradicted;
 mod crash;
 mod debug;
 mod declaration;
+mod entry_zero;
 mod exposed;
 mod faulty;
 mod fence;

@@ -177,18 +177,16 @@ impl Inner {
             return change.plan(state, current, &self.index());
         };
         // A snapshot's coverage must not shrink: purged entries exist nowhere else.
-        let purged = (state.purged != LogId::START).then_some(state.purged);
-        for known in current.into_iter().chain(purged) {
+        for known in current.into_iter().chain([state.purged]) {
             // A purge point that no snapshot gave has no era.
             let other = at.index == known.index && at.era != known.era && known.era != Era::NONE;
-            if at.index < known.index || other {
+            if at.position() < known.position() || other {
                 let (index, after) = (at.index, known.index);
                 return Err(Misuse::NotIncreasing { index, after }.into());
             }
         }
         let index = self.index();
-        if at.index <= state.committed.index && index.id_at(at.index).is_some() && !index.holds(at)
-        {
+        if at.position() <= state.committed.position() && index.contradicts(at) {
             return Err(
                 Misuse::State("the snapshot conflicts with already committed entries").into()
             );
