@@ -18,6 +18,7 @@ MODULES = ["audit", "audit_file", "cluster/apply", "delivery", "key", "keyring",
 FEATURES = "bytes,cluster,oci,serde,swarm,tracing"
 PROGRAMS = ["alloc", "delivery", "exposed_locks", "forged_log", "fork", "keyring_files", "keyring_format", "keyspaces",
             "put_back_keys", "seal_properties", "swarm", "thief", "vectors", "wipe"]
+UNIT, INTEGRATION = ["--lib"], [f"--test={name}" for name in PROGRAMS]
 
 
 @dataclass
@@ -33,6 +34,8 @@ class Mutant:
     # Where the function's body opens, and its mutated text. `None` if the mutant needs a build of its own.
     opens: int | None
     body: str | None
+    # The text to put between two offsets of the file.
+    edit: tuple[int, int, str]
     verdict: str = "untried"
     reason: str = ""
 
@@ -69,11 +72,11 @@ def list_mutants():
         # A constant cannot depend on the switch, and two bodies cannot share an opaque return type.
         fits = function and first < start and not re.search(r"\bimpl\b", function["return_type"])
         yield Mutant(number, one["file"], line, change, digest, functions.setdefault((one["file"], first), number),
-                     *((first, body) if fits else (None, None)))
+                     *((first, body) if fits else (None, None)), (start, end, one["replacement"]))
 
 
-def write_tree(mutants):
-    """Copies the sources, with a match arm for each mutant. Returns the mutant at each (file, line)."""
+def write_tree(mutants, alone=None):
+    """Copies the sources, with an arm for each of `mutants` or the edit of `alone`. Returns the mutant at each line."""
     arms, owners = defaultdict(lambda: defaultdict(list)), {}
     for mutant in mutants:
         arms[mutant.file][mutant.opens + 1].append(mutant)
@@ -85,6 +88,9 @@ def write_tree(mutants):
             head = b"#![feature(const_eval_select, core_intrinsics)]\n"
             head += b"#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n"
             data = head + data + Path(__file__).with_name("switch.rs").read_bytes()
+        elif alone and file == alone.file:
+            text, (start, end, replacement) = data.decode(), alone.edit
+            data = f"{text[:start]}{replacement} {text[end:]}".encode()
         elif file in arms:
             text, out, done = data.decode(), "", 0
             for at, group in sorted(arms[file].items()):
@@ -121,8 +127,8 @@ def blame(error, owners):
 
 
 def build(mutants):
-    """Marks the mutants that do not compile as unviable, builds the others, and returns the test programs by name."""
-    for arguments in (["build", "--lib"], ["test", "--no-run", "--lib", *(f"--test={name}" for name in PROGRAMS)]):
+    """Marks the mutants that do not compile as unviable, builds the others, and returns the test programs."""
+    for arguments in (["build", "--lib"], ["test", "--no-run", *UNIT, *INTEGRATION]):
         while True:
             owners = write_tree([mutant for mutant in mutants if mutant.verdict != "unviable"])
             built, errors, messages = cargo(*arguments)
@@ -133,4 +139,17 @@ def build(mutants):
                 sys.exit("".join(error["rendered"] for error in errors) + "the build failed, and no mutant is to blame")
             for mutant in culprits:
                 mutant.verdict = "unviable"
-    return {m["target"]["name"]: m["executable"] for m in messages if m.get("executable")}
+    return executables(messages)
+
+
+def build_alone(mutant, targets):
+    """Builds test programs that always have this mutant, and returns them. Returns none if it does not compile."""
+    write_tree([], mutant)
+    built, errors, messages = cargo("test", "--no-run", *targets)
+    if not built and not errors:
+        sys.exit("the build failed, and no mutant is to blame")
+    return executables(messages) if built else []
+
+
+def executables(messages):
+    return [message["executable"] for message in messages if message.get("executable")]
