@@ -289,13 +289,14 @@ impl Change {
         if let Some(id) = committed.filter(|id| held(*id, &next)) {
             next.committed = id;
         }
+        // A log that begins with entry 1 has nothing to purge at index 0.
+        let begins_at_one = after != LogId::START && index.get(0).is_none();
         if let Some(id) = self.purge
-            && id.position() > state.purged.position()
+            && id.position() > next.purged.position().or(begins_at_one.then_some(0))
         {
             let held = held(id, &next);
-            // A snapshot taken before anything was applied covers nothing, not even entry 0.
-            let covered = match snapshot.filter(|at| *at != LogId::START) {
-                Some(at) => (held && id.index <= at.index) || id == at,
+            let covered = match snapshot {
+                Some(at) => (held && id.position() <= at.position()) || id == at,
                 None => held && !is_open(id, &next),
             };
             if !covered {
@@ -320,8 +321,9 @@ impl Change {
             next.committed = next.purged;
         }
         let contradicted = snapshot.is_some_and(|at| {
-            let kept = next.purged.position() < at.position() && at.position() <= after.position();
-            index.contradicts(at) && kept && !is_open(at, &next)
+            let old = at.position() <= after.position() && index.contradicts(at);
+            let new = || self.entries.iter().any(|(id, _)| id.index == at.index && *id != at);
+            next.purged.position() < at.position() && !is_open(at, &next) && (old || new())
         });
         if contradicted && next.committed != state.committed {
             return Err(Misuse::State("the entries to commit conflict with the snapshot").into());
@@ -381,7 +383,10 @@ fn follow(first: u64, next: &mut LogState, snapshot: Option<LogId>) -> Result<()
         return if follows { Ok(()) } else { Err(hole.into()) };
     }
     let before = match snapshot {
-        Some(at) if at.index.checked_add(1) == Some(first) => at,
+        Some(at) if at.index.checked_add(1) == Some(first) => {
+            next.committed = at;
+            at
+        }
         Some(at) if at.index < first => return Err(hole.into()),
         _ if first <= 1 => return Ok(()),
         _ => LogId::new(first - 1, Era::NONE),

@@ -84,6 +84,10 @@ impl Store {
     ///
     /// Everything that is queued stays in memory until it is written.
     ///
+    /// A change that fails does not stop later ones. After queuing a truncation, wait until it is
+    /// [written](Queued::written) before you queue entries: if it fails on a full disk, they could
+    /// otherwise follow the entries that it was to remove.
+    ///
     /// A single caller that waits for each change is faster with [`Store::apply`], which needs no
     /// other thread.
     ///

@@ -53,12 +53,9 @@ impl Found {
             return Ok(());
         }
         while self.runs.pop_if(|run| run.first > last.index).is_some() {}
-        let begins = if accept { self.runs.first() } else { self.runs.last() };
-        let start = match (purged, begins) {
-            (LogId::START, Some(run)) if run.first <= 1 => run.first,
-            (LogId::START, _) => 1,
-            (purged, _) => purged.index.saturating_add(1),
-        };
+        let start = purged
+            .position()
+            .map_or_else(|| self.first_index(last, accept), |at| at.saturating_add(1));
         let gap = self.first_missing(start);
         if accept {
             self.end_with(last, reading.committed);
@@ -95,6 +92,19 @@ impl Found {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the index at which a log begins that was never purged: 0 or 1.
+    fn first_index(&self, last: LogId, accept: bool) -> u64 {
+        let run = if accept { self.runs.first() } else { self.runs.last() };
+        // Entry 1 decides, by the era that it names as its predecessor's: entry 0 may be lost or truncated.
+        let has_zero = match run.map(|run| (run.first, run.prev)) {
+            _ if last.index == 0 => true,
+            Some((0, _)) => self.breaks.get(&1).is_none_or(|found| found.prev != Era::NONE),
+            Some((1, prev)) => prev != Era::NONE,
+            _ => false,
+        };
+        u64::from(!has_zero)
     }
 
     /// Returns the first index from `start` on that no run holds.

@@ -43,8 +43,9 @@ fn step() -> impl Strategy<Value = Step> {
     })
 }
 
-/// Returns the result of each step and the log after it, with indexes relative to `first`.
-fn run(first: u64, steps: &[Step]) -> Vec<String> {
+/// Returns the result of each step and the log after it, with indexes relative to `first`. Unless `may_skip`
+/// is set, an empty log begins at `first` or after its snapshot.
+fn run(first: u64, steps: &[Step], may_skip: bool) -> Vec<String> {
     let (disk, keyring, mut store) = fresh();
     let absolute = |(distance, term): Entry| id(first + distance, term);
     let relative = |id: LogId| (id != LogId::START).then(|| (id.index - first, id.era.get()));
@@ -56,8 +57,7 @@ fn run(first: u64, steps: &[Step]) -> Vec<String> {
             let covered = step.snapshot.or(store.snapshot_at().map(relative)).flatten();
             let follows = covered.is_some_and(|(last, _)| last + 1 == distance);
             let is_empty = store.state().last == LogId::START || step.truncate == Some(0);
-            // An empty log may begin anywhere, which would choose another first index.
-            if distance == 0 || follows || !is_empty {
+            if may_skip || distance == 0 || follows || !is_empty {
                 change = entries(from..from + count, term);
             }
         }
@@ -65,17 +65,23 @@ fn run(first: u64, steps: &[Step]) -> Vec<String> {
         change.committed = step.commit.map(absolute);
         change.purge = step.purge.map(absolute);
         change.restart = step.restart.map(absolute);
+        let before = all(&store).unwrap();
         let done = match step.snapshot.map(|at| at.map_or(LogId::START, absolute)) {
             Some(at) => store.install(take_snapshot(&store, at, b""), change),
             None => store.apply(change),
         };
+        let (state, held) = (store.state(), all(&store).unwrap());
+        if step.truncate.is_none() && before.first().is_some_and(|id| id.index > state.purged.index)
+        {
+            assert!(held.starts_with(&before), "{before:?} became {held:?}");
+        }
         if step.reopen {
             drop(store);
             store = Store::open(place(&disk), &keyring, options()).unwrap();
+            assert_eq!((store.state().last, &all(&store).unwrap()), (state.last, &held));
         }
-        let state = store.state();
         let marks = [state.purged, state.committed, state.last].map(relative);
-        let held: Vec<_> = all(&store).unwrap().into_iter().map(relative).collect();
+        let held: Vec<_> = held.into_iter().map(relative).collect();
         let snapshot = store.snapshot_at().map(relative);
         seen.push(format!("{:?} {marks:?} {held:?} {snapshot:?}", done.map_err(|e| e.kind())));
     }
@@ -87,6 +93,32 @@ proptest! {
 
     #[test]
     fn the_first_index_makes_no_difference(steps in prop::collection::vec(step(), 1..7)) {
-        prop_assert_eq!(run(0, &steps), run(1, &steps));
+        prop_assert_eq!(run(0, &steps, false), run(1, &steps, false));
+    }
+
+    #[test]
+    fn a_log_keeps_its_entries_wherever_it_begins(steps in prop::collection::vec(step(), 1..7)) {
+        run(0, &steps, true);
+    }
+}
+
+#[test]
+fn a_purge_just_before_the_first_entry_removes_nothing() {
+    for first in [1, 7] {
+        let (_disk, _keyring, store) = fresh();
+        store.apply(entries(first..first + 3, 1)).unwrap();
+        let at = id(first - 1, 1);
+        store.install(take_snapshot(&store, at, b""), change(|c| c.purge(at))).unwrap();
+        assert_eq!(all(&store).unwrap(), ids(first..first + 3, 1));
+    }
+}
+
+/// The store would not open again.
+#[test]
+fn a_snapshot_that_covers_nothing_allows_no_purge() {
+    for first in [0, 1] {
+        let (_disk, _keyring, store) = fresh();
+        store.install(take_snapshot(&store, LogId::START, b""), entries([first], 1)).unwrap();
+        store.apply(change(|c| c.committed(id(first, 1)).purge(id(first, 1)))).unwrap_err();
     }
 }

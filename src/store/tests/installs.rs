@@ -98,3 +98,28 @@ fn the_sizes_are_those_of_the_entries_and_of_the_snapshot_file() {
     assert!((plain..store.inner.writer().out.end()).contains(&log), "{log}");
     assert_eq!(snapshot, faulty::size(&disk, &snapshot_file(&store)));
 }
+
+#[test]
+fn the_entry_that_a_snapshot_covers_can_be_committed() {
+    let (_disk, _keyring, store) = fresh();
+    let mut behind = entries(6..=7, 1);
+    behind.purge(id(5, 1)).committed(id(5, 1));
+    store.install(take_snapshot(&store, id(5, 1), b"state"), behind).unwrap();
+
+    let (_disk, _keyring, store) = fresh();
+    store.install(take_snapshot(&store, id(5, 1), b"state"), Change::new()).unwrap();
+    store.apply(entries(6..=7, 1)).unwrap();
+    assert_eq!(store.state().committed, id(5, 1));
+}
+
+#[test]
+fn a_change_cannot_commit_its_own_entries_against_the_snapshot() {
+    for (term, fits) in [(1, false), (2, true)] {
+        let (_disk, _keyring, store) = fresh();
+        store.apply(entries(1..=3, 1)).unwrap();
+        store.install(take_snapshot(&store, id(5, 2), b"state"), Change::new()).unwrap();
+        let mut change = entries(4..=6, term);
+        change.committed(id(6, term));
+        assert_eq!(store.apply(change).is_ok(), fits);
+    }
+}

@@ -113,6 +113,9 @@ fn entries_lead_from_the_purge_point_to_the_last_one_of_the_state() {
     for (history, state, expected) in [
         ("1.1<0 2.1", "0.0 2.1", Ok("1.1 2.1")),
         ("0.1<0 1.1", "0.0 1.1", Ok("0.1 1.1")),
+        // Entry 0 was truncated, and the log began again at 1.
+        ("0.1<0 1.2<0 2.2", "0.0 2.2", Ok("1.2 2.2")),
+        ("1.1 2.1", "0.0 2.1", Err((MISSING, 0))),
         ("1.1<0 2.1 3.2<1", "2.1 3.2", Ok("3.2")),
         // The purge went to an entry that the log did not hold.
         ("1.1<0 2.1 3.2", "2.2 3.2", Ok("3.2")),
@@ -152,6 +155,8 @@ fn a_rescue_keeps_the_entries_that_something_vouches_for() {
         ("1.1<0 2.1 c1 ~2 5.1 c1 x / 4.2", "0.0 4.2", "1.1 - - 4.2", &[(REPLACED, 2)]),
         // The entries at the purge point and at the end are lost.
         ("1.1<0 ~1 3.1", "2.1 3.1", "3.1", &[]),
+        ("~1 1.1 2.1", "0.0 2.1", "- 1.1 2.1", &[(MISSING, 0)]),
+        ("~1 c0", "0.0 0.1", "-", &[(MISSING, 0)]),
         ("~1 4.1 5.1", "2.1 5.1", "- 4.1 5.1", &[(MISSING, 3)]),
         ("1.1<0 2.1 c2 / c2", "0.0 4.1", "1.1 2.1 - -", &[(MISSING, 3)]),
     ];
