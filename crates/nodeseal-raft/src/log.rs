@@ -13,7 +13,7 @@ use nodeseal::Store;
 
 use crate::format::{Entry, LogId};
 use crate::threads::Threads;
-use crate::{Data, NodeId, Settings, Snapshots, io_error, read, state};
+use crate::{Data, NodeId, Settings, Snapshots, io_error, read, snapshot, state};
 
 /// The log and the vote of a raft engine in a [`Store`]. Clones are handles to the same instance.
 ///
@@ -64,6 +64,9 @@ impl<N: NodeId> Log<N> {
     /// Wraps a store that only this engine uses. Snapshots must go through [`Log::snapshots`], or
     /// nothing is ever purged.
     ///
+    /// If a crash came between a received snapshot and the purge that follows it, this does the purge
+    /// and waits for the disk.
+    ///
     /// # Errors
     ///
     /// Returns an error if the store holds a vote of another format, or if
@@ -87,6 +90,7 @@ impl<N: NodeId> Log<N> {
                  do not form a majority"
             )));
         }
+        snapshot::finish_purge::<N>(&store).map_err(io_error)?;
         let purged = Arc::new(Mutex::new(state::of(&store)?.purged));
         Ok(Self { threads: Threads::new(store), settings, purged, voted: Arc::default() })
     }

@@ -15,9 +15,9 @@ mod transfer;
 pub use reader::SnapshotReader;
 pub use transfer::Transfer;
 
-use crate::format::{LogId, SnapshotMeta};
+use crate::format::{HardState, LogId, SnapshotMeta};
 use crate::threads::Threads;
-use crate::{Data, NodeId, io_error, stream};
+use crate::{Data, NodeId, io_error, state, stream};
 use incoming::Incoming;
 use reader::Found;
 
@@ -216,6 +216,19 @@ fn install(
         }
     }
     reader::current(store)?.ok_or_else(|| stream("the snapshot that was installed is gone"))
+}
+
+/// Purges a log that does not lead up to the store's snapshot. openraft does so at its start only if
+/// the log's last entry is of an earlier term, and otherwise fails at the next append.
+pub(crate) fn finish_purge<N: NodeId>(store: &Store) -> Result<(), Error> {
+    let purged = store.state().purged;
+    let apart = |at: &SealedId| at.index > purged.index && store.id_at(at.index) != Some(*at);
+    let Some(at) = store.snapshot_at().filter(apart) else { return Ok(()) };
+    let Some((meta, _)) = reader::current(store)? else { return Ok(()) };
+    let state = HardState::<N> { purged: LogId::of_snapshot(&meta)?, ..state::of(store)? };
+    let mut change = Change::new();
+    change.purge(at).vote(&state.encode()?);
+    store.apply(change)
 }
 
 struct Counted {

@@ -58,6 +58,11 @@ impl<N: DeserializeOwned> LogId<N> {
         let (leader, _): (LeaderId<N>, _) = begin(ENTRY, bytes)?;
         Ok(Self { leader, index })
     }
+
+    /// Returns the last entry that a snapshot covers, without decoding the rest of its metadata.
+    pub(crate) fn of_snapshot(meta: &[u8]) -> Result<Option<Self>, FormatError> {
+        begin(META, meta).map(|(last, _)| last)
+    }
 }
 
 impl<N: Serialize + DeserializeOwned> HardState<N> {

@@ -127,3 +127,21 @@ async fn a_log_whose_snapshots_are_elsewhere_is_purged_at_once() {
     assert_eq!(state.purged, Some(id(1, 100)));
     assert_eq!(state.last, Some(id(1, 101)));
 }
+
+/// The log ends with an entry that was never committed, of a later term than the snapshot.
+#[tokio::test]
+async fn a_purge_that_a_crash_kept_from_its_snapshot_is_done_at_the_start() {
+    let disk = SimFs::new();
+    let (log, _) = on(&disk);
+    let mut stale = entry(50);
+    stale.id = id(5, 50);
+    append(&log, (0..50).map(entry).chain([stale])).await.unwrap();
+    let data = received(&log.snapshots()).await;
+    log.snapshots().install(&meta(100), data).await.unwrap();
+
+    let (log, store) = on(&disk.after_power_cut(Loss::Dropped, 0));
+    let ends = log.ends().await.unwrap();
+    assert_eq!((ends.purged, ends.last), (Some(id(1, 100)), Some(id(1, 100))));
+    append(&log, [entry(101)]).await.unwrap();
+    assert_eq!(indices(&store), [101]);
+}
