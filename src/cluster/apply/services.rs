@@ -22,7 +22,7 @@ impl Applier<'_> {
         references: Vec<Reference>,
     ) -> Done {
         let folded = check_name(name)?;
-        self.check_grants(name, &labels, &references)?;
+        self.check_grants(name, &labels, &references, |_| true)?;
         let name: Arc<str> = name.into();
         if self.state.service_names.contains(&folded) {
             return Err(Refusal::exists(ObjectKind::Service, name));
@@ -58,7 +58,9 @@ impl Applier<'_> {
     ) -> Done {
         let service = self.service(id)?;
         expect_version(&service.meta, version)?;
-        self.check_grants(&service.name, &labels, &references)?;
+        // A reference that a policy has since denied must not block the removal of another.
+        let is_new = |one: &Reference| labels != service.labels || !service.spec.contains(one);
+        self.check_grants(&service.name, &labels, &references, is_new)?;
         // Only labels affect existing tasks. References apply to future ones.
         let affected = if labels == service.labels {
             Vec::new()
@@ -78,7 +80,7 @@ impl Applier<'_> {
             let text = format!("service {} does not have a previous specification", service.name);
             return Err(Refusal::State(text));
         };
-        self.check_grants(&service.name, &service.labels, &previous)?;
+        self.check_grants(&service.name, &service.labels, &previous, |_| true)?;
         self.replace(id, previous, None);
         Ok(())
     }
@@ -138,8 +140,15 @@ impl Applier<'_> {
         }
     }
 
-    /// Checks that every referenced secret exists under the given name, and that its policy allows this service.
-    fn check_grants(&self, name: &str, labels: &Labels, references: &[Reference]) -> Done {
+    /// Checks that every referenced secret exists under the given name, and that its policy allows this service
+    /// if the reference is new.
+    fn check_grants(
+        &self,
+        name: &str,
+        labels: &Labels,
+        references: &[Reference],
+        is_new: impl Fn(&Reference) -> bool,
+    ) -> Done {
         check_references(references).map_err(|error| Refusal::invalid(error.to_string()))?;
         let missing = references.iter().filter(|reference| {
             self.state.secrets.get(&reference.secret).is_none_or(|s| *s.name != *reference.name)
@@ -152,7 +161,7 @@ impl Applier<'_> {
             {
                 return Err(Refusal::not_found(ObjectKind::Version, number));
             }
-            if !secret.selector.allows_service(labels) {
+            if is_new(reference) && !secret.selector.allows_service(labels) {
                 let (secret, name) = (secret.name.to_string(), name.to_owned());
                 return Err(Refusal::Denied { secret, kind: ObjectKind::Service, name });
             }

@@ -186,7 +186,10 @@ impl Model {
                 self.services.insert(service.clone(), new);
             }
             Request::UpdateService { service, version, labels, references } => {
-                let fits = self.grantable(labels, references);
+                let same = self.services.get(service).filter(|found| found.labels == *labels);
+                let mut new = references.clone();
+                new.retain(|one| same.is_none_or(|found| !found.spec.contains(one)));
+                let fits = check_references(references).is_ok() && self.grantable(labels, &new);
                 let Some(found) = self.services.get_mut(service) else { return false };
                 if found.index != *version || !fits {
                     return false;
