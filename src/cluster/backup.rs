@@ -251,6 +251,9 @@ impl Backup {
     /// Decrypts the whole backup with the cluster's unlock key or recovery key, and returns the state. This also
     /// verifies the backup.
     ///
+    /// If the backup was locked with a newer record than its state has ([`Backup::lock_record`]), the state adopts that
+    /// record in one more command.
+    ///
     /// # Errors
     ///
     /// - [`Error::ExpectedLocked`] if the backup is not locked, because anyone could have written it.
@@ -295,9 +298,13 @@ impl Backup {
             Error::Stream(source) => cut_short(source),
             other => other,
         })?;
-        let cluster = Cluster::decode(state.expose())?;
+        let mut cluster = Cluster::decode(state.expose())?;
         let fits = cluster.applied() == info.index && cluster.incarnation() == info.incarnation;
-        if fits { Ok(cluster) } else { Err(malformed()) }
+        if !fits {
+            return Err(malformed());
+        }
+        cluster.catch_up_with(&keyring)?;
+        Ok(cluster)
     }
 }
 

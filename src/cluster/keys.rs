@@ -22,6 +22,8 @@ pub(super) struct Keys {
     pub(super) lock_exposed: bool,
     /// Like `lock_exposed`, for the pending card.
     pub(super) pending_exposed: bool,
+    /// The recovery key was in use at a leak, or its card is in a log under an exposed DEK.
+    pub(super) recovery_exposed: bool,
     /// In the order of their versions; the last one seals.
     pub(super) payload: Vec<HeldKey>,
 }
@@ -67,7 +69,7 @@ pub struct PayloadKeyInfo {
     pub version: u64,
     /// The creation time.
     pub made: Time,
-    /// `true` if the key was declared exposed, or existed before the cluster was locked.
+    /// `true` if the key was declared exposed, or existed before every manager was locked.
     pub exposed: bool,
     /// The number of payloads sealed under the key.
     pub payloads: usize,

@@ -1,13 +1,14 @@
 //! Queries for the maintenance that secrets and keys need.
 
-use super::Cluster;
 use super::info::SecretInfo;
 use super::node::KeyReport;
 use super::object::Secret;
 use super::request::Request;
+use super::{Cluster, Command};
 use crate::error::{Error, Misuse, Result};
 use crate::id::{NodeId, SecretId};
-use crate::key::{RecoveryCard, UnlockKey};
+use crate::key::{LockRecord, RecoveryCard, UnlockKey};
+use crate::keyring::Keyring;
 use crate::time::Time;
 
 /// A manager whose keys are outdated or exposed.
@@ -91,10 +92,20 @@ impl Cluster {
         (self.keys.lock_exposed && self.all_locked()).then_some(UnlockKeyTask::Change)
     }
 
+    /// Returns `true` if the recovery key must be replaced, because it was in use when a leak was declared.
+    ///
+    /// Unlike [`Status::exposed`](crate::Status::exposed), this also knows of leaks from before a node's key file was
+    /// created, by joining or by a restore.
+    #[must_use]
+    pub const fn recovery_is_exposed(&self) -> bool {
+        self.keys.recovery_exposed
+    }
+
     /// Returns the request that sets the recovery key, or removes it if `card` is `None`.
     ///
-    /// The recovery key opens every node's key file and all later backups. After a leak it must be replaced, which
-    /// [`Status::exposed`](crate::Status::exposed) reports.
+    /// The recovery key opens every node's key file and all later backups. After a leak it must be replaced
+    /// ([`Cluster::recovery_is_exposed`]). The payload key and the unlock key are then due again, because the old key
+    /// could read them. For the same reason, remove the old key before you set the new one.
     ///
     /// # Errors
     ///
@@ -135,6 +146,33 @@ impl Cluster {
         let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());
         let mut reports = self.nodes.values().filter_map(|node| node.keys).peekable();
         reports.peek().is_some() && reports.all(|keys| keys.locked && keys.kek_version >= wanted)
+    }
+
+    /// Returns `true` if the cluster is locked, but a reporting node may still write under an exposed DEK.
+    pub(super) fn is_locking(&self) -> bool {
+        self.keys.lock.as_ref().is_some_and(|lock| lock.is_locked())
+            && self.nodes.values().any(|node| node.keys.is_some())
+            && !self.all_locked()
+    }
+
+    /// Returns the request that adopts the lock record of a key file that is ahead of this state.
+    pub(super) fn adoption(&self, held: LockRecord) -> Result<Request> {
+        let leaked = self.keys.lock.as_ref().map_or(0, |lock| lock.leaked());
+        // The cluster accepts only new leaks, so a lost one is declared again.
+        let record = if held.leaked() == leaked { held } else { held.renewed()?.with_leak() };
+        Ok(Request::set_lock(record))
+    }
+
+    /// Adopts the lock record of `keyring` if it is newer, so that a cluster that starts from this state is not locked
+    /// with a retired key. The state must not belong to a log.
+    pub(super) fn catch_up_with(&mut self, keyring: &Keyring) -> Result<()> {
+        let held = keyring.lock_record();
+        if held.version() <= self.keys.lock.as_ref().map_or(0, |lock| lock.version()) {
+            return Ok(());
+        }
+        let command = Command::new(Time::now(), "", self.adoption(held)?);
+        let adopted = self.apply(self.applied.saturating_add(1), command).result;
+        adopted.map_err(|_| Error::corrupted("the state rejects the key file's lock record"))
     }
 
     /// Returns the managers whose last report shows an older lock record or exposed key material.

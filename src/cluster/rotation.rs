@@ -54,6 +54,9 @@ impl Cluster {
     /// Returns the request that adds the first or next payload key. If `exposed` is `true`, it marks the previous keys
     /// as exposed. Create the request once and replicate it.
     ///
+    /// In a locked cluster with a [lagging](Cluster::lagging_nodes) manager, the new key counts as exposed too, and
+    /// [is due](Cluster::payload_key_is_due) once all have caught up.
+    ///
     /// # Errors
     ///
     /// Fails with [`Error::Random`] if the system's random number generator fails.

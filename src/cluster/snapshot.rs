@@ -57,7 +57,7 @@ impl Wire for Cluster {
         self.keys.lock.put(out);
         self.keys.lock_at.put(out);
         self.keys.lock_exposed.put(out);
-        self.keys.pending_exposed.put(out);
+        (u64::from(self.keys.pending_exposed) + 2 * u64::from(self.keys.recovery_exposed)).put(out);
         wire::put_len(out, self.keys.payload.len());
         for held in &self.keys.payload {
             held.key.put(out);
@@ -81,7 +81,9 @@ impl Wire for Cluster {
         state.keys.lock = Option::get(input)?;
         state.keys.lock_at = Time::get(input)?;
         state.keys.lock_exposed = bool::get(input)?;
-        state.keys.pending_exposed = bool::get(input)?;
+        let flags @ 0..4 = input.u8()? else { return Err(input.damaged()) };
+        (state.keys.pending_exposed, state.keys.recovery_exposed) =
+            (flags & 1 != 0, flags & 2 != 0);
         for StoredKey { key, made, exposed } in Vec::<StoredKey>::get(input)? {
             let last = state.keys.current().map_or(0, |held| held.key.version());
             if key.version() <= last || state.keys.payload.len() == MAX_KEYS {

@@ -92,7 +92,12 @@ impl Applier<'_> {
         let keys = &mut self.state.keys;
         let off = LockRecord::off(0);
         let before = keys.lock.as_deref().unwrap_or(&off);
-        let leak = record.leaked() > before.leaked();
+        let declared = record.leaked() > before.leaked();
+        let same_recovery = record.same_recovery(before);
+        // An exposed recovery key may itself be known, and has opened every key file until now.
+        let leak = declared || keys.recovery_exposed && !same_recovery;
+        keys.recovery_exposed = record.has_recovery()
+            && (declared || if same_recovery { keys.recovery_exposed } else { exposed });
         let promoted = before.promotes(&record);
         let first = record.is_locked() && !before.is_locked();
         keys.lock_exposed = if promoted {
@@ -130,8 +135,9 @@ impl Applier<'_> {
             held.exposed |= exposed;
         }
         self.event(Action::PayloadKeyRotated).version = Some(key.version());
-        let made = self.at;
-        self.state.keys.payload.push(HeldKey { key, made, exposed: false, seals: Map::new() });
+        // A manager that lags may have written this command under an exposed DEK.
+        let (made, exposed) = (self.at, self.state.is_locking());
+        self.state.keys.payload.push(HeldKey { key, made, exposed, seals: Map::new() });
         self.drop_empty_keys();
         Ok(())
     }

@@ -135,3 +135,19 @@ fn an_altered_or_shortened_one_is_refused() {
         refused(&whole[..len], &format!("{len} bytes"));
     }
 }
+
+/// The key file is ahead after an older log was accepted, or while a leak is being declared.
+#[test]
+fn a_restored_state_is_locked_with_the_key_that_opened_its_backup() {
+    let (disk, mut cluster) = (SimFs::new(), cluster());
+    let old = || LockRecord::locked(1, &key(1));
+    cluster.apply(9, Command::new(Time::default(), "", Request::set_lock(old()))).result.unwrap();
+    let leak = old().with_key(&key(3)).unwrap().with_leak();
+    for (newer, leaks) in [(old().with_key(&key(2)), false), (leak.with_key(&key(2)), true)] {
+        let protector = Protector::lock_record(&newer.unwrap());
+        Backup::write_on(&disk, Path::new(PATH), &cluster, &me(), protector).unwrap();
+        let state = read(&disk, 2).unwrap();
+        let record = state.lock_record().unwrap();
+        assert!(record.is_for(&key(2)) && (record.leaked() > 0) == leaks);
+    }
+}

@@ -1,8 +1,6 @@
 //! The requests that a manager makes by itself: to join, to report its keys, and to keep the payloads under a
 //! key that was never exposed.
 
-use std::sync::Arc;
-
 use super::Replica;
 use crate::cluster::rotation::reseal_after;
 use crate::cluster::{Cluster, KeyReport, Request, Unopened};
@@ -87,14 +85,11 @@ impl<L> Replica<L> {
     /// data loss. Otherwise the key file would ignore or refuse the cluster's next record.
     fn to_adopt_lock(&self, view: &Cluster) -> Result<Option<Request>> {
         let held = self.keyring.lock_record();
-        let known = view.lock_record().map(|record| (record.version(), record.leaked()));
-        let (version, leaked) = known.unwrap_or_default();
-        if held.version() <= version && (known.is_some() || !held.is_locked()) {
-            return Ok(None);
-        }
-        // The cluster accepts only new leaks, so a lost one is declared again.
-        let record = if held.leaked() == leaked { held } else { held.renewed()?.with_leak() };
-        Ok(Some(Request::SetLock { record: Arc::new(record), rotation: false }))
+        let is_newer = match view.lock_record() {
+            Some(known) => held.version() > known.version(),
+            None => held.version() > 0 || held.is_locked(),
+        };
+        is_newer.then(|| view.adoption(held)).transpose()
     }
 
     /// Returns a request that reports this node's keys, unless the cluster's copy is current.

@@ -3,12 +3,10 @@
 use core::num::NonZeroUsize;
 use std::io::Write;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use super::{Cluster, Command, Order, Replica, audit};
 use crate::audit::{Action, Event, Sink};
 use crate::audit_file::{AuditAnchor, AuditKey};
-use crate::cluster::Request;
 use crate::error::{Error, ErrorKind, Misuse, Result};
 use crate::fs;
 use crate::seal::{Era, LogId};
@@ -54,14 +52,7 @@ impl Replica {
             followed => followed.map(|()| None)?,
         };
         // This also applies if the log is merely truncated.
-        let (record, known) = (store.keyring().lock_record(), cluster.lock_record());
-        if known.map_or(0, |known| known.version()) < record.version() {
-            let request = Request::SetLock { record: Arc::new(record), rotation: false };
-            let command = Command { at: Time::now(), by: String::new(), request };
-            if cluster.apply(cluster.applied() + 1, command).result.is_err() {
-                return Err(Error::corrupted("the log's state rejects the key file's lock record"));
-            }
-        }
+        cluster.catch_up_with(store.keyring())?;
         Ok((cluster, lost))
     }
 

@@ -68,7 +68,7 @@ fn a_key_is_exposed_by_a_leak_or_by_arriving_in_an_exposed_log() {
     // Each step comes with whether the manager is locked by then. The results say whether the
     // unlock key and the payload key are to be replaced.
     type Case<'a> = (&'a [(Next, bool)], [bool; 2]);
-    let cases: [Case<'_>; 10] = [
+    let cases: [Case<'_>; 14] = [
         (&[], [false, false]),
         (&[(NEW_KEY, true)], [false, false]),
         (&[(NEW_KEY, false)], [true, false]),
@@ -79,6 +79,10 @@ fn a_key_is_exposed_by_a_leak_or_by_arriving_in_an_exposed_log() {
         (&[(PENDING, true), (SAME, false), (CONFIRM, false)], [false, false]),
         (&[(PENDING, false), (SAME, true), (CONFIRM, true)], [true, false]),
         (&[(PENDING, true), (LEAK, true), (CONFIRM, true)], [true, true]),
+        (&[(RECOVERY, true), (RECOVERY, true)], [false, false]),
+        (&[(RECOVERY, false), (RECOVERY, true)], [true, true]),
+        (&[(RECOVERY, false), (SAME, true)], [false, false]),
+        (&[(RECOVERY, false), (RECOVERY, true), (NEW_KEY, true), (RECOVERY, true)], [false, true]),
     ];
     for (at, (steps, due)) in cases.into_iter().enumerate() {
         let mut bench = locked();
@@ -90,4 +94,45 @@ fn a_key_is_exposed_by_a_leak_or_by_arriving_in_an_exposed_log() {
         let unlock_key = bench.cluster.unlock_key_task() == Some(UnlockKeyTask::Change);
         assert_eq!([unlock_key, bench.cluster.payload_key_is_due()], due, "case {at}");
     }
+}
+
+#[test]
+fn the_keys_that_an_exposed_recovery_key_could_read_are_due_when_it_goes() {
+    for end in [RECOVERY, LockRecord::without_recovery] {
+        let mut bench = locked();
+        for next in [RECOVERY, LEAK, PENDING, CONFIRM] {
+            change(&mut bench, next);
+        }
+        bench.ok(bench.cluster.new_payload_key(false).unwrap());
+        bench.cluster = Cluster::decode(bench.cluster.encode().expose()).unwrap();
+        let due = |it: &Cluster| {
+            (it.recovery_is_exposed(), it.unlock_key_task(), it.payload_key_is_due())
+        };
+        assert_eq!(due(&bench.cluster), (true, None, false));
+        change(&mut bench, end);
+        assert_eq!(due(&bench.cluster), (false, Some(UnlockKeyTask::Change), true));
+    }
+}
+
+#[test]
+fn a_payload_key_that_arrives_before_a_manager_has_followed_a_leak_is_exposed() {
+    for has_followed in [false, true] {
+        let mut bench = locked();
+        change(&mut bench, LEAK);
+        let kek_version = if has_followed { 2 } else { 1 };
+        let early = KeyReport { kek_version, locked: true, ..KeyReport::default() };
+        bench.ok(Request::ReportKeys { node: node("m1"), report: early });
+        bench.ok(bench.cluster.new_payload_key(true).unwrap());
+        report(&mut bench, true);
+        assert_eq!(bench.cluster.payload_key_is_due(), !has_followed);
+    }
+}
+
+#[test]
+fn the_managers_of_an_earlier_incarnation_do_not_lag() {
+    let mut bench = locked();
+    bench.ok(Request::ReportKeys { node: node("m1"), report: KeyReport::default() });
+    assert_eq!(bench.cluster.lagging_nodes().len(), 1);
+    bench.ok(bench.cluster.next_incarnation().unwrap());
+    assert_eq!(bench.cluster.lagging_nodes(), []);
 }
