@@ -92,10 +92,11 @@
 //! # Security
 //!
 //! Revoked files are removed first, even if the rest of an update fails ([`Delivery::withdraw`]). Payloads are wiped
-//! from memory when they are released, and files are overwritten before they are removed. The one exception is a
-//! version that was replaced by another: a process that has its file open can keep reading, and its pages return to the
-//! kernel unwiped. Nothing is passed through environment variables. Anyone who can enter the node's mount namespace as
-//! root can read every file.
+//! from memory when they are released, and files are overwritten before they are removed. The one exception is a file
+//! that was replaced by another version or secret at the same target: a process that has it open can keep reading, and
+//! its pages return to the kernel unwiped. Call [`Delivery::withdraw`] before the update to overwrite another secret's
+//! file. Nothing is passed through environment variables. Anyone who can enter the node's mount namespace as root can
+//! read every file.
 
 use core::fmt;
 use std::path::PathBuf;

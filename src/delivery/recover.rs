@@ -29,47 +29,62 @@ impl Deliveries {
     ///
     /// Call this before delivering anything. A later call also finds this process's own deliveries.
     ///
+    /// Each kept delivery holds a file descriptor. Ended tasks are removed first, so they do not depend on that.
+    ///
     /// # Errors
     ///
     /// Fails with [`Misuse::Forked`](crate::Misuse::Forked) in a forked process, and with [`Error::Io`] if the
     /// directory cannot be listed. Errors for individual tasks are listed in [`Recovered::failed`].
     pub fn recover(&self, still_running: impl IntoIterator<Item = TaskId>) -> Result<Recovered> {
+        let mut kept = Vec::new();
+        let found = self.recover_each(still_running, |delivery| kept.push(delivery))?;
+        Ok(Recovered { kept, ..found })
+    }
+
+    /// Like [`Deliveries::recover`], but passes each kept delivery to `keep` instead of listing it.
+    ///
+    /// If `keep` [detaches](Delivery::detach) it, a node can have more tasks than the process has file descriptors.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Deliveries::recover`].
+    pub fn recover_each(
+        &self,
+        still_running: impl IntoIterator<Item = TaskId>,
+        mut keep: impl FnMut(Delivery),
+    ) -> Result<Recovered> {
         self.inner.root.own()?;
         let mut running: BTreeSet<TaskId> = still_running.into_iter().collect();
         let mut found = Recovered::default();
         let mounts = Mounts::read()
             .map_err(|e| Error::io("read the mounts for", self.inner.root.path(), e))?;
-        for name in self.inner.root.names()? {
-            let task = TaskId::new(&name).ok();
-            let runs = task.as_ref().is_some_and(|task| running.remove(task));
-            if let Err(error) = self.judge(&name, &mounts, task, runs, &mut found) {
-                found.failed.push((name, error));
+        let runs = |name: &String| TaskId::new(name).is_ok_and(|task| running.remove(&task));
+        let (live, ended): (Vec<_>, Vec<_>) = self.inner.root.names()?.into_iter().partition(runs);
+        for (names, runs) in [(ended, false), (live, true)] {
+            for name in names {
+                if let Err(error) = self.judge(&name, &mounts, runs, &mut found) {
+                    found.failed.push((name, error));
+                }
+                found.kept.drain(..).for_each(&mut keep);
             }
         }
         found.lost.extend(running);
         Ok(found)
     }
 
-    fn judge(
-        &self,
-        name: &str,
-        mounts: &Mounts,
-        task: Option<TaskId>,
-        runs: bool,
-        found: &mut Recovered,
-    ) -> Result<()> {
+    fn judge(&self, name: &str, mounts: &Mounts, runs: bool, found: &mut Recovered) -> Result<()> {
         let (place, whole) = self.inner.root.reopen(name, mounts)?;
-        let Some(task) = task else {
+        let Ok(task) = TaskId::new(name) else {
             self.inner.root.remove(place)?;
             found.removed.push(name.to_owned());
             return Ok(());
         };
-        let finished = if runs && whole { place.set.finish_pending() } else { Ok(()) };
-        let delivery = Delivery::reopened(Arc::clone(&self.inner), task, place);
         if runs && whole {
-            found.kept.push(delivery);
+            let finished = place.set.finish_pending();
+            found.kept.push(Delivery::reopened(Arc::clone(&self.inner), task, place));
             return finished;
         }
+        let delivery = Delivery::reopened(Arc::clone(&self.inner), task, place);
         let task = delivery.task().clone();
         let released = delivery.release();
         if runs {

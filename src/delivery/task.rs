@@ -142,6 +142,20 @@ impl Delivery {
         Ok(self.place.as_ref().map_or_else(Withdrawn::default, take_away))
     }
 
+    /// Like [`Delivery::withdraw`], for a task that still runs but has left the assignment with its last secret.
+    ///
+    /// Unlike [`Delivery::release`], this keeps the directory. A container that has it mounted thus sees the files of a
+    /// later [`Delivery::update`].
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::Forked`]. All other errors are reported in [`Withdrawn`].
+    pub fn withdraw_all(&mut self) -> Result<Withdrawn> {
+        self.inner.root.own()?;
+        let take_away = |place| self.take_away(place, &[], Stays::SameSecret);
+        Ok(self.place.as_ref().map_or_else(Withdrawn::default, take_away))
+    }
+
     /// Leaves the files in place for a task that outlives this process.
     pub fn detach(mut self) {
         self.place = None;

@@ -21,7 +21,7 @@ use crate::authority::{Role, generate_key, read_token};
 use crate::messages::{Answer, Ask, Joined, Noted, Work};
 use crate::tls::{Connection, Tls};
 use crate::{Result, wire};
-use process::{Notes, Process, release};
+use process::{Notes, Process};
 
 const PAUSE: Duration = Duration::from_millis(100);
 /// The time within which a manager must answer. It waits less than that for a change.
@@ -235,7 +235,8 @@ impl Worker {
         let Some(process) = self.processes.get_mut(task) else { return Ok(()) };
         match (&mut process.delivery, self.assigned.task(task)) {
             (Some(delivery), Some(secrets)) => drop(delivery.update(&secrets)?),
-            (Some(_), None) => process.delivery.take().into_iter().for_each(release),
+            // Its directory stays mounted, for a secret that it may get again.
+            (Some(delivery), None) => delivery.withdraw_all()?.check()?,
             // It has no directory for its first secret: it is started again.
             (None, Some(_)) => drop(self.processes.remove(task)),
             (None, None) => {}
