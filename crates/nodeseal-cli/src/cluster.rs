@@ -33,7 +33,6 @@ use nodeseal::secret::SecretBytes;
 use serde::Serialize;
 
 use crate::fail::{Failure, Result};
-use crate::keys::Key;
 use crate::stdio;
 use args::{Audit, Deliver, Init, Node, Refresh, Secret, Service, Task};
 use session::{KeyChange, Session};
@@ -184,14 +183,7 @@ pub(crate) fn payload_key(command: &args::PayloadKey) -> Result<ExitCode> {
 
 /// Enrolls the recovery key of `card`, or drops the recovery key if there is no card.
 pub(crate) fn recovery(data: &args::Data, card: Option<&RecoveryCard>) -> Result<ExitCode> {
-    let key = data.unlock_key()?;
-    if matches!(key, Some(Key::Recovery(_))) {
-        // Otherwise the store could be left with an unlock key that is lost.
-        let why = "the recovery key cannot authorize this change: run `unlock-key rotate` first, \
-             then use the new unlock key";
-        return Err(Failure::Refused(why.to_owned()));
-    }
-    within(Session::open_with(data, key.as_ref(), KeyChange::Waits)?, |session| match card {
+    in_session(data, |session| match card {
         Some(card) => keys::enroll(session, card),
         None => keys::drop_recovery(session),
     })

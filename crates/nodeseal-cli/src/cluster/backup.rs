@@ -79,7 +79,7 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
     let options = accepted.into_iter().fold(options, Options::accept);
     let store = files.store(&keyring, options)?;
     let salvaged = Replica::salvage(&store).inspect_err(|_| {
-        tell!("the log cannot be salvaged without its snapshot: `restore` a backup");
+        tell!("the log cannot be salvaged: `restore` a backup");
     });
     let (cluster, error) = salvaged?;
     for damage in store.corruptions() {

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use nodeseal::cluster::{Cluster, Dispatch};
-use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryError, DeliveryOptions, Missing};
+use nodeseal::delivery::{
+    Assigned, Deliveries, Delivery, DeliveryError, DeliveryOptions, Missing, Withdrawn,
+};
 use nodeseal::grant::{Assignment, AssignmentChange, Grant, NodeProgress, Position, Scope};
 use nodeseal::id::{SecretId, TaskId};
 use nodeseal::time::Time;
@@ -37,20 +39,20 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let mut dispatch = granted(&session.cluster, &me, &NodeProgress::default())?;
     let deliveries = open()?;
     let (before, same) = follow(&session.cluster, &me, command)?;
-    let found = deliveries.recover(dispatch.tasks().map(|(task, _)| task.clone()))?;
-    let mut kept: BTreeMap<TaskId, Delivery> =
-        found.kept.into_iter().map(|delivery| (delivery.task().clone(), delivery)).collect();
     // Payloads that are already delivered need not be opened again. In another store, or a restored one, the same
     // version number can refer to a different payload.
-    let lacks = |task: &TaskId, grant: &Grant| {
-        !same
-            || !kept
-                .get(task)
-                .is_some_and(|it| it.has(grant) && is_as_new(&session.cluster, it, grant))
-    };
-    let needed: BTreeSet<(SecretId, u64)> = dispatch
-        .tasks()
-        .flat_map(|(task, grants)| grants.iter().filter(move |grant| lacks(task, grant)))
+    let mut lacking: BTreeMap<&TaskId, Vec<&Grant>> =
+        dispatch.tasks().map(|(task, grants)| (task, grants.iter().collect())).collect();
+    let running = running(&session.cluster, &me);
+    let found = deliveries.recover_each(running.clone(), |delivery| {
+        if let Some(grants) = lacking.get_mut(delivery.task()).filter(|_| same) {
+            grants.retain(|it| !(delivery.has(it) && is_as_new(&session.cluster, &delivery, it)));
+        }
+        delivery.detach();
+    })?;
+    let needed: BTreeSet<(SecretId, u64)> = lacking
+        .into_values()
+        .flatten()
         .map(|grant| (grant.secret.clone(), grant.version))
         .collect();
     let mut assigned = Assigned::resume(me.node_id().clone(), &before);
@@ -58,49 +60,78 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let (assignment, unopened) = dispatch.open(Time::now(), session.by(), &*sink);
     unopened.iter().for_each(|payload| tell!("{payload}"));
     assigned.take(assignment)?;
-    let mut code = ExitCode::SUCCESS;
-    let mut fail = |what: &str, failure: &dyn core::fmt::Display| {
-        tell!("{what}: {failure}");
-        code = ExitCode::FAILURE;
-    };
-    for (name, error) in &found.failed {
-        fail(name, error);
-    }
-    let mut text = String::new();
-    let mut missing: Vec<Missing> = Vec::new();
-    for task in assigned.tasks() {
-        let Some(secrets) = assigned.task(task) else { continue };
-        let delivered = match kept.remove(task) {
-            Some(mut delivery) => match delivery.update(&secrets) {
-                Ok(_) => Ok(delivery),
-                // The task keeps its current secrets.
-                Err(error) => {
-                    delivery.detach();
-                    Err(error)
-                }
-            },
-            None => deliveries.deliver(&secrets),
-        };
-        match delivered {
+    let mut report = Report { lines: BTreeMap::new(), missing: Vec::new(), whole: true };
+    let mut new: BTreeSet<&TaskId> = assigned.tasks().collect();
+    // One at a time: a node can have more tasks than this process has file descriptors.
+    let again = deliveries.recover_each(running, |mut delivery| {
+        let task = delivery.task().clone();
+        new.remove(&task);
+        match assigned.task(&task).map(|secrets| delivery.update(&secrets)) {
+            Some(updated) => report.add(&task, updated.map(|_| &delivery)),
+            None => report.whole &= tell_withdrawn(&task, delivery.withdraw_all()),
+        }
+        // After an error, the task keeps its current secrets.
+        delivery.detach();
+    })?;
+    for secrets in new.into_iter().filter_map(|task| assigned.task(task)) {
+        match deliveries.deliver(&secrets) {
             Ok(delivery) => {
-                text += &format!("{task} {}\n", delivery.path().display());
-                let report = delivery.report().missing().iter();
-                missing.extend(
-                    report.filter(|one| !missing.contains(one)).cloned().collect::<Vec<_>>(),
-                );
+                report.add(secrets.task(), Ok(&delivery));
                 delivery.detach();
             }
-            Err(error) => fail(task.as_str(), &Failure::from(error)),
+            Err(error) => report.add(secrets.task(), Err(error)),
         }
     }
-    for name in &found.removed {
+    let failed: BTreeMap<_, _> = found.failed.into_iter().chain(again.failed).collect();
+    failed.iter().for_each(|(name, error)| tell!("{name}: {error}"));
+    for name in found.removed.iter().chain(&again.removed) {
         tell!("withdrew the secrets of {name}");
     }
-    for one in missing {
-        tell!("{one}");
+    report.missing.iter().for_each(|one| tell!("{one}"));
+    stdio::write_out(report.lines.into_values().collect::<String>().as_bytes())?;
+    Ok(if report.whole && failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The outcome of the deliveries so far.
+struct Report {
+    lines: BTreeMap<TaskId, String>,
+    missing: Vec<Missing>,
+    whole: bool,
+}
+
+impl Report {
+    fn add(&mut self, task: &TaskId, delivered: core::result::Result<&Delivery, DeliveryError>) {
+        match delivered {
+            Ok(delivery) => {
+                self.lines.insert(task.clone(), format!("{task} {}\n", delivery.path().display()));
+                for one in delivery.report().missing() {
+                    if !self.missing.contains(one) {
+                        self.missing.push(one.clone());
+                    }
+                }
+            }
+            Err(error) => {
+                tell!("{task}: {}", Failure::from(error));
+                self.whole = false;
+            }
+        }
     }
-    stdio::write_out(text.as_bytes())?;
-    Ok(code)
+}
+
+/// Returns the node's tasks that may be running, including those that have lost their last secret.
+fn running(cluster: &Cluster, me: &Identity) -> Vec<TaskId> {
+    let tasks = cluster.tasks_on(me.node_id()).into_iter();
+    tasks.filter(|task| task.state.needs_secrets()).map(|task| task.id).collect()
+}
+
+/// Reports what a withdrawal did. Returns `true` if nothing failed.
+fn tell_withdrawn(task: &TaskId, withdrawn: nodeseal::Result<Withdrawn>) -> bool {
+    let done = withdrawn.and_then(|withdrawn| {
+        withdrawn.gone.iter().for_each(|target| tell!("withdrew {target} from {task}"));
+        withdrawn.failed.iter().skip(1).for_each(|(_, error)| tell!("{task}: {error}"));
+        withdrawn.check()
+    });
+    done.inspect_err(|error| tell!("{task}: {error}")).is_ok()
 }
 
 /// Names the directory if it belongs to another node, which the library's error does not.
@@ -209,29 +240,20 @@ fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result
     let (node, position) = (me.node_id().clone(), Position::default());
     let mut assigned = Assigned::new(node.clone());
     assigned.take(Assignment::new(node, Scope::Complete, position, changes))?;
-    let found = deliveries.recover(assigned.tasks().cloned())?;
+    let found = deliveries.recover_each(running(cluster, &me), |mut delivery| {
+        let task = delivery.task().clone();
+        let withdrawn = match assigned.task(&task) {
+            Some(secrets) => delivery.withdraw(&secrets),
+            None => delivery.withdraw_all(),
+        };
+        tell_withdrawn(&task, withdrawn);
+        delivery.detach();
+    })?;
     for name in &found.removed {
         tell!("withdrew the secrets of {name}");
     }
     for (name, error) in &found.failed {
         tell!("{name}: {error}");
-    }
-    for mut delivery in found.kept {
-        if let Some(secrets) = assigned.task(delivery.task()) {
-            // Do not return early on one task's error: dropping the other deliveries would wipe them.
-            match delivery.withdraw(&secrets) {
-                Ok(withdrawn) => {
-                    for target in &withdrawn.gone {
-                        tell!("withdrew {target} from {}", delivery.task());
-                    }
-                    for (_, error) in &withdrawn.failed {
-                        tell!("{}: {error}", delivery.task());
-                    }
-                }
-                Err(error) => tell!("{}: {error}", delivery.task()),
-            }
-        }
-        delivery.detach();
     }
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Tracks which copy of a store last delivered to a directory, so that no other copy brings back withdrawn secrets.
 //!
 //! Positions are not enough: an older copy that receives its own commands can overtake the newer one. So each delivery
-//! of a new state leaves a random mark in both the directory and the store. Earlier copies lack that mark.
+//! of a new state leaves a random mark in both the directory and the store. Earlier copies lack that mark. A store
+//! whose log was put back drops the marks that are ahead of it.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,10 +16,33 @@ use crate::fail::{Failure, Result};
 
 /// The file in the delivery directory that holds the mark and the last delivered position.
 const PROGRESS: &str = "nodeseal.progress";
-/// The subdirectory of the data directory that holds an empty file for each delivery directory's mark.
+/// The subdirectory of the data directory that holds an empty file for each delivery directory's mark. The
+/// file's name is the mark, a dash, and the index that was delivered.
 const MARKS: &str = "deliveries";
 
 type Mark = [u8; 16];
+/// Stands for the mark of a store that could not make one.
+const NO_MARK: Mark = [0; 16];
+
+/// Removes the marks of deliveries that a log ending at `last` does not know of. Call it before the log grows.
+pub(super) fn forget_after(data_dir: &Path, last: u64) -> Result<()> {
+    let dir = data_dir.join(MARKS);
+    let index = |name: &str| name.split_once('-')?.1.parse::<u64>().ok();
+    for name in names(&dir).filter(|name| index(name) > Some(last)) {
+        let removed = fs::remove_file(dir.join(name));
+        removed.and_then(|()| RealFs::default().sync_dir(&dir)).map_err(Failure::io(&dir))?;
+    }
+    Ok(())
+}
+
+fn names(dir: &Path) -> impl Iterator<Item = String> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().into_string().ok())
+}
+
+fn hex(mark: Mark) -> String {
+    format!("{:032x}", u128::from_be_bytes(mark))
+}
 
 pub(super) struct Followed {
     file: PathBuf,
@@ -32,7 +56,7 @@ impl Followed {
     pub(super) fn read(dir: &Path, data_dir: &Path) -> Self {
         let (file, marks) = (dir.join(PROGRESS), data_dir.join(MARKS));
         let (mark, progress) = match read(&file) {
-            Ok(Some((mark, progress))) => (Some(mark), progress),
+            Ok(Some((mark, progress))) => ((mark != NO_MARK).then_some(mark), progress),
             Ok(None) => (None, NodeProgress::default()),
             Err(failure) => {
                 tell!("{failure}: another copy of the store would not be noticed");
@@ -48,7 +72,7 @@ impl Followed {
 
     /// Returns `true` if the last delivery came from this store, or this store was copied from that one afterward.
     pub(super) fn is_ours(&self) -> bool {
-        self.mark.is_some_and(|mark| self.mark_file(&mark).exists())
+        self.mark_file().is_some()
     }
 
     /// Refuses a store if another copy of it has delivered here since. A restored store may follow any other.
@@ -66,19 +90,18 @@ impl Followed {
 
     /// Records the position that is about to be delivered.
     pub(super) fn follow(&self, position: Position) {
-        if self.progress.seen == Some(position) {
+        if self.progress.seen == Some(position) && self.mark.is_some() {
             return;
         }
         let mut now = NodeProgress::default();
         now.seen = Some(position);
-        // A store that cannot be written to keeps the mark that it has.
-        let new = self.add_mark().ok();
-        let Some(mark) = new.or(self.mark) else { return };
+        // A store that cannot be written to keeps the mark that it has, but does not take another store's.
+        let (old, new) = (self.mark_file(), self.add_mark(position.sequence).ok());
+        let mark = new.or(self.mark.filter(|_| old.is_some())).unwrap_or(NO_MARK);
         match replace(&self.file, &[&mark[..], &now.encode()].concat()) {
             Ok(()) => {
-                let old = self.mark.filter(|_| new.is_some());
                 // A leftover mark is harmless.
-                let _ = old.map(|mark| fs::remove_file(self.mark_file(&mark)));
+                let _ = old.filter(|_| new.is_some()).map(fs::remove_file);
             }
             // This failure must not block withdrawals.
             Err(error) => {
@@ -88,17 +111,19 @@ impl Followed {
         }
     }
 
-    fn add_mark(&self) -> io::Result<Mark> {
+    fn add_mark(&self, index: u64) -> io::Result<Mark> {
         let mut mark = [0; 16];
         getrandom::fill(&mut mark)?;
         RealFs::default().create_dir_all(&self.marks)?;
-        File::create_new(self.mark_file(&mark))?;
+        File::create_new(self.marks.join(format!("{}-{index}", hex(mark))))?;
         RealFs::default().sync_dir(&self.marks)?;
         Ok(mark)
     }
 
-    fn mark_file(&self, mark: &Mark) -> PathBuf {
-        self.marks.join(format!("{:032x}", u128::from_be_bytes(*mark)))
+    /// Returns the store's file for the directory's mark, if it has one.
+    fn mark_file(&self) -> Option<PathBuf> {
+        let mark = hex(self.mark?);
+        names(&self.marks).find(|name| name.starts_with(&mark)).map(|name| self.marks.join(name))
     }
 
     /// The file that the operator removes to let another copy deliver.

@@ -11,7 +11,7 @@ use nodeseal::time::Time;
 use nodeseal::{LockRecord, Status, UnlockKey};
 use serde::Serialize;
 
-use super::session::Session;
+use super::session::{Opener, Session};
 use super::view::View;
 use crate::fail::{Failure, Result};
 use crate::stdio;
@@ -36,7 +36,10 @@ pub(super) fn unlock(session: &mut Session) -> Result<ExitCode> {
     let before = locked(&session.cluster)?;
     finish(session, Request::set_lock(before.turned_off()?))?;
     if before.has_recovery() {
-        tell!("the recovery key was removed: run `recovery enroll` again after the next `lock`");
+        tell!(
+            "the recovery key was removed: after the next `lock`, enroll a new one, because the \
+             log shows how to forge a key file for this one"
+        );
     }
     tell!(
         "removed the lock permanently, so anyone who can read the key file has every key: omit \
@@ -93,18 +96,39 @@ fn change_to(session: &mut Session, file: &Path, request: Request) -> Result<Exi
 
 pub(super) fn withdraw(session: &mut Session) -> Result<ExitCode> {
     let version = locked(&session.cluster)?.version();
+    if session.opener == Opener::Pending {
+        let why = "this is the pending unlock key, which would no longer open the store: pass the \
+             old one, or run `unlock-key confirm` to keep this one";
+        return Err(Failure::Refused(why.to_owned()));
+    }
     finish(session, Request::withdraw_unlock_key(version))
 }
 
 /// Lets a recovery key open the store and its backups, in addition to the unlock key.
 pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitCode> {
+    needs_unlock_key(session)?;
+    if session.recovery_is_exposed() {
+        // Otherwise the old key could read the new one's card.
+        session.propose(session.cluster.set_recovery(None)?)?;
+    }
     // After a change that was interrupted, the cluster does not know yet that the key file has followed it.
     session.maintain()?;
     let request = session.cluster.set_recovery(Some(card))?;
     finish(session, request)
 }
 
+/// Refuses a change that could leave the store with only an unlock key that is lost.
+fn needs_unlock_key(session: &Session) -> Result<()> {
+    if session.opener == Opener::Recovery {
+        let why = "the recovery key cannot authorize this change: run `unlock-key rotate` first, \
+             then use the new unlock key";
+        return Err(Failure::Refused(why.to_owned()));
+    }
+    Ok(())
+}
+
 pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
+    needs_unlock_key(session)?;
     if !locked(&session.cluster)?.has_recovery() {
         return Err(Failure::Refused(
             "the store has no recovery key to drop: check --data-dir if you expected one"
@@ -151,10 +175,10 @@ fn finish(session: &mut Session, request: Request) -> Result<ExitCode> {
 
 fn follow_up(session: &mut Session) -> Result<ExitCode> {
     let unopened = session.maintain()?;
-    if session.exposed().contains(&Exposed::RecoveryKey) {
+    if session.recovery_is_exposed() {
         tell!(
             "the recovery key was exposed, too: replace it with `recovery new`, `recovery \
-             card` and `recovery enroll`"
+             card` and `recovery enroll` before you change the unlock key again"
         );
     }
     unopened.iter().for_each(|payload| tell!("{payload}"));
@@ -212,7 +236,11 @@ pub(super) fn status(view: &View, json: bool) -> Result<ExitCode> {
     };
     due.extend(named("is to be rotated", cluster.due_for_rotation(now)));
     due.extend(named("has expired", cluster.expired(now)));
-    let mut exposed: Vec<String> = keys.exposed().iter().map(ended).collect();
+    let mut exposed = keys.exposed();
+    if cluster.recovery_is_exposed() && !exposed.contains(&Exposed::RecoveryKey) {
+        exposed.push(Exposed::RecoveryKey);
+    }
+    let mut exposed: Vec<String> = exposed.iter().map(ended).collect();
     match cluster.under_exposed_key().len() {
         0 => {}
         count => exposed.push(format!(

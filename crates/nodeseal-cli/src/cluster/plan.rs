@@ -51,6 +51,10 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
     }
     let mut plan = Plan::of(&View::of(data)?, *what, *at, node.as_deref())?;
     if *act {
+        if plan.steps.contains(&Step::ReplaceUnlockKey) {
+            // Fail before an earlier step changes anything.
+            key_file(to.as_deref())?;
+        }
         for step in plan.steps.clone() {
             let code = step.take(data, to.as_deref())?;
             if code != ExitCode::SUCCESS {
@@ -204,7 +208,7 @@ impl Plan {
             }
         };
         // An ordinary unlock key rotation keeps other keys that the old one revealed, such as those of other slots.
-        if renewed.is_none() {
+        if renewed.is_none() || plan.steps.contains(&Step::DropRecoveryKey) {
             plan.steps.push(end);
         }
         // An attacker who could read the log has the payload key stored in it.
@@ -274,18 +278,18 @@ impl Step {
 
     /// Performs the step. An interrupted unlock key change must first be finished with the key that it wrote.
     fn take(self, data: &Data, to: Option<&Path>) -> Result<ExitCode> {
-        let to = || {
-            to.ok_or_else(|| {
-                Failure::Usage("--do needs a file for the new unlock key: add --to FILE".to_owned())
-            })
-        };
         in_key_change(data, KeyChange::Waits, |session, was_open| match self {
-            Self::Lock => keys::lock(session, was_open, to()?),
-            Self::ReplaceUnlockKey => keys::rotate(session, to()?, true),
+            Self::Lock => keys::lock(session, was_open, key_file(to)?),
+            Self::ReplaceUnlockKey => keys::rotate(session, key_file(to)?, true),
             Self::DropRecoveryKey => keys::drop_recovery(session),
             Self::ReplacePayloadKey => keys::rotate_payload_key(session, true),
         })
     }
+}
+
+fn key_file(to: Option<&Path>) -> Result<&Path> {
+    let why = "--do needs a file for the new unlock key: add --to FILE";
+    to.ok_or_else(|| Failure::Usage(why.to_owned()))
 }
 
 fn refused(why: &str) -> Failure {

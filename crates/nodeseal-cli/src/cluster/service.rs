@@ -51,16 +51,14 @@ pub(super) fn update(
         let (id, version) = (service.id.clone(), service.index);
         session.propose(Request::update_service(id, version, labels, references))?;
     }
-    print_line(word)?;
-    task::after_change(session, &[service], refresh)
+    task::after_change(session, &[service], refresh, word)
 }
 
 pub(super) fn roll_back(session: &mut Session, word: &str, refresh: bool) -> Result<ExitCode> {
     let service = words::service(&session.cluster, word)?;
     let (id, version) = (service.id.clone(), service.index);
     session.propose(Request::rollback_service(id, version))?;
-    print_line(word)?;
-    task::after_change(session, &[service], refresh)
+    task::after_change(session, &[service], refresh, word)
 }
 
 const FIELDS: [Field; 6] = [

@@ -35,6 +35,15 @@ const WAITS: &str = "an unlock key change was interrupted, and only the new key 
      is finished: run `unlock-key confirm --new-key-file FILE` with the new key's file or, if \
      that is lost, repeat the change with another file";
 
+/// The kind of key that the operator has shown to have. A command must not leave the store without a slot for it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Opener {
+    /// The current unlock key, or none for a store that is not locked.
+    Current,
+    Pending,
+    Recovery,
+}
+
 pub(super) struct Session {
     /// The state after the last change.
     pub(super) cluster: Cluster,
@@ -44,6 +53,8 @@ pub(super) struct Session {
     maintained: bool,
     /// Opening the store finished an interrupted unlock key change.
     pub(super) confirmed: bool,
+    /// The key that opened the store.
+    pub(super) opener: Opener,
     key_change: PathBuf,
     _turn: Turn,
 }
@@ -66,7 +77,7 @@ impl Session {
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
         let ((replica, confirmed), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(&files, key)?;
+            let store = open_store(data, &files, key)?;
             let confirmed = is_confirmed(&files, &store, key, change)?;
             let replica = match change {
                 KeyChange::Replaced => Replica::open_to_replace_lock(store, &files.audit),
@@ -74,7 +85,7 @@ impl Session {
             };
             Ok((replica.map_err(|error| files.explain(error))?, confirmed))
         })?;
-        Ok(Self { confirmed, ..Self::begin(&files, replica, turn)? })
+        Ok(Self { confirmed, ..Self::begin(&files, replica, key, turn)? })
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
@@ -82,21 +93,27 @@ impl Session {
         let key = data.unlock_key()?;
         let files = Files::of(&data.data_dir);
         let ((replica, aside), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(&files, key.as_ref())?;
+            let store = open_store(data, &files, key.as_ref())?;
             is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
             Ok(Replica::restart_audit(store, &files.audit, &current_user())?)
         })?;
-        Ok((Self::begin(&files, replica, turn)?, aside))
+        Ok((Self::begin(&files, replica, key.as_ref(), turn)?, aside))
     }
 
-    fn begin(files: &Files, replica: Replica, turn: Turn) -> Result<Self> {
+    fn begin(files: &Files, replica: Replica, key: Option<&Key>, turn: Turn) -> Result<Self> {
         let attempts = files.attempts();
         replica.audit().record_all(&attempts.read()?)?;
         attempts.forget()?;
         let cluster = replica.view();
         let (by, key_change) = (current_user(), files.key_change.clone());
         let (maintained, confirmed) = (false, false);
-        Ok(Self { cluster, replica, by, maintained, confirmed, key_change, _turn: turn })
+        let is_pending = |key| cluster.lock_record().is_some_and(|it| it.is_pending_for(key));
+        let opener = match key {
+            Some(Key::Recovery(_)) => Opener::Recovery,
+            Some(Key::Unlock(key)) if is_pending(key) => Opener::Pending,
+            _ => Opener::Current,
+        };
+        Ok(Self { cluster, replica, by, maintained, confirmed, opener, key_change, _turn: turn })
     }
 
     /// Records that the store is about to get an unlock key that the operator has not presented.
@@ -143,9 +160,9 @@ impl Session {
         Ok(unopened)
     }
 
-    /// Returns what was exposed and is still in use.
-    pub(super) fn exposed(&self) -> Vec<Exposed> {
-        self.replica.keyring().status().exposed()
+    pub(super) fn recovery_is_exposed(&self) -> bool {
+        self.cluster.recovery_is_exposed()
+            || self.replica.keyring().status().exposed().contains(&Exposed::RecoveryKey)
     }
 
     pub(super) fn cluster_name(&self) -> &str {
@@ -181,9 +198,12 @@ impl Session {
     }
 }
 
-fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
+fn open_store(data: &Data, files: &Files, key: Option<&Key>) -> Result<Store> {
     let keyring = files.keyring(key, Access::Write)?;
-    files.store(&keyring, Options::new(LOG))
+    let store = files.store(&keyring, Options::new(LOG))?;
+    #[cfg(target_os = "linux")]
+    super::followed::forget_after(&data.data_dir, store.state().last.index)?;
+    Ok(store)
 }
 
 /// Returns `true` if opening the store finishes a change of the unlock key.

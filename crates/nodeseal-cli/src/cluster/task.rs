@@ -67,13 +67,16 @@ fn tell_withheld(cluster: &Cluster, tasks: impl IntoIterator<Item = TaskInfo>) {
     }
 }
 
-/// Refreshes or reports the tasks of `services` that are behind after a change. A refusal for one task does not block
-/// the others.
+/// Prints the `result` of a change, and refreshes or reports the tasks of `services` that are behind. A refusal for one
+/// task does not block the others.
 pub(super) fn after_change(
     session: &mut Session,
     services: &[ServiceInfo],
     refresh: bool,
+    result: &str,
 ) -> Result<ExitCode> {
+    // A closed output must not keep a revoked secret in the tasks.
+    let printed = print_line(result);
     let mut code = ExitCode::SUCCESS;
     for service in services {
         let behind = session.cluster.tasks_behind(&service.id);
@@ -101,7 +104,7 @@ pub(super) fn after_change(
             }
         }
     }
-    Ok(code)
+    printed.and(Ok(code))
 }
 
 const FIELDS: [Field; 6] = [

@@ -12,7 +12,7 @@ use nodeseal::time::Time;
 use super::args::List;
 use super::list::{self, Field, column};
 use super::session::Session;
-use super::{print_line, secret, table, task, words};
+use super::{secret, table, task, words};
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
@@ -34,8 +34,7 @@ pub(super) fn rotate(
         number = secret.next;
         session.propose(key.add_version(&secret.id, number, payload.expose(), true)?)?;
     }
-    print_line(&number.to_string())?;
-    follow(session, &secret.id, refresh)
+    follow(session, &secret.id, refresh, number)
 }
 
 pub(super) fn roll_back(
@@ -61,16 +60,20 @@ pub(super) fn roll_back(
         let (secret, version) = (secret.id.clone(), secret.index);
         session.propose(Request::update_secret(secret, version, change))?;
     }
-    print_line(&number.to_string())?;
-    follow(session, &secret.id, refresh)
+    follow(session, &secret.id, refresh, number)
 }
 
 /// Brings the tasks of the services that follow a secret up to date, if that is asked for.
-fn follow(session: &mut Session, secret: &SecretId, refresh: bool) -> Result<ExitCode> {
+fn follow(
+    session: &mut Session,
+    secret: &SecretId,
+    refresh: bool,
+    number: u64,
+) -> Result<ExitCode> {
     let follows = |one: &Reference| one.secret == *secret && one.follow == Follow::Current;
     let mut services = session.cluster.services();
     services.retain(|service| service.references.iter().any(follows));
-    task::after_change(session, &services, refresh)
+    task::after_change(session, &services, refresh, &number.to_string())
 }
 
 const FIELDS: [Field; 5] = [

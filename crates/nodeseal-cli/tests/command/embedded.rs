@@ -4,11 +4,13 @@ mod audit;
 mod init;
 mod keys;
 mod leak;
+mod lockout;
 mod output;
 mod plan;
 mod recovery;
 mod refresh;
 mod reports;
+mod revocation;
 mod store;
 mod wait;
 

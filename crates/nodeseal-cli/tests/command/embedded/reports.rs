@@ -8,7 +8,7 @@ use super::{Data, err};
 use crate::support::run;
 
 /// A store with a service `web` that has `secrets`, and a task of it on the node `w1`.
-fn with_task(secrets: &[&str]) -> Data {
+pub(super) fn with_task(secrets: &[&str]) -> Data {
     let data = Data::new();
     let mut create = vec!["service", "create", "web"];
     for secret in secrets {
@@ -21,12 +21,12 @@ fn with_task(secrets: &[&str]) -> Data {
 }
 
 /// A directory in memory that secrets are delivered to without a mount.
-fn memory() -> tempfile::TempDir {
+pub(super) fn memory() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap()
 }
 
 /// Delivers into a directory below `dir`, and returns that of the only task.
-fn deliver(data: &Data, dir: &Path) -> PathBuf {
+pub(super) fn deliver(data: &Data, dir: &Path) -> PathBuf {
     let dir = dir.join("w1");
     let said = data.ok(&["deliver", "--node", "w1", "--in-place", "--dir", dir.to_str().unwrap()]);
     said.split_once(' ').unwrap().1.into()
@@ -48,7 +48,7 @@ fn a_lost_audit_file_keeps_no_secret_that_was_withdrawn() {
 }
 
 /// Restores a backup of a store with a task beside it. Returns what runs commands on the new store.
-fn restored(data: &Data, dir: &Path) -> impl Fn(&[&str], &str) -> Output {
+pub(super) fn restored(data: &Data, dir: &Path) -> impl Fn(&[&str], &str) -> Output {
     let [backup, new] = ["backup", "new"].map(|name| dir.join(name).to_str().unwrap().to_owned());
     data.ok(&["backup", &backup]);
     assert!(run(&["restore", &backup, "--data-dir", &new], b"").status.success());

@@ -1,0 +1,95 @@
+//! A revoked secret goes, whatever else is amiss, and does not come back.
+
+use std::process::Command;
+
+use super::reports::{deliver, memory, restored, with_task};
+use super::*;
+
+/// Runs a shell script in which `$N` is the command, `$DATA` the store and `$DIR` the deliveries of `w1`.
+fn shell(data: &Data, dir: &Path, script: &str) -> Output {
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]).env("N", env!("CARGO_BIN_EXE_nodeseal"));
+    command.env("DATA", data.path()).env("DIR", dir.join("w1")).output().unwrap()
+}
+
+const DELIVER: &str = "$N deliver --node w1 --in-place --dir $DIR --data-dir $DATA";
+const REVOKE: [&str; 6] = ["service", "update", "web", "--secret-rm", "one", "--refresh"];
+
+#[test]
+fn an_older_log_in_the_same_directory_does_not_overtake_a_revocation() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    let task = deliver(&data, dir.path());
+    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    data.ok(&REVOKE);
+    deliver(&data, dir.path());
+    assert!(shell(&data, dir.path(), "cp -a $DATA.old/. $DATA").status.success());
+    for _ in 0..3 {
+        data.ok(&["task", "run", "web", "--node", "w1"]);
+    }
+    assert!(err(&shell(&data, dir.path(), DELIVER)).contains("another copy of this store"));
+    assert!(!task.join("one").exists());
+}
+
+#[test]
+fn a_restored_store_that_could_not_leave_its_mark_still_revokes() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    let task = deliver(&data, dir.path());
+    let on_new = restored(&data, dir.path());
+    let to = dir.path().join("w1");
+    let again = ["deliver", "--node", "w1", "--in-place", "--dir", to.to_str().unwrap()];
+    let marks = dir.path().join("new/deliveries");
+    write(&marks, b"in the way");
+    on_new(&again, "");
+    fs::remove_file(marks).unwrap();
+    on_new(&REVOKE, "");
+    on_new(&again, "");
+    assert!(!task.join("one").exists());
+    assert!(data.fails(&again, "").1.contains("behind"));
+}
+
+#[test]
+fn a_node_may_have_more_tasks_than_the_command_has_descriptors() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    for _ in 0..40 {
+        data.ok(&["task", "run", "web", "--node", "w1"]);
+    }
+    for secret_is_there in [true, false] {
+        let done = shell(&data, dir.path(), &format!("ulimit -n 40; {DELIVER}"));
+        assert!(done.status.success(), "{}", err(&done));
+        let has = |line: &str| Path::new(line.split_once(' ').unwrap().1).join("one").exists();
+        assert_eq!(out(&done).lines().map(has).collect::<Vec<_>>(), [secret_is_there; 41]);
+        data.ok(&REVOKE);
+    }
+}
+
+#[test]
+fn tasks_are_refreshed_even_if_the_result_cannot_be_printed() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    let revoke = format!("$N {} --data-dir $DATA >/dev/full", REVOKE.join(" "));
+    assert!(err(&shell(&data, dir.path(), &revoke)).contains("could not be printed"));
+    assert!(!deliver(&data, dir.path()).join("one").exists());
+}
+
+#[test]
+fn a_denied_secret_does_not_block_the_removal_of_another() {
+    let (data, dir) = (with_task(&["one", "two", "three"]), memory());
+    data.ok(&["secret", "update", "two", "--service-selector", "team=other"]);
+    data.ok(&REVOKE);
+    let task = deliver(&data, dir.path());
+    assert_eq!(["one", "two", "three"].map(|name| task.join(name).exists()), [false, false, true]);
+}
+
+/// A container has the directory mounted, and would not see a new one.
+#[test]
+fn a_running_task_keeps_its_directory_when_it_loses_its_last_secret() {
+    let (data, dir) = (with_task(&["one"]), memory());
+    let task = deliver(&data, dir.path());
+    let held = fs::File::open(&task).unwrap();
+    data.ok(&["secret", "update", "one", "--node-selector", "zone=other"]);
+    assert!(shell(&data, dir.path(), DELIVER).status.success());
+    assert!(!task.join("one").exists() && !task.join("..data/one").exists());
+    data.ok(&["secret", "update", "one", "--any-node"]);
+    deliver(&data, dir.path());
+    assert_eq!(held.metadata().unwrap().ino(), fs::metadata(&task).unwrap().ino());
+    assert_eq!(fs::read_to_string(task.join("one")).unwrap(), "one");
+}
