@@ -107,7 +107,8 @@ pub trait Link: Send + Sync {
 ///
 /// Call this after a start, when the managers have changed, after a leak, and every minute, on one thread at a time.
 /// New shares are made if there are none, if the file was opened since they were made, or if a reachable manager has
-/// none. Without `peers` the slot is removed.
+/// none. Without `peers` the slot is removed. The DEK is replaced too if a holder gets no new share, or if the threshold
+/// rises.
 ///
 /// Returns the managers that gave this node's share to somebody else, which means that a copy of its disk was started.
 /// Alert an operator.
@@ -176,7 +177,15 @@ pub fn maintain(
     let asking = Asking { node, key, link: Arc::clone(link), offers: Some(offers) };
     let asking: Arc<dyn Provider> = Arc::new(asking);
     match old {
-        Some(_) => keyring.replace_provider(NAME, &asking, within, rekey)?,
+        Some(old) => {
+            // A holder that did not answer keeps its old share, and no later blob remembers that.
+            let weaker = |new: Blob| {
+                old.threshold < new.threshold
+                    || held.iter().any(|peer| new.peers().all(|one| one != *peer))
+            };
+            let rekey = |new: &[u8]| rekey || Blob::decode(new).ok().is_none_or(weaker);
+            keyring.replace_provider(NAME, &asking, within, rekey)?;
+        }
         None => keyring.add_provider(NAME, &asking, within)?,
     }
     let all = others.into_iter().chain(held.into_iter().filter(|peer| !peers.contains(peer)));

@@ -110,18 +110,19 @@ impl Keyring {
         if self.provider_blob(name).is_none() {
             return Ok(());
         }
-        self.replace_provider(name, provider, within, false)
+        self.replace_provider(name, provider, within, |_| false)
     }
 
-    /// Like [`Keyring::renew_provider`], with a new DEK if `rekey` says so.
+    /// Like [`Keyring::renew_provider`], with a new DEK if `rekey` returns `true` for the new blob.
     pub(crate) fn replace_provider(
         &self,
         name: &str,
         provider: &Arc<dyn Provider>,
         within: Duration,
-        rekey: bool,
+        rekey: impl FnOnce(&[u8]) -> bool,
     ) -> Result<(), WayError> {
         let slot = Arc::new(self.provider_slot(name, provider, within)?);
+        let rekey = rekey(&slot.head.blob);
         let replace = |set: &KeySet| {
             let old = set.own_slots().find(|old| old.head.kind == slot.head.kind);
             let Some(old) = old.map(|old| old.head.id) else {

@@ -381,6 +381,20 @@ fn shares_follow_the_managers() {
 }
 
 #[test]
+fn old_shares_that_a_new_slot_forgets_open_nothing_new() {
+    for (is_stolen, threshold, rekeys) in [(false, 1, false), (true, 1, true), (false, 2, true)] {
+        let net = Arc::new(Net::default());
+        let [a, _b, _c] = ["a", "b", "c"].map(|name| net.machine(name));
+        net.enroll(&a, &["b", "c"], 1).unwrap();
+        let dek = a.keyring().status().deks[0].id;
+        let _stolen = is_stolen.then(|| net.holders.lock().unwrap().remove("b"));
+        drop(net.restart(&a).unwrap());
+        net.enroll(&a, &["b", "c"], threshold).unwrap();
+        assert_eq!(a.keyring().status().deks[0].id != dek, rekeys, "{is_stolen} {threshold}");
+    }
+}
+
+#[test]
 fn a_leak_of_a_holder_ends_the_shares_that_it_had() {
     let net = Arc::new(Net::default());
     let [a, b, d] = ["a", "b", "d"].map(|name| net.machine(name));
