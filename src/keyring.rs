@@ -225,7 +225,7 @@ impl Keyring {
             let (wanted, slots, record_slots) = match record.lock() {
                 LockSetting::Off => (Wanted::Off, SlotChange::default(), Vec::new()),
                 LockSetting::On { current, pending, recovery } => {
-                    wanted(set, current, pending.as_ref(), recovery.as_ref())?
+                    wanted(set, current, pending.as_ref(), recovery.as_ref(), record.leaked())?
                 }
             };
             let leaked = record.leaked();
@@ -324,6 +324,7 @@ fn wanted(
     current: &Holder,
     pending: Option<&Holder>,
     recovery: Option<&Card>,
+    leaked: u64,
 ) -> Result<(Wanted, SlotChange, Vec<Arc<Slot>>)> {
     let held: Vec<_> = set.slots.iter().filter(|slot| slot.head.kind.follows_record()).collect();
     let slot = |(kind, card): (Opener, &Card)| {
@@ -342,7 +343,17 @@ fn wanted(
     let id = |slot: &Arc<Slot>| slot.head.id;
     let same = held.first().map(|slot| id(slot)) == slots.first().map(id);
     let wanted = if same { Wanted::SameKey } else { Wanted::OtherKey };
-    Ok((wanted, SlotChange { added, dropped }, slots))
+    // The node skipped records before a leak, so it has not seen every key that was in use then.
+    let missed = leaked > set.lifecycle.applied_version().saturating_add(1);
+    let exposed = if missed { older_than_leak(&slots) } else { SlotIds::default() };
+    Ok((wanted, SlotChange { added, dropped, exposed }, slots))
+}
+
+/// Returns those of a record's slots whose keys may be older than its leak: all but that of the newest unlock key.
+fn older_than_leak(slots: &[Arc<Slot>]) -> SlotIds {
+    let newest =
+        slots.iter().rfind(|slot| slot.head.kind == Opener::Unlock).map(|slot| slot.head.id);
+    slots.iter().map(|slot| slot.head.id).filter(|id| Some(*id) != newest).collect()
 }
 
 /// Returns the ids of `these` slots that are not among `those`.

@@ -352,3 +352,22 @@ fn no_version_leaves_no_room_for_the_next() {
     drop(keyring);
     open(&disk, &key(2)).unwrap();
 }
+
+/// The second key leaks, and a third one is pending. One node was away since the first key, and one joins now.
+#[test]
+fn a_node_that_missed_the_leaked_key_knows_that_it_is_exposed() {
+    let [first, second, third] = [(); 3].map(|()| UnlockKey::generate().unwrap());
+    let old = LockRecord::locked(1, &first);
+    let leak = old.with_key(&second).unwrap().with_pending(&third).unwrap().with_leak();
+    for start in [&old, &leak] {
+        let dir = tempfile::tempdir().unwrap();
+        let me = Identity::new("prod", "m1").unwrap();
+        let keyring = Keyring::create(dir.path(), &me, Protector::lock_record(start), &[]).unwrap();
+        let is_exposed = |record: &LockRecord| {
+            keyring.reconcile(record).unwrap();
+            keyring.status().exposed().contains(&Exposed::UnlockKey)
+        };
+        assert!(is_exposed(&leak));
+        assert!(!is_exposed(&leak.confirm().unwrap()));
+    }
+}

@@ -121,6 +121,7 @@ pub(crate) enum Wanted {
 }
 
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::large_enum_variant, reason = "events are few, and never stored")]
 pub(crate) enum KeyEvent<'a> {
     /// The cluster's lock record, at start and after every change.
     Lock {

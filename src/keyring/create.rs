@@ -112,7 +112,10 @@ impl Keyring {
         let mut lifecycle = Lifecycle::first(mode, protector.kek_version, offer);
         let exposed = mode == Mode::Clear;
         lifecycle.leak = protector.leak;
-        lifecycle.slots = slots.iter().map(|slot| (slot.head.id, false)).collect();
+        let declares_leak = protector.leak != 0 && protector.leak == protector.kek_version;
+        let older = super::older_than_leak(&slots);
+        let leaked = |id| declares_leak && older.iter().any(|one| one == id);
+        lifecycle.slots = slots.iter().map(|slot| (slot.head.id, leaked(slot.head.id))).collect();
         lifecycle.attachments = attachments.keys().map(|name| (name.clone(), exposed)).collect();
         let deks = vec![first_reserve(dek)];
         let keyspaces = BTreeMap::new();

@@ -31,6 +31,8 @@ impl FromIterator<SlotId> for SlotIds {
 pub(crate) struct SlotChange {
     pub(crate) added: SlotIds,
     pub(crate) dropped: SlotIds,
+    /// Those of the added slots whose keys may have been in use at a leak that the node missed.
+    pub(crate) exposed: SlotIds,
 }
 
 impl SlotChange {

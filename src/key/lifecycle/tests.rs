@@ -25,7 +25,7 @@ fn lock(version: u64, wanted: Wanted, rekey: Rekey) -> KeyEvent<'static> {
 /// Returns a record with a leak that was declared at `leaked`, and with other slots.
 fn leaky(version: u64, leaked: u64, wanted: Wanted, added: u8, dropped: u8) -> KeyEvent<'static> {
     let some = |n: u8| (n != 0).then(|| slot(n)).into_iter().collect();
-    let slots = SlotChange { added: some(added), dropped: some(dropped) };
+    let slots = SlotChange { added: some(added), dropped: some(dropped), ..SlotChange::default() };
     KeyEvent::Lock { version, leaked, wanted, slots, rekey: Rekey::NewDek }
 }
 

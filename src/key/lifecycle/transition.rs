@@ -80,8 +80,9 @@ impl<const MAX: usize> Transition<MAX> {
                 {
                     self.rotate(Reason::UnlockKeyChanged)?;
                 }
-                // Added last, because these slots did not exist at the time of the leak.
-                self.next.slots.extend(slots.added.iter().map(|id| (id, false)));
+                // Added last, because a leak does not expose the keys that come with it.
+                let exposed = |id| slots.exposed.iter().any(|one| one == id);
+                self.next.slots.extend(slots.added.iter().map(|id| (id, exposed(id))));
             }
         }
         Ok(Reconciled::Applied)

@@ -14,6 +14,7 @@ fn a_rotation_has_the_reason_of_the_event_that_began_it() {
     let slots = SlotChange {
         added: [slot(2)].into_iter().collect(),
         dropped: [slot(1)].into_iter().collect(),
+        ..SlotChange::default()
     };
     let (wanted, rekey) = (Wanted::OtherKey, Rekey::KeepDek);
     let cases = [

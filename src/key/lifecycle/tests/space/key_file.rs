@@ -151,7 +151,11 @@ impl KeyFile {
         let without = |these: [Option<u8>; 2], those: [Option<u8>; 2]| {
             these.into_iter().filter(|id| !those.contains(id)).flatten().map(slot).collect()
         };
-        let change = SlotChange { added: without(wanted, held), dropped: without(held, wanted) };
+        let change = SlotChange {
+            added: without(wanted, held),
+            dropped: without(held, wanted),
+            ..SlotChange::default()
+        };
         let same = held[0] == wanted[0];
         Some((if same { Wanted::SameKey } else { Wanted::OtherKey }, change))
     }
