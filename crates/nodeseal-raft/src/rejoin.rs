@@ -9,7 +9,7 @@
 
 use core::fmt;
 use std::io;
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use nodeseal::Store;
 use nodeseal::store::Change;
@@ -18,7 +18,7 @@ use crate::format::{HardState, LogId, SnapshotMeta, Vote};
 use crate::threads::Threads;
 use crate::{Data, NodeId, Snapshots, Transfer, state};
 
-/// More terms than a leader can be behind.
+/// More terms than elections can put a leader behind. The rejoin of another node adds as many.
 const AHEAD: u64 = 1_000_000;
 
 /// The rules that decide which leader and snapshot can readmit a node whose store was opened with
@@ -30,11 +30,16 @@ const AHEAD: u64 = 1_000_000;
 /// - Every message goes through [`Rejoin::check_term`] first.
 /// - The node has no entries to confirm: the leader must find that it has to send a snapshot.
 /// - A snapshot that [`Rejoin::takes`] is received and given to [`Rejoin::replace_log`].
+///
+/// The term is raised from that of the first leader that the node hears. If another node has rejoined since this one's
+/// last remembered vote, first restart any node that was cut off then: it may still lead in a much earlier term.
 pub struct Rejoin {
     /// The term of the last vote that the node remembers.
     voted: u64,
     /// The term to which the node raises the cluster.
     raised: OnceLock<u64>,
+    /// The log was replaced. Locked while that is being done.
+    replaced: Arc<Mutex<bool>>,
     threads: Threads,
 }
 
@@ -47,7 +52,12 @@ impl Rejoin {
     pub fn new<N: NodeId>(store: Store) -> io::Result<Self> {
         let vote = state::of::<N>(&store)?.vote;
         let voted = vote.map_or(0, |vote| vote.leader.term);
-        Ok(Self { voted, raised: OnceLock::new(), threads: Threads::new(store) })
+        Ok(Self {
+            voted,
+            raised: OnceLock::new(),
+            replaced: Arc::default(),
+            threads: Threads::new(store),
+        })
     }
 
     /// Checks that the leader of `term` was elected without this node.
@@ -83,8 +93,8 @@ impl Rejoin {
     ///
     /// # Errors
     ///
-    /// Returns an error if [`Rejoin::takes`] rejects the snapshot. Otherwise fails like
-    /// [`Snapshots::install`].
+    /// Returns an error if [`Rejoin::takes`] rejects the snapshot, or if the log was already replaced. Otherwise fails
+    /// like [`Snapshots::install`].
     pub async fn replace_log<N: NodeId, M: Data>(
         &self,
         vote: Vote<N>,
@@ -101,7 +111,9 @@ impl Rejoin {
             HardState { vote: Some(vote), committed: Some(at.clone()), purged: Some(at.clone()) };
         let mut change = Change::new();
         change.purge(at.sealed()?).clear_accepted().vote(&state.encode()?);
-        Snapshots::new(self.threads.clone()).replace_log(meta, data, change, then).await
+        Snapshots::new(self.threads.clone())
+            .replace_log(meta, data, change, Arc::clone(&self.replaced), then)
+            .await
     }
 }
 
@@ -112,6 +124,9 @@ impl Rejoin {
 ///
 /// Restart the other nodes first: one of them may still lead with a vote that this node has forgotten. The
 /// call waits for the disk.
+///
+/// Once the cluster runs again, repeat the revocations that were lost, then propose
+/// `Cluster::next_incarnation`. Otherwise workers that saw the lost entries miss later changes.
 ///
 /// # Errors
 ///

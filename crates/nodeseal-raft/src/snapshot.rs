@@ -2,6 +2,7 @@
 
 use core::fmt;
 use std::io::{self, Write};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nodeseal::seal::LogId as SealedId;
 use nodeseal::store::{Change, SnapshotWriter};
@@ -144,19 +145,26 @@ impl Snapshots {
     }
 
     /// Installs a received snapshot together with `change`, which replaces the log. Calls `then` once
-    /// both are durable, even if the caller has given up.
+    /// both are durable, even if the caller has given up. Fails if `done` is set, and sets it.
     pub(crate) async fn replace_log<N: NodeId, M: Data>(
         &self,
         meta: &SnapshotMeta<N, M>,
         data: Transfer,
         change: Change,
+        done: Arc<Mutex<bool>>,
         then: impl FnOnce() + Send + 'static,
     ) -> io::Result<()> {
         let (at, meta) = place(meta)?;
         let source = data.into_source().await?;
         let replaced = self.threads.run(move |store| {
             let snapshot = finish(at, &meta, source.into_writer(store)?)?;
+            let mut done = done.lock().unwrap_or_else(PoisonError::into_inner);
+            if *done {
+                // The engine runs by now, and its vote must not be overwritten.
+                return Err(stream("the log was already replaced"));
+            }
             store.install(snapshot, change)?;
+            *done = true;
             then();
             Ok(())
         });

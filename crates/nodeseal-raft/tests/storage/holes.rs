@@ -145,3 +145,18 @@ async fn a_purge_that_a_crash_kept_from_its_snapshot_is_done_at_the_start() {
     append(&log, [entry(101)]).await.unwrap();
     assert_eq!(indices(&store), [101]);
 }
+
+/// The leader sent its snapshot again while the first one was being installed.
+#[tokio::test]
+async fn a_rejoining_log_is_replaced_only_once() {
+    let (log, store) = on(&SimFs::new());
+    let rejoin = nodeseal_raft::Rejoin::new::<u64>(store).unwrap();
+    let last = id(rejoin.check_term(1).unwrap_err() + 1, 100);
+    let mut covers = meta(100);
+    covers.last = Some(last.clone());
+    for is_first in [true, false] {
+        let data = received(&log.snapshots()).await;
+        let vote = nodeseal_raft::format::Vote { leader: last.leader.clone(), committed: true };
+        assert_eq!(rejoin.replace_log(vote, &covers, data, || ()).await.is_ok(), is_first);
+    }
+}
