@@ -109,8 +109,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::State`] if the cluster is not locked, or if a card would be in the log of a node that still
-    /// has exposed DEKs ([`Cluster::lagging_nodes`]).
+    /// Fails with [`Misuse::State`] if the cluster is not locked, if `card` is that of the exposed key, or if it would
+    /// be in the log of a node that still has exposed DEKs ([`Cluster::lagging_nodes`]).
     pub fn set_recovery(&self, card: Option<&RecoveryCard>) -> Result<Request> {
         let lock = self.keys.lock.as_ref().filter(|lock| lock.is_locked());
         let lock = lock.ok_or(Misuse::State("the cluster is not locked"))?;
@@ -122,6 +122,9 @@ impl Cluster {
             }
             Some(card) => lock.with_recovery(card)?,
         };
+        if self.keys.recovery_exposed && record.same_recovery(lock) {
+            return Err(Misuse::State("this recovery key is exposed: make a new one").into());
+        }
         Ok(Request::set_lock(record))
     }
 

@@ -38,7 +38,8 @@ pub use untrusted::Untrusted;
 /// In both cases:
 ///
 /// - A command is durable before it changes the state, and its events are in the audit file before the call returns.
-///   Each event is recorded exactly once, even if the process is killed in between.
+///   Each event is recorded exactly once, even if the process is killed in between. Commands that reach this node only
+///   in a peer's snapshot are in the audit files of the nodes that applied them.
 /// - The key file follows the cluster's [lock record](crate::glossary#lock-record) ([`Replica::follow_lock`]).
 /// - [`Replica::view`] reads without waiting for the disk.
 ///

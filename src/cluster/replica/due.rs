@@ -74,7 +74,7 @@ impl<L> Replica<L> {
         if known.is_some_and(|node| node.keys.is_none()) {
             return Ok(self.to_report(view));
         }
-        if let Some(request) = self.to_adopt_lock(view)? {
+        if let Some(request) = self.to_adopt_lock()? {
             return Ok(Some(request));
         }
         let begun = view.payload_key().is_some();
@@ -83,8 +83,9 @@ impl<L> Replica<L> {
 
     /// Returns a request to adopt the key file's lock record if that is newer, as in a new cluster or after an accepted
     /// data loss. Otherwise the key file would ignore or refuse the cluster's next record.
-    fn to_adopt_lock(&self, view: &Cluster) -> Result<Option<Request>> {
-        let held = self.keyring.lock_record();
+    fn to_adopt_lock(&self) -> Result<Option<Request>> {
+        // In this order: against an older view, a record that the key file has just followed would look lost.
+        let (held, view) = (self.keyring.lock_record(), self.view());
         let is_newer = match view.lock_record() {
             Some(known) => held.version() > known.version(),
             None => held.version() > 0 || held.is_locked(),

@@ -62,7 +62,8 @@ impl Replica {
     ///
     /// Also returns the path where the old file is kept, if there was one. `by` names the requester in the first line.
     ///
-    /// An older log, which [`Replica::open`] refuses, is accepted as it is.
+    /// An older log, which [`Replica::open`] refuses, is accepted as it is. Repeat the revocations that it lacks, then
+    /// propose [`Cluster::next_incarnation`](super::Cluster::next_incarnation), or nodes will miss changes.
     ///
     /// # Errors
     ///

@@ -594,3 +594,12 @@ fn an_interrupted_restart_of_the_audit_file_is_finished_by_the_next() {
         }
     }
 }
+
+#[test]
+fn a_leak_that_is_applied_beside_maintenance_is_not_declared_again() {
+    let replica = create(&SimFs::new(), Protector::unlock_key(&key(1))).unwrap();
+    let view = replica.view();
+    let leak = view.lock_record().unwrap().with_key(&key(2)).unwrap().with_leak();
+    replica.propose("alice", Request::replace_unlock_key(leak)).unwrap().result.unwrap();
+    assert!(replica.to_join(&view).unwrap().is_none());
+}
