@@ -177,6 +177,28 @@ impl FileSink {
         Self::verify_on(&RealFs, path.as_ref(), key, anchor)
     }
 
+    /// Like [`FileSink::verify`], and also returns the verified lines, oldest first, as JSON objects without their codes.
+    ///
+    /// Use this rather than reading the files. Their directory can hold others that nothing vouches for, including
+    /// those from before a [restart](FileSink::restart).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`FileSink::verify`].
+    pub fn history(
+        path: impl AsRef<Path>,
+        key: &AuditKey,
+        anchor: Option<&AuditAnchor>,
+    ) -> Result<(Verified, Vec<String>)> {
+        let mut lines = Vec::new();
+        let mut each = |line: &Line<'_>| lines.push((line.n, line.to_json()));
+        let verified = Self::read_on(&RealFs, path.as_ref(), key, anchor, &mut each)?;
+        // The files since the last restart come first.
+        lines.truncate(usize::try_from(verified.lines).unwrap_or(usize::MAX));
+        lines.sort_unstable();
+        Ok((verified, lines.into_iter().map(|(_, line)| line).collect()))
+    }
+
     /// Verifies an audit file like [`FileSink::open`], but read-only, so another process may be writing to it. Returns
     /// the same value as [`FileSink::last_index`].
     ///

@@ -126,6 +126,11 @@ pub(crate) struct Line<'a> {
 }
 
 impl Line<'_> {
+    /// Returns the line as a JSON object, without its code.
+    pub(super) fn to_json(&self) -> String {
+        format!("{}}}", String::from_utf8_lossy(self.body))
+    }
+
     /// Returns the value of a field that is a name or an id. No text can imitate one: its quotation marks are escaped.
     #[cfg(feature = "cluster")]
     pub(crate) fn field<T: core::str::FromStr>(&self, name: &str) -> Option<T> {

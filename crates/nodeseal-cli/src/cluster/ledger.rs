@@ -1,8 +1,6 @@
 //! The store's history, reconstructed from the audit files.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 
 use nodeseal::cluster::Filter;
 use nodeseal::time::Time;
@@ -11,7 +9,7 @@ use serde::Deserialize;
 use super::view::View;
 use crate::fail::{Failure, Result};
 
-/// The relevant fields of an audit line. The caller must have verified the files.
+/// The relevant fields of an audit line.
 #[derive(Deserialize)]
 struct Line {
     time: String,
@@ -51,6 +49,8 @@ pub(super) struct Ledger {
     pub(super) renewed: Vec<Time>,
     /// The time of the restore from a backup. Earlier history is in the original store's audit files.
     pub(super) restored: Option<Time>,
+    /// The time when the audit file was restarted. Nothing vouches for the files before it.
+    pub(super) restarted: Option<Time>,
     /// The versions of secrets, by the secret's id and their numbers.
     pub(super) versions: BTreeMap<(String, u64), Period>,
     /// Names of secrets, by their ids.
@@ -60,37 +60,17 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Reads the current audit file and those before it.
-    pub(super) fn read(current: &Path) -> Result<Self> {
-        let mut files: Vec<_> = Vec::new();
-        let name = current.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let dir = current.parent().unwrap_or(current);
-        for entry in fs::read_dir(dir).map_err(Failure::io(dir))? {
-            let path = entry.map_err(Failure::io(dir))?.path();
-            let number = path.file_name().and_then(|file| {
-                file.to_str()?.strip_prefix(&name)?.strip_prefix('.')?.parse::<u64>().ok()
-            });
-            files.extend(number.map(|number| (number, path)));
-        }
-        files.sort_unstable();
+    /// Reads verified lines, oldest first.
+    pub(super) fn of(lines: &[String]) -> Result<Self> {
         let mut ledger = Self::default();
-        for path in files.iter().map(|(_, path)| path.as_path()).chain([current]) {
-            let text = fs::read_to_string(path).map_err(Failure::io(path))?;
-            // Anything after the last newline is a torn write.
-            let whole = text.rsplit_once('\n').map_or("", |(whole, _)| whole);
-            for line in whole.lines() {
-                let line: Option<Line> = serde_json::from_str(line).ok();
-                let at = line.as_ref().and_then(|line| line.time.parse().ok());
-                let (Some(line), Some(at)) = (line, at) else {
-                    let why = format!(
-                        "{}: a line has an unknown format: use the version of nodeseal that \
-                         wrote it",
-                        path.display()
-                    );
-                    return Err(Failure::Refused(why));
-                };
-                ledger.add(line, at);
-            }
+        for line in lines {
+            let line: Option<Line> = serde_json::from_str(line).ok();
+            let at = line.as_ref().and_then(|line| line.time.parse().ok());
+            let (Some(line), Some(at)) = (line, at) else {
+                let why = "an audit line has an unknown format: use the version of nodeseal that wrote it";
+                return Err(Failure::Refused(why.to_owned()));
+            };
+            ledger.add(line, at);
         }
         Ok(ledger)
     }
@@ -107,6 +87,7 @@ impl Ledger {
                 self.renewed.push(at);
             }
             ("restore", ..) => self.restored = Some(at),
+            ("audit.restart", ..) => self.restarted = Some(at),
             ("lock.change", Some("pending"), _) => self.unlock_keys.push(begun),
             ("lock.change", Some("confirmed"), _) => {
                 let new = self.unlock_keys.pop();
@@ -152,7 +133,7 @@ impl Ledger {
         }
     }
 
-    /// Adds what is in the state but not in the audit files because it was restored from a backup.
+    /// Adds what is in the state but not in the audit files after a restore or a restart.
     pub(super) fn complete(&mut self, view: &View, begun: Time) {
         for secret in view.cluster.secrets(&Filter::all()) {
             let id = secret.id.to_string();
@@ -164,6 +145,9 @@ impl Ledger {
         }
         if self.unlock_keys.is_empty() && !view.keys.slots.is_empty() {
             self.unlock_keys.push(Period { from: begun, until: None });
+        }
+        if self.recovery_keys.is_empty() && view.lock_record.has_recovery() {
+            self.recovery_keys.push(Period { from: begun, until: None });
         }
     }
 

@@ -53,7 +53,13 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
     if *act {
         if plan.steps.contains(&Step::ReplaceUnlockKey) {
             // Fail before an earlier step changes anything.
-            key_file(to.as_deref())?;
+            let to = key_file(to.as_deref())?;
+            if to != Path::new("-") && to.symlink_metadata().is_ok() {
+                return Err(refused(&format!(
+                    "{} already exists: choose another --to",
+                    to.display()
+                )));
+            }
         }
         for step in plan.steps.clone() {
             let code = step.take(data, to.as_deref())?;
@@ -75,8 +81,7 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
 
 impl Plan {
     fn of(view: &View, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
-        let verified = view.verify_audit()?;
-        let mut ledger = view.ledger()?;
+        let (verified, mut ledger) = view.ledger()?;
         let begun = ledger.begun.ok_or_else(|| {
             refused(
                 "the audit file is empty, so there is no history to plan from: check --data-dir",
@@ -109,6 +114,11 @@ impl Plan {
         if let Some(restored) = ledger.restored {
             plan.unseen.push(format!(
                 "what was before {restored}, when the store was made from a backup: see the audit file of the other store"
+            ));
+        }
+        if let Some(restarted) = ledger.restarted {
+            plan.unseen.push(format!(
+                "what was before {restarted}, when the audit file was restarted: the earlier files may be forged"
             ));
         }
         if view.failed_unlocks()? > 0 {

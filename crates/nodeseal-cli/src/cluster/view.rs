@@ -95,17 +95,22 @@ impl View {
 
     /// Checks the audit file with all earlier ones.
     pub(super) fn verify_audit(&self) -> Result<Verified> {
-        let (path, anchor) = (&self.files.audit, self.audit_anchor.as_ref());
-        FileSink::verify(path, &self.audit_key, anchor).map_err(|error| {
-            // Moving earlier files away helps only if the rest is usable.
-            let usable = FileSink::peek(path, &self.audit_key, anchor).is_ok();
-            lost(error, if usable { Failure::EarlierAudit } else { Failure::Audit })
-        })
+        FileSink::verify(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref())
+            .map_err(|error| self.unverified(error))
     }
 
-    /// Reads the history from the audit files. Verify them first.
-    pub(super) fn ledger(&self) -> Result<Ledger> {
-        Ledger::read(&self.files.audit)
+    /// Like [`View::verify_audit`], and reads the history from the verified lines.
+    pub(super) fn ledger(&self) -> Result<(Verified, Ledger)> {
+        let read =
+            FileSink::history(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref());
+        let (verified, lines) = read.map_err(|error| self.unverified(error))?;
+        Ok((verified, Ledger::of(&lines)?))
+    }
+
+    fn unverified(&self, error: nodeseal::Error) -> Failure {
+        // Moving earlier files away helps only if the rest is usable.
+        let usable = FileSink::peek(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref());
+        lost(error, if usable.is_ok() { Failure::EarlierAudit } else { Failure::Audit })
     }
 
     /// Returns the number of failed unlocks that are not in the audit file yet.

@@ -128,3 +128,22 @@ fn what_cannot_be_seen_is_said_and_is_no_success() {
     assert_eq!(code, 4);
     assert!(plan["unseen"][0].as_str().unwrap().contains("failed unlocks"));
 }
+
+#[test]
+fn a_plan_believes_no_line_that_was_not_verified() {
+    let data = Data::locked();
+    data.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
+    let at = now();
+    let forged =
+        || format!("{{\"time\":\"{}\",\"action\":\"lock.change\",\"detail\":\"locked\"}}\n", now());
+    let planted = data.audit_file().with_extension("log.99");
+    write(&planted, forged().as_bytes());
+    let (code, plan) = data.plan("node", &at, &[]);
+    assert!(code == 0 && does(&plan, "--leaked --to"), "{plan}");
+
+    fs::remove_file(planted).unwrap();
+    write(&data.audit_file(), b"junk\n");
+    data.ok(&["audit", "restart"]);
+    let (code, plan) = data.plan("node", &now(), &[]);
+    assert!(code == 4 && does(&plan, "--leaked --to") && does(&plan, "secret rotate db"), "{plan}");
+}
