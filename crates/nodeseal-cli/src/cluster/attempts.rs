@@ -3,12 +3,13 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::time::Time;
+use rustix::fs::OFlags;
 
 use super::session::current_user;
 use crate::fail::{Failure, Result};
@@ -31,7 +32,15 @@ impl Attempts {
         event.by = current_user();
         let event = event.encode();
         let mut options = OpenOptions::new();
-        let file = options.append(true).create(true).mode(0o600).open(&self.0);
+        // Root may be reading the store of a user, who can put a link here and must be able to read the file.
+        options.append(true).mode(0o600).custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
+        let dir = self.0.parent().unwrap_or(&self.0);
+        let file = match options.clone().create_new(true).open(&self.0) {
+            Err(e) if e.kind() == ErrorKind::AlreadyExists => options.open(&self.0),
+            made => made.inspect(|file| {
+                let _ = dir.metadata().and_then(|dir| fchown(file, Some(dir.uid()), None));
+            }),
+        };
         let noted = file.and_then(|mut file| {
             if file.metadata()?.len() >= MAX {
                 return Ok(());
@@ -39,7 +48,7 @@ impl Attempts {
             let len = u16::try_from(event.len()).map_err(std::io::Error::other)?;
             file.write_all(&[&len.to_le_bytes(), &*event].concat())?;
             file.sync_all()?;
-            RealFs::default().sync_dir(self.0.parent().unwrap_or(&self.0))
+            RealFs::default().sync_dir(dir)
         });
         noted.map_err(Failure::io(&self.0))
     }

@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nodeseal::cluster::Cluster;
@@ -24,7 +25,7 @@ type Mark = [u8; 16];
 /// Stands for the mark of a store that could not make one.
 const NO_MARK: Mark = [0; 16];
 
-/// Removes the marks of deliveries that a log ending at `last` does not know of. Call it before the log grows.
+/// Removes the marks of deliveries that a log ending at `last` does not know of.
 pub(super) fn forget_after(data_dir: &Path, last: u64) -> Result<()> {
     let dir = data_dir.join(MARKS);
     let index = |name: &str| name.split_once('-')?.1.parse::<u64>().ok();
@@ -97,7 +98,11 @@ impl Followed {
         now.seen = Some(position);
         // A store that cannot be written to keeps the mark that it has, but does not take another store's.
         let (old, new) = (self.mark_file(), self.add_mark(position.sequence).ok());
-        let mark = new.or(self.mark.filter(|_| old.is_some())).unwrap_or(NO_MARK);
+        let mark = new.or(self.mark.filter(|_| old.is_some())).unwrap_or_else(|| {
+            let marks = self.marks.display();
+            tell!("{marks} cannot be written: another copy of the store would not be noticed");
+            NO_MARK
+        });
         match replace(&self.file, &[&mark[..], &now.encode()].concat()) {
             Ok(()) => {
                 // A leftover mark is harmless.
@@ -112,6 +117,11 @@ impl Followed {
     }
 
     fn add_mark(&self, index: u64) -> io::Result<Mark> {
+        let owner = fs::metadata(self.marks.parent().unwrap_or(&self.marks))?.uid();
+        if owner != 0 && rustix::process::geteuid().is_root() {
+            // The owner could not use what root creates.
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
         let mut mark = [0; 16];
         getrandom::fill(&mut mark)?;
         RealFs::default().create_dir_all(&self.marks)?;

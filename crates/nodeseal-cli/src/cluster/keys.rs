@@ -107,14 +107,24 @@ pub(super) fn withdraw(session: &mut Session) -> Result<ExitCode> {
 /// Lets a recovery key open the store and its backups, in addition to the unlock key.
 pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitCode> {
     needs_unlock_key(session)?;
-    if session.recovery_is_exposed() {
-        // Otherwise the old key could read the new one's card.
-        session.propose(session.cluster.set_recovery(None)?)?;
-    }
     // After a change that was interrupted, the cluster does not know yet that the key file has followed it.
     session.maintain()?;
     let request = session.cluster.set_recovery(Some(card))?;
-    finish(session, request)
+    if !session.cluster.recovery_is_exposed() {
+        return finish(session, request);
+    }
+    // The old key goes first, because it could read the new one's card.
+    let removed = session.propose(session.cluster.set_recovery(None)?);
+    let enrolled = removed.and_then(|_| session.maintain()).and_then(|_| {
+        let request = session.cluster.set_recovery(Some(card))?;
+        finish(session, request)
+    });
+    if !locked(&session.cluster)?.has_recovery() {
+        tell!(
+            "the old recovery key was removed and the new one is NOT enrolled: repeat `recovery enroll`"
+        );
+    }
+    enrolled
 }
 
 /// Refuses a change that could leave the store with only an unlock key that is lost.

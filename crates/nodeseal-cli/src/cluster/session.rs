@@ -77,13 +77,14 @@ impl Session {
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
         let ((replica, confirmed), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(data, &files, key)?;
+            let store = open_store(&files, key)?;
             let confirmed = is_confirmed(&files, &store, key, change)?;
-            let replica = match change {
-                KeyChange::Replaced => Replica::open_to_replace_lock(store, &files.audit),
-                KeyChange::Waits | KeyChange::Confirmed(_) => Replica::open(store, &files.audit),
+            let open = match change {
+                KeyChange::Replaced => Replica::open_to_replace_lock,
+                KeyChange::Waits | KeyChange::Confirmed(_) => Replica::open,
             };
-            Ok((replica.map_err(|error| files.explain(error))?, confirmed))
+            let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
+            Ok((accept(data, store, open)?, confirmed))
         })?;
         Ok(Self { confirmed, ..Self::begin(&files, replica, key, turn)? })
     }
@@ -93,9 +94,11 @@ impl Session {
         let key = data.unlock_key()?;
         let files = Files::of(&data.data_dir);
         let ((replica, aside), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(data, &files, key.as_ref())?;
+            let store = open_store(&files, key.as_ref())?;
             is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
-            Ok(Replica::restart_audit(store, &files.audit, &current_user())?)
+            accept(data, store, |store| {
+                Ok(Replica::restart_audit(store, &files.audit, &current_user())?)
+            })
         })?;
         Ok((Self::begin(&files, replica, key.as_ref(), turn)?, aside))
     }
@@ -198,12 +201,20 @@ impl Session {
     }
 }
 
-fn open_store(data: &Data, files: &Files, key: Option<&Key>) -> Result<Store> {
+fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
     let keyring = files.keyring(key, Access::Write)?;
-    let store = files.store(&keyring, Options::new(LOG))?;
+    files.store(&keyring, Options::new(LOG))
+}
+
+/// Opens the replica. If that accepts a log that was put back, the store forgets the deliveries that are ahead of it.
+fn accept<T>(data: &Data, store: Store, open: impl FnOnce(Store) -> Result<T>) -> Result<T> {
+    let last = store.state().last.index;
+    let opened = open(store)?;
     #[cfg(target_os = "linux")]
-    super::followed::forget_after(&data.data_dir, store.state().last.index)?;
-    Ok(store)
+    super::followed::forget_after(&data.data_dir, last)?;
+    #[cfg(not(target_os = "linux"))]
+    let _ = (data, last);
+    Ok(opened)
 }
 
 /// Returns `true` if opening the store finishes a change of the unlock key.

@@ -49,6 +49,7 @@ fn a_plan_does_not_drop_the_recovery_key_that_opened_the_store() {
     let now = Time::now().to_string();
     let plan = ["plan", "leak", "--what", "recovery-key", "--at", &now, "--do"];
     assert_eq!(data.fails(&plan, "").0, 2, "it lacks --to");
+    data.fails(&[&plan[..], &["--to", &data.at("recovery")]].concat(), "");
     data.take_key("recovery");
     let (code, said) = data.fails(&[&plan[..], &["--to", &data.at("new")]].concat(), "");
     assert!(code == 1 && said.contains("unlock-key rotate"), "{said}");
@@ -72,6 +73,8 @@ fn an_exposed_recovery_key_outlives_a_restore_and_takes_the_other_keys_with_it()
     data.handle_leak();
     let plan = data.ok(&["plan", "leak", "--what", "recovery-key", "--at", &before]);
     assert!(plan.contains("recovery drop") && plan.contains("--leaked"), "{plan}");
+    let again = data.fails(&["recovery", "enroll", &data.at("recovery.card")], "").1;
+    assert!(again.contains("this recovery key is exposed"), "{again}");
     data.ok(&["backup", &data.at("backup")]);
     for store in [data.restored("backup", &[]), data] {
         assert!(store.ok(&["status"]).contains("exposed      the recovery key"));

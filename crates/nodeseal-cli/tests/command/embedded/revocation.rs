@@ -26,7 +26,25 @@ fn an_older_log_in_the_same_directory_does_not_overtake_a_revocation() {
     for _ in 0..3 {
         data.ok(&["task", "run", "web", "--node", "w1"]);
     }
-    assert!(err(&shell(&data, dir.path(), DELIVER)).contains("another copy of this store"));
+    assert!(
+        err(&shell(&data, dir.path(), DELIVER)).contains("another copy of this store delivered")
+    );
+    assert!(!task.join("one").exists());
+}
+
+#[test]
+fn an_older_log_that_is_refused_does_not_keep_the_right_one_from_revoking() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    data.ok_with(&["secret", "rotate", "two", "-", "--refresh"], "new");
+    let task = deliver(&data, dir.path());
+    let mistake = format!(
+        "cp -a $DATA $DATA.new; cp -a $DATA.old/log $DATA.old/keys $DATA; {DELIVER} && exit 1
+         cp -a $DATA.new/log $DATA.new/keys $DATA"
+    );
+    assert!(shell(&data, dir.path(), &mistake).status.success());
+    data.ok(&REVOKE);
+    deliver(&data, dir.path());
     assert!(!task.join("one").exists());
 }
 
