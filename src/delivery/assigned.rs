@@ -50,7 +50,8 @@ pub struct Assigned {
 pub struct Changed {
     /// Tasks that are new, have different grants, or received a missing payload. Create or update their deliveries.
     pub tasks: Vec<TaskId>,
-    /// Tasks that were removed. Release their deliveries.
+    /// Tasks that have ended or lost their last secret. Release their deliveries, or
+    /// [empty](super::Delivery::withdraw_all) those of tasks that are still running.
     pub gone: Vec<TaskId>,
 }
 

@@ -69,6 +69,9 @@ impl Keyring {
     /// log and high-water mark that are rolled back together to before that write are rejected too. Both this call and
     /// [`Keyring::checkpoint`] write the file.
     ///
+    /// The write that reserves the next million uses of the DEK does not raise the anchor, because sealing would then
+    /// wait for it. Call [`Keyring::checkpoint`] at least that often.
+    ///
     /// `time` is the timeout for each call to the anchor.
     ///
     /// # Examples
