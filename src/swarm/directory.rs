@@ -296,7 +296,8 @@ impl Directory {
     /// of this one. Existing entries are never replaced. Directories that are unusable or belong to another cluster are
     /// skipped, as are entries written after a force-new-cluster made two histories diverge. The report lists these. If
     /// the end of a log is corrupted, entries count as lost unless the other managers' logs include one from every
-    /// majority.
+    /// majority. Entries that no directory knows to be committed are not applied, unless this is the only manager. They
+    /// count as lost if they are in one of `others`, or if the end of any log is corrupted.
     ///
     /// # Errors
     ///

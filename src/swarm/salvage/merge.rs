@@ -5,6 +5,7 @@
 //! force-new-cluster makes two histories diverge, and only their common prefix is used.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use subtle::ConstantTimeEq;
 
@@ -14,7 +15,7 @@ use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Lock;
 use crate::secret::SecretBytes;
 use crate::swarm::certificate;
-use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings};
+use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
 use crate::swarm::image::Image;
 use crate::swarm::layout::Layout;
 use crate::swarm::log::{EntryKind, EntryRecord, RaftMember};
@@ -195,8 +196,9 @@ impl History {
         Some(finding)
     }
 
-    /// Builds the objects. A single manager's tail counts as committed if nothing before it is lost.
-    fn into_image(mut self, own: Option<u64>, findings: &mut Findings) -> Image {
+    /// Builds the objects, and returns them with the index of the last entry applied. A single manager's tail counts as
+    /// committed if nothing before it is lost.
+    fn into_image(mut self, own: Option<u64>, findings: &mut Findings) -> (Image, u64) {
         let (end, whole) = (self.end(), self.missing(0, self.end()).is_none());
         // Another directory may know a part of them to be committed.
         self.tail = self.tail.split_off(&end.saturating_add(1));
@@ -214,16 +216,41 @@ impl History {
         };
         self.entries.into_values().for_each(|held| put(&mut image, held, findings));
         let last = self.tail.last_key_value().map(|(last, _)| *last);
+        let mut applied = end;
         if whole && own.is_some_and(|own| image.is_sole_member(own)) {
             let tail = (end.saturating_add(1)..).zip(self.tail);
             let follows = tail.take_while(|(expected, (index, _))| expected == index);
-            follows.for_each(|(_, (_, held))| put(&mut image, held, findings));
+            for (index, (_, held)) in follows {
+                put(&mut image, held, findings);
+                applied = index;
+            }
         } else if let Some(last) = last {
             let text =
                 format!("entries up to {last} are not known to be committed; they are not applied");
             findings.warn(FindingKind::Uncommitted, ErrorLocation::default(), text);
         }
-        image
+        (image, applied)
+    }
+}
+
+/// The last of a directory's entries that it does not know to be committed.
+struct Tail<'a> {
+    dir: &'a Path,
+    index: u64,
+    term: Option<u64>,
+}
+
+impl Tail<'_> {
+    /// Reports the entries after `applied` as lost, unless a committed entry of a later `term` has superseded them.
+    fn report(&self, applied: u64, term: u64, findings: &mut Findings) {
+        if self.index <= applied || self.term.is_some_and(|own| own < term) {
+            return;
+        }
+        let loss = DataLoss::Entries { first: applied.saturating_add(1), last: Some(self.index) };
+        let text = "this log ends in entries that are not known to be committed but may have been \
+                    acknowledged; they are not applied (`force-new-cluster` on a copy of this \
+                    directory applies them)";
+        findings.error(FindingKind::Uncommitted, at(self.dir, None, None), text, Some(loss));
     }
 }
 
@@ -248,6 +275,11 @@ impl Folio {
         let raft_id = found.log.member.as_ref().map(|member| member.raft_id);
         let root = certificate::root(source.fs, &layout)?;
         Ok(Self { opening, raft_id, root, locks })
+    }
+
+    fn tail<'a>(&self, dir: &'a Path) -> Option<Tail<'a>> {
+        let (index, _) = self.opening.taken.tail.last_key_value()?;
+        Some(Tail { dir, index: *index, term: self.opening.found.log.term_of(*index) })
     }
 
     /// Returns `true` if the end of the log is corrupted, so its contents are unknown.
@@ -312,7 +344,9 @@ pub(super) fn read_merged(
     locks: &mut Vec<Box<dyn Lock>>,
     notes: &mut Vec<String>,
 ) -> Result<(Opening<Image>, Reach)> {
+    let own_dir = own.dir;
     let own = Folio::open(own, Vec::new())?;
+    let (own_tail, mut tails) = (own.tail(own_dir), Vec::new());
     let mut managers = Managers { root: own.root.clone(), ..Managers::default() };
     managers.add(&own);
     let Folio { opening, raft_id, .. } = own;
@@ -322,7 +356,7 @@ pub(super) fn read_merged(
     let mut waiting = Vec::new();
     for other in others {
         match other.lock().and_then(|locks| Folio::open(other, locks)) {
-            Ok(folio) => waiting.push((other.dir.display(), folio)),
+            Ok(folio) => waiting.push((other.dir, folio)),
             Err(error) => {
                 let more =
                     if matches!(error, Error::WrongKey) { ": it uses a different key" } else { "" };
@@ -333,7 +367,8 @@ pub(super) fn read_merged(
     // Sort the newest last, where the search starts. A directory may be recognized only through another.
     waiting.sort_by_key(|(_, folio)| folio.opening.taken.end());
     while let Some(next) = waiting.iter().rposition(|(_, folio)| managers.know(&whole, folio)) {
-        let (dir, folio) = waiting.remove(next);
+        let (path, folio) = waiting.remove(next);
+        let dir = path.display();
         let shared = whole.shared(&folio.opening.taken);
         if shared.parted {
             notes.push(format!(
@@ -342,6 +377,7 @@ pub(super) fn read_merged(
             ));
         } else {
             managers.add(&folio);
+            tails.extend(folio.tail(path));
             findings.extend(folio.opening.findings.into_iter().filter(|one| one.loss.is_some()));
             reach = reach.max(Reach::of(&folio.opening.found));
         }
@@ -351,12 +387,18 @@ pub(super) fn read_merged(
         locks.extend(folio.locks);
     }
     for (dir, _) in waiting {
-        notes.push(format!("{dir} is left out: it belongs to another cluster"));
+        notes.push(format!("{} is left out: it belongs to another cluster", dir.display()));
     }
     let end = whole.end();
     let mut left = Findings::default();
     left.extend(findings.into_iter().filter_map(|finding| whole.still(finding)).collect());
-    let taken = whole.into_image(raft_id, &mut left);
+    let term = whole.terms.values().copied().max().unwrap_or(0);
+    let (taken, applied) = whole.into_image(raft_id, &mut left);
+    // A corrupted end may have held the record that committed the node's own tail.
+    tails.extend(own_tail.filter(|_| !managers.open.is_empty()));
+    for tail in tails {
+        tail.report(applied, term, &mut left);
+    }
     if managers.miss(taken.members.len()) {
         let loss = DataLoss::Entries { first: end.saturating_add(1), last: None };
         let text = "the end of a log is corrupted, and there are too few other managers' logs to \

@@ -201,3 +201,24 @@ fn what_a_sole_manager_wrote_last_counts_beside_an_older_copy() {
     let (report, state) = managers.save();
     assert_eq!(objects(&state), objects(&whole), "{:?}", report.findings);
 }
+
+/// The first manager committed the last entry and lost it. The second has it, but not the record that commits it.
+#[test]
+fn an_entry_that_may_have_been_acknowledged_is_reported_as_lost() {
+    let mut managers =
+        Managers::new(&["three-managers-m1", "three-managers-m2", "three-managers-m3"]);
+    let (_, wal, frames) = &managers.all[0];
+    let (start, end) = (managers.entries(0)[&34], frames.last().unwrap().range.end);
+    segment::overwrite(wal, start, &vec![0xa5; usize::try_from(end - start).unwrap()]);
+    let (_, wal, frames) = &managers.all[1];
+    let entry = frames.iter().rfind(|frame| frame.kind == ENTRY).unwrap();
+    segment::zero(wal, entry.range.end..frames.last().unwrap().range.end);
+    // Either of the two may be the one that is salvaged.
+    for _ in 0..2 {
+        let (report, state) = managers.save();
+        assert_eq!(state.objects.secrets.len(), 9);
+        let lost: Vec<_> = report.losses().map(|finding| finding.loss).collect();
+        assert_eq!(lost, [Some(DataLoss::Entries { first: 34, last: Some(34) })]);
+        managers.all.swap(0, 1);
+    }
+}
