@@ -30,6 +30,8 @@ mod whole_file;
 #[cfg(feature = "cluster")]
 pub(crate) use position::Positioned;
 pub use real::RealFs;
+#[cfg(feature = "swarm")]
+pub(crate) use real::own_user;
 pub use sim::{Fault, Loss, SimFs};
 #[cfg(feature = "swarm")]
 pub(crate) use whole_file::create_in_dir;
@@ -195,6 +197,17 @@ pub trait Fs: fmt::Debug + Send + Sync {
     fn owner_of(&self, path: &Path) -> io::Result<Option<(u32, u32)>> {
         let _ = path;
         Ok(None)
+    }
+
+    /// Returns `true` if the last component of the path is a symbolic link. A file system that
+    /// wraps another must forward this method, or links are followed where they should not be.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `NotFound` or any other I/O error.
+    fn is_symlink(&self, path: &Path) -> io::Result<bool> {
+        let _ = path;
+        Ok(false)
     }
 
     /// Opens a directory so that it can be polled for name changes. Returns `None` if the file

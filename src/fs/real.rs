@@ -117,6 +117,10 @@ impl Fs for RealFs {
         Ok(Some((found.uid(), found.gid())))
     }
 
+    fn is_symlink(&self, path: &Path) -> io::Result<bool> {
+        Ok(fs::symlink_metadata(path)?.is_symlink())
+    }
+
     fn open_dir(&self, dir: &Path) -> io::Result<Option<Box<dyn Dir>>> {
         Ok(Some(Box::new(RealDir(open_dir(dir)?))))
     }
@@ -153,6 +157,14 @@ fn ofd_lock(file: &fs::File, held: bool) -> nix::Result<()> {
         l_pid: 0,
     };
     fcntl(file, FcntlArg::F_OFD_SETLK(&whole)).map(drop)
+}
+
+/// Returns the user that owns what this process creates. The standard library has no `geteuid`, but
+/// a new pipe belongs to that user.
+#[cfg(feature = "swarm")]
+pub(crate) fn own_user() -> io::Result<u32> {
+    let (reader, _) = io::pipe()?;
+    Ok(fs::File::from(std::os::fd::OwnedFd::from(reader)).metadata()?.uid())
 }
 
 /// `O_EXCL`, which never follows a symbolic link.

@@ -173,3 +173,19 @@ pub(crate) fn names(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<std::ffi::OsSt
         Err(error) => Err(error),
     }
 }
+
+/// Returns `true` if `path`, or a directory between it and `dir`, is a symbolic link. `dir` itself may be one.
+///
+/// # Errors
+///
+/// Fails on an I/O error.
+pub(crate) fn is_linked(fs: &dyn Fs, dir: &Path, path: &Path) -> Result<bool> {
+    for part in path.ancestors().take_while(|part| *part != dir) {
+        match fs.is_symlink(part).map_err(|e| Error::io("stat", part, e)) {
+            Ok(true) => return Ok(true),
+            Ok(false) | Err(Error::Missing(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
+}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::secret::SecretBytes;
-use crate::swarm::layout::Layout;
+use crate::swarm::layout::{Layout, is_linked};
 use crate::swarm::log::{Entry, EntryKind, HardState, Members, SnapshotPoint};
 use crate::swarm::record::{self, Sealer};
 use crate::swarm::snapshot;
@@ -42,7 +42,7 @@ pub(crate) struct Staging<'a> {
 
 impl<'a> Staging<'a> {
     /// Starts a manager's directory that will become `to`, which must be empty or not exist. Removes the remains of an
-    /// earlier attempt.
+    /// earlier attempt, unless they belong to another user or contain a symbolic link.
     ///
     /// # Errors
     ///
@@ -67,6 +67,7 @@ impl<'a> Staging<'a> {
         temp.push(name);
         temp.push(".nodeseal-tmp");
         let temp = fs::parent_dir(to).join(temp);
+        check_own(fs, &temp)?;
         remove(fs, &temp)?;
         let new = Self { fs, to: to.to_owned(), temp, dirs, finished: false };
         for dir in dirs {
@@ -202,8 +203,27 @@ pub(crate) fn check_free(fs: &dyn Fs, to: &Path) -> Result<()> {
     if taken { Err(Error::Exists(to.to_owned())) } else { Ok(()) }
 }
 
-/// Removes a partly built directory.
+/// Checks that no other user owns `temp`. That user could replace its contents with links while it is being removed.
+fn check_own(fs: &dyn Fs, temp: &Path) -> Result<()> {
+    let failed = |e| Error::io("stat", temp, e);
+    match fs.owner_of(temp).map_err(failed) {
+        Ok(Some((user, _))) if user != fs::own_user().map_err(failed)? => {
+            Err(Error::Exists(temp.to_owned()))
+        }
+        Ok(_) | Err(Error::Missing(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Removes a partly built directory. Removes nothing if one of its directories is a symbolic link.
 fn remove(fs: &dyn Fs, temp: &Path) -> Result<()> {
+    for dir in ALL {
+        // A trailing slash would make the system follow the link.
+        let dir = if dir.is_empty() { temp.to_owned() } else { temp.join(dir) };
+        if is_linked(fs, fs::parent_dir(temp), &dir)? {
+            return Err(Error::Exists(temp.to_owned()));
+        }
+    }
     for dir in ALL {
         let dir = temp.join(dir);
         match fs.list(&dir) {

@@ -2,11 +2,12 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::os::unix::fs::{chown, symlink};
 use std::path::Path;
 
-use nodeseal::hazmat;
 use nodeseal::secret::SecretKey;
 use nodeseal::swarm::{self, Directory, KeyFile};
+use nodeseal::{Error, hazmat};
 use nodeseal_testkit::segment::{self, ENTRY, varint};
 
 use super::{Capture, beside, captures, read, snapshot_of};
@@ -230,4 +231,32 @@ fn a_damaged_directory_is_redacted_too() {
     let copy = Directory::open(&to, None).and_then(|it| it.state()).unwrap();
     assert!(!copy.is_complete());
     assert_eq!(copy.raft.last_index, Some(21));
+}
+
+#[test]
+fn a_planted_staging_directory_is_refused() {
+    let capture = Capture::unpack("3-unlocked");
+    let (to, temp) = (beside(&capture, "out"), beside(&capture, ".out.nodeseal-tmp"));
+    let directory = Directory::open(capture.dir(), None).unwrap();
+    let refused = || {
+        let done = directory.redact(&to).unwrap().apply();
+        assert!(capture.dir().join("certificates/swarm-node.key").exists());
+        assert!(matches!(&done, Err(Error::Exists(path)) if *path == temp), "{done:?}");
+    };
+    symlink(capture.dir(), &temp).unwrap();
+    refused();
+    fs::remove_file(&temp).unwrap();
+
+    fs::create_dir(&temp).unwrap();
+    symlink(capture.dir().join("certificates"), temp.join("certificates")).unwrap();
+    refused();
+    fs::remove_file(temp.join("certificates")).unwrap();
+
+    // Only root can give a directory away.
+    if chown(&temp, Some(54_321), None).is_ok() {
+        refused();
+        fs::remove_dir(&temp).unwrap();
+        fs::create_dir(&temp).unwrap();
+    }
+    directory.redact(&to).unwrap().apply().unwrap();
 }

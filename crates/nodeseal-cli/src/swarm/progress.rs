@@ -204,6 +204,14 @@ impl Fs for Metered {
         self.fs.id_of(path)
     }
 
+    fn owner_of(&self, path: &Path) -> io::Result<Option<(u32, u32)>> {
+        self.fs.owner_of(path)
+    }
+
+    fn is_symlink(&self, path: &Path) -> io::Result<bool> {
+        self.fs.is_symlink(path)
+    }
+
     fn try_lock_open(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         self.fs.try_lock_open(path)
     }
