@@ -49,6 +49,8 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
         let name = path.file_name().unwrap_or_default();
         let kept = match finding.kind {
             FindingKind::LegacyDirectory => may_be_missed,
+            // It may be complete, and hold the only DEK that opens the log.
+            FindingKind::StaleKeyFile if is_half_written(name) => may_be_missed,
             FindingKind::StaleKeyFile | FindingKind::Leftover => {
                 if is_half_written(name) {
                     None

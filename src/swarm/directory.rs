@@ -253,7 +253,8 @@ impl Directory {
     ///
     /// | file | removed |
     /// |---|---|
-    /// | `.tmp-*`, `*.tmp` | always: a file that a crash left half-written |
+    /// | `.tmp-*.key*`, `swarm-node.key.tmp` | if the state is complete: otherwise it may hold the key that opens the log |
+    /// | other `.tmp-*`, `*.tmp` | always: a file that a crash left half-written |
     /// | `*.broken` | if the state is complete and has all its entries: otherwise it may hold what is missing |
     /// | all in `wal-v3`, `snap-v3`, `wal`, `snap` | if the state is complete: otherwise it may not be migrated yet |
     /// | `.swarm-node.crt`, `.swarm-node.key` | never: Swarm may need them at startup |

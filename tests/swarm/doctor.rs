@@ -297,7 +297,7 @@ fn leftovers_are_shown_and_removed_unless_they_may_be_needed() {
     let shown = Directory::open(&dir, key.as_ref())
         .and_then(|it| Ok(it.clean()?.report().clone()))
         .unwrap();
-    assert_eq!(by_name(&shown, false), sorted(&removed[..3]));
+    assert_eq!(by_name(&shown, false), sorted(&removed[1..3]));
     segment::flip(&wal, last.start + 60);
 
     let shown = Directory::open(&dir, key.as_ref())

@@ -119,3 +119,14 @@ fn clear_copy(patient: &Patient) -> String {
         Base64::encode_string(keys.tls_key.expose())
     )
 }
+
+#[test]
+fn cleaning_keeps_the_only_key_that_opens_the_log() {
+    let patient = Patient::new("3-unlocked");
+    patient.put(OWN, &with_retired_dek(&patient.whole));
+    patient.put("certificates/.tmp-swarm-node.key12", &patient.whole);
+    let directory = Directory::open(patient.capture.dir(), None).unwrap();
+    let left = directory.clean().and_then(Plan::apply).unwrap();
+    assert!(matches!(&left[..], [one] if one.kept.is_some()), "{left:?}");
+    patient.save();
+}
