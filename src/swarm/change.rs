@@ -212,7 +212,7 @@ impl Manager {
         let change = again(change, &reading, &before);
         // Refused before anything is changed.
         ResolvedChange::of(change, &reading, &before)?;
-        let remarks = self.remarks(change, &reading, &before)?;
+        let mut remarks = self.remarks(change, &reading, &before)?;
         let certificate = self.certificate(change, &reading)?;
         match &certificate {
             None => {}
@@ -244,6 +244,8 @@ impl Manager {
         }
         if matches!(change, ManagerChange::ForceNewCluster { .. }) {
             reading.commit_all();
+            // The entries that now count may have changed the cluster's unlock key.
+            remarks = self.remarks(change, &reading, &before)?;
         }
         let state = self.state.duplicate();
         let turn = ResolvedChange::of(change, &reading, &state)?;

@@ -146,7 +146,9 @@ impl<'a> ResolvedChange<'a> {
                 turn(Some(event(Wanted::Off, Rekey::NewDek)), None, Edit::UnlockKey(None))
             }
             ManagerChange::ForceNewCluster { address } => {
-                if reading.is_alone() && address.is_none() && !reading.lacks_snapshot() {
+                let kek = owed(reading, state);
+                let unfinished = kek.is_some() || reading.lacks_snapshot();
+                if reading.is_alone() && address.is_none() && !unfinished {
                     return Err(Misuse::State("this node is already the only manager").into());
                 }
                 if address.is_some_and(|at| {
@@ -158,7 +160,8 @@ impl<'a> ResolvedChange<'a> {
                     let what = "this node was removed from the cluster, and cannot begin a new one";
                     return Err(Misuse::State(what).into());
                 }
-                turn(None, None, Edit::Alone(address))
+                let event = kek.map(|_| event(Wanted::SameKey, Rekey::KeepDek));
+                Ok(Self { owed: kek.is_some(), ..turn(event, kek, Edit::Alone(address, kek))? })
             }
         }
     }

@@ -38,8 +38,9 @@ pub(super) enum Edit<'a> {
     Nothing,
     /// The cluster has another unlock key, or none.
     UnlockKey(Option<&'a UnlockKey>),
-    /// This node is the only member, at this address if it has a new one.
-    Alone(Option<SocketAddr>),
+    /// This node is the only member, at this address if it has a new one. The cluster also gets the unlock key of an
+    /// interrupted change, if there is one.
+    Alone(Option<SocketAddr>, Option<&'a UnlockKey>),
 }
 
 /// The parameters of a rewrite.
@@ -191,11 +192,11 @@ impl Reading {
 
     /// Returns the report for an edit.
     pub(super) fn report(&self, edit: Edit<'_>) -> ChangeReport {
-        let alone = matches!(edit, Edit::Alone(_));
+        let alone = matches!(edit, Edit::Alone(..));
         let appended = match edit {
             Edit::Nothing => 0,
             Edit::UnlockKey(_) => 1,
-            Edit::Alone(_) => self.others().len(),
+            Edit::Alone(_, key) => self.others().len().saturating_add(usize::from(key.is_some())),
         };
         let log = &self.gathered.log;
         ChangeReport {
@@ -311,7 +312,9 @@ impl Reading {
                 let request = update_request(u64::from_le_bytes(random::array()?), &cluster);
                 Ok(vec![(EntryKind::Normal, request)])
             }
-            Edit::Alone(address) => {
+            Edit::Alone(address, key) => {
+                let mut entries =
+                    self.entries(key.map_or(Edit::Nothing, |_| Edit::UnlockKey(key)))?;
                 let others = self.others();
                 let mut me = self.me();
                 if let Some(address) = address {
@@ -323,7 +326,8 @@ impl Reading {
                     let removal = MembershipChange::removal(other.raft_id);
                     (EntryKind::Membership, SecretBytes::from(&removal[..]))
                 });
-                Ok(removals.collect())
+                entries.extend(removals);
+                Ok(entries)
             }
         }
     }

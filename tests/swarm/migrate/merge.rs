@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use nodeseal::swarm::{DataLoss, Directory, ManagerChange, ManagerState, Plan, SalvageReport};
-use nodeseal::{Error, UnlockKey};
+use nodeseal::swarm::{
+    DataLoss, Directory, Finding, FindingKind, ManagerChange, ManagerState, Plan, SalvageReport,
+};
+use nodeseal::{Error, Rekey, UnlockKey};
 use nodeseal_testkit::segment::{self, ENTRY, Frame, only};
 
 use super::{Capture, beside, content, read};
@@ -221,4 +223,31 @@ fn an_entry_that_may_have_been_acknowledged_is_reported_as_lost() {
         assert_eq!(lost, [Some(DataLoss::Entries { first: 34, last: Some(34) })]);
         managers.all.swap(0, 1);
     }
+}
+
+/// The key file has the old unlock key, and the entry with the new one is not known to be committed.
+#[test]
+fn a_new_cluster_warns_of_an_unlock_key_that_it_commits() {
+    let managers = Managers::new(&["three-managers-m1", "three-managers-m3"]);
+    let [(capture, wal, frames), (lagging, ..)] = &managers.all[..] else { unreachable!() };
+    let state = read(&capture.dir(), capture);
+    let changed = state.objects.clusters.values().next().unwrap().facts.meta.version + 1;
+    let end = frames.iter().find(|frame| frame.kind == ENTRY && frame.index() == changed);
+    segment::zero(wal, end.unwrap().range.end..frames.last().unwrap().range.end);
+    // Bring the key file in line with the committed entries.
+    let old = lagging.key().unwrap();
+    let path = capture.dir().join("certificates/swarm-node.key");
+    let text = fs::read_to_string(&path).unwrap();
+    let line = text.lines().find(|line| line.starts_with("kek-version")).unwrap();
+    segment::replace(&path, text.replace(line, "kek-version: 1000").as_bytes());
+    let adopt = ManagerChange::RotateUnlockKey { new: &old, rekey: Rekey::KeepDek };
+    managers.directory(0).change(adopt).and_then(Plan::apply).unwrap();
+
+    let directory = Directory::open(capture.dir(), Some(&old)).unwrap();
+    let warns =
+        |found: &[Finding]| found.iter().any(|one| one.kind == FindingKind::UnlockKeyBehind);
+    assert!(!warns(&directory.inspect().unwrap().findings));
+    let plan = directory.change(ManagerChange::ForceNewCluster { address: None }).unwrap();
+    assert!(warns(&plan.report().findings));
+    assert!(warns(&plan.apply().unwrap().findings));
 }

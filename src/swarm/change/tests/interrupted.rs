@@ -125,3 +125,16 @@ fn dek_so_far(fixture: &Fixture) -> SecretKey {
     let file = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
     file.unlock(fixture.key.as_ref()).unwrap().current.unwrap()
 }
+
+#[test]
+fn a_new_cluster_gets_the_unlock_key_too() {
+    let new = key(9);
+    let moved = Some("10.0.0.9:2377".parse().unwrap());
+    for (rekey, address) in [(Rekey::NewDek, moved), (Rekey::KeepDek, None)] {
+        let fixture = interrupted("1-autolocked", change(Some(rekey), &new), &new);
+        let (planned, report) = as_planned(&fixture, ManagerChange::ForceNewCluster { address });
+        assert_eq!(planned.kek_version, report.kek_version);
+        is_settled(&fixture, &report);
+        assert!(!is_found(&fixture));
+    }
+}
