@@ -291,6 +291,15 @@ pub trait File: fmt::Debug + Send + Sync {
         Ok(None)
     }
 
+    /// Returns the number of names (hard links) that the file has.
+    ///
+    /// # Errors
+    ///
+    /// Returns any I/O error.
+    fn link_count(&self) -> io::Result<u64> {
+        Ok(1)
+    }
+
     /// Returns the file's length in bytes.
     ///
     /// # Errors

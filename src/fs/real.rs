@@ -230,6 +230,10 @@ impl File for RealFile {
         Ok(Some(id(&self.0.metadata()?)))
     }
 
+    fn link_count(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.nlink())
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.0.metadata().map(|metadata| metadata.len())
     }

@@ -174,7 +174,7 @@ pub(crate) fn is_workers(fs: &dyn Fs, layout: &Layout) -> Result<bool> {
 
 /// A certificate read from a file.
 pub(crate) struct Held {
-    path: PathBuf,
+    pub(crate) path: PathBuf,
     pub(crate) text: Vec<u8>,
     pub(crate) der: Vec<u8>,
 }

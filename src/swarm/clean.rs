@@ -10,7 +10,7 @@ use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::swarm::finding::{Finding, FindingKind};
 use crate::swarm::inspect::{ManagerInspection, inspect};
-use crate::swarm::layout::{Layout, names};
+use crate::swarm::layout::{Layout, is_linked, names};
 use crate::swarm::log::Entry;
 use crate::wal::{Record, RecordType, SegmentItem, SegmentReader};
 
@@ -67,6 +67,8 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
             }
             _ => continue,
         };
+        let linked = is_linked(fs, dir, path)?;
+        let kept = if linked { Some("it is reached through a symbolic link") } else { kept };
         // A directory, or a file.
         let files = match names(fs, path) {
             Ok(names) => {
@@ -124,7 +126,7 @@ pub(crate) fn clean(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<
     Ok(left)
 }
 
-/// Returns the files that a crash left half-written.
+/// Returns the files that a crash left half-written, except those behind a symbolic link.
 ///
 /// # Errors
 ///
@@ -132,6 +134,9 @@ pub(crate) fn clean(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<
 pub(crate) fn half_written(fs: &dyn Fs, layout: &Layout) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for dir in [layout.certificates.clone(), layout.log(), layout.snapshots()] {
+        if is_linked(fs, layout.path(), &dir)? {
+            continue;
+        }
         let names = names(fs, &dir)?.unwrap_or_default();
         found.extend(names.iter().filter(|name| is_half_written(name)).map(|name| dir.join(name)));
     }
@@ -143,7 +148,7 @@ fn is_half_written(name: &OsStr) -> bool {
     name.starts_with(".tmp-") || name.ends_with(".tmp")
 }
 
-/// Overwrites a file and removes it.
+/// Removes a file, after overwriting it unless it has another name.
 ///
 /// # Errors
 ///
@@ -162,6 +167,10 @@ fn overwrite(fs: &dyn Fs, path: &Path) -> Result<()> {
         Err(Error::Missing(_)) => return Ok(()),
         opened => opened?,
     };
+    // The other name may be a backup, or a file that is in use.
+    if file.link_count().map_err(|e| Error::io("stat", path, e))? > 1 {
+        return Ok(());
+    }
     let len = file.at(path).len()?;
     let (mut block, zeros) = (vec![0; BLOCK], vec![0; BLOCK]);
     let mut at = 0;

@@ -259,12 +259,16 @@ impl Directory {
     /// | all in `wal-v3`, `snap-v3`, `wal`, `snap` | if the state is complete: otherwise it may not be migrated yet |
     /// | `.swarm-node.crt`, `.swarm-node.key` | never: Swarm may need them at startup |
     ///
-    /// Each file is overwritten with zeros before it is unlinked. Emptied directories are kept.
+    /// Each file is overwritten with zeros before it is unlinked, unless it has another hard link. Files that are
+    /// reached through a symbolic link are kept, and so are emptied directories.
     ///
     /// # Security
     ///
     /// Overwriting is best effort. Copy-on-write file systems, snapshots, journals, backups and a disk's spare blocks
     /// may retain the old contents. Treat any secret that was stored unencrypted as exposed, and change it.
+    ///
+    /// Links are checked by path, so a user who can write to the directory can still swap one in while this runs. Clean
+    /// another user's directory as that user, not as root.
     ///
     /// # Errors
     ///
@@ -332,6 +336,7 @@ impl Directory {
     /// - Fields that this version does not know are dropped, unless they are numbers.
     /// - Entries that cannot be opened become random bytes. Such snapshots, and corrupted ranges of the log, are
     ///   omitted.
+    /// - Certificates and address files that are reached through a symbolic link are omitted.
     /// - The findings about the original are written to `redacted.txt` in the copy.
     ///
     /// # Security

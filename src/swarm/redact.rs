@@ -13,7 +13,7 @@ use crate::swarm::certificate::{self, MAX_CERTIFICATE};
 use crate::swarm::finding::Finding;
 use crate::swarm::inspect::inspect;
 use crate::swarm::key_file::Contents;
-use crate::swarm::layout::Layout;
+use crate::swarm::layout::{Layout, is_linked};
 use crate::swarm::log::{Entry, EntryKind, Keys};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::staging::{Staging, check_free};
@@ -155,9 +155,17 @@ impl Copy<'_> {
         let certificates =
             [layout.certificate(), layout.root_certificate()].map(|path| (path, MAX_CERTIFICATE));
         let states = ["docker-state.json", "state.json"].map(|name| (dir.join(name), MAX_FILE));
+        let mut notes = String::from("Found in the directory before it was redacted:\n");
         for (path, limit) in certificates.into_iter().chain(states) {
             let name = path.strip_prefix(dir).unwrap_or(&path);
-            if let Some(held) = held.as_ref().filter(|_| path == layout.certificate()) {
+            let held = held.as_ref().filter(|_| path == layout.certificate());
+            // These files are copied verbatim, and a link could lead to any file.
+            if is_linked(self.fs, dir, held.map_or(&path, |held| &held.path))? {
+                notes.push_str(&name.to_string_lossy());
+                notes.push_str(" is reached through a symbolic link, and is left out\n");
+                continue;
+            }
+            if let Some(held) = held {
                 self.file(name, &held.text)?;
                 continue;
             }
@@ -167,7 +175,6 @@ impl Copy<'_> {
                 Err(error) => return Err(error),
             }
         }
-        let mut notes = String::from("Found in the directory before it was redacted:\n");
         for finding in &self.report.findings {
             notes.push_str(&finding.to_string());
             notes.push('\n');

@@ -307,7 +307,8 @@ fn leftovers_are_shown_and_removed_unless_they_may_be_needed() {
     assert_eq!(by_name(&shown, true), sorted(&kept[..1]));
     assert!(removed.iter().all(|name| dir.join(name).exists()));
 
-    // The old contents are overwritten, as seen through another name.
+    // The old contents are overwritten, as seen through an open file, unless they have another name.
+    let open = fs::File::open(dir.join(removed[6])).unwrap();
     let link = capture.dir().parent().unwrap().join("link");
     fs::hard_link(dir.join(removed[5]), &link).unwrap();
     assert_eq!(
@@ -316,7 +317,8 @@ fn leftovers_are_shown_and_removed_unless_they_may_be_needed() {
     );
     assert!(removed.iter().all(|name| !dir.join(name).exists()));
     assert!(kept.iter().all(|name| dir.join(name).exists()));
-    assert_eq!(fs::read(&link).unwrap(), [0; 70_000]);
+    assert!(std::io::read_to_string(open).unwrap().as_bytes() == [0; 70_000]);
+    assert!(fs::read(&link).unwrap() == [7; 70_000]);
     let state = Directory::open(&dir, key.as_ref()).and_then(|it| it.state()).unwrap();
     assert!(state.is_complete());
     assert_eq!(

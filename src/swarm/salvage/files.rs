@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE};
 use crate::swarm::key_file::NodeKeys;
-use crate::swarm::layout::{Layout, names};
+use crate::swarm::layout::{Layout, is_linked, names};
 use crate::swarm::log::RaftMember;
 use crate::swarm::staging::Staging;
 use crate::swarm::start;
@@ -39,6 +39,10 @@ impl Files {
     ) -> Result<(Self, bool)> {
         let mut copied = Vec::new();
         for part in ["", "worker"] {
+            if is_linked(fs, dir, &dir.join(part))? {
+                notes.push(format!("{part} is a symbolic link, and is left out"));
+                continue;
+            }
             let names = names(fs, &dir.join(part))?.unwrap_or_default();
             copied.extend(names.into_iter().map(|name| Path::new(part).join(name)));
         }

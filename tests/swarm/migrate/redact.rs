@@ -260,3 +260,31 @@ fn a_planted_staging_directory_is_refused() {
     }
     directory.redact(&to).unwrap().apply().unwrap();
 }
+
+#[test]
+fn links_out_of_the_directory_are_not_followed() {
+    let capture = Capture::unpack("3-unlocked");
+    let (dir, outside) = (capture.dir(), beside(&capture, "outside"));
+    let file = outside.join("file");
+    fs::create_dir(&outside).unwrap();
+    segment::replace(&file, b"{}");
+    fs::remove_dir_all(dir.join("worker")).unwrap();
+    fs::remove_file(dir.join("state.json")).unwrap();
+    for (target, name) in [(&outside, "raft/wal"), (&outside, "worker"), (&file, "state.json")] {
+        symlink(target, dir.join(name)).unwrap();
+    }
+    let directory = Directory::open(&dir, None).unwrap();
+
+    let left = directory.clean().unwrap().apply().unwrap();
+    let linked = |why: &str| why.contains("symbolic link");
+    assert!(matches!(&left[..], [one] if one.kept.is_some_and(linked)), "{left:?}");
+    assert_eq!(fs::read(&file).unwrap(), b"{}");
+
+    let to = beside(&capture, "redacted");
+    directory.redact(&to).unwrap().apply().unwrap();
+    assert!(to.join("docker-state.json").exists() && !to.join("state.json").exists());
+
+    let to = beside(&capture, "saved");
+    directory.salvage(&to, &[]).unwrap().apply().unwrap();
+    assert!(!to.join("worker/file").exists());
+}

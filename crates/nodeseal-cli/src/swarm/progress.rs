@@ -226,6 +226,10 @@ impl File for MeteredFile {
         self.file.id()
     }
 
+    fn link_count(&self) -> io::Result<u64> {
+        self.file.link_count()
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }
