@@ -300,6 +300,11 @@ impl Parts<'_> {
                 "the new directory is locked with an older unlock key than the cluster's: \
                  `rotate-unlock-key` before dockerd starts",
             );
+        } else if kek.is_none() && cluster.unlock_key().is_some() {
+            self.note(
+                "the new directory is not locked, like the original, but holds the cluster's \
+                 unlock key: treat that key as exposed",
+            );
         }
         Ok(())
     }

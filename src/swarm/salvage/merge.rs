@@ -11,7 +11,7 @@ use subtle::ConstantTimeEq;
 
 use super::read::{Opening, Taken, read_best};
 use super::{Reach, Source};
-use crate::error::{Error, ErrorLocation, Result};
+use crate::error::{Error, ErrorLocation, Misuse, Result};
 use crate::fs::Lock;
 use crate::secret::SecretBytes;
 use crate::swarm::certificate;
@@ -337,7 +337,7 @@ impl Managers {
 ///
 /// # Errors
 ///
-/// Fails only if `own` cannot be read.
+/// Fails if `own` cannot be read, or if it is unlocked and would receive the data of a locked cluster.
 pub(super) fn read_merged(
     own: &Source<'_>,
     others: &[Source<'_>],
@@ -354,6 +354,8 @@ pub(super) fn read_merged(
         opening;
     let mut reach = Reach::of(&found);
     let mut waiting = Vec::new();
+    // The highest `kek-version` of the locked directories that are used.
+    let mut locked_at = None;
     for other in others {
         match other.lock().and_then(|locks| Folio::open(other, locks)) {
             Ok(folio) => waiting.push((other.dir, folio)),
@@ -369,6 +371,7 @@ pub(super) fn read_merged(
     while let Some(next) = waiting.iter().rposition(|(_, folio)| managers.know(&whole, folio)) {
         let (path, folio) = waiting.remove(next);
         let dir = path.display();
+        locked_at = locked_at.max(folio.opening.locked.then_some(folio.opening.kek_version));
         let shared = whole.shared(&folio.opening.taken);
         if shared.parted {
             notes.push(format!(
@@ -394,6 +397,12 @@ pub(super) fn read_merged(
     left.extend(findings.into_iter().filter_map(|finding| whole.still(finding)).collect());
     let term = whole.terms.values().copied().max().unwrap_or(0);
     let (taken, applied) = whole.into_image(raft_id, &mut left);
+    if !locked && locked_at.is_some_and(|version| !is_unlocked_since(&taken, version)) {
+        let what = "this directory is not locked, so the data and the unlock key of a locked \
+                    manager would be stored unprotected: salvage the locked directory, and fill \
+                    its gaps from this one";
+        return Err(Misuse::State(what).into());
+    }
     // A corrupted end may have held the record that committed the node's own tail.
     tails.extend(own_tail.filter(|_| !managers.open.is_empty()));
     for tail in tails {
@@ -407,4 +416,11 @@ pub(super) fn read_merged(
     }
     let findings = left.finish();
     Ok((Opening { keys, locked, kek_version, cipher, taken, found, findings }, reach))
+}
+
+/// Returns `true` if autolock is known to have been turned off since the unlock key of this version was set.
+fn is_unlocked_since(image: &Image, version: u64) -> bool {
+    image
+        .parsed_cluster()
+        .is_ok_and(|cluster| cluster.unlock_key().is_none() && cluster.facts.meta.version > version)
 }

@@ -251,3 +251,20 @@ fn a_new_cluster_warns_of_an_unlock_key_that_it_commits() {
     assert!(warns(&plan.report().findings));
     assert!(warns(&plan.apply().unwrap().findings));
 }
+
+#[test]
+fn an_unlocked_directory_is_not_filled_from_a_locked_one() {
+    let managers = Managers::new(&["3-unlocked", "3-unlocked"]);
+    let key = UnlockKey::generate().unwrap();
+    managers.directory(1).change(ManagerChange::Lock { new: &key }).and_then(Plan::apply).unwrap();
+    let locked = || Directory::open(managers.all[1].0.dir(), Some(&key)).unwrap();
+    let to = beside(&managers.all[0].0, "saved");
+    let own = managers.directory(0);
+    assert!(matches!(own.salvage(&to, &[locked()]), Err(Error::Misuse(_))));
+    locked().salvage(&to, &[own]).and_then(Plan::apply).unwrap();
+
+    // An older copy from the time when the cluster was locked is fine.
+    let managers = Managers::new(&["1-autolocked", "1-autolocked"]);
+    managers.directory(0).change(ManagerChange::AutolockOff).and_then(Plan::apply).unwrap();
+    managers.save();
+}
