@@ -309,7 +309,7 @@ impl Directory {
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
     /// - [`Error::Corrupted`] if no key file is usable or nothing can be opened.
     /// - [`Misuse::State`](crate::Misuse::State) if this directory is unlocked and one of `others` is locked, unless
-    ///   autolock has been turned off since.
+    ///   autolock has been turned off since. Also if this directory is a redacted copy. One among `others` is skipped.
     /// - [`Error::Busy`] if dockerd is running.
     /// - [`Error::Exists`] if `to` exists and is not an empty directory.
     /// - [`Error::Missing`] or [`Error::Io`] if a file is missing or an I/O operation fails.

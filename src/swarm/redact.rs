@@ -73,6 +73,12 @@ pub(crate) fn plan_redact(
     copy(fs, dir, key, None)
 }
 
+/// Returns `true` if the TLS key is that of a redacted copy. No real key has a scalar of zero.
+pub(crate) fn is_redacted(tls_key: &SecretBytes) -> bool {
+    let scalar = ec_key::scalar(tls_key.expose()).and_then(|range| tls_key.expose().get(range));
+    scalar.is_some_and(|scalar| scalar.iter().fold(0, |bits, byte| bits | byte) == 0)
+}
+
 /// Copies to `new`, or does a dry run if it is `None`.
 fn copy(
     fs: &dyn Fs,

@@ -288,3 +288,21 @@ fn links_out_of_the_directory_are_not_followed() {
     directory.salvage(&to, &[]).unwrap().apply().unwrap();
     assert!(!to.join("worker/file").exists());
 }
+
+#[test]
+fn a_redacted_copy_is_not_salvaged() {
+    let capture = Capture::unpack("3-unlocked");
+    let (copy, to) = (beside(&capture, "redacted"), beside(&capture, "saved"));
+    let directory = Directory::open(capture.dir(), None).unwrap();
+    directory.redact(&copy).unwrap().apply().unwrap();
+    fs::remove_file(copy.join("redacted.txt")).unwrap();
+    let copy = Directory::open(copy, None).unwrap();
+    assert!(matches!(copy.salvage(&to, &[]), Err(Error::Misuse(_))));
+
+    let wal = segment::only(&capture.dir());
+    let last = segment::frames(&wal).into_iter().rfind(|frame| frame.kind == ENTRY).unwrap();
+    segment::flip(&wal, last.range.start + 60);
+    let report = directory.salvage(&to, &[copy]).unwrap().report().clone();
+    assert!(report.losses().count() > 0);
+    assert!(report.notes.iter().any(|note| note.contains("redacted copy")), "{:?}", report.notes);
+}
