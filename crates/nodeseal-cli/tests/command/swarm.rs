@@ -311,6 +311,7 @@ fn a_change_is_planned_made_or_refused() {
         (&["lock", "--new-unlock-key-file", to][..], 1),
         (&["force-new-cluster"], 1),
         (&["rotate-unlock-key"], 2),
+        (&["rotate-unlock-key", "--new-unlock-key-file", "-"], 2),
         (&["rotate-unlock-key", "--new-unlock-key-stdout", "--new-unlock-key-file", to], 2),
         (&["rotate-dek", "--new-unlock-key-stdout"], 2),
     ] {
