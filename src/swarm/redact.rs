@@ -14,7 +14,7 @@ use crate::swarm::finding::Finding;
 use crate::swarm::inspect::inspect;
 use crate::swarm::key_file::Contents;
 use crate::swarm::layout::{Layout, is_linked};
-use crate::swarm::log::{Entry, EntryKind, Keys};
+use crate::swarm::log::{Entry, EntryKind, HardState, Keys, Members, RaftMember, SnapshotPoint};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::staging::{Staging, check_free};
 use crate::swarm::state::read_key_file;
@@ -223,7 +223,11 @@ impl Copy<'_> {
             match (record.kind, &mut draft) {
                 (RecordType::Crc, _) => {}
                 (RecordType::Metadata, None) => {
-                    let begin = |log| Draft::begin(self.fs, log, segment.name, chain, data, 0);
+                    let data = encoded_again(RecordType::Metadata, data).unwrap_or_else(|| {
+                        self.report.left_out += 1;
+                        RaftMember::default().encode()
+                    });
+                    let begin = |log| Draft::begin(self.fs, log, segment.name, chain, &data, 0);
                     draft = Some(log.map(begin).transpose()?);
                 }
                 // Swarm's segments have no records before the metadata.
@@ -241,9 +245,12 @@ impl Copy<'_> {
                 (
                     kind @ (RecordType::Metadata | RecordType::State | RecordType::Snapshot),
                     Some(draft),
-                ) => {
-                    draft.as_mut().map_or(Ok(()), |draft| draft.put(kind, &[data]))?;
-                }
+                ) => match encoded_again(kind, data) {
+                    Some(data) => {
+                        draft.as_mut().map_or(Ok(()), |draft| draft.put(kind, &[&data]))?
+                    }
+                    None => self.report.left_out += 1,
+                },
                 (RecordType::Own(_) | RecordType::Other(_), Some(_)) => self.report.left_out += 1,
             }
         }
@@ -280,5 +287,21 @@ impl Copy<'_> {
                 record::seal(Some(Sealer { key: &key, ..self.sealer() }), filler)
             }
         }
+    }
+}
+
+/// Returns the known fields of a record other than an entry, or `None` if it is malformed. The CRC does not cover a
+/// record's type, so its bytes could be those of an entry.
+fn encoded_again(kind: RecordType, data: &[u8]) -> Option<Vec<u8>> {
+    match kind {
+        RecordType::Metadata => Some(RaftMember::parse(data).ok()?.encode()),
+        RecordType::State => Some(HardState::parse(data).ok()?.encode()),
+        RecordType::Snapshot => {
+            let point = SnapshotPoint::parse_record(data).ok()?;
+            let members =
+                if point.voters.is_empty() { Members::Voters } else { Members::VotersNotJoint };
+            Some(point.encode_record(members))
+        }
+        _ => None,
     }
 }

@@ -306,3 +306,22 @@ fn a_redacted_copy_is_not_salvaged() {
     assert!(report.losses().count() > 0);
     assert!(report.notes.iter().any(|note| note.contains("redacted copy")), "{:?}", report.notes);
 }
+
+#[test]
+fn an_entry_of_another_record_type_is_left_out() {
+    const SNAPSHOT: u8 = 5;
+    let capture = Capture::unpack("3-unlocked");
+    let wal = segment::only(&capture.dir());
+    let entries = segment::frames(&wal).into_iter().rev().filter(|frame| frame.kind == ENTRY);
+    let mut sealed = Vec::new();
+    for (frame, kind) in entries.zip([segment::METADATA, segment::STATE, SNAPSHOT]) {
+        // The type follows the length word and its own tag.
+        segment::overwrite(&wal, frame.range.start + 9, &[kind]);
+        sealed.push(part(&frame.data, 4));
+    }
+    let to = beside(&capture, "redacted");
+    let done = Directory::open(capture.dir(), None).unwrap().redact(&to).unwrap().apply().unwrap();
+    let copy = Haystack::new(all_bytes(&to));
+    assert!(!sealed.iter().any(|record| copy.holds(record)));
+    assert_eq!(done.left_out, 3);
+}
