@@ -254,6 +254,10 @@ impl File for MeteredFile {
         self.file.allocate(len)
     }
 
+    fn copy_owner_from(&self, other: &Path) -> io::Result<()> {
+        self.file.copy_owner_from(other)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }
