@@ -68,7 +68,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Starts the next incarnation, after which every node needs a complete assignment and reports its keys anew.
+    /// Starts the next incarnation, after which every node needs a complete assignment and reports its keys again.
     pub(super) fn begin_incarnation(&mut self, next: Incarnation) -> Done {
         let version = self.state.incarnation.number();
         if version.checked_add(1) != Some(next.number()) {
