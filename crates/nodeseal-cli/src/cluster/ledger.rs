@@ -143,6 +143,12 @@ impl Ledger {
             }
             self.names.entry(id).or_insert(secret.name);
         }
+        let is_partial = self.restored.or(self.restarted).is_some();
+        for node in view.cluster.nodes().into_iter().filter(|_| is_partial) {
+            let grants = view.cluster.tasks_on(&node.id).into_iter().flat_map(|task| task.grants);
+            let given = grants.map(|grant| (grant.secret.to_string(), grant.version));
+            self.assigned.extend(given.map(|version| (node.id.to_string(), version, begun)));
+        }
         if self.unlock_keys.is_empty() && !view.keys.slots.is_empty() {
             self.unlock_keys.push(Period { from: begun, until: None });
         }

@@ -92,7 +92,7 @@ impl Plan {
                 "the time of the leak is in the future: check --at and this machine's clock",
             ));
         }
-        if at < begun {
+        if at < begun && ledger.restarted.is_none() {
             return Err(refused(&format!(
                 "the leak predates the store's first record: pass --at {begun} or later"
             )));
@@ -167,6 +167,17 @@ impl Plan {
         };
         let mut plan = Self::default();
         let period = match (what, lock) {
+            // The history of the keys is lost, so assume the worst.
+            _ if ledger.restarted.is_some() => {
+                let is_recovery = what == Leaked::RecoveryKey;
+                if is_recovery && view.lock_record.has_recovery() {
+                    plan.steps.push(Step::DropRecoveryKey);
+                }
+                let period =
+                    Period { from: Time::default(), until: renewed.filter(|_| !is_recovery) };
+                plan.opens = format!("at worst, everything {}", until(&period));
+                period
+            }
             (Leaked::UnlockKey, None) => {
                 return Err(refused(
                     "the store had no unlock key at that time: check --what and --at",

@@ -144,6 +144,8 @@ fn a_plan_believes_no_line_that_was_not_verified() {
     fs::remove_file(planted).unwrap();
     write(&data.audit_file(), b"junk\n");
     data.ok(&["audit", "restart"]);
-    let (code, plan) = data.plan("node", &now(), &[]);
-    assert!(code == 4 && does(&plan, "--leaked --to") && does(&plan, "secret rotate db"), "{plan}");
+    for what in ["node", "unlock-key", "disk"] {
+        let (code, plan) = data.plan(what, &at, &[]);
+        assert!(code == 4 && does(&plan, "--leaked --to") && does(&plan, "rotate db"), "{plan}");
+    }
 }
