@@ -6,7 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use nodeseal::cluster::Cluster;
@@ -117,14 +117,14 @@ impl Followed {
     }
 
     fn add_mark(&self, index: u64) -> io::Result<Mark> {
-        let owner = fs::metadata(self.marks.parent().unwrap_or(&self.marks))?.uid();
-        if owner != 0 && rustix::process::geteuid().is_root() {
-            // The owner could not use what root creates.
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
         let mut mark = [0; 16];
         getrandom::fill(&mut mark)?;
-        RealFs::default().create_dir_all(&self.marks)?;
+        if !self.marks.exists() {
+            RealFs::default().create_dir_all(&self.marks)?;
+            // Root may be withdrawing with a user's store, whose owner must be able to add marks later.
+            let owner = fs::metadata(self.marks.parent().unwrap_or(&self.marks))?.uid();
+            let _ = lchown(&self.marks, Some(owner), None);
+        }
         File::create_new(self.marks.join(format!("{}-{index}", hex(mark))))?;
         RealFs::default().sync_dir(&self.marks)?;
         Ok(mark)
