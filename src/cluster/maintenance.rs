@@ -182,6 +182,9 @@ impl Cluster {
     ///
     /// Nodes that never reported are not listed, because workers have no key file. Every manager therefore reports when
     /// it joins.
+    ///
+    /// A manager that was away during a leak may take the current unlock key for exposed. It then stays listed, and
+    /// holds up a new payload key, until the unlock key is changed again.
     #[must_use]
     pub fn lagging_nodes(&self) -> Vec<Lag> {
         let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());
