@@ -268,7 +268,12 @@ pub fn diagnose(disk: &SimFs) -> (ManagerState, Vec<FileDiagnosis>) {
         assert_eq!(diagnoses, 1, "{}", path.display());
     }
     assert!(inspection.key_error.is_none());
-    assert_eq!(inspection.raft, state.raft);
+    let mut logged = inspection.raft.clone();
+    // The inspection has the node's latest address, and the state the one that the log begins with.
+    if let Some((latest, first)) = logged.member.as_mut().zip(state.raft.member.as_ref()) {
+        latest.address.clone_from(&first.address);
+    }
+    assert_eq!(logged, state.raft);
     assert_eq!(inspection.objects, Some(state.objects.counts()));
     // It has those of key file and certificate, too. Of very many both keep only the first.
     if inspection.findings.len() < 4096 {

@@ -29,7 +29,7 @@ pub struct ManagerInspection {
     /// and snapshots were opened.
     #[cfg_attr(feature = "serde", serde(serialize_with = "error_text"))]
     pub key_error: Option<Error>,
-    /// Metadata of the log and snapshots. Empty for a worker.
+    /// Metadata of the log and snapshots, with the node's latest address. Empty for a worker.
     pub raft: RaftFacts,
     /// The number of objects of each kind, or `None` without keys.
     pub objects: Option<BTreeMap<SwarmObjectKind, usize>>,
