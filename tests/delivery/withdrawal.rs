@@ -384,3 +384,24 @@ fn what_does_not_change_is_not_reported() {
         assert_eq!(events.take(), ["withdraw s a"]);
     });
 }
+
+#[test]
+fn a_task_that_loses_its_last_secret_keeps_its_mount_for_the_next() {
+    let test = "withdrawal::a_task_that_loses_its_last_secret_keeps_its_mount_for_the_next";
+    in_namespaces(test, |_| {
+        let disk = on_disk();
+        let dir = disk.path().join("secrets");
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let mut assigned = Assigned::new(crate::support::node());
+        give(&mut assigned, "t1", vec![file("a", "s", 1)]);
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let open = fs::File::open(delivery.path().join("a")).unwrap();
+
+        assert_eq!(delivery.withdraw_all().unwrap().gone, ["a"]);
+        assert!(std::io::read_to_string(open).unwrap().bytes().all(|byte| byte == 0));
+        assert!(readable(&delivery).is_empty());
+        assert_eq!(crate::support::mounts(&dir).len(), 1);
+        update(&mut delivery, &assigned).unwrap();
+        assert_eq!(readable(&delivery), [("a".to_owned(), payload("s", 1))].into());
+    });
+}

@@ -84,3 +84,18 @@ fn a_restart_that_was_interrupted_can_be_repeated_and_loses_no_file() {
     }
     println!("{operations} operations, {faults} faults, {disks} disks");
 }
+
+#[test]
+fn the_history_has_the_lines_since_the_restart_in_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    FileSink::create(&path, &key()).unwrap().record(&event(1)).unwrap();
+    let mut new = None;
+    let keep = |key: &AuditKey| AuditKey::from_bytes(key.expose()).map(|key| new = Some(key));
+    let sink = FileSink::restart(&path, &event(2), keep).unwrap().0.rotate_at(1);
+    (3..=5).for_each(|n| sink.record(&event(n)).unwrap());
+
+    let (_, lines) = FileSink::history(&path, &new.unwrap(), None).unwrap();
+    let by = |line: &String| serde_json::from_str::<serde_json::Value>(line).unwrap()["by"].take();
+    assert_eq!(lines.iter().map(by).collect::<Vec<_>>(), ["ops 2", "ops 3", "ops 4", "ops 5"]);
+}
