@@ -100,7 +100,23 @@ impl Running {
             self.propose(by, self.current().await?.new_payload_key(true)?).await?;
             self.await_authority().await?;
         }
-        self.forget(by, &id).await
+        self.forget(by, &id).await?;
+        if key.is_some() {
+            self.await_clean_keys().await;
+        }
+        Ok(())
+    }
+
+    /// Waits for the payload key and the authority that come once every manager has followed a leak. A join token from
+    /// before then would not last. If a manager is down, they come when it is back.
+    async fn await_clean_keys(&self) {
+        let replaced = async {
+            while self.manager.view().payload_keys().last().is_some_and(|key| key.exposed) {
+                sleep(PAUSE).await;
+            }
+            self.await_authority().await
+        };
+        let _ = timeout(PATIENCE / 2, replaced).await;
     }
 
     /// Says whether a node is being removed.
