@@ -371,3 +371,21 @@ fn a_node_that_missed_the_leaked_key_knows_that_it_is_exposed() {
         assert!(!is_exposed(&leak.confirm().unwrap()));
     }
 }
+
+#[test]
+fn a_node_that_missed_nothing_does_not_take_later_keys_for_exposed() {
+    let [first, second, third] = [(); 3].map(|()| UnlockKey::generate().unwrap());
+    let old = LockRecord::locked(1, &first);
+    let leak = old.with_key(&second).unwrap().with_leak();
+    let later = leak.with_pending(&third).unwrap();
+    let no_leak = LockRecord::locked(1, &second).with_pending(&third).unwrap();
+    for start in [&old, &leak, &later, &no_leak] {
+        let dir = tempfile::tempdir().unwrap();
+        let me = Identity::new("prod", "m1").unwrap();
+        let keyring = Keyring::create(dir.path(), &me, Protector::lock_record(start), &[]).unwrap();
+        if start.version() == 1 {
+            keyring.reconcile(&later).unwrap();
+        }
+        assert!(!keyring.status().exposed().contains(&Exposed::UnlockKey), "{start:?}");
+    }
+}

@@ -154,3 +154,17 @@ fn a_task_that_waits_on_a_node_is_checked_when_it_starts_and_may_always_end() {
     assert!(matches!(bench.refused(start), Refusal::Denied { .. }));
     bench.end("t1", TaskState::Failed);
 }
+
+#[test]
+fn an_update_keeps_a_denied_reference_only_if_the_labels_stay() {
+    let mut bench = Bench::new();
+    bench.add_secret("s1");
+    bench.add_secret("s2");
+    let references = [reference("s1", "a"), reference("s2", "b")];
+    bench.add_service("v1", &references);
+    set(&mut bench, "s1", selector(&[("team", Some("pay"))], &[]));
+    bench.ok(bench.update("v1", &references[..1]));
+    let version = bench.cluster.service(&service("v1")).unwrap().index;
+    let (labels, references) = (labels(&[("team", "web")]), references[..1].to_vec());
+    bench.refused(Request::UpdateService { service: service("v1"), version, labels, references });
+}
