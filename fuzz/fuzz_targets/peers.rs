@@ -1,7 +1,7 @@
 //! Fuzzes the messages with which managers unlock each other, as received by a holder and by a locked manager.
 #![no_main]
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Mutex};
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal::fs::SimFs;
@@ -27,8 +27,8 @@ fn keyring(disk: &SimFs) -> Keyring {
     Keyring::create(place, &me, Protector::unlock_key(&key), &[]).unwrap()
 }
 
-static HOLDER: LazyLock<Holder> =
-    LazyLock::new(|| Holder::new(&keyring(&SimFs::new()), Arc::new(Ignore)));
+/// The holder, and the number of inputs that it has had.
+static HOLDER: Mutex<Option<(Holder, u32)>> = Mutex::new(None);
 
 static DISK: LazyLock<SimFs> = LazyLock::new(|| {
     let disk = SimFs::new();
@@ -54,10 +54,16 @@ fuzz_target!(|data: &[u8]| {
         return;
     }
     let from: NodeId = ["a", "b", "c"][usize::from(kind % 3)].parse().unwrap();
+    let mut held = HOLDER.lock().unwrap();
+    // The simulated disk keeps every key file that was replaced, which would exceed the memory limit.
+    held.take_if(|(_, inputs)| *inputs == 1000);
+    let new = || (Holder::new(&keyring(&SimFs::new()), Arc::new(Ignore)), 0);
+    let (holder, inputs) = held.get_or_insert_with(new);
+    *inputs += 1;
     for message in [message, more] {
         let answer =
-            HOLDER.answer((kind & 4 == 0).then_some(&from), message, |_| Standing::Manager);
+            holder.answer((kind & 4 == 0).then_some(&from), message, |_| Standing::Manager);
         assert!(answer.message.len() < 2048);
     }
-    HOLDER.tidy(|node| *node != from).unwrap();
+    holder.tidy(|node| *node != from).unwrap();
 });
