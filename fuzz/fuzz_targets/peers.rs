@@ -37,7 +37,9 @@ static DISK: LazyLock<SimFs> = LazyLock::new(|| {
 });
 
 fn asking(says: &[u8]) -> Arc<dyn Provider> {
-    let (place, me) = (Location::on(Arc::new(DISK.clone()), "/keys"), Identity::new("prod", "m1"));
+    // On a copy, because opening replaces the key file.
+    let place = Location::on(Arc::new(DISK.after_kill()), "/keys");
+    let me = Identity::new("prod", "m1");
     let Ok(Opened::Locked(locked)) = Keyring::open(place, &me.unwrap(), LockPolicy::Locked) else {
         panic!("not locked")
     };
