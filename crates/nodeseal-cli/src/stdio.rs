@@ -114,11 +114,9 @@ fn read(path: &Path, limit: usize, what: &str) -> io::Result<SecretBytes> {
 
 /// Writes a new key, as its text, to a file that must not exist (0600), durably; `-` is standard output.
 pub(crate) fn write_new_key(path: &Path, key: &str) -> Result<()> {
-    if path == Path::new("-") { write_key(key) } else { write_key_file(path, key) }
-}
-
-/// Like [`write_new_key`], but treats `-` as a file name.
-pub(crate) fn write_key_file(path: &Path, key: &str) -> Result<()> {
+    if path == Path::new("-") {
+        return write_key(key);
+    }
     // In one write, so that a killed process leaves the whole key or nothing.
     write_new(path, &[key_line(key).expose()])
 }

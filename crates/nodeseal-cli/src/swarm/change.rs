@@ -67,7 +67,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     let made = to.filter(|_| given.is_none());
     let file = made.and_then(|to| to.new_unlock_key_file.as_deref());
     match (made, file) {
-        (Some(_), Some(file)) => stdio::write_key_file(file, &new.to_text())?,
+        (Some(_), Some(file)) => stdio::write_new_key(file, &new.to_text())?,
         (Some(_), None) => stdio::write_key(&new.to_text())?,
         (None, _) => {}
     }
