@@ -189,7 +189,8 @@ impl Kernel {
         format!("{who} {why}")
     }
 
-    /// Returns the maximum stack use of a call, in bytes.
+    /// Returns the maximum stack use of a call, in bytes. Each figure has room to spare, because inlining changes with
+    /// the code that is compiled beside the kernels.
     const fn depth(self, call: Call) -> usize {
         // Unoptimized code keeps every vector on the stack.
         if LARGE_FRAMES {

@@ -46,27 +46,29 @@ fn overwrite(bytes: usize) {
     match bytes {
         ..=1024 => zeroize_stack::<1024>(),
         1025..=1280 => zeroize_stack::<1280>(),
+        1537..=2048 => zeros::<2, 1024>(),
+        3073..=3840 => zeros::<3, 1280>(),
         _ => match bytes.div_ceil(PIECE) {
-            ..=1 => zeros::<1>(),
-            2 => zeros::<2>(),
-            3 => zeros::<3>(),
-            4 => zeros::<4>(),
-            5..=6 => zeros::<6>(),
-            7 => zeros::<7>(),
-            8..=11 => zeros::<11>(),
-            12..=22 => zeros::<22>(),
-            23..=43 => zeros::<43>(),
-            _ => zeros::<MAX_PIECES>(),
+            ..=1 => zeros::<1, PIECE>(),
+            2 => zeros::<2, PIECE>(),
+            3 => zeros::<3, PIECE>(),
+            4 => zeros::<4, PIECE>(),
+            5..=6 => zeros::<6, PIECE>(),
+            7 => zeros::<7, PIECE>(),
+            8..=11 => zeros::<11, PIECE>(),
+            12..=22 => zeros::<22, PIECE>(),
+            23..=43 => zeros::<43, PIECE>(),
+            _ => zeros::<MAX_PIECES, PIECE>(),
         },
     }
 }
 
 /// Writes zeros to one frame. Several smaller frames would not do: the padding between them is never written.
 #[inline(never)]
-fn zeros<const PIECES: usize>() {
-    let mut frame = [MaybeUninit::<[u8; PIECE]>::uninit(); PIECES];
+fn zeros<const PIECES: usize, const LEN: usize>() {
+    let mut frame = [MaybeUninit::<[u8; LEN]>::uninit(); PIECES];
     for piece in &mut frame {
-        optimization_barrier(piece.write([0; PIECE]));
+        optimization_barrier(piece.write([0; LEN]));
     }
 }
 

@@ -44,10 +44,12 @@ const PIECE: usize = 8 << 10;
 /// Returns the maximum stack use of a call, in bytes.
 pub(super) const fn depth(call: Call) -> usize {
     match call {
-        Call::Derive | Call::Seal(..=NEAR) | Call::Open(..=MEDIUM) => 1024,
-        Call::Seal(..LONG) | Call::Open(..LONG) => 2560,
-        Call::Seal(_) | Call::Open(_) => 3072,
-        Call::Many => 6144,
+        Call::Derive | Call::Seal(..=MEDIUM) => 1024,
+        Call::Open(..=MEDIUM) => 1280,
+        Call::Seal(..=NEAR) => 1536,
+        Call::Seal(..LONG) | Call::Open(_) => 3072,
+        Call::Seal(_) => 3840,
+        Call::Many => 9216,
     }
 }
 

@@ -9,17 +9,17 @@ use crate::crypto::verdict::equal;
 
 /// The maximum length at which a message takes two blocks, in bytes: the first half of block 0 is the authenticator's.
 pub(super) const SHORT: usize = 2 * 64 - 32;
-/// The maximum length that [`fours::first`] covers.
-const NEAR: usize = 5 * 64 - 32;
 
 /// Returns the maximum stack use of a call, in bytes.
 pub(super) const fn depth(call: Call) -> usize {
     match call {
         // Others have larger frames.
         _ if cfg!(not(any(target_arch = "x86_64", target_arch = "aarch64"))) => 2560,
-        Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1024,
-        Call::Seal(..=NEAR) | Call::Open(..=NEAR) => 1280,
-        _ => 1536,
+        // With twice the registers, less is spilled.
+        Call::Seal(..=SHORT) | Call::Open(..=SHORT) if cfg!(target_arch = "aarch64") => 1024,
+        Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1280,
+        Call::Seal(_) | Call::Open(_) => 2048,
+        Call::Many => 3072,
     }
 }
 
@@ -42,6 +42,7 @@ pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: 
 }
 
 /// Seals `data` under the subkey of `key` and `prefix`.
+#[inline(never)]
 pub(super) fn derive_seal(
     key: &[u8; 32],
     prefix: &[u8; 16],
@@ -52,6 +53,7 @@ pub(super) fn derive_seal(
 }
 
 /// Opens `data` under the subkey of `key` and `prefix` if the tag is authentic.
+#[inline(never)]
 pub(super) fn derive_open(
     key: &[u8; 32],
     prefix: &[u8; 16],

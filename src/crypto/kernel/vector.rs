@@ -212,7 +212,7 @@ impl Avx512 {
 }
 
 /// Without rotations a vector takes four steps where an integer takes three: subkeys are derived on
-/// integers.
+/// integers. Inlined into the dispatch, that would add its frame to every other kernel's.
 impl Avx2 {
     #[inline]
     fn at(self, key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]) {
@@ -231,7 +231,7 @@ impl Avx2 {
         words::derive(key, input, out);
     }
 
-    #[inline]
+    #[inline(never)]
     pub(super) fn derive_seal(
         self,
         key: &[u8; 32],
@@ -242,7 +242,7 @@ impl Avx2 {
         self.seal(&derived(key, prefix), suffix, data)
     }
 
-    #[inline]
+    #[inline(never)]
     pub(super) fn derive_open(
         self,
         key: &[u8; 32],

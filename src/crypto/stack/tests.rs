@@ -103,9 +103,7 @@ fn a_copy_is_found_unless_it_is_wiped() {
 
 #[test]
 fn the_overwritten_stack_has_no_gaps() {
-    for bytes in
-        [1024, 1280, 1536, 3072, 4096, 6144, 8192, 10_240, 16 << 10, 32 << 10, 64 << 10, 128 << 10]
-    {
+    for bytes in (1024..=10_240).step_by(256).chain([16 << 10, 32 << 10, 64 << 10, 128 << 10]) {
         let stack = stack_after(paint, || wiped_to(bytes, || ()));
         let longest = stack.split(|byte| *byte != 0).map(<[u8]>::len).max().unwrap();
         assert!(longest >= bytes, "{longest} of {bytes}");

@@ -26,10 +26,11 @@ const BEYOND_FIVE: usize = FIVE + 1;
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=FIVE) => 1024,
-        Call::Seal(..=NEAR) | Call::Open(..=FIVE) => 1280,
-        Call::Open(..=NEAR) => 2560,
-        Call::Seal(_) | Call::Open(_) => 3072,
-        Call::Many => 6144,
+        Call::Open(..=FIVE) => 1280,
+        Call::Seal(..=NEAR) => 1536,
+        Call::Open(_) => 3072,
+        Call::Seal(_) => 3840,
+        Call::Many => 9216,
     }
 }
 
