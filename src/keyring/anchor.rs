@@ -30,11 +30,13 @@ pub trait Anchor: Send + Sync {
     fn raise(&self, epoch: u64) -> Result<(), WayError>;
 }
 
-/// The anchor that the keyring raises after each change of the keys.
+/// The anchor that the keyring raises after each write of the key file.
 #[derive(Clone)]
 pub(super) struct Held {
     anchor: Arc<dyn Anchor>,
     time: Duration,
+    /// Held by the thread that waits for a call.
+    turn: Arc<Mutex<()>>,
     /// Held during a call, which can outlast its timeout.
     calling: Arc<Mutex<()>>,
 }
@@ -48,6 +50,7 @@ impl Held {
         &self,
         ask: impl FnOnce(&dyn Anchor) -> Result<T, WayError> + Send + 'static,
     ) -> Result<T> {
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(self.calling.try_lock(), Err(TryLockError::WouldBlock)) {
             return Err(Error::Unanchored("an earlier call has not returned".to_owned()));
         }
@@ -69,8 +72,8 @@ impl Keyring {
     /// log and high-water mark that are rolled back together to before that write are rejected too. Both this call and
     /// [`Keyring::checkpoint`] write the file.
     ///
-    /// The write that reserves the next million uses of the DEK does not raise the anchor, because sealing would then
-    /// wait for it. Call [`Keyring::checkpoint`] at least that often.
+    /// The write that reserves the next million uses of the DEK raises the anchor too, and the seal that needs it waits.
+    /// If the anchor fails then, sealing continues, and the next write tries again.
     ///
     /// `time` is the timeout for each call to the anchor.
     ///
@@ -98,7 +101,7 @@ impl Keyring {
     /// - [`Error::Unanchored`] if the anchor does not answer.
     /// - Any error of [`Keyring::checkpoint`].
     pub fn set_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
-        let held = Held { anchor, time, calling: Arc::default() };
+        let held = Held { anchor, time, turn: Arc::default(), calling: Arc::default() };
         // Read the anchor first, so that it is never ahead.
         let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.epoch());
         if found < expected {

@@ -162,15 +162,20 @@ impl Followers {
         *self.anchor.lock().unwrap_or_else(PoisonError::into_inner) = Some(anchor);
     }
 
+    /// Raises the anchor, if there is one.
+    pub(super) fn raise_anchor(&self, epoch: u64) -> Result<()> {
+        let anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        anchor.map_or(Ok(()), |anchor| anchor.raise(epoch))
+    }
+
     /// Has every follower record the key file's `epoch`, including changes that an earlier call failed to record. A
     /// failure does not stop the others, and the first error is returned.
     pub(super) fn tell(&self, epoch: u64) -> Result<()> {
         if !self.behind.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
-        let anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let told = self.open().iter().map(|(_, one)| one.record()).fold(Ok(()), Result::and);
-        let raised = told.and(anchor.map_or(Ok(()), |anchor| anchor.raise(epoch)));
+        let raised = told.and(self.raise_anchor(epoch));
         raised.inspect_err(|_| self.behind.store(true, Ordering::Release))
     }
 }

@@ -206,12 +206,18 @@ impl Shared {
             .checked_add(uses.max(RESERVE))
             .ok_or(Misuse::OutOfBounds("the DEK's count of uses is at its maximum"))?;
         match self.write(&mut writer, set) {
+            Ok(()) => {
+                drop(writer);
+                // Otherwise a copy of this file could pass the anchor of a later leak. Sealing does not depend on it.
+                let _ = self.followers.raise_anchor(self.epoch());
+                Ok(())
+            }
             Err(Error::Io { source, .. })
                 if fs::is_full(&source) && self.overdraw(&writer, id, uses) =>
             {
                 Ok(())
             }
-            written => written,
+            failed => failed,
         }
     }
 
@@ -360,7 +366,7 @@ pub(super) fn destroy(location: &Location, lock: Held) -> Result<()> {
     Ok(())
 }
 
-/// Returns the bytes of a key file with fresh keys foreverything that is wrapped or sealed.
+/// Returns the bytes of a key file with fresh keys for everything that is wrapped or sealed.
 pub(super) fn encode(identity: &Identity, epoch: u64, set: &KeySet) -> Result<SecretBytes> {
     let file_key = random::key()?;
     let slots = if set.lifecycle.mode == Mode::Clear {

@@ -18,10 +18,14 @@ impl Shared {
         // Before the lock, which another thread may have held when this process was forked.
         self.process.check()?;
         let _changing = self.followers.changing();
-        let done = self.change(plan)?;
+        let before = self.epoch();
+        let done = self.change(plan);
+        if done.is_err() && self.epoch() == before {
+            return done;
+        }
         // Without the writer's lock: to record it, a store may have to reserve uses of a DEK.
-        self.followers.tell(self.epoch())?;
-        Ok(done)
+        let told = self.followers.tell(self.epoch());
+        done.and_then(|done| told.map(|()| done))
     }
 
     /// Writes the key file as it is, and returns its epoch once everything that follows has recorded it.

@@ -137,3 +137,33 @@ fn a_reader_checks_the_anchor_and_does_not_raise_it() {
     keyring.set_anchor(Arc::<Elsewhere>::clone(&anchor), Duration::from_secs(60)).unwrap();
     assert_eq!(anchor.epoch().unwrap(), 0);
 }
+
+#[test]
+fn a_reservation_raises_the_anchor_and_does_not_depend_on_it() {
+    let anchor = Arc::new(Elsewhere::default());
+    let keyring = create(&SimFs::new(), Protector::none());
+    hold(&keyring, &anchor).unwrap();
+    let before = keyring.epoch();
+    keyring.shared().acquire(2 << 20).unwrap();
+    assert_eq!((keyring.epoch(), anchor.epoch().unwrap()), (before + 1, before + 1));
+    *anchor.hangs.lock().unwrap() = true;
+    keyring.shared().acquire(2 << 20).unwrap();
+    assert_eq!(keyring.epoch(), before + 2);
+}
+
+#[test]
+fn a_leak_that_took_effect_raises_the_anchor_whatever_fails_after_it() {
+    let mut unrecorded = 0;
+    for at in 0.. {
+        let (disk, anchor) = (SimFs::new(), Arc::new(Elsewhere::default()));
+        let keyring = create(&disk, Protector::none());
+        hold(&keyring, &anchor).unwrap();
+        let _store = Store::create(log(&disk), &keyring, Options::new("log")).unwrap();
+        let before = keyring.epoch();
+        disk.cut_at(at);
+        let Err(error) = keyring.rotate_dek(Reason::Leaked) else { break };
+        assert_eq!(anchor.epoch().unwrap() > before, keyring.epoch() > before, "{at}: {error}");
+        unrecorded += u32::from(matches!(error, Error::Unrecorded { .. }));
+    }
+    assert!(unrecorded > 0);
+}
