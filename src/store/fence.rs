@@ -28,15 +28,6 @@ use crate::seal::{Cells, LogState, StreamId, Streams};
 
 const LABEL: &[u8] = b"nodeseal/v1/fence";
 
-/// Hashes a snapshot's file; `None` if it is lost, or an operator accepts it as lost.
-fn look_at_snapshot(fs: &dyn Fs, path: &Path, options: &Options<'_>) -> Result<Option<FileHash>> {
-    match hash_file(fs, path, None) {
-        Err(Error::Missing(_)) => Ok(None),
-        Err(_) if options.accept.has(Accept::Snapshot) => Ok(None),
-        hashed => hashed.map(Some),
-    }
-}
-
 /// Computes the fence: `SHA-256("nodeseal/v1/fence" · keyspace 16 · sequence 8 · (segment number 8
 /// · file 32)… · snapshot 16 · file 32)`, without the last two if there is no snapshot, and zeros
 /// for a file that is lost.
@@ -96,7 +87,7 @@ impl Found {
             }
             let segments = hashed(&self.index, self.last, last);
             if let Some((_, path)) = &snapshot {
-                self.snapshot_file = look_at_snapshot(fs, path, options)?;
+                self.look_at_snapshot(fs, path, options, needed)?;
             }
             let file = self.snapshot_file;
             let fenced = |file| {
@@ -137,14 +128,32 @@ impl Found {
         let Some(header) = &self.snapshot else { return Ok(standing) };
         let listed = self.snapshot_file.take().filter(|_| bound);
         if exposed(&Streams::dek_of(&header[..])?) {
-            self.snapshot_file = look_at_snapshot(fs, &path, options)?;
-            // The loss is detected when the snapshot is opened.
+            self.look_at_snapshot(fs, &path, options, needed)?;
             if self.snapshot_file.is_some() && self.snapshot_file != listed {
                 self.doubt_snapshot(options, needed, &path)?;
                 standing = Standing::Behind;
             }
         }
         Ok(standing)
+    }
+
+    /// Hashes the snapshot's file, unless it is lost or an operator accepts it as lost.
+    fn look_at_snapshot(
+        &mut self,
+        fs: &dyn Fs,
+        path: &Path,
+        options: &Options<'_>,
+        needed: &mut Accepted,
+    ) -> Result<()> {
+        match hash_file(fs, path, None) {
+            Ok(hash) => self.snapshot_file = Some(hash),
+            // The loss is detected when the snapshot is opened.
+            Err(Error::Missing(_)) => self.snapshot_file = None,
+            // The next read may succeed, and return a forgery.
+            Err(_) if options.accept.has(Accept::Snapshot) => self.abandon_snapshot(needed),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Refuses a snapshot that may be forged, or abandons it if an operator accepts it as lost.
@@ -157,10 +166,14 @@ impl Found {
         if options.accept.has(Accept::Fence) || !options.accept.has(Accept::Snapshot) {
             return accept(options, needed, path);
         }
+        self.abandon_snapshot(needed);
+        Ok(())
+    }
+
+    fn abandon_snapshot(&mut self, needed: &mut Accepted) {
         needed.add(Accept::Snapshot);
         // Without its header nobody reads it.
         (self.snapshot, self.snapshot_file) = (None, None);
-        Ok(())
     }
 }
 
@@ -207,7 +220,8 @@ impl Inner {
         let file = self.hash_snapshot(id)?;
         let mut writer = self.writer();
         if writer.state.snapshot == Some(id) {
-            writer.snapshot_file = file;
+            // If it cannot be read now, the hash from an earlier declaration stands.
+            writer.snapshot_file = file.or(writer.snapshot_file);
         }
         Ok(())
     }

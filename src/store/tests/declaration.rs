@@ -121,7 +121,28 @@ fn an_exposed_snapshot_that_cannot_be_hashed_needs_an_override() {
     let open =
         |options| watched((&disk, &keyring), options, failing("snap", 1, io::ErrorKind::Other));
     assert_eq!(open(options()).unwrap_err().kind(), ErrorKind::Io);
-    open(options().accept(Accept::Snapshot)).unwrap();
+    let store = open(options().accept(Accept::Snapshot)).unwrap();
+    assert_eq!(store.accepted(), [Accept::Snapshot]);
+    assert!(store.snapshot().is_err(), "it is readable by now, but was not checked");
+}
+
+#[test]
+fn a_second_declaration_keeps_the_hash_of_a_snapshot_that_it_cannot_read() {
+    let (disk, keyring, snapshot, _) = closed();
+    let fails = Arc::new(Mutex::new(false));
+    let failing = Arc::clone(&fails);
+    let store = watched((&disk, &keyring), options(), move |path, _| {
+        if *failing.lock().unwrap() && path == snapshot {
+            Err(io::Error::other(""))
+        } else {
+            Ok(())
+        }
+    });
+    keyring.rotate_dek(Reason::Leaked).unwrap();
+    *fails.lock().unwrap() = true;
+    keyring.rotate_dek(Reason::Leaked).unwrap();
+    drop((store.unwrap(), keyring));
+    assert_eq!(opens(&disk, &[]).unwrap().1.accepted(), []);
 }
 
 #[test]
