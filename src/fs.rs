@@ -152,6 +152,17 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// Fails with `NotFound`, `NotADirectory`, or any other I/O error.
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>>;
 
+    /// Returns the sorted names in a directory that are neither regular files nor directories, such
+    /// as symbolic links. A file system that wraps another must forward this method.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Fs::list`].
+    fn list_special(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        let _ = dir;
+        Ok(Vec::new())
+    }
+
     /// Takes the exclusive lock on a lock file, creating the file (0600) if it is missing. Returns
     /// `None` if the lock is already held, by this process or another.
     ///

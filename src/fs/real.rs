@@ -36,6 +36,19 @@ compile_error!("nodeseal requires a Unix system: other platforms cannot sync dir
 #[non_exhaustive]
 pub struct RealFs;
 
+/// Returns the sorted names of the entries whose type is `wanted`.
+fn names(dir: &Path, wanted: fn(fs::FileType) -> bool) -> io::Result<Vec<OsString>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if wanted(entry.file_type()?) {
+            names.push(entry.file_name());
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
 impl Fs for RealFs {
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile(create_new(path)?)))
@@ -74,15 +87,11 @@ impl Fs for RealFs {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            if entry.file_type()?.is_file() {
-                names.push(entry.file_name());
-            }
-        }
-        names.sort();
-        Ok(names)
+        names(dir, |kind| kind.is_file())
+    }
+
+    fn list_special(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        names(dir, |kind| !kind.is_file() && !kind.is_dir())
     }
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {

@@ -111,9 +111,12 @@ pub struct RecordReport {
 
 impl Diagnosis {
     /// Returns `true` if nothing is wrong. Leftovers, and sealed data for which no key was given, are not faults.
+    /// More findings than can be listed are one, because they may hide others.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
+        let omitted = |finding: &Finding| finding.kind == FindingKind::Omitted;
         self.files.iter().all(|file| file.status < Health::Foreign)
+            && !self.inspection.findings.iter().any(omitted)
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::swarm::daemon::Daemon;
-use crate::swarm::finding::{FindingKind, Findings, at};
+use crate::swarm::finding::{DataLoss, FindingKind, Findings, at};
 use crate::wal;
 
 /// The directories of older formats, whose content is not sealed.
@@ -112,8 +112,20 @@ impl Layout {
         }
     }
 
-    /// Reports stray files outside the log and snapshot directories.
+    /// Reports stray files outside the log and snapshot directories, and links inside them.
     pub(crate) fn look_around(&self, fs: &dyn Fs, findings: &mut Findings) -> Result<()> {
+        for dir in [self.log(), self.snapshots()] {
+            let special = match fs.list_special(&dir).map_err(|e| Error::io("list", &dir, e)) {
+                Err(Error::Missing(_)) => continue,
+                special => special?,
+            };
+            for name in special {
+                let text =
+                    "a link or special file, which dockerd may read but which is not read here";
+                let place = at(&dir.join(name), None, None);
+                findings.error(FindingKind::UnknownFile, place, text, Some(DataLoss::Unknown));
+            }
+        }
         for name in names(fs, &self.certificates)?.unwrap_or_default() {
             let path = self.certificates.join(&name);
             let name = name.to_string_lossy();

@@ -38,7 +38,8 @@ const DIGEST: usize = 16;
 /// let directory = Directory::open("/var/lib/docker/swarm", None)?;
 /// let text = directory.manifest()?.to_text();
 /// let manifest = Manifest::parse(text.as_bytes())?;
-/// assert!(directory.verify(&manifest)?.is_intact());
+/// let found = directory.verify(&manifest)?;
+/// assert!(found.is_intact() && found.added == 0);
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
 ///
@@ -129,7 +130,8 @@ pub struct Verification {
     pub unchanged: u64,
     /// The number of those records in segments that Swarm removed because a snapshot covers them.
     pub compacted: u64,
-    /// The number of records appended since, which means that dockerd has run.
+    /// The number of records appended since. Unless dockerd has run, anything but 0 is an attack: appending needs no key,
+    /// and can undo the manifest's records, for example by naming an old snapshot as a new one.
     pub added: u64,
     /// Index of the last entry in the manifest.
     pub manifest_last_index: Option<u64>,
@@ -140,7 +142,8 @@ pub struct Verification {
 }
 
 impl Verification {
-    /// Returns `true` if the directory matches the manifest and nothing is corrupted.
+    /// Returns `true` if the directory matches the manifest and nothing is corrupted. Records may have been
+    /// [added](Verification::added).
     #[must_use]
     pub fn is_intact(&self) -> bool {
         self.faults().next().is_none()

@@ -196,7 +196,7 @@ impl Gathered {
         let beyond = log.entries.iter().filter(|entry| entry.live && entry.index > commit);
         RaftFacts {
             last_index: log.last_index(),
-            last_term: last_term.or(used),
+            last_term: last_term.max(used),
             uncommitted: wide(beyond.count()),
             member: log.member,
             hard_state: log.hard_state,

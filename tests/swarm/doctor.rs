@@ -331,3 +331,14 @@ fn leftovers_are_shown_and_removed_unless_they_may_be_needed() {
         Vec::<String>::new()
     );
 }
+
+#[test]
+fn a_flood_of_leftovers_does_not_hide_a_fault() {
+    let capture = renewed(Capture::unpack("3-unlocked"));
+    let wal = only(&capture.dir());
+    segment::flip(&wal, last_entry(&segment::frames(&wal)).range.start + 60);
+    for n in 0..5000 {
+        fs::File::create(capture.dir().join(format!("certificates/.{n}"))).unwrap();
+    }
+    assert!(!doctor(&capture).is_healthy());
+}

@@ -425,3 +425,14 @@ fn a_damaged_directory_gets_no_manifest() {
         Directory::open(capture.dir(), capture.key().as_ref()).and_then(|it| it.manifest());
     assert!(matches!(refused, Err(Error::Corrupted { .. })), "{refused:?}");
 }
+
+#[test]
+fn a_link_that_dockerd_would_follow_is_a_fault() {
+    let target = Target::new("4-dek-rotated");
+    for name in ["snap-v3-encrypted/9-9.snap", "wal-v3-encrypted/9-9.wal"] {
+        let link = target.capture.dir().join("raft").join(name);
+        std::os::unix::fs::symlink("/elsewhere", &link).unwrap();
+        assert!(target.verify().faults().any(|fault| fault.location.file.as_ref() == Some(&link)));
+        fs::remove_file(link).unwrap();
+    }
+}

@@ -42,7 +42,13 @@ const ACTION: Schema = &[
 ];
 
 /// `Snapshot`: membership and store.
-pub(super) const SNAPSHOT: Schema = &[(2, Keep), (3, In(STORE))];
+///
+/// A sealed record is not bound to its role, so each schema must also be safe for the other two kinds of message. Field
+/// 2 of a request holds its objects.
+pub(super) const SNAPSHOT: Schema = &[(2, In(MEMBERS)), (3, In(STORE))];
+
+/// Each member's node id, address and status.
+const MEMBERS: Schema = &[(1, In(&[(2, Keep), (3, Keep), (4, In(&[]))]))];
 
 const STORE: Schema = &[
     (1, In(NODE)),
@@ -195,5 +201,18 @@ mod tests {
         // An object of a kind that is not known.
         let other = field(2, &field(15, b"anything"));
         assert_eq!(redacted(&other, REQUEST).unwrap().expose(), field(2, b""));
+    }
+
+    #[test]
+    fn a_message_in_another_role_shows_no_payload() {
+        let secret = [field(1, b"id"), field(3, &field(2, b"payload"))].concat();
+        let request = field(2, &[vec![8, 1], field(7, &secret)].concat());
+        let snapshot = field(3, &field(6, &secret));
+        for message in [request, snapshot] {
+            for schema in [REQUEST, SNAPSHOT, MEMBERSHIP] {
+                let copy = redacted(&message, schema).unwrap();
+                assert!(!copy.expose().windows(7).any(|bytes| bytes == b"payload"));
+            }
+        }
     }
 }

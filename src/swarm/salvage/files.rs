@@ -68,13 +68,20 @@ impl Files {
             notes.push(format!("{text}: dockerd does not start from the new directory without it"));
         };
         let known = ca.map(|ca| ca.certificate.clone()).filter(|text| !text.is_empty());
+        // Certificates are copied verbatim, and a link could lead to any file.
+        let linked = |path: &Path| is_linked(fs, dir, path);
         let root = match fs::read(fs, &layout.root_certificate(), MAX_CERTIFICATE) {
+            _ if linked(&layout.root_certificate())? => known,
             // One of another CA, or none at all, keeps dockerd from starting.
             Ok(text) if known.is_none() || ca.is_some_and(|ca| ca.is(&text)) => Some(text),
             Ok(_) | Err(Error::Missing(_) | Error::Corrupted { .. }) => known,
             Err(error) => return Err(error),
         };
-        let (held, now) = (certificate::of_key(fs, layout, Some(&keys.tls_key))?, Time::now());
+        let held = match certificate::of_key(fs, layout, Some(&keys.tls_key))? {
+            Some(held) if linked(&held.path)? => None,
+            held => held,
+        };
+        let now = Time::now();
         let signed = || {
             let (ca, root) = (ca?, root.as_ref()?);
             certificate::issue(ca, root, &keys.tls_key, &member.node_id, now).ok()

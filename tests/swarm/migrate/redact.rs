@@ -273,6 +273,17 @@ fn links_out_of_the_directory_are_not_followed() {
     for (target, name) in [(&outside, "raft/wal"), (&outside, "worker"), (&file, "state.json")] {
         symlink(target, dir.join(name)).unwrap();
     }
+    // Text around a certificate is valid.
+    let certificates = ["certificates/swarm-node.crt", "certificates/swarm-root-ca.crt"];
+    for name in certificates {
+        let target = beside(&capture, name.trim_start_matches("certificates/"));
+        segment::replace(
+            &target,
+            &[&fs::read(dir.join(name)).unwrap(), &b"hunter2\n"[..]].concat(),
+        );
+        fs::remove_file(dir.join(name)).unwrap();
+        symlink(target, dir.join(name)).unwrap();
+    }
     let directory = Directory::open(&dir, None).unwrap();
 
     let left = directory.clean().unwrap().apply().unwrap();
@@ -287,6 +298,9 @@ fn links_out_of_the_directory_are_not_followed() {
     let to = beside(&capture, "saved");
     directory.salvage(&to, &[]).unwrap().apply().unwrap();
     assert!(!to.join("worker/file").exists());
+    for name in certificates {
+        assert!(!fs::read_to_string(to.join(name)).unwrap().contains("hunter2"), "{name}");
+    }
 }
 
 #[test]

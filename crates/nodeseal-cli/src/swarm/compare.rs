@@ -94,7 +94,7 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
     for manager in &managers {
         let ((term, last, _), raft) = (manager.reach(), &manager.state.raft);
         let commit = raft.hard_state.map_or(0, |state| state.commit);
-        let node = manager.state.raft.member.as_ref().map_or("?", |member| &*member.node_id);
+        let node = Shown(raft.member.as_ref().map_or("?", |member| &*member.node_id));
         let count = manager.state.objects.secrets.len();
         // Writing to a string does not fail.
         let _ = writeln!(text, "{}", Shown(manager.dir.display()));

@@ -28,7 +28,7 @@ pub(crate) fn create(state: &State, to: &Path) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) fn verify(state: &State, from: &Path, json: bool) -> Result<ExitCode> {
+pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Result<ExitCode> {
     let mut text = Vec::new();
     let file = File::open(from).map_err(Failure::io(from))?;
     file.take(MAX + 1).read_to_end(&mut text).map_err(Failure::io(from))?;
@@ -59,7 +59,10 @@ pub(crate) fn verify(state: &State, from: &Path, json: bool) -> Result<ExitCode>
             say!("{fault}")?;
         }
     }
-    if found.is_intact() {
+    if found.added > 0 {
+        tell!("the added records can undo earlier ones: trust them only if dockerd has run since");
+    }
+    if found.is_intact() && !(exact && found.added > 0) {
         return Ok(ExitCode::SUCCESS);
     }
     tell!(

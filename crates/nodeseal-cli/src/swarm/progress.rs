@@ -192,6 +192,10 @@ impl Fs for Metered {
         self.fs.list(dir)
     }
 
+    fn list_special(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        self.fs.list_special(dir)
+    }
+
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         self.fs.try_lock(path)
     }

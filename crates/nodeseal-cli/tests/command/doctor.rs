@@ -92,9 +92,19 @@ fn a_directory_is_compared_with_its_manifest() {
     let found = json(&swarm(&capture, &["verify", "--manifest", path, "--json"]));
     assert_eq!(found["manifest_records"], found["unchanged"]);
 
-    // An older copy of the log.
+    // Appending needs no key.
+    let exact = || code(&swarm(&capture, &["verify", "--manifest", path, "--exact"]));
+    assert_eq!(exact(), 0);
     let wal = only(&capture.dir());
     let frames = segment::frames(&wal);
+    let state = frames.iter().rfind(|frame| frame.kind == segment::STATE).unwrap();
+    segment::replace(
+        &wal,
+        &segment::encode(&[&frames[..], std::slice::from_ref(state)].concat(), 0).0,
+    );
+    assert_eq!((code(&swarm(&capture, &["verify", "--manifest", path])), exact()), (0, 4));
+
+    // An older copy of the log.
     segment::replace(&wal, &segment::encode(&frames[..frames.len() - 4], 0).0);
     let found = swarm(&capture, &["verify", "--manifest", path]);
     assert_eq!(code(&found), 4);
