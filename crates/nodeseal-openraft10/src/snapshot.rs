@@ -41,7 +41,8 @@ impl<C: Types> Snapshots<C> {
     }
 
     /// Starts receiving a snapshot: the node's server passes the pieces to [`Transfer::receive`],
-    /// and the completed transfer to `Raft::install_full_snapshot`.
+    /// the sender's length to [`Transfer::finish`], and then the transfer to
+    /// `Raft::install_full_snapshot`.
     ///
     /// # Errors
     ///
@@ -70,7 +71,8 @@ impl<C: Types> Snapshots<C> {
     ///
     /// # Errors
     ///
-    /// Returns an error if the store fails, or if the snapshot was not received completely.
+    /// Returns an error if the store fails, if a piece was not written, or if [`Transfer::finish`]
+    /// failed. Without that call, a snapshot that ends early is installed.
     pub async fn install(
         &self,
         meta: &SnapshotMetaOf<C>,

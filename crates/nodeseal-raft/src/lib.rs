@@ -31,6 +31,10 @@ use serde::de::DeserializeOwned;
 
 /// The bounds on a node's data and the application's data. Every type that meets the bounds
 /// implements it.
+///
+/// Values are stored with postcard, which cannot read back a type that needs a self-describing
+/// format: one that uses `skip_serializing_if`, `untagged`, `tag` or `flatten`, or holds a
+/// `serde_json::Value`. Such a value is refused before it is stored, which stops the node.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}

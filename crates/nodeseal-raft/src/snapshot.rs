@@ -60,6 +60,7 @@ use reader::Found;
 ///     receiving.receive(at, &piece[..len]).await?;
 ///     at += len as u64;
 /// }
+/// receiving.finish(at).await?;
 /// let installed = follower.snapshots().install(&meta, receiving).await?;
 /// let state = installed.data.load(|reader| std::io::read_to_string(reader)).await?;
 /// assert_eq!(state, "the state");
@@ -125,7 +126,8 @@ impl Snapshots {
     ///
     /// # Errors
     ///
-    /// Returns an error if the snapshot was not received completely. Otherwise fails like
+    /// Returns an error if a piece was not written, or if [`Transfer::finish`] failed. Without that
+    /// call, a snapshot that ends early is installed. Otherwise fails like
     /// [`Snapshots::build`].
     pub async fn install<N: NodeId, M: Data>(
         &self,

@@ -279,6 +279,7 @@ impl RaftNetworkV2<Several> for Link {
             }
             at += len as u64;
         }
+        received.finish(at).await.map_err(|e| NetworkError::new(&e))?;
         let installed = peer.install(vote, Snapshot { meta, snapshot: received }).await;
         Ok(self.reply(installed.ok())?)
     }

@@ -47,6 +47,12 @@ impl FormatError {
     pub(super) fn not_encoded(what: &'static str, why: impl ToString) -> Self {
         Self::NotEncoded { what, why: why.to_string() }
     }
+
+    /// Turns the failure to decode what was just encoded into a failure to encode it.
+    pub(crate) fn one_way(self) -> Self {
+        let Self::Corrupted { what, why } = self else { return self };
+        Self::not_encoded(what, format_args!("postcard could not read its type back ({why})"))
+    }
 }
 
 impl fmt::Display for FormatError {

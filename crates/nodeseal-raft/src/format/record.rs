@@ -97,13 +97,15 @@ where
     ///
     /// # Errors
     ///
-    /// Returns [`FormatError::NotEncoded`] if the value cannot be encoded, and [`FormatError::TooLarge`] if it takes more
-    /// than [`MAX_SNAPSHOT_META`].
+    /// Returns [`FormatError::NotEncoded`] if the value cannot be encoded and decoded again, and
+    /// [`FormatError::TooLarge`] if it takes more than [`MAX_SNAPSHOT_META`].
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
         let mut bytes = Vec::new();
         encode(META, self, &mut bytes)?;
         match bytes.len() {
-            ..=MAX_SNAPSHOT_META => Ok(bytes),
+            ..=MAX_SNAPSHOT_META => {
+                Self::decode(&bytes).map(|_| bytes).map_err(FormatError::one_way)
+            }
             len => Err(FormatError::TooLarge { what: META, len, max: MAX_SNAPSHOT_META }),
         }
     }

@@ -5,10 +5,11 @@ use std::sync::PoisonError;
 
 use nodeseal::Store;
 use nodeseal::seal::LogId as SealedId;
+use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 
 use super::Log;
-use crate::format::{Entry, LogId};
+use crate::format::{Entry, FormatError, LogId};
 use crate::threads::{Done, Job, Make};
 use crate::{Data, NodeId, io_error, state};
 
@@ -19,7 +20,8 @@ impl<N: NodeId> Log<N> {
     /// # Errors
     ///
     /// Returns an error if the store fails, if the entries would leave a hole after the last one,
-    /// or if an entry cannot be encoded (`InvalidData`). In that case nothing is appended.
+    /// or if an entry cannot be encoded and [decoded again](Data) (`InvalidData`). In that case nothing
+    /// is appended.
     pub async fn append<M: Data, D: Data>(
         &self,
         entries: impl IntoIterator<Item = Entry<N, M, D>>,
@@ -84,10 +86,12 @@ impl<N: NodeId> Log<N> {
 fn appended<N: NodeId, M: Data, D: Data>(
     entries: impl IntoIterator<Item = Entry<N, M, D>>,
 ) -> io::Result<Change> {
-    let mut change = Change::new();
+    let (mut change, mut bytes) = (Change::new(), SecretBytes::new());
     for entry in entries {
-        let id = entry.id.sealed()?;
-        let pushed = change.try_push(id, |out| Ok::<_, nodeseal::Error>(entry.encode(out)?));
+        bytes.clear();
+        entry.encode(&mut bytes)?;
+        Entry::<N, M, D>::decode(entry.id.index, bytes.expose()).map_err(FormatError::one_way)?;
+        let pushed = change.push(entry.id.sealed()?, |out| out.extend_from_slice(bytes.expose()));
         pushed.map_err(io_error)?;
     }
     Ok(change)

@@ -199,3 +199,18 @@ async fn any_order_gives_the_snapshot_or_an_error() {
         assert_eq!(receiver.finish(&snapshots).await.unwrap(), sent, "seed {seed}");
     }
 }
+
+#[tokio::test]
+async fn a_transfer_is_finished_only_at_the_senders_length() {
+    let snapshots = on(&SimFs::new()).0.snapshots();
+    let sent = state(1, 2500);
+    let mut receiver = Receiver::begin(&snapshots).await;
+    for n in [0, 1, 2] {
+        receiver.data.finish(2500).await.unwrap_err();
+        receiver.piece(&sent, n).await.unwrap();
+    }
+    // A late duplicate.
+    receiver.piece(&sent, 1).await.unwrap();
+    receiver.data.finish(2500).await.unwrap();
+    assert_eq!(told(snapshots.install(&meta(9), receiver.data).await.unwrap()).await.1, sent);
+}

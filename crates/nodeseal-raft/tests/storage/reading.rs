@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 use nodeseal::fs::SimFs;
 use nodeseal::store::Change;
 use nodeseal::{Error, Store};
-use nodeseal_raft::format::Payload;
+use nodeseal_raft::format::{self, Payload};
 use nodeseal_raft::{Log, Settings};
 use nodeseal_testkit::{Hooked, Operation};
 
-use crate::{Entry, append, id, with};
+use crate::{Entry, append, id, on, with};
 
 fn new(settings: Settings) -> Log<u64> {
     with(&SimFs::new(), settings).0
@@ -110,4 +110,27 @@ async fn a_read_that_a_purge_overtakes_has_no_gap() {
     assert_eq!(read(&log).await, (71..100).map(|index| (1, index)).collect::<Vec<_>>());
     assert!(during.lock().unwrap().is_none());
     assert_eq!(limited(&log, 60, 80).await, [0_u64; 0]);
+}
+
+#[tokio::test]
+async fn what_could_not_be_read_back_is_not_stored() {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Sparse {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        value: Option<u8>,
+    }
+    let (log, store) = on(&SimFs::new());
+    for (index, value) in [(1, Some(7)), (2, None)] {
+        let payload = Payload::<u64, (), _>::Normal(Sparse { value });
+        let appended = log.append([format::Entry { id: id(1, index), payload }], drop).await;
+        assert_eq!(appended.is_ok(), value.is_some());
+    }
+    assert_eq!(store.state().last.index, 1);
+
+    let nodes = [(1, Sparse { value: None }), (2, Sparse { value: None })].into();
+    let membership = format::Membership { configs: Vec::new(), nodes };
+    let (last, id) = (Some(id(1, 1)), String::new());
+    let meta = format::SnapshotMeta { last, membership_at: None, membership, id };
+    assert!(log.snapshots().build(&meta, |_| Ok(())).await.is_err());
+    assert_eq!(store.snapshot_at(), None);
 }

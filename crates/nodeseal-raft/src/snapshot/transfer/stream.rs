@@ -30,6 +30,18 @@ impl Transfer {
         .map(drop)
     }
 
+    /// Waits until the last piece was written, and checks that the sender's `len` bytes have all
+    /// arrived. Call this before the engine sees the snapshot: a transfer does not know its length,
+    /// and an error at the installation stops the node.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Transfer::receive`], and with `InvalidData` for another length.
+    pub async fn finish(&mut self, len: u64) -> io::Result<()> {
+        self.at = len;
+        poll_fn(|context| self.poll_whole(context)).await
+    }
+
     /// Reads the next bytes of an installed snapshot into `out`. Returns the number read, or 0 at
     /// the end.
     ///
