@@ -30,6 +30,9 @@ const NO_BANK: &str =
 ///
 /// - A PCR that `tpm2_pcrread` shows as all zeros or all ones holds no measurement, and does not bind the secret to any
 ///   software.
+/// - Select at least one PCR that the firmware measures, such as 4 or 7. The firmware leaves PCRs 8 to 15 at zero, and
+///   16 and 23 can be reset, so any software that boots can give those the expected values. PCR 7 excludes only
+///   software that is signed with other Secure Boot keys.
 /// - An old copy of the key file still opens with the software or signatures that it was enrolled for, and contains the
 ///   DEK in use. To revoke vulnerable software, boot the fixed version and remove the slot with
 ///   [`Keyring::remove_slots`](nodeseal::Keyring::remove_slots), which creates a new DEK. Then add the provider again

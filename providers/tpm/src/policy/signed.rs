@@ -39,12 +39,12 @@ const PURPOSE: &[u8] = b"nodeseal-tpm";
 /// use p256::ecdsa::{Signature, SigningKey, signature::Signer};
 ///
 /// # let key = SigningKey::from_slice(&[7; 32])?;
-/// # let of_new_kernel = [0; 32];
+/// # let (of_secure_boot, of_new_kernel) = ([0; 32], [0; 32]);
 /// // Where updates are released:
-/// let expected = BTreeMap::from([(11, of_new_kernel)]);
+/// let expected = BTreeMap::from([(7, of_secure_boot), (11, of_new_kernel)]);
 /// let signature: Signature = key.sign(&SignedPolicy::message(&expected)?);
 /// // On the node, before it starts the update:
-/// let policy = SignedPolicy { pcrs: vec![11], signature: signature.to_bytes().into() };
+/// let policy = SignedPolicy { pcrs: vec![7, 11], signature: signature.to_bytes().into() };
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone)]
