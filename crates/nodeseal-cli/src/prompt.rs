@@ -39,6 +39,9 @@ pub(crate) fn hidden_line(mut terminal: File, what: &str) -> io::Result<SecretBy
     if len >= MAX_LINE {
         return Err(io::Error::other("the line is too long for a terminal: use a file"));
     }
+    if quiet.drain()? {
+        return Err(io::Error::other("more than one line was entered: use a file or a pipe"));
+    }
     line.resize(len);
     Ok(line)
 }
@@ -62,6 +65,26 @@ impl Quiet {
         quiet.special_codes[SpecialCodeIndex::VEOL] = interrupt;
         tcsetattr(&terminal, OptionalActions::Flush, &quiet)?;
         Ok(Self { terminal, before, interrupt })
+    }
+
+    /// Discards the rest of a paste, which the shell would read next. Returns `true` if it was more than white space.
+    fn drain(&self) -> io::Result<bool> {
+        let mut brief = tcgetattr(&self.terminal)?;
+        brief.local_modes.remove(LocalModes::ICANON);
+        // A read returns nothing after a tenth of a second.
+        brief.special_codes[SpecialCodeIndex::VMIN] = 0;
+        brief.special_codes[SpecialCodeIndex::VTIME] = 1;
+        tcsetattr(&self.terminal, OptionalActions::Now, &brief)?;
+        let (mut rest, mut more) = (SecretBytes::new(), false);
+        rest.resize(MAX_LINE);
+        loop {
+            match (&self.terminal).read(rest.expose_mut()) {
+                Ok(0) => return Ok(more),
+                Ok(len) => more |= !rest.expose().iter().take(len).all(u8::is_ascii_whitespace),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 }
 

@@ -100,6 +100,11 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
         }
         Err(error) => tell!("any secret, grant or key may be out of date: {error}"),
     }
+    if !whole {
+        tell!(
+            "changes to nodes are not audited: check the nodes and their labels before `deliver`"
+        );
+    }
     let lock_record = Backup::lock_record(&cluster, &keyring);
     Ok(((cluster, lock_record, keyring.identity().clone()), whole))
 }

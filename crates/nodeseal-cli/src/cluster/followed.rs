@@ -5,6 +5,7 @@
 //! whose log was put back drops the marks that are ahead of it.
 
 use std::fs::{self, File};
+use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
@@ -29,16 +30,20 @@ const NO_MARK: Mark = [0; 16];
 pub(super) fn forget_after(data_dir: &Path, last: u64) -> Result<()> {
     let dir = data_dir.join(MARKS);
     let index = |name: &str| name.split_once('-')?.1.parse::<u64>().ok();
-    for name in names(&dir).filter(|name| index(name) > Some(last)) {
+    let names = names(&dir).map_err(Failure::io(&dir))?;
+    for name in names.iter().filter(|name| index(name) > Some(last)) {
         let removed = fs::remove_file(dir.join(name));
         removed.and_then(|()| RealFs::default().sync_dir(&dir)).map_err(Failure::io(&dir))?;
     }
     Ok(())
 }
 
-fn names(dir: &Path) -> impl Iterator<Item = String> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().into_string().ok())
+fn names(dir: &Path) -> io::Result<Vec<String>> {
+    match RealFs::default().list(dir) {
+        Ok(names) => Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect()),
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }
 
 fn hex(mark: Mark) -> String {
@@ -133,7 +138,8 @@ impl Followed {
     /// Returns the store's file for the directory's mark, if it has one.
     fn mark_file(&self) -> Option<PathBuf> {
         let mark = hex(self.mark?);
-        names(&self.marks).find(|name| name.starts_with(&mark)).map(|name| self.marks.join(name))
+        let name = names(&self.marks).ok()?.into_iter().find(|name| name.starts_with(&mark))?;
+        Some(self.marks.join(name))
     }
 
     /// The file that the operator removes to let another copy deliver.
@@ -144,7 +150,7 @@ impl Followed {
 
 fn read(path: &Path) -> Result<Option<(Mark, NodeProgress)>> {
     let bytes = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) if error.kind() == NotFound => return Ok(None),
         read => read.map_err(Failure::io(path))?,
     };
     let form = || Failure::Refused(format!("{}: not a valid progress file", path.display()));

@@ -4,8 +4,9 @@ use core::fmt;
 use core::str::FromStr;
 use core::time::Duration;
 use std::fs::{File, TryLockError};
+use std::io;
 use std::path::Path;
-use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Instant;
 
@@ -18,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wait(Duration);
 
-/// The right to change a store, released on drop. Holds `None` if the file system does not support locks.
+/// A command's turn to change a store, released on drop. Holds `None` if the directory could not be locked.
 pub(super) struct Turn(#[expect(dead_code, reason = "the lock is held")] Option<File>);
 
 impl Wait {
@@ -29,7 +30,7 @@ impl Wait {
         attempt: impl FnMut() -> Result<T>,
     ) -> Result<(T, Turn)> {
         let begun = Instant::now();
-        let turn = self.turn(dir)?;
+        let turn = self.turn(dir);
         let rest = Self(self.0.saturating_sub(begun.elapsed()));
         rest.until_free(attempt).map(|done| (done, turn)).map_err(|failure| match failure {
             Failure::InUse { path, .. } => Failure::InUse { path, waited: self },
@@ -38,24 +39,20 @@ impl Wait {
     }
 
     /// Locks the directory. The kernel admits waiting processes one at a time.
-    fn turn(self, dir: &Path) -> Result<Turn> {
+    ///
+    /// Anyone who can read the directory can hold this lock, so after the timeout the store's own lock decides.
+    fn turn(self, dir: &Path) -> Turn {
         // Opening the store reports any problem with the directory.
-        let Ok(file) = File::open(dir) else { return Ok(Turn(None)) };
+        let Ok(file) = File::open(dir) else { return Turn(None) };
         match file.try_lock() {
-            Ok(()) => return Ok(Turn(Some(file))),
+            Ok(()) => return Turn(Some(file)),
             Err(TryLockError::WouldBlock) => {}
-            Err(TryLockError::Error(_)) => return Ok(Turn(None)),
+            Err(TryLockError::Error(_)) => return Turn(None),
         }
         let (done, waiting) = channel();
         // `lock` has no timeout. If the wait expires, the process exits with this thread still blocked.
         thread::spawn(move || done.send(file.lock().map(|()| file)));
-        match waiting.recv_timeout(self.0) {
-            Ok(locked) => Ok(Turn(locked.ok())),
-            Err(RecvTimeoutError::Timeout) => {
-                Err(Failure::InUse { path: dir.to_owned(), waited: self })
-            }
-            Err(RecvTimeoutError::Disconnected) => Ok(Turn(None)),
-        }
+        Turn(waiting.recv_timeout(self.0).ok().and_then(io::Result::ok))
     }
 
     /// Retries `attempt` while another process holds the store, until the timeout.

@@ -121,6 +121,10 @@ fn a_terminal_asks_for_keys_and_payloads_and_does_not_show_them() {
     assert!(output.status.success() && out(&output).contains("typed"), "{}", err(&output));
     assert!(!shown.contains("SWMKEY"), "{shown:?}");
 
+    let (output, shown) = typed(&create, "-----BEGIN KEY-----\nstaple");
+    assert!(!output.status.success() && err(&output).contains("more than one line"));
+    assert!(!shown.contains("staple"), "{shown:?}");
+
     // Ctrl-C ends it, with the terminal as it was.
     let (output, _) = typed(&create, "batt\u{3}");
     assert!(output.status.code() == Some(1) && err(&output).contains("interrupted"));

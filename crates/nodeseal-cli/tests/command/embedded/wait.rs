@@ -68,6 +68,14 @@ fn a_look_needs_neither_the_lock_nor_a_write() {
     data.ok_with(&[&create[..], &["0"]].concat(), PAYLOAD);
 }
 
+#[test]
+fn a_user_who_locks_the_directory_delays_a_change_but_does_not_stop_it() {
+    let data = filled();
+    let dir = fs::File::open(data.path()).unwrap();
+    dir.lock().unwrap();
+    data.ok(&["secret", "rm", "db_password", "--wait", "20ms"]);
+}
+
 /// Rounds of commands at the same time, some of which are killed. `NODESEAL_ROUNDS=50` looks closer.
 #[test]
 fn parallel_commands_all_succeed_and_a_kill_loses_nothing_that_was_printed() {
