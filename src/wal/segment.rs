@@ -274,7 +274,9 @@ impl<'a> SegmentReader<'a> {
     ) -> Result<SegmentItem> {
         // Each of the two reads counts, or forged records would take more than linear time.
         self.budget = self.budget.saturating_sub(wide(self.body.len()));
-        if let Some(record) = self.by_own_length(offset)? {
+        if self.budget > 0
+            && let Some(record) = self.by_own_length(offset)?
+        {
             return Ok(SegmentItem::Record(record));
         }
         self.data = 0..0;

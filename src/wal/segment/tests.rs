@@ -285,6 +285,20 @@ fn a_forged_segment_takes_linear_time() {
     assert!(file.1.load(Ordering::Relaxed) < 20 * wide(len));
 }
 
+/// Short records that are intact, each behind a length word that claims the rest of the file.
+#[test]
+fn forged_length_words_take_linear_time() {
+    let len = 1 << 20;
+    let mut bytes = Vec::new();
+    while bytes.len() < len {
+        bytes.extend(wide(len - bytes.len() - 8).to_le_bytes());
+        bytes.extend([8, 4, 0x10, 0, 0x1a, 0, 0, 0]);
+    }
+    let file = Bytes::new(&bytes);
+    read_file(&file, false);
+    assert!(file.1.load(Ordering::Relaxed) < 20 * wide(len));
+}
+
 /// Returns the first 21 bytes of an entry with `len` bytes of data.
 fn head(crc: u32, len: usize) -> Vec<u8> {
     let low = |n: u32| u8::try_from(n & 0x7f).unwrap() | 0x80;
@@ -296,6 +310,13 @@ fn head(crc: u32, len: usize) -> Vec<u8> {
     record.push(u8::try_from(size >> 21).unwrap());
     assert_eq!((record.len() + len) % 8, 0);
     [&wide(record.len() + len).to_le_bytes()[..], &record].concat()
+}
+
+#[test]
+fn a_record_of_more_than_swarms_longest_request_is_read() {
+    let data = vec![7; (2 << 20) + 3];
+    let bytes = [head(crc32c::crc32c(&data), data.len()), data.clone()].concat();
+    assert!(read(&bytes, true).sound == [(0, data)]);
 }
 
 /// Short frames with a wrong CRC, each before a frame that is as long as it can be. In the short
