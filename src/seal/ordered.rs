@@ -118,7 +118,8 @@ impl<D, E> Turns<D, E> {
         let ended = result.and_then(|()| lock(&self.done)(job));
         let mut turn = lock(&self.state);
         turn.now += 1;
-        turn.over = ended.is_err();
+        // Another thread may have panicked meanwhile.
+        turn.over |= ended.is_err();
         turn.error = ended.err();
         self.changed.notify_all();
         if turn.over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -192,6 +193,17 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_panic_during_another_jobs_end_is_not_forgotten() {
+        let state = Mutex::new(Sequencer::<()> { now: 0, over: false, error: None });
+        let done = |turns: &mut &Mutex<Sequencer<()>>| {
+            lock(turns).over = true;
+            Ok(())
+        };
+        let turns = Turns { state, done: Mutex::new(done), changed: Condvar::new() };
+        assert!(turns.end(0, Ok(()), &mut &turns.state).is_break());
     }
 
     #[test]
