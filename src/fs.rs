@@ -33,10 +33,8 @@ pub use real::RealFs;
 #[cfg(feature = "swarm")]
 pub(crate) use real::own_user;
 pub use sim::{Fault, Loss, SimFs};
-#[cfg(feature = "swarm")]
-pub(crate) use whole_file::create_in_dir;
 pub(crate) use whole_file::{
-    Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace,
+    Unreplaced, copy, create_in_dir, read, remove_if_there, remove_stale, replace, try_replace,
 };
 
 /// A file system.
@@ -370,7 +368,8 @@ pub trait File: fmt::Debug + Send + Sync {
     }
 
     /// Copies the owner of `other` to this file, and also the mode if `other` is a file. This lets
-    /// root replace a file that another user's process reads.
+    /// root replace a file that another user's process reads. A process that may not give the file
+    /// to the owner of a directory keeps it.
     ///
     /// # Errors
     ///

@@ -3,13 +3,16 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 
 use nodeseal::key::LockRecord;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
+use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::{
-    Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Result, UnlockKey,
+    Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Result, Store, UnlockKey,
 };
 
 fn me() -> Identity {
@@ -127,4 +130,51 @@ fn a_whole_life() {
     keyring.destroy().unwrap();
     assert!(matches!(unlock(dir, &second), Err(Error::Missing(_))));
     assert_eq!(files(dir), ["node.keys.lock"]);
+}
+
+/// Creates keys and a store in `dir`, and has the store write each kind of file.
+fn use_a_store(dir: &Path) {
+    let keyring = Keyring::create(dir, &me(), Protector::none(), &[]).unwrap();
+    let options = || Options::new("log").segment_size(4096);
+    let store = Store::create(dir, &keyring, options()).unwrap();
+    let id = |index| LogId::new(index, Era::term(1));
+    for index in 1..=4 {
+        let mut change = Change::new();
+        change.push(id(index), |out| out.extend_from_slice(&[7; 3000])).unwrap();
+        store.apply(change).unwrap();
+    }
+    store
+        .install(store.write_snapshot().unwrap().finish(id(1), b"").unwrap(), Change::new())
+        .unwrap();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut rotation = store.rotation();
+    while rotation.step().unwrap() != RotationStep::Done {}
+    drop((rotation, store));
+    Store::open(dir, &keyring, options()).unwrap();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
+    const NOBODY: u32 = 65534;
+    const SHARED: &str = "NODESEAL_TEST_SHARED";
+    if let Some(dir) = std::env::var_os(SHARED) {
+        return use_a_store(Path::new(&dir));
+    }
+    let (users, roots) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    if chown(&users, Some(NOBODY), Some(NOBODY)).is_err() {
+        return println!("SKIPPED: it needs root");
+    }
+    use_a_store(users.path());
+    // A lock file is created once, with the store.
+    for name in files(users.path()).iter().filter(|name| !name.ends_with("lock")) {
+        assert_eq!(fs::metadata(users.path().join(name)).unwrap().uid(), NOBODY, "{name}");
+    }
+
+    fs::set_permissions(&roots, fs::Permissions::from_mode(0o777)).unwrap();
+    // The path of this program may lead through a private directory.
+    let mut child = Command::new("/proc/self/exe");
+    child.arg("root_leaves_a_users_files").env(SHARED, roots.path()).uid(NOBODY).gid(NOBODY);
+    let said = String::from_utf8(child.output().unwrap().stdout).unwrap();
+    assert!(said.contains(" 1 passed"), "{said}");
 }

@@ -264,8 +264,10 @@ impl File for RealFile {
         let (uid, gid) = (other.uid(), other.gid());
         if (mine.uid(), mine.gid()) != (uid, gid) {
             match fchown(&self.0, Some(uid), Some(gid)) {
-                // The group may be one that the process is not in.
-                Err(e) if e.kind() == io::ErrorKind::PermissionDenied && mine.uid() == uid => {}
+                // The group may be one that the process is not in, and a directory may be shared with it.
+                Err(e)
+                    if e.kind() == io::ErrorKind::PermissionDenied
+                        && (mine.uid() == uid || other.is_dir()) => {}
                 changed => changed?,
             }
         }

@@ -218,7 +218,7 @@ impl Handoff {
     fn fill(&self, size: u64, wanted: impl Fn() -> bool) -> Result<Prepared> {
         let (fs, temp) = (&*self.fs, &self.temp);
         fs::remove_if_there(fs, temp)?;
-        let file: Arc<dyn File> = fs.at(temp).create_new()?.into();
+        let file: Arc<dyn File> = fs::create_in_dir(fs, temp)?.into();
         let mut allocated = 0;
         while allocated < size {
             if !wanted() {
@@ -249,5 +249,20 @@ impl Drop for Next {
         if !matches!(before, Readiness::Unwanted | Readiness::Refused) {
             let _ = self.place.fs.remove(&self.place.temp);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::SimFs;
+
+    #[test]
+    fn a_job_that_runs_after_the_store_was_closed_leaves_the_directory_alone() {
+        let disk = SimFs::new();
+        let place = Arc::clone(&Next::new(Arc::new(disk.clone()), Path::new("/"), 64, true).place);
+        disk.write_file(&place.temp, b"the next opener's").unwrap();
+        place.serve();
+        assert_eq!(disk.read_file(&place.temp).unwrap(), b"the next opener's");
     }
 }

@@ -139,7 +139,7 @@ impl Inner {
             }
             None => {
                 let temp = self.temp();
-                let file = self.fs.at(&temp).create_new()?;
+                let file = fs::create_in_dir(&*self.fs, &temp)?;
                 (Appender::new(file.into(), path, (0, 0), 0), temp)
             }
         };

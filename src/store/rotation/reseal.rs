@@ -62,7 +62,7 @@ impl Reseal {
             (old, entry.number, index.first_in(segment))
         };
         let temp = inner.temp();
-        let file = inner.fs.at(&temp).create_new()?;
+        let file = fs::create_in_dir(&*inner.fs, &temp)?;
         let out = Appender::new(file.into(), temp.clone(), (0, 0), 0);
         let mut begun = Self {
             store: store.clone(),
