@@ -28,7 +28,8 @@ const SHOWN: usize = 200;
 ///
 /// # Security
 ///
-/// The provider's operator, with the key file, can open that file and forge others.
+/// The provider's operator, with the key file, can open that file and forge others. Anyone who can make a blob
+/// that the provider unwraps can forge one too, so do not wrap with a public key.
 ///
 /// # Examples
 ///
