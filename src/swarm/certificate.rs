@@ -21,11 +21,12 @@ use crate::secret::SecretBytes;
 use crate::time::Time;
 pub(crate) use ca::Ca;
 pub(crate) use validity::{REJOIN, check};
-use x509::{Certificate, Manager};
+use x509::{Certificate, Manager, is_corrupted_key};
 
 /// The maximum certificate size, in bytes.
 pub(crate) const MAX_CERTIFICATE: usize = 1 << 20;
 const MISSING: &str = "the certificate is missing";
+const CORRUPTED_KEY: &str = "the TLS key in the key file is corrupted: restore the key file";
 /// The time by which a new certificate is backdated, to allow for clock skew.
 const BACKDATED: Duration = Duration::from_secs(3600);
 
@@ -134,7 +135,7 @@ pub(crate) fn unfit_root(
 ///
 /// # Errors
 ///
-/// - [`Error::Corrupted`] if `root` is not a certificate.
+/// - [`Error::Corrupted`] if `root` is not a certificate, or the node's key is corrupted.
 /// - [`Error::Unsupported`] if the CA's key is not in the cluster object or does not match `root`, or if a key is not
 ///   of the type that Swarm uses.
 pub(crate) fn issue(
@@ -150,6 +151,9 @@ pub(crate) fn issue(
     let root = root.body.expose();
     if !ec_key::point(key.expose()).is_some_and(|point| contains(root, point)) {
         return Err(Error::unsupported("the CA's key", "not that of swarm-root-ca.crt"));
+    }
+    if is_corrupted_key(tls_key) {
+        return Err(Error::corrupted(CORRUPTED_KEY));
     }
     let point = ec_key::point(tls_key.expose()).unwrap_or_default();
     let manager = Manager { cluster: &ca.cluster, node: node.as_bytes(), point };
@@ -188,16 +192,22 @@ impl Held {
     pub(crate) fn is_fit(&self, ca: Option<&Ca>, now: Time) -> bool {
         Certificate::parse(&self.der).is_ok_and(|it| {
             Duration::from_secs(now.seconds()) < it.not_after.unix_duration()
-                && ca.is_none_or(|ca| ca.rotates || is_signed_by(&self.der, &ca.certificate))
+                && ca.is_none_or(|ca| ca.rotates || self.is_signed_by(&ca.certificate))
         })
     }
-}
 
-/// Returns `true` if the CA whose PEM certificate is `root` signed `der`, or if that cannot be checked.
-fn is_signed_by(der: &[u8], root: &[u8]) -> bool {
-    let Ok(root) = Block::parse(root) else { return true };
-    let parsed = (Certificate::parse(root.body.expose()), Certificate::parse(der));
-    !matches!(parsed, (Ok(root), Ok(it)) if !root.has_signed(&it))
+    /// Returns `true` if the CA whose PEM certificate is `root` signed it, or if that cannot be checked.
+    fn is_signed_by(&self, root: &[u8]) -> bool {
+        let (Ok(root), Ok(own)) = (Block::parse(root), Block::parse(&self.text)) else {
+            return true;
+        };
+        match (Certificate::parse(root.body.expose()), Certificate::parse(&self.der)) {
+            (Ok(ca), Ok(it)) if ca.is_issuer_of(&it) => ca.has_signed(&it),
+            // The issuer may be a further certificate in either file.
+            (Ok(_), Ok(_)) => root.surrounded || own.surrounded,
+            _ => true,
+        }
+    }
 }
 
 /// Returns the certificate that matches a TLS key: the node's, or one that a crash left under its temporary name, which

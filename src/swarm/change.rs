@@ -160,26 +160,29 @@ impl Manager {
         }
         let change = again(change, &reading, &self.state);
         if matches!(change, ManagerChange::ForceNewCluster { .. }) {
-            reading.commit_all();
+            reading.commit_all()?;
         }
         let turn = ResolvedChange::of(change, &reading, &next)?;
         let last = turn.apply(&next)?;
         let needed = turn.is_needed(&next, &last);
         let last = if last.is_rotating() { last.without_retiring()? } else { last };
         let mut report = turn.report(&reading);
-        report.findings.extend(self.remarks(change, &reading, &self.state)?);
+        let mends = certificate.is_some();
+        report.findings.extend(self.remarks(change, &reading, &self.state, mends)?);
         match finished {
             _ if needed => {}
             Some(index) => report.snapshot_index = index,
             None => report.replaced.clear(),
         }
         report.keys(&self.state, &last);
-        report.restores_certificate = certificate.is_some();
+        report.restores_certificate = mends;
         if matches!(change, ManagerChange::Repair) {
             report.start_files = start::unfit(&*self.fs, self.layout.path())?;
-            report.start_files.extend(self.unfit_root(&reading)?);
             report.leftovers = clean::half_written(&*self.fs, &self.layout)?;
         }
+        report
+            .start_files
+            .extend(self.root(change, &reading)?.map(|_| self.layout.root_certificate()));
         let altered = finished.is_some() || matches!(change, ManagerChange::ForceNewCluster { .. });
         self.reading = (!altered).then_some(reading);
         Ok(report)
@@ -212,8 +215,9 @@ impl Manager {
         let change = again(change, &reading, &before);
         // Refused before anything is changed.
         ResolvedChange::of(change, &reading, &before)?;
-        let mut remarks = self.remarks(change, &reading, &before)?;
         let certificate = self.certificate(change, &reading)?;
+        let mends = certificate.is_some();
+        let mut remarks = self.remarks(change, &reading, &before, mends)?;
         match &certificate {
             None => {}
             Some(Certificate::Beside(path)) => {
@@ -228,11 +232,10 @@ impl Manager {
             // List them first: the following steps may remove some.
             leftovers = clean::half_written(&*self.fs, &self.layout)?;
             start_files = start::mend(&*self.fs, self.layout.path(), &reading.me().address)?;
-            if let Some(path) = self.unfit_root(&reading)? {
-                let known = reading.image.parsed_cluster()?.facts.root_ca_certificate;
-                fs::replace(&*self.fs, &path, known.as_bytes())?;
-                start_files.push(path);
-            }
+        }
+        if let Some(root) = self.root(change, &reading)? {
+            fs::replace(&*self.fs, &self.layout.root_certificate(), root.as_bytes())?;
+            start_files.push(self.layout.root_certificate());
         }
         let (mut replaced, mut finished) = (Vec::new(), None);
         while self.state.is_rotating() {
@@ -243,9 +246,9 @@ impl Manager {
             reading = self.read()?;
         }
         if matches!(change, ManagerChange::ForceNewCluster { .. }) {
-            reading.commit_all();
+            reading.commit_all()?;
             // The entries that now count may have changed the cluster's unlock key.
-            remarks = self.remarks(change, &reading, &before)?;
+            remarks = self.remarks(change, &reading, &before, mends)?;
         }
         let state = self.state.duplicate();
         let turn = ResolvedChange::of(change, &reading, &state)?;
@@ -268,7 +271,7 @@ impl Manager {
         report.leftovers = leftovers;
         report.replaced = replaced;
         report.keys(&before, &self.state);
-        report.restores_certificate = certificate.is_some();
+        report.restores_certificate = mends;
         report.start_files = start_files;
         Ok(report)
     }
@@ -283,8 +286,10 @@ impl Manager {
                 Misuse::State("the node was demoted: the cluster renews its certificate").into()
             );
         }
-        let (text, until) = self.sign(&self.read()?, now)?;
-        Ok(Renewal { manager: self, text, until })
+        let reading = self.read()?;
+        let (text, until) = self.sign(&reading, now)?;
+        let root = self.missing_root(&reading)?;
+        Ok(Renewal { manager: self, text, until, root })
     }
 
     fn sign(&self, reading: &Reading, now: Time) -> Result<(SecretBytes, Time)> {
@@ -327,20 +332,25 @@ impl Manager {
         Ok(beside.map(Certificate::Beside))
     }
 
-    /// Reports problems outside the log and snapshots that the change does not resolve.
+    /// Reports problems outside the log and snapshots that the change does not resolve. `mends` is `true` if it installs
+    /// a certificate.
     fn remarks(
         &self,
         change: ManagerChange<'_>,
         reading: &Reading,
         state: &KeyState,
+        mends: bool,
     ) -> Result<Vec<Finding>> {
         let mut findings = Findings::default();
         let cluster = reading.image.parsed_cluster()?;
-        if !matches!(change, ManagerChange::Repair | ManagerChange::ForceNewCluster { .. }) {
-            let (fs, layout, tls_key) = (&*self.fs, &self.layout, state.node_keys().tls_key);
-            let clusters = Some(vec![&cluster.facts]);
+        let (fs, layout, tls_key) = (&*self.fs, &self.layout, state.node_keys().tls_key);
+        let forces = matches!(change, ManagerChange::ForceNewCluster { .. });
+        let repairs = matches!(change, ManagerChange::Repair);
+        if !repairs && !forces {
             start::check(fs, layout.path(), NodeKind::Manager, &mut findings)?;
-            let member = Some(&reading.member);
+        }
+        if !(repairs || forces && mends) {
+            let (member, clusters) = (Some(&reading.member), Some(vec![&cluster.facts]));
             certificate::check(fs, layout, Some(&tls_key), member, clusters, &mut findings)?;
         }
         let replaces = matches!(
@@ -354,6 +364,26 @@ impl Manager {
             is_old_key(state.kek(), version, &cluster, &self.layout.key_file(), &mut findings);
         }
         Ok(findings.finish())
+    }
+
+    /// Returns the CA's certificate if the change writes it. Only `Repair` replaces one, because a lagging manager's
+    /// file may be newer than its store.
+    fn root(&self, change: ManagerChange<'_>, reading: &Reading) -> Result<Option<String>> {
+        if matches!(change, ManagerChange::Repair) && self.unfit_root(reading)?.is_some() {
+            return Ok(Some(reading.image.parsed_cluster()?.facts.root_ca_certificate));
+        }
+        self.missing_root(reading)
+    }
+
+    /// Returns the CA's certificate if its file is missing: dockerd would create another CA, and another key file.
+    fn missing_root(&self, reading: &Reading) -> Result<Option<String>> {
+        match self.fs.at(&self.layout.root_certificate()).open_read() {
+            Err(Error::Missing(_)) => {
+                let root = reading.image.parsed_cluster()?.facts.root_ca_certificate;
+                Ok(Some(root).filter(|root| !root.is_empty()))
+            }
+            opened => opened.map(|_| None),
+        }
     }
 
     fn unfit_root(&self, reading: &Reading) -> Result<Option<PathBuf>> {
@@ -406,6 +436,8 @@ pub(crate) struct Renewal {
     manager: Manager,
     text: SecretBytes,
     until: Time,
+    /// The CA's certificate, if its file is missing.
+    root: Option<String>,
 }
 
 impl Renewal {
@@ -414,7 +446,11 @@ impl Renewal {
     }
 
     pub(crate) fn write(self) -> Result<Time> {
-        fs::replace(&*self.manager.fs, &self.manager.layout.certificate(), self.text.expose())?;
+        let Manager { fs, layout, .. } = &self.manager;
+        if let Some(root) = &self.root {
+            fs::replace(&**fs, &layout.root_certificate(), root.as_bytes())?;
+        }
+        fs::replace(&**fs, &layout.certificate(), self.text.expose())?;
         Ok(self.until)
     }
 }

@@ -393,7 +393,7 @@ impl Directory {
     /// # Errors
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
-    /// - Any error from opening a keyring or a store.
+    /// - Any error from opening a keyring or a store. With an unlock key, an export that is not locked is refused.
     /// - [`Error::Corrupted`] if their contents were not written by [`Directory::export`].
     /// - [`Error::Exists`] if `to` exists and is not an empty directory.
     /// - [`Error::Io`] if an I/O operation fails.

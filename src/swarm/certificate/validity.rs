@@ -3,8 +3,8 @@
 use core::time::Duration;
 use std::path::Path;
 
-use super::x509::Certificate;
-use super::{Held, MISSING, contains, ec_key, is_other_root, is_signed_by, of_key, read};
+use super::x509::{Certificate, is_corrupted_key};
+use super::{CORRUPTED_KEY, Held, MISSING, contains, ec_key, is_other_root, of_key, read};
 use crate::error::Result;
 use crate::fs::Fs;
 use crate::secret::SecretBytes;
@@ -44,9 +44,15 @@ pub(crate) fn check(
     };
     let clusters = clusters.unwrap_or_default();
     let mut judge = Judge { clusters, remedy, findings };
+    if tls_key.is_some_and(is_corrupted_key) {
+        judge.unfit(&layout.key_file(), CORRUPTED_KEY.to_owned());
+    }
     // If no certificate matches the key, Swarm complains about the installed one.
     let (path, certificate) = match of_key(fs, layout, tls_key)? {
-        Some(Held { path, der, .. }) => (path, Ok(der)),
+        Some(held) => {
+            judge.signature(&held);
+            (held.path, Ok(held.der))
+        }
         None => (layout.certificate(), read(fs, &layout.certificate())?),
     };
     match certificate {
@@ -121,12 +127,16 @@ impl Judge<'_> {
                     ),
                 );
             }
-            let root = cluster.root_ca_certificate.as_bytes();
-            if !cluster.root_ca_rotates && !is_signed_by(der, root) {
-                let text =
-                    format!("the cluster's CA did not sign the certificate: {}", self.remedy);
-                self.unfit(path, text);
-            }
+        }
+    }
+
+    fn signature(&mut self, held: &Held) {
+        let signed = |cluster: &&ClusterFacts| {
+            cluster.root_ca_rotates || held.is_signed_by(cluster.root_ca_certificate.as_bytes())
+        };
+        if !self.clusters.iter().all(signed) {
+            let text = format!("the cluster's CA did not sign the certificate: {}", self.remedy);
+            self.unfit(&held.path, text);
         }
     }
 

@@ -117,14 +117,17 @@ impl<'a> Certificate<'a> {
         VerifyingKey::from_sec1_bytes(point).ok().filter(|_| contains(key, P256_KEY))
     }
 
-    /// Returns `true` if this CA signed `other`. Also returns `true`, without checking, if `other` names a different
-    /// issuer or the CA's key is not of the type that Swarm uses.
+    /// Returns `true` if `other` names this CA as its issuer.
+    pub(crate) fn is_issuer_of(&self, other: &Certificate<'_>) -> bool {
+        slice(other.signed, other.issuer.clone()) == slice(self.signed, self.subject.clone())
+    }
+
+    /// Returns `true` if this CA signed `other`. Also returns `true`, without checking, if the CA's key is not of the
+    /// type that Swarm uses.
     pub(crate) fn has_signed(&self, other: &Certificate<'_>) -> bool {
         let Some(key) = self.p256_key() else { return true };
-        let issuer = slice(other.signed, other.issuer.clone());
-        issuer != slice(self.signed, self.subject.clone())
-            || DerSignature::try_from(other.signature)
-                .is_ok_and(|signature| key.verify(other.whole, &signature).is_ok())
+        DerSignature::try_from(other.signature)
+            .is_ok_and(|signature| key.verify(other.whole, &signature).is_ok())
     }
 
     /// Signs a manager's certificate with this CA's PKCS#8 `key`. It is valid for `long` starting at `from`, and has
@@ -255,6 +258,18 @@ fn encoded(time: Duration) -> Option<Vec<u8>> {
         GeneralizedTime::from_date_time(time).encode_to_slice(&mut buffer)
     };
     bytes.ok().map(<[u8]>::to_vec)
+}
+
+/// Returns `true` if the public point in a PKCS#8 key on P-256 is not that of its scalar. Nothing authenticates either.
+pub(crate) fn is_corrupted_key(key: &SecretBytes) -> bool {
+    let Some(point) = ec_key::point(key.expose()).filter(|point| point.len() == POINT_LEN) else {
+        return false;
+    };
+    let derived = wiped::<STACK, _>(|| {
+        let scalar = ec_key::scalar(key.expose()).and_then(|scalar| key.expose().get(scalar))?;
+        Some(*SigningKey::from_slice(scalar).ok()?.verifying_key())
+    });
+    derived.is_some_and(|derived| VerifyingKey::from_sec1_bytes(point).ok() != Some(derived))
 }
 
 #[cfg(test)]

@@ -12,10 +12,14 @@ use crate::key::{KeyEvent, Mode, Reason, Rekey, SlotChange, UnlockKey, Wanted};
 /// This applies only to a single manager. It cannot apply to an unlocked file, which is written last, and a version
 /// beyond the log is forged.
 fn owed<'s>(reading: &Reading, state: &'s KeyState) -> Option<&'s UnlockKey> {
-    let kek = state.kek()?;
-    let version = state.lifecycle.kek_version;
-    let behind = reading.image.parsed_cluster().is_ok_and(|one| one.is_behind(kek, version));
-    (reading.is_alone() && behind && version <= reading.index).then_some(kek)
+    newer(reading, state)
+        .filter(|_| reading.is_alone() && state.lifecycle.kek_version <= reading.index)
+}
+
+/// Returns the key file's unlock key if it is newer than the cluster object's.
+fn newer<'s>(reading: &Reading, state: &'s KeyState) -> Option<&'s UnlockKey> {
+    let cluster = reading.image.parsed_cluster().ok()?;
+    state.kek().filter(|kek| cluster.is_behind(kek, state.lifecycle.kek_version))
 }
 
 /// Returns the cluster's version of the unlock key if the file's version is beyond the log: dockerd would ignore newer
@@ -146,7 +150,9 @@ impl<'a> ResolvedChange<'a> {
                 turn(Some(event(Wanted::Off, Rekey::NewDek)), None, Edit::UnlockKey(None))
             }
             ManagerChange::ForceNewCluster { address } => {
-                let kek = owed(reading, state);
+                // A lagging manager's store still has the key that was revoked.
+                let kek =
+                    if reading.is_alone() { owed(reading, state) } else { newer(reading, state) };
                 let unfinished = kek.is_some() || reading.lacks_snapshot();
                 if reading.is_alone() && address.is_none() && !unfinished {
                     return Err(Misuse::State("this node is already the only manager").into());

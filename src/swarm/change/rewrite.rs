@@ -120,19 +120,30 @@ impl Reading {
 
     /// Commits the entries that are not known to be committed, as a new leader would: the last of them may have been
     /// acknowledged. Membership changes among them are skipped.
-    pub(super) fn commit_all(&mut self) {
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Corrupted`] if a change would be lost.
+    pub(super) fn commit_all(&mut self) -> Result<()> {
         for (entry, content) in core::mem::take(&mut self.image.tail) {
             (self.index, self.term) = (entry.index, entry.term);
             self.committed.0 += 1;
-            if entry.kind == EntryKind::Normal {
-                let location =
-                    ErrorLocation { index: Some(entry.index), ..ErrorLocation::default() };
-                let mut findings = Findings::default();
-                self.image.apply(content.expose(), &location, &mut findings);
-                self.findings.extend(findings.finish());
-                self.committed.1.extend(table::changes(content.expose()).unwrap_or_default());
+            if entry.kind == EntryKind::Membership {
+                continue;
             }
+            let location = ErrorLocation { index: Some(entry.index), ..ErrorLocation::default() };
+            let mut findings = Findings::default();
+            self.image.apply(content.expose(), &location, &mut findings);
+            let findings = findings.finish();
+            if entry.kind != EntryKind::Normal || findings.iter().any(prevents) {
+                let what =
+                    "an entry that may have been acknowledged cannot be read and would be lost";
+                return Err(Error::Corrupted { what, location });
+            }
+            self.findings.extend(findings);
+            self.committed.1.extend(table::changes(content.expose()).unwrap_or_default());
         }
+        Ok(())
     }
 
     /// Returns the node's cipher, as inferred from the log and snapshots.

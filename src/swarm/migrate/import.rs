@@ -63,7 +63,9 @@ impl<'a> Native<'a> {
     fn open(fs: Arc<dyn Fs>, from: &'a Path, key: Option<&UnlockKey>) -> Result<Self> {
         let at = |dir: &Path| Location::on(Arc::clone(&fs), dir);
         let facts = keyring::KeyFileInspection::read_in(&*fs, &at(from).file())?;
-        let keyring = match Keyring::open_read_only(at(from), &facts.identity, LockPolicy::Any)? {
+        // Anyone can make an export that is not locked.
+        let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
+        let keyring = match Keyring::open_read_only(at(from), &facts.identity, policy)? {
             Opened::Unlocked(keyring) => keyring,
             Opened::Locked(locked) => locked.unlock(key.ok_or(Error::KeyRequired)?)?,
         };
@@ -201,8 +203,7 @@ impl<'a> Native<'a> {
             needs_rotation: false,
             cipher: self.cipher,
         };
-        let kek = key.filter(|_| self.facts.is_locked());
-        new.file("certificates/swarm-node.key", contents.encode(kek)?.expose())
+        new.file("certificates/swarm-node.key", contents.encode(key)?.expose())
     }
 }
 

@@ -115,3 +115,12 @@ fn what_is_not_whole_is_not_exported_and_what_is_taken_is_not_written_over() {
     assert!(!again.exists());
     assert_eq!(fs::read_dir(again.parent().unwrap()).unwrap().count(), 2, "nothing is left over");
 }
+
+#[test]
+fn an_unlock_key_imports_no_export_that_is_not_locked() {
+    let capture = Capture::unpack("3-unlocked");
+    let (native, back) = (beside(&capture, "native"), beside(&capture, "back"));
+    Directory::open(capture.dir(), None).and_then(|it| it.export(&native)?.apply()).unwrap();
+    assert!(Directory::import(&native, &back, Some(&UnlockKey::generate().unwrap())).is_err());
+    assert!(Directory::import(&native, &back, None).is_ok());
+}

@@ -124,3 +124,15 @@ fn a_tail_of_several_managers_does_not_make_itself_count() {
     assert_eq!(again.objects.members.len(), 3);
     assert_eq!(again.raft.uncommitted, 3);
 }
+
+#[test]
+fn a_new_cluster_is_not_forced_at_the_cost_of_an_entry() {
+    let unknown = message(&[(2, &[&[8, 1], &message(&[(15, b"later")])[..]].concat())]);
+    for entry in [(EntryKind::Normal, unknown), (EntryKind::Other(2), Vec::new())] {
+        let fixture = load("three-managers-m1");
+        append(&fixture, &[entry]);
+        let change = ManagerChange::ForceNewCluster { address: None };
+        let forced = apply(&fixture.disk, fixture.key.as_ref(), change);
+        assert!(matches!(forced, Err(Error::Corrupted { .. })), "{forced:?}");
+    }
+}

@@ -98,3 +98,76 @@ fn an_unlock_key_that_is_older_than_the_store_is_told() {
         }
     }
 }
+
+#[test]
+fn every_change_restores_a_missing_ca_certificate() {
+    let root = file("certificates/swarm-root-ca.crt");
+    let force = ManagerChange::ForceNewCluster { address: None };
+    for change in [Some(ManagerChange::RotateDek), Some(force), None] {
+        let fixture = load("three-managers-m1");
+        let before = fixture.disk.read_file(&root);
+        fixture.disk.remove(&root).unwrap();
+        if let Some(change) = change {
+            assert_eq!(fixture.check(change, fixture.key.as_ref()).start_files, [&*root]);
+        } else {
+            let manager = open(&fixture.disk, fixture.key.as_ref()).unwrap();
+            manager.renewal(Time::now()).unwrap().write().unwrap();
+        }
+        assert_eq!(fixture.disk.read_file(&root), before);
+    }
+}
+
+/// Rewrites the key file of a manager.
+fn edit_key_file(fixture: &Fixture, key: Option<&UnlockKey>, edit: impl FnOnce(&mut [u8]) -> u64) {
+    let path = file("certificates/swarm-node.key");
+    let old = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
+    let mut keys = old.unlock(fixture.key.as_ref()).unwrap();
+    let kek_version = edit(keys.tls_key.expose_mut());
+    let contents = crate::swarm::key_file::Contents {
+        tls_key: &keys.tls_key,
+        kek_version,
+        current: keys.current.as_ref(),
+        pending: None,
+        needs_rotation: false,
+        cipher: crate::swarm::record::Cipher::SecretBox,
+    };
+    fixture.disk.write_file(&path, contents.encode(key).unwrap().expose()).unwrap();
+}
+
+#[test]
+fn a_lagging_manager_begins_its_cluster_with_the_newer_unlock_key() {
+    let (fixture, newer) = (load("three-managers-m1"), key(9));
+    edit_key_file(&fixture, Some(&newer), |_| 5000);
+    apply(&fixture.disk, Some(&newer), ManagerChange::ForceNewCluster { address: None }).unwrap();
+    assert!(cluster_key(&fixture.disk, Some(&newer)).0.unwrap().ct_eq(&newer));
+}
+
+#[test]
+fn a_corrupted_tls_key_is_reported_and_not_certified() {
+    // In the scalar, and in the point.
+    for at in [50, 100] {
+        let fixture = load("3-unlocked");
+        edit_key_file(&fixture, None, |der| {
+            der[at] ^= 1;
+            0
+        });
+        let before = fixture.disk.read_file(&file("certificates/swarm-node.crt"));
+        apply(&fixture.disk, None, ManagerChange::Repair).unwrap();
+        assert!(open(&fixture.disk, None).unwrap().renewal(Time::now()).is_err());
+        assert_eq!(fixture.disk.read_file(&file("certificates/swarm-node.crt")), before);
+        let found = crate::swarm::inspect::inspect(&fixture.disk, Path::new(DIR), None).unwrap();
+        assert!(found.findings.iter().any(|one| one.text.contains("TLS key in the key file is")));
+    }
+}
+
+#[test]
+fn a_certificate_of_an_issuer_with_another_name_is_replaced() {
+    let (fixture, path) = (load("3-unlocked"), file("certificates/swarm-node.crt"));
+    open(&fixture.disk, None).unwrap().renewal(Time::now()).unwrap().write().unwrap();
+    let mut block =
+        crate::swarm::pem::Block::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
+    let issuer = block.body.expose().windows(8).position(|name| name == b"swarm-ca").unwrap();
+    block.body.expose_mut()[issuer] = b'S';
+    fixture.disk.write_file(&path, block.encode().expose()).unwrap();
+    assert!(apply(&fixture.disk, None, ManagerChange::Repair).unwrap().restores_certificate);
+}
