@@ -92,6 +92,7 @@ impl Applier<'_> {
             Request::RefreshTask { task } => self.refresh_task(&task),
             Request::RemoveTask { task } => self.remove_task(&task),
             Request::PutNode { node, labels, card } => self.put_node(node, labels, card),
+            Request::CreateNode { node, labels, card } => self.create_node(node, labels, card),
             Request::JoinNode { node } if self.state.nodes.contains(&node) => Ok(()),
             Request::JoinNode { node } => self.put_node(node, super::Labels::new(), None),
             Request::ReportKeys { node, report } => self.report_keys(&node, report),

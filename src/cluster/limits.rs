@@ -51,7 +51,9 @@ impl Command {
                 labels(all)?;
                 references(wanted)
             }
-            Request::PutNode { labels: all, .. } => labels(all),
+            Request::PutNode { labels: all, .. } | Request::CreateNode { labels: all, .. } => {
+                labels(all)
+            }
             Request::PutReferrer { referrer: found, secrets } => {
                 fits(secrets.len() <= MAX_LIST, "the referrer has over 1024 secrets")?;
                 referrer(found)

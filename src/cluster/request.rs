@@ -165,6 +165,17 @@ pub enum Request {
         /// The card to which the node's assignments are sealed, or `None` to keep the current one.
         card: Option<NodeCard>,
     },
+    /// Adds a node, and refuses if it already exists. Admit nodes with this, because a delayed
+    /// [`PutNode`](Self::PutNode) would give the tasks of a node that has joined meanwhile to another.
+    #[non_exhaustive]
+    CreateNode {
+        /// The node.
+        node: NodeId,
+        /// The labels.
+        labels: Labels,
+        /// The card to which the node's assignments are sealed, if any.
+        card: Option<NodeCard>,
+    },
     /// Adds a node without labels, unless it already exists.
     #[non_exhaustive]
     JoinNode {
@@ -269,6 +280,7 @@ choice!(Request {
     22 => WithdrawUnlockKey { version },
     23 => BeginIncarnation { incarnation },
     24 => JoinNode { node },
+    25 => CreateNode { node, labels, card },
 });
 
 impl Request {

@@ -13,6 +13,18 @@ use crate::grant::{Incarnation, NodeCard};
 use crate::id::{NodeId, SecretId};
 
 impl Applier<'_> {
+    pub(super) fn create_node(
+        &mut self,
+        id: NodeId,
+        labels: Labels,
+        card: Option<NodeCard>,
+    ) -> Done {
+        if self.state.nodes.contains(&id) {
+            return Err(Refusal::exists(ObjectKind::Node, id));
+        }
+        self.put_node(id, labels, card)
+    }
+
     pub(super) fn put_node(&mut self, id: NodeId, labels: Labels, card: Option<NodeCard>) -> Done {
         if card.as_ref().is_some_and(|card| card.check().is_err()) {
             return Err(Refusal::invalid("the node's card is not valid for sealing"));

@@ -98,6 +98,12 @@ impl Request {
         Self::PutNode { node, labels, card }
     }
 
+    /// Returns a [`CreateNode`](Self::CreateNode).
+    #[must_use]
+    pub const fn create_node(node: NodeId, labels: Labels, card: Option<NodeCard>) -> Self {
+        Self::CreateNode { node, labels, card }
+    }
+
     /// Returns a [`ReportKeys`](Self::ReportKeys).
     #[must_use]
     pub const fn report_keys(node: NodeId, report: KeyReport) -> Self {

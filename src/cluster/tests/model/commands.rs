@@ -74,7 +74,8 @@ impl Run {
             41..=47 => Request::UpdateTask { task: of_task, node: on, state },
             48..=50 => Request::RefreshTask { task: of_task },
             51..=52 => Request::RemoveTask { task: of_task },
-            53..=56 => {
+            53 => Request::create_node(node(&format!("w{}", a % 3)), some, None),
+            54..=56 => {
                 let node = node(&format!("w{}", a % 3));
                 Request::PutNode { node, labels: some, card: None }
             }

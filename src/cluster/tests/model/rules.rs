@@ -252,7 +252,8 @@ impl Model {
                 self.tasks.insert(task.clone(), new);
             }
             Request::RemoveTask { task } => return self.tasks.remove(task).is_some(),
-            Request::PutNode { node, labels, .. } => {
+            Request::CreateNode { node, .. } if self.nodes.contains_key(node) => return false,
+            Request::PutNode { node, labels, .. } | Request::CreateNode { node, labels, .. } => {
                 self.nodes.insert(node.clone(), labels.clone());
             }
             Request::JoinNode { node } => {
