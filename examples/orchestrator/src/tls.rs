@@ -276,9 +276,9 @@ impl Connection {
         wire::receive(&mut self.stream).await
     }
 
-    /// Reads a message from a caller without a certificate.
-    pub(crate) async fn receive_short(&mut self) -> io::Result<SecretBytes> {
-        wire::receive_up_to(4096, &mut self.stream).await
+    /// Reads a message of at most `max` bytes.
+    pub(crate) async fn receive_up_to(&mut self, max: usize) -> io::Result<SecretBytes> {
+        wire::receive_up_to(max, &mut self.stream).await
     }
 
     pub(crate) async fn send(&mut self, message: &impl Serialize) -> io::Result<()> {

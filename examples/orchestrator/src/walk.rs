@@ -4,7 +4,11 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
+use nodeseal::audit::{Event, Sink};
+use nodeseal::cluster::Backup;
+use nodeseal::grant::{AssignmentChange, NodeProgress};
 use nodeseal::secret::SecretBytes;
+use nodeseal::time::Time;
 use nodeseal::{Keyring, LockPolicy, Opened, UnlockKey};
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
@@ -286,6 +290,7 @@ async fn change_unlock_key(cluster: &mut Local, old: &str) -> Result<String> {
 
 /// A manager's machine is stolen.
 async fn evict(cluster: &mut Local, old: &str) -> Result<String> {
+    impostor(cluster, old).await?;
     let mut stolen = cluster.managers.pop().ok_or("no manager")?;
     stolen.kill();
     let token = cluster.managers[0].text(Call::Token(Role::Manager)).await?;
@@ -335,6 +340,43 @@ async fn evict(cluster: &mut Local, old: &str) -> Result<String> {
     cluster.until_all_vote().await?;
     fact("another manager takes its place", begun.elapsed());
     Ok(new)
+}
+
+/// A thief keeps no audit file.
+struct Unaudited;
+
+impl Sink for Unaudited {
+    fn record(&self, _: &Event) -> nodeseal::Result<()> {
+        Ok(())
+    }
+}
+
+/// Someone who has the authority's key certifies a key of their own under a manager's name.
+async fn impostor(cluster: &Local, key: &str) -> Result<()> {
+    let path = cluster.base.join("stolen-backup");
+    let manager = &cluster.managers[0];
+    manager.text(Call::Backup { to: path.to_str().ok_or("no UTF-8")? }).await?;
+    let state = Backup::open(&path)?.unlock(&UnlockKey::from_text(key)?)?;
+    let dispatch = state.dispatch(&manager.name.parse()?, &NodeProgress::default())?;
+    let changes = dispatch.open(Time::now(), "", &Unaudited).0.changes;
+    let payload = changes.into_iter().find_map(|change| match change {
+        AssignmentChange::Secret { payload, .. } => Some(payload),
+        _ => None,
+    });
+    let authority = Authority::from_payload(payload.ok_or("the backup has no authority")?);
+    let (key, public_key) = generate_key()?;
+    let chain = authority.certify(&manager.name, Role::Manager, &public_key)?;
+    let papers = Papers { chain, roots: authority.roots()?, fresh: authority.fresh()? };
+    let tls = Tls::with(&key, papers)?;
+    let took = until("the leader alone refuses an impostor", async || {
+        let mut refusals = 0;
+        for manager in &cluster.managers {
+            refusals += u8::from(is_refused(&tls, manager, &Ask::Keys).await);
+        }
+        Ok(refusals == 1)
+    });
+    fact("the leader trusts a manager's key, not the authority's word for it", took.await?);
+    Ok(())
 }
 
 /// All nodes are lost, and only a backup that was taken under load is left.

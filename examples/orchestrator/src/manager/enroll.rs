@@ -94,14 +94,14 @@ impl Running {
         let placed = self.take_place(&view).await;
         let has_authority = matches!(view.find_secret(AUTHORITY), Found::One(_))
             && matches!(view.find_service(MANAGERS), Found::One(_));
-        if self.leads() && !has_authority {
+        if self.network.leads() && !has_authority {
             self.create_authority().await?;
         }
         certified.and(placed)?;
         self.look_after_shares(&mut last.shares).await?;
         let Ok(authority) = self.authority() else { return Ok(()) };
         let payload_key = view.payload_key().map_or(0, |key| key.version());
-        if self.leads() && authority.payload_key()? != payload_key {
+        if self.network.leads() && authority.payload_key()? != payload_key {
             self.add_authority("").await?;
         }
         Ok(())
@@ -147,7 +147,7 @@ impl Running {
             lagging_nodes: view.lagging_nodes().len(),
             payload_keys: view.payload_keys().len(),
             payload_key: view.payload_key_is_due(),
-            leads: self.leads(),
+            leads: self.network.leads(),
             deks,
         };
         let since = last.maintained.as_ref().map_or(Duration::MAX, |(_, at)| at.elapsed());

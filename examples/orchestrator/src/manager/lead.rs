@@ -18,8 +18,6 @@ use crate::messages::Member;
 
 /// The minimum time between two checks of all services.
 const BREATH: Duration = Duration::from_millis(5);
-/// The time after which a leader that hears from no majority reports that it does not lead, in milliseconds.
-const ALONE: u64 = 1000;
 /// The time after which the tasks of a node that is not heard from are started elsewhere.
 const LOST: Duration = Duration::from_secs(5);
 /// The time between two tasks that replace ended ones.
@@ -60,15 +58,6 @@ impl Lead {
 }
 
 impl Running {
-    /// Reports whether this manager leads, and a majority has confirmed that recently.
-    pub(super) fn leads(&self) -> bool {
-        let metrics = self.manager.raft().metrics();
-        let metrics = metrics.borrow();
-        metrics.current_leader == Some(self.id)
-            && (metrics.membership_config.voter_ids().count() == 1
-                || metrics.millis_since_quorum_ack.is_some_and(|since| since < ALONE))
-    }
-
     /// Returns the managers, as openraft knows them.
     pub(super) fn members(&self) -> BTreeMap<u64, Member> {
         let metrics = self.manager.raft().metrics();
@@ -79,7 +68,7 @@ impl Running {
     pub(super) async fn lead(self: Arc<Self>) {
         let mut changes = self.manager.raft().metrics();
         loop {
-            if self.leads() {
+            if self.network.leads() {
                 self.lead.memory().since.get_or_insert_with(Instant::now);
                 // After an error, both are tried again.
                 // openraft may never answer, if a snapshot replaced the entry.

@@ -24,6 +24,8 @@ use crate::tls::{Caller, Connection, Tls};
 
 /// The time after which a manager that was not reached is tried again.
 const AGAIN: Duration = Duration::from_millis(100);
+/// The time after which a leader that hears from no majority reports that it does not lead, in milliseconds.
+const ALONE: u64 = 1000;
 
 /// Connects to the other managers.
 #[derive(Clone)]
@@ -48,7 +50,7 @@ impl Network {
     ///
     /// - A worker has the key that it joined with.
     /// - So has a manager, or the newest authority has certified it: this manager may be behind, and not know a new key
-    ///   or a new manager yet.
+    ///   or a new manager yet. A leader is not behind, and must not send new keys to whoever stole the authority.
     /// - A manager that is being removed counts as one until it is out of the raft group, which needs its vote. It
     ///   knows the authority, which is replaced next.
     ///
@@ -58,7 +60,8 @@ impl Network {
     pub(super) fn knows(&self, caller: &Caller) -> bool {
         let Some(manager) = self.manager.get() else { return false };
         let row = caller.node.parse().ok().and_then(|node| manager.view().node(&node));
-        let certified = caller.role == Role::Manager && self.tls.is_certified(caller);
+        let certified =
+            caller.role == Role::Manager && self.tls.is_certified(caller) && !self.leads();
         let Some(place) = row.and_then(|row| Place::of(&row.labels)) else { return certified };
         let votes = |(id, _): &(u64, String)| {
             manager
@@ -72,6 +75,16 @@ impl Network {
         place.role() == caller.role
             && (!place.leaves || place.manager.as_ref().is_some_and(votes))
             && (certified || place.pins.contains(&caller.pin))
+    }
+
+    /// Reports whether this manager leads, and a majority has confirmed that recently.
+    pub(super) fn leads(&self) -> bool {
+        let Some(manager) = self.manager.get() else { return false };
+        let metrics = manager.raft().metrics();
+        let metrics = metrics.borrow();
+        metrics.current_leader == Some(metrics.id)
+            && (metrics.membership_config.voter_ids().count() == 1
+                || metrics.millis_since_quorum_ack.is_some_and(|since| since < ALONE))
     }
 
     pub(super) async fn connect(&self, member: &Member) -> io::Result<Connection> {
@@ -130,7 +143,8 @@ impl Link {
         E: std::error::Error + DeserializeOwned,
     {
         // The connection is kept only if the answer came: openraft drops calls that take too long.
-        let mut connection = match self.connection.take() {
+        let known = |kept: &Connection| kept.peer.as_ref().is_some_and(|it| self.network.knows(it));
+        let mut connection = match self.connection.take().filter(known) {
             Some(connection) => connection,
             None => self.connected().await.map_err(|error| Unreachable::new(&error))?,
         };

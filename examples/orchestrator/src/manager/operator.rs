@@ -171,7 +171,7 @@ impl Running {
                 Some(Role::Manager) => "joins",
                 _ if self.lead.is_up(&node.id) => "up",
                 // Only the leader hears from workers.
-                _ if self.leads() => "down",
+                _ if self.network.leads() => "down",
                 _ => "",
             };
             let role = role.map_or("", Role::name).to_owned();

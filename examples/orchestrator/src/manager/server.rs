@@ -18,6 +18,9 @@ use crate::{Result, wire};
 
 /// Nodes that may join at a time.
 pub(super) const STRANGERS: usize = 64;
+/// The longest messages from a caller without a certificate, and from a worker, in bytes.
+const FROM_STRANGER: usize = 4 << 10;
+const FROM_WORKER: usize = 1 << 20;
 /// The time after which a worker is notified that nothing has changed.
 const WAIT: Duration = Duration::from_secs(1);
 
@@ -25,17 +28,18 @@ impl Running {
     /// Answers a node until it closes the connection.
     pub(super) async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
         let mut connection = self.network.tls.accept(stream).await?;
-        if connection.peer.is_none() {
-            // It can only join, or is a manager that is locked.
-            let _place = timeout(WAIT, self.strangers.acquire()).await??;
-            let bytes = timeout(WAIT, connection.receive_short()).await??;
-            return self.answer(&mut connection, wire::decode(bytes.expose())?).await;
+        while let Some(peer) = connection.peer.as_ref().filter(|peer| self.network.knows(peer)) {
+            let bytes = match peer.role {
+                Role::Manager => connection.receive().await?,
+                Role::Worker => connection.receive_up_to(FROM_WORKER).await?,
+            };
+            self.answer(&mut connection, wire::decode(bytes.expose())?).await?;
         }
-        loop {
-            let bytes = connection.receive().await?;
-            let ask = wire::decode(bytes.expose())?;
-            self.answer(&mut connection, ask).await?;
-        }
+        // It can only join, is a manager that is locked, or is a worker that has to learn of its removal.
+        let max = if connection.peer.is_some() { FROM_WORKER } else { FROM_STRANGER };
+        let _place = timeout(WAIT, self.strangers.acquire()).await??;
+        let bytes = timeout(WAIT, connection.receive_up_to(max)).await??;
+        self.answer(&mut connection, wire::decode(bytes.expose())?).await
     }
 
     async fn answer(&self, connection: &mut Connection, ask: Ask<'_>) -> Result<()> {
@@ -127,7 +131,7 @@ impl Running {
             return Err(refused.into());
         }
         match view.node(&id) {
-            None => drop(self.propose("", Request::put_node(id, place.labels(), None)).await?),
+            None => drop(self.propose("", Request::create_node(id, place.labels(), None)).await?),
             // The node did not get the answer, and asks again.
             Some(row) if Place::of(&row.labels).as_ref() == Some(place) => {}
             Some(_) => {
@@ -190,9 +194,8 @@ impl Running {
         };
         let mut applied = None;
         let tasks = loop {
-            self.lead.saw(node);
             changes.borrow_and_update();
-            if !self.leads() {
+            if !self.network.leads() {
                 let leader = changes.borrow().current_leader.filter(|leader| *leader != self.id);
                 let leader = leader.and_then(|leader| self.members().remove(&leader));
                 let elsewhere = Work::Elsewhere(leader.map(|leader| leader.address));
@@ -204,6 +207,8 @@ impl Running {
                 // Reads the tasks first: the assignment that is sent with them is then as new, or newer.
                 let tasks = tasks_of(&view);
                 let position = view.dispatch(node, progress)?.position();
+                // Only now: a worker that cannot be served must not get tasks.
+                self.lead.saw(node);
                 let same = progress.seen == Some(position) && progress.holds;
                 if !same || !tasks.iter().map(|task| task.id.as_str()).eq(has.iter().copied()) {
                     break tasks;
