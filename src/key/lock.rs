@@ -331,14 +331,13 @@ impl LockRecord {
         &self.lock
     }
 
-    /// Returns `true` if both have the same current card.
+    /// Returns `true` if both are locked, with the same current card.
     #[cfg(feature = "cluster")]
     pub(crate) fn same_current(&self, other: &Self) -> bool {
         match (&self.lock, &other.lock) {
             (LockSetting::On { current: one, .. }, LockSetting::On { current: other, .. }) => {
                 one.card.same(&other.card)
             }
-            (LockSetting::Off, LockSetting::Off) => true,
             _ => false,
         }
     }
