@@ -6,13 +6,15 @@ use std::fmt::Debug;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::audit_file::{AuditKey, FileSink};
 use nodeseal::key::LockRecord;
-use nodeseal::keyring::SlotKind;
+use nodeseal::keyring::{Provider, SlotKind, WayError};
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
-use nodeseal::secret::SecretBytes;
+use nodeseal::secret::{SecretBytes, SecretKey};
 use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::time::Time;
 use nodeseal::{
@@ -144,6 +146,18 @@ fn a_child_does_not_take_a_dek_from_its_parent() {
     assert!(keyring.attachment("x").is_none());
 }
 
+struct NeverAsked;
+
+impl Provider for NeverAsked {
+    fn wrap(&self, _: &[u8], _: &SecretKey) -> Result<Vec<u8>, WayError> {
+        Err(WayError::Wrong)
+    }
+
+    fn unwrap(&self, _: &[u8], _: &[u8]) -> Result<SecretKey, WayError> {
+        Err(WayError::Wrong)
+    }
+}
+
 #[test]
 fn a_child_cannot_change_the_key_file() {
     let _alone = alone();
@@ -157,6 +171,9 @@ fn a_child_cannot_change_the_key_file() {
         let other = LockRecord::locked(7, &UnlockKey::generate().unwrap());
         refused("reconcile", keyring.reconcile(&other));
         refused("reconcile", keyring.reconcile_with(&LockRecord::off(7), Rekey::Leaked));
+        let provider: Arc<dyn Provider> = Arc::new(NeverAsked);
+        let added = keyring.add_provider("tpm", &provider, Duration::from_secs(1));
+        assert!(matches!(added, Err(WayError::File(Error::Misuse(Misuse::Forked)))), "{added:?}");
         refused("detach", keyring.detach("tls"));
         refused("keyspace", keyring.keyspace("new"));
         refused("forget", keyring.forget("mine"));

@@ -306,3 +306,9 @@ fn a_leak_is_not_lost_with_the_record_that_ends_the_lock() {
     assert_eq!(again.protection(), Protection::Locking);
     assert!(again.retiring[0].exposed && !again.active.exposed);
 }
+
+#[test]
+fn one_event_can_name_every_passphrase_and_provider_and_a_recovery_key() {
+    let count = MAX_PASSPHRASES + MAX_PROVIDERS + 1;
+    assert_eq!((1..).map(slot).take(count).collect::<SlotIds>().iter().count(), count);
+}

@@ -96,6 +96,19 @@ fn a_purge_succeeds_without_space_to_unlist_its_segments() {
 }
 
 #[test]
+fn a_rotation_removes_the_segments_that_a_purge_could_not_unlist() {
+    let (fs, keyring, store) = with_full_segment();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    store.rotation().budget(1).step().unwrap();
+    let pending = store.write(change(|c| c.committed(id(12, 1)).purge(id(12, 1)))).unwrap();
+    fs.fail("write", ".wal", 0, FULL);
+    pending.wait().unwrap();
+    assert_eq!(segments(&fs.disk).len(), 2);
+    rotate(&store);
+    assert_eq!((segments(&fs.disk).len(), store.stats().segments_resealed), (1, 0));
+}
+
+#[test]
 fn a_segment_is_resealed_without_space_to_unlist_the_old_file() {
     for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
         let (fs, keyring, store) = with_full_segment();
@@ -108,8 +121,12 @@ fn a_segment_is_resealed_without_space_to_unlist_the_old_file() {
 
 #[test]
 fn the_space_set_aside_for_a_segment_holds_its_head_and_twice_the_reserve() {
-    for names in [0, 4000] {
+    for (names, segments) in [(0, 0), (4000, 0), (0, 200)] {
         let (fs, _keyring, store) = Faulty::fresh();
+        for index in 1..=segments {
+            store.apply(entries(index..=index, 1)).unwrap();
+            store.inner.roll(&mut store.inner.synced(), &mut store.inner.writer()).unwrap();
+        }
         let mut change = Change::new();
         for n in 0..names {
             change.put_meta(&format!("{n:05}"), &[7; 20]);
@@ -121,7 +138,7 @@ fn the_space_set_aside_for_a_segment_holds_its_head_and_twice_the_reserve() {
         fs.fill_up();
         inner.roll(&mut inner.synced(), &mut inner.writer()).unwrap();
         let left = set_aside - inner.writer().out.end();
-        assert!((2 * RESERVE..4 * RESERVE).contains(&left), "{names}: {left}");
+        assert!((2 * RESERVE..4 * RESERVE).contains(&left), "{names}, {segments}: {left}");
     }
 }
 
@@ -165,4 +182,14 @@ fn opening_needs_no_space_to_take_a_fence_out_of_the_key_file() {
         fs.rule(move |op, path| (op == "create" && path.starts_with("/keys")).then_some(kind));
         assert_eq!(io_kind(Store::open(fs.place(), &keyring, options())), error);
     }
+}
+
+#[test]
+fn opening_needs_no_space_to_record_a_newer_key_file() {
+    let (disk, keyring, store) = fresh();
+    drop(store);
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let fs = Faulty::new(&disk);
+    fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
+    Store::open(fs.place(), &keyring, options()).unwrap();
 }

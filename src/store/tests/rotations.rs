@@ -241,3 +241,32 @@ fn a_count_survives_that_another_rotation_replaces_its_segment() {
     while first.step().unwrap() != RotationStep::Done {}
     assert_eq!(all(&store).unwrap(), ids(1..=6, 1));
 }
+
+#[test]
+fn the_default_rate_ends_a_small_rotation_soon() {
+    let (_disk, keyring, store) = fresh();
+    store.apply(entries(1..=3, 1)).unwrap();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    gate::returns("the rotation", move || {
+        assert!(store.rotation().run(|_| core::ops::ControlFlow::Continue(())).unwrap());
+    });
+}
+
+#[test]
+fn an_entry_that_does_not_open_ends_the_rotation_and_is_not_left_out() {
+    use super::attacks::{forge, frames_of, of_kind};
+    let (disk, keyring, store) = fresh();
+    store.apply(entries(1..=3, 1)).unwrap();
+    drop((store, keyring));
+    let path = &segments(&disk)[0];
+    let mut frames = frames_of(&disk, path);
+    let second = of_kind(&frames, format::RECORD)[1];
+    *frames[second].1.last_mut().unwrap() ^= 1;
+    forge(&disk, path, &frames);
+    let (keyring, store) = reopen(&disk).unwrap();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut rotation = store.rotation();
+    assert!((0..20).try_for_each(|_| rotation.step().map(drop)).is_err());
+    assert_eq!(store.stats().segments_resealed, 0);
+    assert_eq!(store.entry(3).unwrap().unwrap().1.expose(), payload(3, 1));
+}

@@ -48,6 +48,10 @@ fn copies_of_one_segment_that_meet_leave_a_store_that_opens() {
     inner.sync_dir().unwrap();
     withdraw_old(&inner, &replaced).unwrap();
     assert!(third.rename(&inner).unwrap().is_some());
+    // A withdrawal that comes after the next copy is about a file that is gone.
+    let changes = inner.writer().state.sequence;
+    withdraw_old(&inner, &replaced).unwrap();
+    assert_eq!(inner.writer().state.sequence, changes);
     store.apply(Change::new()).unwrap();
     drop((first, second, third, inner, store, keyring));
     let up = disk.after_kill();
