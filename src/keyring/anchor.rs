@@ -68,9 +68,12 @@ impl Keyring {
     /// change of the keys, before the call that makes it returns. A crash in between leaves the file ahead, which the
     /// next opening accepts. A previously set anchor is no longer raised.
     ///
-    /// Call this before opening a store. Each write of the key file also records the position of each store, so keys,
-    /// log and high-water mark that are rolled back together to before that write are rejected too. Both this call and
-    /// [`Keyring::checkpoint`] write the file.
+    /// Call this right after unlocking: every write before it brings an older file closer to the anchor, except those by
+    /// which unlocking renews a slot.
+    ///
+    /// Each write of the key file also records the position of each store, so keys, log and high-water mark that are
+    /// rolled back together to before that write are rejected too. Both this call and [`Keyring::checkpoint`] write the
+    /// file.
     ///
     /// The write that reserves the next million uses of the DEK raises the anchor too, and the seal that needs it waits.
     /// If the anchor fails then, sealing continues, and the next write tries again.
@@ -103,7 +106,10 @@ impl Keyring {
     pub fn set_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
         let held = Held { anchor, time, turn: Arc::default(), calling: Arc::default() };
         // Read the anchor first, so that it is never ahead.
-        let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.epoch());
+        let expected = held.call(|anchor| anchor.epoch())?;
+        let writer = self.shared().writer();
+        let found = self.epoch().saturating_sub(writer.set.renewals);
+        drop(writer);
         if found < expected {
             return Err(Error::RolledBack { what: "key file", found, expected });
         }

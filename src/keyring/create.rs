@@ -119,8 +119,16 @@ impl Keyring {
         lifecycle.attachments = attachments.keys().map(|name| (name.clone(), exposed)).collect();
         let deks = vec![first_reserve(dek)];
         let keyspaces = BTreeMap::new();
-        let set =
-            KeySet { lifecycle, deks, slots, attachments, keyspaces, kept: Vec::new(), proven };
+        let set = KeySet {
+            lifecycle,
+            deks,
+            slots,
+            attachments,
+            keyspaces,
+            renewals: 0,
+            kept: Vec::new(),
+            proven,
+        };
 
         secret::check()?;
         location.fs.at(&location.dir).create_dir_all()?;

@@ -328,6 +328,7 @@ impl LockedFile {
         let new = slot.head.id;
         set.lifecycle.replace_slot(&id, new);
         set.proven.insert(new);
+        set.renewals = set.renewals.saturating_add(1);
         set.slots.splice(at..=at, [Arc::new(slot)]);
         let file = encode(identity, next, &set)?;
         match fs::try_replace(&*self.location.fs, &self.location.file(), file.expose()) {

@@ -32,6 +32,8 @@ const CARD: u8 = 4;
 const ATTACHMENT: u8 = 5;
 /// `id 16 · owner 1 · floor 8 · fenced 1 · sequence 8 · hash 32 · name`; in the order of the names.
 const KEYSPACE: u8 = 6;
+/// `count 8`, unless it is 0.
+const RENEWALS: u8 = 7;
 const OPTIONAL: u8 = 0x80;
 const CARD_LEN: usize = 1 + PUBLIC_LEN + KEY_LEN;
 
@@ -55,6 +57,9 @@ pub(super) struct KeySet {
     pub(super) attachments: BTreeMap<String, Arc<GuardedBytes>>,
     /// The register of keyspaces, by their names.
     pub(super) keyspaces: BTreeMap<String, Registered>,
+    /// The number of writes in a row that unlocking has made by itself, to renew a slot. They come before the anchor
+    /// is checked, so they must not help an older file to pass it.
+    pub(super) renewals: u64,
     /// Optional fields of a later version.
     pub(super) kept: Vec<(u8, Arc<GuardedBytes>)>,
     /// The slots that this process has opened, or made with what opens them. Not stored.
@@ -133,6 +138,10 @@ impl KeySet {
             out.extend_from_slice(&fence.hash);
             out.extend_from_slice(name.as_bytes());
         }
+        if self.renewals > 0 {
+            field(&mut out, RENEWALS, 8)?;
+            out.extend_from_slice(&self.renewals.to_le_bytes());
+        }
         for (tag, bytes) in &self.kept {
             field(&mut out, *tag, bytes.len())?;
             out.extend_from_slice(bytes.expose());
@@ -180,6 +189,7 @@ impl KeySet {
             slots,
             attachments: parts.attachments,
             keyspaces: parts.keyspaces,
+            renewals: parts.renewals,
             kept: parts.kept,
             proven: BTreeSet::new(),
         })
@@ -198,6 +208,7 @@ struct Parts {
     /// The length of all attachments, in bytes.
     attached: usize,
     keyspaces: BTreeMap<String, Registered>,
+    renewals: u64,
     kept: Vec<(u8, Arc<GuardedBytes>)>,
 }
 
@@ -222,6 +233,12 @@ impl Parts {
             CARD => self.cards.push(card(value)?),
             ATTACHMENT => self.attachment(value)?,
             KEYSPACE => self.keyspace(value)?,
+            RENEWALS => {
+                let count = u64::from_le_bytes(value.try_into().map_err(|_| unreadable())?);
+                if count == 0 || core::mem::replace(&mut self.renewals, count) != 0 {
+                    return Err(unreadable());
+                }
+            }
             _ if tag & OPTIONAL != 0 => self.kept.push((tag, Arc::new(GuardedBytes::key(value)))),
             _ => return Err(Error::unsupported("key set field", tag)),
         }

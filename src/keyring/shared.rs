@@ -45,6 +45,8 @@ pub(super) struct KeyFileWriter {
     pub(super) set: KeySet,
     /// Stores that may be left out when a DEK is exposed.
     pub(super) unfenced: BTreeSet<String>,
+    /// `true` while unlocking renews slots, before the caller has the keyring.
+    pub(super) renews: bool,
     /// The file has slots that this version does not know, and so cannot write.
     later: bool,
     access: Access,
@@ -68,7 +70,7 @@ pub(super) const READ_ONLY: &str = "the key file is open read-only";
 
 impl KeyFileWriter {
     pub(super) const fn new(set: KeySet, later: bool, access: Access) -> Self {
-        Self { set, unfenced: BTreeSet::new(), later, access }
+        Self { set, unfenced: BTreeSet::new(), renews: false, later, access }
     }
 }
 
@@ -297,6 +299,7 @@ impl Shared {
             let sequence = floors.get(&found.id).copied().unwrap_or_default();
             found.floor = found.floor.max(sequence);
         }
+        set.renewals = if writer.renews { set.renewals.saturating_add(1) } else { 0 };
         let epoch = self
             .epoch()
             .checked_add(1)

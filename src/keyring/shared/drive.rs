@@ -84,8 +84,11 @@ impl Shared {
             let recorded = !next.change.unrecorded || next.step.next != writer.set.lifecycle;
             let set = next.of(&writer.set);
             self.write(&mut writer, set)?;
+            drop(writer);
             if recorded {
                 self.followers.changed();
+            } else {
+                self.followers.raise_anchor(self.epoch())?;
             }
         }
         Ok(done)

@@ -4,6 +4,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use super::passphrases::{cheap, phrase};
 use super::*;
 use crate::fs::Loss;
 use crate::store::{Change, Options};
@@ -166,4 +167,58 @@ fn a_leak_that_took_effect_raises_the_anchor_whatever_fails_after_it() {
         unrecorded += u32::from(matches!(error, Error::Unrecorded { .. }));
     }
     assert!(unrecorded > 0);
+}
+
+#[test]
+fn a_new_store_raises_the_anchor() {
+    let (disk, anchor) = (SimFs::new(), Arc::new(Elsewhere::default()));
+    let keyring = create(&disk, Protector::none());
+    hold(&keyring, &anchor).unwrap();
+    Store::create(log(&disk), &keyring, Options::new("log")).unwrap();
+    assert_eq!(anchor.epoch().unwrap(), keyring.epoch());
+}
+
+/// A provider that asks to be enrolled again at every start.
+struct Stale;
+
+impl Provider for Stale {
+    fn wrap(&self, _: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        Ok(secret.expose().to_vec())
+    }
+
+    fn unwrap(&self, _: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        Ok(SecretKey::init(|key| key.copy_from_slice(blob)))
+    }
+
+    fn is_stale(&self, _: &[u8]) -> bool {
+        true
+    }
+}
+
+#[test]
+fn renewing_slots_does_not_bring_an_older_file_up_to_the_anchor() {
+    let ((disk, keyring), anchor) = (locked(), Arc::new(Elsewhere::default()));
+    let (provider, time): (Arc<dyn Provider>, _) = (Arc::new(Stale), Duration::from_secs(60));
+    keyring.add_provider("tpm", &provider, time).unwrap();
+    keyring.add_passphrase(&phrase("number one"), cheap()).unwrap();
+    keyring.rotate_dek(Reason::Leaked).unwrap();
+    hold(&keyring, &anchor).unwrap();
+    let older = disk.after_kill();
+    keyring.checkpoint().unwrap();
+    drop(keyring);
+    let start = |disk: &SimFs, way| {
+        let opened = Keyring::open(place(disk), &me(), LockPolicy::Locked).unwrap();
+        let Opened::Locked(file) = opened else { panic!("not locked") };
+        let before = file.inspection().epoch;
+        let keyring = file.unlock_any(vec![way], Order::InTurn).unwrap().keyring;
+        assert_eq!(keyring.epoch(), before + 1);
+        hold(&keyring, &anchor)
+    };
+    let tpm = || Way::provider("tpm", Arc::clone(&provider));
+    for way in [Way::key(phrase("number one")), tpm(), tpm()] {
+        assert!(matches!(start(&older, way), Err(Error::RolledBack { .. })));
+    }
+    for way in [tpm(), Way::key(phrase("number one")), tpm()] {
+        start(&disk, way).unwrap();
+    }
 }

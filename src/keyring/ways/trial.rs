@@ -227,6 +227,7 @@ impl Trial {
         let exposed = |name: &str| {
             slots.iter().any(|slot| slot.exposed && slot.provider.as_deref() == Some(name))
         };
+        keyring.shared().writer().renews = true;
         for (tried, listed) in self.tried.iter_mut().zip(&self.listed) {
             let Some(listed) = listed else { continue };
             let Listed { name, provider, within } = listed;
@@ -237,6 +238,7 @@ impl Trial {
             };
             tried.enrolled = due.then(|| keyring.renew_provider(name, provider, *within));
         }
+        keyring.shared().writer().renews = false;
         self.tried
     }
 }
