@@ -33,8 +33,10 @@ pub use real::RealFs;
 #[cfg(feature = "swarm")]
 pub(crate) use real::own_user;
 pub use sim::{Fault, Loss, SimFs};
+#[cfg(feature = "swarm")]
+pub(crate) use whole_file::create_in_dir;
 pub(crate) use whole_file::{
-    Unreplaced, copy, create_in_dir, read, remove_if_there, remove_stale, replace, try_replace,
+    Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace,
 };
 
 /// A file system.

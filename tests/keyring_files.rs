@@ -165,11 +165,14 @@ fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
     if chown(&users, Some(NOBODY), Some(NOBODY)).is_err() {
         return println!("SKIPPED: it needs root");
     }
+    let assert_are_nobodys = |dir: &Path| {
+        // A lock file is created once, with the store.
+        for name in files(dir).iter().filter(|name| !name.ends_with("lock")) {
+            assert_eq!(fs::metadata(dir.join(name)).unwrap().uid(), NOBODY, "{name}");
+        }
+    };
     use_a_store(users.path());
-    // A lock file is created once, with the store.
-    for name in files(users.path()).iter().filter(|name| !name.ends_with("lock")) {
-        assert_eq!(fs::metadata(users.path().join(name)).unwrap().uid(), NOBODY, "{name}");
-    }
+    assert_are_nobodys(users.path());
 
     fs::set_permissions(&roots, fs::Permissions::from_mode(0o777)).unwrap();
     // The path of this program may lead through a private directory.
@@ -177,4 +180,9 @@ fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
     child.arg("root_leaves_a_users_files").env(SHARED, roots.path()).uid(NOBODY).gid(NOBODY);
     let said = String::from_utf8(child.output().unwrap().stdout).unwrap();
     assert!(said.contains(" 1 passed"), "{said}");
+    let Ok(Opened::Unlocked(keyring)) = Keyring::open(roots.path(), &me(), LockPolicy::Any) else {
+        panic!("not opened")
+    };
+    Store::open(roots.path(), &keyring, Options::new("log")).unwrap();
+    assert_are_nobodys(roots.path());
 }

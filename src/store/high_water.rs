@@ -19,7 +19,7 @@ use crate::length::wide;
 use crate::seal::Cells;
 
 const TABLE: &str = "nodeseal/high-water";
-const FILE: &str = "store.high-water";
+pub(super) const FILE: &str = "store.high-water";
 
 /// Length of a cell with a sequence, in bytes.
 const CELL: usize = 57;

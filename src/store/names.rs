@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use super::high_water;
 use crate::error::Result;
-use crate::fs::{Fs, with_suffix};
+use crate::fs::{File, Fs, with_suffix};
 use crate::wal::{self, Segment, SegmentName};
 
 /// The prefix of every temporary name.
@@ -19,6 +20,14 @@ pub(super) fn first_free(fs: &dyn Fs, dir: &Path) -> Result<u64> {
         name.parse::<u64>().ok()?.checked_add(1)
     };
     Ok(wal::list(fs, dir)?.1.iter().filter_map(number).max().unwrap_or(0))
+}
+
+/// Creates a file of the store. Root gives it to the owner of the high-water mark, who must be able to open it later.
+pub(super) fn create(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
+    let file = fs.at(path).create_new()?;
+    // Any other user may not give a file away, and keeps it.
+    let _ = file.copy_owner_from(&path.with_file_name(high_water::FILE));
+    Ok(file)
 }
 
 /// Returns the `n`th temporary name.

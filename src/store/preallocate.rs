@@ -11,6 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::Inner;
 use super::log_writer::LogWriter;
+use super::names;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, File, Fs};
 use crate::length::wide;
@@ -218,7 +219,7 @@ impl Handoff {
     fn fill(&self, size: u64, wanted: impl Fn() -> bool) -> Result<Prepared> {
         let (fs, temp) = (&*self.fs, &self.temp);
         fs::remove_if_there(fs, temp)?;
-        let file: Arc<dyn File> = fs::create_in_dir(fs, temp)?.into();
+        let file: Arc<dyn File> = names::create(fs, temp)?.into();
         let mut allocated = 0;
         while allocated < size {
             if !wanted() {

@@ -10,6 +10,7 @@ use super::format::{Extra, MAGIC, SnapshotHeader, TABLE};
 use super::frames::{put, put_header};
 use super::index::Segment;
 use super::log_writer::LogWriter;
+use super::names;
 use super::snapshot::STREAM;
 use super::sync::Synced;
 use super::table::{self, Part};
@@ -139,7 +140,7 @@ impl Inner {
             }
             None => {
                 let temp = self.temp();
-                let file = fs::create_in_dir(&*self.fs, &temp)?;
+                let file = names::create(&*self.fs, &temp)?;
                 (Appender::new(file.into(), path, (0, 0), 0), temp)
             }
         };

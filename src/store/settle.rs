@@ -99,7 +99,7 @@ fn copy(
     fs::remove_if_there(fs, &temp)?;
     let name = names::settled(path).unwrap_or_else(|| path.to_owned());
     let renamed = || -> Result<Arc<dyn File>> {
-        let copy = fs::create_in_dir(fs, &temp)?;
+        let copy = names::create(fs, &temp)?;
         fill(file, path, &*copy, &temp, found.end)?;
         fs.at(&temp).rename(&name)?;
         Ok(copy.into())

@@ -96,7 +96,7 @@ impl Store {
     pub fn write_snapshot(&self) -> Result<SnapshotWriter> {
         self.inner.writable()?;
         let path = self.inner.temp();
-        let file: Arc<dyn File> = fs::create_in_dir(&*self.inner.fs, &path)?.into();
+        let file: Arc<dyn File> = names::create(&*self.inner.fs, &path)?.into();
         let temp = Temp { store: self.clone(), path, keep: false };
         let out = SnapshotFile::new(Arc::clone(&file), Box::new([0; STREAM_HEADER_LEN]));
         let stream = Some(self.inner.streams.create(STREAM, out)?);

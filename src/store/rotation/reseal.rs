@@ -13,6 +13,7 @@ use crate::store::chain::Heads;
 use crate::store::format::{Chain, MAGIC, RECORD, record_head};
 use crate::store::frames::put;
 use crate::store::index::{FrameRef, SegmentVersion};
+use crate::store::names;
 use crate::store::read::{Records, Span};
 use crate::store::{Inner, Store};
 use crate::wal::{Appender, Frames, RecordType, Unwritten, Use};
@@ -62,7 +63,7 @@ impl Reseal {
             (old, entry.number, index.first_in(segment))
         };
         let temp = inner.temp();
-        let file = fs::create_in_dir(&*inner.fs, &temp)?;
+        let file = names::create(&*inner.fs, &temp)?;
         let out = Appender::new(file.into(), temp.clone(), (0, 0), 0);
         let mut begun = Self {
             store: store.clone(),
