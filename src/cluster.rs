@@ -120,6 +120,7 @@ use crate::crypto::random;
 use crate::error::{Misuse, Result};
 use crate::grant::Incarnation;
 use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
+use crate::time::Time;
 
 /// The state of a cluster's secrets, built from a replicated log of [`Command`]s.
 ///
@@ -177,9 +178,12 @@ impl Cluster {
 
     /// Returns the request that starts the next incarnation.
     ///
-    /// Propose it once, as the first command of a cluster that was restored from a backup or forced to continue without
-    /// a quorum. Nodes then accept its assignments even if they have seen later ones. The outcome lists every node as
-    /// one to notify.
+    /// Propose it in a cluster that lost entries or was forced to continue without a quorum. Nodes then accept its
+    /// assignments even if they have seen later ones. The outcome lists every node as one to notify. Remove the managers
+    /// that are gone, or their last reports hold up every change of the keys.
+    ///
+    /// A node that has seen a later incarnation than this state stays [`Behind`](NotDispatched::Behind), as after the
+    /// restore of a backup from before another restore. Propose this until the number exceeds the node's.
     ///
     /// # Errors
     ///
@@ -189,6 +193,25 @@ impl Cluster {
         let next =
             next.ok_or(Misuse::OutOfBounds("the cluster has used up its incarnation numbers"))?;
         Ok(Request::BeginIncarnation { incarnation: Incarnation::new(next, random::array()?) })
+    }
+
+    /// Returns the state from which a new cluster starts if this one is a backup's. It has applied one more command,
+    /// the [next incarnation](Cluster::next_incarnation), and has no key reports, because their managers are gone.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Cluster::next_incarnation`].
+    pub fn restored(&self) -> Result<Self> {
+        let (mut state, request) = (self.clone(), self.next_incarnation()?);
+        let command = Command::new(Time::now(), "", request);
+        let begun = state.apply(self.applied.saturating_add(1), command).result;
+        begun.map_err(|_| Misuse::OutOfBounds("the cluster has used up its log indices"))?;
+        for id in self.nodes.keys() {
+            if let Some(node) = state.node_mut(id) {
+                node.keys = None;
+            }
+        }
+        Ok(state)
     }
 
     fn secret_mut(&mut self, id: &SecretId) -> Option<&mut Secret> {

@@ -6,7 +6,7 @@
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
 use nodeseal::cluster::{Cluster, Command, Filter, Outcome, Request};
-use nodeseal::grant::{NodeProgress, Position, Scope};
+use nodeseal::grant::{NodeProgress, Position};
 use nodeseal::time::Time;
 
 /// Mostly the request, with a payload that opens.
@@ -45,9 +45,8 @@ fuzz_target!(|data: &[u8]| {
                 let mut shown = NodeProgress::default();
                 (shown.seen, shown.holds) = (seen, true);
                 for node in &outcome.to_notify {
-                    // More may have changed than a node's memory holds.
                     let dispatch = cluster.dispatch(node, &shown).expect("a node");
-                    assert!(!dispatch.is_empty() || dispatch.scope() == Scope::Complete);
+                    assert!(!dispatch.is_empty());
                 }
             }
             Err(error) => {

@@ -46,7 +46,8 @@ struct Payload {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NotDispatched {
-    /// There is no such node.
+    /// There is no such node. If it was removed, it gets no assignment that withdraws its secrets: confirm the removal
+    /// with an up-to-date state, then tell the node over an authenticated connection to withdraw them all.
     UnknownNode,
     /// The node has seen more than this replica has applied. It should ask another manager or retry later.
     Behind,
@@ -174,7 +175,8 @@ impl Cluster {
 }
 
 impl Dispatch {
-    /// Returns `true` if nothing changed. Payloads that the node still lacks do not count.
+    /// Returns `true` if nothing changed. Payloads that the node still lacks do not count. A complete assignment is never
+    /// empty: without tasks, it withdraws everything.
     ///
     /// A manager that serves long polls then waits for [`Outcome::to_notify`]. If the node reports missing payloads, answer
     /// after a few seconds anyway: each answer includes those that can be opened by then. This avoids both a busy loop
@@ -184,7 +186,7 @@ impl Dispatch {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let removed = self.tasks_removed.is_empty() && self.secrets_removed.is_empty();
-        self.secrets.is_empty() && self.tasks.is_empty() && removed
+        self.scope != Scope::Complete && self.secrets.is_empty() && self.tasks.is_empty() && removed
     }
 
     /// Returns the starting point of the changes.

@@ -161,7 +161,8 @@ impl<L> Replica<L> {
     /// Writes a [`Backup`] of the current state while the replica stays in use.
     ///
     /// It opens with the unlock keys and the recovery key of the cluster's lock record ([`Backup::lock_record`]). If
-    /// the cluster is not locked, anyone can open the backup.
+    /// the cluster is not locked, anyone can open the backup. After a leak, first confirm a pending unlock key and
+    /// replace the recovery key: until then the record has the leaked ones, and the backup keeps them for good.
     ///
     /// # Errors
     ///

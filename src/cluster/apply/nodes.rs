@@ -80,21 +80,14 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Starts the next incarnation, after which every node needs a complete assignment and reports its keys again.
+    /// Starts the next incarnation, after which every node needs a complete assignment.
     pub(super) fn begin_incarnation(&mut self, next: Incarnation) -> Done {
         let version = self.state.incarnation.number();
         if version.checked_add(1) != Some(next.number()) {
             return Err(Refusal::OutOfSequence { version });
         }
         self.state.incarnation = next;
-        let nodes: Vec<_> = self.state.nodes.keys().cloned().collect();
-        for id in nodes {
-            // The old managers may never report again, and would hold up every change of the keys.
-            if let Some(node) = self.state.node_mut(&id) {
-                node.keys = None;
-            }
-            self.to_notify.insert(id);
-        }
+        self.to_notify.extend(self.state.nodes.keys().cloned());
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 //! key that was never exposed.
 
 use super::Replica;
+use crate::cluster::keys::MAX_KEYS;
 use crate::cluster::rotation::reseal_after;
 use crate::cluster::{Cluster, KeyReport, Request, Unopened};
 use crate::error::Result;
@@ -39,7 +40,8 @@ impl<L> Replica<L> {
         if own.is_some() || !leads {
             return Ok((own, Vec::new()));
         }
-        if view.payload_key_is_due() {
+        // Re-sealing makes room for the key.
+        if view.payload_key_is_due() && view.payload_keys().len() < MAX_KEYS {
             return Ok((Some(view.new_payload_key(true)?), Vec::new()));
         }
         view.reseal(Time::now(), self.keyring.identity().node(), &*self.audit)

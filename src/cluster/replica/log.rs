@@ -12,7 +12,6 @@ use crate::fs;
 use crate::seal::{Era, LogId};
 use crate::secret::SecretBytes;
 use crate::store::{Change, Store};
-use crate::time::Time;
 
 /// Key of the audit anchor in the store's metadata.
 const ANCHOR: &str = "audit-anchor";
@@ -80,8 +79,8 @@ impl Replica {
     /// `store` must be empty and its keyring new. To keep the same unlock key, create the keyring with
     /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record.
     ///
-    /// The log continues after the state's last index, in the next incarnation, so nodes treat its assignments as newer
-    /// than any they have seen.
+    /// The log continues after the state's last index, in the [next incarnation](Cluster::next_incarnation), so nodes
+    /// treat its assignments as newer than any of the backup's incarnation.
     ///
     /// # Errors
     ///
@@ -100,11 +99,8 @@ impl Replica {
         if store.state().last != LogId::START {
             return Err(Misuse::State("restoring a backup requires an empty store").into());
         }
-        let request = state.next_incarnation()?;
-        let (mut state, index) = (state.clone(), state.applied() + 1);
-        let begun = state.apply(index, Command { at: Time::now(), by: String::new(), request });
-        debug_assert!(begun.result.is_ok() && begun.events.is_empty());
-        let at = LogId::new(index, Era::term(1));
+        let state = state.restored()?;
+        let at = LogId::new(state.applied(), Era::term(1));
         let mut snapshot = store.write_snapshot()?;
         snapshot.write_all(state.encode().expose()).map_err(Error::Stream)?;
         let mut change = Change::new();

@@ -377,6 +377,22 @@ fn a_backup_does_not_open_with_a_key_that_leaked() {
     unlock(2).unwrap();
 }
 
+#[test]
+fn a_leak_is_handled_although_no_payload_key_can_be_added() {
+    let replica = create(&SimFs::new(), Protector::unlock_key(&key(1))).unwrap();
+    let propose = |request| replica.propose("alice", request).unwrap().result;
+    for n in 0.. {
+        add(&replica, &format!("s{n}")).unwrap();
+        if propose(replica.view().new_payload_key(false).unwrap()).is_err() {
+            break;
+        }
+    }
+    let record = replica.view().lock_record().unwrap().with_key(&key(2)).unwrap().with_leak();
+    propose(Request::set_lock(record)).unwrap();
+    replica.maintain().unwrap();
+    assert_eq!(replica.view().under_exposed_key(), []);
+}
+
 /// A node that runs a task with the secret `a`.
 fn assign(replica: &Replica) -> NodeId {
     let (node, service) = (NodeId::new("w1").unwrap(), ServiceId::new("v1").unwrap());

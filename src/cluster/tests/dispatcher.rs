@@ -43,6 +43,10 @@ fn the_first_assignment_is_complete_and_later_ones_tell_the_difference() {
     let (sent, sequence) = bench.sent("w1", Some(sequence));
     assert_eq!(sent, ["-t1", "-s1:1"]);
     assert!(bench.sent("w1", None).0.is_empty());
+    // A node that needs a complete assignment may still have what was withdrawn.
+    assert!(
+        !bench.dispatch("w1", None).is_empty() && bench.dispatch("w1", Some(sequence)).is_empty()
+    );
     // Nothing more happens when a task that ended is removed.
     assert!(bench.ok(Request::RemoveTask { task: task("t2") }).to_notify.is_empty());
     assert_eq!(bench.sent("w1", Some(sequence)), (vec![], sequence));

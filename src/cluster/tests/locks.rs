@@ -129,10 +129,11 @@ fn a_payload_key_that_arrives_before_a_manager_has_followed_a_leak_is_exposed() 
 }
 
 #[test]
-fn the_managers_of_an_earlier_incarnation_do_not_lag() {
+fn only_a_restore_forgets_the_managers_that_lag() {
     let mut bench = locked();
     bench.ok(Request::ReportKeys { node: node("m1"), report: KeyReport::default() });
     assert_eq!(bench.cluster.lagging_nodes().len(), 1);
     bench.ok(bench.cluster.next_incarnation().unwrap());
-    assert_eq!(bench.cluster.lagging_nodes(), []);
+    assert_eq!(bench.cluster.lagging_nodes().len(), 1);
+    assert_eq!(bench.cluster.restored().unwrap().lagging_nodes(), []);
 }

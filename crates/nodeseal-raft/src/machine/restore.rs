@@ -2,10 +2,9 @@
 
 use std::io::Write;
 
-use nodeseal::cluster::{Cluster, Command};
+use nodeseal::cluster::Cluster;
 use nodeseal::seal::LogId as SealedId;
 use nodeseal::store::Change;
-use nodeseal::time::Time;
 use nodeseal::{Error, Misuse, Store};
 
 use crate::format::{HardState, LeaderId, LogId, Membership, SnapshotMeta, Vote};
@@ -17,7 +16,8 @@ use crate::{Data, NodeId, snapshot, stream};
 /// with empty stores.
 ///
 /// The log continues after the last command of the backup, as if `leader` had written the next one. The state begins
-/// its next incarnation: workers accept its assignments even if they have seen later ones. The call waits for the disk.
+/// its [next incarnation](Cluster::next_incarnation): workers accept its assignments even if they have seen later ones.
+/// The call waits for the disk.
 ///
 /// Create the keyring with [`Protector::lock_record`](nodeseal::Protector::lock_record) of the state's lock record, so
 /// that it opens with the cluster's unlock key.
@@ -35,11 +35,8 @@ pub fn restore<N: NodeId, M: Data>(
     if store.state().last != SealedId::START || store.snapshot_at().is_some() {
         return Err(Misuse::State("a backup can be restored only to an empty store").into());
     }
-    let (request, index) = (state.next_incarnation()?, state.applied() + 1);
-    let mut state = state.clone();
-    state.apply(index, Command::new(Time::now(), "", request)).result.map_err(stream)?;
-
-    let last = LogId { leader: leader.clone(), index };
+    let state = state.restored()?;
+    let last = LogId { leader: leader.clone(), index: state.applied() };
     let (at, vote) = (last.sealed().map_err(stream)?, Some(Vote { leader, committed: false }));
     let hard = HardState { vote, committed: Some(last.clone()), purged: Some(last.clone()) };
     let membership_at = Some(last.clone());
