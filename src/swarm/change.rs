@@ -40,7 +40,7 @@ use crate::fs::{self, Fs, Lock};
 use crate::key::{Rekey, UnlockKey};
 use crate::secret::SecretBytes;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE, of_key};
-use crate::swarm::finding::{Finding, Findings};
+use crate::swarm::finding::{Finding, FindingKind, Findings, at};
 use crate::swarm::layout::Layout;
 use crate::swarm::state::{is_old_key, read_key_file};
 use crate::swarm::{clean, start};
@@ -106,6 +106,11 @@ enum Certificate {
     /// A certificate that a crash left under this temporary name.
     Beside(PathBuf),
     Signed(SecretBytes),
+}
+
+/// Returns `true` if the store's CA certificate overrides the file's, which may be the newer one on a lagging manager.
+const fn replaces_root(change: ManagerChange<'_>, certificate: Option<&Certificate>) -> bool {
+    matches!(change, ManagerChange::Repair) || matches!(certificate, Some(Certificate::Signed(_)))
 }
 
 /// A stopped manager's directory, held for a change. Etcd's own locks keep dockerd from opening the log.
@@ -180,9 +185,8 @@ impl Manager {
             report.start_files = start::unfit(&*self.fs, self.layout.path())?;
             report.leftovers = clean::half_written(&*self.fs, &self.layout)?;
         }
-        report
-            .start_files
-            .extend(self.root(change, &reading)?.map(|_| self.layout.root_certificate()));
+        let root = self.root(&reading, replaces_root(change, certificate.as_ref()))?;
+        report.start_files.extend(root.map(|_| self.layout.root_certificate()));
         let altered = finished.is_some() || matches!(change, ManagerChange::ForceNewCluster { .. });
         self.reading = (!altered).then_some(reading);
         Ok(report)
@@ -233,7 +237,7 @@ impl Manager {
             leftovers = clean::half_written(&*self.fs, &self.layout)?;
             start_files = start::mend(&*self.fs, self.layout.path(), &reading.me().address)?;
         }
-        if let Some(root) = self.root(change, &reading)? {
+        if let Some(root) = self.root(&reading, replaces_root(change, certificate.as_ref()))? {
             fs::replace(&*self.fs, &self.layout.root_certificate(), root.as_bytes())?;
             start_files.push(self.layout.root_certificate());
         }
@@ -288,7 +292,7 @@ impl Manager {
         }
         let reading = self.read()?;
         let (text, until) = self.sign(&reading, now)?;
-        let root = self.missing_root(&reading)?;
+        let root = self.root(&reading, true)?;
         Ok(Renewal { manager: self, text, until, root })
     }
 
@@ -361,29 +365,24 @@ impl Manager {
         );
         if !replaces {
             let version = state.lifecycle.kek_version;
-            is_old_key(state.kek(), version, &cluster, &self.layout.key_file(), &mut findings);
+            let path = self.layout.key_file();
+            let old = is_old_key(state.kek(), version, &cluster, &path, &mut findings);
+            if forces && !old && state.kek().is_none() && cluster.unlock_key().is_some() {
+                let text = "the key file is not locked, but the store still has an unlock key, with \
+                            which dockerd would lock it again: `lock` it with a new one";
+                findings.warn(FindingKind::UnlockKeyAhead, at(&path, None, None), text);
+            }
         }
         Ok(findings.finish())
     }
 
-    /// Returns the CA's certificate if the change writes it. Only `Repair` replaces one, because a lagging manager's
-    /// file may be newer than its store.
-    fn root(&self, change: ManagerChange<'_>, reading: &Reading) -> Result<Option<String>> {
-        if matches!(change, ManagerChange::Repair) && self.unfit_root(reading)?.is_some() {
-            return Ok(Some(reading.image.parsed_cluster()?.facts.root_ca_certificate));
-        }
-        self.missing_root(reading)
-    }
-
-    /// Returns the CA's certificate if its file is missing: dockerd would create another CA, and another key file.
-    fn missing_root(&self, reading: &Reading) -> Result<Option<String>> {
-        match self.fs.at(&self.layout.root_certificate()).open_read() {
-            Err(Error::Missing(_)) => {
-                let root = reading.image.parsed_cluster()?.facts.root_ca_certificate;
-                Ok(Some(root).filter(|root| !root.is_empty()))
-            }
-            opened => opened.map(|_| None),
-        }
+    /// Returns the CA's certificate if its file is missing: dockerd would create another CA, and another key file. If
+    /// `replaces` is set, also returns it if the file has another one.
+    fn root(&self, reading: &Reading, replaces: bool) -> Result<Option<String>> {
+        let Some(path) = self.unfit_root(reading)? else { return Ok(None) };
+        let missing = matches!(self.fs.at(&path).open_read(), Err(Error::Missing(_)));
+        let root = reading.image.parsed_cluster()?.facts.root_ca_certificate;
+        Ok((missing || replaces).then_some(root))
     }
 
     fn unfit_root(&self, reading: &Reading) -> Result<Option<PathBuf>> {
@@ -436,7 +435,7 @@ pub(crate) struct Renewal {
     manager: Manager,
     text: SecretBytes,
     until: Time,
-    /// The CA's certificate, if its file is missing.
+    /// The CA's certificate, if its file is missing or has another one.
     root: Option<String>,
 }
 

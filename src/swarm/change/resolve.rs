@@ -166,8 +166,11 @@ impl<'a> ResolvedChange<'a> {
                     let what = "this node was removed from the cluster, and cannot begin a new one";
                     return Err(Misuse::State(what).into());
                 }
+                let version = mended(reading, state);
                 let event = kek.map(|_| event(Wanted::SameKey, Rekey::KeepDek));
-                Ok(Self { owed: kek.is_some(), ..turn(event, kek, Edit::Alone(address, kek))? })
+                let event = event.or(version.map(|_| KeyEvent::Normalize));
+                let turn = turn(event, kek, Edit::Alone(address, kek))?;
+                Ok(Self { owed: kek.is_some(), version, ..turn })
             }
         }
     }

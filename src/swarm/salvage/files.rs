@@ -77,7 +77,12 @@ impl Files {
             Ok(_) | Err(Error::Missing(_) | Error::Corrupted { .. }) => known,
             Err(error) => return Err(error),
         };
-        let held = match certificate::of_key(fs, layout, Some(&keys.tls_key))? {
+        // No certificate is issued for a corrupted key, so keep the one that is there.
+        let sound = Some(&keys.tls_key).filter(|key| !certificate::x509::is_corrupted_key(key));
+        if sound.is_none() {
+            lacks("the TLS key is corrupted, and a sound one is needed");
+        }
+        let held = match certificate::of_key(fs, layout, sound)? {
             Some(held) if linked(&held.path)? => None,
             held => held,
         };

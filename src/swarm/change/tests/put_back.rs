@@ -143,6 +143,26 @@ fn a_lagging_manager_begins_its_cluster_with_the_newer_unlock_key() {
 }
 
 #[test]
+fn a_lagging_manager_keeps_no_version_that_would_hide_later_unlock_keys() {
+    let fixture = load("three-managers-m1");
+    edit_key_file(&fixture, fixture.key.as_ref(), |_| 5000);
+    let force = ManagerChange::ForceNewCluster { address: None };
+    let report = apply(&fixture.disk, fixture.key.as_ref(), force).unwrap();
+    assert!(report.kek_version <= report.snapshot_index, "{report:?}");
+}
+
+#[test]
+fn a_new_certificate_comes_with_the_ca_that_signed_it() {
+    let (fixture, other) = (load("three-managers-m1"), load("3-unlocked"));
+    let root = file("certificates/swarm-root-ca.crt");
+    let own = fixture.disk.read_file(&root);
+    fixture.disk.write_file(&root, &other.disk.read_file(&root).unwrap()).unwrap();
+    fixture.disk.remove(&file("certificates/swarm-node.crt")).unwrap();
+    fixture.check(ManagerChange::ForceNewCluster { address: None }, fixture.key.as_ref());
+    assert_eq!(fixture.disk.read_file(&root), own);
+}
+
+#[test]
 fn a_corrupted_tls_key_is_reported_and_not_certified() {
     // In the scalar, and in the point.
     for at in [50, 100] {
