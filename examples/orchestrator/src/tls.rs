@@ -136,16 +136,17 @@ impl Tls {
         papers: Papers,
     ) -> Result<()> {
         papers.check_fresh()?;
-        if let Some(key) = key {
-            let attached = keyring.attach(KEY, key.expose());
-            // Even after an error, the key file can have the new key, and others are told about the key that it has.
-            if let Some(key) = keyring.attachment(KEY) {
-                *self.key.write().unwrap_or_else(PoisonError::into_inner) = key;
-            }
-            attached?;
+        let attached = key.map_or(Ok(()), |key| keyring.attach(KEY, key.expose()));
+        // Even after an error, the key file can have the new key. Others are told about the key that it has, so that
+        // key must be presented, whether or not its papers can be stored.
+        if let Some(key) = keyring.attachment(KEY) {
+            *self.key.write().unwrap_or_else(PoisonError::into_inner) = key;
         }
-        keyring.attach_public(PAPERS, &postcard::to_stdvec(&papers)?)?;
-        self.take(papers)
+        let encoded = postcard::to_stdvec(&papers)?;
+        let taken = self.take(papers);
+        attached?;
+        taken?;
+        Ok(keyring.attach_public(PAPERS, &encoded)?)
     }
 
     fn key(&self) -> Arc<GuardedBytes> {

@@ -9,7 +9,7 @@ use nodeseal::id::NodeId;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Running;
+use super::{PATIENCE, Running};
 use crate::authority::{self, Role, pin};
 use crate::labels::{Place, Spec};
 use crate::messages::{Answer, Ask, Joined, Noted, Work};
@@ -28,12 +28,18 @@ impl Running {
     /// Answers a node until it closes the connection.
     pub(super) async fn serve(self: Arc<Self>, stream: TcpStream) -> Result<()> {
         let mut connection = self.network.tls.accept(stream).await?;
+        let accepted = Instant::now();
         while let Some(peer) = connection.peer.as_ref().filter(|peer| self.network.knows(peer)) {
             let bytes = match peer.role {
                 Role::Manager => connection.receive().await?,
                 Role::Worker => connection.receive_up_to(FROM_WORKER).await?,
             };
-            self.answer(&mut connection, wire::decode(bytes.expose())?).await?;
+            let ask = wire::decode(bytes.expose())?;
+            // Each write has its own connection. A late one could overwrite what its sender has proposed since.
+            if matches!(ask, Ask::Write(_)) && accepted.elapsed() > PATIENCE / 2 {
+                return Err("the write was delayed".into());
+            }
+            self.answer(&mut connection, ask).await?;
         }
         // It can only join, is a manager that is locked, or is a worker that has to learn of its removal.
         let max = if connection.peer.is_some() { FROM_WORKER } else { FROM_STRANGER };
@@ -81,9 +87,9 @@ impl Running {
             (Role::Manager, Ask::Snapshot(request)) => {
                 connection.send(&raft.install_snapshot(request).await).await?;
             }
-            // It could undo its removal.
-            (Role::Manager, Ask::Write(_)) if self.leaves(&caller.node) => {
-                return Err("the manager is being removed".into());
+            // It could undo its removal, or have its key pinned.
+            (Role::Manager, Ask::Write(_)) if !self.has_joined(&caller) => {
+                return Err("the manager is being removed, or its key is not known".into());
             }
             (Role::Manager, Ask::Write(command)) => {
                 let written = nodeseal_openraft::write_as_leader(raft, command).await;
