@@ -34,7 +34,8 @@ use serde::de::DeserializeOwned;
 ///
 /// Values are stored with postcard, which cannot read back a type that needs a self-describing
 /// format: one that uses `skip_serializing_if`, `untagged`, `tag` or `flatten`, or holds a
-/// `serde_json::Value`. Such a value is refused before it is stored, which stops the node.
+/// `serde_json::Value`. A value whose bytes do not decode is refused before it is stored, which
+/// stops the node. With a skipped field, they can also decode as another value, which goes unnoticed.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}

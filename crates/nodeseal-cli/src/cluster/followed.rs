@@ -30,7 +30,11 @@ const NO_MARK: Mark = [0; 16];
 pub(super) fn forget_after(data_dir: &Path, last: u64) -> Result<()> {
     let dir = data_dir.join(MARKS);
     let index = |name: &str| name.split_once('-')?.1.parse::<u64>().ok();
-    let names = names(&dir).map_err(Failure::io(&dir))?;
+    // This failure must not block revocations.
+    let names = names(&dir).unwrap_or_else(|error| {
+        tell!("{}: {error}: a log that was put back might deliver old secrets", dir.display());
+        Vec::new()
+    });
     for name in names.iter().filter(|name| index(name) > Some(last)) {
         let removed = fs::remove_file(dir.join(name));
         removed.and_then(|()| RealFs::default().sync_dir(&dir)).map_err(Failure::io(&dir))?;
