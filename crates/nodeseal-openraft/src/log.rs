@@ -145,8 +145,8 @@ impl<C: RaftTypeConfig> RaftLogReader<C> for LogReader<C> {
         Ok(read.map_err(|e| StorageIOError::read_logs(&e))?)
     }
 
-    /// Returns nothing if the log no longer holds `start`: the node led once, and its log was replaced
-    /// or purged since. openraft then sends a heartbeat and learns that the node no longer leads. An
+    /// Returns nothing if the node led once, and its log was truncated, or purged beyond `start`,
+    /// since. openraft then sends a heartbeat and learns that the node no longer leads. An
     /// error would stop the node.
     async fn limited_get_log_entries(
         &mut self,
@@ -191,7 +191,7 @@ where
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
-        self.reader.clone()
+        LogReader { log: self.reader.log.reader() }
     }
 
     async fn save_vote(&mut self, new: &Vote<C::NodeId>) -> Result<(), StorageError<C::NodeId>> {

@@ -86,8 +86,8 @@ impl<C: Types> RaftLogReader<C> for LogReader<C> {
         self.log.vote()?.map(to_vote::<C>).transpose()
     }
 
-    /// Returns nothing if the log no longer holds `start`: the node led once, and its log was replaced
-    /// or purged since. openraft then sends a heartbeat and learns that the node no longer leads. An
+    /// Returns nothing if the node led once, and its log was truncated, or purged beyond `start`,
+    /// since. openraft then sends a heartbeat and learns that the node no longer leads. An
     /// error would stop the node.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<C::Entry>> {
         load::<C>(self.log.read_for_follower(start, end).await)
@@ -106,7 +106,7 @@ impl<C: Types> RaftLogStorage<C> for LogStore<C> {
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
-        self.reader.clone()
+        LogReader { log: self.reader.log.reader() }
     }
 
     async fn save_vote(&mut self, new: &C::Vote) -> io::Result<()> {

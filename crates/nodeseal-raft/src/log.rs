@@ -6,7 +6,7 @@ use core::fmt;
 use std::io;
 use std::num::NonZeroUsize;
 use std::ops::{Bound, RangeBounds};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nodeseal::Store;
@@ -49,6 +49,10 @@ pub struct Log<N> {
     purged: Arc<Mutex<Option<LogId<N>>>>,
     /// A vote was saved since the store was opened.
     pub(crate) voted: Arc<AtomicBool>,
+    /// The number of truncations that were begun.
+    truncations: Arc<AtomicU64>,
+    /// That number when this reader was created, if it is one.
+    reads_since: Option<u64>,
 }
 
 /// The ends of a log.
@@ -92,7 +96,24 @@ impl<N: NodeId> Log<N> {
         }
         snapshot::finish_purge::<N>(&store).map_err(io_error)?;
         let purged = Arc::new(Mutex::new(state::of(&store)?.purged));
-        Ok(Self { threads: Threads::new(store), settings, purged, voted: Arc::default() })
+        let (voted, truncations) = Default::default();
+        Ok(Self {
+            threads: Threads::new(store),
+            settings,
+            purged,
+            voted,
+            truncations,
+            reads_since: None,
+        })
+    }
+
+    /// Returns a handle for a leader's replication to one follower.
+    ///
+    /// A leader never truncates its log. After the next truncation the handle therefore [reads nothing for the
+    /// follower](Log::read_for_follower), which would append another leader's entries to this one's.
+    #[must_use]
+    pub fn reader(&self) -> Self {
+        Self { reads_since: Some(self.truncations.load(Ordering::SeqCst)), ..self.clone() }
     }
 
     /// Returns the state machine's snapshots, in this log's store.
@@ -127,7 +148,7 @@ impl<N: NodeId> Log<N> {
     /// [`Settings::read_limit`].
     ///
     /// Returns nothing if the log no longer holds `start`: entries from another index would leave a hole in
-    /// the follower.
+    /// the follower. A [reader](Log::reader) also returns nothing once the log was truncated.
     ///
     /// # Errors
     ///
@@ -138,7 +159,10 @@ impl<N: NodeId> Log<N> {
         end: u64,
     ) -> io::Result<Vec<Entry<N, M, D>>> {
         let mut entries = self.entries(start, end, Some(self.settings.read_limit)).await?;
-        if entries.first().is_some_and(|first| first.id.index != start) {
+        // After the read, which a truncation may have overtaken.
+        let deposed =
+            self.reads_since.is_some_and(|then| then != self.truncations.load(Ordering::SeqCst));
+        if deposed || entries.first().is_some_and(|first| first.id.index != start) {
             entries.clear();
         }
         Ok(entries)
@@ -185,6 +209,8 @@ impl<N> Clone for Log<N> {
             settings: self.settings.clone(),
             purged: Arc::clone(&self.purged),
             voted: Arc::clone(&self.voted),
+            truncations: Arc::clone(&self.truncations),
+            reads_since: self.reads_since,
         }
     }
 }

@@ -126,3 +126,19 @@ fn an_era_is_the_same_through_every_engine() {
     let leader = CommittedLeaderId::new(5, 2);
     assert_eq!(era::<Types>(&leader).unwrap(), stored_id(5, 2, 0).leader.era().unwrap());
 }
+
+#[tokio::test]
+async fn a_deposed_leaders_reader_gets_none_of_the_new_leaders_entries() {
+    let store = nodeseal_testkit::open(Arc::new(SimFs::new()));
+    let mut log = LogStore::<Types>::new(store).unwrap();
+    let blank =
+        |term| move |index| Entry { log_id: id(term, term, index), payload: EntryPayload::Blank };
+    log.blocking_append((0..20).map(blank(1))).await.unwrap();
+    let mut deposed = log.get_log_reader().await;
+    assert_eq!(deposed.limited_get_log_entries(11, 20).await.unwrap().len(), 9);
+    log.truncate(id(1, 1, 10)).await.unwrap();
+    log.blocking_append((10..20).map(blank(2))).await.unwrap();
+    assert!(deposed.limited_get_log_entries(11, 20).await.unwrap().is_empty());
+    let mut reelected = log.get_log_reader().await;
+    assert_eq!(reelected.limited_get_log_entries(11, 20).await.unwrap().len(), 9);
+}

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
 
 use nodeseal::Store;
 use nodeseal::seal::LogId as SealedId;
@@ -39,6 +40,7 @@ impl<N: NodeId> Log<N> {
     ///
     /// Returns an error if the store fails.
     pub async fn truncate(&self, from: u64) -> io::Result<()> {
+        self.truncations.fetch_add(1, Ordering::SeqCst);
         let mut change = Change::new();
         change.truncate(from);
         self.threads.write_durably(Box::new(|_| Ok(change)), true).await
