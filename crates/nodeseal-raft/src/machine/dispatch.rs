@@ -25,30 +25,26 @@ struct Asked {
 }
 
 impl Asking {
-    /// Adds a node. Call [`Asking::answer`] after it.
+    /// Adds a node. Call [`Asking::answer`] until it has its answer, or none is waiting.
     pub(super) fn ask(&self, node: NodeId, progress: NodeProgress) -> oneshot::Receiver<Sent> {
         let (answer, answered) = oneshot::channel();
         self.queue().push_back(Asked { node, progress, answer });
         answered
     }
 
-    /// Answers all nodes that ask by now. Another thread may be answering some of them.
-    pub(super) fn answer(&self, replica: &Replica<Engine>) {
-        loop {
-            let asked: Vec<Asked> = {
-                let mut queue = self.queue();
-                let together = queue.len().min(TOGETHER);
-                queue.drain(..together).collect()
-            };
-            if asked.is_empty() {
-                return;
-            }
-            let sent = replica.dispatch_all(asked.iter().map(|one| (&one.node, &one.progress)));
-            for (one, sent) in asked.into_iter().zip(sent) {
-                // An assignment that nobody waits for anymore is dropped.
-                drop(one.answer.send(sent));
-            }
+    /// Answers the nodes that have waited longest, and returns `true` if more are waiting.
+    pub(super) fn answer(&self, replica: &Replica<Engine>) -> bool {
+        let asked: Vec<Asked> = {
+            let mut queue = self.queue();
+            let waiting = core::iter::from_fn(|| queue.pop_front());
+            waiting.filter(|one| !one.answer.is_canceled()).take(TOGETHER).collect()
+        };
+        let sent = replica.dispatch_all(asked.iter().map(|one| (&one.node, &one.progress)));
+        for (one, sent) in asked.into_iter().zip(sent) {
+            // An assignment that nobody waits for anymore is dropped.
+            drop(one.answer.send(sent));
         }
+        !self.queue().is_empty()
     }
 
     fn queue(&self) -> MutexGuard<'_, VecDeque<Asked>> {

@@ -1,10 +1,14 @@
 //! An async interface to the cluster's replica.
 
 use core::fmt;
+use std::convert::Infallible;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{Cluster, Engine, NotDispatched, Replica, Request, Unopened};
@@ -100,9 +104,22 @@ impl AsyncReplica {
         node: id::NodeId,
         progress: NodeProgress,
     ) -> io::Result<Result<(Assignment, Vec<Unopened>), NotDispatched>> {
-        let (asking, answered) = (self.asking.clone(), self.asking.ask(node, progress));
-        self.run(move |replica| asking.answer(replica)).await?;
-        answered.await.map_err(|_| panicked())
+        let mut answered = self.asking.ask(node, progress);
+        let mut answering = pin!(async {
+            loop {
+                let asking = self.asking.clone();
+                if !self.run(move |replica| asking.answer(replica)).await? {
+                    // Another caller's job may still have this node.
+                    return pending::<io::Result<Infallible>>().await;
+                }
+            }
+        });
+        // An answer does not wait for its caller's turn, or steady arrivals would hold up all of them.
+        poll_fn(|context| match Pin::new(&mut answered).poll(context) {
+            Poll::Ready(sent) => Poll::Ready(sent.map_err(|_| panicked())),
+            Poll::Pending => answering.as_mut().poll(context).map_ok(|never| match never {}),
+        })
+        .await
     }
 
     /// Runs what the engine waits for, or what the cluster needs.
