@@ -154,6 +154,9 @@ impl Keyring {
     /// A store detects a rolled-back key file. Without a store, save this number where it cannot be rolled back with
     /// the file. Do so after each change, before acknowledging the change. [`Store::anchor`](crate::Store::anchor) is
     /// the equivalent for keys and a store together.
+    ///
+    /// A write by which unlocking renews a slot counts only from the next write on. Otherwise every start would bring a
+    /// rolled-back file closer to the epoch that it is checked against.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.shared.epoch()

@@ -106,10 +106,7 @@ impl Keyring {
     pub fn set_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
         let held = Held { anchor, time, turn: Arc::default(), calling: Arc::default() };
         // Read the anchor first, so that it is never ahead.
-        let expected = held.call(|anchor| anchor.epoch())?;
-        let writer = self.shared().writer();
-        let found = self.epoch().saturating_sub(writer.set.renewals);
-        drop(writer);
+        let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.epoch());
         if found < expected {
             return Err(Error::RolledBack { what: "key file", found, expected });
         }

@@ -185,7 +185,7 @@ pub(super) struct Live {
     pub(super) active: DekHandle,
     pub(super) all: Vec<DekHandle>,
     pub(super) exposed: Vec<DekId>,
-    /// The epoch of the file that holds them.
+    /// The epoch of the file that holds them, without its renewals.
     pub(super) epoch: u64,
 }
 

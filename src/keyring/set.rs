@@ -57,8 +57,8 @@ pub(super) struct KeySet {
     pub(super) attachments: BTreeMap<String, Arc<GuardedBytes>>,
     /// The register of keyspaces, by their names.
     pub(super) keyspaces: BTreeMap<String, Registered>,
-    /// The number of writes in a row that unlocking has made by itself, to renew a slot. They come before the anchor
-    /// is checked, so they must not help an older file to pass it.
+    /// The number of writes in a row that unlocking has made by itself, to renew a slot. They come before any check
+    /// for a rollback, so they must not help an older file to pass one.
     pub(super) renewals: u64,
     /// Optional fields of a later version.
     pub(super) kept: Vec<(u8, Arc<GuardedBytes>)>,

@@ -111,7 +111,7 @@ impl Shared {
         &self.identity
     }
 
-    /// Returns the epoch of the key file as it was last written. Waits for no write of it.
+    /// Returns the epoch of the key file as it was last written, without its renewals. Waits for no write of it.
     pub(crate) fn epoch(&self) -> u64 {
         self.live().epoch
     }
@@ -299,10 +299,11 @@ impl Shared {
             let sequence = floors.get(&found.id).copied().unwrap_or_default();
             found.floor = found.floor.max(sequence);
         }
-        set.renewals = if writer.renews { set.renewals.saturating_add(1) } else { 0 };
+        let renewals = set.renewals.saturating_add(1);
+        set.renewals = if writer.renews { renewals } else { 0 };
         let epoch = self
             .epoch()
-            .checked_add(1)
+            .checked_add(renewals)
             .ok_or(Misuse::OutOfBounds("the key file has used up its epochs"))?;
         let next = live(&set, epoch)?;
         let file = encode(&self.identity, epoch, &set)?;
@@ -395,6 +396,7 @@ pub(super) fn live(set: &KeySet, epoch: u64) -> Result<Live> {
     let active = set.stored(id).ok_or_else(|| id.unknown())?;
     let all = set.deks.iter().map(|stored| Arc::new(Arc::clone(&stored.live))).collect();
     let exposed = set.lifecycle.deks().filter(|dek| dek.exposed).map(|dek| dek.id).collect();
+    let epoch = epoch.saturating_sub(set.renewals);
     Ok(Live { active: Arc::new(Arc::clone(&active.live)), all, exposed, epoch })
 }
 

@@ -211,7 +211,7 @@ fn renewing_slots_does_not_bring_an_older_file_up_to_the_anchor() {
         let Opened::Locked(file) = opened else { panic!("not locked") };
         let before = file.inspection().epoch;
         let keyring = file.unlock_any(vec![way], Order::InTurn).unwrap().keyring;
-        assert_eq!(keyring.epoch(), before + 1);
+        assert_eq!(keyring.shared().read_file().unwrap().header.epoch, before + 1);
         hold(&keyring, &anchor)
     };
     let tpm = || Way::provider("tpm", Arc::clone(&provider));

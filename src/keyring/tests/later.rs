@@ -63,7 +63,7 @@ fn unknown_optional_fields_are_kept() {
 fn unknown_critical_fields_and_versions_are_not_supported() {
     let (disk, keyring) = locked();
     let version = |set: &mut SecretBytes| set.expose_mut()[xchacha::OVERHEAD] = 2;
-    let tags = [0, 7, 0x7f]
+    let tags = [0, 8, 0x7f]
         .map(|tag| written(&keyring, |_| {}, |set| set.extend_from_slice(&field(tag, b"x"))));
     let later = [written(&keyring, |_| {}, version)];
     drop(keyring);
