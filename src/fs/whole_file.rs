@@ -109,6 +109,10 @@ pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<()> {
     let source = fs.at(from).open_read()?;
     let len = source.at(from).len()?;
     let copy = create_in_dir(fs, to)?;
+    if parent_dir(from) == parent_dir(to) {
+        // In a shared directory, root leaves it to the original's owner. Any other user keeps it.
+        let _ = copy.copy_owner_from(from);
+    }
     let mut block = Zeroizing::new(vec![0; COPIED]);
     let mut at = 0;
     while at < len {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::high_water;
 use crate::error::Result;
-use crate::fs::{File, Fs, with_suffix};
+use crate::fs::{File, Fs, parent_dir, with_suffix};
 use crate::wal::{self, Segment, SegmentName};
 
 /// The prefix of every temporary name.
@@ -22,11 +22,13 @@ pub(super) fn first_free(fs: &dyn Fs, dir: &Path) -> Result<u64> {
     Ok(wal::list(fs, dir)?.1.iter().filter_map(number).max().unwrap_or(0))
 }
 
-/// Creates a file of the store. Root gives it to the owner of the high-water mark, who must be able to open it later.
+/// Creates a file of the store. Root gives it to the owner of the high-water mark, or else of the directory, who must be
+/// able to open it later.
 pub(super) fn create(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
     let file = fs.at(path).create_new()?;
     // Any other user may not give a file away, and keeps it.
-    let _ = file.copy_owner_from(&path.with_file_name(high_water::FILE));
+    let owners = [&path.with_file_name(high_water::FILE), parent_dir(path)];
+    let _ = owners.iter().any(|owner| file.copy_owner_from(owner).is_ok());
     Ok(file)
 }
 
