@@ -222,6 +222,11 @@ impl Manager {
         let certificate = self.certificate(change, &reading)?;
         let mends = certificate.is_some();
         let mut remarks = self.remarks(change, &reading, &before, mends)?;
+        // First, because a second run finds the node's certificate fit, and would leave this one.
+        let root = self.root(&reading, replaces_root(change, certificate.as_ref()))?;
+        if let Some(root) = &root {
+            fs::replace(&*self.fs, &self.layout.root_certificate(), root.as_bytes())?;
+        }
         match &certificate {
             None => {}
             Some(Certificate::Beside(path)) => {
@@ -237,10 +242,7 @@ impl Manager {
             leftovers = clean::half_written(&*self.fs, &self.layout)?;
             start_files = start::mend(&*self.fs, self.layout.path(), &reading.me().address)?;
         }
-        if let Some(root) = self.root(&reading, replaces_root(change, certificate.as_ref()))? {
-            fs::replace(&*self.fs, &self.layout.root_certificate(), root.as_bytes())?;
-            start_files.push(self.layout.root_certificate());
-        }
+        start_files.extend(root.map(|_| self.layout.root_certificate()));
         let (mut replaced, mut finished) = (Vec::new(), None);
         while self.state.is_rotating() {
             finished = Some(reading.index);
@@ -292,7 +294,7 @@ impl Manager {
         }
         let reading = self.read()?;
         let (text, until) = self.sign(&reading, now)?;
-        let root = self.root(&reading, true)?;
+        let root = self.root(&reading, false)?;
         Ok(Renewal { manager: self, text, until, root })
     }
 
@@ -435,7 +437,7 @@ pub(crate) struct Renewal {
     manager: Manager,
     text: SecretBytes,
     until: Time,
-    /// The CA's certificate, if its file is missing or has another one.
+    /// The CA's certificate, if its file is missing.
     root: Option<String>,
 }
 
