@@ -136,13 +136,18 @@ impl Tls {
         papers: Papers,
     ) -> Result<()> {
         papers.check_fresh()?;
-        let attached = key.map_or(Ok(()), |key| keyring.attach(KEY, key.expose()));
+        let encoded = postcard::to_stdvec(&papers)?;
+        let Some(key) = key else {
+            // In this order, so that a failed write is tried again.
+            keyring.attach_public(PAPERS, &encoded)?;
+            return self.take(papers);
+        };
+        let attached = keyring.attach(KEY, key.expose());
         // Even after an error, the key file can have the new key. Others are told about the key that it has, so that
         // key must be presented, whether or not its papers can be stored.
         if let Some(key) = keyring.attachment(KEY) {
             *self.key.write().unwrap_or_else(PoisonError::into_inner) = key;
         }
-        let encoded = postcard::to_stdvec(&papers)?;
         let taken = self.take(papers);
         attached?;
         taken?;

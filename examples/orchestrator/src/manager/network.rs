@@ -50,7 +50,7 @@ impl Network {
     ///
     /// - A worker has the key that it joined with.
     /// - So has a manager, or the newest authority has certified it: this manager may be behind, and not know a new key
-    ///   or a new manager yet. A leader is not behind, and must not send new keys to whoever stole the authority.
+    ///   or a new manager yet. A leader is not behind, and must not send new keys to a thief of the authority.
     /// - A manager that is being removed counts as one until it is out of the raft group, which needs its vote. It
     ///   knows the authority, which is replaced next.
     ///
