@@ -264,12 +264,13 @@ impl Root {
         Ok((place, mounted != self.options.in_place))
     }
 
-    /// Wipes a task's files and removes its directory. Continues after errors and returns the first.
+    /// Wipes a task's files and removes its directory. After an error in wiping, the directory stays for another attempt:
+    /// a container keeps its view of a tmpfs that is unmounted here.
     pub(super) fn remove(&self, place: TaskDir) -> Result<()> {
         let wiped = place.set.wipe();
         let TaskDir { name, set, .. } = place;
         drop(set);
-        wiped.and(self.take_away(&name))
+        wiped.and_then(|()| self.take_away(&name))
     }
 
     fn make(&self, name: &str, path: &Path, mode: u32) -> Result<OwnedFd> {

@@ -149,6 +149,26 @@ fn permissions_are_withdrawn_too() {
     });
 }
 
+/// A container would keep reading a tmpfs that nothing here leads to any more.
+#[test]
+fn a_delivery_that_cannot_be_wiped_stays_for_recovery() {
+    in_namespaces("withdrawal::a_delivery_that_cannot_be_wiped_stays_for_recovery", |_| {
+        let disk = on_disk();
+        let dir = disk.path().join("secrets");
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
+        let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
+        let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let open = fs::File::open(delivery.path().join("a")).unwrap();
+        let limit = format!("--pid={}", std::process::id());
+        assert!(Command::new("prlimit").args([&limit, "--nofile=64:"]).status().unwrap().success());
+        let all: Vec<_> = std::iter::from_fn(|| open.try_clone().ok()).collect();
+        delivery.release().unwrap_err();
+        drop(all);
+        assert_eq!(deliveries.recover([]).unwrap().removed, ["t1"]);
+        assert!(std::io::read_to_string(open).unwrap().bytes().all(|byte| byte == 0));
+    });
+}
+
 /// Its files went, and nobody recorded that: it still needs them again.
 #[test]
 fn a_running_task_is_lost_whatever_the_sink_says() {
