@@ -137,6 +137,15 @@ impl NodeCard {
         Outbox::new(&self.0, node, session)
     }
 
+    /// Returns `true` if `outbox` seals to this card.
+    ///
+    /// Check this against the node's current card before each assignment. A thief of its earlier key would otherwise
+    /// keep a session open, and read everything that is granted later.
+    #[must_use]
+    pub fn is_for(&self, outbox: &Outbox) -> bool {
+        self.0.recipient == outbox.recipient
+    }
+
     /// Checks that something can be sealed to it.
     #[cfg(feature = "cluster")]
     pub(crate) fn check(&self) -> Result<()> {

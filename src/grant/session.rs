@@ -7,6 +7,7 @@ use core::fmt;
 
 use super::Assignment;
 use crate::crypto::hpke::{Psk, Receiver, SUITE, Sender};
+use crate::crypto::xwing::Public;
 use crate::crypto::xwing::{SHARE_LEN, Share};
 use crate::crypto::{TAG_LEN, hkdf};
 use crate::error::{Error, Misuse, Result};
@@ -28,6 +29,8 @@ pub(super) const CONTEXT: &[&[u8]] = &[b"node"];
 /// carries HPKE's 1120-byte encapsulated key between the number and the ciphertext.
 pub struct Outbox {
     node: NodeId,
+    /// The public key on the card that it seals to.
+    pub(super) recipient: Public,
     session: [u8; 16],
     sender: Sender,
     /// The encapsulated key, which is sent with the first message.
@@ -41,10 +44,12 @@ impl Outbox {
         let psk = psk(&card.auth);
         let psk = Psk { key: &psk, id: PSK_ID };
         let (share, sender) = Sender::new(&card.recipient, psk, &info(node, &session))?;
-        Ok(Self { node: node.node_id().clone(), session, sender, share: Some(share), next: 0 })
+        let (node, recipient) = (node.node_id().clone(), card.recipient.clone());
+        Ok(Self { node, recipient, session, sender, share: Some(share), next: 0 })
     }
 
-    /// Returns the session that this outbox seals for. Create a new outbox when the node presents another session.
+    /// Returns the session that this outbox seals for. Create a new outbox when the node presents another session,
+    /// or when its card [was replaced](super::NodeCard::is_for).
     #[must_use]
     pub const fn session(&self) -> [u8; 16] {
         self.session

@@ -26,6 +26,7 @@ fn assignment(sequence: u64) -> Assignment {
 fn session() -> (Inbox, Outbox, Vec<Vec<u8>>) {
     let inbox = key(1).inbox(&me("prod", "w1")).unwrap();
     let mut outbox = key(1).card().outbox(&me("prod", "w1"), inbox.session()).unwrap();
+    assert!(key(1).card().is_for(&outbox) && !key(2).card().is_for(&outbox));
     let sealed = (0..3).map(|n| outbox.seal(&assignment(n)).unwrap()).collect();
     (inbox, outbox, sealed)
 }
