@@ -12,7 +12,7 @@ use crate::fs::{self, Fs, RealFs};
 /// An [anchor](crate::glossary#anchor): a record of a key file's latest epoch, kept where an attacker who rolls back
 /// the node's disk cannot change it, such as another device or a TPM counter.
 ///
-/// The epoch of a key file grows by one at every write. The keyring calls these methods from [`Keyring::set_anchor`]
+/// The [epoch](Keyring::epoch) of a key file counts its writes. The keyring calls these methods from [`Keyring::set_anchor`]
 /// onward, and they may block.
 pub trait Anchor: Send + Sync {
     /// Returns the highest epoch that it was given, or 0.

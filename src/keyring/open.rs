@@ -41,14 +41,18 @@ pub enum Opened {
 impl Opened {
     /// Rejects a key file that is older than the [`Keyring::epoch`] that the caller kept elsewhere.
     ///
-    /// Until the file is unlocked, its epoch is only a claim. A file whose epoch was altered does not unlock.
+    /// Until the file is unlocked, its epoch is only a claim. A file whose epoch was altered does not unlock, nor does
+    /// one that reaches the anchor only by renewed slots.
     ///
     /// # Errors
     ///
     /// Fails with [`Error::RolledBack`] if the file is older.
-    pub fn not_before(self, anchor: u64) -> Result<Self> {
-        let found = match &self {
-            Self::Locked(locked) => locked.0.file.header.epoch,
+    pub fn not_before(mut self, anchor: u64) -> Result<Self> {
+        let found = match &mut self {
+            Self::Locked(locked) => {
+                locked.0.not_before = locked.0.not_before.max(anchor);
+                locked.0.file.header.epoch
+            }
             Self::Unlocked(keyring) => keyring.epoch(),
         };
         if found < anchor {
@@ -74,6 +78,8 @@ struct LockedFile {
     audit: Option<Arc<dyn Sink>>,
     /// The maximum costs of one passphrase attempt.
     ceiling: Costs,
+    /// The lowest epoch that it may have.
+    not_before: u64,
 }
 
 /// A failed unlock: the error, and the locked file for another attempt.
@@ -124,6 +130,7 @@ impl Keyring {
             bytes: bytes.len(),
             audit: None,
             ceiling: Costs::CEILING,
+            not_before: 0,
         }
         .opened()
     }
@@ -175,6 +182,7 @@ impl Keyring {
             bytes: bytes.len(),
             audit: None,
             ceiling: Costs::CEILING,
+            not_before: 0,
         }
         .opened()
     }
@@ -286,6 +294,11 @@ impl LockedFile {
     ) -> Result<Keyring, (Error, Box<Self>)> {
         match self.file.set(file_key).and_then(|set| {
             secret::check()?;
+            let (found, expected) =
+                (self.file.header.epoch.saturating_sub(set.renewals), self.not_before);
+            if found < expected {
+                return Err(Error::RolledBack { what: "key file", found, expected });
+            }
             let (set, epoch) = self.enroll_again(set, with)?;
             Ok((live(&set, epoch)?, set))
         }) {

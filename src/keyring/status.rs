@@ -15,7 +15,7 @@ use crate::key::{DekId, Protection, Reasons};
 pub struct Status {
     /// The protection level of the keys.
     pub protection: Protection,
-    /// The epoch, which increases by one with every write of the key file.
+    /// The key file's [epoch](super::Keyring::epoch).
     pub epoch: u64,
     /// The version of the lock record that the file is locked with.
     pub kek_version: u64,

@@ -218,6 +218,11 @@ fn renewing_slots_does_not_bring_an_older_file_up_to_the_anchor() {
     for way in [Way::key(phrase("number one")), tpm(), tpm()] {
         assert!(matches!(start(&older, way), Err(Error::RolledBack { .. })));
     }
+    let opened = Keyring::open(place(&older), &me(), LockPolicy::Locked).unwrap();
+    let Ok(Opened::Locked(file)) = opened.not_before(anchor.epoch().unwrap()) else {
+        panic!("refused")
+    };
+    assert!(matches!(file.unlock(&key(1)).unwrap_err().error, Error::RolledBack { .. }));
     for way in [tpm(), Way::key(phrase("number one")), tpm()] {
         start(&disk, way).unwrap();
     }

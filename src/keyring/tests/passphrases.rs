@@ -222,9 +222,9 @@ fn an_exposed_passphrase_is_enrolled_again_when_it_next_opens() {
     let keyring = unlock_with(&disk, "number two").unwrap();
     assert_eq!(exposed(&keyring), [true, true, false]);
     assert!(auths(&keyring)[0] == known[0] && auths(&keyring)[1] != known[1]);
-    let epoch = keyring.status().epoch;
+    let renewed = auths(&keyring);
     drop(keyring);
-    assert_eq!(unlock_with(&disk, "number two").unwrap().status().epoch, epoch, "once");
+    assert_eq!(auths(&unlock_with(&disk, "number two").unwrap()), renewed, "once");
     let keyring = unlock_with(&disk, "number one").unwrap();
     assert_eq!(exposed(&keyring), [true, false, false]);
     keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();

@@ -69,7 +69,8 @@ fn a_provider_is_enrolled_again_only_while_its_own_slot_is_exposed() {
     drop(keyring);
     let renewed = unlock_by(&disk, "tpm").status();
     assert_eq!(renewed.slots.iter().map(|slot| slot.exposed).collect::<Vec<_>>(), [true, false]);
-    assert_eq!(unlock_by(&disk, "tpm").epoch(), renewed.epoch);
+    let written = unlock_by(&disk, "tpm").shared().read_file().unwrap().header.epoch;
+    assert_eq!(written, renewed.epoch + 1);
 }
 
 #[test]
