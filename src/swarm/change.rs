@@ -294,7 +294,7 @@ impl Manager {
         }
         let reading = self.read()?;
         let (text, until) = self.sign(&reading, now)?;
-        let root = self.root(&reading, false)?;
+        let root = self.root(&reading, true)?;
         Ok(Renewal { manager: self, text, until, root })
     }
 
@@ -437,7 +437,7 @@ pub(crate) struct Renewal {
     manager: Manager,
     text: SecretBytes,
     until: Time,
-    /// The CA's certificate, if its file is missing.
+    /// The CA's certificate, if its file does not have it.
     root: Option<String>,
 }
 

@@ -236,7 +236,8 @@ impl Directory {
     /// report is its expiry time.
     ///
     /// A manager with an expired certificate does not start, and Docker then has no way to renew it. The old
-    /// certificate need not exist: the new one has the same fields as those that Swarm issues.
+    /// certificate need not exist: the new one has the same fields as those that Swarm issues. If
+    /// `swarm-root-ca.crt` is not the certificate of the store's CA, it is replaced too.
     ///
     /// # Errors
     ///

@@ -160,6 +160,14 @@ fn a_new_certificate_comes_with_the_ca_that_signed_it() {
     fixture.disk.remove(&file("certificates/swarm-node.crt")).unwrap();
     fixture.check(ManagerChange::ForceNewCluster { address: None }, fixture.key.as_ref());
     assert_eq!(fixture.disk.read_file(&root), own);
+    fixture.disk.write_file(&root, b"torn").unwrap();
+    open(&fixture.disk, fixture.key.as_ref())
+        .unwrap()
+        .renewal(Time::now())
+        .unwrap()
+        .write()
+        .unwrap();
+    assert_eq!(fixture.disk.read_file(&root), own);
 }
 
 #[test]
