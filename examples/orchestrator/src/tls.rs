@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -72,6 +73,8 @@ pub(crate) struct Caller {
 pub(crate) struct Tls {
     key: RwLock<Arc<GuardedBytes>>,
     current: RwLock<Option<Arc<Current>>>,
+    /// The papers are in use but not in the key file: a full disk must not keep revocations from a node.
+    unstored: AtomicBool,
 }
 
 struct Current {
@@ -102,7 +105,8 @@ impl Tls {
 
     pub(crate) fn load(keyring: &Keyring) -> Result<Self> {
         let key = keyring.attachment(KEY).ok_or("the key file lacks the node's TLS key")?;
-        let tls = Self { key: RwLock::new(key), current: RwLock::default() };
+        let tls =
+            Self { key: RwLock::new(key), current: RwLock::default(), unstored: false.into() };
         let papers = keyring.attachment(PAPERS);
         let papers = papers.map(|papers| wire::decode(papers.expose())).transpose()?;
         // A crash can leave a new key with the papers of the previous one: a manager then makes new ones.
@@ -115,7 +119,8 @@ impl Tls {
     /// Returns credentials that are not stored in a key file.
     pub(crate) fn with(key: &SecretBytes, papers: Papers) -> Result<Self> {
         let key = Arc::new(GuardedBytes::from(key.expose()));
-        let tls = Self { key: RwLock::new(key), current: RwLock::default() };
+        let tls =
+            Self { key: RwLock::new(key), current: RwLock::default(), unstored: false.into() };
         tls.take(papers)?;
         Ok(tls)
     }
@@ -137,12 +142,7 @@ impl Tls {
     ) -> Result<()> {
         papers.check_fresh()?;
         let encoded = postcard::to_stdvec(&papers)?;
-        let Some(key) = key else {
-            // In this order, so that a failed write is tried again.
-            keyring.attach_public(PAPERS, &encoded)?;
-            return self.take(papers);
-        };
-        let attached = keyring.attach(KEY, key.expose());
+        let attached = key.map_or(Ok(()), |key| keyring.attach(KEY, key.expose()));
         // Even after an error, the key file can have the new key. Others are told about the key that it has, so that
         // key must be presented, whether or not its papers can be stored.
         if let Some(key) = keyring.attachment(KEY) {
@@ -151,7 +151,9 @@ impl Tls {
         let taken = self.take(papers);
         attached?;
         taken?;
-        Ok(keyring.attach_public(PAPERS, &encoded)?)
+        let stored = keyring.attach_public(PAPERS, &encoded);
+        self.unstored.store(stored.is_err(), Ordering::Relaxed);
+        Ok(stored?)
     }
 
     fn key(&self) -> Arc<GuardedBytes> {
@@ -193,7 +195,8 @@ impl Tls {
 
     /// Reports whether this node needs new papers.
     pub(crate) fn is_stale(&self) -> bool {
-        self.current().map_or(true, |current| current.papers.check_fresh().is_err())
+        self.unstored.load(Ordering::Relaxed)
+            || self.current().map_or(true, |current| current.papers.check_fresh().is_err())
     }
 
     /// Returns the certificate of the newest authority that has certified this node.
