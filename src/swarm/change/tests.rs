@@ -17,10 +17,11 @@ use std::sync::Arc;
 use super::*;
 use crate::fs::SimFs;
 use crate::key::Protection;
-use crate::secret::SecretKey;
+use crate::secret::{SecretBytes, SecretKey};
 use crate::swarm::objects::{Secret, SwarmObjectKind};
 use crate::swarm::tests::capture::Capture;
-use crate::swarm::{FindingKind, KeyFile, ManagerState};
+use crate::swarm::{KeyFile, ManagerState};
+use crate::time::Time;
 use crate::wal::proto::Fields;
 
 const DIR: &str = "/swarm";

@@ -2,7 +2,6 @@
 //! cluster: etcd commits them all at startup, even those after the membership change.
 
 use super::*;
-use crate::secret::SecretBytes;
 use crate::swarm::finding::Findings;
 use crate::swarm::log::{Entry, EntryKind, HardState, RaftMember};
 use crate::swarm::record::{self, Cipher, Sealer};
