@@ -324,3 +324,18 @@ fn a_slots_card_must_be_its_keys() {
     let error = unlock(&disk, &key(1)).unwrap_err();
     assert!(matches!(error, Error::Corrupted { .. }), "{error}");
 }
+
+#[test]
+fn renewals_are_counted_in_one_field_that_is_not_zero() {
+    let (disk, keyring) = locked();
+    let with = |counts: &[u64]| {
+        let fields: Vec<u8> = counts.iter().flat_map(|n| field(7, &n.to_le_bytes())).collect();
+        written(&keyring, |_| {}, |set| set.extend_from_slice(&fields))
+    };
+    let files = [(with(&[1]), true), (with(&[0]), false), (with(&[1, 1]), false)];
+    drop(keyring);
+    for (file, is_valid) in files {
+        put(&disk, &file);
+        assert_eq!(unlock(&disk, &key(1)).is_ok(), is_valid);
+    }
+}
