@@ -258,7 +258,8 @@ impl<'a> SegmentReader<'a> {
         };
         self.data = frame.data.clone().unwrap_or(0..0);
         let computed = self.chain.map(|chain| crc32c::crc32c_append(chain, self.data()));
-        if computed != Some(frame.crc) {
+        // Without data the CRC proves nothing: the next length word can pass for an empty field.
+        if self.data.is_empty() || computed != Some(frame.crc) {
             return Ok(None);
         }
         (self.offset, self.chain) = (frame.end, computed);

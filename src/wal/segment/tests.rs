@@ -285,17 +285,27 @@ fn a_forged_segment_takes_linear_time() {
     assert!(file.1.load(Ordering::Relaxed) < 20 * wide(len));
 }
 
+#[test]
+fn a_length_word_is_not_taken_for_the_empty_data_of_the_record_before() {
+    // The first record's length is 0x9a, which reads as the tag of the data.
+    let records = [143, 9, 9, 9].map(|len| vec![1; len]);
+    let (mut bytes, offsets) = segment(&records);
+    bytes[2] ^= 148;
+    assert_eq!(read(&bytes, true).sound, whole(&records, &offsets)[1..]);
+}
+
 /// Short records that are intact, each behind a length word that claims the rest of the file.
 #[test]
 fn forged_length_words_take_linear_time() {
     let len = 1 << 20;
-    let mut bytes = Vec::new();
+    let (mut bytes, mut chain) = (Vec::new(), 0);
     while bytes.len() < len {
+        chain = crc32c::crc32c_append(chain, &[1; 3]);
         bytes.extend(wide(len - bytes.len() - 8).to_le_bytes());
-        bytes.extend([8, 4, 0x10, 0, 0x1a, 0, 0, 0]);
+        bytes.extend([&head(chain, 3)[8..], &[1; 3]].concat());
     }
     let file = Bytes::new(&bytes);
-    read_file(&file, false);
+    assert!(read_file(&file, false).sound.len() > 1);
     assert!(file.1.load(Ordering::Relaxed) < 20 * wide(len));
 }
 
