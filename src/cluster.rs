@@ -179,8 +179,8 @@ impl Cluster {
     /// Returns the request that starts the next incarnation.
     ///
     /// Propose it in a cluster that lost entries or was forced to continue without a quorum. Nodes then accept its
-    /// assignments even if they have seen later ones. The outcome lists every node as one to notify. Remove the managers
-    /// that are gone, or their last reports hold up every change of the keys.
+    /// assignments even if they have seen later ones. The outcome lists every node as one to notify. Remove the
+    /// managers that are gone, or their last reports hold up every change of the keys.
     ///
     /// A node that has seen a later incarnation than this state stays [`Behind`](NotDispatched::Behind), as after the
     /// restore of a backup from before another restore. Propose this until the number exceeds the node's.

@@ -175,8 +175,8 @@ impl Cluster {
 }
 
 impl Dispatch {
-    /// Returns `true` if nothing changed. Payloads that the node still lacks do not count. A complete assignment is never
-    /// empty: without tasks, it withdraws everything.
+    /// Returns `true` if nothing changed. Payloads that the node still lacks do not count. A complete assignment is
+    /// never empty: without tasks, it withdraws everything.
     ///
     /// A manager that serves long polls then waits for [`Outcome::to_notify`]. If the node reports missing payloads, answer
     /// after a few seconds anyway: each answer includes those that can be opened by then. This avoids both a busy loop

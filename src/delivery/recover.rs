@@ -30,8 +30,8 @@ impl Deliveries {
     /// Call this before delivering anything. A later call also finds this process's own deliveries.
     ///
     /// A task that lost its last secret meanwhile is not in the next assignment, nor in
-    /// [`Changed::gone`](super::Changed::gone). After that assignment, [empty](Delivery::withdraw_all) each kept delivery
-    /// whose task [`Assigned::task`](super::Assigned::task) does not know.
+    /// [`Changed::gone`](super::Changed::gone). After that assignment, [empty](Delivery::withdraw_all) each kept
+    /// delivery whose task [`Assigned::task`](super::Assigned::task) does not know.
     ///
     /// Deliveries that were made with the other [`in_place`](super::DeliveryOptions::in_place) setting are wiped, and
     /// count as lost.

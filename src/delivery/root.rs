@@ -264,8 +264,8 @@ impl Root {
         Ok((place, mounted != self.options.in_place))
     }
 
-    /// Wipes a task's files and removes its directory. After an error in wiping, the directory stays for another attempt:
-    /// a container keeps its view of a tmpfs that is unmounted here.
+    /// Wipes a task's files and removes its directory. After an error in wiping, the directory stays for another
+    /// attempt: a container keeps its view of a tmpfs that is unmounted here.
     pub(super) fn remove(&self, place: TaskDir) -> Result<()> {
         let wiped = place.set.wipe();
         let TaskDir { name, set, .. } = place;

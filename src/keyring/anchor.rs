@@ -12,8 +12,8 @@ use crate::fs::{self, Fs, RealFs};
 /// An [anchor](crate::glossary#anchor): a record of a key file's latest epoch, kept where an attacker who rolls back
 /// the node's disk cannot change it, such as another device or a TPM counter.
 ///
-/// The [epoch](Keyring::epoch) of a key file counts its writes. The keyring calls these methods from [`Keyring::set_anchor`]
-/// onward, and they may block.
+/// The [epoch](Keyring::epoch) of a key file counts its writes. The keyring calls these methods from
+/// [`Keyring::set_anchor`] onward, and they may block.
 pub trait Anchor: Send + Sync {
     /// Returns the highest epoch that it was given, or 0.
     ///
@@ -68,15 +68,15 @@ impl Keyring {
     /// change of the keys, before the call that makes it returns. A crash in between leaves the file ahead, which the
     /// next opening accepts. A previously set anchor is no longer raised.
     ///
-    /// Call this right after unlocking: every write before it brings an older file closer to the anchor, except those by
-    /// which unlocking renews a slot.
+    /// Call this right after unlocking: every write before it brings an older file closer to the anchor, except those
+    /// by which unlocking renews a slot.
     ///
     /// Each write of the key file also records the position of each store, so keys, log and high-water mark that are
     /// rolled back together to before that write are rejected too. Both this call and [`Keyring::checkpoint`] write the
     /// file.
     ///
-    /// The write that reserves the next million uses of the DEK raises the anchor too, and the seal that needs it waits.
-    /// If the anchor fails then, sealing continues, and the next write tries again.
+    /// The write that reserves the next million uses of the DEK raises the anchor too, and the seal that needs it
+    /// waits. If the anchor fails then, sealing continues, and the next write tries again.
     ///
     /// `time` is the timeout for each call to the anchor.
     ///

@@ -22,8 +22,8 @@ pub(super) fn first_free(fs: &dyn Fs, dir: &Path) -> Result<u64> {
     Ok(wal::list(fs, dir)?.1.iter().filter_map(number).max().unwrap_or(0))
 }
 
-/// Creates a file of the store. Root gives it to the owner of the high-water mark, or else of the directory, who must be
-/// able to open it later.
+/// Creates a file of the store. Root gives it to the owner of the high-water mark, or else of the directory, who must
+/// be able to open it later.
 pub(super) fn create(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
     let file = fs.at(path).create_new()?;
     // Any other user may not give a file away, and keeps it.

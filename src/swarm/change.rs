@@ -270,8 +270,8 @@ impl Manager {
         Ok(report)
     }
 
-    /// Reports problems outside the log and snapshots that the change does not resolve. `mends` is `true` if it installs
-    /// a certificate.
+    /// Reports problems outside the log and snapshots that the change does not resolve. `mends` is `true` if it
+    /// installs a certificate.
     fn remarks(
         &self,
         change: ManagerChange<'_>,

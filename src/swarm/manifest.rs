@@ -130,8 +130,8 @@ pub struct Verification {
     pub unchanged: u64,
     /// The number of those records in segments that Swarm removed because a snapshot covers them.
     pub compacted: u64,
-    /// The number of records appended since. Unless dockerd has run, anything but 0 is an attack: appending needs no key,
-    /// and can undo the manifest's records, for example by naming an old snapshot as a new one.
+    /// The number of records appended since. Unless dockerd has run, anything but 0 is an attack: appending needs no
+    /// key, and can undo the manifest's records, for example by naming an old snapshot as a new one.
     pub added: u64,
     /// Index of the last entry in the manifest.
     pub manifest_last_index: Option<u64>,

@@ -212,7 +212,8 @@ pub(crate) enum Swarm {
         /// The file that `manifest` wrote.
         #[arg(long, value_name = "FILE")]
         manifest: PathBuf,
-        /// Also fails if records were added. Pass this unless dockerd has run since: added records can undo earlier ones.
+        /// Also fails if records were added. Pass this unless dockerd has run since: added records can undo earlier
+        /// ones.
         #[arg(long)]
         exact: bool,
         /// Prints JSON.
