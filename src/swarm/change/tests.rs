@@ -47,6 +47,23 @@ pub(super) fn load(name: &str) -> Fixture {
     Fixture { disk, key, secrets }
 }
 
+/// Rewrites a key file under `key`. `edit` may change the TLS key, and returns the `kek-version`.
+fn edit_key_file(fixture: &Fixture, key: Option<&UnlockKey>, edit: impl FnOnce(&mut [u8]) -> u64) {
+    let path = Path::new(DIR).join("certificates/swarm-node.key");
+    let old = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
+    let mut keys = old.unlock(fixture.key.as_ref()).unwrap();
+    let kek_version = edit(keys.tls_key.expose_mut());
+    let contents = crate::swarm::key_file::Contents {
+        tls_key: &keys.tls_key,
+        kek_version,
+        current: keys.current.as_ref(),
+        pending: None,
+        needs_rotation: false,
+        cipher: crate::swarm::record::Cipher::SecretBox,
+    };
+    fixture.disk.write_file(&path, contents.encode(key).unwrap().expose()).unwrap();
+}
+
 fn copy(from: &Path, to: &Path, disk: &SimFs) {
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let (path, to) = (entry.path(), to.join(entry.file_name()));

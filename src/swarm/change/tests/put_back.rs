@@ -117,23 +117,6 @@ fn every_change_restores_a_missing_ca_certificate() {
     }
 }
 
-/// Rewrites the key file of a manager.
-fn edit_key_file(fixture: &Fixture, key: Option<&UnlockKey>, edit: impl FnOnce(&mut [u8]) -> u64) {
-    let path = file("certificates/swarm-node.key");
-    let old = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
-    let mut keys = old.unlock(fixture.key.as_ref()).unwrap();
-    let kek_version = edit(keys.tls_key.expose_mut());
-    let contents = crate::swarm::key_file::Contents {
-        tls_key: &keys.tls_key,
-        kek_version,
-        current: keys.current.as_ref(),
-        pending: None,
-        needs_rotation: false,
-        cipher: crate::swarm::record::Cipher::SecretBox,
-    };
-    fixture.disk.write_file(&path, contents.encode(key).unwrap().expose()).unwrap();
-}
-
 #[test]
 fn a_lagging_manager_begins_its_cluster_with_the_newer_unlock_key() {
     let (fixture, newer) = (load("three-managers-m1"), key(9));

@@ -44,19 +44,8 @@ fn a_change_that_does_not_fit_is_refused() {
 /// Returns a member's directory whose key file still has the key before the cluster's, and the cluster's key.
 fn lagging(kek_version: u64) -> (Fixture, UnlockKey) {
     let fixture = load("three-managers-m1");
-    let path = Path::new(DIR).join("certificates/swarm-node.key");
-    let file = KeyFile::parse(&fixture.disk.read_file(&path).unwrap()).unwrap();
-    let keys = file.unlock(fixture.key.as_ref()).unwrap();
     let old = key(3);
-    let contents = crate::swarm::key_file::Contents {
-        tls_key: &keys.tls_key,
-        kek_version,
-        current: keys.current.as_ref(),
-        pending: None,
-        needs_rotation: false,
-        cipher: crate::swarm::record::Cipher::SecretBox,
-    };
-    contents.replace(&fixture.disk, &path, Some(&old)).unwrap();
+    edit_key_file(&fixture, Some(&old), |_| kek_version);
     let cluster = UnlockKey::from_key(fixture.key.as_ref().unwrap().secret().duplicate());
     (Fixture { key: Some(old), ..fixture }, cluster)
 }
