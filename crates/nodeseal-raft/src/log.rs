@@ -51,7 +51,7 @@ pub struct Log<N> {
     pub(crate) voted: Arc<AtomicBool>,
     /// The number of truncations that were begun.
     truncations: Arc<AtomicU64>,
-    /// That number when this reader was created, if it is one.
+    /// The number of truncations when this reader was created, if it is one.
     reads_since: Option<u64>,
 }
 
