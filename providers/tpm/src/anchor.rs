@@ -161,7 +161,8 @@ impl TpmAnchor {
             Some(Kind::Handle) => WayError::Gone(NO_COUNTER.to_owned()).into(),
             _ => Fault::from(error),
         })?;
-        if name(&mut tpm.context, handle)? != self.counter {
+        // The session authenticates the Name in this answer. tpm2-tss does not compare it with the public area.
+        if tpm.context.nv_read_public(handle.into())?.1.value() != self.counter {
             return Err(WayError::Wrong.into());
         }
         let session = tpm.session(SessionType::Hmac, SessionAttributesBuilder::new())?;

@@ -17,7 +17,7 @@ use tss_esapi::interface_types::algorithm::HashingAlgorithm;
 use tss_esapi::interface_types::resource_handles::{NvAuth, Provision};
 use tss_esapi::structures::NvPublic;
 
-use crate::bus::{Bus, NV_INCREMENT, NV_READ};
+use crate::bus::{Bus, NV_INCREMENT, NV_READ, NV_READ_PUBLIC};
 use crate::device::Device;
 
 const INDEX: u32 = 0x0180_0123;
@@ -214,6 +214,25 @@ fn an_epoch_that_was_forged_on_the_bus_is_refused() {
     });
     let forged = TpmAnchor::from_bytes(&bus.tcti(), &anchor.to_bytes()).unwrap();
     assert!(forged.epoch().is_err());
+}
+
+#[test]
+fn an_ordinary_index_that_the_bus_describes_as_the_counter_is_refused() {
+    let Some(device) = Device::start() else { return };
+    let anchor = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap();
+    anchor.raise(15).unwrap();
+    remove(&device);
+    define(&device, NvIndexType::Ordinary);
+    let bus = Bus::new(&device, |code, command, tpm| {
+        let mut answer = tpm(command);
+        if code == NV_READ_PUBLIC {
+            // After the header, a length, the index and the hash: the last byte of the attributes.
+            answer[21] |= 0x10;
+        }
+        answer
+    });
+    let epoch = TpmAnchor::from_bytes(&bus.tcti(), &anchor.to_bytes()).unwrap().epoch();
+    assert!(epoch.is_err(), "{epoch:?}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use crate::device::{Device, free_ports, tcti};
 /// Codes of commands, as they are on the bus.
 pub(crate) const NV_INCREMENT: [u8; 4] = [0, 0, 1, 0x34];
 pub(crate) const NV_READ: [u8; 4] = [0, 0, 1, 0x4e];
+pub(crate) const NV_READ_PUBLIC: [u8; 4] = [0, 0, 1, 0x69];
 pub(crate) const START_SESSION: [u8; 4] = [0, 0, 1, 0x76];
 pub(crate) const UNSEAL: [u8; 4] = [0, 0, 1, 0x5e];
 
