@@ -34,7 +34,7 @@ const BRIEFLY: Duration = Duration::from_secs(3);
 /// ```
 /// use nodeseal_kms::KmsProvider;
 ///
-/// let provider = KmsProvider::new("/run/kms/plugin.sock");
+/// let provider = KmsProvider::new("/run/kms/plugin.sock", &["projects/p/locations/l/keyRings/r/cryptoKeys/nodes/"]);
 /// ```
 ///
 /// # Panics
@@ -49,13 +49,29 @@ const BRIEFLY: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct KmsProvider {
     plugin: Plugin,
+    keys: Vec<String>,
 }
 
 impl KmsProvider {
     /// Returns a provider for the plugin that listens on this Unix socket. It connects at each call.
+    ///
+    /// Only key ids that start with one of `keys` are used. Give the name of the service's key, up to and including the
+    /// separator before its version. If the plugin reports another id, enrolling fails with an error that shows it.
+    ///
+    /// # Security
+    ///
+    /// A blob names its key, and some plugins decrypt with any key that is named. With a prefix that matches other
+    /// keys, their owners can forge a key file.
     #[must_use]
-    pub fn new(socket: impl Into<PathBuf>) -> Self {
-        Self { plugin: Plugin(socket.into()) }
+    pub fn new(socket: impl Into<PathBuf>, keys: &[&str]) -> Self {
+        Self {
+            plugin: Plugin(socket.into()),
+            keys: keys.iter().map(|key| (*key).to_owned()).collect(),
+        }
+    }
+
+    fn accepts(&self, key_id: &str) -> bool {
+        self.keys.iter().any(|key| key_id.starts_with(key))
     }
 
     fn status(&self, within: Duration) -> Result<StatusResponse, WayError> {
@@ -72,13 +88,17 @@ impl Provider for KmsProvider {
         let plaintext = [secret.expose().as_slice(), &Sha256::digest(context)].concat();
         let request = EncryptRequest { plaintext, uid: uid()? };
         let sealed: EncryptResponse = self.plugin.call(METHOD, request, LONGEST)?;
-        sealed.fault().map_or_else(|| Ok(sealed.encode_to_vec()), |fault| Err(unusable(&fault)))
+        match sealed.fault() {
+            Some(fault) => Err(unusable(&fault)),
+            None if self.accepts(&sealed.key_id) => Ok(sealed.encode_to_vec()),
+            None => Err(unusable(&format!("its key {:?} is not an accepted one", sealed.key_id))),
+        }
     }
 
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
         const METHOD: &str = "/v2.KeyManagementService/Decrypt";
         let EncryptResponse { ciphertext, key_id, annotations } =
-            parse(blob).ok_or(WayError::Wrong)?;
+            parse(blob).filter(|sealed| self.accepts(&sealed.key_id)).ok_or(WayError::Wrong)?;
         let request = DecryptRequest { ciphertext, uid: uid()?, key_id, annotations };
         let opened: DecryptResponse = self.plugin.call(METHOD, request, LONGEST)?;
         match opened.plaintext.split_first_chunk::<32>() {

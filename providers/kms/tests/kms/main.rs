@@ -74,6 +74,15 @@ fn another_plugin_does_not_open_the_slot() {
 }
 
 #[test]
+fn a_key_file_cannot_choose_another_key_that_the_plugin_would_use() {
+    let Some(plugin) = Plugin::start() else { return };
+    let (forged, own) = (Node::enroll(&plugin.provider()).unwrap(), plugin.provider_for(&["own/"]));
+    let tried = forged.open(&own, PATIENCE);
+    assert!(matches!(tried.opened, Some(Err(WayError::Wrong))), "{tried:?}");
+    assert!(own.wrap(CONTEXT, &secret()).unwrap_err().to_string().contains("test/"));
+}
+
+#[test]
 fn a_blob_opens_only_whole_and_in_its_context() {
     let Some(plugin) = Plugin::start() else { return };
     let provider = plugin.provider();

@@ -29,7 +29,7 @@ messages, services = grpc.protos_and_services("kms.proto")
 def keys():
     """Returns the keys by their ids."""
     lines = (DIRECTORY / "keys").read_text().split()
-    return {sha256(line.encode()).hexdigest(): bytes.fromhex(line) for line in lines}
+    return {"test/" + sha256(line.encode()).hexdigest(): bytes.fromhex(line) for line in lines}
 
 
 def spoil(method, answer, context):

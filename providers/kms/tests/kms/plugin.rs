@@ -35,7 +35,11 @@ impl Plugin {
 
     /// Returns a new handle.
     pub(crate) fn provider(&self) -> Arc<dyn Provider> {
-        Arc::new(KmsProvider::new(self.dir.path().join("socket")))
+        self.provider_for(&["test/"])
+    }
+
+    pub(crate) fn provider_for(&self, keys: &[&str]) -> Arc<dyn Provider> {
+        Arc::new(KmsProvider::new(self.dir.path().join("socket"), keys))
     }
 
     pub(crate) fn stop(&mut self) {
