@@ -59,7 +59,7 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// Fails with `NotFound`, `IsADirectory`, or any other I/O error.
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>>;
 
-    /// Opens a file for reading and writing.
+    /// Opens a file for reading and writing. Refuses a symbolic link.
     ///
     /// # Errors
     ///
@@ -171,8 +171,8 @@ pub trait Fs: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     ///
-    /// Fails with `InvalidInput` if the path is not a regular file (a symbolic link is not
-    /// followed), or any other I/O error.
+    /// Fails with `IsADirectory`, with `InvalidInput` for anything else that is not a regular file
+    /// (a symbolic link is not followed), or any other I/O error.
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>>;
 
     /// Takes a shared lock on an existing lock file, which it opens read-only. The lock conflicts
@@ -371,7 +371,7 @@ pub trait File: fmt::Debug + Send + Sync {
 
     /// Copies the owner of `other` to this file, and also the mode if `other` is a file. This lets
     /// root replace a file that another user's process reads. A process that may not give the file
-    /// to the owner of a directory keeps it.
+    /// to the owner of a directory keeps it. If it cannot set the group, the group gets no rights.
     ///
     /// # Errors
     ///
@@ -391,6 +391,10 @@ pub trait File: fmt::Debug + Send + Sync {
 
 /// A guard that holds a lock until it is dropped.
 pub trait Lock: fmt::Debug + Send + Sync {}
+
+fn not_plain() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, "not a plain file (a symbolic link?)")
+}
 
 /// Returns `true` if a write failed because it did not fit, and so may fit once there is space.
 pub(crate) fn is_full(error: &io::Error) -> bool {

@@ -15,6 +15,12 @@ use nodeseal::{
     Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Result, Store, UnlockKey,
 };
 
+#[cfg(target_os = "linux")]
+const NOBODY: u32 = 65534;
+/// Names the directory for a child that runs as that user.
+#[cfg(target_os = "linux")]
+const SHARED: &str = "NODESEAL_TEST_SHARED";
+
 fn me() -> Identity {
     Identity::new("prod", "m1").unwrap()
 }
@@ -156,8 +162,6 @@ fn use_a_store(dir: &Path) {
 #[test]
 #[cfg(target_os = "linux")]
 fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
-    const NOBODY: u32 = 65534;
-    const SHARED: &str = "NODESEAL_TEST_SHARED";
     if let Some(dir) = std::env::var_os(SHARED) {
         return use_a_store(Path::new(&dir));
     }
@@ -185,4 +189,26 @@ fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
     };
     Store::open(roots.path(), &keyring, Options::new("log")).unwrap();
     assert_are_nobodys(roots.path());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_group_that_cannot_be_kept_leaves_its_rights_to_no_other() {
+    if let Some(dir) = std::env::var_os(SHARED) {
+        return drop(Keyring::open(Path::new(&dir), &me(), LockPolicy::Any).unwrap());
+    }
+    let dir = tempfile::tempdir().unwrap();
+    if chown(&dir, Some(NOBODY), Some(NOBODY)).is_err() {
+        return println!("SKIPPED: it needs root");
+    }
+    drop(Keyring::create(dir.path(), &me(), Protector::none(), &[]).unwrap());
+    let file = dir.path().join("node.keys");
+    fs::remove_file(file.with_extension("keys.lock")).unwrap();
+    chown(&file, Some(NOBODY), Some(1234)).unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
+    let mut child = Command::new("/proc/self/exe");
+    child.arg("a_group_that_cannot_be_kept").env(SHARED, dir.path()).uid(NOBODY).gid(NOBODY);
+    let said = String::from_utf8(child.output().unwrap().stdout).unwrap();
+    assert!(said.contains(" 1 passed"), "{said}");
+    assert_eq!(fs::metadata(file).unwrap().mode() & 0o777, 0o600);
 }

@@ -8,7 +8,7 @@ use std::os::unix::fs::{
 };
 use std::path::Path;
 
-use super::{ChangeTime, Dir, File, FileId, Fs, Lock, parent_dir};
+use super::{ChangeTime, Dir, File, FileId, Fs, Lock, not_plain, parent_dir};
 
 #[cfg(not(unix))]
 compile_error!("nodeseal requires a Unix system: other platforms cannot sync directories");
@@ -55,11 +55,12 @@ impl Fs for RealFs {
     }
 
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        open(path, OpenOptions::new().read(true))
+        is_plain(&fs::metadata(path)?)?;
+        Ok(Box::new(RealFile(fs::File::open(path)?)))
     }
 
     fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        open(path, OpenOptions::new().read(true).write(true))
+        Ok(Box::new(RealFile(open_unfollowed(path, OpenOptions::new().read(true).write(true))?)))
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the seam")]
@@ -97,7 +98,7 @@ impl Fs for RealFs {
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         let file = match create_new(path) {
             Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {
-                open_lock(path, OpenOptions::new().read(true).write(true))?
+                open_unfollowed(path, OpenOptions::new().read(true).write(true))?
             }
             created => created?,
         };
@@ -109,7 +110,7 @@ impl Fs for RealFs {
     }
 
     fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        let file = open_lock(path, OpenOptions::new().read(true))?;
+        let file = open_unfollowed(path, OpenOptions::new().read(true))?;
         match file.try_lock_shared() {
             Ok(()) => Ok(Some(Box::new(RealLock::new(file, fs::File::unlock)))),
             Err(TryLockError::WouldBlock) => Ok(None),
@@ -181,17 +182,12 @@ fn create_new(path: &Path) -> io::Result<fs::File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
-fn open(path: &Path, options: &OpenOptions) -> io::Result<Box<dyn File>> {
-    let named = fs::metadata(path)?;
-    // A directory would open for reading and fail only later, and a pipe would block until it has a
-    // writer.
+/// A directory would open for reading and fail only later, and a pipe would block until it has a writer.
+fn is_plain(named: &fs::Metadata) -> io::Result<()> {
     if named.is_dir() {
         return Err(io::ErrorKind::IsADirectory.into());
     }
-    if !named.is_file() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a plain file"));
-    }
-    Ok(Box::new(RealFile(options.open(path)?)))
+    if named.is_file() { Ok(()) } else { Err(not_plain()) }
 }
 
 fn open_dir(dir: &Path) -> io::Result<fs::File> {
@@ -202,19 +198,13 @@ fn open_dir(dir: &Path) -> io::Result<fs::File> {
     Ok(dir)
 }
 
-/// Opens a lock file that exists. Creates nothing, not even where a symbolic link points.
-fn open_lock(path: &Path, options: &OpenOptions) -> io::Result<fs::File> {
-    let strange = || io::Error::new(io::ErrorKind::InvalidInput, "the lock is not a plain file");
-    let named = fs::symlink_metadata(path)?;
-    if !named.is_file() {
-        return Err(strange());
-    }
+/// Opens a file that exists, and is not a symbolic link: root may be working in another user's directory.
+fn open_unfollowed(path: &Path, options: &OpenOptions) -> io::Result<fs::File> {
+    is_plain(&fs::symlink_metadata(path)?)?;
     let file = options.open(path)?;
-    // The name may have become a link in between.
-    if id(&file.metadata()?) != id(&named) {
-        return Err(strange());
-    }
-    Ok(file)
+    // The name may have become a link in between. On overlayfs, opening can also change the id.
+    let named = fs::symlink_metadata(path)?;
+    if id(&file.metadata()?) == id(&named) { Ok(file) } else { Err(not_plain()) }
 }
 
 fn id(metadata: &fs::Metadata) -> FileId {
@@ -271,7 +261,8 @@ impl File for RealFile {
                 changed => changed?,
             }
         }
-        let mode = other.mode() & 0o777;
+        // Another group must not get the rights of that one.
+        let mode = other.mode() & if self.0.metadata()?.gid() == gid { 0o777 } else { 0o707 };
         if other.is_file() && mine.mode() & 0o777 != mode {
             self.0.set_permissions(Permissions::from_mode(mode))?;
         }
@@ -384,6 +375,19 @@ mod tests {
         RealFs.create_new(&at("target")).unwrap();
         assert_eq!(RealFs.try_lock(&at("link")).unwrap_err().kind(), refused);
         assert_eq!(RealFs.list(dir.path()).unwrap(), ["target"]);
+    }
+
+    #[test]
+    fn a_link_is_neither_written_through_nor_copied_nor_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        super::super::replace(&RealFs, &at("target"), b"theirs").unwrap();
+        symlink(at("target"), at("link")).unwrap();
+        assert_eq!(RealFs.open_write(&at("link")).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert!(super::super::copy(&RealFs, &at("link"), &at("copy")).is_err());
+        assert!(super::super::replace(&RealFs, &at("link"), b"ours").is_err());
+        assert_eq!(RealFs.list(dir.path()).unwrap(), ["target"]);
+        assert_eq!(fs::read(at("link")).unwrap(), b"theirs");
     }
 
     #[test]

@@ -354,9 +354,7 @@ impl Fs for SimFs {
                 }
                 found => found?,
             };
-            if disk.is_dir(inode) {
-                return Err(io::ErrorKind::InvalidInput.into());
-            }
+            disk.file(inode)?;
             Ok(disk.lock(inode, false).then_some(inode))
         })?;
         Ok(locked.map(|inode| Box::new(SimLock { fs: self.clone(), inode }) as Box<dyn Lock>))

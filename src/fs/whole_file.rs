@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use super::{File, Fs, is_exhausted, is_full, parent_dir, with_suffix};
+use super::{File, Fs, is_exhausted, is_full, not_plain, parent_dir, with_suffix};
 use crate::error::{Error, Result};
 use crate::length::wide;
 
@@ -60,7 +60,7 @@ pub(crate) fn replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<()> {
 /// The reason a file was not replaced.
 #[derive(Debug)]
 pub(crate) enum Unreplaced {
-    /// There was no space or no descriptor for the new one; the old one is as it was.
+    /// There was no space or no descriptor for the new one, or the name is a link. Nothing changed.
     Kept(Error),
     /// Either the old or the new file may be in place.
     Unknown(Error),
@@ -68,6 +68,10 @@ pub(crate) enum Unreplaced {
 
 /// Like [`replace`], but reports whether the old file is known to be unchanged.
 pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), Unreplaced> {
+    // The link's target would keep the old contents, and the new ones would be on another device.
+    if matches!(fs.is_symlink(path), Ok(true)) {
+        return Err(Unreplaced::Kept(Error::io("replace", path, not_plain())));
+    }
     let temp = temp_name(path);
     remove_stale(fs, path).map_err(Unreplaced::Unknown)?;
     let written = fs.create_new(&temp).map_err(|e| ("create", e)).and_then(|file| {
@@ -107,6 +111,11 @@ pub(crate) fn create_in_dir(fs: &dyn Fs, path: &Path) -> Result<Box<dyn File>> {
 /// zeros are not written, so that a segment's preallocated end takes no space.
 pub(crate) fn copy(fs: &dyn Fs, from: &Path, to: &Path) -> Result<()> {
     let source = fs.at(from).open_read()?;
+    // Through a link, the owner of the directory could make root copy any file.
+    let ids = source.id().and_then(|opened| Ok(opened.zip(fs.id_of(from)?)));
+    if ids.map_err(|e| Error::io("open", from, e))?.is_some_and(|(opened, named)| opened != named) {
+        return Err(Error::io("open", from, not_plain()));
+    }
     let len = source.at(from).len()?;
     let copy = create_in_dir(fs, to)?;
     if parent_dir(from) == parent_dir(to) {

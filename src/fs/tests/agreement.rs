@@ -118,7 +118,7 @@ fn names_are_taken_or_missing() {
         fails(fs.open_read(&sub), io::ErrorKind::IsADirectory);
         fails(fs.open_write(&sub), io::ErrorKind::IsADirectory);
         assert!(fs.remove(&sub).is_err());
-        fails(fs.try_lock(&sub), io::ErrorKind::InvalidInput);
+        fails(fs.try_lock(&sub), io::ErrorKind::IsADirectory);
         fails(fs.list(&a), io::ErrorKind::NotADirectory);
         fails(fs.sync_dir(&a), io::ErrorKind::NotADirectory);
         fails(fs.open_read(&a.join("b")), io::ErrorKind::NotADirectory);
