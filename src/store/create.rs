@@ -25,8 +25,8 @@ impl Store {
     /// - [`Error::Exists`] if the directory contains a log or a high-water mark.
     /// - [`Misuse::OutOfBounds`] for an invalid segment size.
     /// - [`Misuse::State`] with [`Options::read_only`].
-    /// - [`Error::Unrecorded`] if another store could not record that the key file was written.
-    ///   This store may still be complete and open.
+    /// - [`Error::Unrecorded`] or [`Error::Unanchored`] if another store or the anchor could not
+    ///   record that the key file was written. This store may still be complete: try to open it.
     /// - [`Misuse::KeyspaceOpen`], [`Misuse::TooManyKeyspaces`], [`Misuse::Name`], [`Error::Busy`],
     ///   [`Error::Io`], or any error of [`Keyring::rotate_dek`].
     pub fn create(

@@ -146,12 +146,11 @@ impl Store {
     }
 }
 
-/// Ignores a disk-full error.
+/// Ignores that a store had no space to record a change of the keys.
 fn unless_full(done: Result<()>) -> Result<()> {
     let full = |error: &Error| matches!(error, Error::Io { source, .. } if fs::is_full(source));
     match done {
         Err(Error::Unrecorded { source, .. }) if full(&source) => Ok(()),
-        Err(error) if full(&error) => Ok(()),
         done => done,
     }
 }

@@ -220,6 +220,8 @@ pub(super) fn replay(fs: &dyn Fs, dir: &Path, reading: &Reading<'_>) -> Result<F
         }
         if other {
             read.is_other();
+            // It may have been cut to any length.
+            found.make_room(1, reading);
         }
         if entry.copied {
             read.is_copied();
@@ -269,12 +271,17 @@ impl Found {
             None => number.saturating_sub(self.named.saturating_add(1)),
         };
         self.missed |= missing != 0;
-        if reading.accept {
-            let more = missing.saturating_mul(GONE).min(ALL_GONE - self.gone);
-            (self.room, self.gone) = (self.room + more, self.gone + more);
-        }
+        self.make_room(missing, reading);
         if table.is_some() && missing != 0 {
             self.corruptions.push(Corruption::in_file("a segment is missing", dir));
+        }
+    }
+
+    /// Allows for the lost entries of segments whose length is unknown.
+    fn make_room(&mut self, segments: u64, reading: &Reading<'_>) {
+        if reading.accept {
+            let more = segments.saturating_mul(GONE).min(ALL_GONE - self.gone);
+            (self.room, self.gone) = (self.room + more, self.gone + more);
         }
     }
 

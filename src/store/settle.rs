@@ -20,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
 use crate::length::wide;
 use crate::secret::SecretBytes;
-use crate::wal::Appender;
+use crate::wal::{Appender, SegmentItem, SegmentReader};
 
 /// The number of bytes written at a time.
 const BLOCK: u64 = 1 << 20;
@@ -35,17 +35,22 @@ pub(super) fn settle(fs: &dyn Fs, dir: &Path, found: &mut Found, keep: bool) -> 
     if !found.clean && keep {
         keep_broken(fs, dir, &path)?;
     }
-    if let Some((file, path)) = copy(fs, dir, &path, &*file, found)? {
+    if let Some((copy, path)) = copy(fs, dir, &path, &*file, found)? {
+        // This frees its space for the reserve.
+        drop(file);
         if let Some(segment) = found.index.segments.get_mut(&found.last) {
             segment.path.clone_from(&path);
         }
-        return Ok(Appender::new(file, path, (found.end, found.end), found.chain));
+        let mut out = Appender::new(copy, path, (found.end, found.end), found.chain);
+        out.restore_reserve();
+        return Ok(out);
     }
     match write_again(&*file, &path, found, len) {
         // Such a disk takes nothing new, but what there is can still be read.
         Err(Error::Io { source, .. }) if fs::is_full(&source) => {}
         written => written?,
     }
+    is_as_replayed(&*file, &path, found)?;
     file.at(&path).sync()?;
     let path = name_again(fs, path)?;
     fs.at(dir).sync_dir()?;
@@ -101,6 +106,7 @@ fn copy(
     let renamed = || -> Result<Arc<dyn File>> {
         let copy = names::create(fs, &temp)?;
         fill(file, path, &*copy, &temp, found.end)?;
+        is_as_replayed(&*copy, path, found)?;
         fs.at(&temp).rename(&name)?;
         Ok(copy.into())
     };
@@ -118,6 +124,22 @@ fn copy(
     }
     fs.at(dir).sync_dir()?;
     Ok(Some((copy, name)))
+}
+
+/// Checks that the valid part did not change since the replay. After a failed sync, the kernel may
+/// evict pages that never reached the disk, and new changes would follow a hole.
+fn is_as_replayed(file: &dyn File, path: &Path, found: &Found) -> Result<()> {
+    if found.index.segments.get(&found.last).is_some_and(|segment| segment.damaged) {
+        return Ok(());
+    }
+    let mut reader = SegmentReader::new(file, path, true, Some(0))?;
+    while reader.position() < found.end {
+        if !matches!(reader.next()?, Some(SegmentItem::Record(it)) if it.check.is_sound()) {
+            let changed = std::io::Error::other("it changed while it was being opened: try again");
+            return Err(Error::io("read", path, changed));
+        }
+    }
+    Ok(())
 }
 
 fn fill(file: &dyn File, path: &Path, copy: &dyn File, temp: &Path, end: u64) -> Result<()> {

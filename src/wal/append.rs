@@ -128,6 +128,11 @@ impl Appender {
         Ok(())
     }
 
+    /// Preallocates the reserve of a file that ends with its frames, if there is space.
+    pub(crate) fn restore_reserve(&mut self) {
+        let _ = self.allocate(self.end.saturating_add(RESERVE));
+    }
+
     /// Preallocates up to `len`. If that fails, the room is given back.
     fn allocate(&mut self, len: u64) -> Result<()> {
         let allocated = self.file.at(&self.path).allocate(len);
@@ -148,7 +153,7 @@ impl Appender {
             }
             self.allocated = self.end;
             // The room that was just given back; without it a purge may not fit.
-            let _ = self.allocate(self.end.saturating_add(RESERVE));
+            self.restore_reserve();
         }
         failed
     }

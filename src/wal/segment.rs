@@ -94,7 +94,6 @@ pub(crate) struct SegmentReader<'a> {
 
 impl Check {
     /// Returns `true` if the record's data is intact.
-    #[cfg(any(feature = "swarm", test))]
     pub(crate) const fn is_sound(self) -> bool {
         matches!(self, Self::Good | Self::FieldAltered)
     }

@@ -104,8 +104,22 @@ fn a_rotation_removes_the_segments_that_a_purge_could_not_unlist() {
     fs.fail("write", ".wal", 0, FULL);
     pending.wait().unwrap();
     assert_eq!(segments(&fs.disk).len(), 2);
-    rotate(&store);
-    assert_eq!((segments(&fs.disk).len(), store.stats().segments_resealed), (1, 0));
+    assert_eq!(store.rotation().step().unwrap(), RotationStep::Counted, "nothing is re-sealed");
+    assert_eq!(segments(&fs.disk).len(), 1);
+}
+
+#[test]
+fn a_snapshot_is_durable_even_if_the_entries_after_it_do_not_fit() {
+    // In one segment, because starting another would sync.
+    let fs = Faulty::new(&SimFs::new());
+    let store = Store::create(fs.place(), &new_keyring(&fs.disk), Options::new(NAME)).unwrap();
+    store.apply(entries(1..=2, 1)).unwrap();
+    let (snapshot, mut change) = (take_snapshot(&store, id(9, 2), b"state"), entries(10..=10, 2));
+    change.purge(id(9, 2));
+    fs.fail("write", ".wal", 1, FULL);
+    assert_eq!(io_kind(store.install(snapshot, change)), Some(FULL));
+    let (_keyring, after) = reopen(&fs.disk.after_power_cut(Loss::Dropped, 0)).unwrap();
+    assert_eq!([store.snapshot_at(), after.snapshot_at()], [Some(id(9, 2)); 2]);
 }
 
 #[test]

@@ -1,9 +1,14 @@
 //! Opening makes the segments durable, with and without space for a copy.
 
 use super::faulty::{BROKEN, FULL, Faulty, io_kind};
-use super::rescue::{accepting, overwrite};
+use super::rescue::{accepting, left, overwrite};
 use super::*;
 use crate::fs::{Loss, with_suffix};
+use crate::wal::RESERVE;
+
+fn with_reserve(frames: &[u8]) -> Vec<u8> {
+    [frames, &vec![0; usize::try_from(RESERVE).unwrap()]].concat()
+}
 
 /// Returns `disk` after a kill, with no space for a copy. `op` fails on paths that end with `end`.
 fn cramped(disk: &SimFs, fails: Option<(&'static str, &'static str, io::ErrorKind)>) -> Faulty {
@@ -59,7 +64,7 @@ fn a_torn_write_that_was_never_acknowledged_is_not_kept() {
     let (disk, path, valid) = torn(false);
     let (paths, bytes) = (disk.paths(), disk.read_file(&path).unwrap());
     reopen(&disk).unwrap();
-    assert!(disk.read_file(&path).unwrap() == bytes[..valid]);
+    assert!(disk.read_file(&path).unwrap() == with_reserve(&bytes[..valid]));
     assert_eq!(disk.paths(), paths);
 }
 
@@ -100,7 +105,7 @@ fn a_segment_of_more_than_1_mib_is_copied_and_hashed_up_to_its_end() {
     assert_eq!(hash[..], Sha256::digest(valid)[..]);
     let disk = disk.after_kill();
     reopen(&disk).unwrap();
-    assert!(disk.read_file(&path).unwrap() == valid);
+    assert!(disk.read_file(&path).unwrap() == with_reserve(valid));
 }
 
 #[test]
@@ -153,5 +158,53 @@ fn a_segment_whose_replacement_may_not_be_durable_is_copied() {
         let fs = Faulty::new(&fs.disk.after_kill());
         fs.fail("create", "store.settle.tmp", 0, kind);
         assert_eq!(io_kind(fs.open(options())), error);
+    }
+}
+
+#[test]
+fn pages_that_are_evicted_while_the_store_opens_leave_no_hole_in_the_log() {
+    for has_space in [true, false] {
+        let (disk, _keyring, store) = fresh();
+        store.apply(entries(1..=2, 1)).unwrap();
+        let durable = usize::try_from(store.inner.writer().out.end()).unwrap();
+        let _unsynced = store.write(entries(3..=3, 1)).unwrap();
+        let (path, disk) = (segments(&disk).pop().unwrap(), disk.after_kill());
+        let fs = Faulty::new(&disk);
+        fs.rule(move |op, copy| {
+            (op == "create" && copy.ends_with("store.settle.tmp")).then_some(())?;
+            let mut bytes = disk.read_file(&path).unwrap();
+            bytes[durable..].fill(0);
+            disk.open_write(&path).unwrap().write_all_at(&bytes, 0).unwrap();
+            (!has_space).then_some(FULL)
+        });
+        assert_eq!(io_kind(fs.open(options())), Some(BROKEN));
+        assert_eq!(all(&fs.open(options()).unwrap()).unwrap(), ids(1..=2, 1));
+    }
+}
+
+#[test]
+fn the_reserve_is_there_before_the_first_write() {
+    let (disk, _keyring, store) = fresh();
+    store.apply(entries(1..=2, 1)).unwrap();
+    let fs = Faulty::new(&disk.after_kill());
+    let store = fs.open(options()).unwrap();
+    fs.fill_up();
+    store.apply(change(|c| c.vote(b"vote"))).unwrap();
+}
+
+/// The bound on lost entries must not depend on the last segment's preallocation, which opening drops.
+#[test]
+fn a_segment_that_was_cut_short_is_accepted_every_time() {
+    let disk = SimFs::new();
+    let keyring = new_keyring(&disk);
+    let store = Store::create(place(&disk), &keyring, Options::new(NAME)).unwrap();
+    store.apply(entries(1..=1000, 1)).unwrap();
+    store.inner.roll(&mut store.inner.synced(), &mut store.inner.writer()).unwrap();
+    store.apply(entries(1001..=1001, 1)).unwrap();
+    let disk = disk.after_kill();
+    disk.write_file(&segments(&disk)[0], b"").unwrap();
+    for _ in 0..2 {
+        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+        assert_eq!(left(&store), [id(1001, 1)]);
     }
 }
