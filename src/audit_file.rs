@@ -20,6 +20,7 @@ mod read;
 mod record;
 mod rekey;
 mod rotate;
+mod settle;
 mod tail;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ pub use anchor::AuditAnchor;
 use end_mark::End;
 pub use key::AuditKey;
 pub(crate) use line::Line;
+use settle::settle;
 use tail::Tail;
 
 /// A tamper-evident audit file with one JSON event per line. Verification detects altered, added, moved or removed
@@ -282,21 +284,7 @@ impl FileSink {
         if let Some(anchor) = anchor {
             earlier::check(&*fs, &path, &found, anchor.file, Some(anchor), &mut |_| ())?;
         }
-        let tail = found.tail;
-        // Lines after the mark may not be durable, and a sync after a failed one proves nothing, so rewrite them.
-        // Rewrite the whole file if its name may not be durable either.
-        if marked.file < tail.at.file {
-            fs::replace(&*fs, &path, &found.behind)?;
-        }
-        let file = fs.at(&path).open_write()?;
-        if marked.file == tail.at.file {
-            if found.unfinished > 0 {
-                file.at(&path).set_len(tail.len)?;
-            }
-            let from = tail.len - u64::try_from(found.behind.len()).unwrap_or(0);
-            file.at(&path).write_all_at(&found.behind, from)?;
-            file.at(&path).sync()?;
-        }
+        let (file, tail) = (settle(&*fs, &path, &marked, &found)?, found.tail);
         let end = End::create(&*fs, &path, key.for_end()?, &tail.at)?;
         Self::new(fs, path, lock, key, file, end, tail)
     }

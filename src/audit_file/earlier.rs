@@ -51,6 +51,7 @@ pub(super) fn check(
 ) -> Result<Earlier> {
     let mut found = Earlier { first: current.first, deleted: 0 };
     let mut before = current.before.clone();
+    let mut sought = anchor.filter(|at| at.lines > 0 && at.file < current.tail.at.file);
     while let Some(next) = before.filter(|next| next.file > oldest) {
         let number = next.file - 1;
         let path_of = name(path, number);
@@ -66,14 +67,14 @@ pub(super) fn check(
         };
         let mut reader = Reader::new(&*file, &path_of);
         let (mut digest, mut begins) = (Sha256::new(), true);
-        let mut sought = anchor.filter(|anchor| anchor.file == number && anchor.lines > 0);
         before = None;
         while let Some(text) = reader.line()? {
             digest.update(text);
             let first = core::mem::take(&mut begins);
             let Some(line) = text.strip_suffix(b"\n").and_then(line::read) else { continue };
             each(&line);
-            sought = sought.filter(|at| (at.lines, at.chain) != (line.n, line.chain));
+            sought =
+                sought.filter(|at| (at.file, at.lines, at.chain) != (number, line.n, line.chain));
             if first {
                 if found.first > 1 {
                     found.first = line.n;
@@ -86,9 +87,10 @@ pub(super) fn check(
             let what = "an earlier audit file was altered, truncated or replaced";
             return Err(Error::corrupted(what).in_file(&path_of));
         }
-        if sought.is_some() {
-            return Err(Error::corrupted(ANOTHER).in_file(&path_of));
-        }
     }
-    Ok(found)
+    // Also if the files claim to begin after the anchor, or to skip it.
+    match sought.filter(|at| at.file > found.deleted) {
+        Some(at) => Err(Error::corrupted(ANOTHER).in_file(&name(path, at.file))),
+        None => Ok(found),
+    }
 }

@@ -148,7 +148,8 @@ impl Line<'_> {
 pub(super) fn read(line: &[u8]) -> Option<Line<'_>> {
     let (body, chain) = split_hex(line.strip_suffix(END)?, CHAIN)?;
     let text = core::str::from_utf8(body).ok()?;
-    let n = count(text.strip_prefix("{\"n\":")?)?;
+    // A restart's line 1 would vouch for a line 0 before it.
+    let n = count(text.strip_prefix("{\"n\":")?).filter(|n| *n > 0)?;
     let (_, time) = text.split_once("\"time\":\"")?;
     let (time, action) = time.split_once("\",\"action\":\"")?;
     let (_, fields) = action.split_once('"')?;

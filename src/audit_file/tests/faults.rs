@@ -79,3 +79,17 @@ fn a_batch_that_fails_reports_the_cause() {
     }
     assert!(failures > 0);
 }
+
+/// On ext4, a block whose first write failed reads as zeros after the next mount, even if it is rewritten.
+#[test]
+fn a_line_whose_sync_failed_is_moved_to_a_new_file() {
+    let disk = with_lines(2);
+    let sink = open(&disk).unwrap();
+    disk.fail_at(1, std::io::ErrorKind::Other);
+    sink.record(&event(3)).unwrap_err();
+    drop(sink);
+    let before = disk.id_of(&log()).unwrap();
+    drop(open(&disk).unwrap());
+    assert_ne!(disk.id_of(&log()).unwrap(), before);
+    assert_eq!(stored(&disk.after_power_cut(Loss::Dropped, 0)), [1, 2, 3].into());
+}

@@ -99,3 +99,18 @@ fn the_history_has_the_lines_since_the_restart_in_order() {
     let by = |line: &String| serde_json::from_str::<serde_json::Value>(line).unwrap()["by"].take();
     assert_eq!(lines.iter().map(by).collect::<Vec<_>>(), ["ops 2", "ops 3", "ops 4", "ops 5"]);
 }
+
+/// The line that binds a file which was set aside looks like one that binds the lines before it in the same file.
+#[test]
+fn a_restart_vouches_for_no_line_that_is_put_before_it() {
+    let (disk, zeros) = (SimFs::new(), "0".repeat(64));
+    let forged = format!(
+        "{{\"n\":0,\"time\":\"2000-01-01T00:00:00Z\",\"action\":\"lock.change\",\"file\":2,\"applied\":[0,0],\
+         \"sha256\":\"{zeros}\",\"chain\":\"{zeros}\"}}\n"
+    );
+    disk.write_file(&log(), forged.as_bytes()).unwrap();
+    let (_, aside, key) = restart(&disk);
+    disk.write_file(&log(), &[forged.as_bytes(), &bytes(&disk, &log())].concat()).unwrap();
+    disk.remove(&aside.unwrap()).unwrap();
+    assert!(FileSink::verify_on(&disk, &log(), &key, None).is_err());
+}

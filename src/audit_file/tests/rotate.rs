@@ -145,6 +145,20 @@ fn an_anchor_in_an_earlier_file_still_holds() {
     open_with(&anchor).unwrap();
 }
 
+/// The attacker has the key, and writes a history whose first file has a higher number than the anchor's.
+#[test]
+fn a_history_that_never_reaches_the_anchor_is_refused() {
+    let anchor = open(&row()).unwrap().anchor();
+    let (disk, mut new) = (SimFs::new(), None);
+    disk.write_file(&number(anchor.file + 1), &bytes(&with_lines(1), &log())).unwrap();
+    let keep = |key: &AuditKey| AuditKey::from_bytes(key.expose()).map(|key| new = Some(key));
+    drop(FileSink::restart_on(Arc::new(disk.clone()), log(), &event(9), keep).unwrap());
+    let new = new.unwrap();
+    assert_eq!(verify(&disk, &new, None).unwrap(), whole(1, 0));
+    assert!(matches!(verify(&disk, &new, Some(&anchor)), Err(Error::Corrupted { .. })));
+    assert!(FileSink::open_on(Arc::new(disk), log(), &new, Some(&anchor)).is_err());
+}
+
 /// The old key is known to an attacker, who can write to the disk.
 #[test]
 fn after_a_new_key_the_old_one_changes_no_earlier_file() {
