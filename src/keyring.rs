@@ -208,6 +208,9 @@ impl Keyring {
 
     /// Like [`Keyring::reconcile`], but `rekey` decides how a changed unlock key affects the DEK.
     ///
+    /// If a key is dropped and the DEK replaced, the node's [peer unlock](crate::peers) slot and the shares that it
+    /// holds are dropped too.
+    ///
     /// [`Rekey::Leaked`] takes effect on every call, even if the record was already applied. It affects only this node:
     /// [`LockRecord::with_leak`] declares a leak to every node.
     ///

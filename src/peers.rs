@@ -7,6 +7,9 @@
 //! answers automatically only while a majority of the cluster is running. With two managers, or after all of them were
 //! down, an operator is needed.
 //!
+//! Replacing the unlock key or the recovery key ends all shares, because that key still opens old copies of their
+//! holders' files. Running managers make new ones. A manager that is down at the time needs the old key once.
+//!
 //! The library encodes and decodes the messages. [`Link`] sends them.
 //!
 //! # Messages
@@ -18,6 +21,7 @@
 //! | 0 | offer | file 16 · generation in the key file now, or 0 · new generation · share 32 · auth 32 |
 //! | 1 | confirm | file 16 · generation |
 //! | 2 | ask | node · generation · X-Wing public key 1216 · code 32 |
+//! | 3 | test | like ask; from a running manager, for shares that it has not confirmed yet |
 //!
 //! | tag | from a holder | fields |
 //! |---|---|---|
@@ -25,6 +29,7 @@
 //! | 1 | missing | – |
 //! | 2 | share | X-Wing ciphertext 1120 · the share, sealed, 48 |
 //! | 3 | refused | text |
+//! | 4 | superseded | – |
 //!
 //! The *generation* of a slot is the epoch of the key file from before it was made, so that it only grows. *file* is
 //! random, generated once for a key file: epochs restart in a recreated file. `auth` is
@@ -33,6 +38,7 @@
 //! (§3), to the key in the request, with `HKDF(auth, "psk")`, the id `peer`, and `nodeseal/v1/peer`, the suite and the
 //! request as info.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,13 +111,13 @@ pub trait Link: Send + Sync {
 /// Keeps the shares of this node's key file up to date. `peers` are the other managers that are locked, whether they
 /// can be reached or not, and any `threshold` of those that hold a share can open the file together after a restart.
 ///
-/// Call this after a start, when the managers have changed, after a leak, and every minute, on one thread at a time.
+/// Call this after a start, after a change of the managers or the lock record, and every minute, one call at a time.
 /// New shares are made if there are none, if the file was opened since they were made, or if a reachable manager has
 /// none. Without `peers` the slot is removed. The DEK is replaced too if a holder gets no new share, or if the threshold
 /// rises.
 ///
 /// Returns the managers that gave this node's share to somebody else, which means that a copy of its disk was started.
-/// Alert an operator.
+/// Alert an operator. If an error follows this discovery, the managers are returned instead of the error.
 ///
 /// # Errors
 ///
@@ -121,12 +127,15 @@ pub trait Link: Send + Sync {
 /// - [`WayError::Gone`] or [`WayError::Refused`] if fewer than `threshold` of them accept a share in half of `within`.
 ///   The slot is then unchanged.
 /// - [`WayError::TimedOut`] if they do not return it in the other half. The slot is then unchanged.
-/// - Any error of [`Keyring::add_provider`].
+/// - Any error of [`Keyring::add_provider`], or [`Misuse::State`] if the DEK was replaced during the call.
 ///
 /// # Security
 ///
 /// `link` must encrypt, and both sides must be authenticated: the messages contain the shares. With a threshold of 1 a
 /// single manager that an attacker controls can open this node's disk, if they have that too.
+///
+/// Add a manager to `peers` only once it has reported the current version of the lock record. If the slot is gone, that
+/// applies to all of them again. Otherwise a replaced or leaked key opens the file in which it stores its share.
 pub fn maintain(
     keyring: &Keyring,
     peers: &[Peer],
@@ -134,9 +143,26 @@ pub fn maintain(
     link: &Arc<dyn Link>,
     within: Duration,
 ) -> Result<Vec<NodeId>, WayError> {
-    if keyring.status().slots.is_empty() {
+    let mut copied = BTreeSet::new();
+    match renew(keyring, peers, threshold, link, within, &mut copied) {
+        Err(error) if copied.is_empty() => Err(error),
+        _ => Ok(copied.into_iter().collect()),
+    }
+}
+
+/// Does the work of [`maintain`], and adds its findings to `copied`.
+fn renew(
+    keyring: &Keyring,
+    peers: &[Peer],
+    threshold: u8,
+    link: &Arc<dyn Link>,
+    within: Duration,
+    copied: &mut BTreeSet<NodeId>,
+) -> Result<(), WayError> {
+    let status = keyring.status();
+    if status.slots.is_empty() {
         // A file that is not locked needs nobody.
-        return Ok(Vec::new());
+        return Ok(());
     }
     let node = keyring.identity().node_id().clone();
     let (others, file) = (chosen(&node, peers), file_id(keyring)?);
@@ -148,7 +174,7 @@ pub fn maintain(
             keyring.remove_lost_provider(NAME)?;
             tell_all(link, &held, &Message::Confirm { file, generation }, within);
         }
-        return Ok(Vec::new());
+        return Ok(());
     }
     if threshold == 0 || usize::from(threshold) > others.len() {
         return Err(WayError::File(
@@ -157,17 +183,16 @@ pub fn maintain(
     }
     // A former holder with an older copy of the file must not open anything that is sealed from now on.
     let mut rekey = held.iter().any(|peer| !peers.contains(peer));
-    let mut copied = Vec::new();
     let current = old.as_ref().map_or(0, |blob| blob.generation);
     if let Some(blob) = old.as_ref().filter(|blob| blob.generation > keyring.shared().opened_at()) {
         let told = tell_all(link, &others, &Message::Confirm { file, generation: current }, within);
         let lost =
-            |(peer, reply): &(Peer, Reply)| matches!(reply, Reply::Missing) && held.contains(peer);
+            |(peer, reply): &(Peer, Reply)| !matches!(reply, Reply::Done(_)) && held.contains(peer);
         rekey |= told.iter().any(lost);
         let are_holders = told.iter().all(|(peer, _)| held.contains(peer));
-        copied = more_than_one_start(told);
+        copied.extend(more_than_one_start(told));
         if !rekey && are_holders && blob.threshold == u32::from(threshold) {
-            return Ok(copied);
+            return Ok(());
         }
     }
 
@@ -186,20 +211,22 @@ pub fn maintain(
             let rekey = |new: &[u8]| rekey || Blob::decode(new).ok().is_none_or(weaker);
             keyring.replace_provider(NAME, &asking, within, rekey)?;
         }
-        None => keyring.add_provider(NAME, &asking, within)?,
+        None => {
+            // A leak during the offers finds no slot to drop, but it replaces the DEK.
+            let active = status.deks.iter().find(|dek| dek.active).map(|dek| dek.id);
+            keyring.add_provider_under(active, NAME, &asking, within)?;
+        }
     }
     let all = others.into_iter().chain(held.into_iter().filter(|peer| !peers.contains(peer)));
     let confirm = Message::Confirm { file, generation };
     copied.extend(more_than_one_start(tell_all(link, &all.collect::<Vec<_>>(), &confirm, within)));
-    copied.sort_unstable();
-    copied.dedup();
-    Ok(copied)
+    Ok(())
 }
 
-/// Returns the managers that gave answers which the node cannot account for.
+/// Returns the managers that gave answers, or took a later generation, which the node cannot account for.
 fn more_than_one_start(told: Vec<(Peer, Reply)>) -> Vec<NodeId> {
     let more = |(peer, reply)| match reply {
-        Reply::Done(1..) => Some(peer),
+        Reply::Done(1..) | Reply::Superseded => Some(peer),
         _ => None,
     };
     told.into_iter().filter_map(more).map(|peer: Peer| peer.node).collect()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nodeseal::fs::{Loss, SimFs};
 use nodeseal::key::{Protection, Reconciled};
-use nodeseal::keyring::{Exposed, Location};
+use nodeseal::keyring::{Exposed, Location, SlotKind};
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::{SecretBytes, SecretKey};
 use nodeseal::{
@@ -239,6 +239,10 @@ fn the_holder_of_an_old_key_set_forges_until_the_unlock_key_changes_and_the_stat
         assert_eq!(keyring.status().protection, Protection::Locking);
         keyring.attach("tls", b"a third").unwrap();
         sweep(&keyring);
+        // So was the passphrase's new slot.
+        assert_eq!(left(&keyring), (Protection::Locking, vec![Exposed::Passphrases(1)]));
+        drop(keyring);
+        let keyring = Keyring::unlock(place(disk), &me(), &passphrase()).unwrap();
         assert_eq!(left(&keyring), (Protection::Locked, Vec::new()));
         drop(keyring);
         assert!(matches!(open(disk, &key(1)), Err(Error::WrongKey)));
@@ -388,4 +392,37 @@ fn a_node_that_missed_nothing_does_not_take_later_keys_for_exposed() {
         }
         assert!(!keyring.status().exposed().contains(&Exposed::UnlockKey), "{start:?}");
     }
+}
+
+#[test]
+fn a_passphrase_that_was_renewed_beside_the_leaked_key_is_exposed_when_that_key_goes() {
+    let disk = SimFs::new();
+    let keyring = create(&disk, Protector::unlock_key(&key(1)));
+    keyring.add_passphrase(&passphrase(), Costs::FLOOR).unwrap();
+    let leak = keyring.lock_record().with_pending(&key(2)).unwrap().with_leak();
+    keyring.reconcile(&leak).unwrap();
+    drop(keyring);
+    let keyring = Keyring::unlock(place(&disk), &me(), &passphrase()).unwrap();
+    let is_exposed = || {
+        keyring.status().slots.iter().any(|slot| slot.kind == SlotKind::Passphrase && slot.exposed)
+    };
+    assert!(!is_exposed(), "it was renewed");
+    assert!(open(&copy(&disk), &key(1)).is_ok(), "the attacker reads its new auth");
+    keyring.reconcile(&leak.confirm().unwrap()).unwrap();
+    assert!(is_exposed());
+}
+
+#[test]
+fn a_passphrase_is_exposed_again_when_the_nodes_own_exposed_recovery_key_goes() {
+    let disk = SimFs::new();
+    let keyring = create(&disk, Protector::unlock_key(&key(1)));
+    keyring.add_passphrase(&passphrase(), Costs::FLOOR).unwrap();
+    keyring.add_recovery(&nodeseal::key::RecoveryKey::generate().unwrap().card()).unwrap();
+    keyring.reconcile(&LockRecord::locked(1, &key(2)).with_leak()).unwrap();
+    drop(keyring);
+    let keyring = Keyring::unlock(place(&disk), &me(), &passphrase()).unwrap();
+    keyring.remove_slots(|slot| slot.exposed).unwrap();
+    let left: Vec<_> =
+        keyring.status().slots.iter().map(|slot| (slot.kind, slot.exposed)).collect();
+    assert_eq!(left, [(SlotKind::UnlockKey, false), (SlotKind::Passphrase, true)]);
 }

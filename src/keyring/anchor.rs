@@ -13,7 +13,8 @@ use crate::fs::{self, Fs, RealFs};
 /// the node's disk cannot change it, such as another device or a TPM counter.
 ///
 /// The [epoch](Keyring::epoch) of a key file counts its writes. The keyring calls these methods from
-/// [`Keyring::set_anchor`] onward, and they may block.
+/// [`Keyring::set_anchor`] onward, and they may block. They must not use that keyring or its stores: the keyring holds
+/// its locks while it waits for them.
 pub trait Anchor: Send + Sync {
     /// Returns the highest epoch that it was given, or 0.
     ///
@@ -76,7 +77,7 @@ impl Keyring {
     /// file.
     ///
     /// The write that reserves the next million uses of the DEK raises the anchor too, and the seal that needs it
-    /// waits. If the anchor fails then, sealing continues, and the next write tries again.
+    /// waits, along with every other write to its store. If the anchor fails then, sealing continues, and the next write tries again.
     ///
     /// `time` is the timeout for each call to the anchor.
     ///
@@ -110,6 +111,7 @@ impl Keyring {
         if found < expected {
             return Err(Error::RolledBack { what: "key file", found, expected });
         }
+        self.shared().check_process()?;
         if self.shared().is_writable() {
             self.shared().followers().set_anchor(held);
             self.checkpoint()?;
@@ -129,6 +131,9 @@ impl Keyring {
 }
 
 /// An [`Anchor`] stored in a file. Keep it on a device that an attacker cannot roll back together with the key file.
+///
+/// Use one handle for the life of the process: a call that timed out may still be running, and would overwrite a
+/// higher epoch that another handle has written.
 ///
 /// # Format
 ///

@@ -12,7 +12,7 @@ use super::ways::{self, Provider, Way, WayError};
 use super::{Keyring, valid_name};
 use crate::error::{Error, Misuse, Result};
 use crate::key::{
-    Costs, KeyEvent, MAX_PASSPHRASES, MAX_PROVIDERS, Passphrase, RecoveryCard, SlotIds,
+    Costs, DekId, KeyEvent, MAX_PASSPHRASES, MAX_PROVIDERS, Passphrase, RecoveryCard, SlotIds,
 };
 
 const NOT_LOCKED: Misuse = Misuse::State("the key file is not locked");
@@ -41,7 +41,7 @@ impl Keyring {
     /// who opens the file ([`LockedKeyring::ceiling`](super::LockedKeyring::ceiling)).
     pub fn add_passphrase(&self, passphrase: &Passphrase, costs: Costs) -> Result<()> {
         passphrase.check_new(costs)?;
-        self.add_slot(Slot::for_passphrase(self.identity(), passphrase, costs)?, true)
+        self.add_slot(Slot::for_passphrase(self.identity(), passphrase, costs)?, true, None)
     }
 
     /// Adds a recovery key for this node only. A cluster's recovery key is in its lock record
@@ -57,7 +57,7 @@ impl Keyring {
     pub fn add_recovery(&self, card: &RecoveryCard) -> Result<()> {
         card.card().auth.check()?;
         let kind = Opener::Recovery { of_cluster: false };
-        self.add_slot(Slot::for_card(kind, card.card().duplicate())?, false)
+        self.add_slot(Slot::for_card(kind, card.card().duplicate())?, false, None)
     }
 
     /// Enrolls a provider under a name that the caller chooses (see [`Way::provider`]), and immediately checks that it
@@ -81,6 +81,17 @@ impl Keyring {
         provider: &Arc<dyn Provider>,
         within: Duration,
     ) -> Result<(), WayError> {
+        self.add_provider_under(None, name, provider, within)
+    }
+
+    /// Like [`Keyring::add_provider`], but fails if `dek` is given and is no longer the active one.
+    pub(crate) fn add_provider_under(
+        &self,
+        dek: Option<DekId>,
+        name: &str,
+        provider: &Arc<dyn Provider>,
+        within: Duration,
+    ) -> Result<(), WayError> {
         valid_name("provider", name)?;
         self.shared().check_process()?;
         let known = self.status().slots;
@@ -90,7 +101,7 @@ impl Keyring {
         if known.iter().any(|slot| slot.provider.as_deref() == Some(name)) {
             return Err(Error::from(ENROLLED).into());
         }
-        Ok(self.add_slot(self.provider_slot(name, provider, within)?, true)?)
+        Ok(self.add_slot(self.provider_slot(name, provider, within)?, true, dek)?)
     }
 
     /// Replaces a provider's slot with one that has a new secret. The old slot opens the file until the new one is
@@ -158,11 +169,14 @@ impl Keyring {
     }
 
     /// Adds a slot that does not follow the lock record.
-    fn add_slot(&self, slot: Slot, proven: bool) -> Result<()> {
+    fn add_slot(&self, slot: Slot, proven: bool, dek: Option<DekId>) -> Result<()> {
         let slot = Arc::new(slot);
         let add = |set: &KeySet| {
             if set.slots.is_empty() {
                 return Err(NOT_LOCKED.into());
+            }
+            if dek.is_some_and(|dek| dek != set.lifecycle.active.id) {
+                return Err(Misuse::State("the DEK was replaced meanwhile: try again").into());
             }
             let is_provider = matches!(slot.head.kind, Opener::Provider(_));
             if is_provider && set.own_slots().any(|held| held.head.kind == slot.head.kind) {
@@ -191,7 +205,8 @@ impl Keyring {
 
     /// Removes the slots that `which` selects and activates a new DEK, so that an old copy of the file opens nothing
     /// that is sealed from now on. Nothing happens if none is selected. The slots of the lock record are not passed to
-    /// `which`: only a change of that record removes them.
+    /// `which`: only a change of that record removes them. The [shares](crate::peers) that this node holds for other
+    /// managers are dropped too, because an old copy has them.
     ///
     /// If the file holds 62 DEKs or more, the new one follows when a sweep leaves fewer, and
     /// [`Status::queued`](super::Status::queued) lists it until then. Removing an exposed slot does not wait.
@@ -219,12 +234,22 @@ impl Keyring {
     /// Fails with [`Misuse::State`] if this process has opened none of the remaining slots, either to unlock the file
     /// or with [`Keyring::drill`], or with any error of [`Keyring::rotate_dek`].
     pub fn remove_slots(&self, which: impl Fn(&SlotStatus) -> bool) -> Result<()> {
-        self.remove(which, true)
+        self.shared().check_process()?;
+        // Without the lock, because `which` may use the keyring.
+        let set = self.shared().writer().set.clone();
+        let named = set.own_slots().filter(|slot| which(&set.slot_status(slot)));
+        let named: Vec<_> = named.collect();
+        // A provider's slot may be renewed meanwhile.
+        let is_same = |one: &Slot, other: &Slot| match one.head.kind {
+            Opener::Provider(_) => one.head.kind == other.head.kind,
+            _ => one.head.id == other.head.id,
+        };
+        self.remove(|slot| named.iter().any(|one| is_same(one, slot)), true)
     }
 
     /// Removes the slot of a provider that cannot open it any more, if there is one.
     pub(crate) fn remove_lost_provider(&self, name: &str) -> Result<()> {
-        self.remove(|slot| slot.provider.as_deref() == Some(name), false)
+        self.remove(|slot| matches!(&slot.head.kind, Opener::Provider(n) if n == name), false)
     }
 
     /// Returns the blob of a provider.
@@ -235,9 +260,9 @@ impl Keyring {
         slot.map(|slot| slot.head.blob.clone())
     }
 
-    fn remove(&self, which: impl Fn(&SlotStatus) -> bool, proven: bool) -> Result<()> {
+    fn remove(&self, which: impl Fn(&Slot) -> bool, proven: bool) -> Result<()> {
         let remove = |set: &KeySet| {
-            let named = set.own_slots().filter(|slot| which(&set.slot_status(slot)));
+            let named = set.own_slots().filter(|slot| which(slot));
             let removed: SlotIds = named.map(|slot| slot.head.id).collect();
             if removed.is_empty() {
                 return Ok((KeyEvent::Normalize, Edits::default()));

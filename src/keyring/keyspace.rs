@@ -125,6 +125,7 @@ pub(crate) struct Claim {
 impl Claim {
     fn take(shared: &Arc<Shared>, name: &str) -> Result<Self> {
         valid_name("keyspace", name)?;
+        shared.check_process()?;
         let mut names = shared.names().0.lock().unwrap_or_else(PoisonError::into_inner);
         if !names.insert(name.to_owned()) {
             return Err(Misuse::KeyspaceOpen(name.to_owned()).into());

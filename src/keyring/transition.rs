@@ -6,7 +6,7 @@ use super::live::LiveDek;
 use super::set::{KeySet, StoredDek};
 use super::slot::{Opener, Slot};
 use super::{PEER_SHARES, PEERS};
-use crate::key::{Dek, Effect, Successor};
+use crate::key::{Dek, Effect, Reason, Successor};
 
 /// A pending change to the key set.
 pub(super) struct Next {
@@ -16,10 +16,10 @@ pub(super) struct Next {
 }
 
 impl Next {
-    /// Returns the key set that results from applying the change to `set`.
-    pub(super) fn of(self, set: &KeySet) -> KeySet {
+    /// Returns the key set that results from applying the change to `before`.
+    pub(super) fn of(self, before: &KeySet) -> KeySet {
         let Self { step, change, fresh } = self;
-        let mut set = set.clone();
+        let mut set = before.clone();
         if let Some(edit) = change.edit {
             edit(&mut set);
         }
@@ -40,8 +40,45 @@ impl Next {
                 }
             }
         }
+        if fresh.is_none() || set.lifecycle.queued.contains(Reason::UnlockKeyChanged) {
+            expose_peers_to_dropped_slots(before, &mut set);
+        }
+        expose_own_slots_to_dropped_ones(before, &mut set);
         forget_exposed_peers(&mut set);
         set
+    }
+}
+
+fn is_of_peers(slot: &Slot) -> bool {
+    matches!(&slot.head.kind, Opener::Provider(name) if name == PEERS)
+}
+
+/// Returns the slots of `before` that `after` lacks, each with `true` if it followed the lock record.
+fn dropped<'a>(before: &'a KeySet, after: &KeySet) -> Vec<(&'a Slot, bool)> {
+    let is_gone = |old: &&Arc<Slot>| after.slots.iter().all(|slot| slot.head.id != old.head.id);
+    let of_record = |old: &Slot| before.own_slots().all(|own| own.head.id != old.head.id);
+    before.slots.iter().filter(is_gone).map(|old| (&**old, of_record(old))).collect()
+}
+
+/// A dropped slot still opens old copies of the file, and the shares in them would open the other managers' current
+/// files. A slot of the lock record opens the old copies of those managers too, which hold this node's shares.
+fn expose_peers_to_dropped_slots(before: &KeySet, set: &mut KeySet) {
+    for (_, of_record) in dropped(before, set).into_iter().filter(|(old, _)| !is_of_peers(old)) {
+        let KeySet { slots, lifecycle, .. } = set;
+        lifecycle.attachments.entry(PEER_SHARES.to_owned()).and_modify(|exposed| *exposed = true);
+        let peers = slots.iter().filter(|slot| of_record && is_of_peers(slot));
+        lifecycle.slots.extend(peers.map(|slot| (slot.head.id, true)));
+    }
+}
+
+/// An exposed unlock or recovery key has opened the file until now, and revealed the `auth` of every slot in it, even
+/// of those that were renewed after the leak.
+fn expose_own_slots_to_dropped_ones(before: &KeySet, set: &mut KeySet) {
+    let was_exposed = |old: &Slot| before.lifecycle.slots.get(&old.head.id) == Some(&true);
+    let is_key = |old: &Slot| !matches!(old.head.kind, Opener::Provider(_) | Opener::Passphrase(_));
+    if dropped(before, set).iter().any(|(old, _)| is_key(old) && was_exposed(old)) {
+        let own: Vec<_> = set.own_slots().map(|slot| (slot.head.id, true)).collect();
+        set.lifecycle.slots.extend(own);
     }
 }
 
@@ -53,9 +90,8 @@ fn forget_exposed_peers(set: &mut KeySet) {
         lifecycle.attachments.remove(PEER_SHARES);
         attachments.remove(PEER_SHARES);
     }
-    let peers = Opener::Provider(PEERS.to_owned());
     slots.retain(|slot| {
-        let exposed = slot.head.kind == peers && lifecycle.slots.get(&slot.head.id) == Some(&true);
+        let exposed = is_of_peers(slot) && lifecycle.slots.get(&slot.head.id) == Some(&true);
         if exposed {
             lifecycle.slots.remove(&slot.head.id);
         }

@@ -94,9 +94,10 @@ impl Provider for Asking {
             })
             .collect();
         let (mut opens, mut questions) = (Vec::new(), Vec::new());
+        let message = if self.offers.is_some() { Message::Test } else { Message::Ask };
         for (holder, (info, ask, auth)) in blob.holders.iter().zip(asked) {
             opens.push((info, auth));
-            questions.push((holder.peer.clone(), Message::Ask(Arc::new(ask)).encode()));
+            questions.push((holder.peer.clone(), message(Arc::new(ask)).encode()));
         }
         let needed = usize::try_from(blob.threshold).unwrap_or(usize::MAX);
         let mut shares: Vec<(u8, SecretKey)> = Vec::new();

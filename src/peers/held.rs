@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-use super::message::{Ask, FileId};
+use super::message::{Ask, FileId, Reply};
 use crate::error::Result;
 use crate::id::NodeId;
 use crate::length::wide;
@@ -112,11 +112,13 @@ impl Held {
         Ok(())
     }
 
-    /// Records that the key file of a node has the slot of this generation: earlier ones are forgotten. Returns how
-    /// many answers the node cannot account for, if there is a share of this generation: an earlier one was answered
-    /// once for its start.
-    pub(super) fn confirm(&mut self, node: &NodeId, file: FileId, generation: u64) -> Option<u64> {
+    /// Records that the key file of a node has the slot of this generation: earlier ones are forgotten. The reply
+    /// counts the answers that the node cannot account for: an earlier generation was answered once for its start.
+    pub(super) fn confirm(&mut self, node: &NodeId, file: FileId, generation: u64) -> Reply {
         let owner = self.owner(node, file);
+        if generation < owner.confirmed {
+            return Reply::Superseded;
+        }
         let mut answers = 0;
         if generation > owner.confirmed {
             owner.confirmed = generation;
@@ -128,7 +130,14 @@ impl Held {
             answers = share.answered.len();
         }
         let has = owner.shares.contains_key(&generation);
-        has.then(|| wide(answers))
+        if has { Reply::Done(wide(answers)) } else { Reply::Missing }
+    }
+
+    /// Returns a share without counting it, but only until its slot is confirmed.
+    pub(super) fn test(&self, ask: &Ask) -> Result<&Arc<Share>, Refusal> {
+        let owner = self.0.get(&ask.question.node).ok_or(Refusal::NoShare)?;
+        let is_new = ask.question.generation > owner.confirmed;
+        if is_new { self.check(ask) } else { Err(Refusal::NoShare) }
     }
 
     /// Checks that a question is from a node whose key file has the slot of its generation.

@@ -91,7 +91,8 @@ impl Holder {
         standing: impl FnOnce(&NodeId) -> Standing,
     ) -> Answer {
         let answered = match (Message::decode(message), from) {
-            (Ok(Message::Ask(ask)), from) => self.release(&ask, from, standing),
+            (Ok(Message::Ask(ask)), _) => self.release(&ask, standing),
+            (Ok(Message::Test(ask)), Some(from)) if *from == ask.question.node => self.test(&ask),
             (Ok(message), Some(from)) => self.take(from, &message).map(|reply| (reply, false)),
             (Ok(_), None) => Err("only a manager may give shares".to_owned()),
             (Err(error), _) => Err(error.to_string()),
@@ -159,35 +160,36 @@ impl Holder {
                 let taken = held.offer(from, *file, generations, share, auth);
                 taken.map(|()| Reply::Done(0)).map_err(why)
             }
-            Message::Confirm { file, generation } => {
-                let has = held.confirm(from, *file, *generation);
-                Ok(has.map_or(Reply::Missing, Reply::Done))
-            }
-            Message::Ask(_) => Err(why(Refusal::NoShare)),
+            Message::Confirm { file, generation } => Ok(held.confirm(from, *file, *generation)),
+            Message::Ask(_) | Message::Test(_) => Err(why(Refusal::NoShare)),
         });
         self.approved().remove(from);
         taken.unwrap_or_else(|error| Err(error.to_string()))
     }
 
+    fn test(&self, ask: &Ask) -> Answered<(Reply, bool)> {
+        let tested = self.change(|held| held.test(ask).map(Arc::clone).map_err(why));
+        let share = tested.unwrap_or_else(|error| Err(error.to_string()))?;
+        seal(ask, &share).map(|reply| (reply, false)).map_err(|error| error.to_string())
+    }
+
     fn release(
         &self,
         ask: &Ask,
-        from: Option<&NodeId>,
         standing: impl FnOnce(&NodeId) -> Standing,
     ) -> Answered<(Reply, bool)> {
         let node = &ask.question.node;
         // Before anything is done for a stranger.
-        let checked = self.change(|held| held.check(ask).map(Arc::clone).map_err(why));
-        let share = checked.unwrap_or_else(|error| Err(error.to_string()))?;
-        if from == Some(node) {
-            return seal(ask, &share).map(|reply| (reply, false)).map_err(|e| e.to_string());
-        }
+        let checked = self.change(|held| held.check(ask).map(drop).map_err(why));
+        checked.unwrap_or_else(|error| Err(error.to_string()))?;
         let is_current = match standing(node) {
             Standing::Manager => true,
             Standing::Unsure => false,
             Standing::Stranger => return Err(why(Refusal::NotManager)),
         };
-        let is_approved = self.approved().contains(node);
+        // Held until the approval is used up, so that it admits one question only.
+        let mut approved = self.approved();
+        let is_approved = approved.contains(node);
         let released = self.change(|held| {
             let release = held.release(ask, is_current, is_approved).map_err(why)?;
             if release.number != 0 {
@@ -197,8 +199,9 @@ impl Holder {
         });
         let release = released.unwrap_or_else(|error| Err(error.to_string()))?;
         if release.number != 0 {
-            self.approved().remove(node);
+            approved.remove(node);
         }
+        drop(approved);
         let reply = seal(ask, &release.share).map_err(|error| error.to_string())?;
         Ok((reply, release.number > 1))
     }

@@ -17,12 +17,28 @@ pub(super) type FileId = [u8; 16];
 
 /// A message from a manager to a holder.
 pub(super) enum Message {
-    Offer { file: FileId, current: u64, generation: u64, share: SecretKey, auth: SecretKey },
-    Confirm { file: FileId, generation: u64 },
+    Offer {
+        file: FileId,
+        current: u64,
+        generation: u64,
+        share: SecretKey,
+        auth: SecretKey,
+    },
+    Confirm {
+        file: FileId,
+        generation: u64,
+    },
     Ask(Arc<Ask>),
+    /// A running manager checks shares that it has just offered.
+    Test(Arc<Ask>),
 }
 
-choice!(Message { 0 => Offer { file, current, generation, share, auth }, 1 => Confirm { file, generation }, 2 => Ask(ask) });
+choice!(Message {
+    0 => Offer { file, current, generation, share, auth },
+    1 => Confirm { file, generation },
+    2 => Ask(ask),
+    3 => Test(ask)
+});
 
 /// The question of a locked manager.
 pub(super) struct Ask {
@@ -50,9 +66,11 @@ pub(super) enum Reply {
     /// X-Wing's ciphertext, and the sealed share.
     Share(SecretBytes),
     Refused(String),
+    /// A later generation of this key file was confirmed.
+    Superseded,
 }
 
-choice!(Reply { 0 => Done(answers), 1 => Missing, 2 => Share(sealed), 3 => Refused(why) });
+choice!(Reply { 0 => Done(answers), 1 => Missing, 2 => Share(sealed), 3 => Refused(why), 4 => Superseded });
 
 impl Message {
     pub(super) fn encode(&self) -> SecretBytes {

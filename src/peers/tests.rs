@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::key::{Identity, Reason, UnlockKey};
 use crate::keyring::{LockPolicy, Opened, Order, Protector, StillLocked, Unlocked, Way};
 
+mod attacks;
 mod space;
 
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -464,6 +465,7 @@ fn messages_and_slots_have_these_bytes() {
     assert_eq!(confirm.expose(), [&[1, 1][..], &[7; 16], &[0xac, 2]].concat());
     assert_eq!(Reply::Done(2).encode(), [1, 0, 2]);
     assert_eq!(Reply::Missing.encode(), [1, 1]);
+    assert_eq!(Reply::Superseded.encode(), [1, 4]);
     assert_eq!(Reply::Refused("no".to_owned()).encode(), [1, 3, 2, b'n', b'o']);
     let holder = blob::ShareHolder { peer: peer("b"), number: 1, confirm: [4; 16] };
     let blob = Blob { generation, threshold: 1, r: [3; 32], holders: vec![holder] };

@@ -261,6 +261,12 @@ async fn runs(manager: &Daemon) -> Result<()> {
     Ok(())
 }
 
+/// Unlocks a manager, unless the others were faster.
+async fn unlock(manager: &Daemon, unlock_key: &str) -> Result<()> {
+    let _ = manager.ask(Call::Unlock { unlock_key }).await;
+    runs(manager).await
+}
+
 /// The unlock key changes while a manager is down.
 async fn change_unlock_key(cluster: &mut Local, old: &str) -> Result<String> {
     cluster.managers[2].kill();
@@ -270,6 +276,8 @@ async fn change_unlock_key(cluster: &mut Local, old: &str) -> Result<String> {
     first.ask(Call::ConfirmUnlockKey { unlock_key: &new }).await?;
     let third = &mut cluster.managers[2];
     third.start().await?;
+    // Its shares ended with the old key.
+    unlock(third, old).await?;
     let first = &cluster.managers[0];
     let took = until("all managers follow", async || {
         let keys = first.table(Call::Keys).await?;
@@ -284,7 +292,7 @@ async fn change_unlock_key(cluster: &mut Local, old: &str) -> Result<String> {
     let opens = |key| Keyring::unlock(&keys, &me, key).is_ok();
     holds("the new unlock key opens its keys, the old one does not", opens(&key) && !opens(&old))?;
     third.start().await?;
-    runs(third).await?;
+    unlock(third, &new).await?;
     Ok(new)
 }
 

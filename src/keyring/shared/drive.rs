@@ -18,11 +18,7 @@ impl Shared {
         // Before the lock, which another thread may have held when this process was forked.
         self.process.check()?;
         let _changing = self.followers.changing();
-        let before = self.epoch();
         let done = self.change(plan);
-        if done.is_err() && self.epoch() == before {
-            return done;
-        }
         // Without the writer's lock: to record it, a store may have to reserve uses of a DEK.
         let told = self.followers.tell(self.epoch());
         done.and_then(|done| told.map(|()| done))
@@ -88,7 +84,9 @@ impl Shared {
             if recorded {
                 self.followers.changed();
             } else {
-                self.followers.raise_anchor(self.epoch())?;
+                self.followers
+                    .raise_anchor(self.epoch())
+                    .inspect_err(|_| self.followers.changed())?;
             }
         }
         Ok(done)

@@ -228,11 +228,10 @@ fn an_exposed_passphrase_is_enrolled_again_when_it_next_opens() {
     let keyring = unlock_with(&disk, "number one").unwrap();
     assert_eq!(exposed(&keyring), [true, false, false]);
     keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
-    assert_eq!(exposed(&keyring), [false; 3]);
+    assert_eq!(exposed(&keyring), [false, true, true], "the leaked key has seen them");
     drop(keyring);
-    for passphrase in ["number one", "number two"] {
-        unlock_with(&disk, passphrase).unwrap();
-    }
+    unlock_with(&disk, "number one").unwrap();
+    assert_eq!(exposed(&unlock_with(&disk, "number two").unwrap()), [false; 3]);
 }
 
 #[test]

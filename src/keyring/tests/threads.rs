@@ -160,3 +160,11 @@ fn a_new_dek_is_used_only_once_it_is_durable() {
     let entry = sealed(&keyring, 2);
     assert_ne!(Log::dek_of(&entry.record).unwrap(), old);
 }
+
+#[test]
+fn the_choice_of_slots_to_remove_may_use_the_keyring() {
+    let keyring = create(&SimFs::new(), Protector::unlock_key(&key(1)));
+    keyring.add_recovery(&crate::key::RecoveryKey::generate().unwrap().card()).unwrap();
+    keyring.remove_slots(|_| keyring.status().slots.len() > 2).unwrap();
+    assert_eq!(keyring.status().slots.len(), 2);
+}

@@ -301,6 +301,12 @@ fn an_exposed_slot_of_a_provider_is_replaced() {
     keyring.reconcile(&record.with_recovery(&recovery(7).card()).unwrap()).unwrap();
     let gone = [SlotKind::OwnRecoveryKey, SlotKind::Passphrase];
     keyring.remove_slots(|slot| gone.contains(&slot.kind)).unwrap();
+    // Last, because the exposed keys have opened the file until now.
+    for (name, provider) in [("token", &token), ("spare", &spare)] {
+        assert!(keyring.status().exposed().contains(&Exposed::Provider(name.to_owned())));
+        let provider: Arc<dyn Provider> = Arc::clone(provider) as _;
+        keyring.renew_provider(name, &provider, Duration::MAX).unwrap();
+    }
     keyring.attach("tls", b"another key").unwrap();
     round(&keyring, &mut []);
     assert_eq!(keyring.status().exposed(), []);

@@ -151,13 +151,7 @@ impl Running {
         }
         let view = self.manager.view();
         let managers: Vec<Peer> = view.nodes().into_iter().filter_map(as_peer).collect();
-        let is_locked = |peer: &&Peer| {
-            let keys = view.node(&peer.node).and_then(|node| node.keys);
-            peer.node != self.me && keys.is_some_and(|keys| keys.locked)
-        };
-        let mut peers: Vec<_> = managers.iter().filter(is_locked).cloned().collect();
-        // After a leak, all of them can have something to replace: the shares wait for that.
-        let wait = peers.is_empty() && managers.iter().any(|peer| peer.node != self.me);
+        let others: Vec<_> = managers.iter().filter(|peer| peer.node != self.me).cloned().collect();
         let holder = Arc::clone(&self.holder);
         let look = move |keyring: &Keyring| {
             holder.tidy(|node| managers.iter().any(|peer| peer.node == *node))?;
@@ -167,6 +161,17 @@ impl Running {
             )
         };
         let is_enrolled = self.keyring(look).await??;
+        let version = view.lock_record().map_or(0, |record| record.version());
+        let holders = shares.tried.iter().filter(|_| is_enrolled).flat_map(|(to, _)| to);
+        // A manager that is behind would store a new share under a key that was replaced.
+        let may_hold = |peer: &&Peer| {
+            let keys = view.node(&peer.node).and_then(|node| node.keys);
+            let holds = holders.clone().any(|holder| holder == *peer);
+            keys.is_some_and(|keys| keys.locked && (holds || keys.kek_version >= version))
+        };
+        let mut peers: Vec<_> = others.iter().filter(may_hold).cloned().collect();
+        // After a leak, all of them can have something to replace: the shares wait for that.
+        let wait = peers.is_empty() && !others.is_empty();
         if self.settings.operator_only {
             peers.clear();
         } else if wait {
