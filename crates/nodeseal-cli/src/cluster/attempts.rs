@@ -31,18 +31,14 @@ impl Attempts {
         let mut event = event.clone();
         event.by = current_user();
         let event = event.encode();
-        let mut options = OpenOptions::new();
-        // Root may be reading the store of a user, who can put a link here and must be able to read the file.
-        options.append(true).mode(0o600).custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
         let dir = self.0.parent().unwrap_or(&self.0);
-        let file = match options.clone().create_new(true).open(&self.0) {
-            Err(e) if e.kind() == ErrorKind::AlreadyExists => options.open(&self.0),
-            made => made.inspect(|file| {
-                let _ = dir.metadata().and_then(|dir| fchown(file, Some(dir.uid()), None));
-            }),
-        };
-        let noted = file.and_then(|mut file| {
-            if file.metadata()?.len() >= MAX {
+        let noted = self.lock(true).and_then(|mut file| {
+            let found = file.metadata()?;
+            if found.len() == 0 && found.nlink() == 1 {
+                // Root may be reading the store of a user, who must be able to use the file.
+                let _ = dir.metadata().and_then(|dir| fchown(&file, Some(dir.uid()), None));
+            }
+            if found.len() >= MAX {
                 return Ok(());
             }
             let len = u16::try_from(event.len()).map_err(std::io::Error::other)?;
@@ -55,18 +51,19 @@ impl Attempts {
 
     /// Returns the recorded attempts as audit events.
     pub(super) fn read(&self) -> Result<Vec<Event>> {
-        let file = match File::open(&self.0) {
-            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            file => file.map_err(Failure::io(&self.0))?,
-        };
         let mut bytes = Vec::new();
+        let file = unfollowed().read(true).open(&self.0);
         // The last one may have begun just below the limit.
-        file.take(2 * MAX).read_to_end(&mut bytes).map_err(Failure::io(&self.0))?;
+        let is_unreadable = match file.and_then(|file| file.take(2 * MAX).read_to_end(&mut bytes)) {
+            Err(e) if e.kind() == ErrorKind::NotFound => false,
+            Err(_) if self.0.is_symlink() => true,
+            read => read.map(|_| false).map_err(Failure::io(&self.0))?,
+        };
         let mut events = Vec::new();
         let mut rest = bytes.as_slice();
         let damaged = loop {
             if rest.is_empty() {
-                break false;
+                break is_unreadable;
             }
             let Some(event) = next(&mut rest) else { break true };
             events.push(event);
@@ -90,17 +87,31 @@ impl Attempts {
         self.read().map(|events| events.len())
     }
 
-    /// Deletes the attempts once they are in the audit file.
-    pub(super) fn forget(&self) -> Result<()> {
-        match std::fs::remove_file(&self.0) {
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(Failure::io(&self.0)(e)),
-            _ => Ok(()),
+    /// Passes the attempts to `record`, and then forgets them.
+    pub(super) fn take(&self, record: impl FnOnce(&[Event]) -> nodeseal::Result<()>) -> Result<()> {
+        // A file that cannot be locked takes no attempts either, and must not hold up a change.
+        let _lock = match self.lock(false) {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
+            file => file.ok(),
+        };
+        record(&self.read()?)?;
+        std::fs::remove_file(&self.0).map_err(Failure::io(&self.0))
+    }
+
+    /// Opens and locks the file. A command that only reads the store records its attempt without the store's lock.
+    fn lock(&self, create: bool) -> std::io::Result<File> {
+        loop {
+            let file = unfollowed().append(true).create(create).mode(0o600).open(&self.0)?;
+            file.lock()?;
+            // The previous holder may have removed it.
+            if file.metadata()?.nlink() > 0 {
+                return Ok(file);
+            }
         }
     }
 }
 
-/// Receives every attempt while this process holds the key file's lock. Successful attempts are not recorded, because
-/// the operation that follows has its own event.
+/// Successful attempts are not recorded, because the operation that follows has its own event.
 impl Sink for Attempts {
     fn record(&self, event: &Event) -> nodeseal::Result<()> {
         let failed = event.action == Action::UnlockFailed;
@@ -109,6 +120,13 @@ impl Sink for Attempts {
         }
         Ok(())
     }
+}
+
+/// The owner of the directory can put a link or a pipe in place of the file.
+fn unfollowed() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed());
+    options
 }
 
 fn next(rest: &mut &[u8]) -> Option<Event> {

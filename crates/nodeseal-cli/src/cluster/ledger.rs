@@ -51,6 +51,8 @@ pub(super) struct Ledger {
     pub(super) restored: Option<Time>,
     /// The time when the audit file was restarted. Nothing vouches for the files before it.
     pub(super) restarted: Option<Time>,
+    /// The number of oldest audit files that were deleted.
+    pub(super) deleted: u64,
     /// The versions of secrets, by the secret's id and their numbers.
     pub(super) versions: BTreeMap<(String, u64), Period>,
     /// Names of secrets, by their ids.
@@ -61,8 +63,8 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Reads verified lines, oldest first.
-    pub(super) fn of(lines: &[String]) -> Result<Self> {
-        let mut ledger = Self::default();
+    pub(super) fn of(lines: &[String], deleted: u64) -> Result<Self> {
+        let mut ledger = Self { deleted, ..Self::default() };
         for line in lines {
             let line: Option<Line> = serde_json::from_str(line).ok();
             let at = line.as_ref().and_then(|line| line.time.parse().ok());
@@ -133,7 +135,7 @@ impl Ledger {
         }
     }
 
-    /// Adds what is in the state but not in the audit files after a restore or a restart.
+    /// Adds what is in the state but not in the audit files after a restore, a restart or a deletion.
     pub(super) fn complete(&mut self, view: &View, begun: Time) {
         for secret in view.cluster.secrets(&Filter::all()) {
             let id = secret.id.to_string();
@@ -143,7 +145,7 @@ impl Ledger {
             }
             self.names.entry(id).or_insert(secret.name);
         }
-        let is_partial = self.restored.or(self.restarted).is_some();
+        let is_partial = self.restored.is_some() || self.has_lost_lines();
         for node in view.cluster.nodes().into_iter().filter(|_| is_partial) {
             let grants = view.cluster.tasks_on(&node.id).into_iter().flat_map(|task| task.grants);
             let given = grants.map(|grant| (grant.secret.to_string(), grant.version));
@@ -155,6 +157,10 @@ impl Ledger {
         if self.recovery_keys.is_empty() && view.lock_record.has_recovery() {
             self.recovery_keys.push(Period { from: begun, until: None });
         }
+    }
+
+    pub(super) const fn has_lost_lines(&self) -> bool {
+        self.restarted.is_some() || self.deleted > 0
     }
 
     /// Returns the versions of secrets that existed in `period`.

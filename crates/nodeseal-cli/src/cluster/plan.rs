@@ -81,7 +81,7 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
 
 impl Plan {
     fn of(view: &View, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
-        let (verified, mut ledger) = view.ledger()?;
+        let mut ledger = view.ledger()?;
         let begun = ledger.begun.ok_or_else(|| {
             refused(
                 "the audit file is empty, so there is no history to plan from: check --data-dir",
@@ -92,7 +92,7 @@ impl Plan {
                 "the time of the leak is in the future: check --at and this machine's clock",
             ));
         }
-        if at < begun && ledger.restarted.is_none() {
+        if at < begun && !ledger.has_lost_lines() {
             return Err(refused(&format!(
                 "the leak predates the store's first record: pass --at {begun} or later"
             )));
@@ -107,9 +107,9 @@ impl Plan {
             }
             None => Self::of_store(view, &ledger, what, at)?,
         };
-        if verified.deleted > 0 {
+        if ledger.deleted > 0 {
             plan.unseen
-                .push(format!("audit.log.{} and all before it were deleted", verified.deleted));
+                .push(format!("audit.log.{} and all before it were deleted", ledger.deleted));
         }
         if let Some(restored) = ledger.restored {
             plan.unseen.push(format!(
@@ -165,10 +165,13 @@ impl Plan {
             Some(until) => format!("until {until}, when it was replaced"),
             None => "until now".to_owned(),
         };
+        let keys =
+            if what == Leaked::RecoveryKey { &ledger.recovery_keys } else { &ledger.unlock_keys };
+        let is_unknown = ledger.deleted > 0 && in_use(keys, at).is_none();
         let mut plan = Self::default();
         let period = match (what, lock) {
             // The history of the keys is lost, so assume the worst.
-            _ if ledger.restarted.is_some() => {
+            _ if ledger.restarted.is_some() || is_unknown => {
                 let is_recovery = what == Leaked::RecoveryKey;
                 if is_recovery && view.lock_record.has_recovery() {
                     plan.steps.push(Step::DropRecoveryKey);

@@ -104,9 +104,7 @@ impl Session {
     }
 
     fn begin(files: &Files, replica: Replica, key: Option<&Key>, turn: Turn) -> Result<Self> {
-        let attempts = files.attempts();
-        replica.audit().record_all(&attempts.read()?)?;
-        attempts.forget()?;
+        files.attempts().take(|events| replica.audit().record_all(events))?;
         let cluster = replica.view();
         let (by, key_change) = (current_user(), files.key_change.clone());
         let (maintained, confirmed) = (false, false);

@@ -100,11 +100,11 @@ impl View {
     }
 
     /// Like [`View::verify_audit`], and reads the history from the verified lines.
-    pub(super) fn ledger(&self) -> Result<(Verified, Ledger)> {
+    pub(super) fn ledger(&self) -> Result<Ledger> {
         let read =
             FileSink::history(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref());
         let (verified, lines) = read.map_err(|error| self.unverified(error))?;
-        Ok((verified, Ledger::of(&lines)?))
+        Ledger::of(&lines, verified.deleted)
     }
 
     fn unverified(&self, error: nodeseal::Error) -> Failure {

@@ -125,7 +125,7 @@ pub(crate) enum Plan {
         #[arg(long)]
         what: Leaked,
         /// The earliest possible time of the leak, such as 2026-01-31T12:00:00Z. For a copy or a backup, the time it
-        /// was made.
+        /// was made. For a key, a time at which it was in use: the plan covers no other key.
         #[arg(long, value_name = "TIME", value_parser = time)]
         at: Time,
         /// The affected node, if it is not the one that holds the store.

@@ -101,3 +101,16 @@ fn verify_checks_the_earlier_files_too_and_says_which_were_deleted() {
     let (code, said) = data.fails(&["audit", "verify"], "");
     assert!(code == 4 && said.contains("audit.log.2"), "{said}");
 }
+
+#[test]
+fn a_link_or_a_pipe_in_place_of_the_failed_unlocks_holds_up_no_command() {
+    let data = Data::new();
+    let path = Path::new(&data.path()).join("unlock-failures");
+    for (name, words) in [("link", &["ln", "-s", "/dev/zero"][..]), ("pipe", &["mkfifo"])] {
+        let made = std::process::Command::new(words[0]).args(&words[1..]).arg(&path).status();
+        assert!(made.unwrap().success());
+        data.ok(&["audit", "verify"]);
+        data.ok(&["service", "create", name]);
+        assert!(path.symlink_metadata().is_err(), "{name}");
+    }
+}

@@ -140,19 +140,30 @@ fn a_killed_init_is_finished_by_the_next_one() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_command_that_aborts_leaves_no_core_dump() {
-    use std::os::unix::process::ExitStatusExt;
+    use std::os::unix::fs::MetadataExt;
+    use std::os::unix::process::{CommandExt, ExitStatusExt};
     use std::process::{Command, Stdio};
 
-    use rustix::process::{Pid, Signal, kill_process};
+    use rustix::process::{Pid, Signal, geteuid, kill_process};
 
     let data = Data::new();
     let mut command = Command::new("sh");
     command
         .args(["-c", r#"ulimit -c "$(ulimit -Hc)"; exec "$0" secret create a - --data-dir data"#]);
     command.arg(env!("CARGO_BIN_EXE_nodeseal")).current_dir(data.dir.path());
+    if geteuid().is_root() {
+        command.gid(1234);
+    }
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
     // More than a pipe holds: the command is reading when this returns.
     std::io::Write::write_all(child.stdin.as_mut().unwrap(), &vec![7; 200_000]).unwrap();
+    let process = Path::new("/proc").join(child.id().to_string());
+    let limits = fs::read_to_string(process.join("limits")).unwrap();
+    let limit = limits.lines().find_map(|line| line.strip_prefix("Max core file size")).unwrap();
+    assert_eq!(limit.split_whitespace().collect::<Vec<_>>(), ["0", "0", "bytes"]);
+    // The files of a process that is not dumpable belong to root, whatever its group is.
+    let owner = fs::metadata(process.join("mem")).unwrap();
+    assert_eq!((owner.uid(), owner.gid()), (0, 0));
     kill_process(Pid::from_child(&child), Signal::ABORT).unwrap();
     let status = child.wait().unwrap();
     assert!(status.signal().is_some() && !status.core_dumped(), "{status}");

@@ -1,5 +1,9 @@
 //! Plans for leaks: their extent, and the steps that end them.
 
+use nodeseal::audit::Sink;
+use nodeseal::audit_file::FileSink;
+
+use super::leak::{audit_key, keyring};
 use super::*;
 
 impl Data {
@@ -104,6 +108,22 @@ fn a_worker_knew_what_its_tasks_were_given() {
     assert!(does(&plan, "node rm w1") && does(&plan, "secret rotate db"));
     assert_eq!(data.plan("node", &now(), &["--node", "w2"]).0, 1);
     assert_eq!(data.plan("disk", &now(), &["--node", "w1"]).0, 1);
+}
+
+#[test]
+fn a_worker_still_has_what_only_a_deleted_audit_file_says_it_was_given() {
+    let data = Data::new();
+    data.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
+    data.ok(&["node", "add", "w1"]);
+    data.ok(&["service", "create", "web", "--secret", "db"]);
+    data.ok(&["task", "run", "web", "--node", "w1"]);
+    let keys = keyring(&data);
+    let sink = FileSink::open(data.audit_file(), &audit_key(&keys), None).unwrap().rotate_at(1);
+    sink.record(&Event::new(Action::PayloadOpened, Time::now())).unwrap();
+    drop((sink, keys));
+    fs::remove_file(data.audit_file().with_extension("log.1")).unwrap();
+    let (code, plan) = data.plan("node", &now(), &["--node", "w1"]);
+    assert!(code == 4 && does(&plan, "secret rotate db"), "{plan}");
 }
 
 #[test]
