@@ -33,7 +33,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: git config --global safe.directory "$PWD" && rustup component add clippy rustfmt
-      - run: .ci/run ${{ matrix.stages }}
+      - run: FUZZ_SEED=${{ github.run_number }} .ci/run ${{ matrix.stages }}
 
   full:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -297,3 +297,11 @@ fn a_kernel_can_be_forced() {
     let chosen = Kernel::available().find(Kernel::is_built_for).unwrap_or(Kernel::Portable);
     assert_eq!(Kernel::current(), chosen);
 }
+
+/// `.ci/full builds` forces kernels, and names them in the environment too.
+#[test]
+fn the_chosen_kernel_is_the_fastest_one_that_the_build_allows() {
+    let forced = std::env::var("NODESEAL_FORCED_KERNEL").unwrap_or_default();
+    let expected = Kernel::available().find(|kernel| kernel.name().starts_with(&forced));
+    assert_eq!(Kernel::current(), expected.unwrap_or(Kernel::Portable));
+}

@@ -151,7 +151,7 @@ async fn one_flipped_record_is_refused_accepted_and_healed() {
     // An ordinary opening takes it again.
     nodes.push(healed.restart(&network, config()).await);
     write(&nodes, 40..50).await;
-    let same = |node: &Node| holds(node, 0..50) && node.machine.order() == nodes[2].machine.order();
+    let same = |node: &Node| holds(node, 0..50) && node.machine.bytes() == nodes[2].machine.bytes();
     until("equal states", || nodes.iter().all(same)).await;
     stop(&network, nodes).await;
 }

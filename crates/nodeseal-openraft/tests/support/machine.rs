@@ -24,7 +24,7 @@ openraft::declare_raft_types!(
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Value(pub String);
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, Serialize)]
 struct State {
     applied: Option<LogId<u64>>,
     membership: StoredMembership<u64, BasicNode>,
@@ -93,6 +93,11 @@ impl Machine {
     /// Returns the values that were applied, in order.
     pub fn order(&self) -> Vec<Value> {
         self.state().order.clone()
+    }
+
+    /// Returns the whole state: the values, the membership and the last entry that was applied.
+    pub fn bytes(&self) -> Vec<u8> {
+        postcard::to_allocvec(&*self.state()).unwrap()
     }
 
     pub fn applied(&self) -> Option<LogId<u64>> {
