@@ -178,8 +178,9 @@ impl<L> Replica<L> {
     /// Reconciles the key file with the cluster's lock record if necessary, and replaces the audit key if it was
     /// exposed.
     ///
-    /// [`Replica::propose`] does this after each command. With an engine, call it after [`Replica::apply`]. Its errors
-    /// do not require stopping the engine. It is safe to repeat, and reopening the replica repeats it.
+    /// [`Replica::propose`] does this after each command. With an engine, call it after [`Replica::apply`]. It is safe
+    /// to repeat, and reopening the replica repeats it. The engine can continue after an error, unless the repetition
+    /// fails with [`Error::Poisoned`]: a write of the key file or the audit file has failed, so reopen the replica.
     ///
     /// # Errors
     ///

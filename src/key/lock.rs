@@ -109,7 +109,8 @@ impl LockRecord {
     /// # Security
     ///
     /// Every manager's memory, log and snapshot then hold the unlock key: an attacker who opens one of
-    /// them can unlock every manager of the cluster.
+    /// them can unlock every manager of the cluster. Do not use it for a first lock or after a leak: the record reaches
+    /// the log under a DEK that is exposed, and so would every key that replaces it.
     #[must_use]
     pub fn retrievable(version: u64, key: &UnlockKey) -> Self {
         Self { version, leaked: 0, lock: LockSetting::on(Holder::of(key, true)) }

@@ -33,7 +33,8 @@ impl Replica {
     /// system of the keyring. Nothing is changed.
     ///
     /// The audit file has the events of every command that this node applied, including commands that are now
-    /// unreadable or truncated. The log may belong to a raft engine.
+    /// unreadable or truncated. The log may belong to a raft engine. Call this before the audit file is
+    /// [restarted](Replica::restart_audit): a new file has no record of what was lost with the old one.
     ///
     /// # Examples
     ///
