@@ -263,3 +263,17 @@ fn a_store_opens_again_as_soon_as_it_is_dropped() {
         assert_eq!(last_of(&store.unwrap()).unwrap(), 2 * ENTRIES);
     });
 }
+
+/// After a start, the first seal writes the key file while it holds the store's locks.
+#[test]
+fn the_first_seals_reserve_their_uses_beside_changes_of_the_keys() {
+    explore(|| {
+        let Node { disk, key, store, proposed, acknowledged, faulty } = Node::new();
+        drop(store);
+        let disk = disk.after_kill();
+        let store = Store::open(at(&disk, "/raft"), &unlock(&disk, &key), options("raft")).unwrap();
+        let node = Node { disk, key, store, proposed, acknowledged, faulty };
+        let checkpoint = |node: &Node| _ = node.store.keyring().checkpoint().unwrap();
+        together(node, &[Node::write, Node::compact, Node::rotate, checkpoint]).cut_power();
+    });
+}
