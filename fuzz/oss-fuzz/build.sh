@@ -5,6 +5,7 @@ cd "$SRC/nodeseal"
 
 export RUSTFLAGS="--cfg nodeseal_fuzzing ${RUSTFLAGS:-}"
 cargo fuzz build -O --debug-assertions
+fuzz/target/x86_64-unknown-linux-gnu/release/seeds fuzz/corpus
 
 for source in fuzz/fuzz_targets/*.rs; do
     target=$(basename "$source" .rs)

@@ -1,4 +1,4 @@
-//! Writes the seed corpora to `corpus`, or to the directory that is its argument. Only the backup differs between runs.
+//! Writes all seeds to the directory that is its argument, or else a few per target to `corpus`.
 //!
 //! Run it with `cargo +nightly run --bin seeds` in this directory. It needs `tar` and `xz` for the captures.
 
@@ -29,6 +29,8 @@ use nodeseal_fuzz::{manager, splice};
 const LONGEST: usize = 64 << 10;
 /// Requests and stores of a capture that become seeds, at most.
 const REQUESTS: usize = 16;
+/// Seeds of one target that are committed, at most.
+const COMMITTED: usize = 8;
 
 fn main() -> io::Result<()> {
     let mut seeds = Seeds::default();
@@ -40,8 +42,14 @@ fn main() -> io::Result<()> {
     parsers(&mut seeds);
     lives(&mut seeds);
     captures(&mut seeds)?;
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
-    seeds.write(&std::env::args_os().nth(1).map_or(corpus, PathBuf::from))
+    match std::env::args_os().nth(1) {
+        Some(dir) => {
+            // It differs between runs, and its target accepts only the committed one.
+            seeds.0.retain(|(target, _), _| *target != "backup");
+            seeds.write(&PathBuf::from(dir), usize::MAX)
+        }
+        None => seeds.write(&Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus"), COMMITTED),
+    }
 }
 
 #[derive(Default)]
@@ -55,8 +63,11 @@ impl Seeds {
         }
     }
 
-    fn write(&self, corpus: &Path) -> io::Result<()> {
-        for ((target, name), seed) in &self.0 {
+    fn write(&self, corpus: &Path, most: usize) -> io::Result<()> {
+        let all: Vec<_> = self.0.iter().collect();
+        let targets = all.chunk_by(|(one, _), (other, _)| one.0 == other.0);
+        let chosen = targets.flat_map(|seeds| seeds.iter().step_by(seeds.len().div_ceil(most)));
+        for ((target, name), seed) in chosen {
             let dir = corpus.join(target);
             fs::create_dir_all(&dir)?;
             #[expect(clippy::disallowed_methods, reason = "nothing depends on its durability")]
