@@ -266,11 +266,10 @@ impl Found {
     /// Notes the segments that are missing between the last one that was read and `number`: those that
     /// the table lists, if there is one.
     fn miss(&mut self, table: Option<&Table>, number: u64, dir: &Path, reading: &Reading<'_>) {
-        let missing = match table {
-            Some(table) => table.between(self.named, number),
-            None => number.saturating_sub(self.named.saturating_add(1)),
-        };
-        self.missed |= missing != 0;
+        let skipped = number.saturating_sub(self.named.saturating_add(1));
+        let missing = table.map_or(skipped, |table| table.between(self.named, number));
+        // Listed or not: once its loss is accepted, the next table leaves a segment out.
+        self.missed |= skipped != 0;
         self.make_room(missing, reading);
         if table.is_some() && missing != 0 {
             self.corruptions.push(Corruption::in_file("a segment is missing", dir));

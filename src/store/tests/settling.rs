@@ -208,3 +208,29 @@ fn a_segment_that_was_cut_short_is_accepted_every_time() {
         assert_eq!(left(&store), [id(1001, 1)]);
     }
 }
+
+/// The segment with the truncation is missing, and the loss in the re-sealed one before it seems to explain that.
+#[test]
+fn replaced_entries_do_not_return_once_the_table_has_forgotten_a_missing_segment() {
+    let disk = SimFs::new();
+    let store = Store::create(place(&disk), &new_keyring(&disk), Options::new(NAME)).unwrap();
+    let roll = |store: &Store| {
+        store.inner.roll(&mut store.inner.synced(), &mut store.inner.writer()).unwrap();
+    };
+    store.apply(entries(1..=21, 1)).unwrap();
+    store.keyring().rotate_dek(Reason::Requested).unwrap();
+    rotate(&store);
+    store.apply(change(|c| c.truncate(5))).unwrap();
+    store.apply(entries(5..=22, 2)).unwrap();
+    roll(&store);
+    store.apply(entries(23..=23, 2)).unwrap();
+    let (disk, paths) = (disk.after_kill(), segments(&disk));
+    let resealed = disk.read_file(&paths[0]).unwrap();
+    disk.write_file(&paths[0], &resealed[..resealed.len() / 2]).unwrap();
+    disk.remove(&paths[1]).unwrap();
+    for _ in 0..2 {
+        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+        assert_eq!(left(&store), [id(23, 2)]);
+        roll(&store);
+    }
+}
