@@ -93,3 +93,21 @@ fn a_line_whose_sync_failed_is_moved_to_a_new_file() {
     assert_ne!(disk.id_of(&log()).unwrap(), before);
     assert_eq!(stored(&disk.after_power_cut(Loss::Dropped, 0)), [1, 2, 3].into());
 }
+
+/// Without space for a copy, lines after the mark are rewritten in place, unless the file's name is new too.
+#[test]
+fn a_full_disk_keeps_only_a_new_file_from_opening() {
+    for (size, opens) in [(u64::MAX, true), (1, false)] {
+        let (base, mark) = (with_lines(2), end_mark::path(&log()));
+        let before = bytes(&base, &mark);
+        open(&base).unwrap().rotate_at(size).record(&event(3)).unwrap();
+        base.write_file(&mark, &before).unwrap();
+        let in_place = (0..40).any(|n| {
+            let disk = base.after_kill();
+            let file = disk.id_of(&log()).unwrap();
+            disk.fail_at(n, std::io::ErrorKind::StorageFull);
+            open(&disk).is_ok() && disk.id_of(&log()).is_ok_and(|now| now == file)
+        });
+        assert_eq!(in_place, opens);
+    }
+}

@@ -423,3 +423,13 @@ fn a_provider_is_asked_to_renew_only_a_slot_that_exists() {
         assert_eq!(token.secrets.lock().unwrap().len(), wrapped, "{name}");
     }
 }
+
+#[test]
+fn a_provider_that_is_renewed_while_it_is_chosen_is_still_removed() {
+    let (_disk, keyring, _, [token, _]) = furnished();
+    let token: Arc<dyn Provider> = token;
+    let is_token = |slot: &SlotStatus| slot.provider.as_deref() == Some("token");
+    let renew = || keyring.renew_provider("token", &token, Duration::MAX).is_ok();
+    keyring.remove_slots(|slot| is_token(slot) && renew()).unwrap();
+    assert!(!keyring.status().slots.iter().any(is_token));
+}
