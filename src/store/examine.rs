@@ -237,6 +237,10 @@ impl Found {
         options: &Options<'_>,
         extra: &mut Extra,
     ) -> Result<Meta> {
+        if extra.meta == 0 && self.corruptions.is_empty() {
+            // A frame may be left of metadata whose loss was accepted.
+            return Ok(Meta::new());
+        }
         let found = self.meta.as_ref().map_or(0, |(sequence, _)| *sequence);
         if found != extra.meta {
             if self.corruptions.is_empty() || !options.accept.has(Accept::Corruption) {
