@@ -105,6 +105,9 @@ impl Segment {
 /// The entries of a log and the segments that hold them.
 #[derive(Debug, Default)]
 pub(super) struct Index {
+    /// The rows of segments that are missing. They stay in the table until the overrides are
+    /// cleared, because the entries before them may have been replaced.
+    pub(super) missing: Vec<Part>,
     first: u64,
     slots: FrameRefs,
     /// The entry before the first one.
@@ -181,7 +184,7 @@ impl Index {
         let dead = self.dead(last);
         let listed = self.segments.range(..last);
         let listed = listed.filter(|(id, entry)| entry.listed && !dead.contains(id));
-        listed.map(|(_, entry)| entry.part()).collect()
+        listed.map(|(_, entry)| entry.part()).chain(self.missing.iter().cloned()).collect()
     }
 
     /// Returns the segments before `last` that are still listed but hold no live entries.

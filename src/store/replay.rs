@@ -21,11 +21,12 @@ use super::chain::Heads;
 use super::format::{FileHash, SnapshotHeader};
 use super::index::{FrameRef, FrameRefs, Index, Segment};
 use super::names;
-use super::table::Table;
+use super::table::{Part, Table};
 use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::key::DekId;
 use crate::keyring::KeyspaceId;
+use crate::length::wide;
 use crate::seal::{Era, LogId};
 use crate::wal;
 
@@ -266,14 +267,17 @@ impl Found {
     /// Notes the segments that are missing between the last one that was read and `number`: those that
     /// the table lists, if there is one.
     fn miss(&mut self, table: Option<&Table>, number: u64, dir: &Path, reading: &Reading<'_>) {
-        let skipped = number.saturating_sub(self.named.saturating_add(1));
-        let missing = table.map_or(skipped, |table| table.between(self.named, number));
-        // Listed or not: once its loss is accepted, the next table leaves a segment out.
-        self.missed |= skipped != 0;
-        self.make_room(missing, reading);
-        if table.is_some() && missing != 0 {
+        let skipped = (self.named.saturating_add(1)..number).zip(0..ALL_GONE / GONE);
+        let missing = match table {
+            Some(table) => table.between(self.named, number),
+            None => skipped.map(|(number, _)| Part::unknown(number)).collect(),
+        };
+        self.missed |= !missing.is_empty();
+        self.make_room(wide(missing.len()), reading);
+        if table.is_some() && !missing.is_empty() {
             self.corruptions.push(Corruption::in_file("a segment is missing", dir));
         }
+        self.index.missing.extend(missing);
     }
 
     /// Allows for the lost entries of segments whose length is unknown.

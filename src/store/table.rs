@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use super::format::{Chain, FileHash};
 use crate::error::{Error, Misuse, Result};
-use crate::length::wide;
 
 /// A segment's row in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +26,11 @@ const HASHED: u8 = 1;
 const COPIED: u8 = 2;
 
 impl Part {
+    /// Returns a row for a segment that may have existed.
+    pub(super) fn unknown(number: u64) -> Self {
+        Self { chains: vec![Chain::default()], ..Self::gone(number) }
+    }
+
     /// Returns a row that unlists a segment.
     pub(super) const fn gone(number: u64) -> Self {
         Self { number, chains: Vec::new(), file: None, copied: false }
@@ -95,10 +99,10 @@ impl Table {
         self.0.get(&number)
     }
 
-    /// Returns the number of listed segments between these two numbers.
-    pub(super) fn between(&self, before: u64, behind: u64) -> u64 {
-        let count = self.0.keys().filter(|number| before < **number && **number < behind).count();
-        wide(count)
+    /// Returns the rows between these two numbers.
+    pub(super) fn between(&self, before: u64, behind: u64) -> Vec<Part> {
+        let after = self.0.range(before.saturating_add(1)..).map(|(_, part)| part);
+        after.take_while(|part| part.number < behind).cloned().collect()
     }
 }
 
@@ -130,6 +134,6 @@ mod tests {
         table.add(vec![Part::gone(1), part(2, &[2, 4], Some(5))]);
         assert_eq!(table.get(1), None);
         assert_eq!(table.get(2), Some(&part(2, &[2, 4], Some(5))));
-        assert_eq!([table.between(0, 3), table.between(2, 9), table.between(1, 2)], [1, 0, 0]);
+        assert_eq!([(0, 3), (2, 9), (1, 2)].map(|(a, b)| table.between(a, b).len()), [1, 0, 0]);
     }
 }

@@ -39,6 +39,7 @@ mod open_files;
 mod opening;
 mod queue;
 mod readers;
+mod reopened;
 mod rescue;
 mod rolling;
 mod rotations;

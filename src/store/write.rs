@@ -113,7 +113,13 @@ impl Inner {
             rolled = true;
             self.roll_before(&change)?;
         };
-        self.write_planned(&mut guard, change, snapshot, plan, None)
+        if !change.clear_accepted || self.index().missing.is_empty() {
+            return self.write_planned(&mut guard, change, snapshot, plan, None);
+        }
+        let gone: Vec<_> = self.index().missing.iter().map(|it| Part::gone(it.number)).collect();
+        let sequence = self.write_planned(&mut guard, change, snapshot, plan, Some(&gone))?;
+        self.index_mut().missing.clear();
+        Ok(sequence)
     }
 
     /// Writes a change that adds `parts` to the table.

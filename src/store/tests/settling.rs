@@ -1,7 +1,7 @@
 //! Opening makes the segments durable, with and without space for a copy.
 
 use super::faulty::{BROKEN, FULL, Faulty, io_kind};
-use super::rescue::{accepting, left, overwrite};
+use super::rescue::{accepting, overwrite};
 use super::*;
 use crate::fs::{Loss, with_suffix};
 use crate::wal::RESERVE;
@@ -190,47 +190,4 @@ fn the_reserve_is_there_before_the_first_write() {
     let store = fs.open(options()).unwrap();
     fs.fill_up();
     store.apply(change(|c| c.vote(b"vote"))).unwrap();
-}
-
-/// The bound on lost entries must not depend on the last segment's preallocation, which opening drops.
-#[test]
-fn a_segment_that_was_cut_short_is_accepted_every_time() {
-    let disk = SimFs::new();
-    let keyring = new_keyring(&disk);
-    let store = Store::create(place(&disk), &keyring, Options::new(NAME)).unwrap();
-    store.apply(entries(1..=1000, 1)).unwrap();
-    store.inner.roll(&mut store.inner.synced(), &mut store.inner.writer()).unwrap();
-    store.apply(entries(1001..=1001, 1)).unwrap();
-    let disk = disk.after_kill();
-    disk.write_file(&segments(&disk)[0], b"").unwrap();
-    for _ in 0..2 {
-        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
-        assert_eq!(left(&store), [id(1001, 1)]);
-    }
-}
-
-/// The segment with the truncation is missing, and the loss in the re-sealed one before it seems to explain that.
-#[test]
-fn replaced_entries_do_not_return_once_the_table_has_forgotten_a_missing_segment() {
-    let disk = SimFs::new();
-    let store = Store::create(place(&disk), &new_keyring(&disk), Options::new(NAME)).unwrap();
-    let roll = |store: &Store| {
-        store.inner.roll(&mut store.inner.synced(), &mut store.inner.writer()).unwrap();
-    };
-    store.apply(entries(1..=21, 1)).unwrap();
-    store.keyring().rotate_dek(Reason::Requested).unwrap();
-    rotate(&store);
-    store.apply(change(|c| c.truncate(5))).unwrap();
-    store.apply(entries(5..=22, 2)).unwrap();
-    roll(&store);
-    store.apply(entries(23..=23, 2)).unwrap();
-    let (disk, paths) = (disk.after_kill(), segments(&disk));
-    let resealed = disk.read_file(&paths[0]).unwrap();
-    disk.write_file(&paths[0], &resealed[..resealed.len() / 2]).unwrap();
-    disk.remove(&paths[1]).unwrap();
-    for _ in 0..2 {
-        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
-        assert_eq!(left(&store), [id(23, 2)]);
-        roll(&store);
-    }
 }

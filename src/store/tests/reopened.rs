@@ -1,0 +1,72 @@
+//! An accepted loss means the same at every later opening, whatever the store has written since.
+
+use super::rescue::{accepting, left};
+use super::*;
+
+fn created() -> (SimFs, Store) {
+    let disk = SimFs::new();
+    let store = Store::create(place(&disk), &new_keyring(&disk), Options::new(NAME)).unwrap();
+    (disk, store)
+}
+
+fn roll(store: &Store) {
+    store.inner.roll(&mut store.inner.synced(), &mut store.inner.writer()).unwrap();
+}
+
+/// Returns a disk whose first segment, with a thousand entries, is missing or empty.
+fn without_first_segment(is_missing: bool) -> SimFs {
+    let (disk, store) = created();
+    store.apply(entries(1..=1000, 1)).unwrap();
+    roll(&store);
+    store.apply(entries(1001..=1001, 1)).unwrap();
+    let (path, disk) = (&segments(&disk)[0], disk.after_kill());
+    if is_missing { disk.remove(path) } else { disk.write_file(path, b"") }.unwrap();
+    disk
+}
+
+/// The bound on lost entries must not depend on the last segment's preallocation, which opening drops.
+#[test]
+fn a_segment_that_is_missing_or_cut_short_is_accepted_every_time() {
+    for disk in [true, false].map(without_first_segment) {
+        for opening in 0..4 {
+            let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+            assert_eq!(left(&store), [id(1001, 1)]);
+            if opening == 1 {
+                roll(&store);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_peers_snapshot_ends_the_loss_of_a_segment_at_once() {
+    let disk = without_first_segment(true);
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    let change = change(|c| c.purge(id(2000, 3)).clear_accepted());
+    store.install(take_snapshot(&store, id(2000, 3), b"a peer's"), change).unwrap();
+    reopen(&disk.after_kill()).unwrap();
+    roll(&store);
+    reopen(&disk.after_kill()).unwrap();
+}
+
+/// The segment with the truncation is missing, and the loss in the re-sealed one before it seems to explain that.
+#[test]
+fn replaced_entries_do_not_return_after_a_roll() {
+    let (disk, store) = created();
+    store.apply(entries(1..=21, 1)).unwrap();
+    store.keyring().rotate_dek(Reason::Requested).unwrap();
+    rotate(&store);
+    store.apply(change(|c| c.truncate(5))).unwrap();
+    store.apply(entries(5..=22, 2)).unwrap();
+    roll(&store);
+    store.apply(entries(23..=23, 2)).unwrap();
+    let (disk, paths) = (disk.after_kill(), segments(&disk));
+    let resealed = disk.read_file(&paths[0]).unwrap();
+    disk.write_file(&paths[0], &resealed[..resealed.len() / 2]).unwrap();
+    disk.remove(&paths[1]).unwrap();
+    for _ in 0..2 {
+        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+        assert_eq!(left(&store), [id(23, 2)]);
+        roll(&store);
+    }
+}
