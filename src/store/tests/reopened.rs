@@ -1,6 +1,6 @@
 //! An accepted loss means the same at every later opening, whatever the store has written since.
 
-use super::rescue::{accepting, left};
+use super::rescue::{accepting, left, overwrite};
 use super::*;
 
 fn created() -> (SimFs, Store) {
@@ -27,7 +27,10 @@ fn without_first_segment(is_missing: bool) -> SimFs {
 /// The bound on lost entries must not depend on the last segment's preallocation, which opening drops.
 #[test]
 fn a_segment_that_is_missing_or_cut_short_is_accepted_every_time() {
-    for disk in [true, false].map(without_first_segment) {
+    let disks = [false, true, true].map(without_first_segment);
+    // The table, which would list it, is lost too.
+    overwrite(&disks[2], &segments(&disks[2])[0], 100, 101);
+    for disk in disks {
         for opening in 0..4 {
             let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
             assert_eq!(left(&store), [id(1001, 1)]);
