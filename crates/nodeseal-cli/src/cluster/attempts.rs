@@ -1,10 +1,11 @@
 //! Failed unlock attempts. The audit key is unavailable while the key file is locked, so attempts are kept in a
 //! separate file until the next command that changes the store moves them to the audit file.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::fs::{Fs, RealFs};
@@ -89,9 +90,11 @@ impl Attempts {
 
     /// Passes the attempts to `record`, and then forgets them.
     pub(super) fn take(&self, record: impl FnOnce(&[Event]) -> nodeseal::Result<()>) -> Result<()> {
-        // A file that cannot be locked takes no attempts either, and must not hold up a change.
+        // This must not hold up a change. A busy file is left to the next one.
         let _lock = match self.lock(false) {
-            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::WouldBlock) => {
+                return Ok(());
+            }
             file => file.ok(),
         };
         record(&self.read()?)?;
@@ -100,14 +103,16 @@ impl Attempts {
 
     /// Opens and locks the file. A command that only reads the store records its attempt without the store's lock.
     fn lock(&self, create: bool) -> std::io::Result<File> {
-        loop {
+        for _ in 0..100 {
             let file = unfollowed().append(true).create(create).mode(0o600).open(&self.0)?;
-            file.lock()?;
-            // The previous holder may have removed it.
-            if file.metadata()?.nlink() > 0 {
-                return Ok(file);
+            match file.try_lock() {
+                // The previous holder may have removed it.
+                Ok(()) if file.metadata()?.nlink() > 0 => return Ok(file),
+                Err(TryLockError::Error(error)) => return Err(error),
+                _ => std::thread::sleep(Duration::from_millis(10)),
             }
         }
+        Err(ErrorKind::WouldBlock.into())
     }
 }
 

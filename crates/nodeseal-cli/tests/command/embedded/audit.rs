@@ -103,7 +103,7 @@ fn verify_checks_the_earlier_files_too_and_says_which_were_deleted() {
 }
 
 #[test]
-fn a_link_or_a_pipe_in_place_of_the_failed_unlocks_holds_up_no_command() {
+fn a_link_a_pipe_or_a_lock_on_the_failed_unlocks_holds_up_no_command() {
     let data = Data::new();
     let path = Path::new(&data.path()).join("unlock-failures");
     for (name, words) in [("link", &["ln", "-s", "/dev/zero"][..]), ("pipe", &["mkfifo"])] {
@@ -113,4 +113,7 @@ fn a_link_or_a_pipe_in_place_of_the_failed_unlocks_holds_up_no_command() {
         data.ok(&["service", "create", name]);
         assert!(path.symlink_metadata().is_err(), "{name}");
     }
+    let held = fs::File::create(&path).unwrap();
+    held.lock().unwrap();
+    data.ok(&["service", "create", "locked"]);
 }
