@@ -95,6 +95,10 @@ impl Attempts {
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::WouldBlock) => {
                 return Ok(());
             }
+            Err(e) if e.kind() == ErrorKind::IsADirectory => {
+                tell!("failed unlocks are not recorded: remove the directory {}", self.0.display());
+                return Ok(());
+            }
             file => file.ok(),
         };
         record(&self.read()?)?;

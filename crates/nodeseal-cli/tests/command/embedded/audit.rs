@@ -103,7 +103,7 @@ fn verify_checks_the_earlier_files_too_and_says_which_were_deleted() {
 }
 
 #[test]
-fn a_link_a_pipe_or_a_lock_on_the_failed_unlocks_holds_up_no_command() {
+fn nothing_in_place_of_the_failed_unlocks_holds_up_a_change() {
     let data = Data::new();
     let path = Path::new(&data.path()).join("unlock-failures");
     for (name, words) in [("link", &["ln", "-s", "/dev/zero"][..]), ("pipe", &["mkfifo"])] {
@@ -116,4 +116,8 @@ fn a_link_a_pipe_or_a_lock_on_the_failed_unlocks_holds_up_no_command() {
     let held = fs::File::create(&path).unwrap();
     held.lock().unwrap();
     data.ok(&["service", "create", "locked"]);
+    fs::remove_file(&path).unwrap();
+    fs::create_dir(&path).unwrap();
+    let done = data.run(&["service", "create", "directory"], "");
+    assert!(done.status.success() && err(&done).contains("remove the directory"), "{done:?}");
 }
