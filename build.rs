@@ -2,7 +2,7 @@
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    if std::env::var("OPT_LEVEL").is_ok_and(|level| level == "3") {
-        println!("cargo::rustc-env=NODESEAL_OPT_LEVEL_3=1");
+    if let Ok(level) = std::env::var("OPT_LEVEL") {
+        println!("cargo::rustc-env=NODESEAL_OPT_LEVEL_{level}=1");
     }
 }

@@ -5,14 +5,11 @@ use core::fmt;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use zeroize::Zeroize;
 
-use super::stack::{LARGE_FRAMES, wiped};
+use super::stack::{DEEP, wiped};
 use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretKey;
 
 const BOUNDS: &str = "Argon2id needs 8 MiB to 1 GiB of memory, 1 to 16 passes and 1 to 16 lanes";
-
-/// Stack that one derivation may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 32 << 10 };
 
 /// The Argon2id costs of one passphrase guess.
 ///
@@ -106,7 +103,7 @@ pub(crate) fn derive(passphrase: &[u8], salt: &[u8; 16], costs: Costs) -> Result
         .map_err(|_| Misuse::OutOfBounds(BOUNDS))?;
     let mut memory = Memory::new(params.block_count())?;
     SecretKey::try_init(|out| {
-        wiped::<STACK, _>(|| {
+        wiped::<DEEP, _>(|| {
             Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
                 .hash_password_into_with_memory(passphrase, salt, out, &mut memory.0)
                 .map_err(|_| {

@@ -2,12 +2,9 @@
 
 use sha2::Sha256;
 
-use super::stack::{LARGE_FRAMES, wiped};
+use super::stack::{SHALLOW, wiped};
 use crate::length::wide;
 use crate::secret::{SecretBytes, SecretKey};
-
-/// Stack that one derivation may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if LARGE_FRAMES { 8 << 10 } else { 2 << 10 };
 
 /// Derives a key from `ikm`.
 ///
@@ -27,7 +24,7 @@ pub(crate) fn expand<const N: usize>(
     const { assert!(1 <= N && N <= 32, "one block of HMAC-SHA256") };
     let info = info(label, context);
     // Only an output beyond 255 blocks is refused, and this is one.
-    let expanded = wiped::<STACK, _>(|| expand_info(ikm, info.expose(), out));
+    let expanded = wiped::<SHALLOW, _>(|| expand_info(ikm, info.expose(), out));
     debug_assert!(expanded.is_ok());
 }
 
@@ -59,7 +56,7 @@ fn encoded<'a>(parts: impl Iterator<Item = &'a [u8]> + Clone) -> Vec<u8> {
 /// HKDF-Extract of all parts of `ikm`, one after the other, as HPKE needs it.
 pub(super) fn extract(salt: &[u8], ikm: &[&[u8]]) -> SecretKey {
     SecretKey::init(|prk| {
-        wiped::<STACK, _>(|| {
+        wiped::<SHALLOW, _>(|| {
             let mut extract = hkdf::HkdfExtract::<Sha256>::new(Some(salt));
             ikm.iter().for_each(|part| extract.input_ikm(part));
             prk.copy_from_slice(&extract.finalize().0);
@@ -71,7 +68,7 @@ pub(super) fn extract(salt: &[u8], ikm: &[&[u8]]) -> SecretKey {
 pub(super) fn expand_prk<const N: usize>(prk: &SecretKey, info: &[&[u8]], out: &mut [u8; N]) {
     const { assert!(1 <= N && N <= 32, "one block of HMAC-SHA256") };
     // Only a key shorter than a block or an output beyond 255 blocks is rejected.
-    let expanded = wiped::<STACK, _>(|| {
+    let expanded = wiped::<SHALLOW, _>(|| {
         hkdf::Hkdf::<Sha256>::from_prk(prk.expose())
             .is_ok_and(|hkdf| hkdf.expand_multi_info(info, out).is_ok())
     });

@@ -4,18 +4,16 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
 
-use super::stack::{LARGE_FRAMES, wiped};
+use super::stack::{SHALLOW, wiped};
 use super::verdict;
 use crate::secret::SecretKey;
 
-/// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if LARGE_FRAMES { 8 << 10 } else { 2 << 10 };
 /// The length of a code, in bytes.
 pub(crate) const CODE_LEN: usize = 32;
 
 /// Returns the code of all parts, one after the other.
 pub(crate) fn code(key: &SecretKey, parts: &[&[u8]]) -> [u8; CODE_LEN] {
-    wiped::<STACK, _>(|| {
+    wiped::<SHALLOW, _>(|| {
         // A key of any length is taken.
         let mac = <Hmac<Sha256> as KeyInit>::new_from_slice(key.expose());
         mac.map_or([0; CODE_LEN], |mut mac| {

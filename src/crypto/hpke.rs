@@ -8,7 +8,7 @@ use chacha20poly1305::aead::{AeadInOut, KeyInit};
 use chacha20poly1305::{ChaCha20Poly1305, Nonce, Tag};
 use zeroize::Zeroizing;
 
-use super::stack::{LARGE_FRAMES, wiped};
+use super::stack::{SHALLOW, wiped};
 use super::xwing::{self, PUBLIC_LEN, RANDOMNESS_LEN, SHARE_LEN, Share};
 use super::{TAG_LEN, hkdf, random, verdict};
 use crate::error::{Error, Misuse, Result};
@@ -27,8 +27,6 @@ const PSK: u8 = 1;
 const NONCE_LEN: usize = 12;
 /// The longest message, of which the block counter has 32 bits.
 const LIMIT: u64 = (1 << 38) - 65;
-/// Stack that the AEAD may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if LARGE_FRAMES { 16 << 10 } else { 4 << 10 };
 
 /// The suite's name in derivations: `"HPKE"` and the three numbers.
 pub(crate) const SUITE: [u8; 10] = suite(KEM);
@@ -89,7 +87,7 @@ impl Sender {
         let (body, tag) = split(message)?;
         let actual = wide(body.len());
         let nonce = self.0.nonce();
-        let sealed = wiped::<STACK, _>(|| {
+        let sealed = wiped::<SHALLOW, _>(|| {
             let aead = ChaCha20Poly1305::new(self.0.key.expose().into());
             aead.encrypt_inout_detached(&nonce, aad, body.into())
         });
@@ -127,7 +125,7 @@ impl Receiver {
     pub(crate) fn open<'a>(&mut self, aad: &[u8], message: &'a mut [u8]) -> Result<&'a mut [u8]> {
         let (body, tag) = split(message)?;
         let (nonce, tag) = (self.0.nonce(), Tag::from(*tag));
-        let opened = wiped::<STACK, _>(|| {
+        let opened = wiped::<SHALLOW, _>(|| {
             let aead = ChaCha20Poly1305::new(self.0.key.expose().into());
             aead.decrypt_inout_detached(&nonce, aad, (&mut *body).into(), &tag)
         });

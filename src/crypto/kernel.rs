@@ -46,7 +46,7 @@ use std::sync::OnceLock;
 pub(super) use poly64::Poly64;
 
 use super::TAG_LEN;
-use super::stack::{LARGE_FRAMES, wiped_to};
+use super::stack::{DEEP, LARGE_FRAMES, UNOPTIMIZED, wiped_to};
 #[cfg(target_arch = "x86_64")]
 use vector::{Avx2, Avx512, Avx512f};
 
@@ -90,6 +90,15 @@ pub(crate) enum Kernel {
     Portable,
 }
 
+/// Evaluates to the one of these names that is the value of `--cfg nodeseal_kernel`.
+macro_rules! configured {
+    ($($name:literal),*) => { $(if cfg!(nodeseal_kernel = $name) { Some($name) } else)* { None } };
+}
+
+/// The name of the kernel that the build forces. A processor that lacks it gets the portable one.
+const ONLY: Option<&str> =
+    configured!("avx512", "avx512-integers", "avx512f", "avx2", "avx2-integers", "portable");
+
 /// Runs a function of the chosen kernel and overwrites the stack that it used.
 macro_rules! dispatch {
     ($kernel:ident, $for:expr, $call:ident($($argument:expr),*)) => {
@@ -118,22 +127,8 @@ impl Kernel {
         if let Some(forced) = force::get() {
             return forced;
         }
-        *CURRENT
-            .get_or_init(|| Self::available().find(Self::is_built_for).unwrap_or(Self::Portable))
-    }
-
-    /// Returns `true` if the build allows this kernel. `--cfg nodeseal_kernel="avx2"` forces a single one.
-    fn is_built_for(&self) -> bool {
-        let only = if cfg!(nodeseal_kernel = "portable") {
-            "portable"
-        } else if cfg!(nodeseal_kernel = "avx2") {
-            "avx2"
-        } else if cfg!(nodeseal_kernel = "avx512") {
-            "avx512"
-        } else {
-            return true;
-        };
-        self.name().starts_with(only)
+        let is_allowed = |kernel: &Self| ONLY.is_none_or(|name| kernel.name() == name);
+        *CURRENT.get_or_init(|| Self::available().find(is_allowed).unwrap_or(Self::Portable))
     }
 
     /// Returns the supported kernels, fastest first.
@@ -168,6 +163,9 @@ impl Kernel {
 
     /// Returns the reason for selecting this kernel.
     pub(crate) fn reason(self) -> String {
+        if let Some(fastest) = Self::available().next().filter(|fastest| *fastest != self) {
+            return format!("the build forces {}, although {}", self.name(), fastest.reason());
+        }
         #[cfg(target_arch = "x86_64")]
         let (who, why) = (
             vector::family().to_string(),
@@ -194,7 +192,7 @@ impl Kernel {
     const fn depth(self, call: Call) -> usize {
         // Unoptimized code keeps every vector on the stack.
         if LARGE_FRAMES {
-            return 64 << 10;
+            return if UNOPTIMIZED { DEEP } else { 64 << 10 };
         }
         match self {
             #[cfg(target_arch = "x86_64")]

@@ -3,8 +3,9 @@
 //! No table and no branch depends on a secret. The numbers of shares are public.
 
 use super::random;
+use super::stack::{SHALLOW, wiped};
 use crate::error::Result;
-use crate::secret::SecretKey;
+use crate::secret::{KEY_LEN, SecretKey};
 
 /// Splits a key into the shares number 1 to `count`, of which any `threshold` reconstruct it.
 pub(crate) fn split(secret: &SecretKey, threshold: u8, count: u8) -> Result<Vec<SecretKey>> {
@@ -19,12 +20,12 @@ pub(crate) fn split(secret: &SecretKey, threshold: u8, count: u8) -> Result<Vec<
             }
         })
     };
-    Ok((1..=count).map(share).collect())
+    Ok(wiped::<SHALLOW, _>(|| (1..=count).map(share).collect()))
 }
 
 /// Reconstructs the key from shares with distinct numbers.
 pub(crate) fn combine(shares: &[(u8, &SecretKey)]) -> SecretKey {
-    SecretKey::init(|secret| {
+    let sum = |secret: &mut [u8; KEY_LEN]| {
         for (number, share) in shares {
             let others = shares.iter().map(|(other, _)| *other).filter(|other| other != number);
             // Lagrange's polynomial of this share, at 0.
@@ -34,7 +35,8 @@ pub(crate) fn combine(shares: &[(u8, &SecretKey)]) -> SecretKey {
                 *byte ^= multiply(*part, weight);
             }
         }
-    })
+    };
+    wiped::<SHALLOW, _>(|| SecretKey::init(sum))
 }
 
 fn multiply(mut a: u8, mut b: u8) -> u8 {

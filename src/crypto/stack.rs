@@ -15,6 +15,16 @@ use zeroize::{optimization_barrier, zeroize_stack};
 pub(crate) const LARGE_FRAMES: bool =
     cfg!(debug_assertions) || option_env!("NODESEAL_OPT_LEVEL_3").is_none();
 
+/// `true` if nothing is optimized, as in Cargo's default debug build. Every temporary value then has its own slot.
+pub(crate) const UNOPTIMIZED: bool = option_env!("NODESEAL_OPT_LEVEL_0").is_some();
+
+// These two are for the code of dependencies, whose versions and optimization level the embedder chooses. They allow
+// at least 30% more than the deepest call that was measured.
+/// The stack that a hash, a MAC, an AEAD or an encoding may use, in bytes.
+pub(crate) const SHALLOW: usize = if LARGE_FRAMES { 64 << 10 } else { 9 << 10 };
+/// The stack that any other primitive may use, in bytes. ML-KEM takes the most.
+pub(crate) const DEEP: usize = if LARGE_FRAMES { 192 << 10 } else { 96 << 10 };
+
 /// Runs `call`, then overwrites `N` bytes of the stack below the caller's frame.
 ///
 /// The return value of `call` is not wiped, so write secrets through a reference instead.
@@ -36,29 +46,29 @@ pub(crate) fn wiped_to<T>(bytes: usize, call: impl FnOnce() -> T) -> T {
 /// The number of bytes that are filled at a time. For more, libc uses `rep stos`, whose startup costs as much as filling
 /// a few KiB.
 const PIECE: usize = 1536;
-/// The number of pieces that can be overwritten: 129 KiB.
-const MAX_PIECES: usize = 86;
+/// The most that can be overwritten, in bytes.
+const MAX: usize = 192 << 10;
 
 /// Overwrites at least so many bytes of the stack below the caller's frame.
 #[inline(always)]
 fn overwrite(bytes: usize) {
-    debug_assert!(bytes <= MAX_PIECES * PIECE);
+    debug_assert!(bytes <= MAX);
     match bytes {
         ..=1024 => zeroize_stack::<1024>(),
         1025..=1280 => zeroize_stack::<1280>(),
         1537..=2048 => zeros::<2, 1024>(),
         3073..=3840 => zeros::<3, 1280>(),
+        // Unoptimized builds must end up in these three: `zeros` would leave the slots of its temporaries unwritten.
+        10_753..=65_536 => zeroize_stack::<65_536>(),
+        65_537..=98_304 => zeroize_stack::<98_304>(),
+        98_305.. => zeroize_stack::<MAX>(),
         _ => match bytes.div_ceil(PIECE) {
             ..=1 => zeros::<1, PIECE>(),
             2 => zeros::<2, PIECE>(),
             3 => zeros::<3, PIECE>(),
             4 => zeros::<4, PIECE>(),
             5..=6 => zeros::<6, PIECE>(),
-            7 => zeros::<7, PIECE>(),
-            8..=11 => zeros::<11, PIECE>(),
-            12..=22 => zeros::<22, PIECE>(),
-            23..=43 => zeros::<43, PIECE>(),
-            _ => zeros::<MAX_PIECES, PIECE>(),
+            _ => zeros::<7, PIECE>(),
         },
     }
 }

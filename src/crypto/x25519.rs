@@ -2,7 +2,7 @@
 
 use x25519_dalek::{PublicKey, StaticSecret};
 
-use super::stack::{LARGE_FRAMES, wiped};
+use super::stack::{DEEP, wiped};
 use super::verdict;
 use crate::error::{Error, Result};
 use crate::secret::SecretKey;
@@ -10,15 +10,12 @@ use crate::secret::SecretKey;
 /// The length of a public key, in bytes.
 pub(crate) const POINT_LEN: usize = 32;
 
-/// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if LARGE_FRAMES { 64 << 10 } else { 8 << 10 };
-
 /// Returns the secret that `scalar` shares with the holder of `point`.
 ///
 /// A point of low order, with which every scalar shares the same secret, is refused.
 pub(crate) fn shared(scalar: &SecretKey, point: &[u8; POINT_LEN]) -> Result<SecretKey> {
     SecretKey::try_init(|bytes| {
-        wiped::<STACK, _>(|| {
+        wiped::<DEEP, _>(|| {
             let secret = StaticSecret::from(*scalar.expose());
             let shared = secret.diffie_hellman(&PublicKey::from(*point));
             if !verdict::public(shared.was_contributory()) {

@@ -7,15 +7,13 @@ use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
 use zeroize::Zeroize;
 
 use super::kernel::Poly64;
-use super::stack::{LARGE_FRAMES, wiped};
+use super::stack::{SHALLOW, wiped};
 use super::verdict::equal;
 use super::{TAG_LEN, random};
 use crate::error::{Error, Misuse, Result};
 use crate::length::wide;
 use crate::secret::KEY_LEN;
 
-/// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if LARGE_FRAMES { 16 << 10 } else { 4 << 10 };
 /// The longest message: the block counter has 32 bits, and its first value is the authenticator's.
 const LIMIT: u64 = (1 << 38) - 65;
 const NONCE_LEN: usize = 24;
@@ -30,7 +28,7 @@ pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Resul
         return Err(Misuse::TooLarge { what: "a message", actual, limit: LIMIT }.into());
     }
     let nonce = random::array()?;
-    let tag = wiped::<STACK, _>(|| encrypt(key, &nonce, aad, body));
+    let tag = wiped::<SHALLOW, _>(|| encrypt(key, &nonce, aad, body));
     head[..NONCE_LEN].copy_from_slice(&nonce);
     head[NONCE_LEN..].copy_from_slice(&tag);
     Ok(())
@@ -52,7 +50,7 @@ pub(crate) fn repeat(
     let ((old_nonce, _), (nonce, tag)) = (parts(old_head), parts(head));
     *old_head = *head;
     let right = length(body) <= LIMIT
-        && wiped::<STACK, _>(|| {
+        && wiped::<SHALLOW, _>(|| {
             let mut old = XChaCha20::new(before.into(), (&old_nonce).into());
             old.seek(64u32);
             old.apply_keystream(body);
@@ -91,7 +89,7 @@ pub(crate) fn open<'a>(
     let (head, body) = split(message)?;
     let (nonce, tag) = parts(head);
     let opened = length(body) <= LIMIT
-        && wiped::<STACK, _>(|| {
+        && wiped::<SHALLOW, _>(|| {
             let (mut stream, mac) = start(key, &nonce);
             let right = equal(&tag, tag_of(mac, aad, body));
             if right {
@@ -108,7 +106,7 @@ pub(crate) fn is_authentic(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> b
     let Some((head, body)) = message.split_first_chunk::<OVERHEAD>() else { return false };
     let (nonce, tag) = parts(head);
     length(body) <= LIMIT
-        && wiped::<STACK, _>(|| {
+        && wiped::<SHALLOW, _>(|| {
             let (_, mac) = start(key, &nonce);
             equal(&tag, tag_of(mac, aad, body))
         })

@@ -8,7 +8,7 @@ use x_wing::{
     EncapsulationKey, KeyExport, TryDecapsulate,
 };
 
-use super::stack::{LARGE_FRAMES, wiped};
+use super::stack::{DEEP, wiped};
 use super::x25519;
 use crate::error::{Error, Result};
 use crate::secret::{KEY_LEN, SecretKey};
@@ -20,9 +20,6 @@ pub(crate) const SHARE_LEN: usize = x_wing::CIPHERTEXT_SIZE;
 /// The number of random bytes that an encapsulation takes.
 pub(crate) const RANDOMNESS_LEN: usize = ENCAPSULATION_RANDOMNESS_SIZE;
 
-/// Stack that one call may use, in bytes. Unoptimized builds use more.
-const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 64 << 10 };
-
 /// A public key of X-Wing.
 pub(crate) type Public = Box<[u8; PUBLIC_LEN]>;
 /// A KEM ciphertext.
@@ -31,7 +28,7 @@ pub(crate) type Share = Box<[u8; SHARE_LEN]>;
 /// Returns the public key of `key`.
 pub(crate) fn public(key: &SecretKey) -> Public {
     let mut public = Box::new([0; PUBLIC_LEN]);
-    wiped::<STACK, _>(|| {
+    wiped::<DEEP, _>(|| {
         let key = DecapsulationKeyRejectNonContrib::from(*key.expose());
         public.copy_from_slice(&key.encapsulation_key().to_bytes());
     });
@@ -62,7 +59,7 @@ pub(crate) fn encapsulate(
     let key = parse(public)?;
     let mut share = Box::new([0; SHARE_LEN]);
     let secret = SecretKey::init(|secret| {
-        wiped::<STACK, _>(|| {
+        wiped::<DEEP, _>(|| {
             let (sent, shared) = key.encapsulate_deterministic(randomness.into());
             share.copy_from_slice(&sent);
             secret.copy_from_slice(&shared);
@@ -82,7 +79,7 @@ pub(crate) fn decapsulate(key: &SecretKey, share: &[u8; SHARE_LEN]) -> Result<Se
     SecretKey::try_init(|secret| {
         // An error is made after the wiping: moved out of there, its unused bytes would take along what
         // the stack held.
-        let contributory = wiped::<STACK, _>(|| {
+        let contributory = wiped::<DEEP, _>(|| {
             let key = DecapsulationKeyRejectNonContrib::from(*key.expose());
             let shared = key.try_decapsulate(share.into());
             shared.is_ok_and(|shared| {

@@ -6,15 +6,13 @@ use base64ct::{Base64Unpadded, Encoding};
 use zeroize::Zeroizing;
 
 use crate::crypto::random;
-use crate::crypto::stack::wiped;
+use crate::crypto::stack::{SHALLOW, wiped};
 use crate::error::{Error, KeyTextFault, Result};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
 const PREFIX: &str = "SWMKEY-1-";
 /// 32 bytes in base64 without padding.
 const BODY_LEN: usize = 43;
-/// Stack that base64 may use, in bytes. It copies the last block there.
-const STACK: usize = 2 << 10;
 
 /// The cluster's unlock key (KEK), 32 bytes.
 ///
@@ -63,7 +61,7 @@ impl UnlockKey {
             text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line));
         let body = text.strip_prefix(PREFIX).ok_or(Error::KeyText(KeyTextFault::Prefix))?;
         SecretKey::try_init(|bytes| {
-            match wiped::<STACK, _>(|| Base64Unpadded::decode(body, bytes).map(<[u8]>::len)) {
+            match wiped::<SHALLOW, _>(|| Base64Unpadded::decode(body, bytes).map(<[u8]>::len)) {
                 Ok(KEY_LEN) => Ok(()),
                 _ => Err(Error::KeyText(fault(body))),
             }
@@ -78,7 +76,7 @@ impl UnlockKey {
         buffer.resize(BODY_LEN);
         let mut text = Zeroizing::new(String::with_capacity(PREFIX.len() + BODY_LEN));
         text.push_str(PREFIX);
-        wiped::<STACK, _>(|| {
+        wiped::<SHALLOW, _>(|| {
             let body = Base64Unpadded::encode(self.0.expose(), buffer.expose_mut());
             text.push_str(body.unwrap_or_default());
         });

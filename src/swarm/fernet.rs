@@ -21,7 +21,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 use crate::crypto::random;
-use crate::crypto::stack::{LARGE_FRAMES, wiped};
+use crate::crypto::stack::{DEEP, wiped};
 use crate::error::{Error, Result};
 use crate::secret::{SecretBytes, SecretKey};
 
@@ -31,8 +31,6 @@ const IV_LEN: usize = 16;
 const BLOCK_LEN: usize = 16;
 const MAC_LEN: usize = 32;
 const SIGNING_KEY_LEN: usize = 16;
-/// Stack that one call may use, in bytes. HMAC's padded key and AES's round keys are copied there.
-const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 32 << 10 };
 
 /// Returns the plaintext of `token`, whose time is ignored, as Docker does.
 ///
@@ -43,7 +41,7 @@ const STACK: usize = if LARGE_FRAMES { 128 << 10 } else { 32 << 10 };
 /// Fails with [`Error::Unauthentic`] if the MAC is wrong, [`Error::Corrupted`] if it is not a token,
 /// [`Error::Unsupported`] if it is authentic and of another version.
 pub(crate) fn open(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
-    wiped::<STACK, _>(|| verify_and_decrypt(key, token))
+    wiped::<DEEP, _>(|| verify_and_decrypt(key, token))
 }
 
 fn verify_and_decrypt(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
@@ -86,7 +84,7 @@ fn verify_and_decrypt(key: &SecretKey, token: &[u8]) -> Result<SecretBytes> {
 pub(crate) fn seal(key: &SecretKey, plaintext: SecretBytes) -> Result<SecretBytes> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let iv = random::array()?;
-    wiped::<STACK, _>(|| seal_with(key, now, &iv, plaintext)).ok_or(Error::OutOfMemory)
+    wiped::<DEEP, _>(|| seal_with(key, now, &iv, plaintext)).ok_or(Error::OutOfMemory)
 }
 
 /// Encrypts the plaintext in place. Returns `None` if the token would not fit in memory.

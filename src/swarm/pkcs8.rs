@@ -9,7 +9,7 @@ use pkcs5::{AlgorithmIdentifierRef, EncryptionScheme};
 
 use super::der::{OCTET_STRING, SEQUENCE, tlv};
 use crate::crypto::random;
-use crate::crypto::stack::wiped;
+use crate::crypto::stack::{DEEP, wiped};
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 
@@ -22,8 +22,6 @@ const SALT_LEN: usize = 8;
 /// An upper bound on the encoded algorithm and its parameters, in bytes.
 const MAX_ALGORITHM: usize = 128;
 const BLOCK_LEN: usize = 16;
-/// An upper bound on the stack used by derivation and decryption, in bytes. `pkcs5` leaves the derived key there.
-const STACK: usize = 128 << 10;
 
 /// An `EncryptedPrivateKeyInfo`, parsed and not yet opened.
 ///
@@ -77,7 +75,7 @@ impl<'a> Encrypted<'a> {
         }
         let mut plaintext = SecretBytes::from(self.ciphertext);
         let len =
-            wiped::<STACK, _>(|| decrypt_in_place(&parameters, password, plaintext.expose_mut()));
+            wiped::<DEEP, _>(|| decrypt_in_place(&parameters, password, plaintext.expose_mut()));
         plaintext.resize(len?);
         Ok(plaintext)
     }
@@ -133,7 +131,7 @@ fn encrypt_with(
     let parameters = Parameters { kdf: kdf.into(), encryption: Cipher::Aes256Cbc { iv } };
     let mut data = SecretBytes::from(key.expose());
     data.resize(key.len() / BLOCK_LEN * BLOCK_LEN + BLOCK_LEN);
-    wiped::<STACK, _>(|| {
+    wiped::<DEEP, _>(|| {
         parameters.encrypt_in_place(password, data.expose_mut(), key.len()).map(drop)
     })
     .map_err(|_| malformed())?;

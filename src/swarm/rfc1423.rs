@@ -16,7 +16,7 @@ use des::{Des, TdesEde3};
 use md5::{Digest, Md5};
 use zeroize::Zeroizing;
 
-use crate::crypto::stack::wiped;
+use crate::crypto::stack::{DEEP, wiped};
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 
@@ -26,8 +26,6 @@ const MAX_KEY_LEN: usize = 32;
 /// The largest IV, of AES, in bytes.
 const MAX_IV_LEN: usize = 16;
 const MD5_LEN: usize = 16;
-/// Stack that derivation and decryption may use, in bytes.
-const STACK: usize = 128 << 10;
 
 #[derive(Clone, Copy)]
 enum Cipher {
@@ -82,7 +80,7 @@ impl DekInfo {
     /// Fails with [`Error::Unauthentic`] if the padding is wrong, [`Error::Corrupted`] if `body` is not a positive number
     /// of blocks.
     pub(crate) fn decrypt(&self, body: &[u8], password: &[u8]) -> Result<SecretBytes> {
-        wiped::<STACK, _>(|| match self.cipher {
+        wiped::<DEEP, _>(|| match self.cipher {
             Cipher::Des => self.decrypt_with::<Des>(body, password),
             Cipher::TripleDes => self.decrypt_with::<TdesEde3>(body, password),
             Cipher::Aes128 => self.decrypt_with::<Aes128>(body, password),

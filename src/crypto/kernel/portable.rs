@@ -17,6 +17,7 @@ pub(super) const fn depth(call: Call) -> usize {
         _ if cfg!(not(any(target_arch = "x86_64", target_arch = "aarch64"))) => 2560,
         // With twice the registers, less is spilled.
         Call::Seal(..=SHORT) | Call::Open(..=SHORT) if cfg!(target_arch = "aarch64") => 1024,
+        Call::Seal(_) | Call::Open(_) if cfg!(target_arch = "aarch64") => 1536,
         Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1280,
         Call::Seal(_) | Call::Open(_) => 2048,
         Call::Many => 3072,
@@ -117,14 +118,14 @@ fn open_short(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut 
 }
 
 /// The stream of a longer message.
-struct Stream {
+pub(super) struct Stream {
     /// The initial state of its blocks, without the counter.
     start: [u32; 16],
 }
 
 impl Stream {
     #[inline(always)]
-    fn new(key: &[u8; 32], suffix: &[u8; 8]) -> Self {
+    pub(super) fn new(key: &[u8; 32], suffix: &[u8; 8]) -> Self {
         Self { start: words::start(key, suffix) }
     }
 
@@ -162,7 +163,7 @@ impl Stream {
 
     /// XORs the stream from block `counter` onward into `data`.
     #[inline(never)]
-    fn apply_from(&self, counter: u64, data: &mut [u8]) {
+    pub(super) fn apply_from(&self, counter: u64, data: &mut [u8]) {
         let (passes, rest) = data.as_chunks_mut();
         fours::apply(&self.start, counter, passes);
         let counter = counter + passes.as_flattened().len() as u64 / 64;

@@ -239,7 +239,6 @@ fn batches_agree() {
 
 /// Beyond 256 GiB: no message of a test is as long.
 #[test]
-#[cfg(target_arch = "x86_64")]
 fn the_counter_carries_into_its_high_word() {
     use salsa20::SalsaCore;
     use salsa20::cipher::consts::U10;
@@ -258,16 +257,21 @@ fn the_counter_carries_into_its_high_word() {
             for kernel in Kernel::available() {
                 let mut data = vec![0; len];
                 match kernel {
+                    #[cfg(target_arch = "x86_64")]
                     Kernel::Avx512(kernel) => {
                         many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
+                    #[cfg(target_arch = "x86_64")]
                     Kernel::Avx512f(kernel) => {
                         many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
+                    #[cfg(target_arch = "x86_64")]
                     Kernel::Avx2(kernel) => {
                         many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
-                    Kernel::Portable => continue,
+                    Kernel::Portable => {
+                        portable::Stream::new(&key, &suffix).apply_from(counter, &mut data);
+                    }
                 }
                 assert!(data == expected, "{kernel:?} {counter} {blocks}");
             }
@@ -293,15 +297,22 @@ fn a_kernel_can_be_forced() {
     for kernel in Kernel::available() {
         assert_eq!(force::on(kernel, Kernel::current), kernel);
     }
-    // The build may be restricted to a kernel that this processor lacks.
-    let chosen = Kernel::available().find(Kernel::is_built_for).unwrap_or(Kernel::Portable);
-    assert_eq!(Kernel::current(), chosen);
+}
+
+#[test]
+fn a_forced_kernel_is_not_blamed_on_the_processor() {
+    let reasons: Vec<_> = Kernel::available().map(Kernel::reason).collect();
+    assert!(reasons[0].contains(" has ") && !reasons[0].contains("forces"), "{reasons:?}");
+    for (kernel, reason) in Kernel::available().zip(&reasons).skip(1) {
+        assert_eq!(*reason, format!("the build forces {}, although {}", kernel.name(), reasons[0]));
+    }
 }
 
 /// `.ci/full builds` forces kernels, and names them in the environment too.
 #[test]
 fn the_chosen_kernel_is_the_fastest_one_that_the_build_allows() {
-    let forced = std::env::var("NODESEAL_FORCED_KERNEL").unwrap_or_default();
-    let expected = Kernel::available().find(|kernel| kernel.name().starts_with(&forced));
+    let forced = std::env::var("NODESEAL_FORCED_KERNEL").ok();
+    let expected =
+        Kernel::available().find(|kernel| forced.as_ref().is_none_or(|name| kernel.name() == name));
     assert_eq!(Kernel::current(), expected.unwrap_or(Kernel::Portable));
 }

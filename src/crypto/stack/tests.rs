@@ -9,7 +9,9 @@ use std::os::unix::fs::FileExt;
 use super::*;
 use crate::crypto::kernel::{Kernel, force};
 use crate::crypto::testing::pattern;
-use crate::crypto::{argon2id, hkdf, hpke, secretbox, x25519, xchacha, xwing};
+use crate::crypto::{
+    argon2id, hkdf, hmac, hpke, secretbox, sha256, shamir, x25519, xchacha, xwing,
+};
 use crate::secret::SecretKey;
 
 /// The amount of dead stack that is searched, in bytes.
@@ -103,15 +105,16 @@ fn a_copy_is_found_unless_it_is_wiped() {
 
 #[test]
 fn the_overwritten_stack_has_no_gaps() {
-    for bytes in (1024..=10_240).step_by(256).chain([16 << 10, 32 << 10, 64 << 10, 128 << 10]) {
+    for bytes in (1024..=10_240).step_by(256).chain([16, 32, 64, 96, 192].map(|kib| kib << 10)) {
         let stack = stack_after(paint, || wiped_to(bytes, || ()));
         let longest = stack.split(|byte| *byte != 0).map(<[u8]>::len).max().unwrap();
         assert!(longest >= bytes, "{longest} of {bytes}");
     }
 }
 
-/// The most that may remain below the overwritten stack: the return address of the overwriting call.
-const RETURN: usize = 16;
+/// The most that may remain below the overwritten stack: the return address of the overwriting call or, if nothing is
+/// inlined, the frames of its helpers.
+const RETURN: usize = if UNOPTIMIZED { 128 } else { 16 };
 
 #[test]
 fn what_goes_deeper_than_it_is_wiped_is_seen() {
@@ -124,8 +127,9 @@ fn what_goes_deeper_than_it_is_wiped_is_seen() {
 #[test]
 fn kernels_go_no_deeper_than_they_are_wiped() {
     for kernel in Kernel::available() {
-        for len in (0..=2200).step_by(31).chain([480, 481, 2047, 2048, 4000, 8192, 20_000, 70_000])
-        {
+        // The way changes with the number of blocks, and a message starts in the middle of one.
+        let edges = (32..=2200).step_by(64).chain([1024, 2047]).flat_map(|len| [len, len + 1]);
+        for len in edges.chain([0, 1, 64, 4000, 8192, 20_000, 70_000]) {
             goes_no_deeper(kernel, len);
         }
     }
@@ -144,6 +148,7 @@ fn goes_no_deeper(kernel: Kernel, len: usize) {
     check(&mut || assert!(!kernel.open(&subkey, &suffix, &[!tag[0]; 16], &mut data)));
     check(&mut || assert!(kernel.open(&subkey, &suffix, &tag, &mut data)));
     check(&mut || tag = kernel.derive_seal(&key, &prefix, &suffix, &mut data));
+    check(&mut || assert!(!kernel.derive_open(&key, &prefix, &suffix, &[!tag[0]; 16], &mut data)));
     check(&mut || assert!(kernel.derive_open(&key, &prefix, &suffix, &tag, &mut data)));
     for count in [1, 5, 16, 33] {
         let mut sealed = vec![vec![9; 16 + len]; count];
@@ -281,19 +286,34 @@ fn xwing_leaves_nothing() {
     assert_none(&[key.expose(), &expanded], || assert!(xwing::decapsulate(&key, &low).is_err()));
 }
 
+/// `.ci/full builds` also runs this with unoptimized dependencies, and `.ci/full latest` with their newest versions.
 #[test]
-fn xwing_goes_no_deeper_than_it_is_wiped() {
+fn the_other_primitives_go_no_deeper_than_they_are_wiped() {
     let key = key();
     let public = xwing::public(&key);
-    let (share, _) = xwing::encapsulate(&public, &[7; 64]).unwrap();
-    let calls: [&(dyn Fn() + Sync); 3] =
-        [&|| drop(xwing::public(&key)), &|| drop(xwing::encapsulate(&public, &[7; 64])), &|| {
-            drop(xwing::decapsulate(&key, &share))
-        }];
-    for (n, call) in calls.iter().enumerate() {
+    let psk = hpke::Psk { key: &key, id: b"psk" };
+    let (share, mut sender) = hpke::Sender::new(&public, psk, b"info").unwrap();
+    let mut receiver = hpke::Receiver::new(&key, &share, psk, b"info").unwrap();
+    let (mut message, costs) = (pattern(700), argon2id::Costs::new(8 << 10, 1, 1).unwrap());
+    let check = |name, call: &mut (dyn FnMut() + Send)| {
         let left = left_below(call);
-        assert!(left <= RETURN, "call {n}: {left} bytes too deep");
-    }
+        assert!(left <= RETURN, "{name}: {left} bytes too deep");
+    };
+    check("sha256", &mut || _ = sha256::digest(&[&message]));
+    check("hmac", &mut || _ = hmac::code(&key, &[&message]));
+    check("hkdf", &mut || drop(hkdf::derive(key.expose(), "nodeseal/v1/test", &[&message])));
+    check("xchacha seal", &mut || xchacha::seal(key.expose(), b"aad", &mut message).unwrap());
+    check("xchacha open", &mut || _ = xchacha::open(key.expose(), b"aad", &mut message).unwrap());
+    check("hpke seal", &mut || sender.seal(b"aad", &mut message).unwrap());
+    check("hpke open", &mut || assert!(receiver.open(b"aad", &mut message).is_ok()));
+    check("x25519", &mut || drop(x25519::shared(&key, &[9; 32]).unwrap()));
+    check("xwing public", &mut || drop(xwing::public(&key)));
+    check("xwing encapsulate", &mut || drop(xwing::encapsulate(&public, &[7; 64]).unwrap()));
+    check("xwing decapsulate", &mut || drop(xwing::decapsulate(&key, &share).unwrap()));
+    check("argon2id", &mut || drop(argon2id::derive(&message, &[1; 16], costs).unwrap()));
+    // Its partial products are as good as a share, and no search for the key would find them.
+    check("shamir split", &mut || drop(shamir::split(&key, 2, 3).unwrap()));
+    check("shamir combine", &mut || drop(shamir::combine(&[(1, &key), (2, &key)])));
 }
 
 /// SHAKE256 of an X-Wing key: ML-KEM's two seeds, and X25519's scalar.

@@ -10,7 +10,7 @@ use pkcs5::der::{self, DateTime, Decode, Encode, Reader, SliceReader, Tag, Tagge
 use sha1::{Digest, Sha1};
 
 use crate::crypto::random;
-use crate::crypto::stack::wiped;
+use crate::crypto::stack::{DEEP, wiped};
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 use crate::swarm::certificate::contains;
@@ -45,8 +45,6 @@ const CA: &[u8] = b"swarm-ca";
 
 /// Length of a point of P-256, not compressed, in bytes.
 const POINT_LEN: usize = 65;
-/// Stack that signing may use, in bytes.
-const STACK: usize = 128 << 10;
 /// From this year on, times are written in their long form.
 const LONG_FORM: u16 = 2050;
 /// The longest time, in bytes: `20500101000000Z` with its tag and length.
@@ -156,7 +154,7 @@ impl<'a> Certificate<'a> {
             return Err(Error::corrupted("a certificate date is out of range"));
         };
         let signed = self.unsigned(manager, &serial, &[&from, &to]);
-        let signature = wiped::<STACK, _>(|| {
+        let signature = wiped::<DEEP, _>(|| {
             let scalar =
                 ec_key::scalar(key.expose()).and_then(|scalar| key.expose().get(scalar))?;
             let key = SigningKey::from_slice(scalar).ok()?;
@@ -265,7 +263,7 @@ pub(crate) fn is_corrupted_key(key: &SecretBytes) -> bool {
     let Some(point) = ec_key::point(key.expose()).filter(|point| point.len() == POINT_LEN) else {
         return false;
     };
-    let derived = wiped::<STACK, _>(|| {
+    let derived = wiped::<DEEP, _>(|| {
         let scalar = ec_key::scalar(key.expose()).and_then(|scalar| key.expose().get(scalar))?;
         Some(*SigningKey::from_slice(scalar).ok()?.verifying_key())
     });
