@@ -215,3 +215,18 @@ impl Poison {
         self.0.load(Ordering::Acquire)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_cache_gives_the_right_key_and_keeps_its_own() {
+        let dek = LiveDek::new(Dek::generate(|_| false).unwrap(), 0);
+        let key_of = |n| dek.with_last([n; 32], |key| key.fill(n), |key| *key);
+        let keys = dek.with_last([1; 32], |key| key.fill(1), |key| [key_of(2), *key]);
+        assert_eq!(keys, [[2; KEY_LEN], [1; KEY_LEN]]);
+        dek.with_last([1; 32], |_| panic!("it is cached"), |key| assert_eq!(*key, [1; KEY_LEN]));
+        assert_eq!(key_of(2), [2; KEY_LEN]);
+    }
+}
