@@ -48,8 +48,8 @@ fn a_file_that_cannot_be_examined_is_not_taken_for_missing() {
     let (temp, root) = directory();
     let _socket = UnixListener::bind(temp.path().join("socket")).unwrap();
     assert_eq!(has(&root, "socket", 0o600, None), Err(Errno::NXIO));
-    // It is on another mount.
-    let top = open_dir(fs::CWD, "/").unwrap();
+    // It is on another mount. qemu would redirect a plain `/` to its libraries.
+    let top = open_dir(fs::CWD, "/proc/..").unwrap();
     assert_eq!(has(&top, "proc/version", 0o600, None), Err(Errno::BUSY));
 }
 
