@@ -35,7 +35,7 @@ impl Attempts {
         let dir = self.0.parent().unwrap_or(&self.0);
         let noted = self.lock(true).and_then(|mut file| {
             let found = file.metadata()?;
-            if found.len() == 0 && found.nlink() == 1 {
+            if found.len() == 0 {
                 // Root may be reading the store of a user, who must be able to use the file.
                 let _ = dir.metadata().and_then(|dir| fchown(&file, Some(dir.uid()), None));
             }
@@ -109,6 +109,10 @@ impl Attempts {
     fn lock(&self, create: bool) -> std::io::Result<File> {
         for _ in 0..100 {
             let file = unfollowed().append(true).create(create).mode(0o600).open(&self.0)?;
+            // Root must not append to another file that the directory's owner has linked here.
+            if file.metadata()?.nlink() > 1 {
+                return Err(ErrorKind::TooManyLinks.into());
+            }
             match file.try_lock() {
                 // The previous holder may have removed it.
                 Ok(()) if file.metadata()?.nlink() > 0 => return Ok(file),

@@ -57,6 +57,8 @@ pub(super) struct Ledger {
     pub(super) versions: BTreeMap<(String, u64), Period>,
     /// Names of secrets, by their ids.
     pub(super) names: BTreeMap<String, String>,
+    /// The names of removed secrets whose creation is not on record, with the time of the removal.
+    pub(super) unrecorded: Vec<(String, Time)>,
     /// The versions that tasks on a node were given, with the time.
     pub(super) assigned: Vec<(String, (String, u64), Time)>,
 }
@@ -123,7 +125,12 @@ impl Ledger {
                     removed.until = Some(at);
                 }
             }
-            ("secret.remove", ..) => {
+            ("secret.remove", name, _) => {
+                if !self.names.contains_key(&secret) {
+                    let name = name.unwrap_or(&secret).to_owned();
+                    self.names.insert(secret.clone(), name.clone());
+                    self.unrecorded.push((name, at));
+                }
                 let its = self.versions.iter_mut().filter(|((id, _), _)| *id == secret);
                 its.filter(|(_, lived)| lived.until.is_none())
                     .for_each(|(_, lived)| lived.until = Some(at));

@@ -51,6 +51,9 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
     }
     let mut plan = Plan::of(&View::of(data)?, *what, *at, node.as_deref())?;
     if *act {
+        if plan.steps.is_empty() {
+            tell!("nothing was changed: the plan has no step that --do can take");
+        }
         if plan.steps.contains(&Step::ReplaceUnlockKey) {
             // Fail before an earlier step changes anything.
             let to = key_file(to.as_deref())?;
@@ -251,6 +254,11 @@ impl Plan {
             plan.commands.push("nodeseal unlock-key rotate --to FILE".to_owned());
         }
         plan.reveal(view, ledger, ledger.versions_in(&period));
+        for (name, removed) in ledger.unrecorded.iter().filter(|(_, at)| *at >= period.from) {
+            plan.unseen.push(format!(
+                "the versions of secret {name}, which was removed at {removed}: assume that all were read"
+            ));
+        }
         Ok(plan)
     }
 

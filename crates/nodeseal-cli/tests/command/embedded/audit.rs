@@ -121,3 +121,19 @@ fn nothing_in_place_of_the_failed_unlocks_holds_up_a_change() {
     let done = data.run(&["service", "create", "directory"], "");
     assert!(done.status.success() && err(&done).contains("remove the directory"), "{done:?}");
 }
+
+#[test]
+fn a_failed_unlock_is_not_appended_to_a_linked_file() {
+    let mut data = Data::locked();
+    let other = data.dir.path().join("other");
+    write(&other, b"kept");
+    let path = data.path() + "/unlock-failures";
+    let _ = fs::remove_file(&path);
+    fs::hard_link(&other, path).unwrap();
+    let key = data.key.replace(nodeseal::UnlockKey::generate().unwrap().to_text().to_string());
+    let (code, said) = data.fails(&["secret", "ls"], "");
+    assert!(code == 3 && said.contains("could not record"), "{said}");
+    data.key = key;
+    data.ok(&["service", "create", "web"]);
+    assert_eq!(fs::read(other).unwrap(), b"kept");
+}

@@ -127,6 +127,28 @@ fn a_worker_still_has_what_only_a_deleted_audit_file_says_it_was_given() {
 }
 
 #[test]
+fn a_removed_secret_that_only_a_deleted_audit_file_created_is_named() {
+    let data = Data::locked();
+    data.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
+    let keys = keyring(&data);
+    let sink = FileSink::open(data.audit_file(), &audit_key(&keys), None).unwrap().rotate_at(1);
+    sink.record(&Event::new(Action::PayloadOpened, Time::now())).unwrap();
+    drop((sink, keys));
+    fs::remove_file(data.audit_file().with_extension("log.1")).unwrap();
+    let at = now();
+    data.ok(&["secret", "rm", "db"]);
+    let (code, plan) = data.plan("unlock-key", &at, &[]);
+    assert!(code == 4 && plan["unseen"].to_string().contains("secret db,"), "{plan}");
+}
+
+#[test]
+fn a_plan_without_steps_says_that_it_changed_nothing() {
+    let data = Data::locked();
+    let done = data.run(&["plan", "leak", "--what", "disk", "--at", &now(), "--do"], "");
+    assert!(done.status.success() && err(&done).contains("nothing was changed"), "{done:?}");
+}
+
+#[test]
 fn what_cannot_be_seen_is_said_and_is_no_success() {
     let data = Data::locked();
     let at = now();

@@ -195,3 +195,11 @@ fn root_writes_into_no_other_users_store() {
     assert!(files(&data) == before);
     assert_eq!(data.ok(&["secret", "ls", "-q"]).lines().count(), 3);
 }
+
+#[test]
+fn a_salvage_that_fails_does_not_recommend_itself() {
+    let data = Data::new();
+    fs::remove_dir_all(data.path() + "/log").unwrap();
+    let said = data.fails(&["backup", "--salvage", &(data.path() + ".backup")], "").1;
+    assert!(said.contains("`restore` a backup") && !said.contains("--salvage"), "{said}");
+}
