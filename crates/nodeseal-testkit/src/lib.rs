@@ -28,4 +28,4 @@ mod store;
 pub use disk::{Hooked, Operation};
 pub use history::{Counts, History};
 pub use random::Random;
-pub use store::{open, open_in, open_with};
+pub use store::{corrupt_entry, open, open_in, open_with};

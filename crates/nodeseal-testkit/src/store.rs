@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use nodeseal::fs::Fs;
+use nodeseal::fs::{Fs, SimFs};
 use nodeseal::keyring::Location;
 use nodeseal::secret::SecretKey;
 use nodeseal::store::Options;
@@ -42,4 +42,24 @@ pub fn open_with<'a>(
         store => store.unwrap(),
     };
     (keyring, store)
+}
+
+/// Flips one bit in the sealed record of entry `index` on `disk`, which is a copy of the disk of `store`.
+///
+/// # Panics
+///
+/// Panics if the store or the disk does not have the entry.
+pub fn corrupt_entry(disk: &SimFs, store: &Store, index: u64) {
+    // An entry's frame has its index and era, then 8 bytes, then the record.
+    let head = [index, store.id_at(index).unwrap().era.get()].map(u64::to_le_bytes).concat();
+    let mut found = false;
+    for path in disk.paths() {
+        let mut bytes = disk.read_file(&path).unwrap();
+        if let Some(at) = bytes.windows(head.len()).position(|bytes| bytes == head) {
+            bytes[at + 66] ^= 1;
+            disk.write_file(&path, &bytes).unwrap();
+            found = true;
+        }
+    }
+    assert!(found, "the disk does not have entry {index}");
 }

@@ -8,6 +8,7 @@ use nodeseal::keyring::Location;
 use nodeseal::store::{Accept, Options};
 use nodeseal::{Error, Store};
 use nodeseal_openraft::{LogStore, accept_loss};
+use nodeseal_testkit::corrupt_entry;
 use openraft::{Config, SnapshotPolicy};
 use tokio::task::JoinHandle;
 
@@ -124,18 +125,10 @@ async fn one_flipped_record_is_refused_accepted_and_healed() {
     write(&nodes, 0..40).await;
     until("all values", || holds(&nodes[2], 0..40)).await;
     network.leave(3);
-    let (disk, era) = (nodes[2].disk(), nodes[2].store.id_at(20).unwrap().era);
+    let disk = nodes[2].disk();
+    corrupt_entry(&disk, &nodes[2].store, 20);
     nodes.pop().unwrap().stop().await;
 
-    // An entry's frame has its index and era, then 8 bytes, then the record.
-    let head = [20, era.get()].map(u64::to_le_bytes).concat();
-    for path in disk.paths() {
-        let mut bytes = disk.read_file(&path).unwrap();
-        if let Some(at) = bytes.windows(16).position(|bytes| bytes == head) {
-            bytes[at + 66] ^= 1;
-            disk.write_file(&path, &bytes).unwrap();
-        }
-    }
     let copy = disk.after_kill();
     let (keyring, store) =
         open(&copy, |options| options.read_only().accept(Accept::Corruption)).await;

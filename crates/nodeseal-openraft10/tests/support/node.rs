@@ -53,7 +53,7 @@ async fn open(disk: &SimFs, accept: bool) -> (Keyring, Store) {
     let fs: Arc<dyn Fs> = Arc::new(disk.clone());
     let options = move || {
         let options = Options::new("raft").segment_size(SEGMENT);
-        if accept { options.accept(Accept::HighWater) } else { options }
+        if accept { options.accept(Accept::HighWater).accept(Accept::Corruption) } else { options }
     };
     tokio::task::spawn_blocking(move || open_with(fs, Path::new("/"), options)).await.unwrap()
 }
@@ -65,7 +65,7 @@ impl Node {
         Self::run(disk, opened, network, id).await
     }
 
-    /// Starts a node that lost the end of its log. Returns once it is a member again.
+    /// Starts a node that lost a part of its log. Returns once it is a member again.
     pub async fn rejoin(disk: SimFs, network: &Network, id: u64) -> Self {
         let (keyring, store) = open(&disk, true).await;
         assert!(LogStore::<Several>::new(store.clone()).is_err(), "it could vote");
