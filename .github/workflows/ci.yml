@@ -47,8 +47,10 @@ jobs:
         stages:
           - features
           - msrv minimal semver targets
+          - aarch64
           - s390x
           - builds
+          - latest
           - benches
           - vet
           - package
@@ -75,7 +77,9 @@ jobs:
           - { os: macos-14, command: test --features cluster }
     steps:
       - uses: actions/checkout@v4
-      - run: cargo ${{ matrix.command }} --locked --lib
+      # These runners are not root, so tests may skip. They are counted.
+      - run: cargo ${{ matrix.command }} --locked --lib -- --show-output 2>&1 | .ci/skips .
+        shell: bash
 
   history:
     if: github.event_name == 'pull_request'

@@ -35,7 +35,27 @@ fn request(code: usize, start: usize, len: usize) -> usize {
     result
 }
 
-#[cfg(not(target_arch = "x86_64"))]
+#[cfg(target_arch = "aarch64")]
+fn request(code: usize, start: usize, len: usize) -> usize {
+    let arguments = [code, start, len, 0, 0, 0];
+    let mut result = 0_usize;
+    // SAFETY: as above, with an OR of a register with itself; valgrind sets x3.
+    unsafe {
+        std::arch::asm!(
+            "ror x12, x12, #3",
+            "ror x12, x12, #13",
+            "ror x12, x12, #51",
+            "ror x12, x12, #61",
+            "orr x10, x10, x10",
+            in("x4") &raw const arguments,
+            inout("x3") result,
+            options(nostack),
+        );
+    }
+    result
+}
+
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 fn request(_: usize, _: usize, _: usize) -> usize {
     0
 }
