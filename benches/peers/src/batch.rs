@@ -31,11 +31,15 @@ impl Batch {
     }
 
     fn with(&mut self, call: impl FnOnce(&Log, LogId, &mut [(LogId, &mut [u8])])) {
-        let era = Era::term(1);
+        let (era, single) = (Era::term(1), self.records.len() == 1);
         let ids = (1..).map(|index| LogId::new(index, era));
-        let mut records: Vec<_> =
-            ids.zip(self.records.iter_mut().map(|record| &mut record[..])).collect();
-        on(self.kernel, || call(&self.log, LogId::new(0, era), &mut records));
+        let mut records = ids.zip(self.records.iter_mut().map(|record| &mut record[..]));
+        let after = LogId::new(0, era);
+        on(self.kernel, || match single {
+            // A single record needs no list, so no allocation is timed.
+            true => call(&self.log, after, records.next().as_mut_slice()),
+            false => call(&self.log, after, &mut records.collect::<Vec<_>>()),
+        });
     }
 }
 

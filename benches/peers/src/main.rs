@@ -15,16 +15,21 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 
-use measure::{Figure, Path, SIZES, measure};
+use measure::{Figure, Path, SIZES, generator, measure, steadiness};
 use nodeseal::hazmat;
 
 /// The pairs that use the same instructions. Everything is also compared with the fastest kernel.
-const LIKE: [(&str, &str, &str); 2] =
-    [("dryoc", "avx2", "avx2"), ("salsa20+poly1305", "", "portable")];
+const LIKE: [(&str, &str, &str); 3] =
+    [("dryoc", "avx2", "avx2"), ("salsa20+poly1305", "", "portable"), ("orion", "", "portable")];
 
 fn main() -> io::Result<()> {
     let (json, image) = arguments()?;
     let json = json.map(File::create).transpose()?.map(BufWriter::new);
+    println!("{}: {}\n", hazmat::kernel(), hazmat::kernel_reason());
+    for (what, [low, median, high]) in [("sealing 16 KiB", steadiness()), ("a nonce", generator())]
+    {
+        println!("{what}: {median:.0} ns (from {low:.0} to {high:.0} in 8 of 10 samples)\n");
+    }
     let mut figures = Vec::new();
     for path in Path::ALL {
         for &size in path.setting().2 {
@@ -86,7 +91,6 @@ fn label(figure: &Figure) -> String {
 /// Prints everything in Markdown.
 fn table(figures: &[Figure]) {
     let sizes = SIZES.map(bytes).join(" | ");
-    println!("{}\n", hazmat::kernel_reason());
     println!("ns a record, and how many times nodeseal's time on its fastest kernel\n");
     println!("| | | {sizes} |\n|---|---|{}", "---|".repeat(SIZES.len()));
     for path in Path::ALL {

@@ -266,3 +266,21 @@ pub(crate) fn measure(path: Path, size: usize) -> Vec<Figure> {
     };
     cases.iter().zip(samples).map(figure).collect()
 }
+
+/// Returns the first decile, the median and the last decile of the nanoseconds that `call` takes.
+fn spread(mut call: impl FnMut()) -> [f64; 3] {
+    let mut samples: Vec<_> = (0..1000).map(|_| time(20, &mut call) / 20.0).collect();
+    samples.sort_by(f64::total_cmp);
+    [100, 500, 900].map(|at| samples[at])
+}
+
+/// The spread of sealing 16 KiB, which is within a few percent on a quiet core.
+pub(crate) fn steadiness() -> [f64; 3] {
+    let mut cases = Path::Seal.cases(16 << 10);
+    on(hazmat::kernel(), || spread(|| cases[0].seal()))
+}
+
+/// The spread of drawing a nonce from the system's generator, which is part of sealing a whole record.
+pub(crate) fn generator() -> [f64; 3] {
+    spread(|| dryoc::rng::copy_randombytes(black_box(&mut [0; NONCE_LEN])))
+}
