@@ -3,12 +3,11 @@
 use core::fmt;
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::card::Card;
-use crate::crypto::{random, verdict};
+use crate::crypto::{random, sha256, verdict};
 use crate::error::{Error, Result};
 use crate::secret::{SecretBytes, SecretKey};
 
@@ -164,7 +163,7 @@ impl RecoveryCard {
 }
 
 fn check(card: &[u8]) -> [u8; 32] {
-    Sha256::new().chain_update("nodeseal/v1/recovery-card").chain_update(card).finalize().into()
+    sha256::digest(&[b"nodeseal/v1/recovery-card", card])
 }
 
 impl fmt::Debug for RecoveryCard {

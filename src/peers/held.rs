@@ -5,9 +5,8 @@ use core::mem;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
-
 use super::message::{Ask, FileId, Reply};
+use crate::crypto::sha256;
 use crate::error::Result;
 use crate::id::NodeId;
 use crate::length::wide;
@@ -161,7 +160,7 @@ impl Held {
         let share = Arc::clone(self.check(ask)?);
         let mut bytes = SecretBytes::new();
         ask.put(&mut bytes);
-        let hash: [u8; 32] = Sha256::digest(bytes.expose()).into();
+        let hash = sha256::digest(&[bytes.expose()]);
         if share.answered.contains(&hash) {
             return Ok(Release { share, number: 0 });
         }

@@ -1,11 +1,10 @@
 //! The encoding of a lock record.
 
-use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::{Holder, LockRecord, LockSetting, MAX_VERSION};
 use crate::crypto::xwing::PUBLIC_LEN;
-use crate::crypto::{hkdf, verdict};
+use crate::crypto::{hkdf, sha256, verdict};
 use crate::error::{Error, Result};
 use crate::key::{Card, UnlockKey};
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
@@ -137,7 +136,7 @@ pub(super) fn check(auth: Option<&SecretKey>, above: &[u8]) -> [u8; CHECK_LEN] {
             hkdf::expand(auth.expose(), LABEL, &[above], &mut check);
             check
         }
-        None => Sha256::digest(above).into(),
+        None => sha256::digest(&[above]),
     }
 }
 

@@ -117,3 +117,13 @@ fn a_dash_from_a_word_processor_is_a_wrong_digit_and_not_a_wrong_length() {
     let text = key(0xab).to_text().replacen("ab-ab", "ab\u{2013}ab", 1);
     assert_eq!(fault(RecoveryKey::from_text(&text)), RecoveryFault::Digit);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_check_of_a_card_leaves_no_auth_on_the_stack() {
+    use crate::crypto::stack::tests::{assert_none, key};
+
+    let auth = key();
+    let card = [&[0; 1216], &auth.expose()[..]].concat();
+    assert_none(&[auth.expose()], || assert_ne!(check(&card), [0; 32]));
+}

@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use sha2::{Digest, Sha256};
-
 use super::{Body, DIGEST, RecordDigest, RecordKind, SegmentDigest};
+use crate::crypto::sha256;
 use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
@@ -86,9 +85,8 @@ impl Observer for Records {
             },
             RecordType::Crc | RecordType::Own(_) | RecordType::Other(_) => return,
         };
-        let mut hash = Sha256::new_with_prefix([number]);
-        hash.update(seen.data);
-        let digest = hash.finalize().first_chunk().copied().unwrap_or_default();
+        let digest =
+            sha256::digest(&[&[number], seen.data]).first_chunk().copied().unwrap_or_default();
         let record = RecordDigest { kind, digest };
         let placed = Placed { offset: seen.record.offset, record };
         if let Some(segment) = self.0.get_mut(seen.segment) {
