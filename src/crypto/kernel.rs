@@ -164,7 +164,8 @@ impl Kernel {
     /// Returns the reason for selecting this kernel.
     pub(crate) fn reason(self) -> String {
         if let Some(fastest) = Self::available().next().filter(|fastest| *fastest != self) {
-            return format!("the build forces {}, although {}", self.name(), fastest.reason());
+            let forced = ONLY.unwrap_or(self.name());
+            return format!("the build forces {forced}, although {}", fastest.reason());
         }
         #[cfg(target_arch = "x86_64")]
         let (who, why) = (

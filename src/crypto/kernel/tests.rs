@@ -304,7 +304,8 @@ fn a_forced_kernel_is_not_blamed_on_the_processor() {
     let reasons: Vec<_> = Kernel::available().map(Kernel::reason).collect();
     assert!(reasons[0].contains(" has ") && !reasons[0].contains("forces"), "{reasons:?}");
     for (kernel, reason) in Kernel::available().zip(&reasons).skip(1) {
-        assert_eq!(*reason, format!("the build forces {}, although {}", kernel.name(), reasons[0]));
+        let forced = ONLY.unwrap_or(kernel.name());
+        assert_eq!(*reason, format!("the build forces {forced}, although {}", reasons[0]));
     }
 }
 
