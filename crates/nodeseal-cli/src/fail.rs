@@ -35,6 +35,8 @@ pub(crate) enum Failure {
     Usage(String),
     /// The log in this data directory is corrupted, or a part of it is gone.
     Log(Error, PathBuf),
+    /// The log does not open even with its corruption accepted.
+    Unsalvageable(Error),
     /// The audit file is corrupted, truncated or missing.
     Audit(Error),
     /// An earlier audit file is corrupted, truncated or missing.
@@ -93,9 +95,11 @@ impl Failure {
                 _ if matches!(error, Error::Misuse(Misuse::Name(_) | Misuse::Grant(_))) => USAGE,
                 _ => 1,
             }),
-            Self::Log(..) | Self::Audit(_) | Self::EarlierAudit(_) | Self::OlderLog { .. } => {
-                ExitCode::from(CORRUPTED)
-            }
+            Self::Log(..)
+            | Self::Unsalvageable(_)
+            | Self::Audit(_)
+            | Self::EarlierAudit(_)
+            | Self::OlderLog { .. } => ExitCode::from(CORRUPTED),
             Self::Usage(_) => ExitCode::from(USAGE),
             Self::UnlockKey(..) => ExitCode::from(KEY),
             Self::Io(..)
@@ -165,6 +169,10 @@ impl fmt::Display for Failure {
                      save everything before the corruption"
                 )
             }
+            Self::Unsalvageable(error) => write!(
+                f,
+                "{error}; try again if another command was changing the store, or else `restore` a backup"
+            ),
             Self::Audit(error) => {
                 write!(
                     f,

@@ -109,18 +109,26 @@ impl Attempts {
     fn lock(&self, create: bool) -> std::io::Result<File> {
         for _ in 0..100 {
             let file = unfollowed().append(true).create(create).mode(0o600).open(&self.0)?;
-            // Root must not append to another file that the directory's owner has linked here.
-            if file.metadata()?.nlink() > 1 {
-                return Err(ErrorKind::TooManyLinks.into());
-            }
             match file.try_lock() {
-                // The previous holder may have removed it.
-                Ok(()) if file.metadata()?.nlink() > 0 => return Ok(file),
+                Ok(()) if self.names(&file)? => return Ok(file),
                 Err(TryLockError::Error(error)) => return Err(error),
                 _ => std::thread::sleep(Duration::from_millis(10)),
             }
         }
         Err(ErrorKind::WouldBlock.into())
+    }
+
+    /// Returns `true` if the path still leads to `file`, which the previous holder may have removed.
+    fn names(&self, file: &File) -> std::io::Result<bool> {
+        let (open, Ok(named)) = (file.metadata()?, self.0.symlink_metadata()) else {
+            return Ok(false);
+        };
+        // Root must not write to a file that the directory's owner has linked here. The links are counted through
+        // the path, because the owner could remove this one just after the opening.
+        if named.nlink() > 1 {
+            return Err(ErrorKind::TooManyLinks.into());
+        }
+        Ok((named.dev(), named.ino()) == (open.dev(), open.ino()))
     }
 }
 

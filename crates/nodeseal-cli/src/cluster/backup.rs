@@ -77,16 +77,14 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
     let options = Options::new(LOG).read_only();
     let accepted = [Accept::HighWater, Accept::Floor, Accept::Corruption];
     let options = accepted.into_iter().fold(options, Options::accept);
-    let hopeless = |error: Error| {
-        tell!("the log cannot be salvaged: `restore` a backup");
-        Failure::from(error)
-    };
     let store = files.store(&keyring, options).map_err(|failure| match failure {
-        // Its advice would be to run this command.
-        Failure::Log(error, _) => hopeless(error),
+        Failure::Log(error, _) => Failure::Unsalvageable(error),
         other => other,
     })?;
-    let (cluster, error) = Replica::salvage(&store).map_err(hopeless)?;
+    let salvaged = Replica::salvage(&store).inspect_err(|_| {
+        tell!("the log cannot be salvaged: `restore` a backup");
+    });
+    let (cluster, error) = salvaged?;
     for damage in store.corruptions() {
         tell!("corrupted: {}{}", damage.what, damage.location);
     }

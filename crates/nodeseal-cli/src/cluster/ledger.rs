@@ -121,9 +121,9 @@ impl Ledger {
                 self.versions.entry(version).or_insert(begun);
             }
             ("secret.remove-version", _, Some(version)) => {
-                if let Some(removed) = self.versions.get_mut(&version) {
-                    removed.until = Some(at);
-                }
+                // Its creation may be in a deleted file.
+                let always = Period { from: Time::default(), until: None };
+                self.versions.entry(version).or_insert(always).until = Some(at);
             }
             ("secret.remove", name, _) => {
                 if !self.names.contains_key(&secret) {

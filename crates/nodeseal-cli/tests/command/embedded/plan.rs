@@ -136,6 +136,10 @@ fn a_removed_secret_that_only_a_deleted_audit_file_created_is_named() {
     drop((sink, keys));
     fs::remove_file(data.audit_file().with_extension("log.1")).unwrap();
     let at = now();
+    data.ok_with(&["secret", "rotate", "db", "-"], "another");
+    data.ok(&["secret", "prune", "db"]);
+    let (_, plan) = data.plan("unlock-key", &at, &[]);
+    assert_eq!(plan["secrets"], serde_json::json!({"db": [1, 2]}));
     data.ok(&["secret", "rm", "db"]);
     let (code, plan) = data.plan("unlock-key", &at, &[]);
     assert!(code == 4 && plan["unseen"].to_string().contains("secret db,"), "{plan}");

@@ -200,6 +200,9 @@ fn root_writes_into_no_other_users_store() {
 fn a_salvage_that_fails_does_not_recommend_itself() {
     let data = Data::new();
     fs::remove_dir_all(data.path() + "/log").unwrap();
-    let said = data.fails(&["backup", "--salvage", &(data.path() + ".backup")], "").1;
-    assert!(said.contains("`restore` a backup") && !said.contains("--salvage"), "{said}");
+    let (code, said) = data.fails(&["backup", "--salvage", &(data.path() + ".backup")], "");
+    assert!(
+        code == 4 && said.contains("`restore` a backup") && !said.contains("--salvage"),
+        "{said}"
+    );
 }
