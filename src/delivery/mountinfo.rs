@@ -114,6 +114,8 @@ pub(super) fn id(file: &OwnedFd) -> io::Result<u64> {
     // From Linux 5.8 on. Before 5.14, only root reads the `fdinfo` of a process that forbids core dumps.
     if let Ok(found) = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)
         && found.stx_mask & StatxFlags::MNT_ID.bits() != 0
+        // qemu 7 passes on the kernel's mask, but not the number, so that all mounts would look the same.
+        && found.stx_mnt_id != 0
     {
         return Ok(found.stx_mnt_id);
     }
