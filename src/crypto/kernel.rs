@@ -90,14 +90,16 @@ pub(crate) enum Kernel {
     Portable,
 }
 
-/// Evaluates to the one of these names that is the value of `--cfg nodeseal_kernel`.
-macro_rules! configured {
-    ($($name:literal),*) => { $(if cfg!(nodeseal_kernel = $name) { Some($name) } else)* { None } };
-}
-
 /// The name of the kernel that the build forces. A processor that lacks it gets the portable one.
-const ONLY: Option<&str> =
-    configured!("avx512", "avx512-integers", "avx512f", "avx2", "avx2-integers", "portable");
+const ONLY: Option<&str> = match () {
+    () if cfg!(nodeseal_kernel = "avx512") => Some("avx512"),
+    () if cfg!(nodeseal_kernel = "avx512-integers") => Some("avx512-integers"),
+    () if cfg!(nodeseal_kernel = "avx512f") => Some("avx512f"),
+    () if cfg!(nodeseal_kernel = "avx2") => Some("avx2"),
+    () if cfg!(nodeseal_kernel = "avx2-integers") => Some("avx2-integers"),
+    () if cfg!(nodeseal_kernel = "portable") => Some("portable"),
+    () => None,
+};
 
 /// Runs a function of the chosen kernel and overwrites the stack that it used.
 macro_rules! dispatch {
