@@ -88,7 +88,7 @@ impl Inner {
             records.push((*id, before.get_mut(range.start - at..).ok_or_else(Misuse::buffer)?));
             (rest, at) = (later, range.end);
         }
-        self.log.seal_batch(after, &mut records).map(Some)
+        self.with_room(|| self.log.seal_batch(after, &mut records)).map(Some)
     }
 
     pub(super) fn put_meta(
@@ -100,7 +100,7 @@ impl Inner {
     ) -> Result<SealedCell> {
         let plain = format::encode_meta(meta)?;
         let row = meta_row(sequence);
-        let cell = self.cells.seal_any(META_TABLE, &row, plain.expose())?;
+        let cell = self.with_room(|| self.cells.seal_any(META_TABLE, &row, plain.expose()))?;
         put(frames, heads, META, &[&sequence.to_le_bytes(), cell.bytes()])?;
         Ok(cell)
     }
@@ -112,7 +112,7 @@ impl Inner {
         extra: &Extra,
         durable: u64,
     ) -> Result<SealedCell> {
-        let cell = self.cells.seal_state_with(state, &extra.to_bytes())?;
+        let cell = self.with_room(|| self.cells.seal_state_with(state, &extra.to_bytes()))?;
         let (sequence, durable) = (state.sequence.to_le_bytes(), durable.to_le_bytes());
         frames.put(STATE, &[&sequence, &durable, cell.bytes()])?;
         Ok(cell)

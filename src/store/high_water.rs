@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
 use crate::key::DekId;
 use crate::length::wide;
-use crate::seal::Cells;
+use crate::seal::{Cells, SealedCell};
 
 const TABLE: &str = "nodeseal/high-water";
 pub(super) const FILE: &str = "store.high-water";
@@ -40,7 +40,7 @@ impl HighWater {
     /// Writes a new file and makes it durable.
     pub(super) fn create(fs: &dyn Fs, dir: &Path, cells: &Cells, sequence: u64) -> Result<Self> {
         let path = Self::path(dir);
-        let cell = cells.seal_any(TABLE, &[], &sequence.to_le_bytes())?;
+        let cell = Self::seal(cells, sequence)?;
         let mut bytes = cell.bytes().to_vec();
         bytes.resize(PLACE, 0);
         bytes.extend_from_slice(cell.bytes());
@@ -113,8 +113,11 @@ impl HighWater {
         Ok([0, PLACE].map(|at| cell(at).unwrap_or_default()))
     }
 
-    pub(super) fn write(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
-        let cell = cells.seal_any(TABLE, &[], &sequence.to_le_bytes())?;
+    pub(super) fn seal(cells: &Cells, sequence: u64) -> Result<SealedCell> {
+        cells.seal_any(TABLE, &[], &sequence.to_le_bytes())
+    }
+
+    pub(super) fn write(&mut self, cell: &SealedCell) -> Result<()> {
         let place = if self.second { 512 } else { 0 };
         let written = self.file.write_all_at(cell.bytes(), place);
         self.second = !self.second;
@@ -124,7 +127,7 @@ impl HighWater {
     /// Writes both sectors, one after the other, and makes each durable.
     pub(super) fn write_both(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
         for _ in 0..2 {
-            self.write(cells, sequence)?;
+            self.write(&Self::seal(cells, sequence)?)?;
             self.file.at(&self.path).sync()?;
         }
         Ok(())

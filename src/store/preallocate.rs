@@ -102,7 +102,7 @@ impl Next {
     }
 
     /// Frees the file's space, even if it is still being created. Returns `false` if there was no
-    /// file.
+    /// file whose space a failed write could have lacked.
     pub(super) fn give_back(&self) -> bool {
         let mut shared = self.place.shared();
         match core::mem::replace(&mut shared.state, Readiness::Refused) {
@@ -113,6 +113,8 @@ impl Next {
                     shared = waited.unwrap_or_else(PoisonError::into_inner);
                 }
             }
+            // The thread may have filled the disk, and removed the file only a moment ago.
+            Readiness::Refused => return true,
             other => {
                 shared.state = other;
                 return false;
@@ -175,6 +177,14 @@ impl Inner {
     /// Like [`Next::give_back`].
     pub(super) fn give_back(&self) -> bool {
         self.next.as_ref().is_some_and(Next::give_back)
+    }
+
+    /// Runs `seal`, and once more with the next segment's space if the keyring had none to reserve uses of its DEK.
+    pub(super) fn with_room<T>(&self, mut seal: impl FnMut() -> Result<T>) -> Result<T> {
+        match seal() {
+            Err(Error::Io { source, .. }) if fs::is_full(&source) && self.give_back() => seal(),
+            sealed => sealed,
+        }
     }
 }
 

@@ -40,6 +40,34 @@ fn the_prepared_segment_gives_its_space_to_entries() {
 }
 
 #[test]
+fn the_prepared_segment_gives_its_space_to_the_key_file() {
+    let fs = Faulty::new(&fresh().0.after_kill());
+    // The keyring has no room from the start, so it can only overdraw, by fewer uses than these entries take.
+    fs.rule(|op, path| (op == "create" && path.ends_with("keys.tmp")).then_some(FULL));
+    let keys = Location::on(Arc::new(fs.clone()), "/keys");
+    let Ok(Opened::Locked(locked)) = Keyring::open(keys, &me("m1"), LockPolicy::Locked) else {
+        panic!("not locked")
+    };
+    let store = Store::open(fs.place(), &locked.unlock(&unlock_key()).unwrap(), options()).unwrap();
+    store.inner.next.as_ref().unwrap().prepare().unwrap();
+    let disk = fs.disk.clone();
+    fs.rule(move |op, _| {
+        (op == "create" && disk.read_file(Path::new(NEXT)).is_some()).then_some(FULL)
+    });
+    store.apply(entries(1..=5000, 1)).unwrap();
+    assert_eq!(fs.disk.read_file(Path::new(NEXT)), None);
+}
+
+#[test]
+fn a_write_is_repeated_if_the_prepared_segment_has_just_gone() {
+    let (fs, _keyring, store) = Faulty::fresh();
+    store.inner.next.as_ref().unwrap().prepare().unwrap();
+    assert!(store.inner.give_back());
+    fs.fail("write", ".wal", 0, FULL);
+    store.apply(entries(1..=2, 1)).unwrap();
+}
+
+#[test]
 fn a_write_is_not_repeated_if_no_space_was_freed() {
     let (fs, _keyring, store) = Faulty::fresh();
     fs.fail("write", ".wal", 0, FULL);
