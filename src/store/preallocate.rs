@@ -107,22 +107,21 @@ impl Next {
         let mut shared = self.place.shared();
         match core::mem::replace(&mut shared.state, Readiness::Refused) {
             Readiness::Ready(_) => {}
-            Readiness::Wanted => {
+            // A refused file may have filled the disk until a moment ago, or may still be on its way out.
+            Readiness::Wanted | Readiness::Refused => {
                 while shared.busy {
                     let waited = self.place.changed.wait(shared);
                     shared = waited.unwrap_or_else(PoisonError::into_inner);
                 }
             }
-            // The thread may have filled the disk, and removed the file only a moment ago.
-            Readiness::Refused => return true,
             other => {
                 shared.state = other;
                 return false;
             }
         }
-        drop(shared);
-        // If it fails, the append finds as little space as before.
+        // If it fails, the append finds as little space as before. A second caller waits for it at the lock.
         let _ = self.place.fs.remove(&self.place.temp);
+        drop(shared);
         true
     }
 
