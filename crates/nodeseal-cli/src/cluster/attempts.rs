@@ -35,7 +35,7 @@ impl Attempts {
         let dir = self.0.parent().unwrap_or(&self.0);
         let noted = self.lock(true).and_then(|mut file| {
             let found = file.metadata()?;
-            if found.len() == 0 {
+            if found.len() == 0 && found.nlink() == 1 {
                 // Root may be reading the store of a user, who must be able to use the file.
                 let _ = dir.metadata().and_then(|dir| fchown(&file, Some(dir.uid()), None));
             }
