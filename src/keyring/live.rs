@@ -140,7 +140,7 @@ impl LiveDek {
     }
 
     /// Returns how many uses threads may still take before the key file must be written.
-    pub(super) fn left(&self) -> u64 {
+    pub(crate) fn left(&self) -> u64 {
         self.reserved.load(Ordering::Acquire).saturating_sub(self.taken())
     }
 

@@ -151,6 +151,16 @@ impl Cells {
         self.seal_under(self.acquire()?, table, row, plaintext)
     }
 
+    /// Seals a small cell that follows a durable write, and so must not fail for want of a reserved use. If the key
+    /// file cannot be written, the use is not counted.
+    pub(crate) fn seal_regardless(&self, table: &str, plaintext: &[u8]) -> Result<SealedCell> {
+        let in_flight = self.acquire().or_else(|error| match error {
+            Error::Io { .. } => self.shared().acquire(0).map(InFlight).or(Err(error)),
+            _ => Err(error),
+        })?;
+        self.seal_under(in_flight, table, &[], plaintext)
+    }
+
     pub(super) fn seal_under(
         &self,
         in_flight: InFlight,

@@ -113,11 +113,12 @@ impl HighWater {
         Ok([0, PLACE].map(|at| cell(at).unwrap_or_default()))
     }
 
-    pub(super) fn seal(cells: &Cells, sequence: u64) -> Result<SealedCell> {
-        cells.seal_any(TABLE, &[], &sequence.to_le_bytes())
+    fn seal(cells: &Cells, sequence: u64) -> Result<SealedCell> {
+        cells.seal_regardless(TABLE, &sequence.to_le_bytes())
     }
 
-    pub(super) fn write(&mut self, cell: &SealedCell) -> Result<()> {
+    pub(super) fn write(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
+        let cell = Self::seal(cells, sequence)?;
         let place = if self.second { 512 } else { 0 };
         let written = self.file.write_all_at(cell.bytes(), place);
         self.second = !self.second;
@@ -127,7 +128,7 @@ impl HighWater {
     /// Writes both sectors, one after the other, and makes each durable.
     pub(super) fn write_both(&mut self, cells: &Cells, sequence: u64) -> Result<()> {
         for _ in 0..2 {
-            self.write(&Self::seal(cells, sequence)?)?;
+            self.write(cells, sequence)?;
             self.file.at(&self.path).sync()?;
         }
         Ok(())

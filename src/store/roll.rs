@@ -119,7 +119,7 @@ impl Inner {
         }
         let mut header = writer.snapshot.clone();
         if let Some(header) = &mut header {
-            let file = match self.streams.reseal_header(STREAM, header) {
+            let file = match self.with_room(|| self.streams.reseal_header(STREAM, header)) {
                 // Under its exposed DEK until a rotation has copied the snapshot under another content key.
                 Err(Error::Misuse(Misuse::ExposedStream)) => writer.snapshot_file,
                 resealed => {

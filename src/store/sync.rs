@@ -127,9 +127,7 @@ impl Inner {
         synced.sequence = sequence;
         self.view.set_durable(sequence);
         match &mut synced.high_water {
-            Some(high_water) => {
-                high_water.write(&self.with_room(|| HighWater::seal(&self.cells, sequence))?)
-            }
+            Some(high_water) => high_water.write(&self.cells, sequence),
             None => Ok(()),
         }
     }

@@ -38,6 +38,15 @@ impl Faulty {
         Location::on(Arc::new(self.clone()), "/raft")
     }
 
+    /// Opens the keyring so that the rules apply to the key file too.
+    pub(super) fn keyring(&self) -> Keyring {
+        let keys = Location::on(Arc::new(self.clone()), "/keys");
+        let Ok(Opened::Locked(locked)) = Keyring::open(keys, &me("m1"), LockPolicy::Locked) else {
+            panic!("not locked")
+        };
+        locked.unlock(&unlock_key()).unwrap()
+    }
+
     pub(super) fn open(&self, options: Options<'_>) -> Result<Store> {
         Store::open(self.place(), &open_keyring(&self.disk)?, options)
     }

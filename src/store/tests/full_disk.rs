@@ -44,11 +44,7 @@ fn the_prepared_segment_gives_its_space_to_the_key_file() {
     let fs = Faulty::new(&fresh().0.after_kill());
     // The keyring has no room from the start, so it can only overdraw, by fewer uses than these entries take.
     fs.rule(|op, path| (op == "create" && path.ends_with("keys.tmp")).then_some(FULL));
-    let keys = Location::on(Arc::new(fs.clone()), "/keys");
-    let Ok(Opened::Locked(locked)) = Keyring::open(keys, &me("m1"), LockPolicy::Locked) else {
-        panic!("not locked")
-    };
-    let store = Store::open(fs.place(), &locked.unlock(&unlock_key()).unwrap(), options()).unwrap();
+    let store = Store::open(fs.place(), &fs.keyring(), options()).unwrap();
     store.inner.next.as_ref().unwrap().prepare().unwrap();
     let disk = fs.disk.clone();
     fs.rule(move |op, _| {
@@ -216,11 +212,7 @@ fn opening_needs_no_space_to_take_a_fence_out_of_the_key_file() {
     let fenced = fenced.unwrap();
     for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
         let fs = Faulty::new(&fenced.after_kill());
-        let keys = Location::on(Arc::new(fs.clone()), "/keys");
-        let Ok(Opened::Locked(locked)) = Keyring::open(keys, &me("m1"), LockPolicy::Locked) else {
-            panic!("not locked")
-        };
-        let keyring = locked.unlock(&unlock_key()).unwrap();
+        let keyring = fs.keyring();
         fs.rule(move |op, path| (op == "create" && path.starts_with("/keys")).then_some(kind));
         assert_eq!(io_kind(Store::open(fs.place(), &keyring, options())), error);
     }
@@ -234,4 +226,49 @@ fn opening_needs_no_space_to_record_a_newer_key_file() {
     let fs = Faulty::new(&disk);
     fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
     Store::open(fs.place(), &keyring, options()).unwrap();
+}
+
+/// The uses can run out at any seal, also at one that follows a durable write.
+#[test]
+fn a_keyring_that_runs_out_of_uses_does_not_poison_the_store() {
+    let (base, keyring, store) = fresh();
+    store.apply(entries(1..=10, 1)).unwrap();
+    store.install(take_snapshot(&store, id(1, 1), b"state"), Change::new()).unwrap();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let finished = (0..100).any(|left| {
+        let fs = Faulty::new(&base.after_kill());
+        let keyring = fs.keyring();
+        let keys = keyring.shared();
+        fs.rule(|op, path| (op == "create" && path.ends_with("keys.tmp")).then_some(FULL));
+        let store = Store::open(fs.place(), &keyring, options()).unwrap();
+        let unused = keys.acquire(0).unwrap().dek().left();
+        drop(keys.acquire(unused - left).unwrap());
+
+        let mut stored = 10;
+        let appended = (11..=14)
+            .try_for_each(|index| store.apply(entries(index..=index, 1)).map(|()| stored = index));
+        let mut rotation = store.rotation();
+        let done = appended.and_then(|()| (0..20).try_for_each(|_| rotation.step().map(drop)));
+        assert!(matches!(io_kind(done), None | Some(FULL)), "{left}");
+        let is_last = keys.acquire(1).is_ok();
+
+        fs.rule(|_, _| None);
+        store.apply(entries(stored + 1..=stored + 1, 1)).unwrap();
+        rotate(&store);
+        let (_keyring, store) = reopen(&fs.disk.after_power_cut(Loss::Dropped, 0)).unwrap();
+        assert_eq!(all(&store).unwrap(), ids(1..=stored + 1, 1), "{left}");
+        is_last
+    });
+    assert!(finished, "the uses ran out in every round");
+}
+
+#[test]
+fn declaring_a_leak_keeps_the_space_that_it_set_aside() {
+    let fs = Faulty::new(&fresh().0.after_kill());
+    let keyring = fs.keyring();
+    fs.rule(|op, path| (op == "create" && path.ends_with("keys.tmp")).then_some(FULL));
+    let store = Store::open(fs.place(), &keyring, options()).unwrap();
+    while keyring.shared().acquire(1).is_ok() {}
+    let _held = store.inner.hold().unwrap();
+    assert!(store.inner.next.as_ref().unwrap().is_ready());
 }
