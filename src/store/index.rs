@@ -166,17 +166,18 @@ impl Index {
         self.truncations.since(count)
     }
 
-    /// Returns the segments before `last` that hold nothing of the log anymore. A damaged one may
-    /// have held what is lost, as long as entries before it are in the log.
+    /// Returns the segments before `last` that hold nothing of the log anymore. If the log
+    /// spans corruption, all segments inside it stay: even their states and replaced entries decide
+    /// which entries the next replay keeps.
     pub(super) fn dead(&self, last: u32) -> Vec<u32> {
         if self.segments.len() < 2 {
             return Vec::new();
         }
         let first = self.get(self.first).map_or(u32::MAX, |slot| slot.segment);
-        let dead = self.segments.range(..last);
-        dead.filter(|(id, entry)| entry.live == 0 && (!entry.damaged || **id < first))
-            .map(|(id, _)| *id)
-            .collect()
+        let is_intact = self.missing.is_empty()
+            && self.segments.range(first..).all(|(_, entry)| !entry.damaged);
+        let end = if is_intact { last } else { last.min(first) };
+        self.segments.range(..end).filter(|(_, entry)| entry.live == 0).map(|(id, _)| *id).collect()
     }
 
     /// Returns the segments before `last` that count, and are to be listed.

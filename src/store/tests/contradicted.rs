@@ -4,6 +4,7 @@
 use super::rescue::{accepting, frames, left, names, none_gone, overwrite};
 use super::*;
 use crate::fs::Fs;
+use crate::wal::{Frames, RecordType, SegmentItem, SegmentReader};
 
 /// Entries 1 to 6 of term 1 in the first segments, 4 to 9 of term 2 in place of the last ones after
 /// them, each change in a segment of its own; what was committed comes before the truncation.
@@ -35,10 +36,10 @@ fn one_change_each(committed: u64) -> (SimFs, Vec<PathBuf>) {
 fn holding(disk: &SimFs, segments: &[PathBuf], wanted: &[LogId]) -> Vec<PathBuf> {
     let holds = |path: &&PathBuf| {
         let file = disk.open_read(path).unwrap();
-        let mut reader = crate::wal::SegmentReader::new(&*file, path, false, Some(0)).unwrap();
+        let mut reader = SegmentReader::new(&*file, path, false, Some(0)).unwrap();
         let mut found = false;
         while let Some(step) = reader.next().unwrap() {
-            if let crate::wal::SegmentItem::Record(record) = step
+            if let SegmentItem::Record(record) = step
                 && record.kind == format::RECORD
             {
                 found |= wanted.contains(&format::parse_record(reader.data()).unwrap().0);
@@ -257,4 +258,36 @@ fn no_damage_to_any_history_brings_back_what_was_replaced() {
         }
     }
     assert!(opened > rounds * 2 && left_over > 0, "{opened} opened, {left_over} entries left");
+}
+
+/// Only the third segment says that the first entries were committed, and a copy of the second in place of the fourth
+/// leaves it without a live entry.
+#[test]
+fn a_segment_without_entries_stays_while_it_vouches_for_others() {
+    let disk = SimFs::new();
+    let options = Options::new(NAME).segment_size(512).prepare_ahead(false);
+    let store = Store::create(place(&disk), &new_keyring(&disk), options).unwrap();
+    for (range, term) in [(1..=3, 1), (4..=4, 1), (5..=5, 1), (6..=6, 2), (7..=9, 2)] {
+        let mut change = entries(range.clone(), term);
+        if range.contains(&5) {
+            change.committed(id(3, 1));
+        }
+        change.vote(&[7; 400]);
+        store.apply(change).unwrap();
+    }
+    drop(store);
+    let disk = disk.after_kill();
+    let [second, fourth] =
+        [id(4, 1), id(6, 2)].map(|id| holding(&disk, &segments(&disk), &[id]).remove(0));
+    let file = disk.open_read(&second).unwrap();
+    let mut reader = SegmentReader::new(&*file, &second, false, Some(0)).unwrap();
+    let mut copy = Frames::new(0);
+    copy.put_crc().unwrap();
+    while let Some(SegmentItem::Record(record)) = reader.next().unwrap() {
+        if ![RecordType::Crc, format::STATE].contains(&record.kind) {
+            copy.put(record.kind, &[reader.data()]).unwrap();
+        }
+    }
+    disk.write_file(&fourth, copy.bytes()).unwrap();
+    assert_eq!(rescued(&disk), [ids(1..=3, 1), ids(7..=9, 2)].concat());
 }

@@ -14,14 +14,18 @@ fn index_of(segments: &[(usize, bool)]) -> Index {
 }
 
 #[test]
-fn an_empty_segment_is_dead_unless_it_may_have_held_lost_entries() {
+fn an_empty_segment_is_dead_unless_it_is_inside_a_corrupted_log() {
     assert_eq!(index_of(&[(0, false), (1, false)]).dead(1), [0]);
+    let mut index = index_of(&[(0, true), (1, false), (0, false), (1, false)]);
+    assert_eq!(index.dead(3), [0, 2]);
+    index.missing.push(Part::unknown(9));
+    assert_eq!(index.dead(3), [0]);
     let segments =
         [(0, true), (0, false), (2, false), (0, true), (0, false), (1, true), (0, false)];
     let mut index = index_of(&segments);
-    assert_eq!(index.dead(6), [0, 1, 4]);
-    assert_eq!(index.dead_but_listed(6), [0, 1, 4]);
-    index.unlist(&[0, 4]);
+    assert_eq!(index.dead(6), [0, 1]);
+    assert_eq!(index.dead_but_listed(6), [0, 1]);
+    index.unlist(&[0]);
     assert_eq!(index.dead_but_listed(6), [1]);
 }
 
