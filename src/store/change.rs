@@ -272,11 +272,16 @@ impl Change {
         if let Some((last, _)) = self.entries.last() {
             next.last = *last;
         }
+        // A lost entry may have been another than the one at which a peer's snapshot ends.
+        let is_healed = |id: LogId| {
+            let is_open = id.position() > state.committed.position();
+            self.clear_accepted && snapshot == Some(id) && is_open && index.is_lost(id.index)
+        };
         let held = |id: LogId, next: &LogState| {
             let mut new = self.entries.iter().map(|(id, _)| *id);
             match new.find(|entry| entry.index == id.index) {
                 Some(entry) => entry == id,
-                None if id.position() <= after.position() => index.holds(id),
+                None if id.position() <= after.position() => index.holds(id) && !is_healed(id),
                 None => id == next.purged,
             }
         };

@@ -106,7 +106,7 @@ impl Segment {
 #[derive(Debug, Default)]
 pub(super) struct Index {
     /// The rows of segments that are missing. They stay in the table until the overrides are
-    /// cleared, because the entries before them may have been replaced.
+    /// cleared and no lost entry is left, because they explain the gap to the next replay.
     pub(super) missing: Vec<Part>,
     first: u64,
     slots: FrameRefs,
@@ -232,10 +232,21 @@ impl Index {
 
     /// Returns the first entry from `index` on that is not lost.
     pub(super) fn skip_lost(&self, mut index: u64) -> u64 {
-        while self.get(index).is_some_and(|slot| slot.len == 0) {
+        while self.is_lost(index) {
             index += 1;
         }
         index
+    }
+
+    pub(super) fn is_lost(&self, index: u64) -> bool {
+        self.get(index).is_some_and(|slot| slot.len == 0)
+    }
+
+    /// Returns `true` if `segment` or a later one is corrupted or missing.
+    pub(super) fn has_gap_from(&self, segment: u32) -> bool {
+        let number = self.segments.get(&segment).map_or(u64::MAX, |entry| entry.number);
+        self.segments.range(segment..).any(|(_, entry)| entry.damaged)
+            || self.missing.iter().any(|part| part.number > number)
     }
 
     pub(super) fn id_at(&self, index: u64) -> Option<LogId> {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::accept::Accepted;
+use super::accept::{Accept, Accepted};
 use super::change::{Change, MAX_META};
 use super::file_hash::hash_file;
 use super::format::{Header, Meta, SnapshotHeader};
@@ -113,13 +113,27 @@ impl Inner {
             rolled = true;
             self.roll_before(&change)?;
         };
-        if !change.clear_accepted || self.index().missing.is_empty() {
+        let gone = self.healed(&guard, &change, &plan);
+        if gone.is_empty() {
             return self.write_planned(&mut guard, change, snapshot, plan, None);
         }
-        let gone: Vec<_> = self.index().missing.iter().map(|it| Part::gone(it.number)).collect();
         let sequence = self.write_planned(&mut guard, change, snapshot, plan, Some(&gone))?;
         self.index_mut().missing.clear();
         Ok(sequence)
+    }
+
+    /// Returns the rows that unlist the missing segments, if `change` leaves neither overrides nor lost entries.
+    fn healed(&self, writer: &LogWriter, change: &Change, plan: &(LogId, LogState)) -> Vec<Part> {
+        let (index, (after, state)) = (self.index(), plan);
+        let first = state.purged.position().map_or(0, |at| at.saturating_add(1));
+        if index.missing.is_empty()
+            || (!change.clear_accepted && writer.extra.accepted.has(Accept::Corruption))
+            || (first.max(index.range().start)..=after.index.min(state.last.index))
+                .any(|at| index.is_lost(at))
+        {
+            return Vec::new();
+        }
+        index.missing.iter().map(|part| Part::gone(part.number)).collect()
     }
 
     /// Writes a change that adds `parts` to the table.

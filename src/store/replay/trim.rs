@@ -70,9 +70,8 @@ impl Found {
         if first > start || end <= last.index {
             return missing();
         }
-        let lost = |index: u64| self.index.get(index).is_some_and(|slot| slot.len == 0);
         let prev = match (self.breaks.get(&start), self.index.get(purged.index)) {
-            _ if lost(start) => purged.era,
+            _ if self.index.is_lost(start) => purged.era,
             // The purge point need not match a stored entry: the log may have continued after an
             // entry that it did not hold.
             (Some(found), _) => found.prev,
@@ -80,7 +79,7 @@ impl Found {
             (None, Some(_)) if first < start => purged.era,
             _ => prev,
         };
-        let end_lost = lost(last.index);
+        let end_lost = self.index.is_lost(last.index);
         self.index.drop_before(start);
         if prev != purged.era || (!end_lost && self.index.id_at(last.index) != Some(last)) {
             let index = if prev != purged.era { start } else { last.index };

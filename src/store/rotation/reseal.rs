@@ -55,10 +55,10 @@ impl Reseal {
             let index = inner.index();
             let entry = index.segments.get(&segment).filter(|entry| !entry.going);
             let (Some(entry), Some(old)) = (entry, index.place(segment)) else { return Ok(None) };
-            if entry.damaged {
-                // The copy would hide the loss.
-                return Err(Error::corrupted("a corrupted segment cannot be re-sealed")
-                    .in_file(&entry.path));
+            if index.has_gap_from(segment) {
+                // The copy would hide the loss, or lack the states that vouch for the entries before it.
+                let what = "a segment with or before corruption cannot be re-sealed";
+                return Err(Error::corrupted(what).in_file(&entry.path));
             }
             (old, entry.number, index.first_in(segment))
         };

@@ -73,3 +73,50 @@ fn replaced_entries_do_not_return_after_a_roll() {
         roll(&store);
     }
 }
+
+/// A sole voter clears the overrides without replacing its log.
+#[test]
+fn a_missing_segment_stays_on_record_until_its_entries_are_purged() {
+    let disk = without_first_segment(true);
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    store.apply(change(Change::clear_accepted)).unwrap();
+    let (_keyring, again) = accepting(&disk.after_kill(), &[Accept::Corruption]).unwrap();
+    assert_eq!(left(&again), [id(1001, 1)]);
+
+    store.apply(change(|c| c.committed(id(1001, 1)).purge(id(1000, 1)))).unwrap();
+    let (_keyring, healed) = reopen(&disk.after_kill()).unwrap();
+    assert_eq!(left(&healed), [id(1001, 1)]);
+}
+
+#[test]
+fn a_peers_snapshot_that_ends_at_a_lost_entry_replaces_the_log() {
+    let disk = without_first_segment(true);
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    let change = change(|c| c.purge(id(500, 3)).clear_accepted());
+    store.install(take_snapshot(&store, id(500, 3), b"a peer's"), change).unwrap();
+    assert_eq!(store.state().last, id(500, 3));
+    reopen(&disk.after_kill()).unwrap();
+}
+
+/// A copy has no states, and only their commit index vouches for the entries before the gap.
+#[test]
+fn a_rotation_leaves_the_segments_before_a_gap_alone() {
+    for is_missing in [false, true] {
+        let (disk, store) = created();
+        store.apply(entries(1..=3, 1)).unwrap();
+        store.apply(change(|c| c.committed(id(3, 1)))).unwrap();
+        for index in [4, 5] {
+            roll(&store);
+            store.apply(entries(index..=index, 2)).unwrap();
+        }
+        let (path, disk) = (&segments(&disk)[1], disk.after_kill());
+        if is_missing { disk.remove(path) } else { disk.write_file(path, b"") }.unwrap();
+        let (keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+        keyring.rotate_dek(Reason::Requested).unwrap();
+        let mut rotation = store.rotation();
+        let refused = (0..100).find_map(|_| rotation.step().err());
+        let (_keyring, store) = accepting(&disk.after_kill(), &[Accept::Corruption]).unwrap();
+        assert_eq!(left(&store), [ids(1..=3, 1), vec![id(5, 2)]].concat(), "{is_missing}");
+        assert_eq!(refused.map(|error| error.kind()), Some(ErrorKind::Corrupted));
+    }
+}
