@@ -1,20 +1,20 @@
 //! Failed unlock attempts. The audit key is unavailable while the key file is locked, so attempts are kept in a
 //! separate file until the next command that changes the store moves them to the audit file.
 
-use std::fs::{File, OpenOptions, TryLockError};
-use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::fs::{File, TryLockError};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nodeseal::audit::{Action, Event, Sink};
-use nodeseal::fs::{Fs, RealFs};
 use nodeseal::time::Time;
-use rustix::fs::OFlags;
+use rustix::fs::{AtFlags, Mode, OFlags, fstat, openat, statat};
 
 use super::session::current_user;
 use crate::fail::{Failure, Result};
 
+const FILE: &str = "unlock-failures";
 /// The size limit in bytes (a few hundred attempts), so that a caller without a key cannot fill the disk.
 const MAX: u64 = 64 << 10;
 
@@ -24,7 +24,7 @@ pub(super) struct Attempts(PathBuf);
 
 impl Attempts {
     pub(super) fn of(data_dir: &Path) -> Self {
-        Self(data_dir.join("unlock-failures"))
+        Self(data_dir.join(FILE))
     }
 
     /// Records a failed attempt durably.
@@ -32,28 +32,29 @@ impl Attempts {
         let mut event = event.clone();
         event.by = current_user();
         let event = event.encode();
-        let dir = self.0.parent().unwrap_or(&self.0);
-        let noted = self.lock(true).and_then(|mut file| {
-            let found = file.metadata()?;
-            if found.len() == 0 && found.nlink() == 1 {
-                // Root may be reading the store of a user, who must be able to use the file.
-                let _ = dir.metadata().and_then(|dir| fchown(&file, Some(dir.uid()), None));
-            }
-            if found.len() >= MAX {
+        let noted = self.dir().and_then(|dir| {
+            let mut file = lock(&dir, open_for_owner)?;
+            if file.metadata()?.len() >= MAX {
                 return Ok(());
             }
-            let len = u16::try_from(event.len()).map_err(std::io::Error::other)?;
+            let len = u16::try_from(event.len()).map_err(io::Error::other)?;
             file.write_all(&[&len.to_le_bytes(), &*event].concat())?;
             file.sync_all()?;
-            RealFs::default().sync_dir(dir)
+            dir.sync_all()
         });
         noted.map_err(Failure::io(&self.0))
+    }
+
+    /// Opens the directory once, because its owner can put another in its place.
+    fn dir(&self) -> io::Result<File> {
+        let flags = OFlags::DIRECTORY | OFlags::CLOEXEC;
+        Ok(rustix::fs::open(self.0.with_file_name("."), flags, Mode::empty())?.into())
     }
 
     /// Returns the recorded attempts as audit events.
     pub(super) fn read(&self) -> Result<Vec<Event>> {
         let mut bytes = Vec::new();
-        let file = unfollowed().read(true).open(&self.0);
+        let file = self.dir().and_then(|dir| open(&dir, OFlags::RDONLY));
         // The last one may have begun just below the limit.
         let is_unreadable = match file.and_then(|file| file.take(2 * MAX).read_to_end(&mut bytes)) {
             Err(e) if e.kind() == ErrorKind::NotFound => false,
@@ -91,7 +92,7 @@ impl Attempts {
     /// Passes the attempts to `record`, and then forgets them.
     pub(super) fn take(&self, record: impl FnOnce(&[Event]) -> nodeseal::Result<()>) -> Result<()> {
         // This must not hold up a change. A busy file is left to the next one.
-        let _lock = match self.lock(false) {
+        let _lock = match self.dir().and_then(|dir| lock(&dir, |dir| open(dir, OFlags::WRONLY))) {
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::WouldBlock) => {
                 return Ok(());
             }
@@ -104,32 +105,55 @@ impl Attempts {
         record(&self.read()?)?;
         std::fs::remove_file(&self.0).map_err(Failure::io(&self.0))
     }
+}
 
-    /// Opens and locks the file. A command that only reads the store records its attempt without the store's lock.
-    fn lock(&self, create: bool) -> std::io::Result<File> {
-        for _ in 0..100 {
-            let file = unfollowed().append(true).create(create).mode(0o600).open(&self.0)?;
-            match file.try_lock() {
-                Ok(()) if self.names(&file)? => return Ok(file),
-                Err(TryLockError::Error(error)) => return Err(error),
-                _ => std::thread::sleep(Duration::from_millis(10)),
-            }
+/// Opens and locks the file. A command that only reads the store records its attempt without the store's lock.
+fn lock(dir: &File, open: fn(&File) -> io::Result<File>) -> io::Result<File> {
+    for _ in 0..100 {
+        let file = open(dir)?;
+        match file.try_lock() {
+            Ok(()) if is_named(dir, &file)? => return Ok(file),
+            Err(TryLockError::Error(error)) => return Err(error),
+            _ => std::thread::sleep(Duration::from_millis(10)),
         }
-        Err(ErrorKind::WouldBlock.into())
     }
+    Err(ErrorKind::WouldBlock.into())
+}
 
-    /// Returns `true` if the path still leads to `file`, which the previous holder may have removed.
-    fn names(&self, file: &File) -> std::io::Result<bool> {
-        let (open, Ok(named)) = (file.metadata()?, self.0.symlink_metadata()) else {
-            return Ok(false);
-        };
-        // Root must not write to a file that the directory's owner has linked here. The links are counted through
-        // the path, because the owner could remove this one just after the opening.
-        if named.nlink() > 1 {
-            return Err(ErrorKind::TooManyLinks.into());
-        }
-        Ok((named.dev(), named.ino()) == (open.dev(), open.ino()))
+/// Opens or creates the file. Root may be reading the store of a user, who must be able to use a new file, and who can
+/// put a hard link to another user's file here.
+fn open_for_owner(dir: &File) -> io::Result<File> {
+    let owner = dir.metadata()?.uid();
+    let create = || {
+        let created = open(dir, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL);
+        created.inspect(|file| drop(fchown(file, Some(owner), None)))
+    };
+    match create() {
+        Err(e) if e.kind() == ErrorKind::AlreadyExists => {}
+        created => return created,
     }
+    let file = match open(dir, OFlags::WRONLY) {
+        // A change has just taken it.
+        Err(e) if e.kind() == ErrorKind::NotFound => return create(),
+        opened => opened?,
+    };
+    let user = rustix::process::geteuid();
+    match file.metadata()?.uid() {
+        uid if uid == owner || (uid == user.as_raw() && !user.is_root()) => Ok(file),
+        _ => Err(io::Error::other("it does not belong to the directory's owner")),
+    }
+}
+
+/// Returns `true` if the name still leads to `file`, which the previous holder may have removed.
+fn is_named(dir: &File, file: &File) -> io::Result<bool> {
+    let (open, Ok(named)) = (fstat(file)?, statat(dir, FILE, AtFlags::SYMLINK_NOFOLLOW)) else {
+        return Ok(false);
+    };
+    // The links are counted through the name, because this one could be removed just after the opening.
+    if named.st_nlink > 1 {
+        return Err(ErrorKind::TooManyLinks.into());
+    }
+    Ok((named.st_dev, named.st_ino) == (open.st_dev, open.st_ino))
 }
 
 /// Successful attempts are not recorded, because the operation that follows has its own event.
@@ -144,10 +168,9 @@ impl Sink for Attempts {
 }
 
 /// The owner of the directory can put a link or a pipe in place of the file.
-fn unfollowed() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.custom_flags((OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed());
-    options
+fn open(dir: &File, flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::APPEND | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(openat(dir, FILE, flags, Mode::RUSR | Mode::WUSR)?.into())
 }
 
 fn next(rest: &mut &[u8]) -> Option<Event> {

@@ -122,6 +122,48 @@ fn nothing_in_place_of_the_failed_unlocks_holds_up_a_change() {
     assert!(done.status.success() && err(&done).contains("remove the directory"), "{done:?}");
 }
 
+/// The owner of the directory could hide a hard link from every count by removing and restoring it.
+#[test]
+fn root_records_a_failed_unlock_only_in_a_file_of_the_directorys_owner() {
+    use std::os::unix::fs::{MetadataExt, chown};
+    if !rustix::process::geteuid().is_root() {
+        return println!("SKIPPED: not root");
+    }
+    let mut data = Data::locked();
+    data.key = Some(nodeseal::UnlockKey::generate().unwrap().to_text().to_string());
+    let path = data.path() + "/unlock-failures";
+    let _ = fs::remove_file(&path);
+    chown(data.path(), Some(1234), None).unwrap();
+    for _ in 0..2 {
+        let (code, said) = data.fails(&["secret", "ls"], "");
+        assert!(code == 3 && !said.contains("could not record"), "{said}");
+        assert_eq!(fs::metadata(&path).unwrap().uid(), 1234);
+    }
+    chown(&path, Some(0), None).unwrap();
+    let before = fs::read(&path).unwrap();
+    let (code, said) = data.fails(&["secret", "ls"], "");
+    assert!(code == 3 && said.contains("could not record"), "{said}");
+    assert_eq!(fs::read(&path).unwrap(), before);
+}
+
+#[test]
+fn a_failed_unlock_stays_in_its_directory_if_that_is_replaced_meanwhile() {
+    let mut data = Data::locked();
+    data.key = Some(nodeseal::UnlockKey::generate().unwrap().to_text().to_string());
+    let [moved, other] = ["moved", "other"].map(|name| data.dir.path().join(name));
+    fs::create_dir(&other).unwrap();
+    let held = fs::File::create(data.path() + "/unlock-failures").unwrap();
+    held.lock().unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| data.run(&["secret", "ls"], ""));
+        // The command waits a second for the lock.
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        fs::rename(data.path(), moved).unwrap();
+        std::os::unix::fs::symlink(&other, data.path()).unwrap();
+    });
+    assert!(!other.join("unlock-failures").exists());
+}
+
 #[test]
 fn a_failed_unlock_is_not_appended_to_a_linked_file() {
     let mut data = Data::locked();
