@@ -252,8 +252,8 @@ impl Found {
             return Ok(Meta::new());
         }
         match &self.meta {
-            Some((sequence, sealed)) => super::frames::open_meta(cells, *sequence, sealed),
-            None => Ok(Meta::new()),
+            Some((sequence @ 1.., sealed)) => super::frames::open_meta(cells, *sequence, sealed),
+            _ => Ok(Meta::new()),
         }
     }
 }

@@ -50,6 +50,21 @@ fn holding(disk: &SimFs, segments: &[PathBuf], wanted: &[LogId]) -> Vec<PathBuf>
     segments.iter().filter(holds).cloned().collect()
 }
 
+/// Returns a segment with the frames that `keep` selects and edits, and valid CRCs.
+fn forged(disk: &SimFs, path: &Path, keep: impl Fn(RecordType, &mut [u8]) -> bool) -> Vec<u8> {
+    let file = disk.open_read(path).unwrap();
+    let mut reader = SegmentReader::new(&*file, path, false, Some(0)).unwrap();
+    let mut frames = Frames::new(0);
+    frames.put_crc().unwrap();
+    while let Some(SegmentItem::Record(record)) = reader.next().unwrap() {
+        let mut data = reader.data().to_vec();
+        if record.kind != RecordType::Crc && keep(record.kind, &mut data) {
+            frames.put(record.kind, &[&data]).unwrap();
+        }
+    }
+    frames.into_bytes()
+}
+
 /// Returns the entries that survive with `accept`, and checks that a second open agrees.
 fn rescued(disk: &SimFs) -> Vec<LogId> {
     assert!(reopen(disk).is_err(), "it is not whole");
@@ -279,15 +294,26 @@ fn a_segment_without_entries_stays_while_it_vouches_for_others() {
     let disk = disk.after_kill();
     let [second, fourth] =
         [id(4, 1), id(6, 2)].map(|id| holding(&disk, &segments(&disk), &[id]).remove(0));
-    let file = disk.open_read(&second).unwrap();
-    let mut reader = SegmentReader::new(&*file, &second, false, Some(0)).unwrap();
-    let mut copy = Frames::new(0);
-    copy.put_crc().unwrap();
-    while let Some(SegmentItem::Record(record)) = reader.next().unwrap() {
-        if ![RecordType::Crc, format::STATE].contains(&record.kind) {
-            copy.put(record.kind, &[reader.data()]).unwrap();
-        }
-    }
-    disk.write_file(&fourth, copy.bytes()).unwrap();
+    disk.write_file(&fourth, &forged(&disk, &second, |kind, _| kind != format::STATE)).unwrap();
     assert_eq!(rescued(&disk), [ids(1..=3, 1), ids(7..=9, 2)].concat());
+}
+
+/// A state without metadata has 0 as its sequence.
+#[test]
+fn lost_metadata_is_not_looked_for_in_a_frame_with_the_sequence_zero() {
+    let (disk, keyring, store) = fresh();
+    store.apply(change(|c| c.put_meta("name", b"value"))).unwrap();
+    drop((store, keyring));
+    let path = &segments(&disk)[0];
+    let bytes = forged(&disk, path, |kind, data| {
+        if kind == format::META {
+            data[..8].fill(0);
+        }
+        kind != RecordType::Metadata
+    });
+    disk.write_file(path, &bytes).unwrap();
+    for _ in 0..2 {
+        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+        assert!(store.meta("name").is_none());
+    }
 }
