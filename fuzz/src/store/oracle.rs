@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use nodeseal::fs::SimFs;
 use nodeseal::seal::{Era, LogId, LogState};
-use nodeseal::store::{Accept, Change, Condition, Options};
+use nodeseal::store::{Accept, Change, Condition, Options, RotationStep};
 use nodeseal::{Error, ErrorKind, Result, Store};
 
 use super::{Contents, Kind, Point, Scene, files, payload, place, push};
@@ -23,7 +23,7 @@ pub struct Trial<'a> {
     /// Bytes were lost. Otherwise frames were forged by somebody who has no key: what an operator
     /// accepts then may be any of the entries that there ever were.
     pub lost_only: bool,
-    /// Limits for reading, and where reading breaks off.
+    /// Limits for reading, and where reading breaks off. The first also chooses what an operator does.
     pub limits: [u8; 4],
 }
 
@@ -114,9 +114,12 @@ impl Trial<'_> {
         let mut expected = left.clone();
         for n in 0..3 {
             let store = self.open(&disk, self.options(accept)).expect("it opened before");
-            assert_eq!(self.view(&store), expected, "opening {n}");
+            self.loses_nothing(&store, &mut expected);
             let now = names(&disk);
             assert!(before.is_subset(&now), "{before:?} {now:?}");
+            if n == 1 {
+                self.operate(&store);
+            }
             // The last ones begin a segment.
             for _ in 0..n * 3 {
                 let last = LogId::new(expected.state.last.index + 1, Era::term(9));
@@ -131,8 +134,31 @@ impl Trial<'_> {
             before = names(&disk);
         }
         let store = self.open(&disk, self.options(accept)).expect("it opened before");
-        assert_eq!(self.view(&store), expected, "nothing is lost again");
+        self.loses_nothing(&store, &mut expected);
         Some(left)
+    }
+
+    /// A forged frame can cast doubt on entries only until a new entry supersedes it.
+    fn loses_nothing(&self, store: &Store, expected: &mut View) {
+        let found = self.view(store);
+        if !self.lost_only && expected.entries.iter().all(|id| found.entries.contains(id)) {
+            expected.entries.clone_from(&found.entries);
+        }
+        assert_eq!(found, *expected);
+    }
+
+    /// Clears the overrides as a sole voter does, or continues a rotation, or both.
+    fn operate(&self, store: &Store) {
+        if self.limits[0] & 0x40 != 0 {
+            let mut change = Change::new();
+            change.clear_accepted();
+            store.apply(change).expect("it can be used");
+        }
+        // It must stop before the sweep, because all trials share the keyring.
+        let mut rotation = store.rotation();
+        while self.limits[0] & 0x80 != 0
+            && matches!(rotation.step(), Ok(RotationStep::Resealed { .. }))
+        {}
     }
 
     /// The loss must leave something to return.
