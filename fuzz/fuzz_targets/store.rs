@@ -9,7 +9,7 @@
 //! - or files are corrupted: up to four times a contiguous part of one of them, or all of it.
 #![no_main]
 
-use std::sync::LazyLock;
+use std::sync::Mutex;
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal_fuzz::segment::records;
@@ -18,7 +18,10 @@ use nodeseal_fuzz::store::oracle::Trial;
 use nodeseal_fuzz::store::{Damage, Frames, Kind, Scene, scenes, segment_of};
 use nodeseal_fuzz::take;
 
-static SCENES: LazyLock<Vec<Scene>> = LazyLock::new(scenes);
+/// The scenes, and the number of runs that they have left.
+static SCENES: Mutex<(Vec<Scene>, u32)> = Mutex::new((Vec::new(), 0));
+/// A scene's keyring must not exhaust its reserved uses: a newer key file makes every opening write a change.
+const RUNS: u32 = 2000;
 
 /// Applies `edits`, of four bytes each, to the frames.
 fn edit(frames: &mut Frames, older: &Frames, edits: &[u8]) {
@@ -66,11 +69,11 @@ fn forge(scene: &Scene, mode: u8, rest: &[u8]) -> Option<(usize, Vec<u8>)> {
 }
 
 /// Returns a high-water mark or a snapshot that somebody wrote who has no key.
-fn forge_beside(scene: &Scene, mut rest: &[u8]) -> Option<(usize, Vec<u8>)> {
+fn forge_beside(scene: &Scene, scenes: &[Scene], mut rest: &[u8]) -> Option<(usize, Vec<u8>)> {
     let [kind, other, file] = take::<3>(&mut rest).map(usize::from);
     let kind = [Kind::HighWater, Kind::Snapshot][kind % 2];
     let n = scene.files.iter().position(|file| file.kind == kind)?;
-    let others = &SCENES[other % SCENES.len()].files;
+    let others = &scenes[other % scenes.len()].files;
     // From the end, where the files of these two kinds are.
     let donor = &others[others.len() - 1 - file % others.len()];
     Some((n, splice(&scene.files[n].bytes, &donor.bytes, rest)))
@@ -79,12 +82,17 @@ fn forge_beside(scene: &Scene, mut rest: &[u8]) -> Option<(usize, Vec<u8>)> {
 fuzz_target!(|data: &[u8]| {
     let mut rest = data;
     let [scene, mode, a, b, c, d] = take(&mut rest);
-    let scene = &SCENES[usize::from(scene) % SCENES.len()];
+    let (all, runs) = &mut *SCENES.lock().expect("no run has panicked");
+    if *runs == 0 {
+        (*all, *runs) = (scenes(), RUNS);
+    }
+    *runs -= 1;
+    let scene = &all[usize::from(scene) % all.len()];
     let mut contents = scene.contents();
     let lost_only = mode % 4 > 1;
     if mode % 8 == 7 {
         // The segments are intact, so this may do no more harm than the loss of the file.
-        let Some((file, bytes)) = forge_beside(scene, rest) else { return };
+        let Some((file, bytes)) = forge_beside(scene, all, rest) else { return };
         contents[file] = Some(bytes);
     } else if lost_only {
         for _ in 0..4 {
