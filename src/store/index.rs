@@ -105,8 +105,8 @@ impl Segment {
 /// The entries of a log and the segments that hold them.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    /// The rows of segments that are missing. They stay in the table until the overrides are
-    /// cleared and no lost entry is left, because they explain the gap to the next replay.
+    /// The rows of segments that are missing. They stay in the table until no lost entry is
+    /// left, because they explain the gap to the next replay.
     pub(super) missing: Vec<Part>,
     first: u64,
     slots: FrameRefs,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::accept::{Accept, Accepted};
+use super::accept::Accepted;
 use super::change::{Change, MAX_META};
 use super::file_hash::hash_file;
 use super::format::{Header, Meta, SnapshotHeader};
@@ -113,7 +113,7 @@ impl Inner {
             rolled = true;
             self.roll_before(&change)?;
         };
-        let gone = self.healed(&guard, &change, &plan);
+        let gone = self.healed(&plan);
         if gone.is_empty() {
             return self.write_planned(&mut guard, change, snapshot, plan, None);
         }
@@ -122,15 +122,12 @@ impl Inner {
         Ok(sequence)
     }
 
-    /// Returns the rows that unlist the missing segments, if `change` leaves neither overrides nor lost entries.
-    fn healed(&self, writer: &LogWriter, change: &Change, plan: &(LogId, LogState)) -> Vec<Part> {
-        let (index, (after, state)) = (self.index(), plan);
+    /// Returns the rows that unlist the missing segments, if the planned change leaves no lost entry.
+    fn healed(&self, (after, state): &(LogId, LogState)) -> Vec<Part> {
+        let index = self.index();
         let first = state.purged.position().map_or(0, |at| at.saturating_add(1));
-        if index.missing.is_empty()
-            || (!change.clear_accepted && writer.extra.accepted.has(Accept::Corruption))
-            || (first.max(index.range().start)..=after.index.min(state.last.index))
-                .any(|at| index.is_lost(at))
-        {
+        let mut kept = first.max(index.range().start)..=after.index.min(state.last.index);
+        if index.missing.is_empty() || kept.any(|at| index.is_lost(at)) {
             return Vec::new();
         }
         index.missing.iter().map(|part| Part::gone(part.number)).collect()

@@ -120,3 +120,31 @@ fn a_rotation_leaves_the_segments_before_a_gap_alone() {
         assert_eq!(refused.map(|error| error.kind()), Some(ErrorKind::Corrupted));
     }
 }
+
+#[test]
+fn any_other_snapshot_keeps_the_entries_after_it() {
+    for (at, committed, clears) in [(500, 0, false), (500, 500, true), (1001, 0, true)] {
+        let disk = without_first_segment(true);
+        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+        store.apply(entries(1002..=1002, 1)).unwrap();
+        if committed != 0 {
+            store.apply(change(|c| c.committed(id(committed, 1)))).unwrap();
+        }
+        let mut change = change(|c| c.purge(id(at, 1)));
+        change.clear_accepted = clears;
+        store.install(take_snapshot(&store, id(at, 1), b"state"), change).unwrap();
+        assert_eq!(store.state().last, id(1002, 1), "{at}, {committed}");
+    }
+}
+
+#[test]
+fn a_rotation_reseals_the_segments_after_a_gap() {
+    let disk = without_first_segment(true);
+    let (keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut rotation = store.rotation();
+    while let Ok(RotationStep::Resealed { .. }) = rotation.step() {}
+    let (_keyring, store) = accepting(&disk.after_kill(), &[Accept::Corruption]).unwrap();
+    assert_eq!(left(&store), [id(1001, 1)]);
+    assert_eq!(store.inner.index().segments.values().filter(|entry| entry.copied).count(), 1);
+}
