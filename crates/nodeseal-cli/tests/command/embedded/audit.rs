@@ -124,7 +124,7 @@ fn nothing_in_place_of_the_failed_unlocks_holds_up_a_change() {
 
 /// The owner of the directory could hide a hard link from every count by removing and restoring it.
 #[test]
-fn root_records_a_failed_unlock_only_in_a_file_of_the_directorys_owner() {
+fn root_records_a_failed_unlock_only_in_a_file_of_the_stores_owner() {
     use std::os::unix::fs::{MetadataExt, chown};
     if !rustix::process::geteuid().is_root() {
         return println!("SKIPPED: not root");
