@@ -147,6 +147,7 @@ fn root_records_a_failed_unlock_only_in_a_file_of_the_stores_owner() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "the attacker renames the directory")]
 fn a_failed_unlock_stays_in_its_directory_if_that_is_replaced_meanwhile() {
     let mut data = Data::locked();
     data.key = Some(nodeseal::UnlockKey::generate().unwrap().to_text().to_string());
