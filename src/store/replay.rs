@@ -144,10 +144,10 @@ impl Run {
         self.first + self.slots.len()
     }
 
-    /// Returns the last entry; `left`: the last one that is not lost.
-    fn last(&self, left: bool) -> Option<FrameRef> {
-        let slots = (0..self.slots.len()).rev().filter_map(|n| self.slots.get(n));
-        slots.into_iter().find(|slot| !left || slot.len != 0)
+    /// Returns the last entry that is not lost, among the last `count`.
+    fn last_intact(&self, count: u64) -> Option<FrameRef> {
+        let recent = self.slots.len().saturating_sub(count)..self.slots.len();
+        recent.rev().filter_map(|n| self.slots.get(n)).find(|slot| slot.len != 0)
     }
 
     /// Adds entries that are lost.
@@ -361,10 +361,10 @@ impl Found {
         let explained = self.vouch(LogId::new(id.index, prev));
         // Even if entries are missing in between.
         let before = self.runs.last().filter(|_| !explained);
-        let before = before.and_then(|run| Some((run.end(), run.last(self.missed)?)));
+        let count = if self.missed { u64::MAX } else { 1 };
+        let before = before.and_then(|run| Some((run.end(), run.last_intact(count)?)));
         self.missed = false;
-        let other = |last: FrameRef| last.len != 0 && last.era != prev.get();
-        let contradicted = before.filter(|(_, last)| other(*last)).map(|(end, _)| end);
+        let contradicted = before.filter(|(_, last)| last.era != prev.get()).map(|(end, _)| end);
         match self.runs.last_mut() {
             Some(run) if run.end() >= id.index => {}
             Some(run) if !self.corruptions.is_empty() && id.index - run.end() <= self.room => {
@@ -389,11 +389,11 @@ impl Found {
     fn vouch(&mut self, next: LogId) -> bool {
         let Some((committed, room)) = self.gap.take() else { return false };
         let Some(run) = self.runs.last() else { return false };
-        if run.slots.last().is_some_and(|last| last.len != 0 && last.era == next.era.get()) {
+        let room = if self.missed { u64::MAX } else { room };
+        if run.last_intact(room.max(1)).is_some_and(|last| last.era == next.era.get()) {
             return false;
         }
         let lost_between = run.end() < next.index && !self.missed;
-        let room = if self.missed { u64::MAX } else { room };
         let first = committed.max(next.index.saturating_sub(room));
         let mut lost = None;
         for run in self.runs.iter_mut().rev().take_while(|run| first < run.end()) {

@@ -317,3 +317,22 @@ fn lost_metadata_is_not_looked_for_in_a_frame_with_the_sequence_zero() {
         assert!(store.meta("name").is_none());
     }
 }
+
+/// The entries that a forged index skips count as lost. They must not hide the last one that is left.
+#[test]
+fn an_entry_of_the_last_term_survives_lost_entries_after_it() {
+    let disk = in_one_segment();
+    let (keyring, store) = reopen(&disk).unwrap();
+    store.apply(change(|c| c.put_meta("name", b"value"))).unwrap();
+    drop((store, keyring));
+    let [first, _] = &segments(&disk)[..] else { panic!("the change begins a segment") };
+    let bytes = forged(&disk, first, |kind, data| {
+        if kind == format::RECORD && data[0] == 6 {
+            data[0] = 9;
+        }
+        true
+    });
+    disk.write_file(first, &bytes).unwrap();
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    assert_eq!(left(&store), [ids(1..=2, 1), ids(3..=5, 2)].concat());
+}
