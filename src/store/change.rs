@@ -184,7 +184,7 @@ impl Change {
     }
 
     /// Removes the entries from `index` on. The store refuses the change if any of them is known to
-    /// be committed.
+    /// be committed, or if the log would end at a [lost](super::Accept::Corruption) entry.
     pub const fn truncate(&mut self, index: u64) -> &mut Self {
         self.truncate = Some(index);
         self
@@ -272,11 +272,7 @@ impl Change {
         if let Some((last, _)) = self.entries.last() {
             next.last = *last;
         }
-        // A lost entry may have been another than the one at which a peer's snapshot ends.
-        let is_healed = |id: LogId| {
-            let is_open = id.position() > state.committed.position();
-            self.clear_accepted && snapshot == Some(id) && is_open && index.is_lost(id.index)
-        };
+        let is_healed = |id| snapshot == Some(id) && self.heals(id, state.committed, index);
         let held = |id: LogId, next: &LogState| {
             let mut new = self.entries.iter().map(|(id, _)| *id);
             match new.find(|entry| entry.index == id.index) {
@@ -325,6 +321,12 @@ impl Change {
         if (self.purge.is_some() || self.restart.is_some()) && is_open(next.purged, &next) {
             next.committed = next.purged;
         }
+        // The era of a lost entry is unknown, so neither the state nor the next entry can name it.
+        let kept = self.truncate.and_then(|from| from.checked_sub(1));
+        let is_lost = kept.is_some_and(|last| last < state.last.index && index.is_lost(last));
+        if is_lost && (!self.entries.is_empty() || next.last != next.purged) {
+            return Err(Misuse::State("a truncation cannot end the log at a lost entry").into());
+        }
         let contradicted = snapshot.is_some_and(|at| {
             let old = at.position() <= after.position() && index.contradicts(at);
             let new = || self.entries.iter().any(|(id, _)| id.index == at.index && *id != at);
@@ -355,6 +357,11 @@ impl Change {
             return Err(Error::too_large("metadata", sum, MAX_META));
         }
         Ok((after, next))
+    }
+
+    /// Returns `true` if a peer's snapshot ends at a lost entry, which may have been another than `at`.
+    pub(super) fn heals(&self, at: LogId, committed: LogId, index: &Index) -> bool {
+        self.clear_accepted && at.position() > committed.position() && index.is_lost(at.index)
     }
 
     /// Returns the space that the change may use on a full disk. Changes that are small or free

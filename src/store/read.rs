@@ -125,6 +125,19 @@ impl Inner {
         Ok(run)
     }
 
+    /// Returns the era that an entry names for its lost predecessor, or `None` if it is lost too.
+    pub(super) fn era_before(&self, index: u64) -> Result<Option<Era>> {
+        if self.index().is_lost(index) {
+            return Ok(None);
+        }
+        let span = Span::of_any(index, index.saturating_add(1));
+        let Some(run) = self.run(&span, 0)? else { return Ok(None) };
+        let mut block = SecretBytes::new();
+        self.load(&run, &mut block)?;
+        let Records { after, failed, .. } = run.records(block.expose_mut());
+        failed.map_or(Ok(Some(after.era)), Err)
+    }
+
     pub(super) fn load(&self, run: &Run, block: &mut SecretBytes) -> Result<()> {
         let Some(file) = &run.file else { return Err(other()) };
         block.resize(run.len);

@@ -139,8 +139,9 @@ impl Store {
         inner.sync_dir()?;
         // Where the log ends before them, they need a state of their own.
         let replaced = {
+            let committed = inner.view.seen().state.committed;
             let index = inner.index();
-            !index.holds(at) && index.purged != at
+            (!index.holds(at) || change.heals(at, committed, &index)) && index.purged != at
         };
         let behind = if replaced { change.split_behind(at)? } else { None };
         let installed = Installed { id, at, header: snapshot.header.clone(), copy_of };

@@ -1,6 +1,7 @@
 //! The write path: a change is validated, written in one call, and made durable by a possibly
 //! shared fsync.
 
+use core::cmp::Ordering;
 use std::sync::Arc;
 
 use super::accept::Accepted;
@@ -113,6 +114,7 @@ impl Inner {
             rolled = true;
             self.roll_before(&change)?;
         };
+        self.check_purge(&plan)?;
         let gone = self.healed(&plan);
         if gone.is_empty() {
             return self.write_planned(&mut guard, change, snapshot, plan, None);
@@ -120,6 +122,23 @@ impl Inner {
         let sequence = self.write_planned(&mut guard, change, snapshot, plan, Some(&gone))?;
         self.index_mut().missing.clear();
         Ok(sequence)
+    }
+
+    /// Refuses a purge at a lost entry if the next entry names another era for it. The log would not open again.
+    fn check_purge(&self, (after, state): &(LogId, LogState)) -> Result<()> {
+        let at = state.purged;
+        if at == LogId::START || at == state.last || !self.index().is_lost(at.index) {
+            return Ok(());
+        }
+        let named = match at.index.cmp(&after.index) {
+            Ordering::Less => self.era_before(at.index + 1)?,
+            Ordering::Equal => Some(after.era),
+            Ordering::Greater => None,
+        };
+        if named.is_some_and(|era| era != at.era) {
+            return Err(Misuse::State("the purge conflicts with the entry after it").into());
+        }
+        Ok(())
     }
 
     /// Returns the rows that unlist the missing segments, if the planned change leaves no lost entry.

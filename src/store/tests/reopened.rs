@@ -148,3 +148,74 @@ fn a_rotation_reseals_the_segments_after_a_gap() {
     assert_eq!(left(&store), [id(1001, 1)]);
     assert_eq!(store.inner.index().segments.values().filter(|entry| entry.copied).count(), 1);
 }
+
+/// The era of a lost entry is unknown, so neither the state nor the next entry could name it.
+#[test]
+fn a_truncation_does_not_end_the_log_at_a_lost_entry() {
+    let disk = without_first_segment(true);
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    for from in [2, 1001] {
+        let refused = store.apply(change(|c| c.truncate(from))).unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Misuse, "{from}");
+    }
+    store.apply(change(|c| c.truncate(1))).unwrap();
+    store.apply(entries(1..=1, 2)).unwrap();
+    let (_keyring, store) = accepting(&disk.after_kill(), &[Accept::Corruption]).unwrap();
+    assert_eq!(left(&store), [id(1, 2)]);
+}
+
+#[test]
+fn a_purge_at_a_lost_entry_must_name_its_era() {
+    for last_is_lost in [false, true] {
+        let (disk, store) = created();
+        store.apply(entries(1..=3, 1)).unwrap();
+        roll(&store);
+        if !last_is_lost {
+            store.apply(entries(4..=4, 2)).unwrap();
+        }
+        let (path, disk) = (&segments(&disk)[0], disk.after_kill());
+        disk.remove(path).unwrap();
+        let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+        let purge = |term| {
+            let mut change = if last_is_lost { entries(4..=4, 2) } else { Change::new() };
+            change.committed(id(4, 2)).purge(id(3, term));
+            store.apply(change)
+        };
+        assert_eq!(purge(2).unwrap_err().kind(), ErrorKind::Misuse, "{last_is_lost}");
+        purge(1).unwrap();
+        let (_keyring, store) = accepting(&disk.after_kill(), &[Accept::Corruption]).unwrap();
+        assert_eq!(left(&store), [id(4, 2)], "{last_is_lost}");
+    }
+}
+
+#[test]
+fn entries_can_follow_a_peers_snapshot_that_ends_at_a_lost_entry() {
+    let disk = without_first_segment(true);
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    let mut change = entries(501..=502, 3);
+    change.purge(id(500, 3)).clear_accepted();
+    store.install(take_snapshot(&store, id(500, 3), b"a peer's"), change).unwrap();
+    assert_eq!(left(&reopen(&disk.after_kill()).unwrap().1), ids(501..=502, 3));
+}
+
+#[test]
+fn a_snapshot_can_replace_what_a_truncation_leaves_of_a_gap() {
+    let disk = without_first_segment(true);
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    let change = change(|c| c.truncate(501).purge(id(500, 3)).clear_accepted());
+    store.install(take_snapshot(&store, id(500, 3), b"a peer's"), change).unwrap();
+    assert_eq!(reopen(&disk.after_kill()).unwrap().1.state().last, id(500, 3));
+}
+
+/// [`LogId::START`] has index 0 too, but is no purge.
+#[test]
+fn a_log_whose_entry_zero_is_lost_can_be_written() {
+    let (disk, store) = created();
+    store.apply(entries(0..=0, 1)).unwrap();
+    roll(&store);
+    store.apply(entries(1..=1, 1)).unwrap();
+    let (path, disk) = (&segments(&disk)[0], disk.after_kill());
+    disk.remove(path).unwrap();
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    store.apply(entries(2..=2, 1)).unwrap();
+}
