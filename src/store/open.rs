@@ -63,10 +63,6 @@ impl Store {
         let keyspace = claim.open().map_err(|e| missing_or(e, &*fs, &dir))?;
         let (changes, exposures) = (keyring.shared().changes(), keyring.shared().exposures());
         let mut looked = look(&*fs, &dir, &keyspace, &options, false)?;
-        // Creation may have been interrupted before it recorded its completion.
-        keyspace.set_made()?;
-        // Before anything is sealed, which may reserve uses in the key file.
-        let behind = looked.epoch < keyring.shared().epoch();
         // A rescue removes nothing.
         let tidy = options.accept.is_empty();
         if tidy {
@@ -76,6 +72,10 @@ impl Store {
         let cut_short = looked.needed.has(Accept::HighWater) || looked.needed.has(Accept::Floor);
         settle_replaced(&*fs, &dir, &mut looked.found)?;
         let out = settle(&*fs, &dir, &mut looked.found, cut_short)?;
+        // Creation may have been interrupted before it recorded its completion. The segment is durable only now.
+        keyspace.set_made()?;
+        // Before anything is sealed, which may reserve uses in the key file.
+        let behind = looked.epoch < keyring.shared().epoch();
         let high_water = HighWater::settle(&*fs, &dir, &keyspace.cells(), sequence)?;
         let verify = options.verify.take();
         let lock = (Some(lock), false);
@@ -225,7 +225,9 @@ impl Inner {
     /// Removes segments that do not count, and files of snapshots that were replaced.
     fn remove_leftovers(&self, segments: &[PathBuf]) -> Result<()> {
         self.remove_old_snapshots()?;
-        segments.iter().try_for_each(|path| fs::remove_if_there(&*self.fs, path))
+        segments.iter().try_for_each(|path| fs::remove_if_there(&*self.fs, path))?;
+        // A rotation can finish without another sync, and they may hold entries under the DEK that it drops.
+        if segments.is_empty() { Ok(()) } else { self.fs.at(&self.dir).sync_dir() }
     }
 
     /// Records any new overrides in the log.

@@ -102,12 +102,11 @@ fn copy(
 ) -> Result<Option<(Arc<dyn File>, PathBuf)>> {
     let temp = dir.join(names::SETTLING_COPY);
     fs::remove_if_there(fs, &temp)?;
-    let name = names::settled(path).unwrap_or_else(|| path.to_owned());
     let renamed = || -> Result<Arc<dyn File>> {
         let copy = names::create(fs, &temp)?;
         fill(file, path, &*copy, &temp, found.end)?;
         is_as_replayed(&*copy, path, found)?;
-        fs.at(&temp).rename(&name)?;
+        fs.at(&temp).rename(path)?;
         Ok(copy.into())
     };
     let copy = match renamed() {
@@ -119,8 +118,10 @@ fn copy(
             return if full { Ok(None) } else { Err(error) };
         }
     };
+    // A rename, because a power cut could keep the removal of an interim name and lose the new one.
+    let name = names::settled(path).unwrap_or_else(|| path.to_owned());
     if name != path {
-        fs::remove_if_there(fs, path)?;
+        fs.at(path).rename(&name)?;
     }
     fs.at(dir).sync_dir()?;
     Ok(Some((copy, name)))

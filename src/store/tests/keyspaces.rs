@@ -301,8 +301,8 @@ fn a_creation_that_was_cut_short_twice_can_be_begun_again() {
     let mut runs = 0;
     for first in 0.. {
         let (disk, done) = cut_short(&base, first);
-        for loss in [Loss::Dropped, Loss::Kept] {
-            let up = disk.after_power_cut(loss, 0);
+        let cuts = [Loss::Dropped, Loss::Kept].map(|loss| disk.after_power_cut(loss, 0));
+        for up in cuts.into_iter().chain([disk.after_kill()]) {
             for second in (first % 3..).step_by(3) {
                 let (disk, done) = cut_short(&up, second);
                 for loss in Loss::ALL {

@@ -93,6 +93,27 @@ fn a_segment_under_its_interim_name_gets_its_own_again() {
 }
 
 #[test]
+fn no_power_cut_loses_a_segment_under_its_interim_name() {
+    let (disk, _keyring, store) = fresh();
+    store.apply(entries(1..=2, 1)).unwrap();
+    let (disk, last) = (disk.after_kill(), segments(&disk).pop().unwrap());
+    disk.rename(&last, &with_suffix(&last, ".settle")).unwrap();
+    disk.sync_dir(last.parent().unwrap()).unwrap();
+    for n in 0.. {
+        let disk = disk.after_kill();
+        let keyring = open_keyring(&disk).unwrap();
+        disk.cut_at(n);
+        if Store::open(place(&disk), &keyring, options()).is_ok() {
+            break;
+        }
+        for seed in 0..16 {
+            let (_keyring, store) = reopen(&disk.after_power_cut(Loss::Reordered, seed)).unwrap();
+            assert_eq!(all(&store).unwrap(), ids(1..=2, 1), "{n}, {seed}");
+        }
+    }
+}
+
+#[test]
 fn a_segment_of_more_than_1_mib_is_copied_and_hashed_up_to_its_end() {
     use sha2::{Digest, Sha256};
     let (disk, _keyring, store) = fresh();
