@@ -183,6 +183,7 @@ impl Reading {
         let kinds = [
             Kind::ChecksumCorrupted,
             Kind::RecordCorrupted,
+            Kind::SegmentGap,
             Kind::SnapshotCorrupted,
             Kind::SnapshotUnopened,
             Kind::SnapshotFallback,
@@ -393,10 +394,14 @@ impl Cut {
     fn make(&self, fs: &dyn Fs) -> Result<()> {
         let Self { path, end, kept } = self;
         if *kept {
-            let copy = with_suffix(path, ".broken");
-            fs::remove_if_there(fs, &copy)?;
-            fs::copy(fs, path, &copy)?;
+            // An earlier copy may be the only one of entries that dockerd cut off.
             let dir = fs::parent_dir(path);
+            let taken = fs.at(dir).list()?;
+            let is_free = |copy: &PathBuf| taken.iter().all(|name| !copy.ends_with(name));
+            let numbered = (1..=taken.len()).map(|n| with_suffix(path, &format!(".{n}.broken")));
+            let plain = with_suffix(path, ".broken");
+            let copy = [plain.clone()].into_iter().chain(numbered).find(is_free).unwrap_or(plain);
+            fs::copy(fs, path, &copy)?;
             fs.at(dir).sync_dir()?;
         }
         let file = fs.at(path).open_write()?;
@@ -434,6 +439,8 @@ impl Prepared<'_> {
         let snapshot = self.snapshot.publish(fs)?;
         for path in self.files.old.iter().filter(|path| **path != segment && **path != snapshot) {
             fs::remove_if_there(fs, path)?;
+            // A power cut could otherwise undo only an earlier removal, and leave a gap in the log.
+            fs.at(fs::parent_dir(path)).sync_dir()?;
         }
         for dir in [layout.log(), layout.snapshots()] {
             fs.at(&dir).sync_dir()?;

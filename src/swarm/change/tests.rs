@@ -9,6 +9,7 @@ mod large;
 mod put_back;
 mod read_back;
 mod refused;
+mod segments;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -423,7 +424,12 @@ fn a_torn_tail_is_cut_off() {
     // Under a DEK that stays it is kept aside, as dockerd does it.
     let new = key(9);
     let keep = ManagerChange::RotateUnlockKey { new: &new, rekey: Rekey::KeepDek };
+    let again = torn.after_kill();
     apply(&torn, fixture.key.as_ref(), keep).unwrap();
     assert_eq!(torn.read_file(&aside).unwrap(), bytes);
+    again.write_file(&aside, b"an earlier copy").unwrap();
+    apply(&again, fixture.key.as_ref(), keep).unwrap();
+    assert_eq!(again.read_file(&aside).unwrap(), b"an earlier copy");
+    assert_eq!(again.read_file(&aside.with_extension("1.broken")).unwrap(), bytes);
     assert_eq!(secrets(&torn, Some(&new)).unwrap(), fixture.secrets);
 }

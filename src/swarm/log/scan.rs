@@ -153,7 +153,12 @@ impl Scanner<'_> {
         let text =
             format!("segments are missing before it: the sequence should continue at {expected}");
         let location = at(&segment.path, None, None);
-        self.doubt(FindingKind::SegmentGap, location, text);
+        // The snapshot covers all that comes before, and dockerd does not open it.
+        if segment.name.first_index.max(self.last().unwrap_or(0)) <= self.base {
+            self.findings.warn(FindingKind::SegmentGap, location, text);
+        } else {
+            self.doubt(FindingKind::SegmentGap, location, text);
+        }
         true
     }
 
