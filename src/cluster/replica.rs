@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use super::{Backup, BackupInfo, Cluster, Command, NotDispatched, Outcome, Unopened};
 use crate::audit::Sink;
 use crate::audit_file::FileSink;
-use crate::error::{Error, Result};
+use crate::error::{Error, Misuse, Result};
 use crate::grant::{Assignment, NodeProgress};
 use crate::id::NodeId;
 use crate::keyring::{Keyring, Protector};
@@ -94,6 +94,8 @@ struct Order {
     followed: Option<(u64, u64)>,
     /// Version of a lock record that is about to be replaced: the key file does not follow it.
     skipped: Option<u64>,
+    /// Version of a lock record that the key file has applied with other keys, from an entry that was lost.
+    conflicting: Option<u64>,
     /// This node was seen in the cluster.
     joined: bool,
     /// The term of the entries that this replica writes, from the first one on.
@@ -193,7 +195,11 @@ impl<L> Replica<L> {
         // Read first, so that the next call sees any concurrent exposure.
         let now = (record.version(), self.keyring.shared().exposures());
         if order.followed != Some(now) && order.skipped != Some(now.0) {
-            self.keyring.reconcile(record)?;
+            self.keyring.reconcile(record).inspect_err(|error| {
+                if let Error::Misuse(Misuse::ConflictingLockRecord { version }) = error {
+                    order.conflicting = Some(*version);
+                }
+            })?;
             audit::renew_exposed(&self.keyring, &self.audit)?;
             order.followed = Some(now);
         }

@@ -99,7 +99,11 @@ impl<L> Replica<L> {
     fn to_report(&self, view: &Cluster) -> Option<Request> {
         let node = self.keyring.identity().node_id();
         let known = view.node(node)?.keys;
-        let report = KeyReport::from(&self.keyring.status());
+        let mut report = KeyReport::from(&self.keyring.status());
+        // Only the operator knows which of the two keys they still have, so the node lags until they change it.
+        if self.order().conflicting == Some(report.kek_version) {
+            report.kek_version = report.kek_version.saturating_sub(1);
+        }
         // Ignore the epoch, which changes with every write of the key file.
         let same = known.is_some_and(|keys| KeyReport { epoch: report.epoch, ..keys } == report);
         (!same).then(|| Request::ReportKeys { node: node.clone(), report })
