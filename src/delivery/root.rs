@@ -275,12 +275,16 @@ impl Root {
 
     fn make(&self, name: &str, path: &Path, mode: u32) -> Result<OwnedFd> {
         // Check first: the marker would claim an unrelated directory as a delivery.
-        if fs::statat(&self.base, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
-            return Err(Error::Exists(path.to_owned()));
+        let stat = || fs::statat(&self.base, name, AtFlags::SYMLINK_NOFOLLOW).map(drop);
+        match stat() {
+            Ok(()) => return Err(Error::Exists(path.to_owned())),
+            Err(Errno::NOENT) => {}
+            Err(error) => return Err(failed("stat", path)(error)),
         }
         self.mark(name).map_err(failed("create", &self.path.join(TASKS)))?;
         let made = tree::make_dir(&self.base, name, Mode::from_raw_mode(mode));
-        if made.is_err() {
+        // Another thread may have made the directory, and without the marker nothing would wipe it.
+        if made.is_err() && stat() == Err(Errno::NOENT) {
             // Return the original error.
             let _ = self.unmark(name);
         }
