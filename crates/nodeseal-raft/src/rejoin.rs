@@ -125,6 +125,10 @@ impl Rejoin {
 /// Restart the other nodes first: one of them may still lead with a vote that this node has forgotten. The
 /// call waits for the disk.
 ///
+/// A node that has committed entries that the new leader lacks takes their replacements for its own, and diverges
+/// without an error. So remove every node that is not running, or whose log reaches further than the new leader's, and let
+/// it join again with an empty store and a new id.
+///
 /// Once the cluster runs again, repeat the revocations that were lost, then propose
 /// `Cluster::next_incarnation`. Otherwise workers that saw the lost entries miss later changes.
 ///
