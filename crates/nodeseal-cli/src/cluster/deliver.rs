@@ -25,6 +25,10 @@ use crate::fail::{Failure, Result};
 use crate::keys::Key;
 use crate::stdio;
 
+/// An empty file in the delivery directory, present if the last run succeeded. Any other may have left files that are
+/// overwritten with zeros, or that another store delivered.
+const COMPLETE: &str = "nodeseal.complete";
+
 pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let me = Identity::new(session.cluster_name(), &command.node)?;
     let sink = session.audit();
@@ -88,6 +92,10 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
         tell!("withdrew the secrets of {name}");
     }
     report.missing.iter().for_each(|one| tell!("{one}"));
+    if report.whole && failed.is_empty() && unopened.is_empty() {
+        // Without it, the next run only opens more payloads than it has to.
+        let _ = fs::File::create_new(command.dir.join(COMPLETE));
+    }
     stdio::write_out(report.lines.into_values().collect::<String>().as_bytes())?;
     Ok(if report.whole && failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -150,7 +158,7 @@ fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
 }
 
 /// Refuses an older or different copy of the store that delivered last, then records this delivery before anything is
-/// withdrawn. Returns the previous progress, and `true` if this store recorded it.
+/// withdrawn. Returns the previous progress, and `true` if this store recorded it and completed that delivery.
 fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(NodeProgress, bool)> {
     let before = Followed::read(&command.dir, &command.data.data_dir);
     let newer = before.check(cluster).and_then(|()| granted(cluster, me, before.progress()));
@@ -158,7 +166,7 @@ fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(NodePr
         let file = before.file().display();
         tell!("if you are sure that this is the right store, remove {file}; revoked secrets may then come back");
     })?;
-    let same = before.is_ours();
+    let same = fs::remove_file(command.dir.join(COMPLETE)).is_ok() && before.is_ours();
     before.follow(newer.position());
     Ok((before.progress().clone(), same))
 }

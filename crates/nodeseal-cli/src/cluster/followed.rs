@@ -100,17 +100,19 @@ impl Followed {
 
     /// Records the position that is about to be delivered.
     pub(super) fn follow(&self, position: Position) {
-        if self.progress.seen == Some(position) && self.mark.is_some() {
+        let (old, index) = (self.mark_file(), format!("-{}", position.sequence));
+        let is_marked = old.as_ref().is_some_and(|file| file.to_string_lossy().ends_with(&index));
+        if self.progress.seen == Some(position) && is_marked {
             return;
         }
         let mut now = NodeProgress::default();
         now.seen = Some(position);
         // A store that cannot be written to keeps the mark that it has, but does not take another store's.
-        let (old, new) = (self.mark_file(), self.add_mark(position.sequence).ok());
-        let mark = new.or(self.mark.filter(|_| old.is_some())).unwrap_or_else(|| {
+        let new = self.add_mark(position.sequence).ok();
+        let mark = new.unwrap_or_else(|| {
             let marks = self.marks.display();
             tell!("{marks} cannot be written: another copy of the store would not be noticed");
-            NO_MARK
+            self.mark.filter(|_| old.is_some()).unwrap_or(NO_MARK)
         });
         match replace(&self.file, &[&mark[..], &now.encode()].concat()) {
             Ok(()) => {

@@ -103,11 +103,13 @@ pub(super) fn prune(session: &mut Session, word: &str, keep: usize) -> Result<()
     let numbers = versions.iter().map(|version| version.number);
     let unused = numbers.filter(|number| *number != current && !users.contains_key(number));
     let unused: Vec<u64> = unused.collect();
+    // A closed output must not keep old payloads.
+    let mut printed = Ok(());
     for number in unused.iter().take(unused.len().saturating_sub(keep)) {
         session.propose(Request::remove_version(id.clone(), *number))?;
-        stdio::write_out(format!("{name} {number}\n").as_bytes())?;
+        printed = printed.and_then(|()| stdio::write_out(format!("{name} {number}\n").as_bytes()));
     }
-    Ok(())
+    printed
 }
 
 /// Returns the users of each version, except references that follow the current version.

@@ -89,6 +89,53 @@ fn tasks_are_refreshed_even_if_the_result_cannot_be_printed() {
 }
 
 #[test]
+fn versions_are_pruned_even_if_they_cannot_be_printed() {
+    let (data, dir) = (Data::new(), memory());
+    for (verb, payload) in [("create", "1"), ("rotate", "2"), ("rotate", "3")] {
+        data.ok_with(&["secret", verb, "one", "-"], payload);
+    }
+    let prune = "$N secret prune one --keep 0 --data-dir $DATA >/dev/full";
+    assert!(!shell(&data, dir.path(), prune).status.success());
+    assert_eq!(data.ok(&["secret", "prune", "one", "--keep", "0"]), "");
+}
+
+#[test]
+fn a_mark_that_could_not_be_renewed_is_renewed_by_the_next_run() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    let task = deliver(&data, dir.path());
+    let (marks, progress) = (data.path() + "/deliveries", dir.path().join("w1/nodeseal.progress"));
+    let mark = fs::read(&progress).unwrap()[..16].to_vec();
+    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    data.ok(&REVOKE);
+    deliver(&data, dir.path());
+    // This is what a store leaves that cannot be written to: the new position with the old mark.
+    write(&progress, &[&mark, &fs::read(&progress).unwrap()[16..]].concat());
+    let old_marks = format!("rm -r {marks}; cp -a $DATA.old/deliveries {marks}");
+    assert!(shell(&data, dir.path(), &old_marks).status.success());
+    deliver(&data, dir.path());
+
+    let overtake = "DATA=$DATA.old; for n in 1 2 3 4 5 6; do \
+        echo $n | $N secret rotate two - --refresh --data-dir $DATA; done";
+    let refused = shell(&data, dir.path(), &format!("{overtake}; {DELIVER}"));
+    assert!(err(&refused).contains("another copy") && !task.join("one").exists(), "{refused:?}");
+}
+
+/// A run that is killed while it withdraws a file leaves zeros in it.
+#[test]
+fn the_files_of_a_run_that_did_not_succeed_are_compared() {
+    let (data, dir) = (with_task(&["one"]), memory());
+    let file = deliver(&data, dir.path()).join("one");
+    let payload = fs::read(&file).unwrap();
+    let mode = fs::metadata(&file).unwrap().permissions();
+    fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    write(&file, &vec![0; payload.len()]);
+    fs::set_permissions(&file, mode).unwrap();
+    fs::remove_file(dir.path().join("w1/nodeseal.complete")).unwrap();
+    deliver(&data, dir.path());
+    assert_eq!(fs::read(&file).unwrap(), payload);
+}
+
+#[test]
 fn a_denied_secret_does_not_block_the_removal_of_another() {
     let (data, dir) = (with_task(&["one", "two", "three"]), memory());
     data.ok(&["secret", "update", "two", "--service-selector", "team=other"]);
