@@ -3,7 +3,7 @@
 //! They exist for interoperability, differential tests and benchmarks. Normal use of the crate never needs them.
 
 use crate::crypto::kernel::Kernel;
-use crate::crypto::secretbox;
+use crate::crypto::{secretbox, sha256};
 use crate::error::Result;
 use crate::secret::SecretKey;
 
@@ -43,6 +43,22 @@ pub fn secretbox_open(
 ) -> Result<()> {
     key.check()?;
     secretbox::open(key.expose(), nonce, tag, data)
+}
+
+/// Returns the SHA-256 hash of a secret, and leaves no copy of the secret on the stack.
+///
+/// # Security
+///
+/// The hash lets anyone test guesses, so it reveals a secret that can be guessed.
+///
+/// # Examples
+///
+/// ```
+/// assert_eq!(nodeseal::hazmat::sha256(b"abc")[..4], [0xba, 0x78, 0x16, 0xbf]);
+/// ```
+#[must_use]
+pub fn sha256(secret: &[u8]) -> [u8; 32] {
+    sha256::digest(&[secret])
 }
 
 /// Returns the kernel that seals and opens on this machine: `avx512`, `avx512-integers`, `avx512f`, `avx2`,

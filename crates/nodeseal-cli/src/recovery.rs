@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use nodeseal::fs::{Fs, RealFs};
 use nodeseal::key::{RecoveryCard, RecoveryKey, RecoveryShare};
 use nodeseal::secret::SecretBytes;
 
@@ -92,7 +93,7 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
         }
         Recovery::Split { key, threshold, shares, to } => {
             let split = key.read()?.split(threshold, shares)?;
-            fs::create_dir_all(&to).map_err(Failure::io(&to))?;
+            RealFs::default().create_dir_all(&to).map_err(Failure::io(&to))?;
             let mut written = Vec::new();
             for share in split {
                 let file = to.join(format!("share-{}.txt", share.number()));

@@ -185,6 +185,11 @@ pub(crate) fn write_new(path: &Path, parts: &[&[u8]]) -> Result<()> {
     })
 }
 
+/// Makes an existing file and its name durable.
+pub(crate) fn sync(path: &Path) -> io::Result<()> {
+    [path, parent_dir(path)].into_iter().try_for_each(|path| File::open(path)?.sync_all())
+}
+
 /// Writes public facts as JSON to standard output.
 pub(crate) fn write_json(value: &impl serde::Serialize) -> Result<()> {
     let text = serde_json::to_string_pretty(value).map_err(not_json)?;

@@ -23,7 +23,6 @@ use nodeseal::{Error, Rekey, UnlockKey};
 pub(crate) use objects::kind;
 use progress::Work;
 use serde::Serialize;
-use sha2::{Digest, Sha256};
 
 use crate::args::{Changing, State, Swarm};
 use crate::fail::{CORRUPTED, Failure, Result};
@@ -154,7 +153,7 @@ impl<'a> Listed<'a> {
             created: time(facts.meta.created),
             updated: time(facts.meta.updated),
             size: payload.len(),
-            sha256: hex(&Sha256::digest(payload)),
+            sha256: hex(&nodeseal::hazmat::sha256(payload)),
         }
     }
 }

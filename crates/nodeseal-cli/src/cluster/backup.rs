@@ -43,6 +43,11 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         salvage(&command.data)?
     } else {
         let view = View::of(&command.data)?;
+        let is_unconfirmed =
+            view.awaits_new_key() && Files::of(&command.data.data_dir).key_change.exists();
+        if is_unconfirmed && Backup::open(&command.file).is_ok() {
+            return refused("the new backup would need an unlock key that is not confirmed");
+        }
         ((view.cluster, view.lock_record, view.identity), true)
     };
     // After a lost volume and a new `init`, the nightly backup would replace the only copy with an empty store.
@@ -101,7 +106,10 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
             whole &= untrusted == Untrusted::default();
             warn(&untrusted, &cluster);
         }
-        Err(error) => tell!("any secret, grant or key may be out of date: {error}"),
+        Err(error) => {
+            whole = false;
+            tell!("any secret, grant or key may be out of date: {error}");
+        }
     }
     if !whole {
         tell!(

@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use nodeseal::fs::{Fs, Lock, RealFs};
 use nodeseal::id::SecretId;
 use nodeseal::{Error, Identity, UnlockKey};
-use sha2::{Digest, Sha256};
 
 use super::args::Init;
 use super::files::Files;
@@ -105,12 +104,15 @@ impl Begun {
 
     /// Writes a new unlock key to a file that must not exist, unless an earlier `init` did so.
     fn key_in(&self, file: &Path) -> Result<UnlockKey> {
-        if let (Some(earlier), Ok(found)) = (&self.earlier, fs::metadata(file)) {
-            if found.len() == 0 {
+        if let (Some(earlier), Ok(found)) = (&self.earlier, fs::symlink_metadata(file)) {
+            if found.is_file() && found.len() == 0 {
                 fs::remove_file(file).map_err(Failure::io(file))?;
-            } else if let Ok(key) = stdio::unlock_key(file)
+            } else if file.is_file()
+                && let Ok(key) = stdio::unlock_key(file)
                 && earlier.windows(32).any(|digest| *digest == digest_of(&key))
             {
+                // That `init` may have been killed before it synced the file.
+                stdio::sync(file).map_err(Failure::io(file))?;
                 return Ok(key);
             }
         }
@@ -189,5 +191,5 @@ pub(super) fn unfinished(files: &Files) -> Failure {
 }
 
 fn digest_of(key: &UnlockKey) -> [u8; 32] {
-    Sha256::digest(key.to_text().as_bytes()).into()
+    nodeseal::hazmat::sha256(key.to_text().as_bytes())
 }

@@ -83,7 +83,7 @@ fn change_to(session: &mut Session, file: &Path, request: Request) -> Result<Exi
     let before = session.cluster.lock_record().map(|record| record.version());
     let done = finish(session, request);
     let after = session.cluster.lock_record().map(|record| record.version());
-    if done.is_err() && before == after {
+    if done.is_err() && before == after && !session.is_unsure {
         tell!("the unlock key was not changed, and the new one opens nothing");
     } else if done.is_err() {
         let file = file.display();

@@ -55,6 +55,8 @@ pub(super) struct Session {
     pub(super) confirmed: bool,
     /// The key that opened the store.
     pub(super) opener: Opener,
+    /// A request failed, but may be in the log.
+    pub(super) is_unsure: bool,
     key_change: PathBuf,
     _turn: Turn,
 }
@@ -114,7 +116,17 @@ impl Session {
             Some(Key::Unlock(key)) if is_pending(key) => Opener::Pending,
             _ => Opener::Current,
         };
-        Ok(Self { cluster, replica, by, maintained, confirmed, opener, key_change, _turn: turn })
+        Ok(Self {
+            cluster,
+            replica,
+            by,
+            maintained,
+            confirmed,
+            opener,
+            is_unsure: false,
+            key_change,
+            _turn: turn,
+        })
     }
 
     /// Records that the store is about to get an unlock key that the operator has not presented.
@@ -135,10 +147,13 @@ impl Session {
             }
             // A full disk leaves the store unchanged.
             Error::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull => {}
-            Error::Io { .. } => tell!(
-                "the outcome is unknown: check whether the change took effect before you \
-                 repeat it"
-            ),
+            Error::Io { .. } => {
+                self.is_unsure = true;
+                tell!(
+                    "the outcome is unknown: check whether the change took effect before you \
+                     repeat it"
+                );
+            }
             _ => {}
         })?;
         match outcome.result {

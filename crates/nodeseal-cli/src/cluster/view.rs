@@ -74,14 +74,20 @@ impl View {
             });
         }
         let (keys, lock_record) = (keyring.status(), Backup::lock_record(&cluster, &keyring));
-        if cluster.lock_record().is_some_and(|record| record.version() > keys.kek_version) {
+        let identity = keyring.identity().clone();
+        let view = Self { cluster, keys, lock_record, identity, files, audit_key, audit_anchor };
+        if view.awaits_new_key() {
             tell!(
                 "an unlock key change was interrupted: keep the new key's file, and run \
                  `unlock-key confirm --new-key-file FILE` to finish the change"
             );
         }
-        let identity = keyring.identity().clone();
-        Ok(Self { cluster, keys, lock_record, identity, files, audit_key, audit_anchor })
+        Ok(view)
+    }
+
+    /// Returns `true` if the log has an unlock key change that the key file has not followed.
+    pub(super) fn awaits_new_key(&self) -> bool {
+        self.cluster.lock_record().is_some_and(|record| record.version() > self.keys.kek_version)
     }
 
     /// Reads only the state, even if the audit file is corrupted.

@@ -78,11 +78,10 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     }
     let report = done?;
     let text = text(&report, false);
-    if made.is_some() && file.is_none() {
-        // The change has been applied even if this write fails.
+    // The change has been applied even if a write fails. An error would suggest discarding the new key.
+    let has_key = made.is_some() && file.is_none();
+    if has_key || stdio::write_out(text.as_bytes()).is_err() {
         let _ = std::io::stderr().write_all(text.as_bytes());
-    } else {
-        stdio::write_out(text.as_bytes())?;
     }
     warn(&report);
     Ok(if matches!(what, What::Repair) { left(of, old.as_ref())? } else { ExitCode::SUCCESS })

@@ -355,3 +355,17 @@ fn a_change_is_planned_made_or_refused() {
     assert_eq!(code(&done), 0);
     json(&run(&[&secrets[..], &[to]].concat(), b""));
 }
+
+/// After an error, the operator might discard the new key, which is the only one that works.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_change_whose_report_cannot_be_printed_succeeds() {
+    let (capture, keys) = (Capture::unpack("3-unlocked"), tempfile::tempdir().unwrap());
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_nodeseal"))
+        .args(["swarm", "lock", "--state-dir", &state_dir(&capture), "--new-unlock-key-file"])
+        .arg(keys.path().join("new"))
+        .stdout(fs::File::options().write(true).open("/dev/full").unwrap())
+        .output()
+        .unwrap();
+    assert!(output.status.success() && !output.stderr.is_empty(), "{output:?}");
+}

@@ -110,6 +110,11 @@ fn an_unlock_key_that_could_not_be_written_locks_nothing() {
     let output = run(&["secret", "ls", "--data-dir", data.to_str().unwrap()], b"");
     assert!(err(&output).contains("`init` did not finish"), "{}", err(&output));
 
+    // A device is as long as a key file that was begun, and `/dev/stdout` is a link to one.
+    let device = dir.path().join("device");
+    std::os::unix::fs::symlink("/dev/null", &device).unwrap();
+    assert!(!with_key(&["init"], &data, &device).status.success() && device.is_symlink());
+
     let key = dir.path().join("unlock.key");
     assert!(init().stdout(File::create(&key).unwrap()).status().unwrap().success());
     assert!(with_key(&["secret", "ls"], &data, &key).status.success());

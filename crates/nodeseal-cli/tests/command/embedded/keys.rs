@@ -214,6 +214,8 @@ fn a_change_of_the_unlock_key_is_finished_for_the_holder_of_the_new_one() {
         data.ok_with(&["secret", "create", "db_password", "-"], PAYLOAD);
         let (new, key) = (data.file("new"), UnlockKey::generate().unwrap());
         write(&new, key.to_text().as_bytes());
+        let nightly = data.file("nightly");
+        data.ok(&["backup", text(&nightly)]);
         write(&data.file("data/unlock-key.unfinished"), b"");
         {
             let store = open_store(&data, &keyring(&data));
@@ -239,6 +241,7 @@ fn a_change_of_the_unlock_key_is_finished_for_the_holder_of_the_new_one() {
         assert!(code == 1 && said.contains("`unlock-key confirm --new-key-file"), "{said}");
         let seen = data.run(&["secret", "ls", "-q"], "");
         assert!(seen.status.success() && err(&seen).contains("keep the new key's file"));
+        assert!(data.fails(&["backup", text(&nightly)], "").1.contains("not confirmed"));
         if lost {
             std::fs::remove_file(&new).unwrap();
             let words: &[&str] =

@@ -206,3 +206,11 @@ fn a_salvage_that_fails_does_not_recommend_itself() {
         "{said}"
     );
 }
+
+#[test]
+fn a_salvage_without_the_audit_file_does_not_report_success() {
+    let data = filled();
+    fs::remove_file(data.audit_file()).unwrap();
+    let output = data.run(&["backup", "--salvage", &(data.path() + ".backup")], "");
+    assert!(output.status.code() == Some(4) && err(&output).contains("may be out of date"));
+}
