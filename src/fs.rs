@@ -112,7 +112,7 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// Creates a directory (0700) and any missing parents, and makes their names durable.
     ///
     /// An existing directory is left unchanged. Its name is still synced, unless its parent is
-    /// unreadable, because a process may have been killed between creating and syncing it.
+    /// unreadable or a read-only image, because a process may have been killed between creating and syncing it.
     ///
     /// # Errors
     ///
@@ -120,9 +120,11 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// since after a failed sync a second one would succeed without it.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         let above = parent_dir(dir);
+        // A read-only image, such as squashfs, refuses a sync with `EINVAL`.
+        let forgiven = [io::ErrorKind::PermissionDenied, io::ErrorKind::InvalidInput];
         let sync_found =
             |found: &Path| match found.parent().map(|_| self.sync_dir(parent_dir(found))) {
-                Some(Err(e)) if e.kind() != io::ErrorKind::PermissionDenied => Err(e),
+                Some(Err(e)) if !forgiven.contains(&e.kind()) => Err(e),
                 _ => Ok(()),
             };
         match self.create_dir(dir) {

@@ -138,3 +138,10 @@ fn a_pipe_keeps_nobody_waiting() {
     let opened = RealFs::default().open_read(&pipe);
     assert_eq!(opened.err().unwrap().kind(), io::ErrorKind::InvalidInput);
 }
+
+/// Like the squashfs root of an immutable host, procfs cannot sync a directory.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_directory_is_found_below_one_that_cannot_be_synced() {
+    RealFs::default().create_dir_all(Path::new("/proc/sys")).unwrap();
+}
