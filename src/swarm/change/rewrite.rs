@@ -401,7 +401,8 @@ impl Cut {
             let numbered = (1..=taken.len()).map(|n| with_suffix(path, &format!(".{n}.broken")));
             let plain = with_suffix(path, ".broken");
             let copy = [plain.clone()].into_iter().chain(numbered).find(is_free).unwrap_or(plain);
-            fs::copy(fs, path, &copy)?;
+            // Free the space in case the disk is full.
+            fs::copy(fs, path, &copy).inspect_err(|_| drop(fs.remove(&copy)))?;
             fs.at(dir).sync_dir()?;
         }
         let file = fs.at(path).open_write()?;
