@@ -184,7 +184,8 @@ impl Cluster {
     /// it joins.
     ///
     /// A manager that was away during a leak may take the current unlock key for exposed. It then stays listed, and
-    /// holds up a new payload key, until the unlock key is changed again.
+    /// holds up a new payload key, until the unlock key is changed again. So does one whose key file has followed a lost
+    /// lock record with the version of the current one.
     #[must_use]
     pub fn lagging_nodes(&self) -> Vec<Lag> {
         let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());
