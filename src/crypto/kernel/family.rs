@@ -56,6 +56,7 @@ mod tests {
             (amd, 0x0080_0f12, "AuthenticAMD family 23 model 1", false), // Zen 1
             (intel, 0x0006_06a6, "GenuineIntel family 6 model 106", false), // Ice Lake, for servers
             (intel, 0x0008_06f8, "GenuineIntel family 6 model 143", false), // Sapphire Rapids
+            (intel, 0x000c_06f2, "GenuineIntel family 6 model 207", false), // Emerald Rapids
             (intel, 0x0005_0657, "GenuineIntel family 6 model 85", false), // Cascade Lake
         ] {
             let family = Family::new(vendor, signature);

@@ -6,6 +6,8 @@
 //! remains of each message, in their order. After the first pass all messages can be authenticated, which
 //! is done to eight of them at once.
 
+use core::ops::Range;
+
 use super::words::{xor, xor_whole};
 use super::{Message, Places};
 use crate::crypto::TAG_LEN;
@@ -46,6 +48,10 @@ pub(super) enum Direction {
     Open,
 }
 
+/// Blocks that each fill one cache line, because a vector that spans two is slower.
+#[repr(align(64))]
+struct Aligned<T>(T);
+
 /// Seals or opens all `messages`.
 #[inline(always)]
 pub(super) fn run<L: Lanes>(
@@ -55,34 +61,33 @@ pub(super) fn run<L: Lanes>(
     messages: &mut [Message<'_>],
 ) {
     let mut pass = Pass::new();
-    let (mut firsts, mut stream) = ([[0; 64]; LANES], [[0; 64]; LANES]);
+    let Aligned([firsts, stream]) = &mut Aligned([[[0; 64]; LANES]; 2]);
     for group in messages.chunks_mut(LANES) {
-        let mut plans = [Plan::new(0); LANES];
-        for (at, (message, plan)) in group.iter_mut().zip(&mut plans).enumerate() {
+        for (at, message) in group.iter_mut().enumerate() {
             // A message shorter than a tag wastes its lane.
             message.right = message.sealed.len() >= TAG_LEN;
-            *plan = Plan::new(message.sealed.len());
-            pass.add(at, 0, message.suffix);
+            pass.set(at, at, 0, message.suffix);
         }
-        let mut shared = plans.iter().enumerate().flat_map(|(at, plan)| plan.shared(at));
+        pass.used = group.len();
+        let mut shared = Shared { next: 0, suffix: [0; 8], blocks: 0..0 };
         pass.fill(&mut shared, group);
         // Blocks 0 of the group, and what else there is room for.
-        lanes.blocks(key, &pass.places, pass.used, &mut firsts);
+        lanes.blocks(key, &pass.places, pass.used, firsts);
         if way == Direction::Open {
-            authenticate(lanes, &firsts, group, |tag, made| equal(tag, made));
+            authenticate(lanes, firsts, group, |tag, made| equal(tag, made));
         }
-        for ((message, plan), first) in group.iter_mut().zip(&plans).zip(&firsts) {
+        for (message, first) in group.iter_mut().zip(&*firsts) {
             if message.right {
-                begin(lanes, key, message, plan, first);
+                begin(lanes, key, message, first);
             }
         }
-        pass.finish(lanes, &firsts, group.len(), group);
+        pass.finish(lanes, firsts, group.len(), group);
         while pass.fill(&mut shared, group) {
-            lanes.blocks(key, &pass.places, pass.used, &mut stream);
-            pass.finish(lanes, &stream, 0, group);
+            lanes.blocks(key, &pass.places, pass.used, stream);
+            pass.finish(lanes, stream, 0, group);
         }
         if way == Direction::Seal {
-            authenticate(lanes, &firsts, group, |tag, made| {
+            authenticate(lanes, firsts, group, |tag, made| {
                 *tag = made;
                 true
             });
@@ -92,22 +97,16 @@ pub(super) fn run<L: Lanes>(
 
 /// Applies block 0 and the unshared blocks to a message.
 #[inline(always)]
-fn begin<L: Lanes>(
-    lanes: L,
-    key: &[u8; 32],
-    message: &mut Message<'_>,
-    plan: &Plan,
-    first: &[u8; 64],
-) {
+fn begin<L: Lanes>(lanes: L, key: &[u8; 32], message: &mut Message<'_>, first: &[u8; 64]) {
     let (_, text) = message.sealed.split_at_mut(TAG_LEN);
     let (head, body) = text.split_at_mut(text.len().min(32));
     match (head.first_chunk_mut::<32>(), first.last_chunk()) {
         (Some(head), Some(stream)) => xor_whole(head, stream),
         _ => xor(head, &first[32..]),
     }
-    if plan.alone > 0 {
-        let alone = body.len().min(64 * plan.alone);
-        lanes.apply(key, &message.suffix, 1, &mut body[..alone]);
+    if body.len() > 64 * (FILLED - 1) {
+        let len = body.len().min(64 * (shared_blocks(body.len()).start - 1));
+        lanes.apply(key, &message.suffix, 1, &mut body[..len]);
     }
 }
 
@@ -135,26 +134,21 @@ fn authenticate<L: Lanes>(
     }
 }
 
-/// The division of a message's blocks: block 0 shares a pass, blocks 1 to `alone` do not, and the rest up to `last` do.
-#[derive(Clone, Copy)]
-struct Plan {
-    alone: usize,
-    last: usize,
+/// Returns the blocks that share a pass, which are the last ones of a message with `len` bytes after block 0.
+#[inline(always)]
+const fn shared_blocks(len: usize) -> Range<usize> {
+    let last = len.div_ceil(64);
+    let over = last % LANES;
+    (if over >= FILLED { last + 1 } else { last + 1 - over })..last + 1
 }
 
-impl Plan {
-    /// For a message of `sealed` bytes with its tag.
-    const fn new(sealed: usize) -> Self {
-        let last = sealed.saturating_sub(TAG_LEN + 32).div_ceil(64);
-        let over = last % LANES;
-        Self { alone: if over >= FILLED { last } else { last - over }, last }
-    }
-
-    /// Returns the shared blocks, but block 0, each with its message's number.
-    #[inline(always)]
-    fn shared(&self, at: usize) -> impl Iterator<Item = (usize, usize)> + use<> {
-        (self.alone + 1..self.last + 1).map(move |block| (at, block))
-    }
+/// The shared blocks of a group that have no lane yet.
+struct Shared {
+    /// The first message that has not been looked at.
+    next: usize,
+    /// The nonce and the remaining blocks of the message before it.
+    suffix: [u8; 8],
+    blocks: Range<usize>,
 }
 
 /// The lanes of one pass.
@@ -175,27 +169,29 @@ impl Pass {
     }
 
     #[inline(always)]
-    fn add(&mut self, at: usize, block: usize, suffix: [u8; 8]) {
-        let lane = self.used;
+    fn set(&mut self, lane: usize, at: usize, block: usize, suffix: [u8; 8]) {
         self.places.nonces[lane] = u64::from_le_bytes(suffix);
         self.places.counters[lane] = block as u64;
         self.owners[lane] = at;
-        self.used += 1;
     }
 
     /// Fills the remaining lanes, and returns `true` if any is used.
     #[inline(always)]
-    fn fill(
-        &mut self,
-        blocks: &mut impl Iterator<Item = (usize, usize)>,
-        group: &[Message<'_>],
-    ) -> bool {
-        while self.used < LANES
-            && let Some((at, block)) = blocks.next()
-        {
-            self.add(at, block, group[at].suffix);
+    fn fill(&mut self, shared: &mut Shared, group: &[Message<'_>]) -> bool {
+        let mut lane = self.used;
+        while lane < LANES {
+            if let Some(block) = shared.blocks.next() {
+                self.set(lane, shared.next - 1, block, shared.suffix);
+                lane += 1;
+            } else if let Some(Message { suffix, sealed, .. }) = group.get(shared.next) {
+                let blocks = shared_blocks(sealed.len().saturating_sub(TAG_LEN + 32));
+                *shared = Shared { next: shared.next + 1, suffix: *suffix, blocks };
+            } else {
+                break;
+            }
         }
-        self.used > 0
+        self.used = lane;
+        lane > 0
     }
 
     /// Applies the blocks starting at lane `from` to their messages, and starts a new pass.
