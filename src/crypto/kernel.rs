@@ -4,8 +4,8 @@
 //! |---|---|---|---|
 //! | `avx512` | AVX-512 F, BW, VL, IFMA | 2 to 8 blocks by diagonals; 16 by lanes | eight blocks, or messages, by lanes |
 //! | `avx512-integers` | the same | subkey and block 0 on integers; 4 blocks by diagonals; 16 or 32 by lanes | the same |
-//! | `avx512f` | AVX-512 F, BW, VL | like `avx512` | eight blocks by lanes |
-//! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks by lanes |
+//! | `avx512f` | AVX-512 F, BW, VL | like `avx512` | eight blocks, or messages, by lanes |
+//! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks, or messages, by lanes |
 //! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same |
 //! | `portable` | nothing | one block on integers; 4 by lanes of SSE2 or NEON, at first with one beside | one block on integers |
 //!

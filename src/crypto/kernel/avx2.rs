@@ -6,10 +6,11 @@ mod rows;
 mod stream;
 
 use self::lanes::EIGHT;
-use self::poly::Powers;
+use self::poly::{Powers, WIDTH};
 use self::rows::{FEW, few};
 use self::stream::Stream;
 use super::many::{self, ABREAST, Direction};
+use super::narrow::abreast::common;
 use super::poly64::Poly64;
 use super::vector::Avx2;
 use super::words;
@@ -167,6 +168,22 @@ pub(super) fn macs(
     texts: &[&[u8]],
     tags: &mut [[u8; TAG_LEN]; ABREAST],
 ) {
+    let fours = tags.as_chunks_mut().0.iter_mut().zip(keys.as_chunks().0);
+    for ((tags, keys), texts) in fours.zip(texts.chunks(WIDTH)) {
+        if let Some(four) = texts.first_chunk()
+            && let Some(len) = common(four)
+        {
+            poly::abreast(keys, four, len, tags);
+        } else {
+            macs_in_pairs(keys, texts, tags);
+        }
+    }
+}
+
+/// Like [`macs`], for texts of any lengths.
+#[inline]
+#[target_feature(enable = "avx2")]
+fn macs_in_pairs(keys: &[[u8; 64]; WIDTH], texts: &[&[u8]], tags: &mut [[u8; TAG_LEN]; WIDTH]) {
     let pairs = tags.as_chunks_mut::<2>().0.iter_mut().zip(keys.as_chunks::<2>().0);
     for ((tags, keys), texts) in pairs.zip(texts.chunks(2)) {
         let mut polys = [authenticator(&keys[..1]), authenticator(&keys[1..])];

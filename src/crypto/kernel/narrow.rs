@@ -13,6 +13,8 @@
 //! Limbs are below 2²⁷ where a product begins, `s` below 2²⁹: all are in the multiplier's range, and sums
 //! of twenty products below 2⁶¹.
 
+pub(super) mod abreast;
+
 /// The arithmetic for one width of vectors. The module that calls it names its [`Vector`] and the intrinsics
 /// `zero`, `every`, `add`, `and`, `or`, `times32`, `left` and `right`.
 macro_rules! narrow {
@@ -66,6 +68,12 @@ macro_rules! narrow {
                     s[i] = add(r[i + 1], left::<2>(r[i + 1]));
                 }
                 Factor { r, s }
+            }
+
+            #[inline]
+            #[target_feature(enable = $features)]
+            fn times(self, by: &Factor, bits: Bits) -> Self {
+                Products([zero(); 5]).and(self, by).carried(bits)
             }
 
             /// Returns each lane's number from its two words; what is above them is zero.

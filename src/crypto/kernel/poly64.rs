@@ -17,7 +17,7 @@
 use crate::crypto::TAG_LEN;
 
 /// The bits that `r` may have.
-const CLAMP: u128 = 0x0fff_fffc_0fff_fffc_0fff_fffc_0fff_ffff;
+pub(super) const CLAMP: u128 = 0x0fff_fffc_0fff_fffc_0fff_fffc_0fff_ffff;
 
 /// Number of blocks that are absorbed between two jumps.
 const RUN: usize = if cfg!(target_arch = "aarch64") { 8 } else { 1 };

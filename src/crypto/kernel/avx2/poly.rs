@@ -6,17 +6,40 @@
 use core::arch::x86_64::{
     __m256i as Vector, _mm256_add_epi64 as add, _mm256_and_si256 as and,
     _mm256_mul_epu32 as times32, _mm256_or_si256 as or, _mm256_permute4x64_epi64,
-    _mm256_set1_epi64x as every, _mm256_setr_epi64x, _mm256_setzero_si256 as zero,
-    _mm256_slli_epi64 as left, _mm256_srli_epi64 as right, _mm256_unpackhi_epi64,
-    _mm256_unpacklo_epi64,
+    _mm256_set1_epi64x as every, _mm256_setr_epi64x, _mm256_setr_m128i,
+    _mm256_setzero_si256 as zero, _mm256_slli_epi64 as left, _mm256_srli_epi64 as right,
+    _mm256_unpackhi_epi64, _mm256_unpacklo_epi64,
 };
 
-use crate::crypto::kernel::memory::{load256, store256};
+use crate::crypto::TAG_LEN;
+use crate::crypto::kernel::memory::{load128, load256, store256};
+use crate::crypto::kernel::narrow::abreast::{STEP, abreast};
 use crate::crypto::kernel::narrow::narrow;
-use crate::crypto::kernel::poly64::Poly64;
+use crate::crypto::kernel::poly64::{CLAMP, Poly64, halves};
 use crate::crypto::kernel::power::{Power, joined};
 
 narrow!("avx2");
+abreast!("avx2");
+
+/// The number of lanes.
+pub(super) const WIDTH: usize = 4;
+
+/// Returns the low and the high words of each lane's block.
+#[inline]
+#[target_feature(enable = "avx2")]
+fn gather<'a>(block: impl Fn(usize) -> &'a [u8; 16]) -> [Vector; 2] {
+    let even = _mm256_setr_m128i(load128(block(0)), load128(block(2)));
+    let odd = _mm256_setr_m128i(load128(block(1)), load128(block(3)));
+    [_mm256_unpacklo_epi64(even, odd), _mm256_unpackhi_epi64(even, odd)]
+}
+
+#[inline]
+#[target_feature(enable = "avx2")]
+fn lanes(words: Vector) -> [u64; WIDTH] {
+    let mut bytes = [0; 8 * WIDTH];
+    store256(&mut bytes, words);
+    core::array::from_fn(|lane| u64::from_le_bytes(bytes.as_chunks().0[lane]))
+}
 
 impl Limbs {
     /// Returns four blocks, in the order 0, 2, 1, 3.

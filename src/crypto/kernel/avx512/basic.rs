@@ -8,6 +8,7 @@ use super::rows::Key;
 use super::{BEYOND_MEDIUM, MEDIUM, derived, lanes, short, split, xor_start};
 use crate::crypto::TAG_LEN;
 use crate::crypto::kernel::many::{self, ABREAST, Direction};
+use crate::crypto::kernel::narrow::abreast::common;
 use crate::crypto::kernel::poly64::Poly64;
 use crate::crypto::kernel::vector::Avx512f;
 use crate::crypto::kernel::{Call, Message};
@@ -146,6 +147,11 @@ pub(in crate::crypto::kernel) fn macs(
     texts: &[&[u8]],
     tags: &mut [[u8; TAG_LEN]; ABREAST],
 ) {
+    if let Some(eight) = texts.first_chunk()
+        && let Some(len) = common(eight)
+    {
+        return poly::abreast(keys, eight, len, tags);
+    }
     for ((tag, key), text) in tags.iter_mut().zip(keys).zip(texts) {
         *tag = authenticate(split(key).0, text);
     }

@@ -5,20 +5,44 @@
 //! `h ← h·r³² + m0·r²⁴ + m1·r¹⁶ + m2·r⁸ + m3`, whose four products are carried only once.
 
 use core::arch::x86_64::{
-    __m512i as Vector, __mmask8, _mm512_add_epi64 as add, _mm512_and_si512 as and,
-    _mm512_mask_blend_epi64, _mm512_mul_epu32 as times32, _mm512_or_si512 as or,
-    _mm512_reduce_add_epi64, _mm512_set1_epi64 as every, _mm512_setzero_si512 as zero,
-    _mm512_slli_epi64 as left, _mm512_srli_epi64 as right, _mm512_unpackhi_epi64,
-    _mm512_unpacklo_epi64,
+    __m512i as Vector, __mmask8, _mm256_setr_m128i, _mm512_add_epi64 as add,
+    _mm512_and_si512 as and, _mm512_castsi256_si512, _mm512_inserti64x4, _mm512_mask_blend_epi64,
+    _mm512_mul_epu32 as times32, _mm512_or_si512 as or, _mm512_reduce_add_epi64,
+    _mm512_set1_epi64 as every, _mm512_setzero_si512 as zero, _mm512_slli_epi64 as left,
+    _mm512_srli_epi64 as right, _mm512_unpackhi_epi64, _mm512_unpacklo_epi64,
 };
 use core::hint::black_box;
 
-use crate::crypto::kernel::memory::load512;
+use crate::crypto::TAG_LEN;
+use crate::crypto::kernel::memory::{load128, load512, store512};
+use crate::crypto::kernel::narrow::abreast::{STEP, abreast};
 use crate::crypto::kernel::narrow::narrow;
-use crate::crypto::kernel::poly64::Poly64;
+use crate::crypto::kernel::poly64::{CLAMP, Poly64, halves};
 use crate::crypto::kernel::power::{Power, joined};
 
 narrow!("avx512f,avx512bw,avx512vl");
+abreast!("avx512f,avx512bw,avx512vl");
+
+/// The number of lanes.
+const WIDTH: usize = 8;
+
+/// Returns the low and the high words of each lane's block.
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+fn gather<'a>(block: impl Fn(usize) -> &'a [u8; 16]) -> [Vector; 2] {
+    let two = |lane| _mm256_setr_m128i(load128(block(lane)), load128(block(lane + 2)));
+    let even = _mm512_inserti64x4::<1>(_mm512_castsi256_si512(two(0)), two(4));
+    let odd = _mm512_inserti64x4::<1>(_mm512_castsi256_si512(two(1)), two(5));
+    [_mm512_unpacklo_epi64(even, odd), _mm512_unpackhi_epi64(even, odd)]
+}
+
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+fn lanes(words: Vector) -> [u64; WIDTH] {
+    let mut bytes = [0; 8 * WIDTH];
+    store512(&mut bytes, words);
+    core::array::from_fn(|lane| u64::from_le_bytes(bytes.as_chunks().0[lane]))
+}
 
 impl Limbs {
     /// Returns eight blocks, in the order 0, 4, 1, 5, 2, 6, 3, 7.
@@ -31,12 +55,6 @@ impl Limbs {
         };
         let low = _mm512_unpacklo_epi64(first, second);
         Self::block(low, _mm512_unpackhi_epi64(first, second), bits)
-    }
-
-    #[inline]
-    #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-    fn times(self, by: &Factor, bits: Bits) -> Self {
-        Products([zero(); 5]).and(self, by).carried(bits)
     }
 
     /// Returns the lanes of `mask` from `other`.
