@@ -1,7 +1,7 @@
 //! The in-memory index of entry locations, at 24 bytes per entry.
 
 use core::ops::Range;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::format::{Chain, FileHash};
@@ -52,7 +52,7 @@ pub(super) struct Segment {
     /// The length of their frames.
     pub(super) live_bytes: u64,
     /// DEKs that its records name, or named.
-    pub(super) deks: Vec<DekId>,
+    pub(super) deks: BTreeSet<DekId>,
     /// Not all of it can be read.
     pub(super) damaged: bool,
     /// It is being removed.
@@ -74,19 +74,13 @@ impl Segment {
             version: 0,
             live: 0,
             live_bytes: 0,
-            deks: Vec::new(),
+            deks: BTreeSet::new(),
             damaged: false,
             going: false,
             listed: false,
             chains: Vec::new(),
             file: None,
             copied: false,
-        }
-    }
-
-    pub(super) fn name_dek(&mut self, dek: DekId) {
-        if !self.deks.contains(&dek) {
-            self.deks.push(dek);
         }
     }
 
@@ -358,6 +352,14 @@ mod tests {
         (1..=100_000).for_each(|n| index.extend(n, &[slot(n)]));
         let held: usize = index.slots.chunks.iter().map(|chunk| chunk.capacity() * 24).sum();
         assert!(held <= 26 * 100_000, "{held}");
+    }
+
+    /// A forged log can make a replay start a sequence with every entry.
+    #[test]
+    fn a_single_slot_takes_no_whole_chunk() {
+        let mut slots = FrameRefs::default();
+        slots.push(slot(1));
+        assert!(slots.chunks[0].capacity() <= 4);
     }
 
     proptest! {

@@ -14,7 +14,7 @@
 //! - A state before the gap, by its commit index.
 //! - The length of the gap: replacing an entry requires rewriting all entries after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::chain::Heads;
@@ -103,7 +103,7 @@ pub(super) struct Found {
     /// The hash of its file that the log has.
     pub(super) snapshot_file: Option<FileHash>,
     /// The DEKs that the entries in each segment name, replaced ones among them.
-    pub(super) under: BTreeMap<u32, Vec<DekId>>,
+    pub(super) under: BTreeMap<u32, BTreeSet<DekId>>,
     /// The last segment: its number here and in its name, where its last whole change ends, and
     /// the chain of CRCs there.
     pub(super) last: u32,
@@ -306,14 +306,9 @@ impl Found {
     }
 
     fn take(&mut self, segment: u32, change: StoredChange, reading: &Reading<'_>) {
-        let under = self.under.entry(segment).or_default();
-        for dek in change.under {
-            if !under.contains(&dek) {
-                under.push(dek);
-            }
-        }
+        self.under.entry(segment).or_default().extend(change.under);
         if let Some(entry) = self.index.segments.get_mut(&segment) {
-            change.deks.into_iter().for_each(|dek| entry.name_dek(dek));
+            entry.deks.extend(change.deks);
             entry.damaged |= change.damage.is_some();
         }
         let mut committed = None;

@@ -184,13 +184,13 @@ impl Inner {
 
         let mut entry = Segment::new(out.path().to_path_buf(), named);
         for held in in_flight {
-            entry.name_dek(held.dek());
+            entry.deks.insert(held.dek());
             held.durable();
         }
         let resealed = header.is_some();
         if let Some(header) = &header {
             // It may have been under the active DEK already.
-            entry.name_dek(Streams::dek_of(&header[..])?);
+            entry.deks.insert(Streams::dek_of(&header[..])?);
         }
         let mut index = self.index_mut();
         let dead = index.dead_but_listed(writer.segment);

@@ -276,8 +276,8 @@ impl Inner {
         if let Some(segment) = index.segments.get_mut(&writer.segment) {
             let cells = sealed.meta.iter().map(|(_, cell)| cell).chain([&sealed.state_cell]);
             let named = sealed.entries.iter().chain(cells.map(SealedCell::in_flight));
-            named.for_each(|held| segment.name_dek(held.dek()));
-            sealed.header.iter().for_each(|(_, dek)| segment.name_dek(*dek));
+            segment.deks.extend(named.map(|held| held.dek()));
+            segment.deks.extend(sealed.header.iter().map(|(_, dek)| *dek));
         }
 
         let entries = sealed.entries.as_ref().map(InFlight::dek);

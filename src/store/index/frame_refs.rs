@@ -68,7 +68,8 @@ impl FrameRefs {
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK => chunk.push(slot),
             _ => {
-                let mut chunk = Vec::with_capacity(CHUNK);
+                // A forged log can start a sequence with every entry.
+                let mut chunk = Vec::with_capacity(if self.len == 0 { 1 } else { CHUNK });
                 chunk.push(slot);
                 self.chunks.push_back(chunk);
             }

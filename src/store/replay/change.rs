@@ -1,5 +1,6 @@
 //! A segment's frames, gathered into changes.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::{Corruption, LEAST, Reading};
@@ -18,9 +19,10 @@ use crate::wal::{Check, Record, RecordType, SegmentItem, SegmentReader, Tail};
 #[derive(Default)]
 pub(super) struct StoredChange {
     pub(super) records: Vec<(LogId, Era, FrameRef)>,
-    pub(super) deks: Vec<DekId>,
+    /// The DEKs that its frames name. Nothing has checked them, so there may be as many as frames.
+    pub(super) deks: BTreeSet<DekId>,
     /// The DEKs that its entries name.
-    pub(super) under: Vec<DekId>,
+    pub(super) under: BTreeSet<DekId>,
     pub(super) meta: Option<(u64, Vec<u8>)>,
     pub(super) snapshot: Option<Header>,
     /// Its additions to the table.
@@ -221,10 +223,8 @@ impl StoredChange {
             RECORD => {
                 let (id, prev, sealed) = format::parse_record(data)?;
                 let dek = Log::dek_of(sealed)?;
-                self.name_dek(dek);
-                if !self.under.contains(&dek) {
-                    self.under.push(dek);
-                }
+                self.deks.insert(dek);
+                self.under.insert(dek);
                 // After a gap, no CRC verifies this entry, yet it must vouch for others.
                 let unverified = reading.accept && record.check == Check::Unverified;
                 if unverified && !(reading.authentic)(id, prev, sealed) {
@@ -242,18 +242,18 @@ impl StoredChange {
             }
             META => {
                 let (sequence, sealed) = format::number(data).ok_or_else(short)?;
-                self.name_dek(Cells::dek_of(sealed)?);
+                self.deks.insert(Cells::dek_of(sealed)?);
                 self.meta = Some((sequence, sealed.to_vec()));
             }
             SNAPSHOT => {
-                self.name_dek(Streams::dek_of(data)?);
+                self.deks.insert(Streams::dek_of(data)?);
                 self.snapshot = Some(format::parse_snapshot(data)?);
             }
             TABLE => self.table.get_or_insert_default().extend(table::decode(data)?),
             STATE => {
                 let (sequence, rest) = format::number(data).ok_or_else(short)?;
                 let (durable, sealed) = format::number(rest).ok_or_else(short)?;
-                self.name_dek(Cells::dek_of(sealed)?);
+                self.deks.insert(Cells::dek_of(sealed)?);
                 (self.sequence, self.durable, self.state) = (sequence, durable, sealed.to_vec());
                 self.end = reader.position();
                 self.chain = reader.chain().unwrap_or_default();
@@ -262,11 +262,5 @@ impl StoredChange {
             other => return Err(Error::unsupported("frame", format_args!("{other:?}"))),
         }
         Ok(false)
-    }
-
-    fn name_dek(&mut self, dek: DekId) {
-        if !self.deks.contains(&dek) {
-            self.deks.push(dek);
-        }
     }
 }

@@ -1,5 +1,6 @@
 //! Incremental re-sealing and replacement of one segment.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub(super) struct Reseal {
     moved: Vec<Moved>,
     moved_bytes: u64,
     in_flight: Vec<InFlight>,
-    deks: Vec<DekId>,
+    deks: BTreeSet<DekId>,
     /// Bytes of records that were re-sealed.
     bytes: u64,
     block: SecretBytes,
@@ -76,7 +77,7 @@ impl Reseal {
             moved: Vec::new(),
             moved_bytes: 0,
             in_flight: Vec::new(),
-            deks: Vec::new(),
+            deks: BTreeSet::new(),
             bytes: 0,
             block: SecretBytes::new(),
         };
@@ -139,10 +140,7 @@ impl Reseal {
         let mut frames = Frames::new(self.out.chain());
         let mut prev = after.era;
         for ((id, record), (_, old)) in records.iter().zip(&run.entries) {
-            let dek = Log::dek_of(record)?;
-            if !self.deks.contains(&dek) {
-                self.deks.push(dek);
-            }
+            self.deks.insert(Log::dek_of(record)?);
             let head = record_head(*id, prev);
             self.heads.entry(&head, record);
             let frame = frames.put(RECORD, &[&head, record])?;
