@@ -182,6 +182,8 @@ fn is_removed(cluster: &Cluster, me: &Identity, command: &Deliver) -> bool {
 
 /// Withdraws all secrets of a removed node. Like every delivery, records its progress first.
 fn empty(deliveries: &Deliveries, cluster: &Cluster, command: &Deliver) -> Result<ExitCode> {
+    // A withdrawal does not depend on this.
+    let _ = fs::remove_file(command.dir.join(COMPLETE));
     Followed::read(&command.dir, &command.data.data_dir)
         .follow(Position::new(cluster.incarnation(), cluster.applied()));
     let found = deliveries.recover([])?;
