@@ -112,7 +112,7 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// Creates a directory (0700) and any missing parents, and makes their names durable.
     ///
     /// An existing directory is left unchanged. Its name is still synced, unless its parent is
-    /// unreadable or a read-only image, because a process may have been killed between creating and syncing it.
+    /// unreadable or cannot be synced, because a process may have been killed between creating and syncing it.
     ///
     /// # Errors
     ///
