@@ -7,7 +7,7 @@
 //! | `avx512f` | AVX-512 F, BW, VL | like `avx512` | eight blocks, or messages, by lanes |
 //! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks, or messages, by lanes |
 //! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same |
-//! | `portable` | nothing | one block on integers; 4 by lanes of SSE2 or NEON, at first with one beside | one block on integers |
+//! | `portable` | nothing | one block on integers; 4 by lanes of SSE2 or NEON, also across messages | one block on integers |
 //!
 //! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
 //! it returns, so the kernels wipe nothing themselves.
@@ -27,7 +27,6 @@ mod family;
     path = "kernel/ones.rs"
 )]
 mod fours;
-#[cfg(target_arch = "x86_64")]
 mod many;
 #[cfg(target_arch = "x86_64")]
 mod memory;
@@ -62,7 +61,6 @@ pub(crate) struct Message<'a> {
 }
 
 /// The stream position of each block in one pass.
-#[cfg(target_arch = "x86_64")]
 #[derive(Clone, Copy)]
 struct Places<const N: usize> {
     nonces: [u64; N],
@@ -258,11 +256,7 @@ impl Kernel {
             Self::Avx512f(vector) => many::Lanes::macs(vector, keys, texts, &mut tags),
             #[cfg(target_arch = "x86_64")]
             Self::Avx2(vector) => many::Lanes::macs(vector, keys, texts, &mut tags),
-            Self::Portable => {
-                for ((tag, key), text) in tags.iter_mut().zip(keys).zip(texts) {
-                    *tag = key.first_chunk().map_or([0; TAG_LEN], |key| portable::mac(key, text));
-                }
-            }
+            Self::Portable => many::Lanes::macs(portable::Batch, keys, texts, &mut tags),
         }
         tags
     }

@@ -3,7 +3,8 @@
 
 use quad::{Beside, Quad, add, begin, load, quad, rows, spread, store, turn, xor};
 
-use super::words;
+use super::many::LANES;
+use super::{Places, words};
 
 /// The number of blocks per pass.
 const FOUR: usize = 4;
@@ -11,6 +12,8 @@ const FOUR: usize = 4;
 pub(super) const PASS: usize = FOUR * 64;
 /// Number of blocks that [`first`] makes.
 pub(super) const FIRST: usize = 1 + FOUR;
+/// The minimum number of messages at which sharing passes pays off.
+pub(super) const BATCH: usize = FOUR;
 
 /// `x ^= (y + z) <<< left`
 macro_rules! step {
@@ -54,6 +57,38 @@ pub(super) fn apply(start: &[u32; 16], counter: u64, data: &mut [[u8; PASS]]) {
     unsafe { passes(start, counter, data) }
 }
 
+/// Computes the blocks at the first `used` of sixteen places.
+#[inline]
+pub(super) fn at(key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]) {
+    let start = words::start(key, &[0; 8]);
+    let places = places.nonces.as_chunks().0.iter().zip(places.counters.as_chunks().0);
+    for (out, (nonces, counters)) in
+        out.as_chunks_mut().0.iter_mut().zip(places).take(used.div_ceil(FOUR))
+    {
+        // SAFETY: as above.
+        unsafe { four(&start, nonces, counters, out) }
+    }
+}
+
+#[inline(never)]
+#[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse2"))]
+#[cfg_attr(target_arch = "aarch64", target_feature(enable = "neon"))]
+fn four(
+    start: &[u32; 16],
+    nonces: &[u64; FOUR],
+    counters: &[u64; FOUR],
+    out: &mut [[u8; 64]; FOUR],
+) {
+    let mut input = input(start, 0);
+    [input[6], input[7]] = halves(*nonces);
+    [input[8], input[9]] = halves(*counters);
+    let mut x = input;
+    for _ in 0..10 {
+        double_round!(x);
+    }
+    finish::<false>(x, input, out);
+}
+
 #[inline(never)]
 #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse2"))]
 #[cfg_attr(target_arch = "aarch64", target_feature(enable = "neon"))]
@@ -91,16 +126,24 @@ fn passes(start: &[u32; 16], counter: u64, data: &mut [[u8; PASS]]) {
 #[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse2"))]
 #[cfg_attr(target_arch = "aarch64", target_feature(enable = "neon"))]
 fn input(start: &[u32; 16], counter: u64) -> [Quad; 16] {
-    let [mut low, mut high] = [[0; FOUR]; 2];
-    for ((low, high), counter) in low.iter_mut().zip(&mut high).zip(counter..) {
-        [*low, *high] = words::split(counter);
-    }
     let mut input = [spread(0); 16];
     for (vector, word) in input.iter_mut().zip(start) {
         *vector = spread(*word);
     }
-    (input[8], input[9]) = (quad(low), quad(high));
+    [input[8], input[9]] = halves([counter, counter + 1, counter + 2, counter + 3]);
     input
+}
+
+/// Returns the low and the high words of four numbers.
+#[inline]
+#[cfg_attr(target_arch = "x86_64", target_feature(enable = "sse2"))]
+#[cfg_attr(target_arch = "aarch64", target_feature(enable = "neon"))]
+fn halves(numbers: [u64; FOUR]) -> [Quad; 2] {
+    let [mut low, mut high] = [[0; FOUR]; 2];
+    for ((low, high), number) in low.iter_mut().zip(&mut high).zip(numbers) {
+        [*low, *high] = words::split(number);
+    }
+    [quad(low), quad(high)]
 }
 
 /// Finishes the blocks from `x`, the result of the rounds, and writes them to `data` or, if `XOR`, XORs them into it.

@@ -2,8 +2,9 @@
 //! in any case.
 
 use super::common::Common;
-use super::words::{self, block, derived, xor, xor_quarters, xor_whole};
-use super::{Call, Message, Poly64, fours};
+use super::many::{self, ABREAST, Direction, LANES, Lanes};
+use super::words::{self, block, derived, xor, xor_block, xor_quarters, xor_whole};
+use super::{Call, Message, Places, Poly64, fours};
 use crate::crypto::TAG_LEN;
 use crate::crypto::verdict::equal;
 
@@ -20,7 +21,7 @@ pub(super) const fn depth(call: Call) -> usize {
         Call::Seal(_) | Call::Open(_) if cfg!(target_arch = "aarch64") => 1536,
         Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1280,
         Call::Seal(_) | Call::Open(_) => 2048,
-        Call::Many => 3072,
+        Call::Many => 6144,
     }
 }
 
@@ -67,6 +68,9 @@ pub(super) fn derive_open(
 
 /// Seals each of `messages` under a subkey.
 pub(super) fn seal_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
+    if messages.len() >= fours::BATCH {
+        return Batch.run(Direction::Seal, key, messages);
+    }
     for message in messages {
         let parts = message.sealed.split_first_chunk_mut();
         message.right = parts.is_some();
@@ -78,6 +82,9 @@ pub(super) fn seal_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
 
 /// Opens each of `messages` under a subkey.
 pub(super) fn open_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
+    if messages.len() >= fours::BATCH {
+        return Batch.run(Direction::Open, key, messages);
+    }
     for message in messages {
         let parts = message.sealed.split_first_chunk_mut();
         message.right = parts.is_some_and(|(tag, data)| open(key, &message.suffix, tag, data));
@@ -117,15 +124,61 @@ fn open_short(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut 
     right
 }
 
+/// The operations for messages that share their passes.
+#[derive(Clone, Copy)]
+pub(super) struct Batch;
+
+impl Batch {
+    #[inline(never)]
+    fn run(self, way: Direction, key: &[u8; 32], messages: &mut [Message<'_>]) {
+        many::run(self, way, key, messages);
+    }
+}
+
+impl Lanes for Batch {
+    #[inline]
+    fn blocks(
+        self,
+        key: &[u8; 32],
+        places: &Places<LANES>,
+        used: usize,
+        out: &mut [[u8; 64]; LANES],
+    ) {
+        fours::at(key, places, used, out);
+    }
+
+    #[inline]
+    fn apply(self, key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]) {
+        Stream::new(key, suffix).apply_from(counter, data);
+    }
+
+    #[inline]
+    fn xor(self, data: &mut [u8], block: &[u8; 64]) {
+        xor_block(data, block);
+    }
+
+    #[inline]
+    fn macs(
+        self,
+        keys: &[[u8; 64]; ABREAST],
+        texts: &[&[u8]],
+        tags: &mut [[u8; TAG_LEN]; ABREAST],
+    ) {
+        for ((tag, key), text) in tags.iter_mut().zip(keys).zip(texts) {
+            *tag = authenticator(core::slice::from_ref(key)).tag(text);
+        }
+    }
+}
+
 /// The stream of a longer message.
-pub(super) struct Stream {
+struct Stream {
     /// The initial state of its blocks, without the counter.
     start: [u32; 16],
 }
 
 impl Stream {
     #[inline(always)]
-    pub(super) fn new(key: &[u8; 32], suffix: &[u8; 8]) -> Self {
+    fn new(key: &[u8; 32], suffix: &[u8; 8]) -> Self {
         Self { start: words::start(key, suffix) }
     }
 
@@ -163,7 +216,7 @@ impl Stream {
 
     /// XORs the stream from block `counter` onward into `data`.
     #[inline(never)]
-    pub(super) fn apply_from(&self, counter: u64, data: &mut [u8]) {
+    fn apply_from(&self, counter: u64, data: &mut [u8]) {
         let (passes, rest) = data.as_chunks_mut();
         fours::apply(&self.start, counter, passes);
         let counter = counter + passes.as_flattened().len() as u64 / 64;

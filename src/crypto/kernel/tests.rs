@@ -270,7 +270,7 @@ fn the_counter_carries_into_its_high_word() {
                         many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
                     Kernel::Portable => {
-                        portable::Stream::new(&key, &suffix).apply_from(counter, &mut data);
+                        many::Lanes::apply(portable::Batch, &key, &suffix, counter, &mut data);
                     }
                 }
                 assert!(data == expected, "{kernel:?} {counter} {blocks}");

@@ -165,7 +165,6 @@ pub(super) fn xor_quarters<'a>(mut data: &'a mut [u8], stream: &[u128]) -> &'a m
 }
 
 /// XORs a block into the beginning of `data`, up to the shorter length.
-#[cfg(target_arch = "x86_64")]
 #[inline(always)]
 pub(super) fn xor_block(data: &mut [u8], block: &[u8; 64]) {
     let ([half, other], _) = block.as_chunks::<32>() else { return };
