@@ -42,8 +42,7 @@ struct Near([[u8; 64]; NINE]);
 pub(super) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1536,
-        Call::Seal(_) => 3072,
-        Call::Open(_) => 3840,
+        Call::Seal(_) | Call::Open(_) => 4608,
         Call::Many => 8192,
     }
 }

@@ -44,9 +44,8 @@ const PIECE: usize = 8 << 10;
 /// Returns the maximum stack use of a call, in bytes.
 pub(super) const fn depth(call: Call) -> usize {
     match call {
-        Call::Derive | Call::Seal(..=MEDIUM) => 1024,
-        Call::Open(..=MEDIUM) => 1280,
-        Call::Seal(..=NEAR) => 1536,
+        Call::Derive | Call::Seal(..=MEDIUM) | Call::Open(..=MEDIUM) => 1280,
+        // Up to `NEAR`, half of this is enough only if `xor_near` is inlined.
         Call::Seal(..LONG) | Call::Open(_) => 3072,
         Call::Seal(_) => 3840,
         Call::Many => 9216,

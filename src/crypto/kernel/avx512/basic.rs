@@ -26,8 +26,7 @@ const PIECE: usize = 8 << 10;
 /// Returns the maximum stack use of a call, in bytes.
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     match call {
-        Call::Derive | Call::Seal(..=MEDIUM) => 1024,
-        Call::Open(..=MEDIUM) => 1280,
+        Call::Derive | Call::Seal(..=MEDIUM) | Call::Open(..=MEDIUM) => 1280,
         Call::Seal(..LONG) | Call::Open(..LONG) => 4608,
         Call::Seal(_) | Call::Open(_) => 9216,
         Call::Many => 10240,

@@ -25,10 +25,8 @@ const BEYOND_FIVE: usize = FIVE + 1;
 /// Returns the maximum stack use of a call, in bytes.
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     match call {
-        Call::Derive | Call::Seal(..=FIVE) => 1024,
-        Call::Open(..=FIVE) => 1280,
-        Call::Seal(..=NEAR) => 1536,
-        Call::Open(_) => 3072,
+        Call::Derive | Call::Seal(..=FIVE) | Call::Open(..=FIVE) => 1280,
+        Call::Seal(..=NEAR) | Call::Open(_) => 3072,
         Call::Seal(_) => 3840,
         Call::Many => 9216,
     }
