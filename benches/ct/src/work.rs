@@ -26,6 +26,7 @@ pub(crate) const BOXES: &[Work] = &[
     },
     Work { name: "batch of 16", run: |key, text| batch(key, text, 16) },
     Work { name: "batch of 5", run: |key, text| batch(key, text, 5) },
+    Work { name: "batch of 3", run: |key, text| batch(key, text, 3) },
 ];
 
 /// The other operations on secrets, which use no curve.

@@ -13,7 +13,7 @@ pub(super) const PASS: usize = FOUR * 64;
 /// Number of blocks that [`first`] makes.
 pub(super) const FIRST: usize = 1 + FOUR;
 /// The minimum number of messages at which sharing passes pays off.
-pub(super) const BATCH: usize = FOUR;
+pub(super) const BATCH: Option<usize> = Some(FOUR);
 
 /// `x ^= (y + z) <<< left`
 macro_rules! step {

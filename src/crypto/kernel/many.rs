@@ -4,7 +4,7 @@
 //! first half is its authenticator's key, and the blocks after it. Runs of blocks that fill all lanes
 //! are left to the path of one message; the others share their lanes: first all blocks 0, and then what
 //! remains of each message, in their order. After the first pass all messages can be authenticated, which
-//! is done to eight of them at once.
+//! the kernel gets to do for eight of them at once.
 
 use core::ops::Range;
 

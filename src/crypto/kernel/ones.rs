@@ -9,7 +9,7 @@ pub(super) const FIRST: usize = 1;
 /// Length of a pass, in bytes.
 pub(super) const PASS: usize = 64;
 /// The minimum number of messages at which sharing passes pays off: it never does.
-pub(super) const BATCH: usize = usize::MAX;
+pub(super) const BATCH: Option<usize> = None;
 
 /// Returns block 0.
 #[inline]

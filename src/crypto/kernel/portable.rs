@@ -68,7 +68,7 @@ pub(super) fn derive_open(
 
 /// Seals each of `messages` under a subkey.
 pub(super) fn seal_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
-    if messages.len() >= fours::BATCH {
+    if fours::BATCH.is_some_and(|least| messages.len() >= least) {
         return Batch.run(Direction::Seal, key, messages);
     }
     for message in messages {
@@ -82,7 +82,7 @@ pub(super) fn seal_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
 
 /// Opens each of `messages` under a subkey.
 pub(super) fn open_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
-    if messages.len() >= fours::BATCH {
+    if fours::BATCH.is_some_and(|least| messages.len() >= least) {
         return Batch.run(Direction::Open, key, messages);
     }
     for message in messages {

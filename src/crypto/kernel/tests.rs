@@ -282,13 +282,17 @@ fn the_counter_carries_into_its_high_word() {
 #[test]
 fn what_is_shorter_than_a_tag_is_no_message() {
     for kernel in Kernel::available() {
-        let mut data = vec![([1; 8], vec![5; 15]), ([2; 8], vec![6; 16])];
-        let mut parts = messages(&mut data);
-        kernel.seal_many(&[3; 32], &mut parts);
-        assert_eq!((parts[0].right, parts[1].right), (false, true));
-        kernel.open_many(&[3; 32], &mut parts);
-        assert_eq!((parts[0].right, parts[1].right), (false, true));
-        assert_eq!(data[0].1, [5; 15]);
+        // The portable kernel takes another path for few messages.
+        for count in [1, 4] {
+            let mut data = vec![([2; 8], vec![6; 16]); 1 + count];
+            data[0] = ([1; 8], vec![5; 15]);
+            let mut parts = messages(&mut data);
+            kernel.seal_many(&[3; 32], &mut parts);
+            assert_eq!((parts[0].right, parts[1].right), (false, true));
+            kernel.open_many(&[3; 32], &mut parts);
+            assert_eq!((parts[0].right, parts[1].right), (false, true));
+            assert_eq!(data[0].1, [5; 15]);
+        }
     }
 }
 
