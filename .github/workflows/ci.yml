@@ -25,10 +25,10 @@ jobs:
       matrix:
         stages:
           - format dependencies
-          - lint api
+          - lint
           - test examples manual nemesis
           - optimized aarch64
-          - benches providers
+          - benches
           - fuzz
     steps:
       - uses: actions/checkout@v4
@@ -45,6 +45,7 @@ jobs:
       fail-fast: false
       matrix:
         stages:
+          - api providers
           - features
           - msrv minimal semver targets
           - aarch64
