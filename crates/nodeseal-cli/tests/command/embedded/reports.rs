@@ -85,8 +85,10 @@ fn what_a_node_has_goes_when_a_restored_store_removed_it() {
     on_new(&["node", "rm", "w1"], "");
     assert!(task.join("one").exists());
     let to = dir.path().join("w1");
+    assert!(to.join("nodeseal.complete").exists());
     on_new(&["deliver", "--node", "w1", "--in-place", "--dir", to.to_str().unwrap()], "");
     assert!(!task.join("one").exists());
+    assert!(!to.join("nodeseal.complete").exists());
 }
 
 /// moby/moby#33945. `docker stack deploy` of an unchanged file restarted services with more than one secret now
