@@ -90,6 +90,7 @@ fn change_to(session: &mut Session, file: &Path, request: Request) -> Result<Exi
         tell!(
             "keep the new unlock key: `unlock-key confirm --new-key-file {file}` finishes the change"
         );
+        tell!("until then, the store may still open as it did before, even with a leaked key");
     }
     done
 }
