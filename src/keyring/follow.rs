@@ -22,6 +22,9 @@ pub(crate) trait Follower: Send + Sync {
 
     /// Makes everything durable and holds back every change of the log until the result is dropped.
     fn quiesce(&self) -> Result<Box<dyn Quiet + '_>>;
+
+    /// Frees the disk space that is preallocated for future entries. Returns `false` if there was none.
+    fn free_space(&self) -> bool;
 }
 
 /// A store in which nothing changes.
@@ -132,6 +135,11 @@ impl Followers {
     pub(super) fn open(&self) -> Vec<(KeyspaceId, Arc<dyn Follower>)> {
         let all = self.all();
         all.iter().filter_map(|one| Some((one.keyspace, one.store.upgrade()?))).collect()
+    }
+
+    /// Calls [`Follower::free_space`] on each of them.
+    pub(super) fn free_space(&self) -> bool {
+        self.open().iter().filter(|(_, one)| one.free_space()).count() != 0
     }
 
     /// Returns the sequence up to which each of them is durable. Waits for none of them.

@@ -52,6 +52,13 @@ impl Follower for Inner {
     fn quiesce(&self) -> Result<Box<dyn Quiet + '_>> {
         Ok(Box::new(self.hold()?))
     }
+
+    fn free_space(&self) -> bool {
+        let mut writer = self.writer();
+        // The end of a poisoned store's segment is unknown.
+        let trimmed = self.intact().is_ok() && writer.out.trim();
+        self.give_back() || trimmed
+    }
 }
 
 impl Inner {

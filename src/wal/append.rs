@@ -133,6 +133,17 @@ impl Appender {
         let _ = self.allocate(self.end.saturating_add(RESERVE));
     }
 
+    /// Frees what is preallocated beyond the reserve. Returns `true` if that freed any space.
+    pub(crate) fn trim(&mut self) -> bool {
+        let keep = self.end.saturating_add(RESERVE);
+        if self.allocated <= keep {
+            return false;
+        }
+        // If it fails, zeros are left, which the next append finds room in.
+        self.allocated = keep;
+        self.file.set_len(keep).is_ok()
+    }
+
     /// Preallocates up to `len`. If that fails, the room is given back.
     fn allocate(&mut self, len: u64) -> Result<()> {
         let allocated = self.file.at(&self.path).allocate(len);

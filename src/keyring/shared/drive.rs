@@ -2,6 +2,7 @@
 
 use super::{Shared, now};
 use crate::error::{Error, Misuse, Result};
+use crate::fs;
 use crate::key::{Dek, KeyEvent, Offer, Reconciled, RotateDek};
 use crate::keyring::set::KeySet;
 use crate::keyring::transition::{Edits, Next};
@@ -15,10 +16,15 @@ impl Shared {
         &self,
         plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
     ) -> Result<(Reconciled, RotateDek)> {
+        self.in_turn(|| self.change(plan))
+    }
+
+    /// Runs `change` after all earlier changes, then notifies the followers.
+    fn in_turn<T>(&self, change: impl FnOnce() -> Result<T>) -> Result<T> {
         // Before the lock, which another thread may have held when this process was forked.
         self.process.check()?;
         let _changing = self.followers.changing();
-        let done = self.change(plan);
+        let done = change();
         // Without the writer's lock: to record it, a store may have to reserve uses of a DEK.
         let told = self.followers.tell(self.epoch());
         done.and_then(|done| told.map(|()| done))
@@ -39,18 +45,37 @@ impl Shared {
         Ok(epoch)
     }
 
-    /// Like [`Shared::drive`], for an event that may expose a DEK: waits for stores that are being opened.
+    /// Like [`Shared::drive`], for an event that may withdraw a key or expose a DEK. It waits for stores that are being
+    /// opened, and on a full disk takes the space that the open ones have preallocated.
     pub(in crate::keyring) fn drive_once_open<'a>(
         &self,
         plan: impl Fn(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
     ) -> Result<(Reconciled, RotateDek)> {
         loop {
             let before = self.followers.openings();
-            match self.drive(&plan) {
+            match self.in_turn(|| self.change_with_room(&plan)) {
                 Err(Error::Misuse(Misuse::Unfenced(left)))
                     if self.followers.wait_for(&left, before) => {}
                 done => return done,
             }
+        }
+    }
+
+    fn change_with_room<'a>(
+        &self,
+        plan: impl Fn(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
+    ) -> Result<(Reconciled, RotateDek)> {
+        let before = self.changes();
+        match self.change(&plan) {
+            Err(Error::Io { source, .. })
+                if fs::is_full(&source)
+                    && self.changes() == before
+                    && !self.is_poisoned()
+                    && self.followers.free_space() =>
+            {
+                self.change(&plan)
+            }
+            done => done,
         }
     }
 

@@ -4,6 +4,7 @@ use super::faulty::{BROKEN, FULL, Faulty, io_kind, size};
 use super::gate::returns;
 use super::*;
 use crate::fs::Loss;
+use crate::key::LockRecord;
 use crate::wal::RESERVE;
 
 const NEXT: &str = "/raft/store.next.tmp";
@@ -271,4 +272,26 @@ fn declaring_a_leak_keeps_the_space_that_it_set_aside() {
     while keyring.shared().acquire(1).is_ok() {}
     let _held = store.inner.hold().unwrap();
     assert!(store.inner.next.as_ref().unwrap().is_ready());
+}
+
+#[test]
+fn a_leak_is_declared_in_the_space_that_was_preallocated_for_entries() {
+    // The space is in the last segment, or in the next one.
+    for (segment_size, entries_written, prepared) in [(1 << 20, 2, false), (64 << 10, 320, true)] {
+        let fs = Faulty::new(&fresh().0.after_kill());
+        let keyring = fs.keyring();
+        let store =
+            Store::open(fs.place(), &keyring, options().segment_size(segment_size)).unwrap();
+        store.apply(entries(1..=entries_written, 1)).unwrap();
+        if prepared {
+            store.inner.next.as_ref().unwrap().prepare().unwrap();
+        }
+        fs.fill_up();
+        let record = LockRecord::locked(1, &UnlockKey::generate().unwrap()).with_leak();
+        keyring.reconcile(&record).unwrap();
+        let disk = fs.disk.after_power_cut(Loss::Dropped, 0);
+        assert!(matches!(open_keyring(&disk), Err(Error::WrongKey)));
+        store.apply(change(|c| c.vote(b"vote"))).unwrap();
+        assert_eq!(all(&store).unwrap(), ids(1..=entries_written, 1));
+    }
 }
