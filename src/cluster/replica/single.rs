@@ -110,6 +110,7 @@ impl Replica {
     /// - The errors of [`Store::apply`]. A full disk changes nothing.
     /// - [`Error::Poisoned`] after an earlier failure.
     /// - The errors of the audit file and of [`Replica::follow_lock`]. The request has then been logged and applied.
+    ///   The key file follows a new lock record even if the audit file fails.
     pub fn propose(&self, by: &str, request: Request) -> Result<Outcome> {
         let mut order = self.changing()?;
         let command = Command { at: Time::now(), by: by.to_owned(), request };
@@ -126,10 +127,11 @@ impl Replica {
         change.push(id, |out| out.extend_from_slice(bytes.expose()))?;
         change.committed(id);
         self.log.apply(change)?;
-        let outcome = self.take(&mut order, id.index, command)?;
+        let outcome = self.take(&mut order, id.index, command);
         drop(order);
-        self.follow_with_room()?;
-        Ok(outcome)
+        // A leaked key must stop working even if the audit file cannot be written.
+        let followed = self.follow_with_room();
+        outcome.and_then(|outcome| followed.map(|()| outcome))
     }
 
     /// Like [`Replica::follow_lock`], but first drops old DEKs if the key file has no room for a new one. Each

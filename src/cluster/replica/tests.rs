@@ -21,6 +21,7 @@ use crate::time::Time;
 mod catching_up;
 mod faults;
 mod untrusted;
+mod withdrawal;
 
 const AUDIT: &str = "/audit.log";
 
