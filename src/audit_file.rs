@@ -285,7 +285,7 @@ impl FileSink {
             earlier::check(&*fs, &path, &found, anchor.file, Some(anchor), &mut |_| ())?;
         }
         let (file, tail) = (settle(&*fs, &path, &marked, &found)?, found.tail);
-        let end = End::create(&*fs, &path, key.for_end()?, &tail.at)?;
+        let end = End::reopen(&*fs, &path, key.for_end()?, &tail.at)?;
         Self::new(fs, path, lock, key, file, end, tail)
     }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use super::AuditAnchor;
 use crate::crypto::hmac;
 use crate::error::{Error, Result};
+use crate::fs::Unreplaced::{Kept, Unknown};
 use crate::fs::{self, File, Fs, with_suffix};
 use crate::secret::SecretKey;
 
@@ -34,9 +35,39 @@ impl End {
     ) -> Result<Self> {
         let path = path(log);
         let mark = mark(&key, at);
-        replace(fs, &path, &mark, &mark)?;
+        fs::replace(fs, &path, &join(&mark, &mark))?;
         let file = fs.at(&path).open_write()?;
         Ok(Self { file, path, key, second: false })
+    }
+
+    /// Like [`End::create`], but rewrites the existing file if the disk is full, so that events can still be recorded.
+    /// That does not make up for an earlier failed sync.
+    pub(super) fn reopen(
+        fs: &dyn Fs,
+        log: &Path,
+        key: SecretKey,
+        at: &AuditAnchor,
+    ) -> Result<Self> {
+        let path = path(log);
+        let mark = mark(&key, at);
+        let replaced = match fs::try_replace(fs, &path, &join(&mark, &mark)) {
+            Ok(()) => true,
+            Err(Kept(Error::Io { source, .. })) if fs::is_full(&source) => false,
+            Err(Kept(error) | Unknown(error)) => return Err(error),
+        };
+        let file = fs.at(&path).open_write()?;
+        let mut end = Self { file, path, key, second: false };
+        if !replaced {
+            // The newest mark is overwritten only once the other one is durable.
+            let [first, second] = marks(fs, &end.path, &end.key)?.map(|it| it.map(|it| it.place()));
+            end.second = second < first;
+            for _ in 0..2 {
+                end.write(at)?;
+                end.file.at(&end.path).sync()?;
+            }
+            fs.at(fs::parent_dir(log)).sync_dir()?;
+        }
+        Ok(end)
     }
 
     /// Durably replaces the file with one that holds `at` under the current key and `next` under `key`. Neither has a
@@ -48,19 +79,13 @@ impl End {
         key: &SecretKey,
         next: &AuditAnchor,
     ) -> Result<()> {
-        replace(fs, &self.path, &mark(&self.key, at), &mark(key, next))
+        fs::replace(fs, &self.path, &join(&mark(&self.key, at), &mark(key, next)))
     }
 
     /// Returns the newest authentic mark in the file.
     pub(super) fn read(fs: &dyn Fs, log: &Path, key: &SecretKey) -> Result<AuditAnchor> {
         let path = path(log);
-        let bytes = fs::read(fs, &path, 2 * PLACE)?;
-        let marks = [0, PLACE].map(|at| {
-            let (anchor, code) = bytes.get(at..at + MARK)?.split_at(48);
-            let whole = hmac::is_code(key, &[anchor], code);
-            whole.then(|| AuditAnchor::from_bytes(anchor).ok()).flatten()
-        });
-        let latest = marks.into_iter().flatten().max_by_key(AuditAnchor::place);
+        let latest = marks(fs, &path, key)?.into_iter().flatten().max_by_key(AuditAnchor::place);
         let what = "the audit file's end mark was altered, or is under another key";
         latest.ok_or_else(|| Error::corrupted(what).in_file(&path))
     }
@@ -73,11 +98,21 @@ impl End {
     }
 }
 
-fn replace(fs: &dyn Fs, path: &Path, first: &[u8; MARK], second: &[u8; MARK]) -> Result<()> {
+/// Returns the file's two marks, where they are authentic.
+fn marks(fs: &dyn Fs, path: &Path, key: &SecretKey) -> Result<[Option<AuditAnchor>; 2]> {
+    let bytes = fs::read(fs, path, 2 * PLACE)?;
+    Ok([0, PLACE].map(|at| {
+        let (anchor, code) = bytes.get(at..at + MARK)?.split_at(48);
+        let whole = hmac::is_code(key, &[anchor], code);
+        whole.then(|| AuditAnchor::from_bytes(anchor).ok()).flatten()
+    }))
+}
+
+fn join(first: &[u8; MARK], second: &[u8; MARK]) -> Vec<u8> {
     let mut bytes = first.to_vec();
     bytes.resize(PLACE, 0);
     bytes.extend_from_slice(second);
-    fs::replace(fs, path, &bytes)
+    bytes
 }
 
 fn mark(key: &SecretKey, at: &AuditAnchor) -> [u8; MARK] {

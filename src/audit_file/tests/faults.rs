@@ -111,3 +111,31 @@ fn a_full_disk_keeps_only_a_new_file_from_opening() {
         assert_eq!(in_place, opens);
     }
 }
+
+#[test]
+fn the_end_mark_survives_a_power_cut_while_it_is_rewritten_on_a_full_disk() {
+    let mark = end_mark::path(&log());
+    let mut in_place = 0;
+    // Only one sector has the last mark: the first after an odd number of lines.
+    for (lines, full) in [2, 3].into_iter().flat_map(|lines| (0..20).map(move |n| (lines, n))) {
+        let base = with_lines(lines);
+        let calm = base.after_kill();
+        let file = calm.id_of(&mark).unwrap();
+        calm.fail_at(full, std::io::ErrorKind::StorageFull);
+        if open(&calm).is_err() || calm.id_of(&mark).ok() != Some(file) {
+            continue;
+        }
+        in_place += 1;
+        for cut in full + 1..=calm.operations() {
+            let disk = base.after_kill();
+            disk.fail_at(full, std::io::ErrorKind::StorageFull);
+            disk.cut_at(cut);
+            let _ = open(&disk);
+            for (loss, up) in disk.power_cuts([cut]) {
+                let what = format!("{lines} lines, full at {full}, cut at {cut}, {loss}");
+                check_next(&up, &(1..=lines).collect(), &what).expect(&what);
+            }
+        }
+    }
+    assert_ne!(in_place, 0);
+}
