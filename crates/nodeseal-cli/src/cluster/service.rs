@@ -35,15 +35,9 @@ pub(super) fn update(
 ) -> Result<ExitCode> {
     let service = words::service(&session.cluster, word)?;
     let add = words::references(&session.cluster, add)?;
-    let remove: Vec<&str> = remove.iter().map(String::as_str).collect();
-    for name in &remove {
-        if !service.references.iter().any(|reference| reference.name == *name) {
-            // As in Docker, this is not an error.
-            tell!("service {} has no secret {name}", service.name);
-        }
-    }
-    let references = edit_references(&service.references, &remove, &add)?;
     let nothing_asked = remove.is_empty() && add.is_empty() && labels.is_empty();
+    let remove: Vec<&str> = remove.iter().flat_map(|word| referenced(&service, word)).collect();
+    let references = edit_references(&service.references, &remove, &add)?;
     let labels = words::changed(&service.labels, labels);
     // Every update discards the rollback target. An update without options is meant to do just that, but one whose
     // options change nothing is skipped.
@@ -52,6 +46,19 @@ pub(super) fn update(
         session.propose(Request::update_service(id, version, labels, references))?;
     }
     task::after_change(session, &[service], refresh, word)
+}
+
+/// Returns the names under which a service refers to the secret that `word` names, in any case or by its full ID.
+fn referenced<'a>(service: &'a ServiceInfo, word: &str) -> Vec<&'a str> {
+    let references = service.references.iter();
+    let found =
+        references.filter(|it| it.name.eq_ignore_ascii_case(word) || it.secret.as_str() == word);
+    let names: Vec<&str> = found.map(|it| it.name.as_str()).collect();
+    if names.is_empty() {
+        // As in Docker, this is not an error.
+        tell!("service {} has no secret {word}", service.name);
+    }
+    names
 }
 
 pub(super) fn roll_back(session: &mut Session, word: &str, refresh: bool) -> Result<ExitCode> {
