@@ -33,9 +33,8 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let me = Identity::new(session.cluster_name(), &command.node)?;
     let sink = session.audit();
     let open = || {
-        let sink = Arc::clone(&sink) as Arc<_>;
-        Deliveries::open_audited(&command.dir, &me, options(command), sink)
-            .map_err(|error| unopened_dir(command, error))
+        let sink = || Arc::clone(&sink) as Arc<_>;
+        open_dir(command, || Deliveries::open_audited(&command.dir, &me, options(command), sink()))
     };
     if is_removed(&session.cluster, &me, command) {
         return empty(&open()?, &session.cluster, command);
@@ -142,6 +141,14 @@ fn tell_withdrawn(task: &TaskId, withdrawn: nodeseal::Result<Withdrawn>) -> bool
     done.inspect_err(|error| tell!("{task}: {error}")).is_ok()
 }
 
+/// Opens the directory once no other run uses it. A run that only withdraws does so without the store's lock.
+fn open_dir(
+    command: &Deliver,
+    open: impl Fn() -> core::result::Result<Deliveries, DeliveryError>,
+) -> Result<Deliveries> {
+    command.data.wait.until_free(|| open().map_err(|error| unopened_dir(command, error)))
+}
+
 /// Names the directory if it belongs to another node, which the library's error does not.
 fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
     match error {
@@ -177,7 +184,16 @@ fn is_removed(cluster: &Cluster, me: &Identity, command: &Deliver) -> bool {
     let followed = Followed::read(&command.dir, &command.data.data_dir);
     let seen = followed.progress().seen.map(|seen| seen.incarnation.number());
     let restored = seen.is_some_and(|seen| seen < cluster.incarnation().number());
-    cluster.node(me.node_id()).is_none() && (followed.is_ours() || restored)
+    let is_unknown = cluster.node(me.node_id()).is_none();
+    let is_removed = is_unknown && (followed.is_ours() || restored);
+    if is_unknown && !is_removed && command.dir.join("nodeseal.lock").exists() {
+        tell!(
+            "any secrets in {} are still readable: if the node was removed from this store, run \
+             `node add`, `deliver` and `node rm` for it",
+            command.dir.display()
+        );
+    }
+    is_removed
 }
 
 /// Withdraws all secrets of a removed node. Like every delivery, records its progress first.
@@ -234,10 +250,7 @@ pub(super) fn withdraw(command: &Deliver, key: Option<&Key>, why: &Failure) {
 
 fn withdraw_by(command: &Deliver, cluster: &Cluster, store: &Identity) -> Result<()> {
     let me = Identity::new(store.cluster(), &command.node)?;
-    let open = || {
-        Deliveries::open(&command.dir, &me, options(command))
-            .map_err(|error| unopened_dir(command, error))
-    };
+    let open = || open_dir(command, || Deliveries::open(&command.dir, &me, options(command)));
     if is_removed(cluster, &me, command) {
         return empty(&open()?, cluster, command).map(drop);
     }

@@ -90,8 +90,8 @@ impl Followed {
         let same = self.progress.seen.map(|seen| seen.incarnation) == Some(cluster.incarnation());
         if same && self.mark.is_some() && !self.is_ours() {
             return Err(Failure::Refused(
-                "another copy of this store delivered here last; nothing was changed: deliver \
-                 from that copy"
+                "another copy of this store delivered here last, or its log was put back; nothing \
+                 was changed or withdrawn: deliver from the newer copy"
                     .to_owned(),
             ));
         }

@@ -10,7 +10,7 @@ use super::args::List;
 use super::list::{self, Field, column};
 use super::session::Session;
 use super::words::{self, Filters};
-use super::{each, print_line};
+use super::{all, each, print_line};
 use crate::fail::{Failure, Result};
 
 pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<ExitCode> {
@@ -41,11 +41,13 @@ pub(super) fn refresh(
     services: &[String],
 ) -> Result<ExitCode> {
     let mut words = tasks.to_vec();
-    for word in services {
+    let found = all(services, |word| {
         let behind = session.cluster.tasks_behind(&words::service(&session.cluster, word)?.id);
         words.extend(behind.iter().map(ToString::to_string));
-    }
-    each(&words, |word| refresh_one(session, &TaskId::new(word)?))
+        Ok(())
+    });
+    let refreshed = each(&words, |word| refresh_one(session, &TaskId::new(word)?))?;
+    Ok(if refreshed == ExitCode::SUCCESS { found } else { refreshed })
 }
 
 fn refresh_one(session: &mut Session, task: &TaskId) -> Result<()> {

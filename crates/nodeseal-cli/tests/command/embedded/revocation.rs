@@ -158,3 +158,43 @@ fn a_running_task_keeps_its_directory_when_it_loses_its_last_secret() {
     assert_eq!(held.metadata().unwrap().ino(), fs::metadata(&task).unwrap().ino());
     assert_eq!(fs::read_to_string(task.join("one")).unwrap(), "one");
 }
+
+#[test]
+fn a_secret_is_revoked_by_its_id_and_by_its_name_in_any_case() {
+    let (data, dir) = (with_task(&["one", "two", "three"]), memory());
+    let task = deliver(&data, dir.path());
+    let id = data.ok(&["secret", "ls", "-q", "--filter", "name=two"]);
+    data.ok(&["service", "update", "web", "--secret-rm", "ONE", "--secret-rm", &id]);
+    // An unknown service does not hold up the others.
+    data.fails(&["task", "refresh", "--service", "gone", "--service", "web"], "");
+    deliver(&data, dir.path());
+    assert_eq!(["one", "two", "three"].map(|name| task.join(name).exists()), [false, false, true]);
+}
+
+#[test]
+fn a_delivery_waits_for_another_in_the_same_directory() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    let task = deliver(&data, dir.path());
+    data.ok(&REVOKE);
+    let held = fs::File::open(dir.path().join("w1/nodeseal.lock")).unwrap();
+    held.lock().unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| deliver(&data, dir.path()));
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        drop(held);
+    });
+    assert!(!task.join("one").exists());
+}
+
+#[test]
+fn a_removed_node_without_its_progress_is_emptied_as_advised() {
+    let (data, dir) = (with_task(&["one"]), memory());
+    let task = deliver(&data, dir.path());
+    data.ok(&["service", "rm", "web"]);
+    data.ok(&["node", "rm", "w1"]);
+    write(&dir.path().join("w1/nodeseal.progress"), b"");
+    let said = err(&shell(&data, dir.path(), DELIVER));
+    assert!(said.contains("still readable") && task.exists(), "{said}");
+    data.ok(&["node", "add", "w1"]);
+    assert!(shell(&data, dir.path(), DELIVER).status.success() && !task.exists());
+}
