@@ -50,7 +50,7 @@ pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
             in_session(&data, |session| secret::create(session, &name, &labels, &policy, &payload))
         }
         Secret::Update { secret, labels, policy, any_service, any_node, data } => {
-            in_session(&data, |session| {
+            in_withdrawal(&data, |session| {
                 secret::update(session, &secret, &labels, &policy, any_service, any_node)
             })
         }
@@ -61,7 +61,7 @@ pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
             in_view(&data, |view| secret::inspect(&view.cluster, &secrets))
         }
         Secret::Rm { secrets, data } => {
-            in_session(&data, |session| each(&secrets, |word| secret::remove(session, word)))
+            in_withdrawal(&data, |session| each(&secrets, |word| secret::remove(session, word)))
         }
         Secret::Rotate { secret, file, refresh, data } => {
             let payload = payload(&file, &data)?;
@@ -93,7 +93,7 @@ pub(crate) fn service(command: Service) -> Result<ExitCode> {
             rollback,
             refresh: Refresh { refresh },
             data,
-        } => in_session(&data, |session| {
+        } => in_withdrawal(&data, |session| {
             if rollback {
                 service::roll_back(session, &service, refresh)
             } else {
@@ -108,7 +108,7 @@ pub(crate) fn service(command: Service) -> Result<ExitCode> {
             in_view(&data, |view| service::inspect(&view.cluster, &services))
         }
         Service::Rm { services, data } => {
-            in_session(&data, |session| each(&services, |word| service::remove(session, word)))
+            in_withdrawal(&data, |session| each(&services, |word| service::remove(session, word)))
         }
     }
 }
@@ -125,10 +125,10 @@ pub(crate) fn node(command: Node) -> Result<ExitCode> {
             in_view(&data, |view| node::inspect(&view.cluster, &nodes))
         }
         Node::Update { node, labels, data } => {
-            in_session(&data, |session| node::update(session, &node, &labels))
+            in_withdrawal(&data, |session| node::update(session, &node, &labels))
         }
         Node::Rm { nodes, data } => {
-            in_session(&data, |session| each(&nodes, |word| node::remove(session, word)))
+            in_withdrawal(&data, |session| each(&nodes, |word| node::remove(session, word)))
         }
     }
 }
@@ -142,10 +142,10 @@ pub(crate) fn task(command: Task) -> Result<ExitCode> {
             in_view(&data, |view| task::list(&view.cluster, &list, &filters))
         }
         Task::Refresh { tasks, services, data } => {
-            in_session(&data, |session| task::refresh(session, &tasks, &services))
+            in_withdrawal(&data, |session| task::refresh(session, &tasks, &services))
         }
         Task::Stop { tasks, data } => {
-            in_session(&data, |session| each(&tasks, |id| task::stop(session, id)))
+            in_withdrawal(&data, |session| each(&tasks, |id| task::stop(session, id)))
         }
     }
 }
@@ -243,6 +243,15 @@ fn in_session(
     command: impl FnOnce(&mut Session) -> Result<ExitCode>,
 ) -> Result<ExitCode> {
     within(Session::open(data)?, command)
+}
+
+/// Like [`in_session`], for a command that can take a secret away and stores no payload or key. It must not wait for an
+/// interrupted unlock key change.
+fn in_withdrawal(
+    data: &args::Data,
+    command: impl FnOnce(&mut Session) -> Result<ExitCode>,
+) -> Result<ExitCode> {
+    in_key_change(data, KeyChange::Stays, |session, _| command(session))
 }
 
 /// Like [`in_session`], but can handle an interrupted unlock key change. The command's second argument is `true` if the

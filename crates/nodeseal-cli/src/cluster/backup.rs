@@ -121,10 +121,10 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
 }
 
 /// Lists what the lost entries changed, by name where the salvaged state has one.
-fn warn(untrusted: &Untrusted, cluster: &Cluster) {
+pub(super) fn warn(untrusted: &Untrusted, cluster: &Cluster) {
     let secret = |id: &SecretId| cluster.secret(id).map_or_else(|| id.to_string(), |it| it.name);
     for id in &untrusted.secrets {
-        tell!("out of date: secret {}: repeat its changes after `restore`", secret(id));
+        tell!("out of date: secret {}: repeat its changes before `deliver`", secret(id));
     }
     for (service, id) in &untrusted.grants {
         let service = cluster.service(service).map_or_else(|| service.to_string(), |it| it.name);
@@ -134,7 +134,7 @@ fn warn(untrusted: &Untrusted, cluster: &Cluster) {
         tell!("out of date: the secrets of task {task}: check it before `deliver`");
     }
     if untrusted.keys {
-        tell!("out of date: the keys: run `payload-key rotate --leaked` after `restore`");
+        tell!("out of date: the keys: run `payload-key rotate --leaked` before you store a secret");
     }
 }
 
@@ -172,6 +172,9 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
             Ok(Replica::restore(store, &files.audit, &state)?.close()?)
         })?;
         tell!("restored to {}: pass it as --data-dir", dir.display());
+        tell!(
+            "repeat the revocations since the backup before `deliver`, or those secrets come back"
+        );
     }
     print(&info)?;
     stdio::write_out(format!("opens with   {opens_with}\n").as_bytes())?;

@@ -68,6 +68,10 @@ pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode
     if session.confirmed {
         return follow_up(session);
     }
+    if record(&session.cluster).is_some_and(|record| record.is_for(new) && !record.has_pending()) {
+        tell!("this is already the only unlock key");
+        return follow_up(session);
+    }
     let request = session.cluster.confirm_unlock_key(new).inspect_err(|_| {
         tell!("only the pending key, from `unlock-key rotate --to`, can be confirmed");
     })?;
@@ -85,6 +89,8 @@ fn change_to(session: &mut Session, file: &Path, request: Request) -> Result<Exi
     let after = session.cluster.lock_record().map(|record| record.version());
     if done.is_err() && before == after && !session.is_unsure {
         tell!("the unlock key was not changed, and the new one opens nothing");
+    } else if done.is_err() && before != after && session.follows_lock_record() {
+        tell!("the store is locked with the new unlock key: pass that one from now on");
     } else if done.is_err() {
         let file = file.display();
         tell!(

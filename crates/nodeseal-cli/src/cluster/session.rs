@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nodeseal::audit_file::FileSink;
-use nodeseal::cluster::{Cluster, Outcome, Replica, Request, Unopened};
+use nodeseal::cluster::{Cluster, Outcome, Replica, Request, Unopened, Untrusted};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::key::Protection;
 use nodeseal::keyring::Exposed;
@@ -14,6 +14,7 @@ use nodeseal::store::Options;
 use nodeseal::{Error, Identity, Keyring, Protector, Store, UnlockKey};
 
 use super::args::Data;
+use super::attempts::Attempts;
 use super::files::{Files, LOG};
 use super::wait::Turn;
 use crate::fail::{Failure, Result};
@@ -25,6 +26,8 @@ use crate::keys::{Access, Key};
 pub(super) enum KeyChange<'a> {
     /// The command is refused, and the change stays unfinished.
     Waits,
+    /// The command can take a secret away, so it runs, and the change stays unfinished.
+    Stays,
     /// The command finishes the change if this is the new key.
     Confirmed(&'a UnlockKey),
     /// The command sets another key, or none. The old key opens the store until that is durable.
@@ -58,6 +61,7 @@ pub(super) struct Session {
     /// A request failed, but may be in the log.
     pub(super) is_unsure: bool,
     key_change: PathBuf,
+    attempts: Attempts,
     _turn: Turn,
 }
 
@@ -81,14 +85,14 @@ impl Session {
         let ((replica, confirmed), turn) = data.wait.in_turn(&data.data_dir, || {
             let store = open_store(&files, key)?;
             let confirmed = is_confirmed(&files, &store, key, change)?;
-            let open = match change {
-                KeyChange::Replaced => Replica::open_to_replace_lock,
-                KeyChange::Waits | KeyChange::Confirmed(_) => Replica::open,
+            let open = match (change, confirmed) {
+                (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
+                _ => Replica::open,
             };
             let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
-            Ok((accept(data, store, open)?, confirmed))
+            Ok((accept(data, store, open)?, confirmed == Some(true)))
         })?;
-        Ok(Self { confirmed, ..Self::begin(&files, replica, key, turn)? })
+        Ok(Self { confirmed, ..Self::begin(&files, replica, key, turn) })
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
@@ -98,15 +102,19 @@ impl Session {
         let ((replica, aside), turn) = data.wait.in_turn(&data.data_dir, || {
             let store = open_store(&files, key.as_ref())?;
             is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
+            // The new file will not know what the log has lost.
+            let lost = Replica::untrusted(&store, &files.audit).unwrap_or_default();
+            if lost != Untrusted::default() {
+                super::backup::warn(&lost, &Replica::read(&store)?);
+            }
             accept(data, store, |store| {
                 Ok(Replica::restart_audit(store, &files.audit, &current_user())?)
             })
         })?;
-        Ok((Self::begin(&files, replica, key.as_ref(), turn)?, aside))
+        Ok((Self::begin(&files, replica, key.as_ref(), turn), aside))
     }
 
-    fn begin(files: &Files, replica: Replica, key: Option<&Key>, turn: Turn) -> Result<Self> {
-        files.attempts().take(|events| replica.audit().record_all(events))?;
+    fn begin(files: &Files, replica: Replica, key: Option<&Key>, turn: Turn) -> Self {
         let cluster = replica.view();
         let (by, key_change) = (current_user(), files.key_change.clone());
         let (maintained, confirmed) = (false, false);
@@ -116,7 +124,7 @@ impl Session {
             Some(Key::Unlock(key)) if is_pending(key) => Opener::Pending,
             _ => Opener::Current,
         };
-        Ok(Self {
+        Self {
             cluster,
             replica,
             by,
@@ -125,8 +133,9 @@ impl Session {
             opener,
             is_unsure: false,
             key_change,
+            attempts: files.attempts(),
             _turn: turn,
-        })
+        }
     }
 
     /// Records that the store is about to get an unlock key that the operator has not presented.
@@ -168,12 +177,17 @@ impl Session {
         let unopened = self.replica.maintain();
         self.cluster = self.replica.view();
         let unopened = unopened?;
-        let followed = self.replica.keyring().status().applied_version;
-        if self.cluster.lock_record().is_none_or(|record| record.version() <= followed) {
+        if self.follows_lock_record() {
             // If the marker cannot be removed, the next command checks it again.
             let _ = fs::remove_file(&self.key_change);
         }
         Ok(unopened)
+    }
+
+    /// Returns `true` if the key file has the keys of the cluster's lock record.
+    pub(super) fn follows_lock_record(&self) -> bool {
+        let followed = self.replica.keyring().status().applied_version;
+        self.cluster.lock_record().is_none_or(|record| record.version() <= followed)
     }
 
     pub(super) fn recovery_is_exposed(&self) -> bool {
@@ -200,7 +214,11 @@ impl Session {
             && self.is_changing_keys()
             && let Err(failure) = self.maintain()
         {
-            return tell!("an earlier key change is still unfinished: {failure}");
+            tell!("an earlier key change is still unfinished: {failure}");
+        }
+        // Last, because anyone can add to them, and on a full disk they would take the space of a revocation.
+        if let Err(failure) = self.attempts.take(|events| self.replica.audit().record_all(events)) {
+            tell!("could not move the failed unlocks to the audit file: {failure}");
         }
         if let Err(error) = self.replica.close() {
             tell!("could not record the audit file's position in the log: {error}");
@@ -208,8 +226,11 @@ impl Session {
     }
 
     fn is_changing_keys(&self) -> bool {
-        let protection = self.replica.keyring().status().protection;
-        matches!(protection, Protection::Locking | Protection::Unlocking)
+        let keys = self.replica.keyring().status();
+        matches!(keys.protection, Protection::Locking | Protection::Unlocking)
+            || keys.deks.len() > 1
+            || self.replica.due(false).is_ok_and(|(report, _)| report.is_some())
+            || self.cluster.payload_key_is_due()
             || self.cluster.payload_keys().len() > 1
     }
 }
@@ -230,15 +251,15 @@ fn accept<T>(data: &Data, store: Store, open: impl FnOnce(Store) -> Result<T>) -
     Ok(opened)
 }
 
-/// Returns `true` if opening the store finishes a change of the unlock key.
+/// Returns whether opening the store finishes an interrupted change of the unlock key, or `None` if there is none.
 fn is_confirmed(
     files: &Files,
     store: &Store,
     key: Option<&Key>,
     change: KeyChange<'_>,
-) -> Result<bool> {
+) -> Result<Option<bool>> {
     if !files.key_change.exists() {
-        return Ok(false);
+        return Ok(None);
     }
     let cluster = Replica::read(store)?;
     let followed = store.keyring().status().kek_version;
@@ -246,13 +267,17 @@ fn is_confirmed(
     let Some(record) = waits else {
         // If the marker cannot be removed, the next command checks it again.
         let _ = fs::remove_file(&files.key_change);
-        return Ok(false);
+        return Ok(None);
     };
     match change {
-        KeyChange::Replaced => Ok(false),
-        KeyChange::Confirmed(new) if record.is_for(new) => Ok(true),
+        KeyChange::Replaced => Ok(Some(false)),
+        KeyChange::Confirmed(new) if record.is_for(new) => Ok(Some(true)),
         // The recovery key does not prove that the operator has the new unlock key.
-        _ if matches!(key, Some(Key::Unlock(key)) if record.is_for(key)) => Ok(true),
+        _ if matches!(key, Some(Key::Unlock(key)) if record.is_for(key)) => Ok(Some(true)),
+        KeyChange::Stays => {
+            tell!("{WAITS}");
+            Ok(Some(false))
+        }
         _ => Err(Failure::Refused(WAITS.to_owned())),
     }
 }

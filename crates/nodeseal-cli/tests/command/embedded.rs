@@ -1,6 +1,8 @@
 //! The commands on an embedded store, as their users call them.
 
 mod audit;
+#[cfg(target_os = "linux")]
+mod full_disk;
 mod init;
 mod keys;
 mod leak;

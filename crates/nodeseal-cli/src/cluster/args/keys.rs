@@ -15,8 +15,8 @@ pub(crate) enum UnlockKey {
         /// The file for the new key (0600), which must not exist; `-` for standard output.
         #[arg(long, value_name = "FILE|-")]
         to: PathBuf,
-        /// Declares the old key leaked. It is revoked immediately, and data written under the old keys is no longer
-        /// trusted as authentic.
+        /// Declares the old key leaked. It is revoked without waiting for `confirm`, and data written under the old
+        /// keys is no longer trusted as authentic.
         #[arg(long)]
         leaked: bool,
         #[command(flatten)]

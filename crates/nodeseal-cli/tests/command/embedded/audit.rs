@@ -74,7 +74,8 @@ fn an_older_log_that_is_put_back_shows_by_the_audit_file() {
         assert!(said.contains("ends with entry 5, but entry 6"), "{said}");
     }
     // An operator may have done it on purpose.
-    data.ok(&["audit", "restart"]);
+    let said = err(&data.run(&["audit", "restart"], ""));
+    assert!(said.contains("out of date: secret db_password"), "{said}");
     assert_eq!(data.ok(&["secret", "ls", "-q"]).len(), 25);
     data.ok(&["audit", "verify"]);
 }

@@ -1,5 +1,6 @@
 //! Lock, unlock key, payload key, backup and restore.
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -212,6 +213,7 @@ fn a_change_of_the_unlock_key_is_finished_for_the_holder_of_the_new_one() {
     for (leaked, lost) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut data = if leaked { Data::locked() } else { Data::new() };
         data.ok_with(&["secret", "create", "db_password", "-"], PAYLOAD);
+        data.ok_with(&["secret", "create", "revoked", "-"], PAYLOAD);
         let (new, key) = (data.file("new"), UnlockKey::generate().unwrap());
         write(&new, key.to_text().as_bytes());
         let nightly = data.file("nightly");
@@ -239,6 +241,7 @@ fn a_change_of_the_unlock_key_is_finished_for_the_holder_of_the_new_one() {
         }
         let (code, said) = data.fails(&["node", "add", "w1"], "");
         assert!(code == 1 && said.contains("`unlock-key confirm --new-key-file"), "{said}");
+        data.ok(&["secret", "rm", "revoked"]);
         let seen = data.run(&["secret", "ls", "-q"], "");
         assert!(seen.status.success() && err(&seen).contains("keep the new key's file"));
         assert!(data.fails(&["backup", text(&nightly)], "").1.contains("not confirmed"));
@@ -262,6 +265,28 @@ fn a_change_of_the_unlock_key_is_finished_for_the_holder_of_the_new_one() {
         data.use_key("new");
         data.ok(&["node", "add", "w1"]);
         assert_eq!(data.ok(&["secret", "ls", "-q"]).lines().count(), 1);
+    }
+}
+
+#[test]
+fn the_next_change_finishes_a_key_change_wherever_that_ended() {
+    for (leaked, resealed) in [(false, false), (true, false), (true, true)] {
+        let mut data = Data::locked();
+        data.ok_with(&["secret", "create", "db_password", "-"], PAYLOAD);
+        let key = UnlockKey::generate().unwrap();
+        let replica = Replica::open(open_store(&data, &keyring(&data)), data.audit_file()).unwrap();
+        let record = replica.view().lock_record().unwrap().with_key(&key).unwrap();
+        let record = if leaked { record.with_leak() } else { record };
+        replica.propose("", Request::set_lock(record)).unwrap().result.unwrap();
+        if resealed {
+            replica.store().rotation().run(|_| ControlFlow::Continue(())).unwrap();
+        }
+        drop(replica);
+        data.key = Some(key.to_text().to_string());
+        data.ok(&["node", "add", "w1"]);
+        let status = data.status();
+        assert_eq!(status["keys"]["deks"].as_array().unwrap().len(), 1, "{status}");
+        assert_eq!(status["payload_keys"][0]["version"], 1 + u64::from(leaked), "{status}");
     }
 }
 

@@ -80,6 +80,11 @@ impl Made {
         }
         let works = |line| KEYS.iter().any(|key| self.with_key(line, key).is_some());
         assert!(works(DELIVER) && self.delivered() == wanted, "{what}: the next delivery");
+        let status = KEYS.iter().find_map(|key| self.with_key("status", key)).unwrap();
+        assert!(
+            !status.contains("retiring") && !status.contains("that leaked"),
+            "{what}: {status}"
+        );
         assert!(works("audit verify"), "{what}: the audit file");
         assert!(!line.starts_with("backup") || works("restore @/old-backup"), "{what}: the backup");
     }

@@ -1,0 +1,64 @@
+//! Withdrawals on a file system that is really full.
+
+use super::reports::with_task;
+use super::*;
+
+/// Runs `script` in a mount namespace of its own, on a copy of the store with `free_kib` of free space, and returns its
+/// output. `$N` is the command. Removing `/mnt/fill` frees space.
+fn on_full_disk(data: &Data, free_kib: u32, script: &str) -> Option<Output> {
+    let script = format!(
+        "mount -t tmpfs -o size=8m tmpfs /mnt || exit 77
+         cp -r data /mnt
+         head -c 9M /dev/zero > /mnt/fill 2> /dev/null
+         truncate -s -{free_kib}K /mnt/fill
+         {script}"
+    );
+    let mut command = std::process::Command::new("unshare");
+    command.args(["--mount", "--map-root-user", "sh", "-c", &script]).current_dir(data.dir.path());
+    command.env("N", env!("CARGO_BIN_EXE_nodeseal")).env("NODESEAL_DATA_DIR", "/mnt/data");
+    let output = command.output().unwrap();
+    if output.status.code() == Some(77) || err(&output).starts_with("unshare:") {
+        eprintln!("SKIPPED: no mount namespace: {}", err(&output));
+        return None;
+    }
+    assert!(output.status.success(), "{free_kib} KiB: {}", err(&output));
+    Some(output)
+}
+
+#[test]
+fn a_leaked_unlock_key_stops_working() {
+    const SCRIPT: &str = "rm -f new
+        $N unlock-key rotate --leaked --to new --unlock-key-file key
+        $N secret ls --unlock-key-file key && exit 1
+        rm /mnt/fill
+        export NODESEAL_UNLOCK_KEY_FILE=new
+        $N unlock-key confirm --new-key-file new && $N status";
+    let data = Data::locked();
+    data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
+    for free_kib in [0, 4, 16, 32, 128, 272] {
+        let Some(output) = on_full_disk(&data, free_kib, SCRIPT) else { return };
+        assert!(!err(&output).contains("may still open"), "{free_kib} KiB: {}", err(&output));
+        assert!(!out(&output).contains("exposed   "), "{free_kib} KiB: {}", out(&output));
+    }
+}
+
+/// The audit file may have no room for the event, so only the effect is checked.
+#[test]
+fn a_task_is_stopped() {
+    let data = with_task(&["one"]);
+    let stop = "$N task stop $($N task ls -q); ! $N task ls | grep -i running";
+    for free_kib in [0, 4] {
+        on_full_disk(&data, free_kib, stop);
+    }
+}
+
+#[test]
+fn failed_unlocks_do_not_hold_up_a_revocation() {
+    let mut data = Data::locked();
+    data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
+    let key = data.key.replace(nodeseal::UnlockKey::generate().unwrap().to_text().to_string());
+    (0..50).for_each(|_| drop(data.fails(&["secret", "ls"], "")));
+    data.key = key;
+    data.key_file();
+    on_full_disk(&data, 4, "$N secret rm password --unlock-key-file key");
+}
