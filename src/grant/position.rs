@@ -7,9 +7,9 @@ use crate::wire::record;
 /// The identifier of one lifetime of a cluster's state: a number and 16 random bytes.
 ///
 /// A cluster that is restored from a backup, or forced to continue without a quorum, reverts to an earlier state and
-/// earlier log indices. Its first command starts the next incarnation (`Cluster::next_incarnation`), so that nodes
-/// treat its assignments as newer. The random bytes distinguish two clusters restored from the same state. In a new
-/// cluster, the number and the bytes are zero.
+/// earlier log indices. It needs the next incarnation (`Cluster::next_incarnation`), so that nodes treat its
+/// assignments as newer. The random bytes distinguish two clusters restored from the same state. In a new cluster, the
+/// number and the bytes are zero.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Incarnation {
     number: u64,
