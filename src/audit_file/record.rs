@@ -5,7 +5,7 @@ use std::path::Path;
 use super::line::Applied;
 use super::{FileSink, Inner};
 use crate::audit::Event;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::fs;
 
 impl FileSink {
@@ -13,9 +13,10 @@ impl FileSink {
     ///
     /// # Errors
     ///
-    /// - [`Error::Poisoned`](crate::Error::Poisoned) after an earlier failure.
+    /// - [`Error::Poisoned`] after an earlier failure.
     /// - [`Misuse::Forked`](crate::Misuse::Forked) in a forked process.
-    /// - [`Error::Io`](crate::Error::Io), after which it is unknown which events are in the file.
+    /// - [`Error::Io`], after which it is unknown which events are in the file. If the events did
+    ///   not fit on the disk and could be taken back, none is, and the sink remains usable.
     pub fn record_all<'a>(&self, events: impl IntoIterator<Item = &'a Event>) -> Result<()> {
         let mut inner = self.writer()?;
         self.write(&mut inner, events.into_iter())
@@ -67,9 +68,14 @@ impl FileSink {
 }
 
 impl Inner {
-    /// Appends `text` durably after the last line.
+    /// Appends `text` durably after the last line. If it does not fit, it is taken back and the poison is lifted.
     pub(super) fn append(&mut self, text: &[u8], path: &Path) -> Result<()> {
-        self.file.at(path).write_all_at(text, self.tail.len)?;
-        self.file.at(path).sync_data()
+        let file = || self.file.at(path);
+        let written = file().write_all_at(text, self.tail.len);
+        if matches!(&written, Err(Error::Io { source, .. }) if fs::is_full(source)) {
+            self.poisoned =
+                file().set_len(self.tail.len).and_then(|()| file().sync_data()).is_err();
+        }
+        written.and_then(|()| file().sync_data())
     }
 }

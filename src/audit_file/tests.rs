@@ -242,7 +242,7 @@ fn what_was_recorded_survives_a_power_cut() {
 fn after_a_failed_write_nothing_more_is_taken() {
     let disk = SimFs::new();
     let sink = create(&disk);
-    disk.fail_at(0, std::io::ErrorKind::StorageFull);
+    disk.fail_at(0, std::io::ErrorKind::Other);
     assert!(matches!(sink.record(&event(1)), Err(Error::Io { .. })));
     assert!(matches!(sink.record(&event(1)), Err(Error::Poisoned)));
     drop(sink);

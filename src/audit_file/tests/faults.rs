@@ -139,3 +139,14 @@ fn the_end_mark_survives_a_power_cut_while_it_is_rewritten_on_a_full_disk() {
     }
     assert_ne!(in_place, 0);
 }
+
+#[test]
+fn events_that_do_not_fit_are_taken_back() {
+    let disk = with_lines(2);
+    let sink = open(&disk).unwrap();
+    disk.inject(0, Fault::ShortWrite);
+    sink.record_all(&[3, 4, 5, 6].map(event)).unwrap_err();
+    assert_eq!(stored(&disk), [1, 2].into());
+    sink.record(&event(7)).unwrap();
+    assert_eq!(stored(&disk.after_power_cut(Loss::Dropped, 0)), [1, 2, 7].into());
+}
