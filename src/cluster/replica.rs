@@ -210,7 +210,7 @@ impl<L> Replica<L> {
     fn take(&self, order: &mut Order, index: u64, command: Command) -> Result<Outcome> {
         let outcome = self.cluster_mut().apply(index, command);
         order.poisoned = true;
-        self.audit.record_applied(&outcome.events)?;
+        audit::with_room(&self.keyring, || self.audit.record_applied(&outcome.events))?;
         order.poisoned = false;
         Ok(outcome)
     }

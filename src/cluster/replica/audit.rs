@@ -21,17 +21,32 @@ pub(super) fn open(
     path: PathBuf,
     anchor: Option<&AuditAnchor>,
 ) -> Result<FileSink> {
-    let Some(key) = keyring.attachment(KEY) else {
+    if keyring.attachment(KEY).is_none() {
         forget_unused(&*fs, &path)?;
         let key = AuditKey::generate()?;
         let sink = FileSink::create_on(fs, path, &key)?;
         keyring.attach(KEY, key.expose())?;
         return Ok(sink);
-    };
-    key.check()?;
-    let sink = FileSink::open_on(fs, path, &AuditKey::from_bytes(key.expose())?, anchor)?;
-    renew_exposed(keyring, &sink)?;
-    Ok(sink)
+    }
+    with_room(keyring, || {
+        // An attempt may have replaced the key.
+        let sink = FileSink::open_on(Arc::clone(&fs), path.clone(), &key(keyring)?, anchor)?;
+        renew_exposed(keyring, &sink).map(|()| sink)
+    })
+}
+
+/// Runs `write`, and once more with the space that the log has preallocated if the disk is full. Otherwise an event
+/// that does not fit would block every revocation after it.
+pub(super) fn with_room<T>(keyring: &Keyring, write: impl Fn() -> Result<T>) -> Result<T> {
+    let first = write();
+    let is_full = matches!(&first, Err(Error::Io { source, .. }) if fs::is_full(source));
+    if !is_full || !keyring.shared().free_space() {
+        return first;
+    }
+    match write() {
+        Err(Error::Poisoned) => first,
+        second => second,
+    }
 }
 
 pub(super) fn key(keyring: &Keyring) -> Result<AuditKey> {

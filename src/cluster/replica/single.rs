@@ -87,7 +87,7 @@ impl Replica {
     fn replay(store: Store, audit: FileSink) -> Result<Self> {
         let (cluster, events) = replay(&store)?;
         // A process that was killed may not have recorded all of them.
-        audit.record_applied(&events)?;
+        audit::with_room(store.keyring(), || audit.record_applied(&events))?;
         let keyring = store.keyring().clone();
         Ok(Self::new(store, keyring, audit, cluster))
     }
@@ -166,10 +166,12 @@ impl Replica {
     /// Fails like [`Replica::follow_lock`], [`Rotation::run`](crate::store::Rotation::run), [`FileSink::rekey`] and
     /// [`Replica::propose`]. Completed steps are not undone.
     pub fn maintain(&self) -> Result<Vec<Unopened>> {
-        self.follow_with_room()?;
-        audit::renew_exposed(&self.keyring, &self.audit)?;
-        // Re-seal the payloads even if the rotation is waiting for another store.
+        let followed = self.follow_with_room();
+        let followed = followed.and_then(|()| audit::renew_exposed(&self.keyring, &self.audit));
+        // A leaked DEK is dropped even if the audit key cannot be replaced.
         let rotated = self.log.rotation().run(|_| ControlFlow::Continue(()));
+        followed?;
+        // Re-seal the payloads even if the rotation is waiting for another store.
         let resealed = self.propose_due();
         // Return the first error: the second may only be its consequence.
         rotated.and(resealed)

@@ -61,6 +61,15 @@ impl Shared {
         }
     }
 
+    /// Frees the disk space that the open stores have preallocated. Returns `false` if there was none.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn free_space(&self) -> bool {
+        self.process.check().is_ok() && {
+            let _changing = self.followers.changing();
+            self.followers.free_space()
+        }
+    }
+
     fn change_with_room<'a>(
         &self,
         plan: impl Fn(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,

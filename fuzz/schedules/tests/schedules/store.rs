@@ -239,6 +239,17 @@ fn a_fault_meets_a_rotation_and_snapshots() {
     check(&[Node::fail, Node::rotate, Node::compact, Node::write, Node::read]);
 }
 
+/// The key change then takes the space that the store has preallocated.
+#[test]
+fn a_leak_meets_a_full_disk_beside_appends() {
+    fn leak(node: &Node) {
+        node.faulty.store(true, SeqCst);
+        node.disk.inject(below(30), Fault::Full);
+        node.ok(node.store.keyring().rotate_dek(Reason::Leaked));
+    }
+    check(&[leak, Node::write, Node::write, Node::read, Node::cut_power_later]);
+}
+
 #[test]
 fn a_rotation_keeps_the_dek_of_a_store_that_appears() {
     fn create(node: &Node) {
