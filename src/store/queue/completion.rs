@@ -29,7 +29,7 @@ pub(super) struct Completion {
 pub(super) struct Told {
     pub(super) written: bool,
     /// The reason the change was not written.
-    failed: Option<String>,
+    failed: Option<(io::ErrorKind, String)>,
     done: Option<Result<()>>,
     then: Option<Then>,
     /// No further updates will arrive.
@@ -108,8 +108,8 @@ impl Drop for Queued {
 
 /// A future that resolves when a queued change is readable. Created by [`Queued::written`].
 ///
-/// If the change is not written, the future resolves to an [`Error::Stream`] with the text of the
-/// error that the [`Queued`] returns.
+/// If the change is not written, the future resolves to an [`Error::Stream`] with the text and the
+/// [`io::ErrorKind`] of the error that the [`Queued`] returns.
 #[derive(Debug)]
 pub struct Written(Arc<Completion>);
 
@@ -122,8 +122,8 @@ impl Future for Written {
         if told.written {
             return Poll::Ready(Ok(()));
         }
-        if let Some(text) = &told.failed {
-            return Poll::Ready(Err(Error::Stream(io::Error::other(text.clone()))));
+        if let Some((kind, text)) = &told.failed {
+            return Poll::Ready(Err(Error::Stream(io::Error::new(*kind, text.clone()))));
         }
         told.wake_later(context);
         Poll::Pending
@@ -181,11 +181,15 @@ impl Completion {
     }
 
     pub(super) fn end(&self, result: Result<()>) {
+        let failed = result.as_ref().err().map(|error| match error {
+            Error::Io { source, .. } => (source.kind(), error.to_string()),
+            _ => (io::ErrorKind::Other, error.to_string()),
+        });
         let mut result = Some(result);
         let mut then = None;
         self.tell(|told| {
             told.over = true;
-            told.failed = result.as_ref().and_then(|done| Some(done.as_ref().err()?.to_string()));
+            told.failed = failed;
             then = told.then.take();
             if then.is_none() {
                 told.done = result.take();
