@@ -98,11 +98,8 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     ///
     /// Fails like [`AsyncReplica::open`] and [`AsyncReplica::install`].
     pub async fn start(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
-        let membership = Membership { configs: Vec::new(), nodes: Default::default() };
-        let covers =
-            SnapshotMeta { last: None, membership_at: None, membership, id: String::new() };
         let replica = AsyncReplica::open(log, audit).await?;
-        let mut machine = Self { replica, snapshots: log.snapshots(), covers };
+        let mut machine = Self { replica, snapshots: log.snapshots(), covers: nothing() };
         if let Some(snapshot) = machine.snapshots.current().await? {
             machine.load(snapshot).await?;
         }
@@ -199,16 +196,36 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     }
 }
 
+/// Returns the metadata of a state that covers no entry.
+fn nothing<N, M>() -> SnapshotMeta<N, M> {
+    let membership = Membership { configs: Vec::new(), nodes: Default::default() };
+    SnapshotMeta { last: None, membership_at: None, membership, id: String::new() }
+}
+
 impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
     /// Builds the snapshot, and records the audit file's position. Returns the snapshot that the
     /// store then holds.
     ///
+    /// If the disk is too full for it, that is the previous one, or else one without content that covers nothing. An
+    /// error would stop the engine, although the log may have room for a revocation. The engine purges nothing, and
+    /// asks again.
+    ///
     /// # Errors
     ///
-    /// Fails like [`Snapshots::build`].
+    /// Otherwise fails like [`Snapshots::build`].
     pub async fn build(self) -> io::Result<Snapshot<N, M>> {
+        use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
         let Self { replica, snapshots, covers, state } = self;
-        replica.note_audit().await?;
-        snapshots.build(&covers, move |out| out.write_all(state.encode().expose())).await
+        let built = async {
+            replica.note_audit().await?;
+            snapshots.build(&covers, move |out| out.write_all(state.encode().expose())).await
+        };
+        match built.await {
+            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge) => {
+                let none = || Snapshot { meta: nothing(), data: snapshots.empty() };
+                Ok(snapshots.current().await?.unwrap_or_else(none))
+            }
+            built => built,
+        }
     }
 }

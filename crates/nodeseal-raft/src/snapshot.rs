@@ -97,6 +97,11 @@ impl Snapshots {
         Ok(Transfer::receiving(incoming, coming, self.threads.clone()))
     }
 
+    /// Returns a transfer without content, which needs no disk space.
+    pub(crate) fn empty(&self) -> Transfer {
+        Transfer::receiving(Incoming::default(), self.threads.coming(), self.threads.clone())
+    }
+
     /// Builds a snapshot from what `write` writes and installs it; `write` runs on a thread where it
     /// may block. Returns the snapshot that the store then holds: a newer one if one was installed
     /// meanwhile.

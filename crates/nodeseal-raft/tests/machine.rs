@@ -10,11 +10,12 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, mpsc};
 
-use nodeseal::Error;
 use nodeseal::cluster::{Labels, NewSecret, NotDispatched, Request, TaskState};
 use nodeseal::fs::{Loss, SimFs};
 use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
 use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
+use nodeseal::keyring::Location;
+use nodeseal::{Error, Identity, Keyring, UnlockKey};
 use nodeseal_raft::Log;
 use nodeseal_raft::format::{Entry, LeaderId, LogId, Membership, Payload};
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome, Machine, restart_audit, restore};
@@ -318,4 +319,61 @@ async fn slow_jobs_of_the_embedder_do_not_stop_the_engine() {
         }
     }
     node.machine.replica().run(|_| ()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_snapshot_that_does_not_fit_does_not_stop_the_node() {
+    for has_previous in [false, true] {
+        let mut skipped = 0;
+        for n in 0..40 {
+            let disk = SimFs::new();
+            let mut node = begin(&disk).await;
+            if has_previous {
+                node.snapshot().await.unwrap();
+            }
+            let previous = node.machine.covers().last.clone().filter(|_| has_previous);
+            node.create("a").await.unwrap();
+            disk.fail_at(n, io::ErrorKind::StorageFull);
+            match node.machine.snapshot_builder().build().await {
+                Ok(built) if built.meta.last == previous => skipped += 1,
+                Ok(_) => continue,
+                // A failed sync is not reported as a full disk.
+                Err(error) => {
+                    assert_ne!(error.kind(), io::ErrorKind::StorageFull, "{n}: {error}");
+                    continue;
+                }
+            }
+            node.create("b").await.unwrap();
+            node.snapshot().await.unwrap();
+            assert_eq!(
+                Node::start(&disk.after_power_cut(Loss::Dropped, 0)).await.names(),
+                ["a", "b"]
+            );
+        }
+        assert_ne!(skipped, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_leak_is_handled_although_the_audit_file_fails_before_it() {
+    let disk = SimFs::new();
+    let node = begin(&disk).await;
+    let (view, new_key) = (node.machine.replica().view(), UnlockKey::generate().unwrap());
+    let secret = NewSecret::new(SecretId::new("a").unwrap(), "a");
+    let leak = view.lock_record().unwrap().with_key(&new_key).unwrap().with_leak();
+    let requests = [
+        view.payload_key().unwrap().create_secret(secret, b"a").unwrap(),
+        Request::replace_unlock_key(leak),
+    ];
+    let commands = requests.map(|request| ClusterCommand::new("alice", request).unwrap());
+    let replica = node.machine.replica().clone();
+    replica.sync_log().await.unwrap();
+    disk.fail_at(0, io::ErrorKind::Other);
+    let error = replica.apply((node.next..).zip(commands).collect()).await.unwrap_err();
+    assert!(error.to_string().contains(AUDIT), "{error}");
+    replica.maintain().await.unwrap_err();
+
+    let keys = Location::on(Arc::new(disk.after_power_cut(Loss::Dropped, 0)), "/keys");
+    let keyring = Keyring::unlock(keys, &Identity::new("prod", "m1").unwrap(), &new_key).unwrap();
+    assert_eq!(keyring.status().deks.len(), 1);
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use nodeseal::cluster::{Cluster, Engine, NotDispatched, Replica, Request, Unopened};
+use nodeseal::cluster::{Cluster, Command, Engine, NotDispatched, Replica, Request, Unopened};
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
@@ -146,15 +146,15 @@ impl AsyncReplica {
         entries: Vec<(u64, ClusterCommand)>,
     ) -> io::Result<Vec<ClusterOutcome>> {
         let applied = self.run_now(move |replica| {
-            let apply = |(index, command): (u64, ClusterCommand)| {
+            let apply = |(index, command): &(u64, ClusterCommand)| {
                 let command = Some(command.encoded()).filter(|bytes| !bytes.is_empty());
-                let outcome = command.map(|bytes| replica.apply(index, bytes)).transpose()?;
-                Ok(ClusterOutcome { index, outcome })
+                let outcome = command.map(|bytes| replica.apply(*index, bytes)).transpose()?;
+                Ok(ClusterOutcome { index: *index, outcome })
             };
-            let outcomes: nodeseal::Result<_> = entries.into_iter().map(apply).collect();
+            let outcomes: nodeseal::Result<_> = entries.iter().map(apply).collect();
             // A key file that is behind is no reason to stop: `maintain` tries again.
             let _ = replica.follow_lock();
-            outcomes
+            outcomes.inspect_err(|_| drop(follow_unapplied(replica, &entries)))
         });
         applied.await?.map_err(io_error)
     }
@@ -201,15 +201,16 @@ impl AsyncReplica {
     /// Fails like [`Replica::follow_lock`] and [`Rotation::run`](nodeseal::store::Rotation::run).
     /// Completed steps are not undone.
     pub async fn maintain(&self) -> io::Result<()> {
-        match self.run_now(Replica::follow_lock).await? {
+        let followed = match self.run_now(Replica::follow_lock).await? {
             // There is space once the old ones are dropped.
             Err(Error::Misuse(Misuse::FullOfDeks { .. })) => {
                 self.reseal().await?;
-                self.run_now(Replica::follow_lock).await?.map_err(io_error)?;
+                self.run_now(Replica::follow_lock).await?
             }
-            followed => followed.map_err(io_error)?,
-        }
-        self.reseal().await?;
+            followed => followed,
+        };
+        // A leaked DEK is dropped even if the audit key cannot be replaced.
+        followed.map_err(io_error).and(self.reseal().await)?;
         let note = self.audit_note().await?;
         self.threads.write_durably(note, false).await
     }
@@ -266,6 +267,21 @@ impl AsyncReplica {
         let change = noted.await?;
         Ok(Box::new(|_| Ok(change)))
     }
+}
+
+/// Makes the key file follow the lock record in committed entries that the replica could not apply. A leaked key must
+/// stop working even if the audit file cannot be written.
+fn follow_unapplied(
+    replica: &Replica<Engine>,
+    entries: &[(u64, ClusterCommand)],
+) -> nodeseal::Result<()> {
+    let mut state = replica.view();
+    for (index, command) in entries.iter().filter(|(_, command)| !command.encoded().is_empty()) {
+        // After a command that this version does not know, the state is unknown.
+        let Ok(command) = Command::decode(command.encoded()) else { break };
+        state.apply(*index, command);
+    }
+    state.lock_record().map_or(Ok(()), |record| replica.keyring().reconcile(record).map(drop))
 }
 
 impl fmt::Debug for AsyncReplica {
