@@ -97,14 +97,17 @@ impl Running {
         if self.network.leads() && !has_authority {
             self.create_authority().await?;
         }
-        certified.and(placed)?;
-        self.look_after_shares(&mut last.shares).await?;
-        let Ok(authority) = self.authority() else { return Ok(()) };
+        let own = match certified.and(placed) {
+            Ok(()) => self.look_after_shares(&mut last.shares).await,
+            failed => failed,
+        };
+        // A stolen authority is replaced even if this manager cannot write its own key file.
+        let Ok(authority) = self.authority() else { return own };
         let payload_key = view.payload_key().map_or(0, |key| key.version());
         if self.network.leads() && authority.payload_key()? != payload_key {
             self.add_authority("").await?;
         }
-        Ok(())
+        own
     }
 
     /// Takes the newest authority, and has this manager certified by it.

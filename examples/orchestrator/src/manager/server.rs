@@ -164,7 +164,7 @@ impl Running {
         // Another worker may have its name by now.
         let place = self.current().await?.node(&worker.node.parse()?);
         let place = place.and_then(|row| Place::of(&row.labels));
-        Ok(place.is_none_or(|place| !place.pins.contains(&worker.pin)))
+        Ok(place.is_none_or(|place| place.leaves || !place.pins.contains(&worker.pin)))
     }
 
     pub(super) fn papers(&self, node: &str, role: Role, public_key: &[u8]) -> Result<Papers> {
