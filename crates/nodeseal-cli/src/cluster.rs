@@ -71,10 +71,10 @@ pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
         Secret::Versions { secret, list, data } => {
             in_view(&data, |view| version::list(&view.cluster, &secret, &list))
         }
-        Secret::Rollback { secret, to, refresh, data } => {
-            in_session(&data, |session| version::roll_back(session, &secret, to, refresh.refresh))
-        }
-        Secret::Prune { secrets, keep, data } => in_session(&data, |session| {
+        Secret::Rollback { secret, to, refresh, data } => in_withdrawal(&data, |session| {
+            version::roll_back(session, &secret, to, refresh.refresh)
+        }),
+        Secret::Prune { secrets, keep, data } => in_withdrawal(&data, |session| {
             Ok(all(&secrets, |word| version::prune(session, word, keep)))
         }),
     }

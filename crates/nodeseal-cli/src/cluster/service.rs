@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nodeseal::cluster::{Cluster, Request, ServiceInfo};
+use nodeseal::cluster::{Cluster, Found, Request, ServiceInfo};
 use nodeseal::grant::edit_references;
 use nodeseal::id::ServiceId;
 
@@ -36,8 +36,11 @@ pub(super) fn update(
     let service = words::service(&session.cluster, word)?;
     let add = words::references(&session.cluster, add)?;
     let nothing_asked = remove.is_empty() && add.is_empty() && labels.is_empty();
-    let remove: Vec<&str> = remove.iter().flat_map(|word| referenced(&service, word)).collect();
-    let references = edit_references(&service.references, &remove, &add)?;
+    let mut names = Vec::new();
+    for word in remove {
+        names.extend(referenced(&session.cluster, &service, word)?);
+    }
+    let references = edit_references(&service.references, &names, &add)?;
     let labels = words::changed(&service.labels, labels);
     // Every update discards the rollback target. An update without options is meant to do just that, but one whose
     // options change nothing is skipped.
@@ -48,17 +51,19 @@ pub(super) fn update(
     task::after_change(session, &[service], refresh, word)
 }
 
-/// Returns the names under which a service refers to the secret that `word` names, in any case or by its full ID.
-fn referenced<'a>(service: &'a ServiceInfo, word: &str) -> Vec<&'a str> {
-    let references = service.references.iter();
-    let found =
-        references.filter(|it| it.name.eq_ignore_ascii_case(word) || it.secret.as_str() == word);
+/// Returns the names under which a service refers to the secret that `word` names.
+fn referenced<'a>(cluster: &Cluster, service: &'a ServiceInfo, word: &str) -> Result<Vec<&'a str>> {
+    let id = match cluster.find_secret(word) {
+        Found::None => None,
+        _ => Some(words::secret(cluster, word)?.id),
+    };
+    let found = service.references.iter().filter(|it| Some(&it.secret) == id.as_ref());
     let names: Vec<&str> = found.map(|it| it.name.as_str()).collect();
     if names.is_empty() {
         // As in Docker, this is not an error.
         tell!("service {} has no secret {word}", service.name);
     }
-    names
+    Ok(names)
 }
 
 pub(super) fn roll_back(session: &mut Session, word: &str, refresh: bool) -> Result<ExitCode> {

@@ -42,11 +42,13 @@ fn a_leaked_unlock_key_stops_working() {
     }
 }
 
-/// The audit file may have no room for the event, so only the effect is checked.
+/// Their events fill several blocks.
 #[test]
-fn a_task_is_stopped() {
+fn revocations_succeed_one_after_the_other() {
     let data = with_task(&["one"]);
-    let stop = "$N task stop $($N task ls -q); ! $N task ls | grep -i running";
+    (0..20).for_each(|_| drop(data.ok(&["task", "run", "web", "--node", "w1"])));
+    let stop = "for task in $($N task ls -q); do $N task stop $task || exit; done
+        $N service rm web && $N secret rm one && $N audit verify";
     for free_kib in [0, 4] {
         on_full_disk(&data, free_kib, stop);
     }
@@ -60,5 +62,9 @@ fn failed_unlocks_do_not_hold_up_a_revocation() {
     (0..50).for_each(|_| drop(data.fails(&["secret", "ls"], "")));
     data.key = key;
     data.key_file();
-    on_full_disk(&data, 4, "$N secret rm password --unlock-key-file key");
+    let script = "export NODESEAL_UNLOCK_KEY_FILE=key
+        $N secret rm password || exit
+        $N unlock-key rotate --leaked --to new
+        NODESEAL_UNLOCK_KEY_FILE=new $N audit verify && ! $N secret ls";
+    on_full_disk(&data, 4, script);
 }

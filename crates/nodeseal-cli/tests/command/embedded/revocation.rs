@@ -164,7 +164,7 @@ fn a_secret_is_revoked_by_its_id_and_by_its_name_in_any_case() {
     let (data, dir) = (with_task(&["one", "two", "three"]), memory());
     let task = deliver(&data, dir.path());
     let id = data.ok(&["secret", "ls", "-q", "--filter", "name=two"]);
-    data.ok(&["service", "update", "web", "--secret-rm", "ONE", "--secret-rm", &id]);
+    data.ok(&["service", "update", "web", "--secret-rm", "ONE", "--secret-rm", &id[..12]]);
     // An unknown service does not hold up the others.
     data.fails(&["task", "refresh", "--service", "gone", "--service", "web"], "");
     deliver(&data, dir.path());
