@@ -23,8 +23,9 @@ pub(crate) trait Follower: Send + Sync {
     /// Makes everything durable and holds back every change of the log until the result is dropped.
     fn quiesce(&self) -> Result<Box<dyn Quiet + '_>>;
 
-    /// Frees the disk space that is preallocated for future entries. Returns `false` if there was none.
-    fn free_space(&self) -> bool;
+    /// Removes the file that is prepared for the next segment, and frees up to `bytes` of what the last one has
+    /// preallocated. Returns `false` if there was neither.
+    fn free_space(&self, bytes: u64) -> bool;
 }
 
 /// A store in which nothing changes.
@@ -138,8 +139,8 @@ impl Followers {
     }
 
     /// Calls [`Follower::free_space`] on each of them.
-    pub(super) fn free_space(&self) -> bool {
-        self.open().iter().filter(|(_, one)| one.free_space()).count() != 0
+    pub(super) fn free_space(&self, bytes: u64) -> bool {
+        self.open().iter().filter(|(_, one)| one.free_space(bytes)).count() != 0
     }
 
     /// Returns the sequence up to which each of them is durable. Waits for none of them.

@@ -53,10 +53,10 @@ impl Follower for Inner {
         Ok(Box::new(self.hold()?))
     }
 
-    fn free_space(&self) -> bool {
+    fn free_space(&self, bytes: u64) -> bool {
         let mut writer = self.writer();
         // The end of a poisoned store's segment is unknown.
-        let trimmed = self.intact().is_ok() && writer.out.trim();
+        let trimmed = self.intact().is_ok() && writer.out.trim(bytes);
         self.give_back() || trimmed
     }
 }

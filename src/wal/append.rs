@@ -133,9 +133,9 @@ impl Appender {
         let _ = self.allocate(self.end.saturating_add(RESERVE));
     }
 
-    /// Frees what is preallocated beyond the reserve. Returns `true` if that freed any space.
-    pub(crate) fn trim(&mut self) -> bool {
-        let keep = self.end.saturating_add(RESERVE);
+    /// Frees up to `bytes` of what is preallocated beyond the reserve. Returns `true` if that freed any space.
+    pub(crate) fn trim(&mut self, bytes: u64) -> bool {
+        let keep = self.end.saturating_add(RESERVE).max(self.allocated.saturating_sub(bytes));
         if self.allocated <= keep {
             return false;
         }

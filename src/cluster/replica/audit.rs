@@ -35,18 +35,22 @@ pub(super) fn open(
     })
 }
 
-/// Runs `write`, and once more with the space that the log has preallocated if the disk is full. Otherwise an event
-/// that does not fit would block every revocation after it.
+/// Runs `write`, and on a full disk repeats it with more and more of the space that the log has preallocated. Otherwise
+/// an event that does not fit would block every revocation after it.
 pub(super) fn with_room<T>(keyring: &Keyring, write: impl Fn() -> Result<T>) -> Result<T> {
-    let first = write();
-    let is_full = matches!(&first, Err(Error::Io { source, .. }) if fs::is_full(source));
-    if !is_full || !keyring.shared().free_space() {
-        return first;
+    let mut written = write();
+    // Whatever has filled the disk will also take what is freed and not used.
+    for bytes in (12..=20).map(|power| 1 << power) {
+        let is_full = matches!(&written, Err(Error::Io { source, .. }) if fs::is_full(source));
+        if !is_full || !keyring.shared().free_space(bytes) {
+            break;
+        }
+        match write() {
+            Err(Error::Poisoned) => break,
+            again => written = again,
+        }
     }
-    match write() {
-        Err(Error::Poisoned) => first,
-        second => second,
-    }
+    written
 }
 
 pub(super) fn key(keyring: &Keyring) -> Result<AuditKey> {

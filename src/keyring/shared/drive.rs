@@ -61,12 +61,12 @@ impl Shared {
         }
     }
 
-    /// Frees the disk space that the open stores have preallocated. Returns `false` if there was none.
+    /// Frees about `bytes` of the disk space that each open store has preallocated. Returns `false` if there was none.
     #[cfg(feature = "cluster")]
-    pub(crate) fn free_space(&self) -> bool {
+    pub(crate) fn free_space(&self, bytes: u64) -> bool {
         self.process.check().is_ok() && {
             let _changing = self.followers.changing();
-            self.followers.free_space()
+            self.followers.free_space(bytes)
         }
     }
 
@@ -80,7 +80,7 @@ impl Shared {
                 if fs::is_full(&source)
                     && self.changes() == before
                     && !self.is_poisoned()
-                    && self.followers.free_space() =>
+                    && self.followers.free_space(u64::MAX) =>
             {
                 self.change(&plan)
             }

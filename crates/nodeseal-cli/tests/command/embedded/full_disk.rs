@@ -42,12 +42,15 @@ fn a_leaked_unlock_key_stops_working() {
     }
 }
 
-/// Their events fill several blocks.
+/// Their events fill several blocks, and another writer takes all space that becomes free.
 #[test]
 fn revocations_succeed_one_after_the_other() {
     let data = with_task(&["one"]);
     (0..20).for_each(|_| drop(data.ok(&["task", "run", "web", "--node", "w1"])));
-    let stop = "for task in $($N task ls -q); do $N task stop $task || exit; done
+    let stop = "for task in $($N task ls -q); do
+            $N task stop $task || exit
+            head -c 9M /dev/zero >> /mnt/fill 2> /dev/null
+        done
         $N service rm web && $N secret rm one && $N audit verify";
     for free_kib in [0, 4] {
         on_full_disk(&data, free_kib, stop);
