@@ -11,6 +11,8 @@ mod restore;
 
 use std::io::{self, Read};
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use nodeseal::Store;
 use nodeseal::cluster::{Cluster, Replica};
@@ -78,7 +80,14 @@ pub struct Machine<N, M> {
     replica: AsyncReplica,
     snapshots: Snapshots,
     covers: SnapshotMeta<N, M>,
+    full_at: FullAt,
 }
+
+/// The time at which a snapshot last did not fit on the disk.
+type FullAt = Arc<Mutex<Option<Instant>>>;
+
+/// The pause after that. Each attempt fills the disk for a moment, in which other writes fail.
+const BACK_OFF: Duration = Duration::from_secs(60);
 
 /// A builder for a point-in-time snapshot. The state machine keeps running during the build.
 #[derive(Debug)]
@@ -87,6 +96,7 @@ pub struct SnapshotBuilder<N, M> {
     snapshots: Snapshots,
     covers: SnapshotMeta<N, M>,
     state: Cluster,
+    full_at: FullAt,
 }
 
 impl<N: NodeId, M: Data + Clone> Machine<N, M> {
@@ -99,7 +109,12 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     /// Fails like [`AsyncReplica::open`] and [`AsyncReplica::install`].
     pub async fn start(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         let replica = AsyncReplica::open(log, audit).await?;
-        let mut machine = Self { replica, snapshots: log.snapshots(), covers: nothing() };
+        let mut machine = Self {
+            replica,
+            snapshots: log.snapshots(),
+            covers: nothing(),
+            full_at: FullAt::default(),
+        };
         if let Some(snapshot) = machine.snapshots.current().await? {
             machine.load(snapshot).await?;
         }
@@ -163,6 +178,7 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
             snapshots: self.snapshots.clone(),
             covers: self.covers.clone(),
             state: self.replica.view(),
+            full_at: Arc::clone(&self.full_at),
         }
     }
 
@@ -208,24 +224,28 @@ impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
     ///
     /// If the disk is too full for it, that is the previous one, or else one without content that covers nothing. An
     /// error would stop the engine, although the log may have room for a revocation. The engine purges nothing, and
-    /// asks again.
+    /// gets the same answer for a minute before another attempt is made.
     ///
     /// # Errors
     ///
     /// Otherwise fails like [`Snapshots::build`].
     pub async fn build(self) -> io::Result<Snapshot<N, M>> {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-        let Self { replica, snapshots, covers, state } = self;
-        let built = async {
-            replica.note_audit().await?;
-            snapshots.build(&covers, move |out| out.write_all(state.encode().expose())).await
-        };
-        match built.await {
-            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge) => {
-                let none = || Snapshot { meta: nothing(), data: snapshots.empty() };
-                Ok(snapshots.current().await?.unwrap_or_else(none))
+        let Self { replica, snapshots, covers, state, full_at } = self;
+        let full_at = || full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if full_at().is_none_or(|at| at.elapsed() >= BACK_OFF) {
+            let built = async {
+                replica.note_audit().await?;
+                snapshots.build(&covers, move |out| out.write_all(state.encode().expose())).await
+            };
+            match built.await {
+                Err(e) if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge) => {
+                    *full_at() = Some(Instant::now());
+                }
+                built => return built,
             }
-            built => built,
         }
+        let none = || Snapshot { meta: nothing(), data: snapshots.empty() };
+        Ok(snapshots.current().await?.unwrap_or_else(none))
     }
 }

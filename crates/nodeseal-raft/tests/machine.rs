@@ -344,7 +344,8 @@ async fn a_snapshot_that_does_not_fit_does_not_stop_the_node() {
                 }
             }
             node.create("b").await.unwrap();
-            node.snapshot().await.unwrap();
+            let again = node.machine.snapshot_builder().build().await.unwrap();
+            assert_eq!(again.meta.last, previous, "it is not tried again at once");
             assert_eq!(
                 Node::start(&disk.after_power_cut(Loss::Dropped, 0)).await.names(),
                 ["a", "b"]
