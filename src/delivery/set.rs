@@ -309,7 +309,7 @@ impl Set {
             return tree::open_dir(&self.root, ".").map(Some);
         }
         let Some(name) = self.data()? else { return Ok(None) };
-        match tree::open_dir(&self.root, name) {
+        match tree::enter(&self.root, name) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
             opened => opened.map(Some),
         }

@@ -19,6 +19,8 @@ use crate::secret::SecretBytes;
 const MAX_DEPTH: usize = 64;
 /// A block of zeros for overwriting files.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
+/// The mode of a file that is being overwritten. No grant has it, so after a kill the file does not count as delivered.
+const WIPING: Mode = Mode::SVTX.union(Mode::WUSR);
 
 /// A file to deliver.
 pub(super) struct Item<'a> {
@@ -246,7 +248,7 @@ pub(super) fn open_dir(dir: impl AsFd, name: impl rustix::path::Arg) -> Result<O
 }
 
 /// Like [`open_dir`], but does not cross mount points.
-fn enter(dir: &OwnedFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
+pub(super) fn enter(dir: &OwnedFd, name: impl rustix::path::Arg) -> Result<OwnedFd, Errno> {
     let inner = open_dir(dir, name)?;
     on_one_mount(dir, &inner)?;
     Ok(inner)
@@ -279,7 +281,7 @@ fn overwrite(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
             let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let path = fs::openat(dir, name, flags, Mode::empty())?;
             on_one_mount(dir, &path)?;
-            fs::chmod(own_path(&path), Mode::RUSR | Mode::WUSR)?;
+            fs::chmod(own_path(&path), WIPING)?;
             let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
             fs::open(own_path(&path), flags, Mode::empty())?
         }
@@ -290,6 +292,8 @@ fn overwrite(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     if !is_file(&stat) || stat.st_nlink > 1 {
         return Ok(());
     }
+    // The secret is overwritten even if this fails.
+    let _ = fs::fchmod(&file, WIPING);
     let len = u64::try_from(stat.st_size).unwrap_or(0);
     let mut at = 0;
     while at < len {

@@ -305,6 +305,27 @@ fn what_is_mounted_over_files_is_neither_read_nor_written() {
     });
 }
 
+#[test]
+fn a_withdrawal_does_not_enter_a_mount_on_the_set() {
+    in_namespaces("sets::a_withdrawal_does_not_enter_a_mount_on_the_set", |_| {
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let (dir, home) = (memory.path().join("secrets"), memory.path().join("home"));
+        fs::create_dir(&home).unwrap();
+        File::create(home.join("letter")).unwrap().write_all(b"dear").unwrap();
+        let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let set = delivery.path().join("..data").canonicalize().unwrap();
+        assert!(
+            Command::new("mount").arg("--bind").args([&home, &set]).status().unwrap().success()
+        );
+        delivery.withdraw_all().and_then(|withdrawn| withdrawn.check()).unwrap_err();
+        assert_eq!(fs::read_to_string(home.join("letter")).unwrap(), "dear");
+        assert!(Command::new("umount").arg(&set).status().unwrap().success());
+        delivery.release().unwrap();
+    });
+}
+
 /// A kernel without SELinux does not take a context, and says so before anything is laid out. With
 /// SELinux this was never tried.
 #[test]

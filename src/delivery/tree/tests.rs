@@ -130,3 +130,12 @@ fn wiping_descends_64_directories_and_reports_a_deeper_one() {
         assert_eq!(names(&root).unwrap().len(), failed.len());
     }
 }
+
+#[test]
+fn a_file_that_was_overwritten_but_not_removed_is_not_up_to_date() {
+    let (_temp, root) = directory();
+    overwrite(&root, c"file").unwrap();
+    for mode in [0, 0o200, 0o600] {
+        assert_eq!(has(&root, "file", mode, None), Ok(false));
+    }
+}
