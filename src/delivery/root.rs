@@ -191,11 +191,9 @@ impl Root {
     fn room(&self, items: &[Item<'_>]) -> Room {
         let count = |n: usize| wide(n);
         let files = count(items.len()).max(1);
-        let bytes = match self.options.size {
-            // The grant list does not count toward the limit.
-            Some(size) => size.saturating_add(count(Set::own_bytes(items)).saturating_mul(2)),
-            None => files.saturating_mul(2 * ROOM),
-        };
+        let size = self.options.size.unwrap_or_else(|| files.saturating_mul(2 * ROOM));
+        // The grant lists do not count toward it. With large pages, two payloads leave no room for them.
+        let bytes = size.saturating_add(count(Set::own_bytes(items)).saturating_mul(2));
         // Count directories, files, a link per top-level name, and bookkeeping entries. The plain layout briefly has
         // three of each: current, new, and links to the old files.
         let names: usize = items.iter().map(|item| item.grant.target.components().count()).sum();

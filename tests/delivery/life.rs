@@ -60,7 +60,9 @@ fn files_have_owner_and_mode_and_their_mount_its_flags() {
             assert!(options.contains(&flag), "{line}");
         }
         assert!(system.starts_with("tmpfs nodeseal "), "{line}");
-        assert!(system.contains("size=4096k") && system.contains("nr_inodes="), "{line}");
+        // Two copies of four files and of their list.
+        let size = format!("size={}k", 4096 + 2 * (rustix::param::page_size() >> 10));
+        assert!(system.contains(&size) && system.contains("nr_inodes="), "{line}");
         let missing = delivery.report().missing().to_vec();
         if system.contains("noswap") {
             assert_eq!(missing, []);
