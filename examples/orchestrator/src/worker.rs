@@ -78,6 +78,12 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
     if !dir.join("keys/node.keys").exists() {
         join(&settings).await?;
     }
+    // Anyone who reads it could join, too. A process that was killed while it joined has left it.
+    if let Some(file) = settings.token_file.as_ref().filter(|file| file.exists())
+        && let Err(error) = fs::remove_file(file)
+    {
+        crate::say(&format!("remove the token in {}: {error}", file.display()));
+    }
     let me = Keyring::inspect(dir.join("keys"))?.identity;
     let Opened::Unlocked(keyring) = Keyring::open(dir.join("keys"), &me, LockPolicy::Any)? else {
         return Err("the worker's keys are locked, which they must not be".into());
@@ -126,8 +132,7 @@ async fn join(settings: &Settings) -> Result<()> {
             Ok((cluster, papers)) => {
                 let (dir, me) = (settings.dir.join("keys"), Identity::new(&cluster, node)?);
                 Tls::create(dir, &me, Protector::none(), &key, &papers)?;
-                // Anyone who reads it could join, too.
-                return Ok(fs::remove_file(file)?);
+                return Ok(());
             }
             Err(error) => last = error,
         }

@@ -1,7 +1,7 @@
 //! The cluster's keys, and those of each manager.
 
 use nodeseal::UnlockKey;
-use nodeseal::cluster::{Cluster, NodeInfo, Request};
+use nodeseal::cluster::{Cluster, NodeInfo, Replica, Request};
 use nodeseal::id::NodeId;
 use nodeseal::{LockRecord, Protection};
 use tokio::time::{sleep, timeout};
@@ -36,7 +36,17 @@ impl Running {
         } else {
             record.ok_or(NOT_LOCKED)?.turned_off()?
         };
-        self.propose(by, Request::set_lock(record)).await.map(drop)
+        self.propose(by, Request::set_lock(record)).await?;
+        self.follow_lock().await
+    }
+
+    /// Fails if this manager's key file has not followed a change of the lock, so that the previous key still opens it.
+    pub(super) async fn follow_lock(&self) -> Result<()> {
+        self.current().await?;
+        let followed = self.manager.run(Replica::follow_lock).await?;
+        Ok(followed.map_err(|error| {
+            format!("the cluster has changed, but not this manager's key file: {error}")
+        })?)
     }
 
     /// Replaces the unlock key: at once if the old one leaked, otherwise once the new one is confirmed.
@@ -102,6 +112,7 @@ impl Running {
         }
         self.forget(by, &id).await?;
         if key.is_some() {
+            self.follow_lock().await?;
             self.await_clean_keys().await;
         }
         Ok(())

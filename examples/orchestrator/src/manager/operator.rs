@@ -39,6 +39,7 @@ impl Running {
             Call::Autolock { unlock_key } => self.autolock(by, unlock_key).await?,
             Call::NewUnlockKey { unlock_key, leaked } => {
                 self.change_unlock_key(by, unlock_key, leaked).await?;
+                self.follow_lock().await?;
             }
             Call::ConfirmUnlockKey { unlock_key } => {
                 let key = nodeseal::UnlockKey::from_text(unlock_key)?;
@@ -47,6 +48,7 @@ impl Running {
                         format!("{error}; pass the key from the latest `swarm unlock-key rotate`")
                     })?;
                 self.propose(by, confirmed).await?;
+                self.follow_lock().await?;
             }
             Call::NewPayloadKey => {
                 self.propose(by, self.current().await?.new_payload_key(false)?).await?;
