@@ -18,6 +18,8 @@ use super::{in_key_change, keys};
 use crate::fail::{CORRUPTED, Failure, Result};
 use crate::stdio;
 
+const CONFIRM: &str = "nodeseal unlock-key confirm --new-key-file FILE";
+
 /// A step that the command can take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -124,6 +126,13 @@ impl Plan {
                 "what was before {restarted}, when the audit file was restarted: the earlier files may be forged"
             ));
         }
+        if view.awaits_new_key() {
+            plan.commands.insert(0, CONFIRM.to_owned());
+            plan.unseen.push(
+                "the last key change is unfinished, so the previous key still opens the store"
+                    .to_owned(),
+            );
+        }
         if view.failed_unlocks()? > 0 {
             plan.unseen.push(
                 "failed unlocks that are not in the audit file yet: see `audit verify`".to_owned(),
@@ -161,7 +170,10 @@ impl Plan {
 
     fn of_store(view: &View, ledger: &Ledger, what: Leaked, at: Time) -> Result<Self> {
         let lock = in_use(&ledger.unlock_keys, at);
-        let renewed = ledger.renewed.iter().copied().find(|renewed| *renewed > at);
+        // A node may have been compromised at any time since `at`, so an ordinary `lock` does not end that.
+        let is_declared = |time| ledger.unlock_keys.iter().any(|key| key.until == Some(time));
+        let mut renewed = ledger.renewed.iter().copied().filter(|renewed| *renewed > at);
+        let renewed = renewed.find(|renewed| what != Leaked::Node || is_declared(*renewed));
         let is_locked = !view.keys.slots.is_empty();
         let end = if is_locked { Step::ReplaceUnlockKey } else { Step::Lock };
         let until = |period: &Period| match period.until {
@@ -170,7 +182,8 @@ impl Plan {
         };
         let keys =
             if what == Leaked::RecoveryKey { &ledger.recovery_keys } else { &ledger.unlock_keys };
-        let is_unknown = ledger.deleted > 0 && in_use(keys, at).is_none();
+        let is_partial = ledger.deleted > 0 || ledger.restored.is_some();
+        let is_unknown = is_partial && in_use(keys, at).is_none();
         let mut plan = Self::default();
         let period = match (what, lock) {
             // The history of the keys is lost, so assume the worst.
@@ -231,6 +244,10 @@ impl Plan {
             (Leaked::Node, _) => {
                 let period = Period { from: at, until: renewed };
                 plan.opens = format!("everything that was there, and what came {}", until(&period));
+                if renewed.is_some() {
+                    plan.opens +=
+                        "; if it may have leaked after that, plan again with a later --at";
+                }
                 period
             }
         };
@@ -246,9 +263,14 @@ impl Plan {
             plan.steps.push(Step::ReplacePayloadKey);
         }
         plan.commands = plan.steps.iter().map(|step| step.command().to_owned()).collect();
+        let exposes_recovery = view.cluster.recovery_is_exposed()
+            || (view.lock_record.has_recovery() && plan.steps.contains(&Step::ReplaceUnlockKey));
+        if exposes_recovery && !plan.steps.contains(&Step::DropRecoveryKey) {
+            plan.commands.push(Step::DropRecoveryKey.command().to_owned());
+        }
         let task = view.cluster.unlock_key_task();
         if plan.steps.is_empty() && task == Some(UnlockKeyTask::Confirm) {
-            plan.commands.push("nodeseal unlock-key confirm --new-key-file FILE".to_owned());
+            plan.commands.push(CONFIRM.to_owned());
         } else if plan.steps.contains(&end) || task.is_some() {
             // The first new key is in a log that the old keys open.
             plan.commands.push("nodeseal unlock-key rotate --to FILE".to_owned());

@@ -242,6 +242,12 @@ fn a_change_of_the_unlock_key_is_finished_for_the_holder_of_the_new_one() {
         let (code, said) = data.fails(&["node", "add", "w1"], "");
         assert!(code == 1 && said.contains("`unlock-key confirm --new-key-file"), "{said}");
         data.ok(&["secret", "rm", "revoked"]);
+        let plan =
+            data.run(&["plan", "leak", "--what", "node", "--at", &Time::now().to_string()], "");
+        assert!(
+            plan.status.code() == Some(4) && out(&plan).contains("unlock-key confirm"),
+            "{plan:?}"
+        );
         let seen = data.run(&["secret", "ls", "-q"], "");
         assert!(seen.status.success() && err(&seen).contains("keep the new key's file"));
         assert!(data.fails(&["backup", text(&nightly)], "").1.contains("not confirmed"));

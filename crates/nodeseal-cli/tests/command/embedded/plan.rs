@@ -63,8 +63,10 @@ fn a_leaked_recovery_key_is_not_ended_by_dropping_it() {
     assert!(made.status.success());
     data.ok(&["recovery", "enroll", card]);
     let at = now();
-    let (_, plan) = data.plan("recovery-key", &at, &[]);
-    assert!(does(&plan, "recovery drop") && does(&plan, "--leaked"), "{plan}");
+    for what in ["recovery-key", "unlock-key", "node"] {
+        let (_, plan) = data.plan(what, &at, &[]);
+        assert!(does(&plan, "recovery drop") && does(&plan, "--leaked"), "{plan}");
+    }
     // As if the steps had been cut short after the first one.
     data.ok(&["recovery", "drop"]);
     let (_, plan) = data.plan("recovery-key", &at, &[]);
@@ -194,4 +196,34 @@ fn a_plan_believes_no_line_that_was_not_verified() {
         let (code, plan) = data.plan(what, &at, &[]);
         assert!(code == 4 && does(&plan, "--leaked --to") && does(&plan, "rotate db"), "{plan}");
     }
+}
+
+#[test]
+fn an_ordinary_lock_does_not_end_the_compromise_of_a_node() {
+    let mut data = Data::new();
+    let at = now();
+    for (words, file) in
+        [(&["lock"][..], "first"), (&["unlock-key", "rotate", "--leaked"], "second")]
+    {
+        let (_, plan) = data.plan("node", &at, &[]);
+        assert!(does(&plan, &format!("{} --to", words.join(" "))), "{plan}");
+        let file = data.dir.path().join(file);
+        data.ok(&[words, &["--to", file.to_str().unwrap()]].concat());
+        data.key = Some(fs::read_to_string(file).unwrap());
+    }
+    let (_, plan) = data.plan("node", &at, &[]);
+    assert!(!does(&plan, "--leaked") && plan["opens"].to_string().contains("later --at"), "{plan}");
+}
+
+#[test]
+fn a_restored_store_does_not_forget_the_key_that_it_inherited() {
+    let old = Data::locked();
+    let [backup, new] = ["backup", "new"].map(|name| old.dir.path().join(name));
+    old.ok(&["backup", backup.to_str().unwrap()]);
+    let data = Data { dir: tempfile::tempdir().unwrap(), key: old.key.clone() };
+    data.ok(&["restore", backup.to_str().unwrap()]);
+    data.ok(&["unlock-key", "rotate", "--to", new.to_str().unwrap()]);
+    data.ok(&["unlock-key", "withdraw"]);
+    let (code, plan) = data.plan("unlock-key", &now(), &[]);
+    assert!(code == 4 && does(&plan, "--leaked --to"), "{plan}");
 }
