@@ -45,7 +45,7 @@ impl Running {
         self.current().await?;
         let followed = self.manager.run(Replica::follow_lock).await?;
         Ok(followed.map_err(|error| {
-            format!("the cluster has changed, but not this manager's key file: {error}")
+            format!("the cluster has changed, but this manager's key file may not have: {error}")
         })?)
     }
 
@@ -83,7 +83,8 @@ impl Running {
         Ok((row, raft_id))
     }
 
-    /// Removes a node, and replaces the keys that it may still know. After an error it can be called again.
+    /// Removes a node, and replaces the keys that it may still know. After an error it can be called again, unless
+    /// the node is gone by then.
     pub(super) async fn remove_node(&self, by: &str, node: &str, key: Option<&str>) -> Result<()> {
         let (row, raft_id) = self.removable(node, key.is_some()).await?;
         let id = row.id;
