@@ -29,7 +29,7 @@ fn on_full_disk(data: &Data, free_kib: u32, script: &str) -> Option<Output> {
 fn a_leaked_unlock_key_stops_working() {
     const SCRIPT: &str = "rm -f new
         $N unlock-key rotate --leaked --to new --unlock-key-file key
-        $N secret ls --unlock-key-file key && exit 1
+        $N secret ls --unlock-key-file key; [ $? = 3 ] || exit 1
         rm /mnt/fill
         export NODESEAL_UNLOCK_KEY_FILE=new
         $N unlock-key confirm --new-key-file new && $N status";
@@ -68,6 +68,7 @@ fn failed_unlocks_do_not_hold_up_a_revocation() {
     let script = "export NODESEAL_UNLOCK_KEY_FILE=key
         $N secret rm password || exit
         $N unlock-key rotate --leaked --to new
-        NODESEAL_UNLOCK_KEY_FILE=new $N audit verify && ! $N secret ls";
+        NODESEAL_UNLOCK_KEY_FILE=new $N audit verify || exit
+        $N secret ls; [ $? = 3 ]";
     on_full_disk(&data, 4, script);
 }
