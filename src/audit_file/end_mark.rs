@@ -41,7 +41,7 @@ impl End {
     }
 
     /// Like [`End::create`], but rewrites the existing file if the disk is full, so that events can still be recorded.
-    /// That does not make up for an earlier failed sync.
+    /// Rewriting does not make up for an earlier failed sync.
     pub(super) fn reopen(
         fs: &dyn Fs,
         log: &Path,
