@@ -114,7 +114,8 @@ pub trait Link: Send + Sync {
 /// Call this after a start, after a change of the managers or the lock record, and every minute, one call at a time.
 /// New shares are made if there are none, if the file was opened since they were made, or if a reachable manager has
 /// none. Without `peers` the slot is removed. The DEK is replaced too if a holder gets no new share, or if the threshold
-/// rises.
+/// rises. If a holder has left `peers` or reports that it lost its share, and no new shares can be made, the slot is
+/// removed.
 ///
 /// Returns the managers that gave this node's share to somebody else, which means that a copy of its disk was started.
 /// Alert an operator. If an error follows this discovery, the managers are returned instead of the error.
@@ -125,8 +126,7 @@ pub trait Link: Send + Sync {
 ///
 /// - [`WayError::File`] with [`Misuse::OutOfBounds`] for a threshold of 0 or above the number of peers.
 /// - [`WayError::Gone`] or [`WayError::Refused`] if fewer than `threshold` of them accept a share in half of `within`.
-///   The slot is then unchanged.
-/// - [`WayError::TimedOut`] if they do not return it in the other half. The slot is then unchanged.
+/// - [`WayError::TimedOut`] if they do not return it in the other half.
 /// - Any error of [`Keyring::add_provider`], or [`Misuse::State`] if the DEK was replaced during the call.
 ///
 /// # Security
@@ -143,21 +143,34 @@ pub fn maintain(
     link: &Arc<dyn Link>,
     within: Duration,
 ) -> Result<Vec<NodeId>, WayError> {
-    let mut copied = BTreeSet::new();
-    match renew(keyring, peers, threshold, link, within, &mut copied) {
-        Err(error) if copied.is_empty() => Err(error),
-        _ => Ok(copied.into_iter().collect()),
+    let mut found = Found::default();
+    let mut renewed = renew(keyring, peers, threshold, link, within, &mut found);
+    if renewed.is_err() && found.is_exposed {
+        renewed = keyring.remove_lost_provider(NAME).map_err(WayError::File).and(renewed);
+    }
+    match renewed {
+        Err(error) if found.copied.is_empty() => Err(error),
+        _ => Ok(found.copied.into_iter().collect()),
     }
 }
 
-/// Does the work of [`maintain`], and adds its findings to `copied`.
+/// The findings of [`renew`], which count even if it fails.
+#[derive(Default)]
+struct Found {
+    /// The managers that gave the share to somebody else.
+    copied: BTreeSet<NodeId>,
+    /// A share of the slot is with a former holder, or may have leaked.
+    is_exposed: bool,
+}
+
+/// Does the work of [`maintain`].
 fn renew(
     keyring: &Keyring,
     peers: &[Peer],
     threshold: u8,
     link: &Arc<dyn Link>,
     within: Duration,
-    copied: &mut BTreeSet<NodeId>,
+    found: &mut Found,
 ) -> Result<(), WayError> {
     let status = keyring.status();
     if status.slots.is_empty() {
@@ -176,6 +189,7 @@ fn renew(
         }
         return Ok(());
     }
+    found.is_exposed = held.iter().any(|old| peers.iter().all(|peer| peer.node != old.node));
     if threshold == 0 || usize::from(threshold) > others.len() {
         return Err(WayError::File(
             Misuse::OutOfBounds("the threshold must be from 1 to the number of peers").into(),
@@ -186,11 +200,12 @@ fn renew(
     let current = old.as_ref().map_or(0, |blob| blob.generation);
     if let Some(blob) = old.as_ref().filter(|blob| blob.generation > keyring.shared().opened_at()) {
         let told = tell_all(link, &others, &Message::Confirm { file, generation: current }, within);
-        let lost =
-            |(peer, reply): &(Peer, Reply)| !matches!(reply, Reply::Done(_)) && held.contains(peer);
-        rekey |= told.iter().any(lost);
+        for (_, reply) in told.iter().filter(|(peer, _)| held.contains(peer)) {
+            rekey |= !matches!(reply, Reply::Done(_));
+            found.is_exposed |= matches!(reply, Reply::Missing);
+        }
         let are_holders = told.iter().all(|(peer, _)| held.contains(peer));
-        copied.extend(more_than_one_start(told));
+        found.copied.extend(more_than_one_start(told));
         if !rekey && are_holders && blob.threshold == u32::from(threshold) {
             return Ok(());
         }
@@ -219,7 +234,8 @@ fn renew(
     }
     let all = others.into_iter().chain(held.into_iter().filter(|peer| !peers.contains(peer)));
     let confirm = Message::Confirm { file, generation };
-    copied.extend(more_than_one_start(tell_all(link, &all.collect::<Vec<_>>(), &confirm, within)));
+    let told = tell_all(link, &all.collect::<Vec<_>>(), &confirm, within);
+    found.copied.extend(more_than_one_start(told));
     Ok(())
 }
 
@@ -257,12 +273,19 @@ fn file_id(keyring: &Keyring) -> Result<FileId> {
 /// [`Way::provider`](crate::keyring::Way::provider) with the name [`NAME`]. Use the same one until the file is open: a
 /// repeated request is answered again, and not counted twice.
 ///
-/// `link` may use any connection: neither an eavesdropper nor an impostor learns anything. If a manager declines, the
-/// way fails with [`WayError::Refused`], whose text gives the reason.
+/// If a manager declines, the way fails with [`WayError::Refused`], whose text gives the reason.
 ///
 /// # Errors
 ///
 /// Fails with [`Error::Random`](crate::Error::Random) if the system's generator fails.
+///
+/// # Security
+///
+/// Neither an eavesdropper nor an impostor on `link` learns anything. But the holders' addresses and credentials come
+/// from the key file, which is not authenticated until it is open. An attacker who can write to the disk can substitute
+/// a key file of their own, with their own holders, and it opens. It has none of the node's keys. To prevent this,
+/// `link` must authenticate the holders with something that is not on that disk, such as a CA in a verified system
+/// image.
 pub fn asking(locked: &LockedKeyring, link: Arc<dyn Link>) -> Result<Arc<dyn Provider>> {
     let node = locked.inspection().identity.node_id().clone();
     Ok(Arc::new(Asking { node, key: random::key()?, link, offers: None }))

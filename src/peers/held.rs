@@ -97,14 +97,16 @@ impl Held {
             let same = held.share.ct_eq(share) & held.auth.ct_eq(auth);
             return if same { Ok(()) } else { Err(Refusal::Older) };
         }
-        if generation <= owner.confirmed {
+        // Refusing late offers limits a node to two shares, so that it cannot crowd out the others.
+        let newest = owner.shares.keys().next_back().copied().unwrap_or_default();
+        if generation <= owner.confirmed.max(newest) {
             return Err(Refusal::Older);
         }
         // The confirmation of `current` may be lost. A repeated offer must not bring back a share that is dropped
         // here, because its answers would be counted from zero.
         owner.confirmed = owner.confirmed.max(current);
         // Generations between the two belong to failed enrollments.
-        owner.shares.retain(|held, _| *held == current || *held > generation);
+        owner.shares.retain(|held, _| *held == current);
         let (share, auth) = (share.duplicate(), auth.duplicate());
         let share = Share { share, auth, answered: Vec::new() };
         owner.shares.insert(generation, Arc::new(share));

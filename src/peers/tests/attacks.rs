@@ -124,3 +124,50 @@ fn an_approval_admits_one_of_two_questions_that_come_together() {
     });
     assert_eq!(net.events.0.lock().unwrap().len(), 1);
 }
+
+#[test]
+fn a_withdrawn_share_opens_nothing_new_even_if_no_new_shares_can_be_made() {
+    // `b` leaves while `c` is down, or leaves too few for the threshold, or leaks while `c` is down.
+    for (peers, threshold) in [(&["c"][..], 1), (&["c"], 2), (&["b", "c"], 2)] {
+        let net = Arc::new(Net::default());
+        let [a, b, _c] = ["a", "b", "c"].map(|name| net.machine(name));
+        net.enroll(&a, &["b", "c"], 1).unwrap();
+        let (old, thief) = (copy_of(&b), Arc::new(Net::default()));
+        let me = Identity::new("prod", "b").unwrap();
+        thief.runs("b", &Keyring::unlock(old.dir.path(), &me, &key()).unwrap());
+        assert!(thief.open(&copy_of(&a)).is_ok());
+        let dek = a.keyring().status().deks[0].id;
+        b.keyring().rotate_dek(Reason::Leaked).unwrap();
+        net.holders.lock().unwrap().remove("c");
+        assert!(net.enroll(&a, peers, threshold).is_err());
+        assert!(thief.open(&copy_of(&a)).is_err(), "{peers:?} {threshold}");
+        assert_ne!(a.keyring().status().deks[0].id, dek);
+    }
+}
+
+#[test]
+fn one_manager_cannot_fill_a_holder() {
+    let net = Arc::new(Net::default());
+    let [a, b] = ["a", "b"].map(|name| net.machine(name));
+    let holder = Arc::clone(&net.holders.lock().unwrap()["b"]);
+    for generation in (1..50).rev().chain(50..60) {
+        let (share, auth) = (random::key().unwrap(), random::key().unwrap());
+        let offer = Message::Offer { file: [7; 16], current: 0, generation, share, auth };
+        drop(holder.answer(Some(&id("c")), offer.encode().expose(), |_| Standing::Manager));
+        assert!(b.keyring().attachment("peer-shares").unwrap().expose().len() < 200);
+    }
+    net.enroll(&a, &["b"], 1).unwrap();
+}
+
+/// The limit that [`asking`] documents.
+#[test]
+fn a_substituted_key_file_opens_unless_the_link_knows_the_holders() {
+    let (net, thief) = (Arc::new(Net::default()), Arc::new(Net::default()));
+    let [a, _b] = ["a", "b"].map(|name| net.machine(name));
+    net.enroll(&a, &["b"], 1).unwrap();
+    let [forged, _theirs] = ["a", "b"].map(|name| thief.machine(name));
+    thief.enroll(&forged, &["b"], 1).unwrap();
+    assert!(net.open(&copy_of(&forged)).is_err());
+    let opened = thief.open(&copy_of(&forged)).unwrap().keyring;
+    assert_ne!(opened.status().deks[0].id, a.keyring().status().deks[0].id);
+}

@@ -170,8 +170,10 @@ impl Running {
             keys.is_some_and(|keys| keys.locked && (holds || keys.kek_version >= version))
         };
         let mut peers: Vec<_> = others.iter().filter(may_hold).cloned().collect();
-        // After a leak, all of them can have something to replace: the shares wait for that.
-        let wait = peers.is_empty() && !others.is_empty();
+        // After a leak, all of them can have something to replace: the shares wait for that, unless a holder left.
+        let wait = peers.is_empty()
+            && !others.is_empty()
+            && holders.clone().all(|one| others.contains(one));
         if self.settings.operator_only {
             peers.clear();
         } else if wait {
