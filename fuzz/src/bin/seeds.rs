@@ -294,6 +294,8 @@ fn lives(seeds: &mut Seeds) {
         };
         add("key_life", "lock", with_mode(0, &life(&[0, 7, 5, 0, 3, 1, 2, 9, 8])));
         add("key_life", "unlock", with_mode(1, &life(&[0, 4, 5, 0, 6, 1, 2, 9])));
+        add("peer_life", "restart", life(&[0, 8, 16, 5, 2, 0, 6, 10, 8, 12]));
+        add("peer_life", "leak", life(&[0, 13, 21, 3, 0, 7, 11, 0, 2]));
         add("replica", "secrets", life(&[0, 0, 1, 3, 10, 2, 9, 11]));
         add("replica", "keys", life(&[0, 4, 5, 6, 8, 4, 9, 7, 9]));
         add("swarm_change", "keys", life(&[1, 0, 1, 2, 3]));
@@ -306,6 +308,10 @@ fn lives(seeds: &mut Seeds) {
             add("audit_file", &format!("file-{file}"), seed);
         }
     }
+    // A holder whose disk was copied leaves, while the other one is down.
+    let steps =
+        [(0, 0), (13, 0), (0, 0x12), (7, 0)].map(|(action, n)| Step::encode(action, n, None));
+    seeds.add("peer_life", "leaving", steps.concat());
     #[rustfmt::skip]
     let steps: &[[u8; 3]] = &[
         [0, 0, 0], [0, 1, 1], [2, 0, 0], [0, 0, 0xf4], [3, 0, 0], [2, 0, 0], [7, 1, 0], [0, 2, 2], [2, 0, 0],
