@@ -36,10 +36,13 @@ struct Thread {
     last: Mutex<Last>,
 }
 
+/// The format that a key is for, and what else it is derived from.
+type KeyInput = (u8, [u8; 32]);
+
 /// A key, and the input that it was derived from.
 #[derive(Default)]
 struct Last {
-    of: Option<[u8; 32]>,
+    of: Option<KeyInput>,
     key: Option<SecretKey>,
 }
 
@@ -85,7 +88,7 @@ impl LiveDek {
     /// Runs `call` with the key that `derive` makes for `of`, unless it is the one that this thread used last.
     pub(crate) fn with_last<T>(
         &self,
-        of: [u8; 32],
+        of: KeyInput,
         derive: impl FnOnce(&mut [u8; KEY_LEN]),
         call: impl FnOnce(&[u8; KEY_LEN]) -> T,
     ) -> T {
@@ -223,10 +226,14 @@ mod tests {
     #[test]
     fn a_busy_cache_gives_the_right_key_and_keeps_its_own() {
         let dek = LiveDek::new(Dek::generate(|_| false).unwrap(), 0);
-        let key_of = |n| dek.with_last([n; 32], |key| key.fill(n), |key| *key);
-        let keys = dek.with_last([1; 32], |key| key.fill(1), |key| [key_of(2), *key]);
+        let key_of = |n| dek.with_last((0, [n; 32]), |key| key.fill(n), |key| *key);
+        let keys = dek.with_last((0, [1; 32]), |key| key.fill(1), |key| [key_of(2), *key]);
         assert_eq!(keys, [[2; KEY_LEN], [1; KEY_LEN]]);
-        dek.with_last([1; 32], |_| panic!("it is cached"), |key| assert_eq!(*key, [1; KEY_LEN]));
+        dek.with_last(
+            (0, [1; 32]),
+            |_| panic!("it is cached"),
+            |key| assert_eq!(*key, [1; KEY_LEN]),
+        );
         assert_eq!(key_of(2), [2; KEY_LEN]);
     }
 }

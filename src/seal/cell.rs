@@ -7,8 +7,8 @@ use super::{CELL, InFlight, MAX_PLAINTEXT, NAME_LEN, aad, key, named, put_name};
 use crate::crypto::xchacha;
 use crate::error::{Error, Misuse, Result};
 use crate::key::DekId;
-use crate::keyring::{Keyspace, Shared};
-use crate::secret::SecretBytes;
+use crate::keyring::{Keyspace, LiveDek, Shared};
+use crate::secret::{KEY_LEN, SecretBytes};
 
 /// The prefix of the tables that are reserved for this crate.
 const RESERVED: &str = "nodeseal/";
@@ -169,24 +169,33 @@ impl Cells {
         plaintext: &[u8],
     ) -> Result<SealedCell> {
         let dek = in_flight.0.dek();
-        let key = key(&self.keyspace, dek, CELL);
         let mut sealed = SecretBytes::with_capacity(NAME_LEN + xchacha::OVERHEAD + plaintext.len());
         sealed.resize(NAME_LEN + xchacha::OVERHEAD);
         sealed.extend_from_slice(plaintext);
         let (name, message) =
             sealed.expose_mut().split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
         put_name(CELL, dek.id(), name);
-        xchacha::seal(key.expose(), &aad(&[table.as_bytes(), row]), message)?;
+        self.with_key(dek, |key| xchacha::seal(key, &aad(&[table.as_bytes(), row]), message))?;
         Ok(SealedCell { bytes: sealed.into_vec(), in_flight })
     }
 
     pub(crate) fn open_any(&self, table: &str, row: &[u8], sealed: &[u8]) -> Result<SecretBytes> {
         let dek = self.shared().find(named(CELL, sealed)?)?;
-        let key = key(&self.keyspace, &dek, CELL);
         let mut message = SecretBytes::from(sealed.get(NAME_LEN..).unwrap_or_default());
-        xchacha::open(key.expose(), &aad(&[table.as_bytes(), row]), message.expose_mut())?;
+        let aad = aad(&[table.as_bytes(), row]);
+        self.with_key(&dek, |key| xchacha::open(key, &aad, message.expose_mut()).map(drop))?;
         message.remove_front(xchacha::OVERHEAD);
         Ok(message)
+    }
+
+    /// Runs `call` with this thread's copy of the key, so that threads share no lock.
+    fn with_key<T>(&self, dek: &LiveDek, call: impl FnOnce(&[u8; KEY_LEN]) -> T) -> T {
+        let mut of = [0; 32];
+        of[..16].copy_from_slice(self.keyspace.id_bytes());
+        let copy = |out: &mut [u8; KEY_LEN]| {
+            out.copy_from_slice(key(&self.keyspace, dek, CELL).expose());
+        };
+        dek.with_last((CELL, of), copy, call)
     }
 }
 

@@ -123,7 +123,7 @@ impl Log {
         let derive = |out: &mut [u8; KEY_LEN]| {
             secretbox::derive(key(&self.keyspace, dek, RECORD).expose(), &bytes, out);
         };
-        dek.with_last(of, derive, call)
+        dek.with_last((RECORD, of), derive, call)
     }
 
     /// Opens a record in place and returns its plaintext.

@@ -12,13 +12,14 @@ use std::time::Instant;
 
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
-use nodeseal::seal::{Era, Log, LogId, RECORD_OVERHEAD, STREAM_HEADER_LEN};
-use nodeseal::{Identity, Keyring, Protector};
+use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD, STREAM_HEADER_LEN};
+use nodeseal::{Identity, Keyring, Keyspace, Protector};
 
 const STREAM: usize = 64 << 20;
 const RECORDS: usize = 100_000;
 const SIZE: usize = 64;
 const TERM: Era = Era::term(1);
+const FIRST: LogId = LogId::new(1, TERM);
 const ROUNDS: usize = 31;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
@@ -58,34 +59,43 @@ fn keyring() -> Result<Keyring> {
     Ok(Keyring::create(place, &Identity::new("bench", "m1")?, Protector::none(), &[])?)
 }
 
-/// Records a second, each sealed or opened by a call of its own, by a thread for each of `logs`.
-fn rate(logs: &[Log], open: bool) -> f64 {
-    const CALLS: u64 = 8000;
-    let together = Barrier::new(logs.len());
-    let run = |log: &Log| {
-        let mut record = [7; RECORD_OVERHEAD + SIZE];
-        let mut seal = |index| {
-            log.seal_in_place(LogId::new(index, TERM), TERM, &mut record)
-                .expect("sealed")
-                .durable();
-            record
-        };
-        let sealed = seal(1);
+/// Returns a call that seals or opens one message in a keyspace.
+type Call = fn(&Keyspace) -> Box<dyn FnMut() + '_>;
+
+const CALLS: [(&str, Call); 4] = [
+    ("records sealed", |keyspace| {
+        let (log, mut record) = (keyspace.log(), [7; RECORD_OVERHEAD + SIZE]);
+        Box::new(move || log.seal_in_place(FIRST, TERM, &mut record).expect("sealed").durable())
+    }),
+    ("records opened", |keyspace| {
+        let (log, mut sealed) = (keyspace.log(), [7; RECORD_OVERHEAD + SIZE]);
+        log.seal_in_place(FIRST, TERM, &mut sealed).expect("sealed").durable();
+        Box::new(move || assert!(log.open_in_place(FIRST, TERM, &mut sealed.clone()).is_ok()))
+    }),
+    ("cells sealed", |keyspace| {
+        let cells = keyspace.cells();
+        Box::new(move || cells.seal("table", b"row", &[7; SIZE]).expect("sealed").durable())
+    }),
+    ("cells opened", |keyspace| {
+        let cells = keyspace.cells();
+        let sealed = cells.seal("table", b"row", &[7; SIZE]).expect("sealed");
+        Box::new(move || assert!(cells.open("table", b"row", sealed.bytes()).is_ok()))
+    }),
+];
+
+/// Calls a second, by a thread for each of `keyspaces`.
+fn rate(keyspaces: [&Keyspace; 2], call: Call) -> f64 {
+    const COUNT: u32 = 8000;
+    let together = Barrier::new(keyspaces.len());
+    let run = &|keyspace| {
+        let mut call = call(keyspace);
         together.wait();
         let start = Instant::now();
-        for index in 0..CALLS {
-            if open {
-                let mut record = sealed;
-                log.open_in_place(LogId::new(1, TERM), TERM, &mut record).expect("opened");
-            } else {
-                seal(index + 2);
-            }
-        }
-        CALLS as f64 / start.elapsed().as_secs_f64()
+        (0..COUNT).for_each(|_| call());
+        f64::from(COUNT) / start.elapsed().as_secs_f64()
     };
-    let run = &run;
     thread::scope(|scope| {
-        let threads: Vec<_> = logs.iter().map(|log| scope.spawn(move || run(log))).collect();
+        let threads = keyspaces.map(|keyspace| scope.spawn(move || run(keyspace)));
         threads.into_iter().map(|thread| thread.join().expect("a rate")).sum()
     })
 }
@@ -94,13 +104,10 @@ fn rate(logs: &[Log], open: bool) -> f64 {
 fn share() -> Result {
     let keyrings = [keyring()?, keyring()?];
     let [first, second] = keyrings.each_ref().map(|keyring| keyring.keyspace("raft"));
-    let (first, second) = (first?.log(), second?.log());
-    println!("\n| two threads, records of 64 B | one keyring / one each |\n|---|---|");
-    for (name, open) in [("sealed", false), ("opened", true)] {
-        let ratio = |_| {
-            rate(&[first.clone(), first.clone()], open)
-                / rate(&[first.clone(), second.clone()], open)
-        };
+    let (first, second) = (first?, second?);
+    println!("\n| two threads, 64 B | one keyring / one each |\n|---|---|");
+    for (name, call) in CALLS {
+        let ratio = |_| rate([&first, &first], call) / rate([&first, &second], call);
         let mut ratios: Vec<f64> = (0..3 * ROUNDS).map(ratio).collect();
         ratios.sort_by(f64::total_cmp);
         println!("| {name} | {:.2} |", ratios[ratios.len() / 2]);
