@@ -190,7 +190,10 @@ impl Anchor for TpmAnchor {
                 let why = format!("the TPM's counter is still {missing} epochs behind: try again");
                 return Err(WayError::Refused(why));
             }
-            counter.increment()?;
+            // tpm2-tss now derives the Name from the public area, which nothing has authenticated.
+            if counter.increment()? != self.counter {
+                return Err(WayError::Wrong);
+            }
         }
     }
 }
@@ -205,15 +208,17 @@ struct Counter {
 impl Counter {
     /// Performs the first increment. Until then, the counter has no value and a different Name.
     fn begin(&mut self) -> Result<(u64, Name)> {
-        self.increment()?;
-        Ok((self.read()?, name(&mut self.tpm.context, self.handle.into())?))
+        let name = self.increment()?;
+        Ok((self.read()?, name))
     }
 
-    fn increment(&mut self) -> Result<()> {
+    /// Returns the Name under which the session authenticates the next answers.
+    fn increment(&mut self) -> Result<Name> {
         let handle = self.handle;
-        Ok(self.tpm.context.execute_with_session(Some(self.session), |context| {
+        self.tpm.context.execute_with_session(Some(self.session), |context| {
             context.nv_increment(NvAuth::NvIndex(handle), handle)
-        })?)
+        })?;
+        name(&mut self.tpm.context, handle.into())
     }
 
     fn read(&mut self) -> Result<u64> {

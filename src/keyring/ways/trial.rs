@@ -106,7 +106,8 @@ impl LockedKeyring {
     /// A provider whose slot was out of date is then enrolled again, with a fresh timeout. This applies to a provider
     /// that is bound to something that has [changed](WayError::Changed), and to one that opened the file and whose blob
     /// is [stale](Provider::is_stale) or whose slot was exposed. One whose answer was [wrong](WayError::Wrong) is not
-    /// enrolled again: it may be an impostor.
+    /// enrolled again: it may be an impostor. An impostor can report a change too, so pass only providers whose
+    /// connection an attacker cannot take over.
     ///
     /// # Examples
     ///

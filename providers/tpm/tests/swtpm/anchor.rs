@@ -32,13 +32,17 @@ fn remove(device: &Device) {
 
 /// Defines an index that holds 1, or the first value of a counter.
 fn define(device: &Device, kind: NvIndexType) {
+    define_at(device, INDEX, kind, 1);
+}
+
+fn define_at(device: &Device, index: u32, kind: NvIndexType, value: u64) {
     let attributes = NvIndexAttributesBuilder::new()
         .with_nv_index_type(kind)
         .with_auth_read(true)
         .with_auth_write(true)
         .with_no_da(true);
     let public = NvPublic::builder()
-        .with_nv_index(NvIndexTpmHandle::new(INDEX).unwrap())
+        .with_nv_index(NvIndexTpmHandle::new(index).unwrap())
         .with_index_name_algorithm(HashingAlgorithm::Sha256)
         .with_index_attributes(attributes.build().unwrap())
         .with_data_area_size(8);
@@ -47,8 +51,8 @@ fn define(device: &Device, kind: NvIndexType) {
     if kind == NvIndexType::Counter {
         context.nv_increment(NvAuth::NvIndex(index), index).unwrap();
     } else {
-        let one = 1_u64.to_be_bytes().to_vec().try_into().unwrap();
-        context.nv_write(NvAuth::NvIndex(index), index, one, 0).unwrap();
+        let value = value.to_be_bytes().to_vec().try_into().unwrap();
+        context.nv_write(NvAuth::NvIndex(index), index, value, 0).unwrap();
     }
 }
 
@@ -233,6 +237,33 @@ fn an_ordinary_index_that_the_bus_describes_as_the_counter_is_refused() {
     });
     let epoch = TpmAnchor::from_bytes(&bus.tcti(), &anchor.to_bytes()).unwrap().epoch();
     assert!(epoch.is_err(), "{epoch:?}");
+}
+
+#[test]
+fn another_index_does_not_stand_in_after_the_first_increment() {
+    static INCREMENTS: AtomicU32 = AtomicU32::new(0);
+    let Some(device) = Device::start() else { return };
+    let anchor = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap();
+    define_at(&device, INDEX + 1, NvIndexType::Ordinary, 1000);
+    let bus = Bus::new(&device, |code, command, tpm| {
+        let mut command = command.to_vec();
+        if code == NV_READ && INCREMENTS.load(Ordering::Relaxed) > 0 {
+            // The last bytes of the two handles.
+            command[13] += 1;
+            command[17] += 1;
+        }
+        INCREMENTS.fetch_add(u32::from(code == NV_INCREMENT), Ordering::Relaxed);
+        let mut answer = tpm(&command);
+        if code == NV_READ_PUBLIC {
+            // The other index's public area, with the counter's Name.
+            answer[15] += 1;
+            answer[21] &= !0x10;
+        }
+        answer
+    });
+    let raised = TpmAnchor::from_bytes(&bus.tcti(), &anchor.to_bytes()).unwrap().raise(15);
+    assert_eq!(anchor.epoch().unwrap(), 11);
+    assert!(matches!(raised, Err(WayError::Wrong)), "{raised:?}");
 }
 
 #[test]
