@@ -100,8 +100,14 @@ impl Pkcs11Provider {
 
     /// Returns the keys by their `CKA_ID`, the newest last.
     fn keys(&self, session: &Session) -> Result<BTreeMap<Vec<u8>, ObjectHandle>, WayError> {
-        let mut keys = BTreeMap::new();
-        for key in session.find_objects(&self.attributes()).map_err(fault)? {
+        let (mut keys, mut wanted) = (BTreeMap::new(), self.attributes());
+        // Otherwise one use of the PIN could plant a known key, to which every node would rotate.
+        wanted.extend([
+            Attribute::Local(true),
+            Attribute::AlwaysSensitive(true),
+            Attribute::NeverExtractable(true),
+        ]);
+        for key in session.find_objects(&wanted).map_err(fault)? {
             let id = session.get_attributes(key, &[AttributeType::Id]).map_err(fault)?.pop();
             if let Some(Attribute::Id(id)) = id {
                 keys.insert(id, key);

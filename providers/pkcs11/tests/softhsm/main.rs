@@ -181,6 +181,30 @@ fn a_key_that_was_made_without_the_pin_is_not_used() {
 }
 
 #[test]
+fn an_imported_key_is_not_used() {
+    with_softhsm("an_imported_key_is_not_used", |hsm| {
+        let token = hsm.on("t", PIN);
+        token.generate_key().unwrap();
+        let blob = token.wrap(CONTEXT, &secret()).unwrap();
+        let key = [
+            Attribute::Class(cryptoki::object::ObjectClass::SECRET_KEY),
+            Attribute::KeyType(cryptoki::object::KeyType::AES),
+            Attribute::Value(vec![7; 32]),
+            Attribute::Token(true),
+            Attribute::Private(true),
+            Attribute::Sensitive(true),
+            Attribute::Extractable(false),
+            Attribute::Encrypt(true),
+            Attribute::Label(b"nodeseal".to_vec()),
+            Attribute::Id(vec![0xff; 8]),
+        ];
+        logged_in("t").create_object(&key).unwrap();
+        assert!(!token.is_stale(&blob));
+        assert_eq!(token.wrap(CONTEXT, &secret()).unwrap()[61..], blob[61..]);
+    });
+}
+
+#[test]
 fn an_altered_blob_does_not_open() {
     with_softhsm("an_altered_blob_does_not_open", |hsm| {
         let token = hsm.on("t", PIN);
