@@ -110,7 +110,8 @@ pub struct SnapshotMeta<N, M> {
     pub membership_at: Option<LogId<N>>,
     /// The last membership that it covers.
     pub membership: Membership<N, M>,
-    /// The engine's name for it; empty if the engine has none.
+    /// The engine's name for it; empty if the engine has none. Snapshots with different bytes need different names, or
+    /// a late first piece of one can be joined to the rest of the other.
     pub id: String,
 }
 

@@ -14,17 +14,17 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use nodeseal::Store;
 use nodeseal::cluster::{Cluster, Replica};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
+use nodeseal::{Error, Store};
 
 pub use command::{ClusterCommand, ClusterOutcome};
 pub use replica::AsyncReplica;
 pub use restore::restore;
 
 use crate::format::{Entry, Membership, Payload, SnapshotMeta};
-use crate::{Data, Log, NodeId, Snapshot, Snapshots, Transfer};
+use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Snapshots, Transfer};
 
 /// Starts a new audit file on a stopped node, replacing one that is corrupted, missing, or ahead of
 /// the log, for example after [`accept_loss`](crate::accept_loss). `by` names the requester, for
@@ -38,7 +38,7 @@ pub fn restart_audit(
     store: &Store,
     audit: impl Into<PathBuf>,
     by: &str,
-) -> Result<Option<PathBuf>, nodeseal::Error> {
+) -> Result<Option<PathBuf>, Error> {
     let (replica, aside) = Replica::with_new_audit(store.keyring(), audit, by)?;
     let mut change = Change::new();
     replica.note_audit(store, change.urgent());
@@ -182,13 +182,16 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         }
     }
 
-    /// Installs a received snapshot and loads its state.
+    /// Installs a received snapshot and loads its state. One that does not decode replaces nothing.
     ///
     /// # Errors
     ///
     /// Fails like [`Snapshots::install`] and [`AsyncReplica::install`].
     pub async fn install(&mut self, meta: &SnapshotMeta<N, M>, data: Transfer) -> io::Result<()> {
-        let installed = self.snapshots.install(meta, data).await?;
+        let decodes = |reader: &mut SnapshotReader| {
+            Cluster::decode(read_state(reader).map_err(Error::Stream)?.expose()).map(drop)
+        };
+        let installed = self.snapshots.install_checked(meta, data, Some(decodes)).await?;
         self.load(installed).await
     }
 
@@ -199,17 +202,18 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         if index(&meta) < index(&self.covers) {
             return Ok(());
         }
-        // `io::copy` would leave payload keys in a buffer of its own.
-        let state = data.load(|reader| {
-            let mut state = SecretBytes::new();
-            state.resize(usize::try_from(reader.len()).map_err(io::Error::other)?);
-            reader.read_exact(state.expose_mut()).map(|()| state)
-        });
-        self.replica.install(state.await?).await?;
+        self.replica.install(data.load(read_state).await?).await?;
         meta.id.clear();
         self.covers = meta;
         Ok(())
     }
+}
+
+/// Reads a snapshot's state. `io::copy` would leave payload keys in a buffer of its own.
+fn read_state(reader: &mut SnapshotReader) -> io::Result<SecretBytes> {
+    let mut state = SecretBytes::new();
+    state.resize(usize::try_from(reader.len()).map_err(io::Error::other)?);
+    reader.read_exact(state.expose_mut()).map(|()| state)
 }
 
 /// Returns the metadata of a state that covers no entry.

@@ -22,6 +22,9 @@ use crate::{Data, NodeId, io_error, state, stream};
 use incoming::Incoming;
 use reader::Found;
 
+/// Fails if the state machine cannot load a snapshot.
+type Check = fn(&mut SnapshotReader) -> Result<(), Error>;
+
 /// Storage for a state machine's snapshot in the log's store. Created by
 /// [`Log::snapshots`](crate::Log::snapshots).
 ///
@@ -121,7 +124,7 @@ impl Snapshots {
             let _coming = coming;
             let mut out = Counted { to: store.write_snapshot()?, len: 0 };
             write(&mut out).map_err(Error::Stream)?;
-            install(store, at, &meta, (out.to, out.len))
+            install(store, at, &meta, (out.to, out.len), None)
         });
         self.snapshot(built.await?.map_err(io_error)?)
     }
@@ -139,12 +142,22 @@ impl Snapshots {
         meta: &SnapshotMeta<N, M>,
         data: Transfer,
     ) -> io::Result<Snapshot<N, M>> {
+        self.install_checked(meta, data, None).await
+    }
+
+    /// Like [`Snapshots::install`], but keeps the previous snapshot and the log if `check` fails.
+    pub(crate) async fn install_checked<N: NodeId, M: Data>(
+        &self,
+        meta: &SnapshotMeta<N, M>,
+        data: Transfer,
+        check: Option<Check>,
+    ) -> io::Result<Snapshot<N, M>> {
         let coming = self.threads.coming();
         let (at, meta) = place(meta)?;
         let source = data.into_source().await?;
         let installed = self.threads.run(move |store| {
             let written = source.into_writer(store);
-            let installed = written.and_then(|written| install(store, at, &meta, written));
+            let installed = written.and_then(|written| install(store, at, &meta, written, check));
             coming.installed(&installed);
             installed
         });
@@ -216,6 +229,7 @@ fn install(
     at: SealedId,
     meta: &[u8],
     written: (SnapshotWriter, u64),
+    check: Option<Check>,
 ) -> Result<Found, Error> {
     let newer = || store.snapshot_at().is_some_and(|current| current.index > at.index);
     if !newer() {
@@ -223,6 +237,9 @@ fn install(
         if at == SealedId::START {
             // It covers nothing, not even entry 0: it can be read, and is not kept.
             return reader::open(snapshot.reader()?);
+        }
+        if let Some(check) = check {
+            check(&mut reader::open(snapshot.reader()?)?.1)?;
         }
         match store.install(snapshot, Change::new()) {
             // Another snapshot was installed in the meantime.

@@ -173,6 +173,19 @@ async fn a_replica_takes_up_the_snapshot_of_another() {
     assert_eq!(state(&again).expose(), state(&node).expose());
 }
 
+#[tokio::test]
+async fn a_snapshot_that_does_not_decode_replaces_nothing() {
+    let disk = SimFs::new();
+    let mut node = begin(&disk).await;
+    node.create("a").await.unwrap();
+    let mut meta = node.machine.snapshot_builder().build().await.unwrap().meta;
+    meta.last.as_mut().unwrap().index += 10;
+    let mut receiving = node.machine.snapshots().begin().await.unwrap();
+    receiving.receive(0, b"junk").await.unwrap();
+    node.machine.install(&meta, receiving).await.unwrap_err();
+    assert_eq!(Node::start(&disk.after_kill()).await.names(), ["a"]);
+}
+
 /// After a power cut at any point, the store is empty and accepts the backup again, or it has all of it.
 #[tokio::test]
 async fn an_empty_store_takes_up_a_backup_whole_or_not_at_all() {

@@ -54,6 +54,8 @@ impl Incoming {
     pub(super) fn take(&mut self, store: &Store, at: u64, bytes: &[u8]) {
         if let Err(error) = self.try_take(store, at, bytes) {
             self.failed = Some(error.to_string());
+            // Its file may have filled the disk, and the leader may never restart the transfer.
+            self.writer = None;
         }
     }
 

@@ -120,12 +120,14 @@ async fn after_a_write_that_failed_the_snapshot_begins_again() {
     let snapshots = on(&disk).0.snapshots();
     // Each piece is written at once if it is longer than what the stream seals at once.
     let sent = state(1, 300_000);
+    let before = disk.paths();
     let mut receiver = Receiver::begin(&snapshots).await;
     receiver.receive(0, &sent[..100_000]).await.unwrap();
     receiver.flush().await.unwrap();
     disk.fail_at(0, io::ErrorKind::StorageFull);
     receiver.receive(100_000, &sent[100_000..200_000]).await.unwrap();
     receiver.receive(200_000, &sent[200_000..]).await.unwrap_err();
+    assert_eq!(disk.paths(), before, "the space is free again");
     receiver.receive(200_000, &sent[200_000..]).await.unwrap_err();
     for (n, piece) in sent.chunks(100_000).enumerate() {
         receiver.receive(n as u64 * 100_000, piece).await.unwrap();
