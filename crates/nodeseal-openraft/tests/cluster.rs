@@ -49,8 +49,13 @@ async fn leader(nodes: &[Node]) -> usize {
             metrics.state.is_leader() && metrics.current_leader == Some(node.id)
         })
     };
-    until("a leader", || leads().is_some()).await;
-    leads().unwrap()
+    loop {
+        until("a leader", || leads().is_some()).await;
+        // It may have stepped down since.
+        if let Some(leader) = leads() {
+            return leader;
+        }
+    }
 }
 
 /// Writes values with these numbers, and waits until they are applied on the leader.
