@@ -154,6 +154,10 @@ impl Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         self.kill();
+        // A worker that is killed leaves its mounts behind.
+        for task in fs::read_dir(self.dir.join("secrets")).into_iter().flatten().flatten() {
+            let _ = nix::mount::umount2(&task.path(), nix::mount::MntFlags::MNT_DETACH);
+        }
     }
 }
 

@@ -412,10 +412,6 @@ async fn drill(mut cluster: Local, key: &str) -> Result<()> {
     for node in cluster.managers.drain(..).chain(cluster.workers.drain(..)) {
         let dir = node.dir.clone();
         drop(node);
-        // A worker that is killed leaves its mounts behind.
-        for task in fs::read_dir(dir.join("secrets")).into_iter().flatten().flatten() {
-            let _ = nix::mount::umount2(&task.path(), nix::mount::MntFlags::MNT_DETACH);
-        }
         fs::remove_dir_all(dir)?;
     }
 
