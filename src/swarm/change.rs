@@ -18,6 +18,7 @@
 //! would restore at its next change.
 
 mod certificates;
+mod checks;
 mod keys;
 mod report;
 mod resolve;
@@ -36,14 +37,12 @@ pub use report::{ChangeReport, ChangeStage};
 use resolve::{ResolvedChange, again};
 use rewrite::{Edit, Reading, Rewrite};
 
-use super::layout::NodeKind;
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::key::{Rekey, UnlockKey};
 use crate::swarm::certificate;
-use crate::swarm::finding::{Finding, FindingKind, Findings, at};
 use crate::swarm::layout::Layout;
-use crate::swarm::state::{is_old_key, read_key_file};
+use crate::swarm::state::read_key_file;
 use crate::swarm::{clean, start};
 use crate::wal::etcd::SEGMENT_SIZE;
 
@@ -84,7 +83,8 @@ pub enum ManagerChange<'a> {
         /// can still open everything that the node seals.
         rekey: Rekey,
     },
-    /// Locks an unlocked manager and rotates the DEK, because the previous one was stored unencrypted.
+    /// Locks an unlocked manager and rotates the DEK, because the previous one was stored unencrypted. The TLS key was
+    /// too, but only a rotation of the cluster's CA revokes it.
     Lock {
         /// The new unlock key.
         new: &'a UnlockKey,
@@ -152,6 +152,7 @@ impl Manager {
             reading.index = reading.last_index_after(reading.index);
         }
         let change = again(change, &reading, &self.state);
+        self.check_aside(change, &reading)?;
         if matches!(change, ManagerChange::ForceNewCluster { .. }) {
             reading.commit_all()?;
         }
@@ -171,8 +172,8 @@ impl Manager {
         report.restores_certificate = mends;
         if matches!(change, ManagerChange::Repair) {
             report.start_files = start::unfit(&*self.fs, self.layout.path())?;
-            report.leftovers = clean::half_written(&*self.fs, &self.layout)?;
         }
+        report.leftovers = self.leftovers(change, &reading, mends)?;
         let root = self.root(&reading, replaces_root(change, certificate.as_ref()))?;
         report.start_files.extend(root.map(|_| self.layout.root_certificate()));
         let altered = finished.is_some() || matches!(change, ManagerChange::ForceNewCluster { .. });
@@ -206,10 +207,13 @@ impl Manager {
         };
         let change = again(change, &reading, &before);
         // Refused before anything is changed.
+        self.check_aside(change, &reading)?;
         ResolvedChange::of(change, &reading, &before)?;
         let certificate = self.certificate(change, &reading)?;
         let mends = certificate.is_some();
         let mut remarks = self.remarks(change, &reading, &before, mends)?;
+        // List them first: the following steps may remove some.
+        let leftovers = self.leftovers(change, &reading, mends)?;
         // First, because a second run finds the node's certificate fit, and would leave this one.
         let root = self.root(&reading, replaces_root(change, certificate.as_ref()))?;
         if let Some(root) = &root {
@@ -224,10 +228,8 @@ impl Manager {
                 fs::replace(&*self.fs, &self.layout.certificate(), text.expose())?;
             }
         }
-        let (mut start_files, mut leftovers) = (Vec::new(), Vec::new());
+        let mut start_files = Vec::new();
         if matches!(change, ManagerChange::Repair) {
-            // List them first: the following steps may remove some.
-            leftovers = clean::half_written(&*self.fs, &self.layout)?;
             start_files = start::mend(&*self.fs, self.layout.path(), &reading.me().address)?;
         }
         start_files.extend(root.map(|_| self.layout.root_certificate()));
@@ -268,46 +270,6 @@ impl Manager {
         report.restores_certificate = mends;
         report.start_files = start_files;
         Ok(report)
-    }
-
-    /// Reports problems outside the log and snapshots that the change does not resolve. `mends` is `true` if it
-    /// installs a certificate.
-    fn remarks(
-        &self,
-        change: ManagerChange<'_>,
-        reading: &Reading,
-        state: &KeyState,
-        mends: bool,
-    ) -> Result<Vec<Finding>> {
-        let mut findings = Findings::default();
-        let cluster = reading.image.parsed_cluster()?;
-        let (fs, layout, tls_key) = (&*self.fs, &self.layout, state.node_keys().tls_key);
-        let forces = matches!(change, ManagerChange::ForceNewCluster { .. });
-        let repairs = matches!(change, ManagerChange::Repair);
-        if !repairs && !forces {
-            start::check(fs, layout.path(), NodeKind::Manager, &mut findings)?;
-        }
-        if !(repairs || forces && mends) {
-            let (member, clusters) = (Some(&reading.member), Some(vec![&cluster.facts]));
-            certificate::check(fs, layout, Some(&tls_key), member, clusters, &mut findings)?;
-        }
-        let replaces = matches!(
-            change,
-            ManagerChange::RotateUnlockKey { .. }
-                | ManagerChange::Lock { .. }
-                | ManagerChange::AutolockOff
-        );
-        if !replaces {
-            let version = state.lifecycle.kek_version;
-            let path = self.layout.key_file();
-            let old = is_old_key(state.kek(), version, &cluster, &path, &mut findings);
-            if forces && !old && state.kek().is_none() && cluster.unlock_key().is_some() {
-                let text = "the key file is not locked, but the store still has an unlock key, with \
-                            which dockerd would lock it again: `lock` it with a new one";
-                findings.warn(FindingKind::UnlockKeyAhead, at(&path, None, None), text);
-            }
-        }
-        Ok(findings.finish())
     }
 
     fn read(&self) -> Result<Reading> {

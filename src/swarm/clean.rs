@@ -9,7 +9,7 @@ use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::swarm::finding::{Finding, FindingKind};
-use crate::swarm::inspect::{ManagerInspection, inspect};
+use crate::swarm::inspect::inspect;
 use crate::swarm::layout::{Layout, is_linked, names};
 use crate::swarm::log::Entry;
 use crate::wal::{Record, RecordType, SegmentItem, SegmentReader};
@@ -43,6 +43,9 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
     let whole = !found.raft.segments.is_empty() && !found.findings.iter().any(Finding::is_damage);
     let may_be_missed =
         (!whole).then_some("the state is incomplete, and this file may hold the missing data");
+    let base = found.raft.snapshots.iter().filter(|one| one.used).filter_map(|one| one.index).max();
+    let segments = found.raft.segments.iter().map(|segment| layout.log().join(&segment.name));
+    let (base, segments): (_, Vec<_>) = (base.unwrap_or(0), segments.collect());
     let mut left = Vec::new();
     for finding in &found.findings {
         let Some(path) = &finding.location.file else { continue };
@@ -56,7 +59,7 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
                     None
                 } else if path.extension().is_some_and(|end| end == "broken") {
                     match may_be_missed {
-                        None if has_more(fs, &layout.log(), path, &found)? => {
+                        None if has_more(fs, path, &segments, base)? => {
                             Some("it has entries that the log lacks")
                         }
                         kept => kept,
@@ -85,17 +88,21 @@ pub(crate) fn leftovers(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Res
     Ok(left)
 }
 
-/// Returns `true` if a segment that was set aside has entries that are neither in the log nor in the snapshot.
-fn has_more(fs: &dyn Fs, log: &Path, aside: &Path, found: &ManagerInspection) -> Result<bool> {
-    if fs::parent_dir(aside) != log {
+/// Returns `true` if `aside` is a segment that was set aside, with entries that are neither in `segments` nor in the
+/// snapshot at `base`.
+///
+/// # Errors
+///
+/// Fails on an I/O error.
+pub(crate) fn has_more(fs: &dyn Fs, aside: &Path, segments: &[PathBuf], base: u64) -> Result<bool> {
+    let is_beside = segments.first().is_some_and(|first| first.parent() == aside.parent());
+    if !is_beside || aside.extension().is_none_or(|end| end != "broken") {
         return Ok(false);
     }
-    let base = found.raft.snapshots.iter().filter(|one| one.used).filter_map(|one| one.index).max();
     let mut known = BTreeSet::new();
-    for segment in &found.raft.segments {
-        known.extend(entries(fs, &log.join(&segment.name))?);
+    for segment in segments {
+        known.extend(entries(fs, segment)?);
     }
-    let base = base.unwrap_or(0);
     Ok(entries(fs, aside)?.iter().any(|entry| entry.0 > base && !known.contains(entry)))
 }
 

@@ -12,7 +12,8 @@ pub(crate) enum Daemon {
     /// dockerd has not opened the directory: it is waiting for the unlock key or could not start the node. Holds the
     /// path of a database that it has locked.
     Waiting(PathBuf),
-    Running,
+    /// dockerd has started the node. Holds the path of the node's database.
+    Running(PathBuf),
 }
 
 impl Daemon {
@@ -22,8 +23,9 @@ impl Daemon {
     ///
     /// Fails on an I/O error.
     pub(crate) fn of(fs: &dyn Fs, dir: &Path) -> Result<Self> {
-        if is_held(fs, &dir.join("worker/tasks.db"))? {
-            return Ok(Self::Running);
+        let tasks = dir.join("worker/tasks.db");
+        if is_held(fs, &tasks)? {
+            return Ok(Self::Running(tasks));
         }
         // Beside the directory itself, and beside a link to it.
         for volumes in
@@ -70,7 +72,7 @@ pub(crate) fn check(fs: &dyn Fs, dir: &Path, findings: &mut Findings) -> Result<
             "dockerd is running and has not opened the directory: it is waiting for `docker swarm \
              unlock`, or could not start the node; stop it before making a change"
         }
-        Daemon::Running => {
+        Daemon::Running(_) => {
             "dockerd is running, and its current write may look torn; stop it before making a change"
         }
     };

@@ -88,11 +88,13 @@ impl Layout {
             Err(Error::Missing(_)) => return Ok(Vec::new()),
             Err(error) => return Err(error),
         };
-        let locks = segments.iter().map(|segment| fs.at(&segment.path).lock_open()).collect();
-        // A dockerd that is waiting for the unlock key has not locked the log yet.
+        let locks: Result<_> =
+            segments.iter().map(|segment| fs.at(&segment.path).lock_open()).collect();
+        // A dockerd that is starting, or waiting for the unlock key, has not locked the log yet.
         match Daemon::of(fs, self.path())? {
             Daemon::Waiting(path) => Err(Error::Busy(path)),
-            Daemon::Running | Daemon::Stopped => locks,
+            Daemon::Running(path) => locks.and(Err(Error::Busy(path))),
+            Daemon::Stopped => locks,
         }
     }
 

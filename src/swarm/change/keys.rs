@@ -133,12 +133,13 @@ impl KeyState {
     /// Replaces the key file, durably.
     pub(super) fn write(&self, fs: &dyn Fs, path: &Path) -> Result<()> {
         let keys = self.node_keys();
+        let is_exposed = self.kek.is_some() && self.lifecycle.active.exposed;
         let contents = Contents {
             tls_key: &keys.tls_key,
             kek_version: self.lifecycle.kek_version,
             current: keys.current.as_ref(),
             pending: keys.pending.as_ref(),
-            needs_rotation: !self.lifecycle.queued.is_empty(),
+            needs_rotation: is_exposed || !self.lifecycle.queued.is_empty(),
             cipher: self.cipher,
         };
         contents.replace(fs, path, self.kek.as_ref())

@@ -48,7 +48,7 @@ pub(super) fn again<'a>(
     let (ManagerChange::RotateUnlockKey { new, .. } | ManagerChange::Lock { new }) = change else {
         return change;
     };
-    let begun = state.is_rotating() || owed(reading, state).is_some();
+    let begun = state.is_rotating() || owed(reading, state).is_some() || reading.lacks_snapshot();
     if !begun || state.accepts(new).is_ok() {
         return change;
     }

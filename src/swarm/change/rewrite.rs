@@ -28,7 +28,7 @@ use crate::swarm::objects::{SwarmObjectKind, update_request, with_unlock_key};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::Replay;
 use crate::swarm::state::{Gathered, gather};
-use crate::swarm::{snapshot, table};
+use crate::swarm::{clean, snapshot, table};
 use crate::wal::etcd::{self, cut_off};
 use crate::wal::{RecordType, SegmentName};
 
@@ -194,6 +194,15 @@ impl Reading {
     /// Returns `true` if the log refers to a snapshot that is missing because of a crash.
     pub(super) fn lacks_snapshot(&self) -> bool {
         self.findings.iter().any(|finding| finding.kind == FindingKind::SnapshotMissing)
+    }
+
+    /// Returns `true` if a segment that dockerd set aside has the only copy of some entries. One that cannot be read
+    /// has none.
+    pub(super) fn has_more_aside(&self, fs: &dyn Fs) -> bool {
+        let Gathered { log, base, .. } = &self.gathered;
+        log.others
+            .iter()
+            .any(|aside| matches!(clean::has_more(fs, aside, &log.paths, *base), Ok(true)))
     }
 
     /// Returns the other members.

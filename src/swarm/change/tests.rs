@@ -19,6 +19,7 @@ use super::*;
 use crate::fs::SimFs;
 use crate::key::Protection;
 use crate::secret::{SecretBytes, SecretKey};
+use crate::swarm::finding::{Finding, FindingKind};
 use crate::swarm::objects::{Secret, SwarmObjectKind};
 use crate::swarm::tests::capture::Capture;
 use crate::swarm::{KeyFile, ManagerState};
@@ -286,6 +287,7 @@ fn a_manager_is_locked_and_unlocked_again() {
     let new = key(9);
     let report = fixture.check(ManagerChange::Lock { new: &new }, Some(&new));
     assert_eq!(report.protection, Protection::Locked);
+    assert!(report.findings.iter().any(|one| one.text.contains("TLS key was stored unencrypted")));
     let fixture = Fixture { key: Some(new), ..fixture };
     let report = fixture.check(ManagerChange::AutolockOff, None);
     assert!(report.new_dek);

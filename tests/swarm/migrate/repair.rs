@@ -115,6 +115,10 @@ fn entries_that_only_a_segment_aside_has_are_kept() {
     frames.truncate(frames.iter().rposition(|frame| frame.kind == ENTRY).unwrap());
     segment::replace(&wal, &segment::encode(&frames, 0).0);
     assert!(kept().unwrap().contains("the log lacks"));
+    let refused = directory.change(ManagerChange::RotateDek).unwrap_err();
+    assert!(refused.to_string().contains("the log lacks"), "{refused}");
+    fs::remove_file(&aside).unwrap();
+    directory.change(ManagerChange::RotateDek).and_then(Plan::apply).unwrap();
 }
 
 #[test]

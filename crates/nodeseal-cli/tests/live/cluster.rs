@@ -146,7 +146,11 @@ impl<'a> Cluster<'a> {
         assert!(output.status.success(), "{what:?}: {told}");
         // A follower that is stopped may not know yet that its last entry is committed.
         let mut found = told.lines().filter(|line| line.contains("found before"));
-        assert!(found.all(|line| line.contains("not known to be committed")), "{told}");
+        let is_expected = |line: &str| {
+            line.contains("not known to be committed")
+                || what[0] == "lock" && line.contains("TLS key")
+        };
+        assert!(found.all(is_expected), "{told}");
         String::from_utf8(output.stdout).unwrap()
     }
 

@@ -119,6 +119,25 @@ fn the_same_change_again_finishes_it() {
     is_settled(&fixture, &report);
 }
 
+#[test]
+fn a_change_that_keeps_the_dek_is_finished_until_its_snapshot_is_in_place() {
+    let (fixture, new) = (load("1-autolocked"), key(9));
+    let change = change(Some(Rekey::KeepDek), &new);
+    let lacks_snapshot = |disk: &SimFs| {
+        let state = ManagerState::read(disk, Path::new(DIR), Some(&new));
+        state.is_ok_and(|it| it.findings.iter().any(|one| one.kind == FindingKind::SnapshotMissing))
+    };
+    let cut = |n| {
+        let disk = fixture.disk.after_kill();
+        disk.cut_at(n);
+        apply(&disk, fixture.key.as_ref(), change).unwrap_err();
+        disk.after_kill()
+    };
+    let left = (1..).map(cut).find(lacks_snapshot).unwrap();
+    apply(&left, Some(&new), change).unwrap();
+    assert!(!lacks_snapshot(&left));
+}
+
 /// Returns the key file's previous DEK.
 fn dek_so_far(fixture: &Fixture) -> SecretKey {
     let path = Path::new(DIR).join("certificates/swarm-node.key");

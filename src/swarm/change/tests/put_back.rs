@@ -157,13 +157,16 @@ fn a_new_certificate_comes_with_the_ca_that_signed_it() {
 fn a_corrupted_tls_key_is_reported_and_not_certified() {
     // In the scalar, and in the point.
     for at in [50, 100] {
-        let fixture = load("3-unlocked");
+        let (fixture, spare) = (load("3-unlocked"), file("certificates/.tmp-swarm-node.key1"));
+        let intact = fixture.disk.read_file(&file("certificates/swarm-node.key")).unwrap();
+        fixture.disk.write_file(&spare, &intact).unwrap();
         edit_key_file(&fixture, None, |der| {
             der[at] ^= 1;
             0
         });
         let before = fixture.disk.read_file(&file("certificates/swarm-node.crt"));
         apply(&fixture.disk, None, ManagerChange::Repair).unwrap();
+        assert_eq!(fixture.disk.read_file(&spare).unwrap(), intact);
         assert!(open(&fixture.disk, None).unwrap().renewal(Time::now()).is_err());
         assert_eq!(fixture.disk.read_file(&file("certificates/swarm-node.crt")), before);
         let found = crate::swarm::inspect::inspect(&fixture.disk, Path::new(DIR), None).unwrap();
@@ -181,4 +184,26 @@ fn a_certificate_of_an_issuer_with_another_name_is_replaced() {
     block.body.expose_mut()[issuer] = b'S';
     fixture.disk.write_file(&path, block.encode().expose()).unwrap();
     assert!(apply(&fixture.disk, None, ManagerChange::Repair).unwrap().restores_certificate);
+}
+
+#[test]
+fn a_new_cluster_still_rotates_a_dek_that_was_stored_unencrypted() {
+    let fixture = load("three-managers-m1");
+    let key = fixture.key.as_ref();
+    begin(&fixture, true);
+    apply(&fixture.disk, key, ManagerChange::ForceNewCluster { address: None }).unwrap();
+    assert!(apply(&fixture.disk, key, ManagerChange::FinishRotation).unwrap().new_dek);
+}
+
+#[test]
+fn a_new_cluster_reports_a_start_file_that_it_does_not_recreate() {
+    for address in [None, "10.0.0.9:2377".parse().ok()] {
+        // The fixture has no `docker-state.json`.
+        let fixture = load("three-managers-m1");
+        let report =
+            fixture.check(ManagerChange::ForceNewCluster { address }, fixture.key.as_ref());
+        let reported = report.findings.iter().any(|one| one.kind == FindingKind::StartFile);
+        assert_eq!(reported, fixture.disk.read_file(&file("docker-state.json")).is_none());
+        assert_eq!(reported, address.is_none());
+    }
 }
