@@ -5,7 +5,7 @@ mod fields;
 use std::path::Path;
 
 use crate::crypto::random;
-use crate::error::{Error, Result};
+use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs};
 use crate::key::UnlockKey;
 use crate::secret::{SecretBytes, SecretKey};
@@ -24,6 +24,8 @@ use crate::wal::{self, RecordType, Segment, SegmentItem, SegmentReader};
 
 /// The file that lists the findings about the original.
 const NOTES: &str = "redacted.txt";
+/// The marks of a private key, an unlock key and a join token in a file that should have none.
+const KEYS: [&[u8]; 3] = [b"PRIVATE KEY", b"SWMKEY-", b"SWMTKN-"];
 /// The longest of the other files that are copied, in bytes.
 const MAX_FILE: usize = 1 << 20;
 
@@ -74,9 +76,19 @@ pub(crate) fn plan_redact(
 }
 
 /// Returns `true` if the TLS key is that of a redacted copy. No real key has a scalar of zero.
-pub(crate) fn is_redacted(tls_key: &SecretBytes) -> bool {
+fn is_redacted(tls_key: &SecretBytes) -> bool {
     let scalar = ec_key::scalar(tls_key.expose()).and_then(|range| tls_key.expose().get(range));
     scalar.is_some_and(|scalar| scalar.iter().fold(0, |bits, byte| bits | byte) == 0)
+}
+
+/// Refuses the TLS key of a redacted copy.
+///
+/// # Errors
+///
+/// Fails with [`Misuse::State`].
+pub(crate) fn check_not_redacted(tls_key: &SecretBytes) -> Result<()> {
+    let what = "the directory is a redacted copy, whose payloads and keys are zeros";
+    if is_redacted(tls_key) { Err(Misuse::State(what).into()) } else { Ok(()) }
 }
 
 /// Copies to `new`, or does a dry run if it is `None`.
@@ -171,15 +183,17 @@ impl Copy<'_> {
                 notes.push_str(" is reached through a symbolic link, and is left out\n");
                 continue;
             }
-            if let Some(held) = held {
-                self.file(name, &held.text)?;
+            let read = || fs::read(self.fs, &path, limit);
+            let content = match held.map_or_else(read, |held| Ok(held.text.clone())) {
+                Err(Error::Missing(_) | Error::Corrupted { .. }) => continue,
+                content => SecretBytes::from_vec(content?),
+            };
+            if KEYS.iter().any(|mark| certificate::contains(content.expose(), mark)) {
+                notes.push_str(&name.to_string_lossy());
+                notes.push_str(" contains a key, and is left out\n");
                 continue;
             }
-            match fs::read(self.fs, &path, limit) {
-                Ok(content) => self.file(name, &content)?,
-                Err(Error::Missing(_) | Error::Corrupted { .. }) => {}
-                Err(error) => return Err(error),
-            }
+            self.file(name, content.expose())?;
         }
         for finding in &self.report.findings {
             notes.push_str(&finding.to_string());

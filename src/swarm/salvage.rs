@@ -137,8 +137,13 @@ impl Salvage {
         let member = salvage.member(&image, &keys)?;
         let known = reach.index.max(image.greatest_version());
         salvage.members(&mut image, &member);
-        let kek_version = salvage.kek_version(kek_version, known);
-        salvage.cluster(&mut image, kek, kek_version)?;
+        // With several managers, the store has the key of every version up to that of its last change.
+        let is_whole = findings.iter().all(|finding| finding.loss.is_none());
+        let is_refuted =
+            is_whole && image.members.len() > 1 && kek_version <= image.greatest_version();
+        let plausible = salvage.kek_version(kek_version, known);
+        let is_believed = plausible == kek_version && !is_refuted;
+        let kek_version = salvage.cluster(&mut image, kek, plausible, is_believed)?;
         for gone in image.drop_namesakes() {
             notes.push(format!("left out {gone}"));
         }
@@ -272,26 +277,30 @@ impl Parts<'_> {
         known
     }
 
-    /// Ensures that the cluster object does not have an older unlock key than the key file.
+    /// Ensures that the cluster object does not have an older unlock key than the key file, and returns the file's
+    /// version. If that version is not believed, the cluster's key counts as the newer one.
     fn cluster(
         &mut self,
         image: &mut Image,
         kek: Option<&UnlockKey>,
         kek_version: u64,
-    ) -> Result<()> {
+        is_believed: bool,
+    ) -> Result<u64> {
         let Ok(cluster) = image.parsed_cluster() else {
             self.note(
                 "the cluster object is lost, and with it the CA's private key: dockerd creates a \
                  new object with autolock off; no certificate can be issued or renewed: move the \
                  secrets to a new cluster",
             );
-            return Ok(());
+            return Ok(kek_version);
         };
         let same = cluster.unlock_key().zip(kek).is_some_and(|(store, file)| store.ct_eq(file));
-        if let Some(kek) = kek.filter(|_| !same && cluster.facts.meta.version <= kek_version) {
+        let version = cluster.facts.meta.version;
+        if let Some(kek) = kek.filter(|_| !same && is_believed && version <= kek_version) {
             self.note(
-                "the entry that set the unlock key is lost: the store is updated with the key \
-                 that the key file is locked with",
+                "the entry that set the unlock key is lost, or kek-version was altered: the store is \
+                 updated with the key that the key file is locked with; if that key was retired, \
+                 `rotate-unlock-key` before dockerd starts",
             );
             let object = with_unlock_key(image.cluster()?.expose(), kek_version, Some(kek))?;
             image.set_cluster(object)?;
@@ -300,12 +309,13 @@ impl Parts<'_> {
                 "the new directory is locked with an older unlock key than the cluster's: \
                  `rotate-unlock-key` before dockerd starts",
             );
+            return Ok(kek_version.min(version.saturating_sub(1)));
         } else if kek.is_none() && cluster.unlock_key().is_some() {
             self.note(
                 "the new directory is not locked, like the original, but holds the cluster's \
                  unlock key: treat that key as exposed",
             );
         }
-        Ok(())
+        Ok(kek_version)
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
-use crate::fs::{self, Fs};
+use crate::fs::{self, Fs, Lock};
 use crate::secret::SecretBytes;
 use crate::swarm::layout::{Layout, is_linked};
 use crate::swarm::log::{Entry, EntryKind, HardState, Members, SnapshotPoint};
@@ -28,6 +28,10 @@ const ALL: [&str; 7] = [
     "",
 ];
 
+/// The file whose lock keeps a second run from taking the directory for the remains of a crash. It is removed only
+/// after the rename.
+pub(crate) const LOCK: &str = ".nodeseal-lock";
+
 /// The size of log segments, in bytes: etcd's own, except in tests.
 pub(crate) const SIZE: u64 = if cfg!(test) { 64 << 10 } else { SEGMENT_SIZE };
 
@@ -38,6 +42,7 @@ pub(crate) struct Staging<'a> {
     temp: PathBuf,
     dirs: &'static [&'static str],
     finished: bool,
+    _lock: Box<dyn Lock>,
 }
 
 impl<'a> Staging<'a> {
@@ -46,7 +51,7 @@ impl<'a> Staging<'a> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Exists`], or an I/O error.
+    /// Fails with [`Error::Exists`], with [`Error::Busy`] if another run is building it, or with an I/O error.
     pub(crate) fn begin(fs: &'a dyn Fs, to: &Path) -> Result<Self> {
         Self::with(fs, to, MANAGER)
     }
@@ -67,10 +72,17 @@ impl<'a> Staging<'a> {
         temp.push(name);
         temp.push(".nodeseal-tmp");
         let temp = fs::parent_dir(to).join(temp);
+        match fs.create_dir(&temp) {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+            created => created.map_err(|e| Error::io("create", &temp, e))?,
+        }
         check_own(fs, &temp)?;
-        remove(fs, &temp)?;
-        let new = Self { fs, to: to.to_owned(), temp, dirs, finished: false };
-        for dir in dirs {
+        check_unlinked(fs, &temp)?;
+        // This removes only an empty directory, which no other run holds.
+        let lock = fs.at(&temp.join(LOCK)).lock().inspect_err(|_| drop(fs.remove_dir(&temp)))?;
+        let new = Self { fs, to: to.to_owned(), temp, dirs, finished: false, _lock: lock };
+        clear(fs, &new.temp)?;
+        for dir in dirs.iter().filter(|dir| !dir.is_empty()) {
             let dir = new.temp.join(dir);
             fs.at(&dir).create_dir()?;
         }
@@ -172,7 +184,9 @@ impl<'a> Staging<'a> {
         })?;
         self.finished = true;
         let above = fs::parent_dir(&self.to);
-        self.fs.at(above).sync_dir()
+        self.fs.at(above).sync_dir()?;
+        fs::remove_if_there(self.fs, &self.to.join(LOCK))?;
+        self.fs.at(&self.to).sync_dir()
     }
 }
 
@@ -180,7 +194,10 @@ impl Drop for Staging<'_> {
     fn drop(&mut self) {
         if !self.finished {
             // If this fails, the next one removes it.
-            let _ = remove(self.fs, &self.temp);
+            let cleared = clear(self.fs, &self.temp);
+            if cleared.and_then(|()| fs::remove_if_there(self.fs, &self.temp.join(LOCK))).is_ok() {
+                let _ = self.fs.remove_dir(&self.temp);
+            }
         }
     }
 }
@@ -210,13 +227,12 @@ fn check_own(fs: &dyn Fs, temp: &Path) -> Result<()> {
         Ok(Some((user, _))) if user != fs::own_user().map_err(failed)? => {
             Err(Error::Exists(temp.to_owned()))
         }
-        Ok(_) | Err(Error::Missing(_)) => Ok(()),
-        Err(error) => Err(error),
+        owner => owner.map(drop),
     }
 }
 
-/// Removes a partly built directory. Removes nothing if one of its directories is a symbolic link.
-fn remove(fs: &dyn Fs, temp: &Path) -> Result<()> {
+/// Checks that none of the directories is a symbolic link.
+fn check_unlinked(fs: &dyn Fs, temp: &Path) -> Result<()> {
     for dir in ALL {
         // A trailing slash would make the system follow the link.
         let dir = if dir.is_empty() { temp.to_owned() } else { temp.join(dir) };
@@ -224,14 +240,22 @@ fn remove(fs: &dyn Fs, temp: &Path) -> Result<()> {
             return Err(Error::Exists(temp.to_owned()));
         }
     }
-    for dir in ALL {
-        let dir = temp.join(dir);
+    Ok(())
+}
+
+/// Empties a partly built directory, except for its lock.
+fn clear(fs: &dyn Fs, temp: &Path) -> Result<()> {
+    check_unlinked(fs, temp)?;
+    for part in ALL {
+        let dir = temp.join(part);
         match fs.list(&dir) {
             Ok(names) => {
-                for name in names {
+                for name in names.into_iter().filter(|name| name != LOCK) {
                     fs::remove_if_there(fs, &dir.join(name))?;
                 }
-                fs.remove_dir(&dir).map_err(|e| Error::io("remove", &dir, e))?;
+                if !part.is_empty() {
+                    fs.remove_dir(&dir).map_err(|e| Error::io("remove", &dir, e))?;
+                }
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
             Err(e) => return Err(Error::io("list", &dir, e)),

@@ -15,9 +15,10 @@ use crate::store::{Change, Options, Store};
 use crate::swarm::certificate::{self, MAX_CERTIFICATE};
 use crate::swarm::finding::Findings;
 use crate::swarm::key_file::{KeyFile, NodeKeys};
-use crate::swarm::layout::Layout;
+use crate::swarm::layout::{Layout, is_linked};
 use crate::swarm::log::{Entry, RaftMember, Visit};
 use crate::swarm::record::Cipher;
+use crate::swarm::redact::check_not_redacted;
 use crate::swarm::replay::Passing;
 use crate::swarm::snapshot::Loaded;
 use crate::swarm::staging::{Staging, check_free};
@@ -58,8 +59,7 @@ pub(crate) fn plan_export(
 }
 
 /// The metadata and keys of an intact directory, without its contents.
-struct Source<'a> {
-    dir: &'a Path,
+struct Source {
     layout: Layout,
     file: KeyFile,
     keys: NodeKeys,
@@ -67,10 +67,15 @@ struct Source<'a> {
     member: RaftMember,
     raft: RaftFacts,
     migrated: Migrated,
+    attachments: Named,
+    files: Named,
 }
 
-impl<'a> Source<'a> {
-    fn read(fs: &dyn Fs, dir: &'a Path, key: Option<&UnlockKey>) -> Result<Self> {
+/// Contents, by the name that they are stored under.
+type Named = Vec<(&'static str, SecretBytes)>;
+
+impl Source {
+    fn read(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let layout = Layout::new(dir);
         let state = ManagerState::read(fs, dir, key)?;
         if let Some(finding) = state.losses().next() {
@@ -79,6 +84,8 @@ impl<'a> Source<'a> {
         }
         let file = read_key_file(fs, &layout.key_file())?;
         let keys = file.unlock(key).map_err(|error| error.in_file(&layout.key_file()))?;
+        check_not_redacted(&keys.tls_key)?;
+        let (attachments, files) = (attachments(fs, &layout, &keys)?, files(fs, dir)?);
         let lost = |what| Error::corrupted(what).in_file(&layout.log());
         let ManagerState { objects, raft, .. } = state;
         let member = raft.member.clone().ok_or_else(|| lost("the log names no node"))?;
@@ -92,7 +99,7 @@ impl<'a> Source<'a> {
         let entries = last_index - base;
         let (objects, locked) = (objects.counts(), file.locked());
         let migrated = Migrated { objects, snapshot, entries, last_index, locked };
-        Ok(Self { dir, layout, file, keys, identity, member, raft, migrated })
+        Ok(Self { layout, file, keys, identity, member, raft, migrated, attachments, files })
     }
 
     fn write(self, fs: &Arc<dyn Fs>, to: &Path, key: Option<&UnlockKey>) -> Result<Migrated> {
@@ -105,9 +112,8 @@ impl<'a> Source<'a> {
             }
             None => Protector::none(),
         };
-        let attachments = self.attachments(disk)?;
         let attachments: Vec<_> =
-            attachments.iter().map(|(name, content)| (*name, content.expose())).collect();
+            self.attachments.iter().map(|(name, content)| (*name, content.expose())).collect();
         let at = |dir: &Path| Location::on(Arc::clone(fs), dir);
         let keyring = Keyring::create(at(new.path()), &self.identity, protector, &attachments)?;
         let store = Store::create(at(&new.path().join(LOG)), &keyring, Options::new(LOG))?;
@@ -122,49 +128,60 @@ impl<'a> Source<'a> {
         if let Some(error) = writer.failed {
             return Err(error);
         }
-        store.apply(self.last(disk, &store)?)?;
+        store.apply(self.last(&store))?;
         let last_index = store.state().last.index;
         drop((store, keyring));
         new.finish()?;
         Ok(Migrated { snapshot, entries, last_index, ..self.migrated })
     }
 
-    fn attachments(&self, fs: &dyn Fs) -> Result<Vec<(&'static str, SecretBytes)>> {
-        let mut attachments = vec![(TLS_KEY, SecretBytes::from(self.keys.tls_key.expose()))];
-        let read = |path: &Path| fs::read(fs, path, MAX_CERTIFICATE);
-        let own = match certificate::of_key(fs, &self.layout, Some(&self.keys.tls_key))? {
-            Some(held) => held.text,
-            None => read(&self.layout.certificate())?,
-        };
-        let root = read(&self.layout.root_certificate())?;
-        for (name, content) in CERTIFICATES.into_iter().zip([own, root]) {
-            attachments.push((name, SecretBytes::from_vec(content)));
-        }
-        Ok(attachments)
-    }
-
     /// Returns the final change, which stores the vote, the commit index and the metadata.
-    fn last(&self, fs: &dyn Fs, store: &Store) -> Result<Change> {
+    fn last(&self, store: &Store) -> Change {
         let hard_state = self.raft.hard_state.unwrap_or_default();
         let mut last = Change::new();
         last.vote(&hard_state.encode()).put_meta(MEMBER, &self.member.encode());
         if self.raft.cipher().max(self.file.cipher()) == Cipher::Fernet {
             last.put_meta(CIPHER, FERNET);
         }
-        for (name, meta) in FILES {
-            match fs::read(fs, &self.dir.join(name), MAX_FILE) {
-                Ok(content) => {
-                    last.put_meta(meta, &content);
-                }
-                Err(Error::Missing(_)) => {}
-                Err(error) => return Err(error),
-            }
+        for (meta, content) in &self.files {
+            last.put_meta(meta, content.expose());
         }
         if let Some(id) = store.id_at(hard_state.commit) {
             last.committed(id);
         }
-        Ok(last)
+        last
     }
+}
+
+fn attachments(fs: &dyn Fs, layout: &Layout, keys: &NodeKeys) -> Result<Named> {
+    let held = certificate::of_key(fs, layout, Some(&keys.tls_key))?;
+    let own = held.map_or_else(|| layout.certificate(), |held| held.path);
+    let mut attachments = vec![(TLS_KEY, SecretBytes::from(keys.tls_key.expose()))];
+    for (name, path) in CERTIFICATES.into_iter().zip([own, layout.root_certificate()]) {
+        attachments.push((name, read_unlinked(fs, layout.path(), &path, MAX_CERTIFICATE)?));
+    }
+    Ok(attachments)
+}
+
+/// Reads Docker's own files.
+fn files(fs: &dyn Fs, dir: &Path) -> Result<Named> {
+    let mut files = Vec::new();
+    for (name, meta) in FILES {
+        match read_unlinked(fs, dir, &dir.join(name), MAX_FILE) {
+            Err(Error::Missing(_)) => {}
+            content => files.push((meta, content?)),
+        }
+    }
+    Ok(files)
+}
+
+/// Reads a file that is exported verbatim. Through a link, the owner of `dir` could make root export any file.
+fn read_unlinked(fs: &dyn Fs, dir: &Path, path: &Path, limit: usize) -> Result<SecretBytes> {
+    if is_linked(fs, dir, path)? {
+        let what = "the file is reached through a symbolic link: replace the link with a copy";
+        return Err(Error::corrupted(what).in_file(path));
+    }
+    fs::read(fs, path, limit).map(SecretBytes::from_vec)
 }
 
 /// An observer that writes the snapshot and the entries to a store.

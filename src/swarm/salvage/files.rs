@@ -1,14 +1,18 @@
 //! Salvage of the files other than the key file, the log and the snapshots.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+
+use zeroize::Zeroizing;
 
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs};
+use crate::length::wide;
 use crate::swarm::certificate::{self, Ca, MAX_CERTIFICATE};
 use crate::swarm::key_file::NodeKeys;
 use crate::swarm::layout::{Layout, is_linked, names};
 use crate::swarm::log::RaftMember;
-use crate::swarm::staging::Staging;
+use crate::swarm::staging::{LOCK, Staging};
 use crate::swarm::start;
 use crate::time::Time;
 
@@ -43,13 +47,18 @@ impl Files {
                 notes.push(format!("{part} is a symbolic link, and is left out"));
                 continue;
             }
-            let names = names(fs, &dir.join(part))?.unwrap_or_default();
-            copied.extend(names.into_iter().map(|name| Path::new(part).join(name)));
+            let names = spare(Path::new(part), names(fs, &dir.join(part)), notes)?;
+            for name in names.flatten().into_iter().flatten().filter(|name| name != LOCK) {
+                let name = Path::new(part).join(name);
+                let read = spare(&name, read_through(fs, &dir.join(&name)), notes)?;
+                copied.extend(read.map(|()| name));
+            }
         }
         copied.sort();
         let mut written = Vec::new();
         for name in [start::ADDRESSES, start::MANAGERS] {
-            if start::look(fs, dir, name)? == start::Found::Good {
+            let is_there = copied.iter().any(|copied| copied == Path::new(name));
+            if is_there && start::look(fs, dir, name)? == start::Found::Good {
                 continue;
             }
             copied.retain(|copied| copied != Path::new(name));
@@ -123,5 +132,31 @@ impl Files {
             new.file(name, text)?;
         }
         Ok(())
+    }
+}
+
+/// Notes the failure to read something that dockerd can do without, unless this process lacks the means to read it.
+fn spare<T>(name: &Path, read: Result<T>, notes: &mut Vec<String>) -> Result<Option<T>> {
+    match read {
+        Err(Error::Io { source, .. })
+            if !fs::is_exhausted(&source) && source.kind() != ErrorKind::PermissionDenied =>
+        {
+            notes.push(format!("{} cannot be read, and is left out: {source}", name.display()));
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
+}
+
+fn read_through(fs: &dyn Fs, path: &Path) -> Result<()> {
+    let file = fs.at(path).open_read()?;
+    let (mut block, mut at) = (Zeroizing::new(vec![0; 64 << 10]), 0);
+    loop {
+        match file.read_at(&mut block, at) {
+            Ok(0) => return Ok(()),
+            Ok(read) => at += wide(read),
+            Err(e) if e.kind() == ErrorKind::Interrupted => {}
+            Err(e) => return Err(Error::io("read", path, e)),
+        }
     }
 }

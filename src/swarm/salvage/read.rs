@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::error::{Error, Misuse, Result};
+use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
@@ -12,7 +12,7 @@ use crate::swarm::image::Image;
 use crate::swarm::key_file::NodeKeys;
 use crate::swarm::layout::{Layout, names};
 use crate::swarm::record::Cipher;
-use crate::swarm::redact::is_redacted;
+use crate::swarm::redact::check_not_redacted;
 use crate::swarm::replay::Replay;
 use crate::swarm::state::{Gathered, gather, read_key_file};
 
@@ -116,10 +116,7 @@ pub(super) fn read_best<T: Taken>(
     let Some(Candidate { path, keys, locked, kek_version, cipher }) = chosen else {
         return Err(unusable.unwrap_or_else(|| Error::Missing(layout.key_file())));
     };
-    if is_redacted(&keys.tls_key) {
-        let what = "the directory is a redacted copy, whose payloads and keys are zeros";
-        return Err(Misuse::State(what).into());
-    }
+    check_not_redacted(&keys.tls_key)?;
     let (taken, found, more) = match read {
         Some((of, taken, found, more)) if Some(of) == number => (taken, found, more),
         other => {

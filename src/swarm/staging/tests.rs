@@ -166,6 +166,39 @@ fn an_export_and_an_import_are_whole_or_not_there() {
 }
 
 #[test]
+fn a_second_run_leaves_the_directory_of_the_first_alone() {
+    let disk = disk();
+    let first = super::Staging::begin(&disk, Path::new(TO)).unwrap();
+    first.file("state.json", b"[]").unwrap();
+    let second = redact(&disk, Path::new(SOURCE), Path::new(TO), None);
+    assert!(matches!(second, Err(Error::Busy(_))));
+    first.finish().unwrap();
+    assert_eq!(files(&disk, TO), [(Path::new(TO).join("state.json"), Some(b"[]".to_vec()))]);
+}
+
+#[test]
+fn a_salvage_continues_without_a_file_that_dockerd_does_not_need() {
+    let (begin, tasks) = (disk(), Path::new(TO).join("worker/tasks.db"));
+    begin.write_file(&Path::new(SOURCE).join("worker/tasks.db"), b"tasks").unwrap();
+    // A crash left it in the result of an earlier salvage.
+    begin.write_file(&Path::new(SOURCE).join(super::LOCK), b"").unwrap();
+    let mut left_out = 0;
+    for at in 0.. {
+        let disk = begin.after_kill();
+        disk.fail_at(at, io::ErrorKind::Other);
+        let read = Salvage::read(&Source { fs: &disk, dir: Path::new(SOURCE), key: None }, &[]);
+        if disk.operations() <= at {
+            break;
+        }
+        let Ok(report) = read.and_then(|it| it.write(&disk, Path::new(TO))) else { continue };
+        let noted = |note: &String| note.starts_with("worker") && note.contains("cannot be read");
+        assert_eq!(disk.read_file(&tasks).is_none(), report.notes.iter().any(noted), "{at}");
+        left_out += usize::from(disk.read_file(&tasks).is_none());
+    }
+    assert!(left_out >= 2, "the listing and the file");
+}
+
+#[test]
 fn a_clean_up_that_was_cut_short_can_be_ended() {
     let begin = disk();
     let left = ["certificates/.tmp-swarm-node.key1", "raft/wal/0.wal", "raft/snap/0.snap"];

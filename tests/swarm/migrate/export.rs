@@ -124,3 +124,20 @@ fn an_unlock_key_imports_no_export_that_is_not_locked() {
     assert!(Directory::import(&native, &back, Some(&UnlockKey::generate().unwrap())).is_err());
     assert!(Directory::import(&native, &back, None).is_ok());
 }
+
+#[test]
+fn a_missing_certificate_and_a_link_are_refused_by_the_plan() {
+    let capture = Capture::unpack("3-unlocked");
+    let directory = Directory::open(capture.dir(), None).unwrap();
+    let plan = || directory.export(beside(&capture, "native")).map(drop);
+    let outside = beside(&capture, "outside");
+    for name in ["state.json", "certificates/swarm-root-ca.crt"] {
+        let path = capture.dir().join(name);
+        fs::copy(&path, &outside).unwrap();
+        fs::remove_file(&path).unwrap();
+        assert_eq!(plan().is_ok(), name == "state.json");
+        std::os::unix::fs::symlink(&outside, &path).unwrap();
+        assert!(plan().unwrap_err().to_string().contains("symbolic link"));
+        fs::remove_file(&path).unwrap();
+    }
+}

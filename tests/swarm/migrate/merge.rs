@@ -253,6 +253,35 @@ fn a_new_cluster_warns_of_an_unlock_key_that_it_commits() {
 }
 
 #[test]
+fn an_altered_version_does_not_bring_a_retired_unlock_key_back() {
+    let managers = Managers::new(&["three-managers-m3", "three-managers-m1"]);
+    let [(lagging, ..), (current, ..)] = &managers.all[..] else { unreachable!() };
+    let cluster = |state: ManagerState| state.objects.clusters.into_values().next().unwrap();
+    let changed = cluster(read(&current.dir(), current)).facts.meta.version;
+    let path = lagging.dir().join("certificates/swarm-node.key");
+    let text = fs::read_to_string(&path).unwrap();
+    let line = text.lines().find(|line| line.starts_with("kek-version")).unwrap();
+    for version in [changed, u64::MAX] {
+        segment::replace(&path, text.replace(line, &format!("kek-version: {version}")).as_bytes());
+        let (report, state) = managers.save();
+        assert!(report.notes.iter().any(|note| note.contains("an older unlock key")), "{version}");
+        assert!(state.findings.iter().any(|one| one.kind == FindingKind::UnlockKeyBehind));
+        assert!(cluster(state).unlock_key().unwrap().ct_eq(&current.key().unwrap()));
+    }
+}
+
+#[test]
+fn a_key_whose_entry_is_not_known_to_be_committed_is_the_newer_one() {
+    let managers = Managers::new(&["three-managers-m1"]);
+    let (capture, wal, frames) = &managers.all[0];
+    let cluster = |state: ManagerState| state.objects.clusters.into_values().next().unwrap();
+    let changed = cluster(read(&capture.dir(), capture)).facts.meta.version + 1;
+    let end = frames.iter().find(|frame| frame.kind == ENTRY && frame.index() == changed);
+    segment::zero(wal, end.unwrap().range.end..frames.last().unwrap().range.end);
+    assert!(cluster(managers.save().1).unlock_key().unwrap().ct_eq(&capture.key().unwrap()));
+}
+
+#[test]
 fn an_unlocked_directory_is_not_filled_from_a_locked_one() {
     let managers = Managers::new(&["3-unlocked", "3-unlocked"]);
     let key = UnlockKey::generate().unwrap();

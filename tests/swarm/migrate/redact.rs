@@ -214,6 +214,22 @@ fn no_payload_and_no_key_is_in_a_redacted_copy_and_all_else_is() {
 }
 
 #[test]
+fn a_key_in_a_certificate_file_is_left_out_and_the_copy_is_not_exported() {
+    let capture = Capture::unpack("3-unlocked");
+    let file = |name| capture.dir().join("certificates").join(name);
+    let key = fs::read(file("swarm-node.key")).unwrap();
+    for path in ["swarm-node.crt", "swarm-root-ca.crt"].map(file) {
+        segment::replace(&path, &[fs::read(&path).unwrap(), key.clone()].concat());
+    }
+    let to = beside(&capture, "out");
+    Directory::open(capture.dir(), None).and_then(|it| it.redact(&to)?.apply()).unwrap();
+    let dek = key.split(|byte| *byte == b'\n').find(|line| line.starts_with(b"raft-dek")).unwrap();
+    assert!(!Haystack::new(all_bytes(&to)).holds(dek));
+    let exported = Directory::open(&to, None).unwrap().export(beside(&capture, "native")).map(drop);
+    assert!(exported.unwrap_err().to_string().contains("redacted copy"));
+}
+
+#[test]
 fn a_damaged_directory_is_redacted_too() {
     let capture = Capture::unpack("1-autolocked");
     let wal = segment::only(&capture.dir());
