@@ -133,6 +133,10 @@ pub(crate) fn inspect_observed(
         (Err(Error::Missing(_)), None) => return Err(keys.err().unwrap_or(Error::Missing(path))),
         (other, _) => other?.into_facts(),
     };
+    if facts.as_ref().is_some_and(|key| !key.has_dek) && !raft.segments.is_empty() {
+        let text = "the key file has no DEK, so nothing in the log opens: restore the key file";
+        findings.error(FindingKind::KeyFile, at(&path, None, None), text, Some(DataLoss::Unknown));
+    }
     // The log begins with the address that the node had then.
     if let Some(member) = &mut raft.member
         && let Some(known) = objects.members.get(&member.raft_id)
@@ -140,7 +144,7 @@ pub(crate) fn inspect_observed(
         member.address.clone_from(&known.address);
     }
     if opened.is_some() && !raft.segments.is_empty() {
-        check_cluster(&layout, &raft, &objects, &mut findings);
+        check_cluster(&layout, &raft, !objects.clusters.is_empty(), &mut findings);
     }
     let tls_key = keys.as_ref().ok().map(|keys| &keys.tls_key);
     let clusters = objects.clusters.values().map(|one| &one.facts).collect();

@@ -11,7 +11,7 @@ use crate::swarm::finding::{Finding, Findings};
 use crate::swarm::layout::Layout;
 use crate::swarm::log::{EntryKind, MembershipChange, Visit};
 use crate::swarm::replay::Objects;
-use crate::swarm::state::{Observer, gather_observed, read_key_file};
+use crate::swarm::state::{Observer, check_cluster, gather_observed, read_key_file};
 use crate::swarm::table;
 
 /// An entry of the log.
@@ -85,6 +85,8 @@ pub(crate) fn read(
     let keys = read_key_file(fs, &path)?.unlock(key).map_err(|error| error.in_file(&path))?;
     let mut lister = Lister { indices, entries: Vec::new() };
     let (mut objects, mut findings) = (Objects::default(), Findings::default());
-    gather_observed(fs, &layout, Some(&keys), &mut objects, &mut lister, &mut findings)?;
+    let found =
+        gather_observed(fs, &layout, Some(&keys), &mut objects, &mut lister, &mut findings)?;
+    check_cluster(&layout, &found.into_facts(), !objects.clusters.is_empty(), &mut findings);
     Ok(Listing { entries: lister.entries, findings: findings.finish() })
 }

@@ -15,11 +15,11 @@ use std::path::Path;
 use digest::See;
 use tags::Tag;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Misuse, Result};
 use crate::fs::Fs;
 use crate::key::{UnlockKey, valid_name};
 use crate::length::wide;
-use crate::swarm::finding::Finding;
+use crate::swarm::finding::{Finding, FindingKind};
 use crate::swarm::inspect::ManagerInspection;
 use crate::swarm::layout::Layout;
 
@@ -152,8 +152,13 @@ impl Verification {
     /// Returns the findings that report corruption or a mismatch with the manifest.
     pub fn faults(&self) -> impl Iterator<Item = &Finding> {
         let all = self.findings.iter().chain(&self.inspection.findings);
-        all.filter(|finding| finding.is_damage())
+        all.filter(|finding| is_fault(finding))
     }
+}
+
+/// Returns `true` for corruption, including an altered CRC, which loses nothing but keeps dockerd from starting.
+fn is_fault(finding: &Finding) -> bool {
+    finding.is_damage() || finding.kind == FindingKind::ChecksumCorrupted
 }
 
 impl Manifest {
@@ -195,7 +200,7 @@ pub(crate) fn create_manifest(
 ) -> Result<Manifest> {
     let _locks = Layout::new(dir).lock_to_read(fs)?;
     let seen = See::of_dir(fs, dir, key)?;
-    if let Some(fault) = seen.inspection.findings.iter().find(|finding| finding.is_damage()) {
+    if let Some(fault) = seen.inspection.findings.iter().find(|finding| is_fault(finding)) {
         let what = "the directory is not intact: repair or salvage it before creating a manifest";
         return Err(Error::Corrupted { what, location: fault.location.clone() });
     }
@@ -206,7 +211,12 @@ pub(crate) fn create_manifest(
         valid_name("snapshot", name)?;
     }
     let tags = tags::of_dir(fs, dir, key, &body)?;
-    Ok(Manifest { body, tags })
+    let manifest = Manifest { body, tags };
+    if manifest.to_text().len() > text::LIMIT {
+        let what = "the log has too many records for a manifest: `rotate-dek` compacts it";
+        return Err(Misuse::State(what).into());
+    }
+    Ok(manifest)
 }
 
 /// Implements [`Directory::verify`](super::Directory::verify).

@@ -117,7 +117,7 @@ impl ManagerState {
         let mut findings = Findings::default();
         let mut objects = Objects::default();
         let raft = gather(fs, &layout, Some(&keys), &mut objects, &mut findings)?.into_facts();
-        check_cluster(&layout, &raft, &objects, &mut findings);
+        check_cluster(&layout, &raft, !objects.clusters.is_empty(), &mut findings);
         compare_key(&file, &path, &raft, &objects, &mut findings);
         compare_unlock_key(&file, key, &path, &raft, &objects, &mut findings);
         Ok(Self { objects, raft, findings: findings.finish() })
@@ -139,10 +139,10 @@ impl ManagerState {
 pub(crate) fn check_cluster(
     layout: &Layout,
     raft: &RaftFacts,
-    objects: &Objects,
+    has_cluster: bool,
     findings: &mut Findings,
 ) {
-    if objects.clusters.is_empty() && raft.snapshots.is_empty() && !findings.has_loss() {
+    if !has_cluster && raft.snapshots.is_empty() && !findings.has_loss() {
         let text = "the state has no cluster object, and dockerd starts an empty swarm: the log was truncated";
         let place = at(&layout.log(), None, None);
         findings.error(FindingKind::LogBehind, place, text, Some(DataLoss::Unknown));
@@ -289,6 +289,14 @@ pub(crate) fn gather_observed(
     let end = log.last_index().unwrap_or(0).max(base);
     let counted = applier.applied.map_or(commit.min(end), |(_, last)| last);
     applier.report(layout, findings);
+    let first = log.segments.first().zip(log.paths.first());
+    if let Some((_, path)) =
+        first.filter(|(first, _)| first.first_index > base && !findings.has_loss())
+    {
+        let text = "no segment is named after an index at or before the snapshot's, and dockerd does \
+                    not start without one: put the earlier segment back, or `salvage`";
+        findings.error(FindingKind::SegmentGap, at(path, None, None), text, None);
+    }
     Ok(Gathered { log, snapshots, base, commit, counted, entries })
 }
 

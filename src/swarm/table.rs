@@ -13,11 +13,11 @@ use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
-use crate::swarm::finding::{Finding, FindingKind, Findings, at};
+use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
 use crate::swarm::image::Image;
 use crate::swarm::layout::Layout;
 use crate::swarm::objects::{SwarmObjectKind, Timestamp, id, last_bytes, map_entry};
-use crate::swarm::state::{gather, read_key_file};
+use crate::swarm::state::{check_cluster, gather, read_key_file};
 use crate::wal::proto::{Fields, Value};
 
 /// All readable objects of one kind.
@@ -41,7 +41,8 @@ pub struct StoredObject {
     /// The object as JSON, with the field names of Swarm's own definitions.
     ///
     /// Unset numbers and strings are omitted. Payloads, keys, tokens and credentials appear only as their length
-    /// (`data_len`), and fields unknown to this version only as their number (`unknown_fields`).
+    /// (`data_len`), and fields unknown to this version only as their number (`unknown_fields`). Environment variables,
+    /// arguments and driver options are shown, as by `docker inspect`, and may hold credentials too.
     pub json: String,
 }
 
@@ -63,7 +64,7 @@ pub(crate) fn read(
             (Err(error), _) | (_, Err(error)) => {
                 let text = format!("the {kind} {id} cannot be read: {error}");
                 let place = at(dir, None, None);
-                findings.error(FindingKind::ContentCorrupted, place, text, None);
+                findings.error(FindingKind::ContentCorrupted, place, text, Some(DataLoss::Content));
             }
         }
     }
@@ -106,7 +107,8 @@ fn image(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<(Image, Fin
     let path = layout.key_file();
     let keys = read_key_file(fs, &path)?.unlock(key).map_err(|error| error.in_file(&path))?;
     let (mut findings, mut image) = (Findings::default(), Image::default());
-    gather(fs, &layout, Some(&keys), &mut image, &mut findings)?;
+    let raft = gather(fs, &layout, Some(&keys), &mut image, &mut findings)?.into_facts();
+    check_cluster(&layout, &raft, image.cluster().is_ok(), &mut findings);
     Ok((image, findings))
 }
 

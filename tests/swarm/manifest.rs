@@ -436,3 +436,12 @@ fn a_link_that_dockerd_would_follow_is_a_fault() {
         fs::remove_file(link).unwrap();
     }
 }
+
+#[test]
+fn an_altered_crc_is_a_fault() {
+    let target = Target::new("1-autolocked");
+    let entry = target.frames().into_iter().rfind(|frame| frame.kind == ENTRY).unwrap();
+    // After the length word and the type.
+    segment::flip(&target.wal(), entry.range.start + 8 + 3);
+    assert!(target.verify().faults().any(|one| one.kind == FindingKind::ChecksumCorrupted));
+}

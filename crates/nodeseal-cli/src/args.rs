@@ -117,7 +117,9 @@ pub(crate) enum Swarm {
         #[arg(long, required = true)]
         reveal: bool,
     },
-    /// Lists the objects of one kind, without payloads, keys or tokens.
+    /// Lists the objects of one kind, without payloads, keys or join tokens.
+    ///
+    /// With --json, environment variables, arguments and driver options are shown, and may hold credentials.
     Objects {
         /// node, service, task, network, cluster, secret, resource, extension, config or volume.
         #[arg(value_parser = crate::swarm::kind)]
@@ -212,8 +214,8 @@ pub(crate) enum Swarm {
         /// The file that `manifest` wrote.
         #[arg(long, value_name = "FILE")]
         manifest: PathBuf,
-        /// Also fails if records were added. Pass this unless dockerd has run since: added records can undo earlier
-        /// ones.
+        /// Also fails if records were added or segments removed. Pass this unless dockerd has run since: added records
+        /// can undo earlier ones.
         #[arg(long)]
         exact: bool,
         /// Prints JSON.

@@ -171,7 +171,7 @@ fn secrets(state: &State, json: bool) -> Result<ExitCode> {
             let _ = writeln!(
                 text,
                 "{}  {:<32} version {:<6} {:>6} bytes  sha256 {}",
-                one.id,
+                Shown(&one.id),
                 Shown(one.name).to_string(),
                 one.version,
                 one.size,
@@ -185,8 +185,14 @@ fn secrets(state: &State, json: bool) -> Result<ExitCode> {
 
 fn secret(name: String, state: &State) -> Result<ExitCode> {
     let state = read(state)?;
-    let found = state.objects.secrets.values().find(|secret| secret.facts.name == name);
-    if let Some(secret) = found {
+    // If two secrets share a name, the removal of the older one was lost.
+    let named = state.objects.secrets.values().filter(|secret| secret.facts.name == name);
+    if let Some(secret) = named.max_by_key(|secret| secret.facts.meta.version) {
+        if let Some(driver) = &secret.facts.driver {
+            let why =
+                format!("the payload is not in the store: ask the driver {:?} for it", driver.name);
+            return Err(Failure::Refused(why));
+        }
         stdio::write_out(secret.payload.expose())?;
         return Ok(findings::losses(&state.findings));
     }

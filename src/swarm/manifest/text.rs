@@ -9,7 +9,7 @@ use crate::key::valid_name;
 
 const HEAD: &str = "nodeseal-swarm-manifest 1\n";
 /// The maximum text size, in bytes: some 700,000 records.
-const LIMIT: usize = 64 << 20;
+pub(super) const LIMIT: usize = 64 << 20;
 
 impl Manifest {
     /// Parses a manifest. [`Directory::verify`](crate::swarm::Directory::verify) checks its authenticity.

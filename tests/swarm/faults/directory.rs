@@ -177,6 +177,7 @@ fn nothing_changes_under_a_dockerd_that_waits_for_its_key() {
     drop(directory.change(ManagerChange::RotateDek).unwrap());
     let _held = hold(&dir.join("worker/tasks.db"));
     assert!(runs().unwrap().contains("may look torn"));
+    assert!(matches!(directory.change(ManagerChange::RotateDek), Err(Error::Busy(_))));
 }
 
 /// Root's files in the directory of a rootless dockerd.
@@ -197,4 +198,44 @@ fn what_dockerd_cannot_read_is_told_with_the_command_that_mends_it() {
     assert_eq!(told(), None);
     chown(&dir, Some(1234), Some(1235)).unwrap();
     assert!(told().unwrap().ends_with(&format!("chown -R 1234:1235 {}", dir.display())));
+}
+
+#[test]
+fn what_keeps_dockerd_from_opening_the_log_is_an_error() {
+    let without_dek = |patient: &Patient| {
+        let path = patient.capture.dir().join("certificates/swarm-node.key");
+        let text = fs::read_to_string(&path).unwrap();
+        let lines: String =
+            text.split_inclusive('\n').filter(|it| !it.starts_with("raft-dek")).collect();
+        segment::replace(&path, lines.as_bytes());
+    };
+    #[expect(clippy::disallowed_methods, reason = "an attacker does not use the seam")]
+    let renamed = |patient: &Patient| {
+        let name = "0000000000000000-0000000000000100.wal";
+        fs::rename(&patient.wal, patient.wal.with_file_name(name)).unwrap();
+    };
+    let faults: [(fn(&Patient), _); 2] =
+        [(without_dek, FindingKind::KeyFile), (renamed, FindingKind::SegmentGap)];
+    for (fault, kind) in faults {
+        let patient = Patient::new(AUTOLOCKED);
+        fault(&patient);
+        let directory = Directory::open(patient.capture.dir(), patient.capture.key().as_ref());
+        let found = directory.unwrap().inspect().unwrap().findings;
+        assert!(
+            found.iter().any(|one| (one.kind, one.severity) == (kind, swarm::Severity::Error)),
+            "{kind:?}"
+        );
+    }
+}
+
+#[test]
+fn every_reader_reports_a_log_without_a_cluster() {
+    let patient = Patient::new("3-unlocked");
+    segment::cut(&patient.wal, 392);
+    let directory = Directory::open(patient.capture.dir(), None).unwrap();
+    let table = directory.table(swarm::objects::SwarmObjectKind::Secret).unwrap();
+    let (log, config) = (directory.log(1..=9).unwrap(), directory.config("any").unwrap());
+    for findings in [table.findings, log.findings, config.1] {
+        assert!(findings.iter().any(|one| one.text.contains("no cluster object")), "{findings:?}");
+    }
 }

@@ -152,7 +152,7 @@ fn difference(text: &mut String, said: &str, one: &Named<'_>, other: &Named<'_>)
     let mut missing = one.iter().filter(|(id, _)| !other.contains_key(*id));
     for ((kind, id), name) in missing.by_ref().take(NAMED) {
         // Writing to a string does not fail.
-        let _ = writeln!(text, "  {said}: {kind} {} ({id})", Shown(name));
+        let _ = writeln!(text, "  {said}: {kind} {} ({})", Shown(name), Shown(id));
     }
     let more = missing.count();
     if more > 0 {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nodeseal::swarm::{DataLoss, Finding, FindingKind};
+use nodeseal::swarm::{DataLoss, Finding, FindingKind, Severity};
 
 use crate::fail::CORRUPTED;
 
@@ -68,8 +68,14 @@ fn line(finding: &Finding, more: &[&Finding]) -> String {
     format!("{finding}; {} more like it{up_to}", more.len())
 }
 
-/// Reports the losses and returns the matching exit code.
+/// Reports the losses, and other signs that the state is not the newest. Returns the exit code for the losses.
 pub(super) fn losses(findings: &[Finding]) -> ExitCode {
+    let is_behind = |finding: &&Finding| {
+        matches!(finding.kind, FindingKind::Uncommitted | FindingKind::KekVersionAhead)
+            && finding.severity != Severity::Note
+            && finding.loss.is_none()
+    };
+    findings.iter().filter(is_behind).for_each(|finding| tell!("{finding}"));
     let lines = lines(findings.iter().filter(|finding| finding.loss.is_some()));
     if lines.is_empty() {
         return ExitCode::SUCCESS;

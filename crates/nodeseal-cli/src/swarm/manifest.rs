@@ -62,7 +62,7 @@ pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Res
     if found.added > 0 {
         tell!("the added records can undo earlier ones: trust them only if dockerd has run since");
     }
-    if found.is_intact() && !(exact && found.added > 0) {
+    if found.is_intact() && !(exact && (found.added > 0 || found.compacted > 0)) {
         return Ok(ExitCode::SUCCESS);
     }
     tell!(

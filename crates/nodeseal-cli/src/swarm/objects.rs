@@ -56,7 +56,7 @@ pub(super) fn objects(
         let mut text = String::new();
         for one in &table.objects {
             // Writing to a string does not fail.
-            let _ = writeln!(text, "{}  {}", one.id, Shown(&one.name));
+            let _ = writeln!(text, "{}  {}", Shown(&one.id), Shown(&one.name));
         }
         stdio::write_out(text.as_bytes())?;
     }
