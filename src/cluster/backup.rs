@@ -303,7 +303,10 @@ impl Backup {
         if !fits {
             return Err(malformed());
         }
-        cluster.catch_up_with(&keyring)?;
+        // Version 0 is a key for this backup alone.
+        if keyring.lock_record().version() > 0 {
+            cluster.catch_up_with(&keyring)?;
+        }
         Ok(cluster)
     }
 }

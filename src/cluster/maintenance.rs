@@ -158,6 +158,15 @@ impl Cluster {
             && !self.all_locked()
     }
 
+    /// Returns `true` if the lock record of a key file is newer than this state's. A file that was created locked has
+    /// version 0.
+    pub(super) fn is_behind(&self, held: &LockRecord) -> bool {
+        match &self.keys.lock {
+            Some(known) => held.version() > known.version(),
+            None => held.version() > 0 || held.is_locked(),
+        }
+    }
+
     /// Returns the request that adopts the lock record of a key file that is ahead of this state.
     pub(super) fn adoption(&self, held: LockRecord) -> Result<Request> {
         let leaked = self.keys.lock.as_ref().map_or(0, |lock| lock.leaked());
@@ -170,7 +179,7 @@ impl Cluster {
     /// with a retired key. The state must not belong to a log.
     pub(super) fn catch_up_with(&mut self, keyring: &Keyring) -> Result<()> {
         let held = keyring.lock_record();
-        if held.version() <= self.keys.lock.as_ref().map_or(0, |lock| lock.version()) {
+        if !self.is_behind(&held) {
             return Ok(());
         }
         let command = Command::new(Time::now(), "", self.adoption(held)?);

@@ -88,11 +88,7 @@ impl<L> Replica<L> {
     fn to_adopt_lock(&self) -> Result<Option<Request>> {
         // In this order: against an older view, a record that the key file has just followed would look lost.
         let (held, view) = (self.keyring.lock_record(), self.view());
-        let is_newer = match view.lock_record() {
-            Some(known) => held.version() > known.version(),
-            None => held.version() > 0 || held.is_locked(),
-        };
-        is_newer.then(|| view.adoption(held)).transpose()
+        view.is_behind(&held).then(|| view.adoption(held)).transpose()
     }
 
     /// Returns a request that reports this node's keys, unless the cluster's copy is current.

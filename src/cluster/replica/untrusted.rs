@@ -13,7 +13,8 @@ use crate::store::Store;
 /// The objects that changed at or after a log's first corrupted entry.
 ///
 /// A [salvaged](Replica::salvage) state has their earlier values, so a removed or revoked secret reappears. A change
-/// to a node has no audit event and is not listed: check the cards and labels of all nodes, and that none has returned.
+/// to a node, or to a service's labels, has no audit event and is not listed: check those labels, the cards and labels
+/// of all nodes, and that no node has returned.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Untrusted {

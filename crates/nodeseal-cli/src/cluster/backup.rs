@@ -113,7 +113,7 @@ fn salvage(data: &Data) -> Result<(Saved, bool)> {
     }
     if !whole {
         tell!(
-            "changes to nodes are not audited: check the nodes and their labels before `deliver`"
+            "changes to nodes and to labels of services are not audited: check them before `deliver`"
         );
     }
     let lock_record = Backup::lock_record(&cluster, &keyring);

@@ -151,6 +151,20 @@ fn what_is_salvaged_opens_with_the_present_unlock_key_alone() {
     assert_eq!(with(&old, &["status", "--data-dir", &dir]).0, Some(3));
 }
 
+#[test]
+fn what_is_salvaged_from_before_the_first_lock_record_stays_locked() {
+    let data = filled();
+    let (segment, mut bytes) = files(&data).swap_remove(0);
+    bytes[600] ^= 1;
+    write(&segment, &bytes);
+    let (backup, dir, key) = (data.path() + ".backup", data.path() + ".restored", data.key_file());
+    assert_eq!(data.run(&["backup", "--salvage", &backup], "").status.code(), Some(4));
+    let restore =
+        ["restore", &backup, "--data-dir", &dir, "--unlock-key-file", key.to_str().unwrap()];
+    assert!(run(&restore, b"").status.success());
+    assert!(!run(&["secret", "ls", "--data-dir", &dir], b"").status.success());
+}
+
 /// A change of the unlock key rewrites the log, without the states that say how far it was committed. Each
 /// command begins a term, so that no entry behind the damage vouches for those before it.
 #[test]
