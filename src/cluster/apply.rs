@@ -146,7 +146,7 @@ const fn expect_version(meta: &Meta, version: u64) -> Done {
 
 /// Checks Swarm's rule for secret names: a valid id that also ends with a letter or digit. Returns the case-folded
 /// name.
-fn check_name(name: &str) -> Result<Folded, Refusal> {
+pub(super) fn check_name(name: &str) -> Result<Folded, Refusal> {
     let ends_well = name.as_bytes().last().is_some_and(u8::is_ascii_alphanumeric);
     Folded::new(name).filter(|_| ends_well).ok_or_else(|| {
         Refusal::invalid(

@@ -2,6 +2,7 @@
 //!
 //! An oversized command is refused when it is applied. Decoding it succeeds, because an error would stop the replica.
 
+use super::apply::check_name;
 use super::command::Command;
 use super::object::Referrer;
 use super::outcome::Refusal;
@@ -38,6 +39,7 @@ impl Command {
         fits(self.by.len() <= MAX_BY, "the requester's name exceeds 255 bytes")?;
         match &self.request {
             Request::CreateSecret { secret, .. } => {
+                name(&secret.name)?;
                 labels(&secret.labels)?;
                 selector(&secret.selector)
             }
@@ -46,8 +48,12 @@ impl Command {
                 SecretChange::Selector(wanted) => selector(wanted),
                 SecretChange::Dates(_) | SecretChange::Current(_) => Ok(()),
             },
-            Request::CreateService { labels: all, references: wanted, .. }
-            | Request::UpdateService { labels: all, references: wanted, .. } => {
+            Request::CreateService { name: given, labels: all, references: wanted, .. } => {
+                name(given)?;
+                labels(all)?;
+                references(wanted)
+            }
+            Request::UpdateService { labels: all, references: wanted, .. } => {
                 labels(all)?;
                 references(wanted)
             }
@@ -82,6 +88,11 @@ impl Command {
 
 fn fits(fits: bool, text: &str) -> Fits {
     if fits { Ok(()) } else { Err(Refusal::invalid(text)) }
+}
+
+/// Refuses a long name in the words that `apply` has for any invalid one.
+fn name(name: &str) -> Fits {
+    if name.len() <= MAX_NAME { Ok(()) } else { check_name(name).map(drop) }
 }
 
 fn labels(labels: &Labels) -> Fits {

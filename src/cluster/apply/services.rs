@@ -80,7 +80,8 @@ impl Applier<'_> {
             let text = format!("service {} does not have a previous specification", service.name);
             return Err(Refusal::State(text));
         };
-        self.check_grants(&service.name, &service.labels, &previous, |_| true)?;
+        let is_new = |one: &Reference| !service.spec.contains(one);
+        self.check_grants(&service.name, &service.labels, &previous, is_new)?;
         self.replace(id, previous, None);
         Ok(())
     }

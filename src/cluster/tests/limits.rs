@@ -24,6 +24,9 @@ fn what_is_too_large_is_refused_by_its_bound() {
     let text = briefly(&mut bench, new_service("v1", &[named]));
     assert_eq!(text, "a secret's name exceeds 64 bytes");
 
+    let request = Request::create_service(service("v1"), &long, labels(&[]), vec![]);
+    assert!(Command::new(Time::now(), "", request).check().is_err());
+
     let many: Vec<_> = (0..1025).map(|n| reference("s1", &format!("f{n}"))).collect();
     assert_eq!(briefly(&mut bench, new_service("v1", &many)), "the service has over 1024 secrets");
     bench.add_service("v1", &many[1..]);

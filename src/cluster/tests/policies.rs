@@ -42,6 +42,18 @@ fn grants_are_checked_when_they_are_made() {
 }
 
 #[test]
+fn a_denied_secret_does_not_block_a_rollback_that_revokes_another() {
+    let mut bench = Bench::new();
+    bench.add_secret("s1");
+    bench.add_secret("s2");
+    bench.add_service("v1", &[reference("s1", "a")]);
+    bench.ok(bench.update("v1", &[reference("s1", "a"), reference("s2", "b")]));
+    set(&mut bench, "s1", selector(&[("team", None)], &[]));
+    let version = bench.cluster.service(&service("v1")).unwrap().index;
+    bench.ok(Request::RollbackService { service: service("v1"), version });
+}
+
+#[test]
 fn and_again_when_a_task_comes_to_a_node() {
     let mut bench = Bench::new();
     bench.add_secret("s1");

@@ -202,7 +202,9 @@ impl Model {
             Request::RollbackService { service, version } => {
                 let Some(found) = self.services.get(service) else { return false };
                 let Some(previous) = found.previous.clone() else { return false };
-                if found.index != *version || !self.grantable(&found.labels, &previous) {
+                let mut new = previous.clone();
+                new.retain(|one| !found.spec.contains(one));
+                if found.index != *version || !self.grantable(&found.labels, &new) {
                     return false;
                 }
                 let found = self.services.get_mut(service).unwrap();
