@@ -47,6 +47,8 @@ pub(super) struct Ledger {
     pub(super) recovery_keys: Vec<Period>,
     /// The times at which all keys were replaced, by a first lock or after a leak.
     pub(super) renewed: Vec<Time>,
+    /// The periods after a first lock in which the key file may not have followed it yet.
+    pub(super) locking: Vec<Period>,
     /// The time of the restore from a backup. Earlier history is in the original store's audit files.
     pub(super) restored: Option<Time>,
     /// The time when the audit file was restarted. Nothing vouches for the files before it.
@@ -86,10 +88,15 @@ impl Ledger {
         let version = line.secret.zip(line.version);
         match (line.action.as_str(), line.detail.as_deref(), version) {
             ("lock.change", Some("locked"), _) => {
+                if self.unlock_keys.iter().all(|key| key.until.is_some()) {
+                    self.locking.push(begun);
+                }
                 end(&mut self.unlock_keys, at);
                 self.unlock_keys.push(begun);
                 self.renewed.push(at);
             }
+            // This follows every first lock, once the key file is locked.
+            ("payload-key.rotate", ..) => end(&mut self.locking, at),
             ("restore", ..) => self.restored = Some(at),
             ("audit.restart", ..) => self.restarted = Some(at),
             ("lock.change", Some("pending"), _) => self.unlock_keys.push(begun),

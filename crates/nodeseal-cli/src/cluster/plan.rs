@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-use nodeseal::cluster::{Found, UnlockKeyTask};
+use nodeseal::cluster::{Found, TaskState, UnlockKeyTask};
+use nodeseal::grant::{Follow, Reference};
+use nodeseal::id::SecretId;
 use nodeseal::keyring::SlotKind;
 use nodeseal::time::Time;
 use serde::Serialize;
@@ -153,15 +155,18 @@ impl Plan {
     fn of_worker(view: &View, ledger: &Ledger, node: &str) -> Result<Self> {
         let given = ledger.assigned.iter().filter(|(to, ..)| to == node);
         let given: Vec<_> = given.map(|(_, version, _)| version.clone()).collect();
-        let is_there = view.cluster.nodes().iter().any(|known| known.id.as_str() == node);
-        if given.is_empty() && !is_there {
+        let known = view.cluster.nodes().into_iter().find(|known| known.id.as_str() == node);
+        if given.is_empty() && known.is_none() {
             return Err(refused(&format!(
                 "the store has no record of node {node}: check the name with `node ls`"
             )));
         }
         let opens = format!("what tasks on {node} were given, also after the leak");
         let mut plan = Self { opens, ..Self::default() };
-        if is_there {
+        if let Some(known) = known {
+            let tasks = view.cluster.tasks_on(&known.id).into_iter();
+            let running = tasks.filter(|task| task.state <= TaskState::Running);
+            plan.commands.extend(running.map(|task| format!("nodeseal task stop {}", task.id)));
             plan.commands.push(format!("nodeseal node rm {node}"));
         }
         plan.reveal(view, ledger, given);
@@ -184,6 +189,9 @@ impl Plan {
             if what == Leaked::RecoveryKey { &ledger.recovery_keys } else { &ledger.unlock_keys };
         let is_partial = ledger.deleted > 0 || ledger.restored.is_some();
         let is_unknown = is_partial && in_use(keys, at).is_none();
+        let is_locking = ledger.locking.iter().any(|period| period.has(at));
+        // A log keeps removed secrets until it is compacted, which a change of the unlock key ensures.
+        let logged = lock.filter(|_| !is_locking).map_or_else(Time::default, |key| key.from);
         let mut plan = Self::default();
         let period = match (what, lock) {
             // The history of the keys is lost, so assume the worst.
@@ -221,7 +229,7 @@ impl Plan {
                 }
                 key
             }
-            (Leaked::KeyFile | Leaked::Disk | Leaked::Backup, Some(_)) => {
+            (Leaked::KeyFile | Leaked::Disk | Leaked::Backup, Some(_)) if !is_locking => {
                 plan.opens = "names, sizes and times; the rest with the unlock key of that time, or another key that \
                      opened the store"
                     .to_owned();
@@ -236,13 +244,13 @@ impl Plan {
                 }
                 return Ok(plan);
             }
-            (Leaked::KeyFile | Leaked::Disk | Leaked::Backup, None) => {
+            (Leaked::KeyFile | Leaked::Disk | Leaked::Backup, _) => {
                 plan.opens = "everything that was there: the store was not locked".to_owned();
                 // Its keys open later copies until they are replaced.
-                Period { from: at, until: renewed }
+                Period { from: if what == Leaked::Backup { at } else { logged }, until: renewed }
             }
             (Leaked::Node, _) => {
-                let period = Period { from: at, until: renewed };
+                let period = Period { from: logged, until: renewed };
                 plan.opens = format!("everything that was there, and what came {}", until(&period));
                 if renewed.is_some() {
                     plan.opens +=
@@ -272,6 +280,9 @@ impl Plan {
         if plan.steps.is_empty() && task == Some(UnlockKeyTask::Confirm) {
             plan.commands.push(CONFIRM.to_owned());
         } else if plan.steps.contains(&end) || task.is_some() {
+            if what == Leaked::Node && plan.steps.contains(&Step::Lock) {
+                plan.commands.push(Step::ReplaceUnlockKey.command().to_owned());
+            }
             // The first new key is in a log that the old keys open.
             plan.commands.push("nodeseal unlock-key rotate --to FILE".to_owned());
         }
@@ -284,11 +295,12 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Records these versions as exposed, and adds a command for each secret that needs a new payload.
+    /// Records these versions as exposed, and adds a command for each secret that needs a new payload, and for
+    /// each service that still uses an old one.
     fn reveal(&mut self, view: &View, ledger: &Ledger, mut versions: Vec<(String, u64)>) {
         versions.sort_unstable();
         versions.dedup();
-        for (id, version) in versions {
+        for (id, version) in versions.iter().cloned() {
             let name = ledger.names.get(&id).filter(|name| !name.is_empty()).unwrap_or(&id).clone();
             let current = match view.cluster.find_secret(&id) {
                 Found::One(secret) if secret.id.as_str() == id => Some(secret.current),
@@ -298,6 +310,22 @@ impl Plan {
                 self.commands.push(format!("nodeseal secret rotate {name} FILE"));
             }
             self.secrets.entry(name).or_default().push(version);
+        }
+        let is_exposed =
+            |id: &SecretId, version| versions.binary_search(&(id.to_string(), version)).is_ok();
+        for service in view.cluster.services() {
+            let name = &service.name;
+            for Reference { secret, name: pinned, follow, .. } in &service.references {
+                if matches!(follow, Follow::Pinned(version) if is_exposed(secret, *version)) {
+                    let change = format!("--secret-rm {pinned} --secret-add SECRET");
+                    self.commands.push(format!("nodeseal service update {name} {change}"));
+                }
+            }
+            let mut grants =
+                view.cluster.tasks_of(&service.id).into_iter().flat_map(|task| task.grants);
+            if grants.any(|grant| is_exposed(&grant.secret, grant.version)) {
+                self.commands.push(format!("nodeseal task refresh --service {name}"));
+            }
         }
     }
 

@@ -109,6 +109,11 @@ fn a_worker_knew_what_its_tasks_were_given() {
     assert_eq!((code, &plan["secrets"]), (0, &serde_json::json!({"db": [1]})));
     assert!(does(&plan, "node rm w1") && does(&plan, "secret rotate db"));
     assert_eq!(data.plan("node", &now(), &["--node", "w2"]).0, 1);
+    // The first two steps remove the node.
+    for command in &plan["commands"].as_array().unwrap()[..2] {
+        data.ok(&command.as_str().unwrap().split(' ').skip(1).collect::<Vec<_>>());
+    }
+    assert!(!data.ok(&["node", "ls"]).contains("w1"));
     assert_eq!(data.plan("disk", &now(), &["--node", "w1"]).0, 1);
 }
 
@@ -207,6 +212,7 @@ fn an_ordinary_lock_does_not_end_the_compromise_of_a_node() {
     {
         let (_, plan) = data.plan("node", &at, &[]);
         assert!(does(&plan, &format!("{} --to", words.join(" "))), "{plan}");
+        assert!(does(&plan, "--leaked"), "{plan}");
         let file = data.dir.path().join(file);
         data.ok(&[words, &["--to", file.to_str().unwrap()]].concat());
         data.key = Some(fs::read_to_string(file).unwrap());
@@ -226,4 +232,46 @@ fn a_restored_store_does_not_forget_the_key_that_it_inherited() {
     data.ok(&["unlock-key", "withdraw"]);
     let (code, plan) = data.plan("unlock-key", &now(), &[]);
     assert!(code == 4 && does(&plan, "--leaked --to"), "{plan}");
+}
+
+#[test]
+fn a_removed_secret_leaks_with_the_log_until_the_keys_change() {
+    for (data, what) in [(Data::new(), "disk"), (Data::locked(), "node")] {
+        data.ok_with(&["secret", "create", "gone", "-"], PAYLOAD);
+        data.ok(&["secret", "rm", "gone"]);
+        assert_eq!(data.plan(what, &now(), &[]).1["secrets"], serde_json::json!({"gone": [1]}));
+        assert_eq!(data.plan("backup", &now(), &[]).1["secrets"], serde_json::json!({}));
+    }
+}
+
+#[test]
+fn a_disk_that_was_copied_during_the_first_lock_counts_as_unlocked() {
+    let mut data = Data::new();
+    data.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
+    let key = data.dir.path().join("key");
+    data.ok(&["lock", "--to", key.to_str().unwrap()]);
+    data.key = Some(fs::read_to_string(key).unwrap());
+    // The key file is written after this line.
+    let lines = fs::read_to_string(data.audit_file()).unwrap();
+    let line = lines.lines().find(|line| line.contains("lock.change")).unwrap();
+    let line: Value = serde_json::from_str(line).unwrap();
+    assert!(does(&data.plan("disk", line["time"].as_str().unwrap(), &[]).1, "secret rotate db"));
+    assert!(!does(&data.plan("disk", &now(), &[]).1, "secret rotate db"));
+}
+
+#[test]
+fn services_that_still_use_a_leaked_version_are_named() {
+    let data = Data::locked();
+    data.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
+    data.ok(&["node", "add", "w1"]);
+    data.ok(&["service", "create", "web", "--secret", "db"]);
+    data.ok(&["service", "create", "old", "--secret", "source=db,version=1"]);
+    data.ok(&["task", "run", "web", "--node", "w1"]);
+    data.ok_with(&["secret", "rotate", "db", "-"], "another");
+    let (_, plan) = data.plan("node", &now(), &["--node", "w1"]);
+    assert!(does(&plan, "task refresh --service web"), "{plan}");
+    assert!(
+        does(&plan, "service update old --secret-rm db") && !does(&plan, "update web"),
+        "{plan}"
+    );
 }
