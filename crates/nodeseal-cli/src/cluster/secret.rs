@@ -68,7 +68,13 @@ fn selected(before: Required, given: &[String], any: bool) -> Result<Required> {
     } else if given.is_empty() {
         Ok(before)
     } else {
-        words::required(given)
+        let required = words::required(given)?;
+        for key in before.keys().filter(|key| !required.contains_key(*key)) {
+            tell!(
+                "label {key} is no longer required: to keep it, repeat it with the new selectors"
+            );
+        }
+        Ok(required)
     }
 }
 

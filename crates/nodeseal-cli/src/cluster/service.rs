@@ -35,7 +35,7 @@ pub(super) fn update(
 ) -> Result<ExitCode> {
     let service = words::service(&session.cluster, word)?;
     let add = words::references(&session.cluster, add)?;
-    let nothing_asked = remove.is_empty() && add.is_empty() && labels.is_empty();
+    let nothing_asked = remove.is_empty() && add.is_empty() && labels.is_empty() && !refresh;
     let mut names = Vec::new();
     for word in remove {
         names.extend(referenced(&session.cluster, &service, word)?);
@@ -53,9 +53,12 @@ pub(super) fn update(
 
 /// Returns the names under which a service refers to the secret that `word` names.
 fn referenced<'a>(cluster: &Cluster, service: &'a ServiceInfo, word: &str) -> Result<Vec<&'a str>> {
-    let id = match cluster.find_secret(word) {
-        Found::None => None,
-        _ => Some(words::secret(cluster, word)?.id),
+    // The name comes first, because it may be the id of another secret.
+    let named = service.references.iter().find(|it| it.name.eq_ignore_ascii_case(word));
+    let id = match (named, cluster.find_secret(word)) {
+        (Some(named), _) => Some(named.secret.clone()),
+        (None, Found::None) => None,
+        (None, _) => Some(words::secret(cluster, word)?.id),
     };
     let found = service.references.iter().filter(|it| Some(&it.secret) == id.as_ref());
     let names: Vec<&str> = found.map(|it| it.name.as_str()).collect();

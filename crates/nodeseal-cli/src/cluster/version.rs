@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use nodeseal::cluster::{Cluster, Request, SecretChange, SecretInfo};
+use nodeseal::cluster::{Cluster, Request, SecretChange, SecretInfo, ServiceInfo};
 use nodeseal::grant::{Follow, Reference};
 use nodeseal::id::SecretId;
 use nodeseal::secret::SecretBytes;
@@ -72,7 +72,16 @@ fn follow(
 ) -> Result<ExitCode> {
     let follows = |one: &Reference| one.secret == *secret && one.follow == Follow::Current;
     let mut services = session.cluster.services();
-    services.retain(|service| service.references.iter().any(follows));
+    // A running task may still have a secret that its service has dropped.
+    let is_held = |service: &ServiceInfo| {
+        let mut grants =
+            session.cluster.tasks_of(&service.id).into_iter().flat_map(|task| task.grants);
+        grants.any(|grant| grant.secret == *secret)
+    };
+    let keeps = |service: &ServiceInfo| service.references.iter().any(|one| one.secret == *secret);
+    services.retain(|service| {
+        service.references.iter().any(follows) || !keeps(service) && is_held(service)
+    });
     task::after_change(session, &services, refresh, &number.to_string())
 }
 

@@ -46,7 +46,8 @@ pub(super) fn required(texts: &[String]) -> Result<Required> {
     let mut required = Required::new();
     for text in texts {
         let (key, value) = required_label(text);
-        if key.is_empty() {
+        // `KEY=$UNSET` must not admit every value.
+        if key.is_empty() || value.is_none() && text.contains('=') {
             return Err(usage(format!("invalid selector '{text}', expected KEY[=VALUE]")));
         }
         if required.insert(key.to_owned(), value).is_some() {

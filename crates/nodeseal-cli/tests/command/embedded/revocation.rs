@@ -198,3 +198,42 @@ fn a_removed_node_without_its_progress_is_emptied_as_advised() {
     data.ok(&["node", "add", "w1"]);
     assert!(shell(&data, dir.path(), DELIVER).status.success() && !task.exists());
 }
+
+#[test]
+fn a_secret_whose_name_is_the_id_of_another_is_revoked_by_that_name() {
+    let (data, dir) = (with_task(&["one"]), memory());
+    let name = data.ok(&["secret", "ls", "-q"]).trim().to_owned();
+    data.ok_with(&["secret", "create", &name, "-"], PAYLOAD);
+    data.ok(&["service", "update", "web", "--secret-add", &name, "--refresh"]);
+    let task = deliver(&data, dir.path());
+    data.ok(&["service", "update", "web", "--secret-rm", &name, "--refresh"]);
+    deliver(&data, dir.path());
+    assert_eq!(["one", &name].map(|name| task.join(name).exists()), [true, false]);
+}
+
+#[test]
+fn a_rotation_reaches_a_task_whose_service_has_dropped_the_secret() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    data.ok(&REVOKE[..5]);
+    data.ok_with(&["secret", "rotate", "one", "-", "--refresh"], "new");
+    assert!(!deliver(&data, dir.path()).join("one").exists());
+}
+
+#[test]
+fn a_refresh_alone_keeps_the_target_of_a_rollback() {
+    let (data, dir) = (with_task(&["one"]), memory());
+    data.ok_with(&["secret", "create", "two", "-"], PAYLOAD);
+    for change in [&["--secret-add", "two"][..], &["--refresh"], &["--rollback", "--refresh"]] {
+        data.ok(&[&REVOKE[..3], change].concat());
+    }
+    assert!(!deliver(&data, dir.path()).join("two").exists());
+}
+
+#[test]
+fn a_policy_is_not_widened_silently() {
+    let data = with_task(&["one"]);
+    let update = |selector| data.run(&["secret", "update", "one", "--node-selector", selector], "");
+    assert_eq!(update("zone=").status.code(), Some(2));
+    assert!(update("zone=pci").status.success());
+    assert!(err(&update("env=prod")).contains("label zone is no longer required"));
+}
