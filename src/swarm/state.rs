@@ -289,10 +289,9 @@ pub(crate) fn gather_observed(
     let end = log.last_index().unwrap_or(0).max(base);
     let counted = applier.applied.map_or(commit.min(end), |(_, last)| last);
     applier.report(layout, findings);
-    let first = log.segments.first().zip(log.paths.first());
-    if let Some((_, path)) =
-        first.filter(|(first, _)| first.first_index > base && !findings.has_loss())
-    {
+    // Any segment will do: the one that a change writes is named after its snapshot, below the segment before it.
+    let opens = log.segments.iter().any(|segment| segment.first_index <= base);
+    if let Some(path) = log.paths.first().filter(|_| !opens && !findings.has_loss()) {
         let text = "no segment is named after an index at or before the snapshot's, and dockerd does \
                     not start without one: put the earlier segment back, or `salvage`";
         findings.error(FindingKind::SegmentGap, at(path, None, None), text, None);
