@@ -168,8 +168,9 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// Takes the exclusive lock on a lock file, creating the file (0600) if it is missing. Returns
     /// `None` if the lock is already held, by this process or another.
     ///
-    /// Dropping the guard releases the lock and leaves the file. Never rename or remove the file,
-    /// or the lock could have two holders.
+    /// Dropping the guard releases the lock and leaves the file. Only the holder may rename or remove
+    /// the file, as its last step. A call that had already opened that file must return `None`, or
+    /// the lock could have two holders.
     ///
     /// # Errors
     ///

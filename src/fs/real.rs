@@ -102,11 +102,7 @@ impl Fs for RealFs {
             }
             created => created?,
         };
-        match file.try_lock() {
-            Ok(()) => Ok(Some(Box::new(RealLock::new(file, fs::File::unlock)))),
-            Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(e)) => Err(e),
-        }
+        try_lock_named(file, path)
     }
 
     fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
@@ -138,6 +134,22 @@ impl Fs for RealFs {
     #[cfg(all(feature = "swarm", target_os = "linux"))]
     fn try_lock_open(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         try_lock_open(path)
+    }
+}
+
+/// Locks a file that was opened at `path`, unless its last holder has removed it since: another process could then
+/// create and lock a new one.
+fn try_lock_named(file: fs::File, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
+    let opened = id(&file.metadata()?);
+    let lock = match file.try_lock() {
+        Ok(()) => RealLock::new(file, fs::File::unlock),
+        Err(TryLockError::WouldBlock) => return Ok(None),
+        Err(TryLockError::Error(e)) => return Err(e),
+    };
+    match fs::symlink_metadata(path) {
+        Ok(named) if id(&named) == opened => Ok(Some(Box::new(lock))),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
+        _ => Ok(None),
     }
 }
 
@@ -358,6 +370,19 @@ mod tests {
         RealFs.open_read(&path).unwrap();
         drop(held);
         assert!(RealFs.try_lock_open(&path).unwrap().is_some());
+    }
+
+    #[test]
+    fn a_lock_file_that_was_removed_after_it_was_opened_is_not_held() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let holder = RealFs.try_lock(&path).unwrap().unwrap();
+        let [early, late] = [(); 2].map(|()| fs::File::open(&path).unwrap());
+        RealFs.remove(&path).unwrap();
+        drop(holder);
+        assert!(try_lock_named(early, &path).unwrap().is_none());
+        let _next = RealFs.try_lock(&path).unwrap().unwrap();
+        assert!(try_lock_named(late, &path).unwrap().is_none());
     }
 
     #[test]
