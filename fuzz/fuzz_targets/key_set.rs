@@ -45,8 +45,8 @@ fuzz_target!(|data: &[u8]| {
     };
     let mut is_new = false;
     let registered = Field::keyspace(KEYSPACE, &keyspace.id().to_bytes());
-    // Its id and owner. One that was in the set can have any floor and fence.
-    let known = &registered.value[..17];
+    // Only its id: one that was in the set can be a store's, and can have any floor and fence.
+    let known = &registered.value[..16];
     if !fields.iter().any(|field| field.tag == registered.tag && field.value.starts_with(known)) {
         // That was a change of the keys, which ends what the set had left undone.
         let before = fields;
