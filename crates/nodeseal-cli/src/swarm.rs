@@ -140,6 +140,9 @@ struct Listed<'a> {
     updated: String,
     size: usize,
     sha256: String,
+    /// The plugin that has the payload. The store then has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    driver: Option<&'a str>,
 }
 
 impl<'a> Listed<'a> {
@@ -154,6 +157,7 @@ impl<'a> Listed<'a> {
             updated: time(facts.meta.updated),
             size: payload.len(),
             sha256: hex(&nodeseal::hazmat::sha256(payload)),
+            driver: facts.driver.as_ref().map(|driver| &*driver.name),
         }
     }
 }
@@ -167,15 +171,17 @@ fn secrets(state: &State, json: bool) -> Result<ExitCode> {
     } else {
         let mut text = String::new();
         for one in &listed {
+            let payload = match one.driver {
+                Some(driver) => format!("from the driver {}", Shown(driver)),
+                None => format!("{:>6} bytes  sha256 {}", one.size, one.sha256),
+            };
             // Writing to a string does not fail.
             let _ = writeln!(
                 text,
-                "{}  {:<32} version {:<6} {:>6} bytes  sha256 {}",
+                "{}  {:<32} version {:<6} {payload}",
                 Shown(&one.id),
                 Shown(one.name).to_string(),
                 one.version,
-                one.size,
-                one.sha256
             );
         }
         stdio::write_out(text.as_bytes())?;

@@ -4,6 +4,7 @@
 
 mod doctor;
 mod embedded;
+mod forged;
 mod full_disk;
 mod on_capture;
 mod support;
