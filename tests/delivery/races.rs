@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use nodeseal::delivery::{Deliveries, DeliveryOptions};
+use nodeseal::delivery::{Deliveries, Delivery, DeliveryOptions};
 use nodeseal_testkit::namespace::in_namespaces;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
@@ -162,6 +162,36 @@ fn nothing_is_written_through_a_name_that_was_there_first() {
             assert!(refused >= 20, "{refused} refused: no race");
             delivery.release().unwrap();
             untouched(&key);
+        }
+    });
+}
+
+/// The thread that loses must not make the winner's directory unknown to recovery.
+#[test]
+fn a_task_that_two_threads_deliver_at_once_is_wiped_by_recovery() {
+    in_namespaces("races::a_task_that_two_threads_deliver_at_once_is_wiped_by_recovery", |_| {
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let dir = memory.path().join("secrets");
+        let assigned = with_task(&[("key", 0, 0, 0o400, PAYLOAD)]);
+        let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap();
+        for _ in 0..1000 {
+            let ready = AtomicU64::new(0);
+            let deliver = || {
+                let secrets = assigned.task(&task_id("t1")).unwrap();
+                ready.fetch_add(1, Ordering::Relaxed);
+                // A barrier would wake the first thread too late.
+                while ready.load(Ordering::Relaxed) < 2 {
+                    std::thread::yield_now();
+                }
+                deliveries.deliver(&secrets).map(Delivery::detach).is_ok()
+            };
+            let won = std::thread::scope(|scope| {
+                let other = scope.spawn(deliver);
+                [deliver(), other.join().unwrap()]
+            });
+            assert_ne!(won[0], won[1]);
+            deliveries.recover([]).unwrap();
+            assert_empty(&dir);
         }
     });
 }

@@ -94,6 +94,24 @@ fn a_line_whose_sync_failed_is_moved_to_a_new_file() {
     assert_eq!(stored(&disk.after_power_cut(Loss::Dropped, 0)), [1, 2, 3].into());
 }
 
+/// Returns a disk with `marked` lines, and one more that the end mark does not cover.
+fn with_unmarked_line(marked: u64) -> SimFs {
+    let (disk, mark) = (with_lines(marked), end_mark::path(&log()));
+    let before = bytes(&disk, &mark);
+    open(&disk).unwrap().record(&event(marked + 1)).unwrap();
+    disk.write_file(&mark, &before).unwrap();
+    disk
+}
+
+/// Returns `true` if the file would not open without the lines from `line` on.
+fn is_marked(disk: &SimFs, line: u64) -> bool {
+    let (disk, text) = (disk.after_kill(), bytes(disk, &log()));
+    let lines = text.split_inclusive(|byte| *byte == b'\n').zip(1..line);
+    disk.write_file(&log(), &lines.flat_map(|(line, _)| line.to_vec()).collect::<Vec<_>>())
+        .unwrap();
+    open(&disk).is_err()
+}
+
 /// Without space for a copy, lines after the mark are rewritten in place, unless the file's name is new too.
 #[test]
 fn a_full_disk_keeps_only_a_new_file_from_opening() {
@@ -117,8 +135,8 @@ fn the_end_mark_survives_a_power_cut_while_it_is_rewritten_on_a_full_disk() {
     let mark = end_mark::path(&log());
     let mut in_place = 0;
     // Only one sector has the last mark: the first after an odd number of lines.
-    for (lines, full) in [2, 3].into_iter().flat_map(|lines| (0..20).map(move |n| (lines, n))) {
-        let base = with_lines(lines);
+    for (lines, full) in [2, 3].into_iter().flat_map(|lines| (0..40).map(move |n| (lines, n))) {
+        let base = with_unmarked_line(lines).after_power_cut(Loss::Kept, 0);
         let calm = base.after_kill();
         let file = calm.id_of(&mark).unwrap();
         calm.fail_at(full, std::io::ErrorKind::StorageFull);
@@ -133,11 +151,31 @@ fn the_end_mark_survives_a_power_cut_while_it_is_rewritten_on_a_full_disk() {
             let _ = open(&disk);
             for (loss, up) in disk.power_cuts([cut]) {
                 let what = format!("{lines} lines, full at {full}, cut at {cut}, {loss}");
+                assert!(is_marked(&up, lines), "{what}");
                 check_next(&up, &(1..=lines).collect(), &what).expect(&what);
             }
         }
     }
     assert_ne!(in_place, 0);
+}
+
+#[test]
+fn opening_marks_the_last_line_in_place_only_on_a_full_disk() {
+    let (base, mark) = (with_unmarked_line(2), end_mark::path(&log()));
+    assert!(!is_marked(&base, 3));
+    for fault in [Fault::Full, Fault::Broken, Fault::NoDescriptors] {
+        let mut in_place = false;
+        for n in 0..40 {
+            let disk = base.after_kill();
+            let file = disk.id_of(&mark).unwrap();
+            disk.inject(n, fault);
+            if open(&disk).is_ok() {
+                assert!(is_marked(&disk.after_power_cut(Loss::Dropped, 0), 3), "{fault:?} at {n}");
+                in_place |= disk.id_of(&mark).is_ok_and(|now| now == file);
+            }
+        }
+        assert_eq!(in_place, matches!(fault, Fault::Full), "{fault:?}");
+    }
 }
 
 #[test]

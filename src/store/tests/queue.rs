@@ -5,6 +5,7 @@ use std::sync::mpsc::channel;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 
+use super::faulty::{FULL, Faulty};
 use super::gate::{Door, Gate, returns};
 use super::*;
 use crate::fs::Loss;
@@ -176,6 +177,15 @@ fn after_a_failed_sync_all_that_is_queued_fails() {
     assert!(matches!(first.wait(), Err(Error::Io { op: "sync", .. })));
     assert!(queued.into_iter().all(|queued| matches!(queued.wait(), Err(Error::Poisoned))));
     assert!(matches!(store.queue(Change::new()).wait(), Err(Error::Poisoned)));
+}
+
+#[test]
+fn a_task_that_awaits_the_write_can_tell_a_full_disk() {
+    let (fs, _keyring, store) = Faulty::fresh();
+    fs.fill_up();
+    let queued = store.queue(entries(1..=1, 1));
+    let written = block_on(queued.written());
+    assert!(matches!(&written, Err(Error::Stream(error)) if error.kind() == FULL), "{written:?}");
 }
 
 #[test]

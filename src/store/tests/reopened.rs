@@ -165,6 +165,18 @@ fn a_truncation_does_not_end_the_log_at_a_lost_entry() {
 }
 
 #[test]
+fn a_truncation_that_removes_nothing_may_follow_a_lost_entry() {
+    let (disk, store) = created();
+    store.apply(entries(1..=3, 1)).unwrap();
+    roll(&store);
+    let (path, disk) = (&segments(&disk)[0], disk.after_kill());
+    disk.remove(path).unwrap();
+    let (_keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
+    store.apply(change(|c| c.truncate(4))).unwrap();
+    assert_eq!(store.state().last, id(3, 1));
+}
+
+#[test]
 fn a_purge_at_a_lost_entry_must_name_its_era() {
     for last_is_lost in [false, true] {
         let (disk, store) = created();
