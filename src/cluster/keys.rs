@@ -11,6 +11,8 @@ use crate::wire::record;
 
 /// Maximum number of payload keys at a time.
 pub(super) const MAX_KEYS: usize = 16;
+/// Maximum number of removed recovery keys that are remembered.
+pub(super) const MAX_FORMER: usize = 64;
 
 #[derive(Clone, Default)]
 pub(super) struct Keys {
@@ -24,6 +26,8 @@ pub(super) struct Keys {
     pub(super) pending_exposed: bool,
     /// The recovery key was in use at a leak, or its card is in a log under an exposed DEK.
     pub(super) recovery_exposed: bool,
+    /// The fingerprints of the recovery keys that were removed or replaced, oldest first.
+    pub(super) former_recovery: Vec<u64>,
     /// In the order of their versions; the last one seals.
     pub(super) payload: Vec<HeldKey>,
 }

@@ -109,8 +109,9 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::State`] if the cluster is not locked, if `card` is that of the exposed key, or if it would
-    /// be in the log of a node that still has exposed DEKs ([`Cluster::lagging_nodes`]).
+    /// Fails with [`Misuse::State`] if the cluster is not locked, if `card` is that of the exposed key or of one of the
+    /// last 64 that were removed, or if it would be in the log of a node that still has exposed DEKs
+    /// ([`Cluster::lagging_nodes`]).
     pub fn set_recovery(&self, card: Option<&RecoveryCard>) -> Result<Request> {
         let lock = self.keys.lock.as_ref().filter(|lock| lock.is_locked());
         let lock = lock.ok_or(Misuse::State("the cluster is not locked"))?;
@@ -124,6 +125,11 @@ impl Cluster {
         };
         if self.keys.recovery_exposed && record.same_recovery(lock) {
             return Err(Misuse::State("this recovery key is exposed: make a new one").into());
+        }
+        // The cluster does not learn why a key is removed, nor whether it leaks afterwards.
+        if record.recovery_fingerprint().is_some_and(|it| self.keys.former_recovery.contains(&it)) {
+            let why = "this recovery key was removed before and may be exposed: make a new one";
+            return Err(Misuse::State(why).into());
         }
         Ok(Request::set_lock(record))
     }

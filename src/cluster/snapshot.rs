@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::Cluster;
-use super::keys::{HeldKey, Keys, MAX_KEYS, StoredKey};
+use super::keys::{HeldKey, Keys, MAX_FORMER, MAX_KEYS, StoredKey};
 use super::map::{Builder, Key, Map};
 use super::node::{Journal, Node};
 use super::object::{Referrer, Secret, Service, Task, TaskState};
@@ -57,7 +57,13 @@ impl Wire for Cluster {
         self.keys.lock.put(out);
         self.keys.lock_at.put(out);
         self.keys.lock_exposed.put(out);
-        (u64::from(self.keys.pending_exposed) + 2 * u64::from(self.keys.recovery_exposed)).put(out);
+        let has_former = !self.keys.former_recovery.is_empty();
+        let flags = [self.keys.pending_exposed, self.keys.recovery_exposed, has_former];
+        let [pending, recovery, former] = flags.map(u64::from);
+        (pending + 2 * recovery + 4 * former).put(out);
+        if has_former {
+            self.keys.former_recovery.put(out);
+        }
         wire::put_len(out, self.keys.payload.len());
         for held in &self.keys.payload {
             held.key.put(out);
@@ -81,9 +87,15 @@ impl Wire for Cluster {
         state.keys.lock = Option::get(input)?;
         state.keys.lock_at = Time::get(input)?;
         state.keys.lock_exposed = bool::get(input)?;
-        let flags @ 0..4 = input.u8()? else { return Err(input.damaged()) };
+        let flags @ 0..8 = input.u8()? else { return Err(input.damaged()) };
         (state.keys.pending_exposed, state.keys.recovery_exposed) =
             (flags & 1 != 0, flags & 2 != 0);
+        if flags & 4 != 0 {
+            state.keys.former_recovery = Vec::get(input)?;
+            if !(1..=MAX_FORMER).contains(&state.keys.former_recovery.len()) {
+                return Err(input.damaged());
+            }
+        }
         for StoredKey { key, made, exposed } in Vec::<StoredKey>::get(input)? {
             let last = state.keys.current().map_or(0, |held| held.key.version());
             if key.version() <= last || state.keys.payload.len() == MAX_KEYS {

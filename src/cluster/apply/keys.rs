@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Applier, Done};
 use crate::audit::Action;
-use crate::cluster::keys::{HeldKey, MAX_KEYS};
+use crate::cluster::keys::{HeldKey, MAX_FORMER, MAX_KEYS};
 use crate::cluster::map::Map;
 use crate::cluster::outcome::Refusal;
 use crate::cluster::payload::{PayloadKey, Resealed, SealedPayload};
@@ -98,6 +98,12 @@ impl Applier<'_> {
         let leak = declared || keys.recovery_exposed && !same_recovery;
         keys.recovery_exposed = record.has_recovery()
             && (declared || if same_recovery { keys.recovery_exposed } else { exposed });
+        if !same_recovery && let Some(former) = before.recovery_fingerprint() {
+            if keys.former_recovery.len() == MAX_FORMER {
+                keys.former_recovery.remove(0);
+            }
+            keys.former_recovery.push(former);
+        }
         let promoted = before.promotes(&record);
         let first = record.is_locked() && !before.is_locked();
         keys.lock_exposed = if promoted {

@@ -64,6 +64,33 @@ fn the_audit_event_names_the_recovery_key_if_nothing_else_changed() {
 }
 
 #[test]
+fn a_recovery_key_that_was_removed_is_not_set_again() {
+    for removal in [LockRecord::without_recovery, RECOVERY, LockRecord::turned_off] {
+        let (mut bench, card) = (locked(), RecoveryKey::generate().unwrap().card());
+        for _ in 0..2 {
+            bench.ok(bench.cluster.set_recovery(Some(&card)).unwrap());
+        }
+        change(&mut bench, removal);
+        set(&mut bench, LockRecord::locked(10, &UnlockKey::generate().unwrap()));
+        let cluster = Cluster::decode(bench.cluster.encode().expose()).unwrap();
+        assert!(matches!(cluster.set_recovery(Some(&card)), Err(Error::Misuse(_))));
+        cluster.set_recovery(Some(&RecoveryKey::generate().unwrap().card())).unwrap();
+    }
+}
+
+#[test]
+fn the_last_64_recovery_keys_are_remembered() {
+    let mut bench = locked();
+    let cards: Vec<_> = (0..66).map(|_| RecoveryKey::generate().unwrap().card()).collect();
+    for card in &cards {
+        bench.ok(bench.cluster.set_recovery(Some(card)).unwrap());
+    }
+    let cluster = Cluster::decode(bench.cluster.encode().expose()).unwrap();
+    let is_refused = [0, 1, 64, 65].map(|n| cluster.set_recovery(Some(&cards[n])).is_err());
+    assert_eq!(is_refused, [false, true, true, false]);
+}
+
+#[test]
 fn a_key_is_exposed_by_a_leak_or_by_arriving_in_an_exposed_log() {
     // Each step comes with whether the manager is locked by then. The results say whether the
     // unlock key and the payload key are to be replaced.
