@@ -91,6 +91,7 @@ fn restart_with_peers(dir: &Path, key: &UnlockKey, sink: Arc<dyn Sink>) -> impl 
 pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     let (keys, payload, tls) = (dir.join("keys"), random_bytes(100), random_bytes(1000));
     let [first, second] = [(); 2].map(|()| UnlockKey::generate().unwrap());
+    super::note(&first.to_text().as_bytes()["SWMKEY-1-".len()..]);
     let first = UnlockKey::from_text(&first.to_text()).unwrap();
     let keyring = Keyring::create(&keys, &me(), Protector::unlock_key(&first), &[]).unwrap();
     keyring.attach("tls", tls.expose()).unwrap();
@@ -99,6 +100,7 @@ pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     let passphrase = Passphrase::new(SecretBytes::from(&payload.expose()[..30])).unwrap();
     keyring.add_passphrase(&passphrase, Costs::FLOOR).unwrap();
     drop(keyring);
+    drop(locked(&keys).unlock(&passphrase).unwrap());
 
     let keyring = locked(&keys).unlock(&first).unwrap();
     let store = Store::create(dir.join("log"), &keyring, Options::new("cluster")).unwrap();
@@ -119,8 +121,10 @@ pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     assert!(replica.maintain().unwrap().is_empty());
     let recovery = RecoveryKey::generate().unwrap();
     let recovery = RecoveryKey::combine(&recovery.split(2, 3).unwrap()).unwrap();
+    super::note(&recovery.to_text().as_bytes()["NSRECOVERY-1".len()..]);
     let recovery = RecoveryKey::from_text(&recovery.to_text()).unwrap();
     propose(replica.view().set_recovery(Some(&recovery.card())).unwrap());
+    replica.maintain().unwrap();
 
     let worker = NodeKey::generate().unwrap();
     let identity = Identity::new("prod", "w1").unwrap();
@@ -141,6 +145,7 @@ pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     drop(state);
     replica.close().unwrap();
     drop(keyring);
+    drop(locked(&keys).unlock(&recovery).unwrap());
     let store = Store::open(
         dir.join("log"),
         &locked(&keys).unlock(&second).unwrap(),
