@@ -1,9 +1,11 @@
 //! The command definition with its examples, and the shell completions and manual pages generated from it.
 
+use std::any::TypeId;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 
@@ -16,7 +18,25 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 
 /// Returns the command definition, with examples in the long help.
 pub(crate) fn command() -> Command {
-    with_examples(Args::command(), "nodeseal")
+    with_examples(without_stray_dashes(Args::command()), "nodeseal")
+}
+
+/// Refuses `-` for every path whose help does not offer it. It would silently name a file instead of a stream.
+fn without_stray_dashes(command: Command) -> Command {
+    let refuse = |path: PathBuf| match path.to_str() {
+        Some("-") => Err("this must be a path, not standard input or output"),
+        _ => Ok(path),
+    };
+    let checked = command.mut_args(|arg| {
+        let is_path = arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
+        let names = arg.get_value_names().unwrap_or_default();
+        if is_path && !names.iter().any(|name| name.ends_with("|-")) {
+            arg.value_parser(PathBufValueParser::new().try_map(refuse))
+        } else {
+            arg
+        }
+    });
+    checked.mut_subcommands(without_stray_dashes)
 }
 
 fn examples() -> impl Iterator<Item = (&'static str, &'static str)> {

@@ -56,8 +56,9 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         if earlier.identity.cluster() != identity.cluster() {
             return refused("is the backup of another cluster");
         }
-        let position = (cluster.incarnation().number(), cluster.applied());
-        if (earlier.incarnation.number(), earlier.index) > position {
+        // A store that was restored from an older backup has a later incarnation, but lacks changes.
+        let is_later = earlier.incarnation.number() > cluster.incarnation().number();
+        if is_later || earlier.index > cluster.applied() {
             return refused("has later changes than this store");
         }
     }

@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use nodeseal::cluster::{Cluster, Filter, Labels, Request, ServiceInfo, TaskInfo, TaskState};
+use nodeseal::cluster::{
+    Cluster, Command, Filter, Labels, Request, ServiceInfo, TaskInfo, TaskState,
+};
 use nodeseal::id::{NodeId, SecretId, TaskId};
+use nodeseal::time::Time;
 
 use super::args::List;
 use super::list::{self, Field, column};
@@ -16,13 +19,21 @@ use crate::fail::{Failure, Result};
 pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<ExitCode> {
     let service = words::service(&session.cluster, service)?.id;
     let node = NodeId::new(node)?;
+    let task = TaskId::random()?;
+    let add = || Request::put_node(node.clone(), Labels::new(), None);
+    let create = || {
+        Request::create_task(task.clone(), service.clone(), Some(node.clone()), TaskState::Running)
+    };
     if session.cluster.node(&node).is_none() {
-        let labels = Labels::new();
-        session.propose(Request::put_node(node.clone(), labels, None))?;
+        // A task that is refused must not leave the node behind.
+        let mut trial = Cluster::clone(&session.cluster);
+        for request in [add(), create()] {
+            trial.apply(trial.applied() + 1, Command::new(Time::now(), "", request)).result?;
+        }
+        session.propose(add())?;
         tell!("added the new node {node}");
     }
-    let task = TaskId::random()?;
-    session.propose(Request::create_task(task.clone(), service, Some(node), TaskState::Running))?;
+    session.propose(create())?;
     print_line(task.as_str())
 }
 

@@ -13,7 +13,7 @@ use nodeseal::{Error, Protection, Rekey, UnlockKey};
 
 use super::progress::Work;
 use crate::args::{Changing, NewKey};
-use crate::fail::{CORRUPTED, Failure, Result};
+use crate::fail::{CORRUPTED, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -45,10 +45,6 @@ impl What {
 
 /// Makes a change; `to` says where its new unlock key goes or comes from, if it has one.
 pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<ExitCode> {
-    if to.and_then(|to| to.new_unlock_key_file.as_deref()) == Some(Path::new("-")) {
-        let why = "--new-unlock-key-file does not accept `-`: use --new-unlock-key-stdout";
-        return Err(Failure::Usage(why.to_owned()));
-    }
     let old = super::unlock_key(&of.state)?;
     let given = to.and_then(|to| to.to_unlock_key_file.as_deref());
     let new = match given {

@@ -35,8 +35,13 @@ pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Res
     let manifest = Manifest::parse(&text)?;
     let key = super::unlock_key(state)?;
     let work = Work::new(state);
-    let found = work.open(state, key.as_ref())?.verify(&manifest)?;
+    let found = work.open(state, key.as_ref())?.verify(&manifest);
     work.end();
+    let found = found.inspect_err(|error| {
+        if matches!(error, nodeseal::Error::WrongKey) {
+            tell!("if the unlock key is right, the manifest was made under other keys");
+        }
+    })?;
     if json {
         stdio::write_json(&found)?;
     } else {

@@ -270,4 +270,5 @@ fn without_room_for_a_write_every_command_says_so_and_the_store_opens() {
         }
     }
     eprintln!("{count} writes failed");
+    assert_ne!(count, 0);
 }

@@ -25,7 +25,7 @@ pub(crate) enum UnlockKey {
     /// Confirms that you have the new unlock key and makes it the only one. Also finishes an interrupted change.
     Confirm {
         /// The file that holds the new key.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE|-")]
         new_key_file: PathBuf,
         #[command(flatten)]
         data: Data,

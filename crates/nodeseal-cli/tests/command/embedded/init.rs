@@ -173,3 +173,26 @@ fn a_command_that_aborts_leaves_no_core_dump() {
     let status = child.wait().unwrap();
     assert!(status.signal().is_some() && !status.core_dumped(), "{status}");
 }
+
+#[test]
+fn a_store_restored_from_an_older_backup_does_not_replace_a_newer_one() {
+    let (live, drill) = (Data::new(), Data { dir: tempfile::tempdir().unwrap(), key: None });
+    let file = live.dir.path().join("nightly");
+    let backup = ["backup", file.to_str().unwrap()];
+    live.ok(&backup);
+    drill.ok(&["restore", backup[1]]);
+    for name in "abcdefgh".chars() {
+        live.ok_with(&["secret", "create", &name.to_string(), "-"], PAYLOAD);
+    }
+    live.ok(&backup);
+    assert!(drill.fails(&backup, "").1.contains("later changes"));
+    live.ok(&backup);
+}
+
+#[test]
+fn a_dash_is_refused_where_it_is_not_a_stream() {
+    for words in [&["backup", "-"][..], &["restore", "-"], &["recovery", "enroll", "-"]] {
+        let (code, said) = Data::new().fails(words, "");
+        assert!(code == 2 && said.contains("must be a path"), "{words:?}: {said}");
+    }
+}

@@ -237,3 +237,13 @@ fn a_policy_is_not_widened_silently() {
     assert!(update("zone=pci").status.success());
     assert!(err(&update("env=prod")).contains("label zone is no longer required"));
 }
+
+#[test]
+fn a_task_that_is_refused_adds_no_node() {
+    let data = Data::new();
+    data.ok_with(&["secret", "create", "db", "-"], "payload");
+    data.ok(&["service", "create", "web", "--secret", "db"]);
+    data.ok(&["secret", "update", "db", "--node-selector", "zone=pci"]);
+    assert!(data.fails(&["task", "run", "web", "--node", "typo"], "").1.contains("policy"));
+    assert!(!data.ok(&["node", "ls"]).contains("typo"));
+}

@@ -145,7 +145,7 @@ fn a_look_works_on_a_full_disk_and_on_a_read_only_mount() {
             let mut command = Command::new("unshare");
             command.args(["--mount", "--map-root-user", "sh", "-c", SCRIPT, "sh", &data.path()]);
             command.args([state, env!("CARGO_BIN_EXE_nodeseal")]).arg(&key).args(words);
-            let Ok(output) = command.output() else { return };
+            let Ok(output) = command.output() else { return eprintln!("SKIPPED: no unshare") };
             if output.status.code() == Some(77) || err(&output).starts_with("unshare:") {
                 eprintln!("SKIPPED: no mount namespace: {}", err(&output));
                 return;
