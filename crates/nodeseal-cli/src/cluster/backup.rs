@@ -56,9 +56,13 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         if earlier.identity.cluster() != identity.cluster() {
             return refused("is the backup of another cluster");
         }
-        // A store that was restored from an older backup has a later incarnation, but lacks changes.
-        let is_later = earlier.incarnation.number() > cluster.incarnation().number();
-        if is_later || earlier.index > cluster.applied() {
+        // A restored store may lack changes that the backup has, however far its own index has come.
+        if earlier.incarnation.number() != cluster.incarnation().number() {
+            return refused(
+                "is from before or after a restore, and may hold what this store lacks",
+            );
+        }
+        if earlier.index > cluster.applied() {
             return refused("has later changes than this store");
         }
     }

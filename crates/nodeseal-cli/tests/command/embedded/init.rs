@@ -181,11 +181,15 @@ fn a_store_restored_from_an_older_backup_does_not_replace_a_newer_one() {
     let backup = ["backup", file.to_str().unwrap()];
     live.ok(&backup);
     drill.ok(&["restore", backup[1]]);
-    for name in "abcdefgh".chars() {
-        live.ok_with(&["secret", "create", &name.to_string(), "-"], PAYLOAD);
-    }
+    live.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
     live.ok(&backup);
-    assert!(drill.fails(&backup, "").1.contains("later changes"));
+    let before = fs::read(&file).unwrap();
+    // Its index overtakes that of the backup.
+    for name in ["a", "b", "c"] {
+        assert!(drill.fails(&backup, "").1.contains("a restore"));
+        drill.ok_with(&["secret", "create", name, "-"], PAYLOAD);
+    }
+    assert_eq!(fs::read(&file).unwrap(), before);
     live.ok(&backup);
 }
 
