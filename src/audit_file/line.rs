@@ -131,11 +131,14 @@ impl Line<'_> {
         format!("{}}}", String::from_utf8_lossy(self.body))
     }
 
-    /// Returns the value of a field that is a name or an id. No text can imitate one: its quotation marks are escaped.
+    /// Returns the value of a field that is a name, an id or a number. No text can imitate one: its quotation marks are
+    /// escaped.
     #[cfg(feature = "cluster")]
     pub(crate) fn field<T: core::str::FromStr>(&self, name: &str) -> Option<T> {
         let text = core::str::from_utf8(self.body).ok()?;
-        text.split_once(&format!(",\"{name}\":\""))?.1.split_once('"')?.0.parse().ok()
+        let (_, value) = text.split_once(&format!(",\"{name}\":"))?;
+        let (value, end) = value.strip_prefix('"').map_or((value, ','), |text| (text, '"'));
+        value.split(end).next()?.parse().ok()
     }
 
     /// Returns `true` if the line was written under `key` and chained to `last`.

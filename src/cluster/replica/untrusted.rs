@@ -24,8 +24,11 @@ pub struct Untrusted {
     pub grants: BTreeSet<(ServiceId, SecretId)>,
     /// Tasks that gained or lost a secret, including by ending or through a change to their node's labels.
     pub tasks: BTreeSet<TaskId>,
-    /// The payload key or the lock record was replaced, perhaps after a leak.
-    pub keys: bool,
+    /// The version of the newest payload key that was installed. Earlier ones were replaced, perhaps after a leak.
+    pub payload_key: Option<u64>,
+    /// The version of the newest lock record that was installed. The unlock key or recovery key of earlier ones may
+    /// have been replaced, perhaps after a leak.
+    pub lock_record: Option<u64>,
 }
 
 impl Replica {
@@ -103,7 +106,10 @@ impl Untrusted {
             self.grants.extend(line.field("service").zip(line.field("secret")));
         } else if is(&[Assigned, Released]) {
             self.tasks.extend(line.field::<TaskId>("task"));
+        } else if is(&[PayloadKeyRotated]) {
+            self.payload_key = self.payload_key.max(line.field("version"));
+        } else if is(&[LockChanged]) {
+            self.lock_record = self.lock_record.max(line.field("version"));
         }
-        self.keys |= is(&[PayloadKeyRotated, LockChanged]);
     }
 }

@@ -192,7 +192,7 @@ impl Network {
 
 impl Link {
     /// Returns the receiver, if it is up and both hear each other.
-    fn peer(&self) -> Option<Server> {
+    fn peer(&self) -> Option<Server<Types>> {
         let Port { network, from, left } = &self.port;
         let state = network.state();
         let alive = state.left.get(from).copied().unwrap_or_default() == *left;
@@ -218,7 +218,7 @@ impl Link {
     async fn send<T, E, F>(
         &self,
         message: Message,
-        handle: impl Fn(Server) -> F,
+        handle: impl Fn(Server<Types>) -> F,
     ) -> Result<T, Failed<E>>
     where
         T: Send + 'static,

@@ -2,26 +2,24 @@
 
 use std::sync::Arc;
 
-use nodeseal_openraft::Rejoin;
-use openraft::Raft;
+use nodeseal_openraft::{Rejoin, SnapshotData};
 use openraft::error::{Fatal, InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-
-use super::machine::Types;
+use openraft::{Raft, RaftTypeConfig};
 
 #[derive(Clone)]
-pub enum Server {
-    Member(Raft<Types>),
-    Rejoining(Arc<Rejoin<Types>>),
+pub(crate) enum Server<C: RaftTypeConfig> {
+    Member(Raft<C>),
+    Rejoining(Arc<Rejoin<C>>),
 }
 
-impl Server {
-    pub async fn append_entries(
+impl<C: RaftTypeConfig<NodeId = u64, SnapshotData = SnapshotData>> Server<C> {
+    pub(crate) async fn append_entries(
         &self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<C>,
     ) -> Result<AppendEntriesResponse<u64>, RaftError<u64>> {
         match self {
             Self::Member(raft) => raft.append_entries(request).await,
@@ -29,9 +27,9 @@ impl Server {
         }
     }
 
-    pub async fn install_snapshot(
+    pub(crate) async fn install_snapshot(
         &self,
-        request: InstallSnapshotRequest<Types>,
+        request: InstallSnapshotRequest<C>,
     ) -> Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>> {
         match self {
             Self::Member(raft) => raft.install_snapshot(request).await,
@@ -39,7 +37,7 @@ impl Server {
         }
     }
 
-    pub async fn vote(
+    pub(crate) async fn vote(
         &self,
         request: VoteRequest<u64>,
     ) -> Result<VoteResponse<u64>, RaftError<u64>> {

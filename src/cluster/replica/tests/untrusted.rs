@@ -30,7 +30,10 @@ fn exactly_what_changed_from_a_corrupted_entry_on_is_named() {
     let uses = vec![Reference::new(secret("s1"), "s1").unwrap()];
     let node = Some(me().node_id().clone());
     let mut starts = Vec::new();
+    let pending = replica.view().lock_record().unwrap().with_pending(&key(2)).unwrap();
+    let lock_record = pending.version();
     for request in [
+        Request::replace_unlock_key(pending),
         replica.view().new_payload_key(false).unwrap(),
         Request::create_service(service.clone(), "v1", Labels::new(), uses),
         Request::create_task(task.clone(), service.clone(), node, TaskState::Running),
@@ -52,10 +55,11 @@ fn exactly_what_changed_from_a_corrupted_entry_on_is_named() {
         disk.write_file(&path, &bytes).unwrap();
         assert!(matches!(open(&disk), Err(Error::Corrupted { .. })));
         let expected = Untrusted {
-            keys: n == 0,
-            tasks: (n <= 3).then(|| task.clone()).into_iter().collect(),
-            grants: (n <= 4).then(|| (service.clone(), secret("s1"))).into_iter().collect(),
-            secrets: (n <= 5).then(|| secret("s1")).into_iter().collect(),
+            lock_record: (n == 0).then_some(lock_record),
+            payload_key: (n <= 1).then_some(2),
+            tasks: (n <= 4).then(|| task.clone()).into_iter().collect(),
+            grants: (n <= 5).then(|| (service.clone(), secret("s1"))).into_iter().collect(),
+            secrets: (n <= 6).then(|| secret("s1")).into_iter().collect(),
         };
         assert_eq!(untrusted(&disk).unwrap(), expected, "entry {n}");
         if n == 0 {
