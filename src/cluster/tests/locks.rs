@@ -91,6 +91,21 @@ fn the_last_64_recovery_keys_are_remembered() {
 }
 
 #[test]
+fn a_list_of_removed_recovery_keys_that_no_writer_makes_is_refused() {
+    let mut cluster = locked().cluster;
+    cluster.keys.former_recovery = vec![u64::MAX; 65];
+    assert!(Cluster::decode(cluster.encode().expose()).is_err());
+    cluster.keys.former_recovery.truncate(1);
+    let one = cluster.encode().expose().to_vec();
+    Cluster::decode(&one).unwrap();
+    let encoded = crate::wire::encode(0, &cluster.keys.former_recovery, 0);
+    let list = &encoded.expose()[1..];
+    let at = one.windows(list.len()).position(|bytes| bytes == list).unwrap();
+    let none = [&one[..at], &[0], &one[at + list.len()..]].concat();
+    assert!(Cluster::decode(&none).is_err());
+}
+
+#[test]
 fn a_key_is_exposed_by_a_leak_or_by_arriving_in_an_exposed_log() {
     // Each step comes with whether the manager is locked by then. The results say whether the
     // unlock key and the payload key are to be replaced.
