@@ -3,6 +3,8 @@
 use sha2::Sha256;
 
 use super::stack::{SHALLOW, wiped};
+#[cfg(test)]
+use super::testing::derived::{Use, note};
 use crate::length::wide;
 use crate::secret::{SecretBytes, SecretKey};
 
@@ -23,6 +25,8 @@ pub(crate) fn expand<const N: usize>(
 ) {
     const { assert!(1 <= N && N <= 32, "one block of HMAC-SHA256") };
     let info = info(label, context);
+    #[cfg(test)]
+    note(ikm, Use::Hkdf);
     // Only an output beyond 255 blocks is refused, and this is one.
     let expanded = wiped::<SHALLOW, _>(|| expand_info(ikm, info.expose(), out));
     debug_assert!(expanded.is_ok());

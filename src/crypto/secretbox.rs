@@ -11,6 +11,8 @@ use zeroize::Zeroizing;
 use super::TAG_LEN;
 use super::kernel::Kernel;
 pub(crate) use super::kernel::Message;
+#[cfg(test)]
+use super::testing::derived::{Use, note};
 use crate::error::{Error, Result};
 use crate::secret::KEY_LEN;
 
@@ -52,6 +54,8 @@ impl Subkey {
 
     /// Encrypts `data` and returns its tag.
     pub(crate) fn seal(&self, suffix: &[u8; SUFFIX_LEN], data: &mut [u8]) -> [u8; TAG_LEN] {
+        #[cfg(test)]
+        note(&*self.0, Use::Salsa20(*suffix));
         Kernel::current().seal(&self.0, suffix, data)
     }
 
@@ -67,6 +71,8 @@ impl Subkey {
 
     /// Like [`Subkey::seal`], for each of `messages`, whose tags are put before their text.
     pub(crate) fn seal_many(&self, messages: &mut [Message<'_>]) {
+        #[cfg(test)]
+        messages.iter().for_each(|message| note(&*self.0, Use::Salsa20(message.suffix)));
         Kernel::current().seal_many(&self.0, messages);
     }
 
@@ -84,6 +90,8 @@ pub(crate) fn derive(key: &[u8; KEY_LEN], prefix: &[u8; PREFIX_LEN], out: &mut [
 /// Encrypts `data` and returns its tag.
 pub(crate) fn seal(key: &[u8; KEY_LEN], nonce: &[u8; NONCE_LEN], data: &mut [u8]) -> [u8; TAG_LEN] {
     let (prefix, suffix) = split(nonce);
+    #[cfg(test)]
+    note(key, Use::XSalsa20(*nonce));
     Kernel::current().derive_seal(key, &prefix, &suffix, data)
 }
 

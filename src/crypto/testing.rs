@@ -1,5 +1,7 @@
 //! Shared test helpers: files of vectors, and a runner for sealers.
 
+pub(crate) mod derived;
+
 use crate::error::{Error, Result};
 
 /// One case of a file of vectors.

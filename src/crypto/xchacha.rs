@@ -8,6 +8,8 @@ use zeroize::Zeroize;
 
 use super::kernel::Poly64;
 use super::stack::{SHALLOW, wiped};
+#[cfg(test)]
+use super::testing::derived::{Use, note};
 use super::verdict::equal;
 use super::{TAG_LEN, random};
 use crate::error::{Error, Misuse, Result};
@@ -28,6 +30,8 @@ pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Resul
         return Err(Misuse::TooLarge { what: "a message", actual, limit: LIMIT }.into());
     }
     let nonce = random::array()?;
+    #[cfg(test)]
+    note(key, Use::XChaCha20(nonce));
     let tag = wiped::<SHALLOW, _>(|| encrypt(key, &nonce, aad, body));
     head[..NONCE_LEN].copy_from_slice(&nonce);
     head[NONCE_LEN..].copy_from_slice(&tag);

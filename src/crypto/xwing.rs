@@ -9,6 +9,8 @@ use x_wing::{
 };
 
 use super::stack::{DEEP, wiped};
+#[cfg(test)]
+use super::testing::derived::{Use, note};
 use super::x25519;
 use crate::error::{Error, Result};
 use crate::secret::{KEY_LEN, SecretKey};
@@ -27,6 +29,8 @@ pub(crate) type Share = Box<[u8; SHARE_LEN]>;
 
 /// Returns the public key of `key`.
 pub(crate) fn public(key: &SecretKey) -> Public {
+    #[cfg(test)]
+    note(key.expose(), Use::XWing);
     let mut public = Box::new([0; PUBLIC_LEN]);
     wiped::<DEEP, _>(|| {
         let key = DecapsulationKeyRejectNonContrib::from(*key.expose());

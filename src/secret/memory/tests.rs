@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::{env, thread};
 
 use super::*;
+use crate::crypto::testing::derived::mask;
 use crate::fs::SimFs;
 use crate::keyring::Location;
 use crate::secret::{GuardedBytes, MemoryGuard, SecretKey, protection, require_protection};
@@ -33,11 +34,6 @@ pub(super) fn note(bytes: &[u8]) {
     if let Some(noted) = NOTED.get() {
         noted.lock().unwrap().push(mask(bytes));
     }
-}
-
-/// Keeps the search from finding the list of secrets itself.
-fn mask(bytes: &[u8]) -> Vec<u8> {
-    bytes.iter().map(|byte| byte ^ 0x5a).collect()
 }
 
 /// Returns the command that runs the current test in a process of its own, or `None` in that process.

@@ -1,4 +1,4 @@
-//! A process at rest, searched from outside forevery key and payload that it ever held.
+//! A process at rest, searched from outside for every key and payload that it ever held.
 //!
 //! It rests twice: with the handles that a daemon keeps, and after it has dropped them. Then it lists the secrets.
 
@@ -14,7 +14,8 @@ use std::{fs, io};
 use super::search::{self, Image, Secrets};
 use super::work::work;
 use super::{KeyCell, MARK, NOTED, child, maps, mask};
-use crate::crypto::random;
+use crate::crypto::testing::derived::DERIVED;
+use crate::crypto::{random, secretbox};
 use crate::secret::SecretKey;
 
 const NONE: BTreeSet<usize> = BTreeSet::new();
@@ -37,6 +38,7 @@ impl Searched {
     fn start<T>(life: fn(&Path) -> T) -> Option<Self> {
         let Some(command) = child() else {
             NOTED.get_or_init(Mutex::default);
+            DERIVED.get_or_init(Mutex::default);
             let kept = life(Path::new("."));
             rest();
             drop(kept);
@@ -65,6 +67,10 @@ impl Searched {
             }
             if let Some((_, masked)) = line.split_once("held ") {
                 self.secrets.push(mask(&serde_json::from_str::<Vec<u8>>(masked).unwrap()));
+            }
+            if let Some((_, derived)) = line.split_once("derived ") {
+                let (masked, used): (Vec<u8>, _) = serde_json::from_str(derived).unwrap();
+                self.secrets.extend(search::derive(&mask(&masked), used));
             }
         }
     }
@@ -113,6 +119,9 @@ impl Drop for Searched {
 fn rest() {
     for masked in NOTED.get().unwrap().lock().unwrap().drain(..) {
         println!("held {masked:?}");
+    }
+    for derived in DERIVED.get().unwrap().lock().unwrap().drain(..) {
+        println!("derived {}", serde_json::to_string(&derived).unwrap());
     }
     let (mut pid, mut order) = (std::process::id(), [0]);
     while order != [CONTINUE] {
@@ -187,6 +196,17 @@ fn the_search_finds_keys_on_the_heap_on_the_stack_and_in_a_freed_slot() {
     searched.order(CONTINUE);
     let (image, secrets) = (searched.image(), searched.secrets());
     assert_eq!((secrets.find(&image.ordinary).len(), secrets.find(&image.guarded).len()), (2, 1));
+}
+
+#[test]
+fn the_search_finds_a_subkey() {
+    let careless = |_: &Path| {
+        let key = random::key().unwrap();
+        secretbox::seal(key.expose(), &[7; 24], &mut []);
+        secretbox::derive(key.expose(), &[7; 16], Box::leak(Box::default()));
+    };
+    let Some(searched) = Searched::start(careless) else { return };
+    assert_eq!(searched.secrets().find(&searched.image().ordinary).len(), 1);
 }
 
 /// Leaves one key behind, which shows that an image is of this process.

@@ -5,7 +5,12 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use chacha20::cipher::consts::U10;
+use chacha20::cipher::{KeyIvInit, StreamCipher};
+use shake::{ExtendableOutput, Shake256};
+
 use super::maps;
+use crate::crypto::testing::derived::Use;
 
 /// The length of a piece, in bytes. Eight random bytes appear nowhere by chance.
 const PIECE: usize = 8;
@@ -35,6 +40,37 @@ impl Secrets {
     pub(super) fn find(&self, image: &[u8]) -> BTreeSet<usize> {
         let windows = image.windows(PIECE).filter(|window| window[0] | window[1] != 0);
         windows.filter_map(|window| self.0.get(window).copied()).collect()
+    }
+}
+
+/// Returns the keys that exist while `key` is used: a cipher's subkey and its one-time key for Poly1305, HKDF's
+/// pseudorandom key, or X-Wing's seeds for ML-KEM and X25519.
+pub(super) fn derive(key: &[u8], used: Use) -> Vec<Vec<u8>> {
+    fn one_time(mut cipher: impl StreamCipher) -> Vec<u8> {
+        let mut key = vec![0; 32];
+        cipher.apply_keystream(&mut key);
+        key
+    }
+    let whole = || key.try_into().unwrap();
+    let prefix = |nonce: [u8; 24]| nonce[..16].try_into().unwrap();
+    match used {
+        Use::Salsa20(nonce) => {
+            vec![key.to_vec(), one_time(salsa20::Salsa20::new(whole(), &nonce.into()))]
+        }
+        Use::XSalsa20(nonce) => vec![
+            salsa20::hsalsa::<U10>(whole(), &prefix(nonce)).to_vec(),
+            one_time(salsa20::XSalsa20::new(whole(), &nonce.into())),
+        ],
+        Use::XChaCha20(nonce) => vec![
+            chacha20::hchacha::<chacha20::R20>(whole(), &prefix(nonce)).to_vec(),
+            one_time(chacha20::XChaCha20::new(whole(), &nonce.into())),
+        ],
+        Use::Hkdf => vec![hkdf::Hkdf::<sha2::Sha256>::extract(None, key).0.to_vec()],
+        Use::XWing => {
+            let mut seeds = vec![0; 96];
+            Shake256::digest_xof(key, &mut seeds);
+            vec![seeds]
+        }
     }
 }
 
