@@ -80,8 +80,15 @@ fn a_process_that_may_not_mount_is_told_so() {
             Deliveries::open(dir.join("placed"), &me(), DeliveryOptions::new().in_place()).unwrap();
         let delivery = deliveries.deliver(&secrets).unwrap();
         assert_eq!(fs::metadata(delivery.path().join("a")).unwrap().mode() & 0o7777, 0o040);
+        let file = delivery.path().join("a");
+        let chmod = |mode| fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
+        chmod(0o400);
+        let opened = fs::File::open(&file).unwrap();
+        chmod(0o040);
         // Overwritten although its mode lets not even its owner write.
         delivery.release().unwrap();
+        let left = std::io::read_to_string(opened).unwrap();
+        assert!(left.bytes().all(|byte| byte == 0), "{left:?}");
         assert_empty(&dir.join("placed"));
         let others = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
         let refused = deliveries.deliver(&others.task(&task_id("t1")).unwrap()).unwrap_err();

@@ -82,7 +82,11 @@ fn oci_runtimes_show_a_container_its_secrets() {
                 command
             };
             bundle(dir.path(), "exit 0", None);
-            if !run("probe").status().is_ok_and(|status| status.success()) {
+            let Ok(probed) = run("probe").status() else {
+                println!("SKIPPED: no {runtime}");
+                continue;
+            };
+            if !probed.success() {
                 println!("SKIPPED: {runtime} runs no container here");
                 continue;
             }

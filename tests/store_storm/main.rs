@@ -83,12 +83,16 @@ fn storm(test: &str, lacks: Lacks) {
     let rounds = number("NODESEAL_STORM_ROUNDS").unwrap_or(2);
     let mut draw = Draw(number("NODESEAL_STORM_SEED").unwrap_or(rounds));
     let (mut acknowledged, mut mixtures, mut opened) = (0, 0, 0);
-    for first in (0..rounds).step_by(usize::try_from(KILLS).unwrap()) {
+    let mut first = 0;
+    // A child without descriptors may end before its first change.
+    while first < rounds || acknowledged == 0 {
+        assert!(first < rounds + 20, "nothing was done");
+        let count = rounds.saturating_sub(first).clamp(1, KILLS);
         let Some(disk) = Disk::new(lacks) else { return };
         let said = tempfile::tempdir().unwrap();
         let mut owner = Owner::create(disk.path(), said.path());
         let mut thief = Thief::default();
-        for round in first..rounds.min(first + KILLS) {
+        for round in first..first + count {
             let looks = run(&owner, test, lacks, &mut draw);
             scarce::make_room(&owner.dir);
             let found = Copied::of(&owner.dir);
@@ -106,10 +110,10 @@ fn storm(test: &str, lacks: Lacks) {
             owner.forget(&seen);
             thief.steal(&owner, &seen, &mut draw);
         }
+        first += count;
     }
-    assert!(acknowledged > 0 || lacks == Lacks::Descriptors, "nothing was done");
     eprintln!(
-        "{rounds} kills, {acknowledged} changes acknowledged, {mixtures} mixtures, of which {opened} \
+        "{first} kills, {acknowledged} changes acknowledged, {mixtures} mixtures, of which {opened} \
          stores opened"
     );
 }
