@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
+use nodeseal::ErrorKind;
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::key::{RecoveryCard, RecoveryKey, RecoveryShare};
 use nodeseal::secret::SecretBytes;
@@ -110,7 +111,14 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
         }
         Recovery::Enroll { card, data } => {
             let bytes = SecretBytes::from_vec(fs::read(&card).map_err(Failure::io(&card))?);
-            let card = RecoveryCard::from_bytes(bytes.expose())?;
+            let card =
+                RecoveryCard::from_bytes(bytes.expose()).map_err(|error| match error.kind() {
+                    ErrorKind::Corrupted => Failure::Refused(format!(
+                        "{} is not a recovery key's card: create one with `recovery card`",
+                        card.display()
+                    )),
+                    _ => error.into(),
+                })?;
             return cluster::recovery(&data, Some(&card));
         }
         Recovery::Drop { data } => return cluster::recovery(&data, None),

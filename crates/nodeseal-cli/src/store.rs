@@ -84,6 +84,14 @@ impl StoreArgs {
 }
 
 pub(crate) fn run(command: &Store) -> Result<ExitCode> {
+    let (Store::Inspect { args, .. } | Store::Verify { args } | Store::Repair { args, .. }) =
+        command;
+    // Otherwise this common mistake looks like the loss of the whole log.
+    let log = args.dir.join("log");
+    if log.join("store.lock").exists() && !args.dir.join("store.lock").exists() {
+        let why = format!("this is a data directory: pass --dir {}", log.display());
+        return Err(Failure::Usage(why));
+    }
     match command {
         Store::Inspect { args, frames } => inspect(args, *frames),
         Store::Verify { args } => verify(args),

@@ -53,15 +53,18 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     };
     let work = Work::new(&of.state);
     let plan = work.open(&of.state, old.as_ref())?.change(what.with(&new))?;
+    let made = to.filter(|_| given.is_none());
+    let file = made.and_then(|to| to.new_unlock_key_file.as_deref());
     if of.dry_run {
         work.end();
+        if let Some(file) = file.filter(|file| file.symlink_metadata().is_ok()) {
+            return Err(Error::Exists(file.to_owned()).into());
+        }
         stdio::write_out(text(plan.report(), true).as_bytes())?;
         warn(plan.report());
         return Ok(ExitCode::SUCCESS);
     }
     // Hand over the new key before anything changes.
-    let made = to.filter(|_| given.is_none());
-    let file = made.and_then(|to| to.new_unlock_key_file.as_deref());
     match (made, file) {
         (Some(_), Some(file)) => stdio::write_new_key(file, &new.to_text())?,
         (Some(_), None) => stdio::write_key(&new.to_text())?,

@@ -325,6 +325,7 @@ fn a_change_is_planned_made_or_refused() {
     // A key file that is there is not overwritten.
     rewrite(&new, b"precious");
     assert_eq!(code(&swarm(&capture, &rotate)), 1);
+    assert_eq!(code(&swarm(&capture, &[&rotate[..], &["--dry-run"]].concat())), 1);
     assert_eq!(fs::read(&new).unwrap(), b"precious");
     fs::remove_file(&new).unwrap();
     assert!(files() == before, "nothing was changed");

@@ -34,6 +34,8 @@ fn shares_of_a_recovery_key_open_a_store_whose_unlock_key_is_lost() {
     fs::remove_file(&key).unwrap();
 
     // On the store, which learns the card alone.
+    let (code, said) = data.fails(&["recovery", "enroll", &format!("{pages}/share-1.txt")], "");
+    assert!(code == 1 && said.contains("`recovery card`"), "{said}");
     data.ok(&["recovery", "enroll", &card]);
     assert!(!data.ok(&["status"]).contains("exposed"));
     data.ok(&["backup", &backup]);

@@ -228,3 +228,12 @@ fn a_salvage_without_the_audit_file_does_not_report_success() {
     let output = data.run(&["backup", "--salvage", &(data.path() + ".backup")], "");
     assert!(output.status.code() == Some(4) && err(&output).contains("may be out of date"));
 }
+
+#[test]
+fn a_data_directory_is_not_taken_for_a_lost_log() {
+    let data = Data::new();
+    let (dir, keys) = (data.path(), format!("{}/keys", data.path()));
+    let words = ["store", "verify", "--dir", &dir, "--keys", &keys, "--name", "cluster"];
+    let output = run(&words, b"");
+    assert!(output.status.code() == Some(2) && err(&output).contains(&format!("--dir {dir}/log")));
+}
