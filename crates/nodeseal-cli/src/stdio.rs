@@ -135,14 +135,14 @@ pub(crate) fn write_key(key: &str) -> Result<()> {
         io::stdout().as_fd().try_clone_to_owned().map(File::from).map_err(Failure::io(path))?;
     // A closed standard output is reopened as /dev/null at startup.
     let null = fs::metadata("/dev/null").map(|null| null.rdev()).ok();
-    if out.metadata().is_ok_and(|found| Some(found.rdev()) == null) {
+    let found = out.metadata().map_err(Failure::io(path))?;
+    if Some(found.rdev()) == null {
         let why = "standard output is closed or redirected to /dev/null, so the key would be lost: \
              write it to a file";
         return Err(Failure::Refused(why.to_owned()));
     }
     write_out(key_line(key).expose())?;
-    let is_file = out.metadata().is_ok_and(|found| found.is_file());
-    if is_file { out.sync_all().map_err(Failure::io(path)) } else { Ok(()) }
+    if found.is_file() { out.sync_all().map_err(Failure::io(path)) } else { Ok(()) }
 }
 
 fn key_line(text: &str) -> SecretBytes {

@@ -1,7 +1,7 @@
 //! The `backup` and `restore` commands.
 
 use std::fs;
-use std::io::{IsTerminal, stdin};
+use std::io::{self, IsTerminal, stdin};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use nodeseal::cluster::{Backup, BackupInfo, Cluster, Replica, Untrusted};
 use nodeseal::id::SecretId;
 use nodeseal::store::{Accept, Options};
-use nodeseal::{Error, Identity, Keyring, LockRecord, Protector, Store};
+use nodeseal::{Error, ErrorKind, Identity, Keyring, LockRecord, Protector, Store};
 
 use super::args::{self, Data};
 use super::files::{Files, LOG};
@@ -31,28 +31,29 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
             command.file.display()
         )))
     };
-    match fs::symlink_metadata(&command.file) {
+    let earlier = match fs::symlink_metadata(&command.file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+        Err(error) => return Err(Failure::Io(command.file.clone(), error)),
         Ok(_) if command.salvage => return refused("may hold more than can be salvaged"),
         Ok(found) if !found.is_file() => return refused("is not a regular file"),
-        Ok(found) if found.len() > 0 && Backup::open(&command.file).is_err() => {
-            return refused("is not a backup");
-        }
-        _ => {}
-    }
+        Ok(found) if found.len() == 0 => None,
+        Ok(_) => match Backup::open(&command.file) {
+            Ok(backup) => Some(backup.info().clone()),
+            Err(error) if error.kind() == ErrorKind::Io => return Err(error.into()),
+            Err(_) => return refused("is not a backup"),
+        },
+    };
     let ((cluster, lock_record, identity), whole) = if command.salvage {
         salvage(&command.data)?
     } else {
         let view = View::of(&command.data)?;
-        let is_unconfirmed =
-            view.awaits_new_key() && Files::of(&command.data.data_dir).key_change.exists();
-        if is_unconfirmed && Backup::open(&command.file).is_ok() {
+        if view.awaits_new_key && earlier.is_some() {
             return refused("the new backup would need an unlock key that is not confirmed");
         }
         ((view.cluster, view.lock_record, view.identity), true)
     };
     // After a lost volume and a new `init`, the nightly backup would replace the only copy with an empty store.
-    if let Ok(earlier) = Backup::open(&command.file) {
-        let earlier = earlier.info();
+    if let Some(earlier) = earlier {
         if earlier.identity.cluster() != identity.cluster() {
             return refused("is the backup of another cluster");
         }
@@ -138,8 +139,15 @@ pub(super) fn warn(untrusted: &Untrusted, cluster: &Cluster) {
     for task in &untrusted.tasks {
         tell!("out of date: the secrets of task {task}: check it before `deliver`");
     }
-    if untrusted.keys {
-        tell!("out of date: the keys: run `payload-key rotate --leaked` before you store a secret");
+    for (what, version) in
+        [("payload key", untrusted.payload_key), ("unlock key", untrusted.lock_record)]
+    {
+        if let Some(version) = version {
+            tell!(
+                "out of date: the change to version {version} of the {what}, which may have \
+                 followed a leak: run `payload-key rotate --leaked` before you store a secret"
+            );
+        }
     }
 }
 

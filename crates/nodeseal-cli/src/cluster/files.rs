@@ -5,8 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use nodeseal::cluster::Cluster;
 use nodeseal::store::Options;
-use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, Store};
+use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, LockRecord, RecoveryKey, Store};
 
 use super::attempts::Attempts;
 use super::init;
@@ -66,7 +67,7 @@ impl Files {
     }
 
     pub(super) fn keyring(&self, key: Option<&Key>, access: Access) -> Result<Keyring> {
-        if self.unfinished.exists() {
+        if exists(&self.unfinished)? {
             return Err(init::unfinished(self));
         }
         self.check_exists()?;
@@ -117,10 +118,30 @@ impl Files {
         store.map_err(|error| self.lost(error))
     }
 
+    /// Refuses a recovery key that the log has removed. After an interruption, the key file still has its slot.
+    pub(super) fn refuse_removed(&self, key: &RecoveryKey, cluster: &Cluster) -> Result<()> {
+        let is_removed =
+            |record: &Arc<LockRecord>| record.is_locked() && !record.is_recovered_with(key);
+        // Until a new unlock key is confirmed, this may be the only key that the operator has.
+        if cluster.lock_record().is_some_and(is_removed) && !exists(&self.key_change)? {
+            tell!(
+                "this recovery key was removed, but the change was interrupted: repeat that \
+                 command with the unlock key"
+            );
+            return Err(Error::WrongKey.into());
+        }
+        Ok(())
+    }
+
     /// Adds repair advice to an error if the log is corrupted or missing.
     pub(super) fn lost(&self, error: Error) -> Failure {
         lost(error, |error| Failure::Log(error, self.dir.clone()))
     }
+}
+
+/// Checks for a marker file. Unlike [`Path::exists`], does not take an error for its absence.
+pub(super) fn exists(marker: &Path) -> Result<bool> {
+    marker.try_exists().map_err(Failure::io(marker))
 }
 
 /// Applies `failure` to errors about corrupted or missing files, and passes other errors through.

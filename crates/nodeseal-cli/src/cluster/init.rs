@@ -1,7 +1,7 @@
 //! The `init` command. It saves the unlock key before locking anything with it, and can be repeated if it is killed.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -173,8 +173,12 @@ fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(Failure::io(&files.unfinished)(e)),
         Err(_) => {}
     }
-    let Ok(mut entries) = fs::read_dir(&files.dir) else { return Ok(None) };
-    if entries.any(|entry| entry.is_ok_and(|entry| entry.file_name() != LOCK)) {
+    // The caller clears a directory that passes, so one that cannot be listed must not.
+    let entries = match fs::read_dir(&files.dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+        Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
+        entries => entries.map_err(Failure::io(&files.dir))?,
+    };
+    if entries.iter().any(|entry| entry.file_name() != LOCK) {
         let why = match files.keys.exists() {
             true => "already has a store: use it, or choose another --data-dir",
             false => "is not empty: choose a new or empty --data-dir",

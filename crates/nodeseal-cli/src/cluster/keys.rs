@@ -147,6 +147,10 @@ fn needs_unlock_key(session: &Session) -> Result<()> {
 pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
     needs_unlock_key(session)?;
     if !locked(&session.cluster)?.has_recovery() {
+        if session.had_recovery {
+            // An earlier attempt was interrupted.
+            return follow_up(session);
+        }
         return Err(Failure::Refused(
             "the store has no recovery key to drop: check --data-dir if you expected one"
                 .to_owned(),
@@ -248,6 +252,7 @@ pub(super) fn status(view: &View, json: bool) -> Result<ExitCode> {
     let (cluster, keys, now) = (&view.cluster, &view.keys, Time::now());
     let mut due: Vec<String> =
         cluster.unlock_key_task().map(task).into_iter().map(Into::into).collect();
+    due.extend(view.interrupted().map(Into::into));
     let named = |what: &str, secrets: Vec<nodeseal::cluster::SecretInfo>| -> Vec<String> {
         secrets.iter().map(|secret| format!("secret {} {what}", secret.name)).collect()
     };

@@ -128,7 +128,7 @@ impl Plan {
                 "what was before {restarted}, when the audit file was restarted: the earlier files may be forged"
             ));
         }
-        if view.awaits_new_key() {
+        if view.key_file_lags() {
             plan.commands.insert(0, CONFIRM.to_owned());
             plan.unseen.push(
                 "the last key change is unfinished, so the previous key still opens the store"

@@ -15,7 +15,7 @@ use nodeseal::{Error, Identity, Keyring, Protector, Store, UnlockKey};
 
 use super::args::Data;
 use super::attempts::Attempts;
-use super::files::{Files, LOG};
+use super::files::{Files, LOG, exists};
 use super::wait::Turn;
 use crate::fail::{Failure, Result};
 use crate::keys::{Access, Key};
@@ -56,6 +56,8 @@ pub(super) struct Session {
     maintained: bool,
     /// Opening the store finished an interrupted unlock key change.
     pub(super) confirmed: bool,
+    /// The key file had a recovery key before the store was opened.
+    pub(super) had_recovery: bool,
     /// The key that opened the store.
     pub(super) opener: Opener,
     /// A request failed, but may be in the log.
@@ -82,17 +84,19 @@ impl Session {
     /// Like [`Session::open`], with an unlock key that was read before.
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
-        let ((replica, confirmed), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(&files, key)?;
-            let confirmed = is_confirmed(&files, &store, key, change)?;
-            let open = match (change, confirmed) {
-                (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
-                _ => Replica::open,
-            };
-            let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
-            Ok((accept(data, store, open)?, confirmed == Some(true)))
-        })?;
-        Ok(Self { confirmed, ..Self::begin(&files, replica, key, turn) })
+        let ((replica, confirmed, had_recovery), turn) =
+            data.wait.in_turn(&data.data_dir, || {
+                let store = open_store(&files, key)?;
+                let confirmed = is_confirmed(&files, &store, key, change)?;
+                let had_recovery = store.keyring().lock_record().has_recovery();
+                let open = match (change, confirmed) {
+                    (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
+                    _ => Replica::open,
+                };
+                let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
+                Ok((accept(data, store, open)?, confirmed == Some(true), had_recovery))
+            })?;
+        Ok(Self { confirmed, had_recovery, ..Self::begin(&files, replica, key, turn) })
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
@@ -130,6 +134,7 @@ impl Session {
             by,
             maintained,
             confirmed,
+            had_recovery: false,
             opener,
             is_unsure: false,
             key_change,
@@ -237,7 +242,11 @@ impl Session {
 
 fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
     let keyring = files.keyring(key, Access::Write)?;
-    files.store(&keyring, Options::new(LOG))
+    let store = files.store(&keyring, Options::new(LOG))?;
+    if let Some(Key::Recovery(key)) = key {
+        files.refuse_removed(key, &Replica::read(&store).map_err(|error| files.lost(error))?)?;
+    }
+    Ok(store)
 }
 
 /// Opens the replica. If that accepts a log that was put back, the store forgets the deliveries that are ahead of it.
@@ -258,7 +267,7 @@ fn is_confirmed(
     key: Option<&Key>,
     change: KeyChange<'_>,
 ) -> Result<Option<bool>> {
-    if !files.key_change.exists() {
+    if !exists(&files.key_change)? {
         return Ok(None);
     }
     let cluster = Replica::read(store)?;

@@ -8,7 +8,7 @@ use nodeseal::store::Options;
 use nodeseal::{Identity, LockRecord, Status};
 
 use super::args::Data;
-use super::files::{Files, LOG, lost};
+use super::files::{Files, LOG, exists, lost};
 use super::ledger::Ledger;
 use crate::fail::{Failure, Result};
 use crate::keys::{Access, Key};
@@ -23,6 +23,8 @@ pub(super) struct View {
     /// For a backup.
     pub(super) lock_record: Arc<LockRecord>,
     pub(super) identity: Identity,
+    /// An interrupted change waits for the operator to present the new unlock key.
+    pub(super) awaits_new_key: bool,
     files: Files,
     audit_key: AuditKey,
     audit_anchor: Option<AuditAnchor>,
@@ -56,6 +58,9 @@ impl View {
         let keyring = files.keyring(key, Access::Read)?;
         let store = files.store(&keyring, Options::new(LOG).read_only())?;
         let cluster = Replica::read(&store).map_err(|error| files.lost(error))?;
+        if let Some(Key::Recovery(key)) = key {
+            files.refuse_removed(key, &cluster)?;
+        }
         let (audit_key, audit_anchor) = Replica::audit_key(&store)?;
         let audit = FileSink::peek(&files.audit, &audit_key, audit_anchor.as_ref());
         let audit = match audit.map_err(|error| lost(error, Failure::Audit)) {
@@ -75,19 +80,37 @@ impl View {
         }
         let (keys, lock_record) = (keyring.status(), Backup::lock_record(&cluster, &keyring));
         let identity = keyring.identity().clone();
-        let view = Self { cluster, keys, lock_record, identity, files, audit_key, audit_anchor };
-        if view.awaits_new_key() {
-            tell!(
-                "an unlock key change was interrupted: keep the new key's file, and run \
-                 `unlock-key confirm --new-key-file FILE` to finish the change"
-            );
+        let awaits_new_key = lags(&keys, &cluster) && exists(&files.key_change)?;
+        let view = Self {
+            cluster,
+            keys,
+            lock_record,
+            identity,
+            awaits_new_key,
+            files,
+            audit_key,
+            audit_anchor,
+        };
+        if let Some(advice) = view.interrupted() {
+            tell!("{advice}");
         }
         Ok(view)
     }
 
-    /// Returns `true` if the log has an unlock key change that the key file has not followed.
-    pub(super) fn awaits_new_key(&self) -> bool {
-        self.cluster.lock_record().is_some_and(|record| record.version() > self.keys.kek_version)
+    /// Returns `true` if the log has a key change that the key file has not followed.
+    pub(super) fn key_file_lags(&self) -> bool {
+        lags(&self.keys, &self.cluster)
+    }
+
+    /// Returns the advice for an interrupted key change, if there is one.
+    pub(super) fn interrupted(&self) -> Option<&'static str> {
+        self.key_file_lags().then_some(if self.awaits_new_key {
+            "an unlock key change was interrupted: keep the new key's file, and run `unlock-key \
+             confirm --new-key-file FILE` to finish the change"
+        } else {
+            "a key change was interrupted, so the previous keys still open the key file: repeat \
+             that command, or run any other that changes the store"
+        })
     }
 
     /// Reads only the state, even if the audit file is corrupted.
@@ -123,4 +146,8 @@ impl View {
     pub(super) fn failed_unlocks(&self) -> Result<usize> {
         self.files.attempts().count()
     }
+}
+
+fn lags(keys: &Status, cluster: &Cluster) -> bool {
+    cluster.lock_record().is_some_and(|record| record.version() > keys.kek_version)
 }

@@ -10,12 +10,14 @@
 )]
 
 mod faults;
+mod refusals;
+mod strace;
+mod swarm;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use crate::support::run;
 
@@ -105,6 +107,12 @@ fn every_command_of_the_help_is_among_them() {
     assert_eq!(tried, all);
 }
 
+/// Replaces the directory `to` with a copy of `from`.
+fn copy(from: &Path, to: &Path) {
+    drop(fs::remove_dir_all(to));
+    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
+}
+
 /// A store with a little of everything, and a copy of it for each attempt.
 struct Made {
     dir: tempfile::TempDir,
@@ -153,7 +161,7 @@ impl Made {
         if words[0] != "store" {
             words.extend(["--data-dir".to_owned(), format!("{dir}/{data}")]);
         }
-        if words[0] != "init" {
+        if !["init", "lock"].contains(&&*words[0]) {
             words.extend(["--unlock-key-file".to_owned(), format!("{dir}/key")]);
         }
         words
@@ -197,42 +205,29 @@ impl Made {
     /// Makes a new copy of the store, and returns its directory.
     fn copy(&self) -> PathBuf {
         let dir = self.path("copy");
-        drop(fs::remove_dir_all(&dir));
-        let mut copy = Command::new("cp");
-        copy.args(["-a", "--sparse=always"]).arg(self.path("base")).arg(&dir);
-        assert!(copy.status().unwrap().success());
+        copy(&self.path("base"), &dir);
         dir
     }
 
-    /// Runs a command on a new copy, and returns its output and its system calls of one kind, which may meet a fault.
+    /// Like [`Made::copy`], in a state in which the command has something to do.
+    fn copy_for(&self, line: &str) -> PathBuf {
+        let dir = self.copy();
+        if line.starts_with("lock ") {
+            self.ok(&dir, "unlock", "");
+        } else if line.starts_with("unlock-key rotate --to") {
+            self.ok(&dir, "unlock-key withdraw", "");
+        }
+        dir
+    }
+
+    /// Runs a command on a new copy, as [`strace::run`] does.
     fn traced(
         &self,
         (line, input): (&str, &str),
         call: &str,
         fault: Option<&str>,
     ) -> (Output, String) {
-        let (dir, trace) = (self.copy(), self.path("trace"));
-        if line.starts_with("lock ") {
-            self.ok(&dir, "unlock", "");
-        } else if line.starts_with("unlock-key rotate --to") {
-            self.ok(&dir, "unlock-key withdraw", "");
-        }
-        let mut child = Command::new("strace")
-            .args(["-f", "-qq", "-o", trace.to_str().unwrap(), "-e", &format!("trace={call}")])
-            .args(fault.map(|fault| format!("--inject={call}:{fault}")))
-            .arg(env!("CARGO_BIN_EXE_nodeseal"))
-            .args(self.words(&dir, line))
-            // Cargo sets it, and the loader then opens dozens of files.
-            .env_remove("LD_LIBRARY_PATH")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        // A command that ends before it reads needs no input.
-        drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
-        let output = child.wait_with_output().unwrap();
-        (output, fs::read_to_string(&trace).unwrap())
+        strace::run(&self.words(&self.copy_for(line), line), input, call, fault)
     }
 
     /// Runs a command of which the `n`th call of `write` fails; `None` if it has fewer.
@@ -248,14 +243,10 @@ impl Made {
     }
 }
 
-fn has_strace() -> bool {
-    Command::new("strace").arg("-V").output().is_ok()
-}
-
 #[test]
 fn without_room_for_a_write_every_command_says_so_and_the_store_opens() {
-    if !has_strace() {
-        return eprintln!("SKIPPED: no strace");
+    if strace::is_missing() {
+        return;
     }
     let every = std::env::var_os("NODESEAL_LONG").is_some();
     let (made, mut count) = (Made::new(), 0);

@@ -1,0 +1,90 @@
+//! Commands that have to be refused, also when a check cannot read what it looks at.
+
+use super::*;
+use crate::support::text;
+
+impl Made {
+    /// Calls `check` after each run of `line` in which calls of one kind fail: the `n`th, and every `step`th after it.
+    fn refused(&self, line: &str, call: &str, step: usize, check: impl Fn(&str)) {
+        let count = self.traced((line, ""), call, None).1.lines().count();
+        assert_ne!(count, 0, "{line}: no {call}");
+        for n in 1..=count {
+            let fault = format!("error=EIO:when={n}+{step}");
+            let (output, _) = self.traced((line, ""), call, Some(&fault));
+            let what = format!("{line}, {call}:{fault}: {}", text(&output.stderr));
+            assert!(!output.status.success(), "{what}");
+            check(&what);
+        }
+    }
+
+    /// Runs `line` on the original store, and kills it before the key file follows the log.
+    fn interrupt(&self, line: &str) {
+        let base = self.path("base");
+        let (output, _) =
+            strace::run(&self.words(&base, line), "", "fdatasync", Some("signal=KILL"));
+        assert_eq!(output.status.code(), None);
+        assert!(self.ok(&base, "status", "").contains("interrupted"));
+    }
+}
+
+#[test]
+fn init_keeps_a_store_that_it_cannot_list() {
+    if strace::is_missing() {
+        return;
+    }
+    let made = Made::new();
+    copy(&made.path("base/data"), &made.path("base/new"));
+    for step in 1..=4 {
+        made.refused("init", "getdents64", step, |what| {
+            assert!(!made.path("copy/new/init.unfinished").exists(), "{what}");
+            assert!(made.path("copy/new/keys/node.keys").exists(), "{what}");
+        });
+    }
+}
+
+#[test]
+fn backup_keeps_a_file_that_it_cannot_read() {
+    if strace::is_missing() {
+        return;
+    }
+    let (made, other) = (Made::new(), Made::new());
+    fs::copy(other.path("base/old-backup"), made.path("base/old-backup")).unwrap();
+    let read = |name| fs::read(made.path(name).join("old-backup")).unwrap();
+    for call in ["openat", "statx"] {
+        let check = |what: &str| assert!(read("copy") == read("base"), "{what}");
+        made.refused("backup @/old-backup", call, 1000, check);
+    }
+}
+
+#[test]
+fn no_error_finishes_a_change_to_an_unlock_key_that_was_not_presented() {
+    if strace::is_missing() {
+        return;
+    }
+    let made = Made::new();
+    made.interrupt("unlock-key rotate --leaked --to @/new-key");
+    made.refused("node add w9", "statx", 1000, |_| {
+        drop(made.ok(&made.path("copy"), "node ls", ""))
+    });
+}
+
+#[test]
+fn a_recovery_key_is_refused_once_the_log_has_dropped_it() {
+    if strace::is_missing() {
+        return;
+    }
+    let made = Made::new();
+    made.interrupt("recovery drop");
+    made.copy();
+    for line in ["secret ls", "backup @/backup", "unlock-key rotate --leaked --to @/new-key"] {
+        assert_eq!(made.with_key(line, "recovery"), None, "{line}");
+    }
+    let dir = made.path("copy");
+    let keys = dir.join("data/keys/node.keys");
+    let slots = || text(&run(&["keys", "inspect", keys.to_str().unwrap()], b"").stdout);
+    assert!(slots().contains("recovery key"));
+    made.ok(&dir, "recovery drop", "");
+    assert!(
+        !slots().contains("recovery key") && !made.ok(&dir, "status", "").contains("interrupted")
+    );
+}
