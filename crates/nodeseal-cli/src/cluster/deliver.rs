@@ -42,6 +42,12 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let mut dispatch = granted(&session.cluster, &me, &NodeProgress::default())?;
     let deliveries = open()?;
     let (before, same) = follow(&session.cluster, &me, command)?;
+    if before.is_unknown {
+        drop(deliveries);
+        withdraw_by(command, &session.cluster, &me)?;
+        let why = "nothing new was delivered: run `deliver` again once that file can be read";
+        return Err(Failure::Refused(why.to_owned()));
+    }
     // Payloads that are already delivered need not be opened again. In another store, or a restored one, the same
     // version number can refer to a different payload.
     let mut lacking: BTreeMap<&TaskId, Vec<&Grant>> =
@@ -58,7 +64,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
         .flatten()
         .map(|grant| (grant.secret.clone(), grant.version))
         .collect();
-    let mut assigned = Assigned::resume(me.node_id().clone(), &before);
+    let mut assigned = Assigned::resume(me.node_id().clone(), before.progress());
     dispatch.retain(|secret, version| needed.contains(&(secret.clone(), version)));
     let (assignment, unopened) = dispatch.open(Time::now(), session.by(), &*sink);
     unopened.iter().for_each(|payload| tell!("{payload}"));
@@ -166,7 +172,7 @@ fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
 
 /// Refuses an older or different copy of the store that delivered last, then records this delivery before anything is
 /// withdrawn. Returns the previous progress, and `true` if this store recorded it and completed that delivery.
-fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(NodeProgress, bool)> {
+fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(Followed, bool)> {
     let before = Followed::read(&command.dir, &command.data.data_dir);
     let newer = before.check(cluster).and_then(|()| granted(cluster, me, before.progress()));
     let newer = newer.inspect_err(|_| {
@@ -175,7 +181,7 @@ fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(NodePr
     })?;
     let same = fs::remove_file(command.dir.join(COMPLETE)).is_ok() && before.is_ours();
     before.follow(newer.position());
-    Ok((before.progress().clone(), same))
+    Ok((before, same))
 }
 
 /// Returns `true` if the node was removed from the store that delivered to it, or from one restored since. Any other

@@ -5,9 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use nodeseal::cluster::Cluster;
 use nodeseal::store::Options;
-use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, LockRecord, RecoveryKey, Store};
+use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, Store};
 
 use super::attempts::Attempts;
 use super::init;
@@ -116,21 +115,6 @@ impl Files {
         }
         let store = Store::open(&self.log, keyring, options);
         store.map_err(|error| self.lost(error))
-    }
-
-    /// Refuses a recovery key that the log has removed. After an interruption, the key file still has its slot.
-    pub(super) fn refuse_removed(&self, key: &RecoveryKey, cluster: &Cluster) -> Result<()> {
-        let is_removed =
-            |record: &Arc<LockRecord>| record.is_locked() && !record.is_recovered_with(key);
-        // Until a new unlock key is confirmed, this may be the only key that the operator has.
-        if cluster.lock_record().is_some_and(is_removed) && !exists(&self.key_change)? {
-            tell!(
-                "this recovery key was removed, but the change was interrupted: repeat that \
-                 command with the unlock key"
-            );
-            return Err(Error::WrongKey.into());
-        }
-        Ok(())
     }
 
     /// Adds repair advice to an error if the log is corrupted or missing.

@@ -59,13 +59,17 @@ pub(super) struct Followed {
     marks: PathBuf,
     mark: Option<Mark>,
     progress: NodeProgress,
+    /// An I/O error hides the progress, which may be that of a newer copy of the store.
+    pub(super) is_unknown: bool,
 }
 
 impl Followed {
     /// Reads a directory's progress. An unreadable file must not block withdrawals, so it only causes a warning.
     pub(super) fn read(dir: &Path, data_dir: &Path) -> Self {
         let (file, marks) = (dir.join(PROGRESS), data_dir.join(MARKS));
-        let (mark, progress) = match read(&file) {
+        let found = read(&file);
+        let is_unknown = matches!(found, Err(Failure::Io(..)));
+        let (mark, progress) = match found {
             Ok(Some((mark, progress))) => ((mark != NO_MARK).then_some(mark), progress),
             Ok(None) => (None, NodeProgress::default()),
             Err(failure) => {
@@ -73,7 +77,7 @@ impl Followed {
                 (None, NodeProgress::default())
             }
         };
-        Self { file, marks, mark, progress }
+        Self { file, marks, mark, progress, is_unknown }
     }
 
     pub(super) const fn progress(&self) -> &NodeProgress {
@@ -102,7 +106,7 @@ impl Followed {
     pub(super) fn follow(&self, position: Position) {
         let (old, index) = (self.mark_file(), format!("-{}", position.sequence));
         let is_marked = old.as_ref().is_some_and(|file| file.to_string_lossy().ends_with(&index));
-        if self.progress.seen == Some(position) && is_marked {
+        if self.is_unknown || self.progress.seen == Some(position) && is_marked {
             return;
         }
         let mut now = NodeProgress::default();

@@ -128,8 +128,10 @@ impl Plan {
                 "what was before {restarted}, when the audit file was restarted: the earlier files may be forged"
             ));
         }
-        if view.key_file_lags() {
+        if view.awaits_new_key {
             plan.commands.insert(0, CONFIRM.to_owned());
+        }
+        if view.key_file_lags() {
             plan.unseen.push(
                 "the last key change is unfinished, so the previous key still opens the store"
                     .to_owned(),

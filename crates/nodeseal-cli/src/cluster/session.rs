@@ -107,9 +107,10 @@ impl Session {
             let store = open_store(&files, key.as_ref())?;
             is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
             // The new file will not know what the log has lost.
-            let lost = Replica::untrusted(&store, &files.audit).unwrap_or_default();
-            if lost != Untrusted::default() {
-                super::backup::warn(&lost, &Replica::read(&store)?);
+            match Replica::untrusted(&store, &files.audit) {
+                Ok(lost) if lost == Untrusted::default() => {}
+                Ok(lost) => super::backup::warn(&lost, &Replica::read(&store)?),
+                Err(error) => tell!("cannot check whether the log has lost changes: {error}"),
             }
             accept(data, store, |store| {
                 Ok(Replica::restart_audit(store, &files.audit, &current_user())?)
@@ -242,11 +243,7 @@ impl Session {
 
 fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
     let keyring = files.keyring(key, Access::Write)?;
-    let store = files.store(&keyring, Options::new(LOG))?;
-    if let Some(Key::Recovery(key)) = key {
-        files.refuse_removed(key, &Replica::read(&store).map_err(|error| files.lost(error))?)?;
-    }
-    Ok(store)
+    files.store(&keyring, Options::new(LOG))
 }
 
 /// Opens the replica. If that accepts a log that was put back, the store forgets the deliveries that are ahead of it.

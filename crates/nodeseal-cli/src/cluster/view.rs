@@ -58,9 +58,6 @@ impl View {
         let keyring = files.keyring(key, Access::Read)?;
         let store = files.store(&keyring, Options::new(LOG).read_only())?;
         let cluster = Replica::read(&store).map_err(|error| files.lost(error))?;
-        if let Some(Key::Recovery(key)) = key {
-            files.refuse_removed(key, &cluster)?;
-        }
         let (audit_key, audit_anchor) = Replica::audit_key(&store)?;
         let audit = FileSink::peek(&files.audit, &audit_key, audit_anchor.as_ref());
         let audit = match audit.map_err(|error| lost(error, Failure::Audit)) {
@@ -108,8 +105,8 @@ impl View {
             "an unlock key change was interrupted: keep the new key's file, and run `unlock-key \
              confirm --new-key-file FILE` to finish the change"
         } else {
-            "a key change was interrupted, so the previous keys still open the key file: repeat \
-             that command, or run any other that changes the store"
+            "a key change was interrupted, and the previous keys still open the store: the next \
+             command that changes the store finishes it"
         })
     }
 

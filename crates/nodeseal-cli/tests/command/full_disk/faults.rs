@@ -5,7 +5,7 @@
 use super::*;
 use crate::support;
 
-const DELIVER: &str = "deliver --node w1 --in-place --dir @/w1";
+pub(super) const DELIVER: &str = "deliver --node w1 --in-place --dir @/w1";
 const CHANGES: [&str; 15] = [
     "secret create other -",
     "secret rm spare",

@@ -1,5 +1,6 @@
 //! Commands that have to be refused, also when a check cannot read what it looks at.
 
+use super::faults::DELIVER;
 use super::*;
 use crate::support::text;
 
@@ -69,22 +70,35 @@ fn no_error_finishes_a_change_to_an_unlock_key_that_was_not_presented() {
 }
 
 #[test]
-fn a_recovery_key_is_refused_once_the_log_has_dropped_it() {
+fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
     if strace::is_missing() {
         return;
     }
     let made = Made::new();
     made.interrupt("recovery drop");
-    made.copy();
-    for line in ["secret ls", "backup @/backup", "unlock-key rotate --leaked --to @/new-key"] {
-        assert_eq!(made.with_key(line, "recovery"), None, "{line}");
-    }
-    let dir = made.path("copy");
-    let keys = dir.join("data/keys/node.keys");
-    let slots = || text(&run(&["keys", "inspect", keys.to_str().unwrap()], b"").stdout);
-    assert!(slots().contains("recovery key"));
+    let dir = made.copy();
+    assert!(made.ok(&dir, "status", "").contains("the previous keys still open the store"));
+    assert!(made.with_key("secret ls", "recovery").is_some());
     made.ok(&dir, "recovery drop", "");
-    assert!(
-        !slots().contains("recovery key") && !made.ok(&dir, "status", "").contains("interrupted")
-    );
+    assert_eq!(made.with_key("secret ls", "recovery"), None);
+    assert!(!made.ok(&dir, "status", "").contains("interrupted"));
+}
+
+#[test]
+fn no_error_lets_an_older_copy_of_the_store_deliver_a_revoked_secret() {
+    if strace::is_missing() {
+        return;
+    }
+    let made = Made::new();
+    let base = made.path("base");
+    made.ok(&base, DELIVER, "");
+    copy(&base.join("data"), &made.path("older"));
+    made.ok(&base, "service update web --secret-rm password --refresh", "");
+    made.ok(&base, DELIVER, "");
+    copy(&made.path("older"), &base.join("data"));
+    let progress = |dir| fs::read(made.path(dir).join("w1/nodeseal.progress")).unwrap();
+    made.refused(DELIVER, "openat", 1000, |what| {
+        assert!(!made.path("copy/w1").join(&made.task).join("password").exists(), "{what}");
+        assert_eq!(progress("copy"), progress("base"), "{what}");
+    });
 }

@@ -14,6 +14,10 @@ use super::*;
 use crate::on_capture::key_text;
 use crate::support::text;
 
+const KEY_FILE: &str = "certificates/swarm-node.key";
+const CERTIFICATE: &str = "certificates/swarm-node.crt";
+const LEFTOVER: &str = "certificates/.tmp-swarm-node.key7";
+const SEGMENT: &str = "raft/wal-v3-encrypted/0000000000000000-0000000000000000.wal";
 /// The changes that the operator repeats after an interruption. `finish-rotation` completes the others.
 const REPEATED: [&str; 4] = ["rotate-dek", "renew-certificate", "clean --remove", "repair"];
 
@@ -64,7 +68,10 @@ impl Manager {
     /// Returns `true` if the key opens a directory in the copy, which must then have every secret.
     fn opens(&self, dir: &str, key: &str, what: &str) -> bool {
         let key = fs::read_to_string(self.path("copy").join(key)).ok();
-        let key = key.and_then(|text| UnlockKey::from_text(text.trim()).ok());
+        // A killed command may leave an empty file.
+        let Ok(key) = key.map(|text| UnlockKey::from_text(text.trim())).transpose() else {
+            return false;
+        };
         let state = match Directory::open(self.path("copy").join(dir), key.as_ref())
             .and_then(|it| it.state())
         {
@@ -107,11 +114,14 @@ impl Manager {
     }
 
     /// Tries a change after which the key `after` opens the directory. Until it succeeds, the old key may.
-    fn change(&self, line: &str, after: &str) {
+    /// The change alters or removes `file`.
+    fn change(&self, line: &str, after: &str, file: &str) {
+        let read = |dir| fs::read(self.path(dir).join("swarm").join(file)).ok();
         self.try_faults(line, |done, what| {
             let is_new = self.opens("swarm", after, what);
             assert!(is_new || !done && self.opens("swarm", "key", what), "{what}");
             let key = if is_new { after } else { "key" };
+            assert!(!done || read("copy") != read("base"), "{what}: nothing was done");
             if !done {
                 self.ok(if REPEATED.contains(&line) { line } else { "finish-rotation" }, key, what);
             }
@@ -136,21 +146,21 @@ impl Manager {
 #[test]
 fn no_fault_in_a_change_of_the_keys_loses_a_secret() {
     let locked = Manager::new("1-autolocked");
-    locked.change("rotate-unlock-key --new-unlock-key-file @/new-key", "new-key");
-    locked.change("rotate-dek", "key");
-    locked.change("autolock-off", "none");
-    Manager::new("3-unlocked").change("lock --new-unlock-key-file @/new-key", "new-key");
+    locked.change("rotate-unlock-key --new-unlock-key-file @/new-key", "new-key", KEY_FILE);
+    locked.change("rotate-dek", "key", KEY_FILE);
+    locked.change("autolock-off", "none", KEY_FILE);
+    Manager::new("3-unlocked").change("lock --new-unlock-key-file @/new-key", "new-key", KEY_FILE);
 }
 
 #[test]
 fn no_fault_in_a_rescue_loses_a_secret() {
-    Manager::new("three-managers-m1").change("force-new-cluster", "key");
+    Manager::new("three-managers-m1").change("force-new-cluster", "key", SEGMENT);
     let manager = Manager::new("1-autolocked");
-    manager.change("renew-certificate", "key");
-    segment::replace(&manager.path("base/swarm/certificates/.tmp-swarm-node.key7"), b"-----BEGIN");
-    manager.change("clean --remove", "key");
-    segment::replace(&manager.path("base/swarm/certificates/swarm-node.crt"), b"-----BEGIN");
-    manager.change("repair", "key");
+    manager.change("renew-certificate", "key", CERTIFICATE);
+    segment::replace(&manager.path("base/swarm").join(LEFTOVER), b"-----BEGIN");
+    manager.change("clean --remove", "key", LEFTOVER);
+    segment::replace(&manager.path("base/swarm").join(CERTIFICATE), b"-----BEGIN");
+    manager.change("repair", "key", CERTIFICATE);
 }
 
 #[test]
