@@ -29,10 +29,11 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, BasicNode, Config, SnapshotPolicy};
-use server::Server;
+use support::server::Server;
 
-#[path = "support/server.rs"]
-mod server;
+mod support {
+    pub mod server;
+}
 
 openraft::declare_raft_types!(
     Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData
