@@ -168,7 +168,12 @@ impl Ledger {
         if self.unlock_keys.is_empty() && !view.keys.slots.is_empty() {
             self.unlock_keys.push(Period { from: begun, until: None });
         }
-        if self.recovery_keys.is_empty() && view.lock_record.has_recovery() {
+        if view.is_dropping_recovery() {
+            // The drop's line has ended the key's period too early. If that line is missing, this errs on the safe side.
+            self.recovery_keys.pop();
+            let from = self.recovery_keys.pop().map_or(begun, |key| key.from);
+            self.recovery_keys.push(Period { from, until: None });
+        } else if self.recovery_keys.is_empty() && view.lock_record.has_recovery() {
             self.recovery_keys.push(Period { from: begun, until: None });
         }
     }

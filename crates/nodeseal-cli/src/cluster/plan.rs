@@ -194,12 +194,13 @@ impl Plan {
         let is_locking = ledger.locking.iter().any(|period| period.has(at));
         // A log keeps removed secrets until it is compacted, which a change of the unlock key ensures.
         let logged = lock.filter(|_| !is_locking).map_or_else(Time::default, |key| key.from);
+        let has_recovery = view.lock_record.has_recovery() || view.is_dropping_recovery();
         let mut plan = Self::default();
         let period = match (what, lock) {
             // The history of the keys is lost, so assume the worst.
             _ if ledger.restarted.is_some() || is_unknown => {
                 let is_recovery = what == Leaked::RecoveryKey;
-                if is_recovery && view.lock_record.has_recovery() {
+                if is_recovery && has_recovery {
                     plan.steps.push(Step::DropRecoveryKey);
                 }
                 let period =
@@ -218,9 +219,8 @@ impl Plan {
                 key
             }
             (Leaked::RecoveryKey, _) => {
-                let is_there = view.lock_record.has_recovery();
                 let key = in_use(&ledger.recovery_keys, at);
-                let key = key.filter(|key| key.until.is_some() || is_there);
+                let key = key.filter(|key| key.until.is_some() || has_recovery);
                 let key = key.ok_or_else(|| {
                     refused("the store had no recovery key at that time: check --what and --at")
                 })?;

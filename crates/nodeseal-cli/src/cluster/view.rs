@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use nodeseal::audit_file::{AuditAnchor, AuditKey, FileSink, Verified};
 use nodeseal::cluster::{Backup, Cluster, Replica};
+use nodeseal::keyring::SlotKind;
 use nodeseal::store::Options;
 use nodeseal::{Identity, LockRecord, Status};
 
@@ -97,6 +98,12 @@ impl View {
     /// Returns `true` if the log has a key change that the key file has not followed.
     pub(super) fn key_file_lags(&self) -> bool {
         lags(&self.keys, &self.cluster)
+    }
+
+    /// Returns `true` if the log has dropped the recovery key, but the key file still opens with it.
+    pub(super) fn is_dropping_recovery(&self) -> bool {
+        let opens = self.keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey);
+        opens && self.lock_record.is_locked() && !self.lock_record.has_recovery()
     }
 
     /// Returns the advice for an interrupted key change, if there is one.

@@ -79,6 +79,11 @@ fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
     let dir = made.copy();
     assert!(made.ok(&dir, "status", "").contains("the previous keys still open the store"));
     assert!(made.with_key("secret ls", "recovery").is_some());
+    let plan = made.words(&dir, "plan leak --what recovery-key --at NOW");
+    let plan = run(&plan.iter().map(String::as_str).collect::<Vec<_>>(), b"");
+    for line in [" until now\n", "secret  password, version 1, 2\n", " nodeseal recovery drop\n"] {
+        assert!(text(&plan.stdout).contains(line), "{line}: {plan:?}");
+    }
     made.ok(&dir, "recovery drop", "");
     assert_eq!(made.with_key("secret ls", "recovery"), None);
     assert!(!made.ok(&dir, "status", "").contains("interrupted"));
