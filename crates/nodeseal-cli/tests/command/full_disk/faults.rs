@@ -121,6 +121,32 @@ fn no_error_and_no_kill_at_any_system_call_loses_what_was_acknowledged() {
     }
 }
 
+#[test]
+fn no_error_and_no_kill_in_a_repair_loses_a_secret() {
+    const REPAIR: &str = "store repair --accept --dir @/data/log --keys @/data/keys --name cluster";
+    if strace::is_missing() {
+        return;
+    }
+    let (made, mut met) = (Made::new(), 0);
+    made.copy();
+    let before = made.secrets();
+    assert!(before[0].is_some());
+    fs::remove_file(made.path("base/data/log/store.high-water")).unwrap();
+    made.copy();
+    assert_eq!(made.secrets(), Listed::default());
+    for (call, fault) in made.faults(REPAIR) {
+        let (output, trace) = made.traced((REPAIR, ""), call, Some(&fault));
+        met += usize::from(strace::was_met(&output, &trace));
+        let what = format!("{call}:{fault}: {}", support::text(&output.stderr));
+        assert_ne!(output.status.code(), Some(101), "{what}");
+        assert!(output.status.success() || made.with_key(REPAIR, "key").is_some(), "{what}");
+        assert_eq!(made.secrets(), before, "{what}");
+        assert!(made.with_key("audit verify", "key").is_some(), "{what}: the audit file");
+    }
+    println!("store repair: {met} faults");
+    assert!(met > 0);
+}
+
 /// Creates a store with `line`, which is repeated if it was interrupted.
 fn create(line: &str, key: &str, secrets: &[&str]) {
     if strace::is_missing() {

@@ -164,6 +164,31 @@ fn no_fault_in_a_rescue_loses_a_secret() {
 }
 
 #[test]
+fn no_fault_leaves_a_payload_in_a_redacted_copy() {
+    let manager = Manager::new("1-autolocked");
+    manager.create("redact --to @/new", |what| {
+        let copy = Directory::open(manager.path("copy/new"), None).and_then(|it| it.state());
+        let secrets = copy.unwrap_or_else(|error| panic!("{what}: {error}")).objects.secrets;
+        assert_eq!(secrets.len(), manager.secrets.len(), "{what}");
+        let mut bytes = secrets.values().flat_map(|secret| secret.payload.expose());
+        assert!(bytes.all(|byte| *byte == 0), "{what}");
+    });
+}
+
+/// A kill can leave an empty manifest, which `verify` must refuse.
+#[test]
+fn no_fault_leaves_a_manifest_that_vouches_for_less() {
+    let manager = Manager::new("1-autolocked");
+    manager.try_faults("manifest --to @/new", |done, what| {
+        let words = manager.words("verify --exact --manifest @/new", "key");
+        let output = run(&words.iter().map(String::as_str).collect::<Vec<_>>(), b"");
+        let is_empty = fs::read(manager.path("copy/new")).unwrap_or_default().is_empty();
+        assert_eq!(output.status.success(), !is_empty, "{what}: {}", text(&output.stderr));
+        assert!(!(done && is_empty), "{what}");
+    });
+}
+
+#[test]
 fn no_fault_leaves_half_of_a_copy() {
     let manager = Manager::new("1-autolocked");
     let is_whole = |dir, what: &str| assert!(manager.opens(dir, "key", what), "{what}");
