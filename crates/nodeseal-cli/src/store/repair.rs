@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use nodeseal::store::{Accept, Options};
-use nodeseal::{Keyring, Store};
+use nodeseal::{ErrorKind, Keyring, Store};
 
 use super::{StoreArgs, is_damage};
 use crate::fail::{CORRUPTED, Failure, Result};
@@ -21,6 +21,11 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Err(error) if is_damage(&error, &args.dir) => say!("refused: {error}")?,
+        // No CRC covers a frame's kind.
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            say!("refused: {error}")?;
+            say!("unless a newer version wrote this log, it is corrupted")?;
+        }
         Err(error) => return Err(error.into()),
     }
     let needed = match plan(args, &keyring) {

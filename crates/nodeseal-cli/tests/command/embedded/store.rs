@@ -83,6 +83,21 @@ fn a_store_that_lost_its_high_water_mark_is_repaired_after_a_plan() {
 }
 
 #[test]
+fn a_frame_of_an_unknown_kind_is_treated_as_possible_corruption() {
+    let data = filled();
+    let frames = out(&on_log(&data, &["inspect", "--frames"], None));
+    let at = frames.split("entry 4 at ").nth(1).unwrap();
+    let at: usize = at.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap();
+    let (segment, mut bytes) = files(&data).swap_remove(0);
+    bytes[at + 9] ^= 8;
+    write(&segment, &bytes);
+    let output = on_log(&data, &["repair", "--accept"], None);
+    assert!(out(&output).contains("unless a newer version wrote"), "{output:?}");
+    assert!(output.status.code() == Some(4) && err(&output).contains("restore a backup"));
+    assert_eq!(fs::read(&segment).unwrap(), bytes);
+}
+
+#[test]
 fn lost_entries_are_named_and_not_repaired() {
     let data = filled();
     let (segment, mut bytes) = files(&data)
