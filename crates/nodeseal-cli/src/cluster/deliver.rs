@@ -41,12 +41,15 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     }
     let mut dispatch = granted(&session.cluster, &me, &NodeProgress::default())?;
     let deliveries = open()?;
-    let (before, same) = follow(&session.cluster, &me, command)?;
+    let (before, same, is_recorded) = follow(&session.cluster, &me, command)?;
     if before.is_unknown {
         drop(deliveries);
         withdraw_by(command, &session.cluster, &me)?;
-        let why = "nothing new was delivered: run `deliver` again once that file can be read";
-        return Err(Failure::Refused(why.to_owned()));
+        return Err(Failure::Refused(format!(
+            "nothing new was delivered: fix the error above and run `deliver` again; if {} is \
+             corrupted, make sure that this is the newest copy of the store, and remove that file",
+            before.file().display()
+        )));
     }
     // Payloads that are already delivered need not be opened again. In another store, or a restored one, the same
     // version number can refer to a different payload.
@@ -69,7 +72,7 @@ pub(super) fn run(session: &Session, command: &Deliver) -> Result<ExitCode> {
     let (assignment, unopened) = dispatch.open(Time::now(), session.by(), &*sink);
     unopened.iter().for_each(|payload| tell!("{payload}"));
     assigned.take(assignment)?;
-    let mut report = Report { lines: BTreeMap::new(), missing: Vec::new(), whole: true };
+    let mut report = Report { lines: BTreeMap::new(), missing: Vec::new(), whole: is_recorded };
     let mut new: BTreeSet<&TaskId> = assigned.tasks().collect();
     // One at a time: a node can have more tasks than this process has file descriptors.
     let again = deliveries.recover_each(running, |mut delivery| {
@@ -171,8 +174,9 @@ fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
 }
 
 /// Refuses an older or different copy of the store that delivered last, then records this delivery before anything is
-/// withdrawn. Returns the previous progress, and `true` if this store recorded it and completed that delivery.
-fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(Followed, bool)> {
+/// withdrawn. Returns the previous progress, whether this store recorded it and completed that delivery, and whether
+/// this one was recorded.
+fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(Followed, bool, bool)> {
     let before = Followed::read(&command.dir, &command.data.data_dir);
     let newer = before.check(cluster).and_then(|()| granted(cluster, me, before.progress()));
     let newer = newer.inspect_err(|_| {
@@ -180,8 +184,8 @@ fn follow(cluster: &Cluster, me: &Identity, command: &Deliver) -> Result<(Follow
         tell!("if you are sure that this is the right store, remove {file}; revoked secrets may then come back");
     })?;
     let same = fs::remove_file(command.dir.join(COMPLETE)).is_ok() && before.is_ours();
-    before.follow(newer.position());
-    Ok((before, same))
+    let is_recorded = before.follow(newer.position());
+    Ok((before, same, is_recorded))
 }
 
 /// Returns `true` if the node was removed from the store that delivered to it, or from one restored since. Any other
@@ -206,12 +210,12 @@ fn is_removed(cluster: &Cluster, me: &Identity, command: &Deliver) -> bool {
 fn empty(deliveries: &Deliveries, cluster: &Cluster, command: &Deliver) -> Result<ExitCode> {
     // A withdrawal does not depend on this.
     let _ = fs::remove_file(command.dir.join(COMPLETE));
-    Followed::read(&command.dir, &command.data.data_dir)
+    let is_recorded = Followed::read(&command.dir, &command.data.data_dir)
         .follow(Position::new(cluster.incarnation(), cluster.applied()));
     let found = deliveries.recover([])?;
     found.removed.iter().for_each(|name| tell!("withdrew the secrets of {name}"));
     found.failed.iter().for_each(|(name, error)| tell!("{name}: {error}"));
-    Ok(if found.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if is_recorded && found.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Returns a node's grants. Fails if the node is unknown or has seen a newer state, so that it keeps its secrets.

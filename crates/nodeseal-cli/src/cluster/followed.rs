@@ -58,26 +58,25 @@ pub(super) struct Followed {
     file: PathBuf,
     marks: PathBuf,
     mark: Option<Mark>,
+    /// The store's file for that mark, if it has one.
+    mark_file: Option<PathBuf>,
     progress: NodeProgress,
-    /// An I/O error hides the progress, which may be that of a newer copy of the store.
+    /// An error hides the progress, which may be that of a newer copy of the store.
     pub(super) is_unknown: bool,
 }
 
 impl Followed {
-    /// Reads a directory's progress. An unreadable file must not block withdrawals, so it only causes a warning.
+    /// Reads a directory's progress. An error must not block withdrawals, so it only causes a warning.
     pub(super) fn read(dir: &Path, data_dir: &Path) -> Self {
         let (file, marks) = (dir.join(PROGRESS), data_dir.join(MARKS));
-        let found = read(&file);
-        let is_unknown = matches!(found, Err(Failure::Io(..)));
-        let (mark, progress) = match found {
-            Ok(Some((mark, progress))) => ((mark != NO_MARK).then_some(mark), progress),
-            Ok(None) => (None, NodeProgress::default()),
-            Err(failure) => {
-                tell!("{failure}: another copy of the store would not be noticed");
-                (None, NodeProgress::default())
-            }
-        };
-        Self { file, marks, mark, progress, is_unknown }
+        let found = read(&file).and_then(|(mark, progress)| {
+            let mark_file = mark.map(|mark| find(&marks, mark)).transpose()?.flatten();
+            Ok((mark, mark_file, progress))
+        });
+        let is_unknown = found.is_err();
+        let found = found.inspect_err(|failure| tell!("{failure}"));
+        let (mark, mark_file, progress) = found.unwrap_or_default();
+        Self { file, marks, mark, mark_file, progress, is_unknown }
     }
 
     pub(super) const fn progress(&self) -> &NodeProgress {
@@ -85,8 +84,8 @@ impl Followed {
     }
 
     /// Returns `true` if the last delivery came from this store, or this store was copied from that one afterward.
-    pub(super) fn is_ours(&self) -> bool {
-        self.mark_file().is_some()
+    pub(super) const fn is_ours(&self) -> bool {
+        self.mark_file.is_some()
     }
 
     /// Refuses a store if another copy of it has delivered here since. A restored store may follow any other.
@@ -102,12 +101,13 @@ impl Followed {
         Ok(())
     }
 
-    /// Records the position that is about to be delivered.
-    pub(super) fn follow(&self, position: Position) {
-        let (old, index) = (self.mark_file(), format!("-{}", position.sequence));
-        let is_marked = old.as_ref().is_some_and(|file| file.to_string_lossy().ends_with(&index));
+    /// Records the position that is about to be delivered. Returns `false` if an older copy of the store could still
+    /// deliver here, which must not block withdrawals.
+    pub(super) fn follow(&self, position: Position) -> bool {
+        let (old, index) = (self.mark_file.as_ref(), format!("-{}", position.sequence));
+        let is_marked = old.is_some_and(|file| file.to_string_lossy().ends_with(&index));
         if self.is_unknown || self.progress.seen == Some(position) && is_marked {
-            return;
+            return !self.is_unknown;
         }
         let mut now = NodeProgress::default();
         now.seen = Some(position);
@@ -118,17 +118,20 @@ impl Followed {
             tell!("{marks} cannot be written: another copy of the store would not be noticed");
             self.mark.filter(|_| old.is_some()).unwrap_or(NO_MARK)
         });
-        match replace(&self.file, &[&mark[..], &now.encode()].concat()) {
-            Ok(()) => {
-                // A leftover mark is harmless.
-                let _ = old.filter(|_| new.is_some()).map(fs::remove_file);
-            }
-            // This failure must not block withdrawals.
-            Err(error) => {
+        let bytes = [&mark[..], &now.encode()].concat();
+        if let Err(error) = replace(&self.file, &bytes) {
+            // A full file system has no room for a second file.
+            let overwritten = File::options().write(true).open(&self.file);
+            if overwritten.and_then(|file| write(file, &bytes)).is_err() {
                 let path = self.file.display();
                 tell!("{path}: {error}: another copy of the store would not be noticed");
+                return false;
             }
+        } else {
+            // A leftover mark is harmless.
+            let _ = old.filter(|_| new.is_some()).map(fs::remove_file);
         }
+        true
     }
 
     fn add_mark(&self, index: u64) -> io::Result<Mark> {
@@ -145,34 +148,36 @@ impl Followed {
         Ok(mark)
     }
 
-    /// Returns the store's file for the directory's mark, if it has one.
-    fn mark_file(&self) -> Option<PathBuf> {
-        let mark = hex(self.mark?);
-        let name = names(&self.marks).ok()?.into_iter().find(|name| name.starts_with(&mark))?;
-        Some(self.marks.join(name))
-    }
-
     /// The file that the operator removes to let another copy deliver.
     pub(super) fn file(&self) -> &Path {
         &self.file
     }
 }
 
-fn read(path: &Path) -> Result<Option<(Mark, NodeProgress)>> {
+/// Returns the file for `mark` in a store's directory of marks, if it has one.
+fn find(marks: &Path, mark: Mark) -> Result<Option<PathBuf>> {
+    let names = names(marks).map_err(Failure::io(marks))?;
+    Ok(names.into_iter().find(|name| name.starts_with(&hex(mark))).map(|name| marks.join(name)))
+}
+
+fn read(path: &Path) -> Result<(Option<Mark>, NodeProgress)> {
     let bytes = match fs::read(path) {
-        Err(error) if error.kind() == NotFound => return Ok(None),
+        Err(error) if error.kind() == NotFound => return Ok(Default::default()),
         read => read.map_err(Failure::io(path))?,
     };
     let form = || Failure::Refused(format!("{}: not a valid progress file", path.display()));
     let (mark, progress) = bytes.split_first_chunk().ok_or_else(form)?;
-    Ok(Some((*mark, NodeProgress::decode(progress).map_err(|_| form())?)))
+    Ok(((*mark != NO_MARK).then_some(*mark), NodeProgress::decode(progress).map_err(|_| form())?))
+}
+
+fn write(mut file: File, bytes: &[u8]) -> io::Result<()> {
+    file.write_all(bytes)?;
+    file.sync_all()
 }
 
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = path.with_extension("tmp");
-    let mut file = File::create(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
+    write(File::create(&new)?, bytes)?;
     RealFs::default().rename(&new, path)?;
     RealFs::default().sync_dir(path.parent().unwrap_or(path))
 }

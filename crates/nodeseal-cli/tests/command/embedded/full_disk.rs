@@ -72,3 +72,16 @@ fn failed_unlocks_do_not_hold_up_a_revocation() {
         $N secret ls; [ $? = 3 ]";
     on_full_disk(&data, 4, script);
 }
+
+#[test]
+fn a_withdrawal_from_a_full_directory_is_not_undone_by_an_older_copy() {
+    let script = "rm /mnt/fill
+        deliver() { $N deliver --node w1 --in-place --dir /mnt/w1 --data-dir $1; }
+        deliver data && cp -r data old || exit
+        $N service update web --secret-rm one --refresh --data-dir data || exit
+        head -c 9M /dev/zero > /mnt/fill 2> /dev/null
+        deliver data || exit
+        rm /mnt/fill
+        ! deliver old && ! cat /mnt/w1/*/one";
+    on_full_disk(&with_task(&["one"]), 0, script);
+}

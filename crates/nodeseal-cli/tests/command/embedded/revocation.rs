@@ -196,7 +196,28 @@ fn a_removed_node_without_its_progress_is_emptied_as_advised() {
     let said = err(&shell(&data, dir.path(), DELIVER));
     assert!(said.contains("still readable") && task.exists(), "{said}");
     data.ok(&["node", "add", "w1"]);
-    assert!(shell(&data, dir.path(), DELIVER).status.success() && !task.exists());
+    let said = err(&shell(&data, dir.path(), DELIVER));
+    assert!(said.contains("remove that file") && !task.exists(), "{said}");
+    fs::remove_file(dir.path().join("w1/nodeseal.progress")).unwrap();
+    assert!(shell(&data, dir.path(), DELIVER).status.success());
+}
+
+#[test]
+fn no_flipped_bit_in_the_progress_lets_an_older_copy_deliver() {
+    let (data, dir) = (with_task(&["one", "two"]), memory());
+    let task = deliver(&data, dir.path());
+    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    data.ok(&REVOKE);
+    deliver(&data, dir.path());
+    let file = dir.path().join("w1/nodeseal.progress");
+    let intact = fs::read(&file).unwrap();
+    for at in 0..intact.len() {
+        let mut bytes = intact.clone();
+        bytes[at] ^= 4;
+        write(&file, &bytes);
+        let output = shell(&data, dir.path(), &format!("DATA=$DATA.old; {DELIVER}"));
+        assert!(!output.status.success() && !task.join("one").exists(), "{at}: {output:?}");
+    }
 }
 
 #[test]
