@@ -24,7 +24,8 @@ const NOT_LOCKED: &str =
 
 /// Writes a backup. Other commands may change the store in the meantime.
 pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
-    // The backup replaces an existing file, so check what would be lost.
+    // The backup replaces an existing file, so check what would be lost. No other backup may come in between.
+    let _turn = command.data.wait.turn(stdio::parent_dir(&command.file));
     let refused = |why| {
         Err(Failure::Refused(format!(
             "{} already exists and {why}: choose another path",

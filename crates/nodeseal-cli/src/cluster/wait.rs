@@ -41,7 +41,7 @@ impl Wait {
     /// Locks the directory. The kernel admits waiting processes one at a time.
     ///
     /// Anyone who can read the directory can hold this lock, so after the timeout the store's own lock decides.
-    fn turn(self, dir: &Path) -> Turn {
+    pub(super) fn turn(self, dir: &Path) -> Turn {
         // Opening the store reports any problem with the directory.
         let Ok(file) = File::open(dir) else { return Turn(None) };
         match file.try_lock() {
