@@ -9,6 +9,9 @@ use serde::Deserialize;
 use super::view::View;
 use crate::fail::{Failure, Result};
 
+/// The detail of an `unlock` event whose key file was behind the log. Its version is that of the key file's lock record.
+pub(super) const LAGGED: &str = "behind the log";
+
 /// The relevant fields of an audit line.
 #[derive(Deserialize)]
 struct Line {
@@ -45,6 +48,8 @@ pub(super) struct Ledger {
     /// The unlock keys, oldest first. Two periods overlap while a new key awaits confirmation.
     pub(super) unlock_keys: Vec<Period>,
     pub(super) recovery_keys: Vec<Period>,
+    /// The version and the time of each lock record.
+    lock_changes: Vec<(u64, Time)>,
     /// The times at which all keys were replaced, by a first lock or after a leak.
     pub(super) renewed: Vec<Time>,
     /// The periods after a first lock in which the key file may not have followed it yet.
@@ -84,6 +89,11 @@ impl Ledger {
     fn add(&mut self, line: Line, at: Time) {
         self.begun.get_or_insert(at);
         let begun = Period { from: at, until: None };
+        match (line.action.as_str(), line.detail.as_deref(), line.version) {
+            ("lock.change", _, Some(version)) => self.lock_changes.push((version, at)),
+            ("unlock", Some(LAGGED), Some(version)) => self.postpone(version, Some(at)),
+            _ => {}
+        }
         let secret = line.secret.clone().unwrap_or_default();
         let version = line.secret.zip(line.version);
         match (line.action.as_str(), line.detail.as_deref(), version) {
@@ -168,14 +178,27 @@ impl Ledger {
         if self.unlock_keys.is_empty() && !view.keys.slots.is_empty() {
             self.unlock_keys.push(Period { from: begun, until: None });
         }
-        if view.is_dropping_recovery() {
-            // The drop's line has ended the key's period too early. If that line is missing, this errs on the safe side.
-            self.recovery_keys.pop();
-            let from = self.recovery_keys.pop().map_or(begun, |key| key.from);
-            self.recovery_keys.push(Period { from, until: None });
-        } else if self.recovery_keys.is_empty() && view.lock_record.has_recovery() {
+        if !view.lock_record.has_recovery() {
+            // The last change was a drop.
+            self.recovery_keys.pop_if(|key| key.until.is_none());
+        }
+        if self.recovery_keys.is_empty() && view.has_recovery() {
             self.recovery_keys.push(Period { from: begun, until: None });
         }
+        if view.key_file_lags() {
+            self.postpone(view.keys.kek_version, None);
+        }
+    }
+
+    /// Takes into account that the key file did not follow the lock records after `version` before `until`.
+    fn postpone(&mut self, version: u64, until: Option<Time>) {
+        let Some(&(_, since)) = self.lock_changes.iter().find(|(it, _)| *it > version) else {
+            return;
+        };
+        let keys = self.unlock_keys.iter_mut().chain(&mut self.recovery_keys);
+        keys.filter(|key| key.until >= Some(since)).for_each(|key| key.until = until);
+        let postponed = |at: &Time| if *at < since { Some(*at) } else { until };
+        self.renewed = self.renewed.iter().filter_map(postponed).collect();
     }
 
     pub(super) const fn has_lost_lines(&self) -> bool {

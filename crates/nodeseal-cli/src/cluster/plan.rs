@@ -181,7 +181,7 @@ impl Plan {
         let is_declared = |time| ledger.unlock_keys.iter().any(|key| key.until == Some(time));
         let mut renewed = ledger.renewed.iter().copied().filter(|renewed| *renewed > at);
         let renewed = renewed.find(|renewed| what != Leaked::Node || is_declared(*renewed));
-        let is_locked = !view.keys.slots.is_empty();
+        let is_locked = !view.keys.slots.is_empty() && view.lock_record.is_locked();
         let end = if is_locked { Step::ReplaceUnlockKey } else { Step::Lock };
         let until = |period: &Period| match period.until {
             Some(until) => format!("until {until}, when it was replaced"),
@@ -194,13 +194,12 @@ impl Plan {
         let is_locking = ledger.locking.iter().any(|period| period.has(at));
         // A log keeps removed secrets until it is compacted, which a change of the unlock key ensures.
         let logged = lock.filter(|_| !is_locking).map_or_else(Time::default, |key| key.from);
-        let has_recovery = view.lock_record.has_recovery() || view.is_dropping_recovery();
         let mut plan = Self::default();
         let period = match (what, lock) {
             // The history of the keys is lost, so assume the worst.
             _ if ledger.restarted.is_some() || is_unknown => {
                 let is_recovery = what == Leaked::RecoveryKey;
-                if is_recovery && has_recovery {
+                if is_recovery && is_locked && view.has_recovery() {
                     plan.steps.push(Step::DropRecoveryKey);
                 }
                 let period =
@@ -219,14 +218,12 @@ impl Plan {
                 key
             }
             (Leaked::RecoveryKey, _) => {
-                let key = in_use(&ledger.recovery_keys, at);
-                let key = key.filter(|key| key.until.is_some() || has_recovery);
-                let key = key.ok_or_else(|| {
+                let key = in_use(&ledger.recovery_keys, at).ok_or_else(|| {
                     refused("the store had no recovery key at that time: check --what and --at")
                 })?;
                 plan.opens =
                     format!("copies of the disk and backups from {} {}", key.from, until(&key));
-                if key.until.is_none() {
+                if key.until.is_none() && is_locked {
                     plan.steps.push(Step::DropRecoveryKey);
                 }
                 key

@@ -5,17 +5,20 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use nodeseal::audit::{Action, Event};
 use nodeseal::audit_file::FileSink;
 use nodeseal::cluster::{Cluster, Outcome, Replica, Request, Unopened, Untrusted};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::key::Protection;
 use nodeseal::keyring::Exposed;
 use nodeseal::store::Options;
-use nodeseal::{Error, Identity, Keyring, Protector, Store, UnlockKey};
+use nodeseal::time::Time;
+use nodeseal::{Error, Identity, Keyring, LockRecord, Protector, Store, UnlockKey};
 
 use super::args::Data;
 use super::attempts::Attempts;
 use super::files::{Files, LOG, exists};
+use super::ledger::LAGGED;
 use super::wait::Turn;
 use crate::fail::{Failure, Result};
 use crate::keys::{Access, Key};
@@ -38,6 +41,9 @@ const WAITS: &str = "an unlock key change was interrupted, and only the new key 
      is finished: run `unlock-key confirm --new-key-file FILE` with the new key's file or, if \
      that is lost, repeat the change with another file";
 
+const REMOVES: &str = "an interrupted change removes this recovery key, and only the unlock key can finish it: pass \
+     the unlock key or, if that is lost, replace it with `unlock-key rotate --leaked --to FILE`";
+
 /// The kind of key that the operator has shown to have. A command must not leave the store without a slot for it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Opener {
@@ -56,8 +62,8 @@ pub(super) struct Session {
     maintained: bool,
     /// Opening the store finished an interrupted unlock key change.
     pub(super) confirmed: bool,
-    /// The key file had a recovery key before the store was opened.
-    pub(super) had_recovery: bool,
+    /// The key file's lock record before the store was opened, if that was behind the log.
+    pub(super) lagged: Option<LockRecord>,
     /// The key that opened the store.
     pub(super) opener: Opener,
     /// A request failed, but may be in the log.
@@ -84,19 +90,20 @@ impl Session {
     /// Like [`Session::open`], with an unlock key that was read before.
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
-        let ((replica, confirmed, had_recovery), turn) =
-            data.wait.in_turn(&data.data_dir, || {
-                let store = open_store(&files, key)?;
-                let confirmed = is_confirmed(&files, &store, key, change)?;
-                let had_recovery = store.keyring().lock_record().has_recovery();
-                let open = match (change, confirmed) {
-                    (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
-                    _ => Replica::open,
-                };
-                let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
-                Ok((accept(data, store, open)?, confirmed == Some(true), had_recovery))
-            })?;
-        Ok(Self { confirmed, had_recovery, ..Self::begin(&files, replica, key, turn) })
+        let ((replica, confirmed, held), turn) = data.wait.in_turn(&data.data_dir, || {
+            let store = open_store(&files, key)?;
+            let confirmed = is_confirmed(&files, &store, key, change)?;
+            let held = store.keyring().lock_record();
+            let open = match (change, confirmed) {
+                (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
+                _ => Replica::open,
+            };
+            let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
+            Ok((accept(data, store, open)?, confirmed == Some(true), held))
+        })?;
+        let lags = replica.view().lock_record().is_some_and(|it| it.version() > held.version());
+        let lagged = lags.then_some(held);
+        Ok(Self { confirmed, lagged, ..Self::begin(&files, replica, key, turn) })
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
@@ -135,7 +142,7 @@ impl Session {
             by,
             maintained,
             confirmed,
-            had_recovery: false,
+            lagged: None,
             opener,
             is_unsure: false,
             key_change,
@@ -222,6 +229,15 @@ impl Session {
         {
             tell!("an earlier key change is still unfinished: {failure}");
         }
+        if let Some(held) = &self.lagged {
+            let mut event = Event::new(Action::Unlocked, Time::now());
+            (event.version, event.detail) = (Some(held.version()), Some(LAGGED.to_owned()));
+            if let Err(error) = self.replica.audit().record_all(&[event]) {
+                tell!(
+                    "could not record that the previous keys opened the store until now: {error}"
+                );
+            }
+        }
         // Last, because anyone can add to them, and on a full disk they would take the space of a revocation.
         if let Err(failure) = self.attempts.take(|events| self.replica.audit().record_all(events)) {
             tell!("could not move the failed unlocks to the audit file: {failure}");
@@ -257,14 +273,16 @@ fn accept<T>(data: &Data, store: Store, open: impl FnOnce(Store) -> Result<T>) -
     Ok(opened)
 }
 
-/// Returns whether opening the store finishes an interrupted change of the unlock key, or `None` if there is none.
+/// Returns whether opening the store finishes an interrupted change after which the operator may have no key, or `None`
+/// if there is none.
 fn is_confirmed(
     files: &Files,
     store: &Store,
     key: Option<&Key>,
     change: KeyChange<'_>,
 ) -> Result<Option<bool>> {
-    if !exists(&files.key_change)? {
+    let is_marked = exists(&files.key_change)?;
+    if !is_marked && !matches!(key, Some(Key::Recovery(_))) {
         return Ok(None);
     }
     let cluster = Replica::read(store)?;
@@ -275,16 +293,21 @@ fn is_confirmed(
         let _ = fs::remove_file(&files.key_change);
         return Ok(None);
     };
+    let why = match key {
+        _ if is_marked => WAITS,
+        Some(Key::Recovery(key)) if !record.is_recovered_with(key) => REMOVES,
+        _ => return Ok(None),
+    };
     match change {
         KeyChange::Replaced => Ok(Some(false)),
         KeyChange::Confirmed(new) if record.is_for(new) => Ok(Some(true)),
         // The recovery key does not prove that the operator has the new unlock key.
         _ if matches!(key, Some(Key::Unlock(key)) if record.is_for(key)) => Ok(Some(true)),
         KeyChange::Stays => {
-            tell!("{WAITS}");
+            tell!("{why}");
             Ok(Some(false))
         }
-        _ => Err(Failure::Refused(WAITS.to_owned())),
+        _ => Err(Failure::Refused(why.to_owned())),
     }
 }
 

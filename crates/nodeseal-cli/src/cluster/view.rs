@@ -100,10 +100,10 @@ impl View {
         lags(&self.keys, &self.cluster)
     }
 
-    /// Returns `true` if the log has dropped the recovery key, but the key file still opens with it.
-    pub(super) fn is_dropping_recovery(&self) -> bool {
-        let opens = self.keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey);
-        opens && self.lock_record.is_locked() && !self.lock_record.has_recovery()
+    /// Returns `true` if the store has a recovery key, be it only in a key file that lags.
+    pub(super) fn has_recovery(&self) -> bool {
+        self.lock_record.has_recovery()
+            || self.keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey)
     }
 
     /// Returns the advice for an interrupted key change, if there is one.

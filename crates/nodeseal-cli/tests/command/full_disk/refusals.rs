@@ -1,5 +1,7 @@
 //! Commands that have to be refused, also when a check cannot read what it looks at.
 
+use nodeseal::time::Time;
+
 use super::faults::DELIVER;
 use super::*;
 use crate::support::text;
@@ -79,14 +81,95 @@ fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
     let dir = made.copy();
     assert!(made.ok(&dir, "status", "").contains("the previous keys still open the store"));
     assert!(made.with_key("secret ls", "recovery").is_some());
-    let plan = made.words(&dir, "plan leak --what recovery-key --at NOW");
-    let plan = run(&plan.iter().map(String::as_str).collect::<Vec<_>>(), b"");
-    for line in [" until now\n", "secret  password, version 1, 2\n", " nodeseal recovery drop\n"] {
-        assert!(text(&plan.stdout).contains(line), "{line}: {plan:?}");
+    // An operator who has lost the unlock key keeps the recovery key, and can take the advice.
+    for line in ["recovery drop", "secret rm unknown", DELIVER] {
+        assert_eq!(made.with_key(line, "recovery"), None);
     }
+    assert!(made.with_key("unlock-key rotate --leaked --to @/new-key", "recovery").is_some());
+    assert!(made.with_key("secret ls", "new-key").is_some());
+    made.copy();
     made.ok(&dir, "recovery drop", "");
     assert_eq!(made.with_key("secret ls", "recovery"), None);
     assert!(!made.ok(&dir, "status", "").contains("interrupted"));
+}
+
+#[test]
+fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
+    if strace::is_missing() {
+        return;
+    }
+    for (line, what) in [
+        ("recovery drop", "recovery-key"),
+        ("unlock", "recovery-key"),
+        ("unlock", "unlock-key"),
+        ("unlock-key confirm --new-key-file @/pending", "unlock-key"),
+    ] {
+        let (made, before) = (Made::new(), Time::now());
+        let base = made.path("base");
+        made.ok(&base, "secret rm unused", "");
+        made.interrupt(line);
+        let during = Time::now();
+        let plan = |at: Time, key: &str| {
+            let mut words = made.words(&base, &format!("plan leak --what {what} --at {at} --json"));
+            *words.last_mut().unwrap() = base.join(key).display().to_string();
+            words.truncate(words.len() - if key.is_empty() { 2 } else { 0 });
+            let output = run(&words.iter().map(String::as_str).collect::<Vec<_>>(), b"");
+            let plan = serde_json::from_slice::<serde_json::Value>(&output.stdout);
+            plan.unwrap_or_else(|_| panic!("{line}, {what}: {output:?}"))
+        };
+        let check = |key: &str| {
+            let [before, during] = [before, during].map(|at| plan(at, key));
+            assert_eq!(before, during, "{line}, {what}");
+            assert_eq!(during["secrets"]["unused"], serde_json::json!([1]), "{line}, {what}");
+            during
+        };
+        assert!(check("key")["opens"].as_str().unwrap().ends_with("until now"), "{line}, {what}");
+        made.ok(&base, "node add w9", "");
+        check(match line {
+            "unlock" => "",
+            "recovery drop" => "key",
+            _ => "pending",
+        });
+    }
+}
+
+#[test]
+fn a_slow_backup_does_not_replace_a_later_one() {
+    if strace::is_missing() {
+        return;
+    }
+    let made = Made::new();
+    let dir = made.copy();
+    let is_temp = |entry: fs::DirEntry| entry.path().extension().is_some_and(|it| it == "tmp");
+    std::thread::scope(|scope| {
+        let slow = made.words(&dir, "backup @/backup");
+        let slow = scope.spawn(move || strace::run(&slow, "", "/^rename", Some("delay_enter=2s")));
+        while !slow.is_finished() && !fs::read_dir(&dir).unwrap().flatten().any(is_temp) {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        made.ok(&dir, "secret create late -", "payload");
+        made.ok(&dir, "backup @/backup --wait 60s", "");
+        assert!(slow.join().unwrap().0.status.success());
+    });
+    made.ok(&dir, "restore @/backup", "");
+    copy(&dir.join("new"), &dir.join("data"));
+    assert!(made.ok(&dir, "secret ls", "").contains("late"));
+}
+
+#[test]
+fn marks_that_cannot_be_listed_do_not_block_a_withdrawal() {
+    let made = Made::new();
+    let base = made.path("base");
+    made.ok(&base, DELIVER, "");
+    made.ok(&base, "service update web --secret-rm password --refresh", "");
+    let marks = base.join("data/deliveries");
+    fs::remove_dir_all(&marks).unwrap();
+    // Even root cannot list a link to itself.
+    std::os::unix::fs::symlink("deliveries", &marks).unwrap();
+    let words = made.words(&base, DELIVER);
+    let output = run(&words.iter().map(String::as_str).collect::<Vec<_>>(), b"");
+    assert!(!output.status.success() && !text(&output.stderr).contains("another copy"));
+    assert!(!base.join("w1").join(&made.task).join("password").exists(), "{output:?}");
 }
 
 #[test]
