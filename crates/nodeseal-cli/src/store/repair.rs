@@ -36,7 +36,8 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     if needed.iter().any(|one| matches!(one, Accept::Snapshot | Accept::Corruption)) {
         tell!(
             "repair cannot recover lost data, so nothing was changed: restore a backup, or \
-             let a peer's snapshot replace the log"
+             let a peer's snapshot replace the log; for a store that `init` created, try \
+             `backup --salvage` first"
         );
         return Ok(ExitCode::from(CORRUPTED));
     }
