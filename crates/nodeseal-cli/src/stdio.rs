@@ -121,7 +121,7 @@ pub(crate) fn write_new_key(path: &Path, key: &str) -> Result<()> {
     write_new(path, &[key_line(key).expose()])
 }
 
-pub(crate) fn parent_dir(path: &Path) -> &Path {
+fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
         _ => Path::new("."),

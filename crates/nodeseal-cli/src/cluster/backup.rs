@@ -24,8 +24,9 @@ const NOT_LOCKED: &str =
 
 /// Writes a backup. Other commands may change the store in the meantime.
 pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
-    // The backup replaces an existing file, so check what would be lost. No other backup may come in between.
-    let _turn = command.data.wait.turn(stdio::parent_dir(&command.file));
+    // No other backup may come between the checks and the write. Writers lock the data directory, and do not wait.
+    let _turn = command.data.wait.turn(&Files::of(&command.data.data_dir).log);
+    // The backup replaces an existing file, so check what would be lost.
     let refused = |why| {
         Err(Failure::Refused(format!(
             "{} already exists and {why}: choose another path",
