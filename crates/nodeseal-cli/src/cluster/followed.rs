@@ -69,13 +69,13 @@ impl Followed {
     /// Reads a directory's progress. An error must not block withdrawals, so it only causes a warning.
     pub(super) fn read(dir: &Path, data_dir: &Path) -> Self {
         let (file, marks) = (dir.join(PROGRESS), data_dir.join(MARKS));
-        let found = read(&file).and_then(|(mark, progress)| {
-            let mark_file = mark.map(|mark| find(&marks, mark)).transpose()?.flatten();
-            Ok((mark, mark_file, progress))
-        });
-        let is_unknown = found.is_err();
+        let found = read(&file).inspect_err(|failure| tell!("{failure}"));
+        let is_read = found.is_ok();
+        let (mark, progress) = found.unwrap_or_default();
+        let found = mark.map_or(Ok(None), |mark| find(&marks, mark));
         let found = found.inspect_err(|failure| tell!("{failure}"));
-        let (mark, mark_file, progress) = found.unwrap_or_default();
+        let is_unknown = !is_read || found.is_err();
+        let mark_file = found.unwrap_or_default();
         Self { file, marks, mark, mark_file, progress, is_unknown }
     }
 
@@ -91,7 +91,7 @@ impl Followed {
     /// Refuses a store if another copy of it has delivered here since. A restored store may follow any other.
     pub(super) fn check(&self, cluster: &Cluster) -> Result<()> {
         let same = self.progress.seen.map(|seen| seen.incarnation) == Some(cluster.incarnation());
-        if same && self.mark.is_some() && !self.is_ours() {
+        if same && self.mark.is_some() && !self.is_ours() && !self.is_unknown {
             return Err(Failure::Refused(
                 "another copy of this store delivered here last, or its log was put back; nothing \
                  was changed or withdrawn: deliver from the newer copy"
