@@ -147,7 +147,7 @@ fn needs_unlock_key(session: &Session) -> Result<()> {
 pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
     needs_unlock_key(session)?;
     if !locked(&session.cluster)?.has_recovery() {
-        if session.lagged.as_ref().is_some_and(LockRecord::has_recovery) {
+        if session.had_recovery {
             // An earlier attempt was interrupted.
             return follow_up(session);
         }

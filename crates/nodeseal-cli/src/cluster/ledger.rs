@@ -51,7 +51,11 @@ pub(super) struct Ledger {
     /// The version and the time of each lock record.
     lock_changes: Vec<(u64, Time)>,
     /// The times at which all keys were replaced, by a first lock or after a leak.
-    pub(super) renewed: Vec<Time>,
+    renewed: Vec<Time>,
+    /// The times at which the lock was turned off.
+    unlocked: Vec<Time>,
+    /// The periods in which the key file was behind the log, because a change had been interrupted.
+    lags: Vec<Period>,
     /// The periods after a first lock in which the key file may not have followed it yet.
     pub(super) locking: Vec<Period>,
     /// The time of the restore from a backup. Earlier history is in the original store's audit files.
@@ -91,7 +95,7 @@ impl Ledger {
         let begun = Period { from: at, until: None };
         match (line.action.as_str(), line.detail.as_deref(), line.version) {
             ("lock.change", _, Some(version)) => self.lock_changes.push((version, at)),
-            ("unlock", Some(LAGGED), Some(version)) => self.postpone(version, Some(at)),
+            ("unlock", Some(LAGGED), Some(version)) => self.add_lag(version, Some(at)),
             _ => {}
         }
         let secret = line.secret.clone().unwrap_or_default();
@@ -121,6 +125,7 @@ impl Ledger {
                 }
             }
             ("lock.change", Some("off"), _) => {
+                self.unlocked.push(at);
                 end(&mut self.unlock_keys, at);
                 end(&mut self.recovery_keys, at);
             }
@@ -186,19 +191,39 @@ impl Ledger {
             self.recovery_keys.push(Period { from: begun, until: None });
         }
         if view.key_file_lags() {
-            self.postpone(view.keys.kek_version, None);
+            self.add_lag(view.keys.kek_version, None);
         }
     }
 
-    /// Takes into account that the key file did not follow the lock records after `version` before `until`.
-    fn postpone(&mut self, version: u64, until: Option<Time>) {
-        let Some(&(_, since)) = self.lock_changes.iter().find(|(it, _)| *it > version) else {
-            return;
+    /// Notes that the key file did not follow the lock records after `version` before `until`.
+    fn add_lag(&mut self, version: u64, until: Option<Time>) {
+        let next = self.lock_changes.iter().find(|(it, _)| *it > version);
+        self.lags.extend(next.map(|&(_, from)| Period { from, until }));
+    }
+
+    /// Returns the time by which the key file had followed a change that was logged at `logged`, if it has.
+    fn followed(&self, logged: Time) -> Option<Time> {
+        self.lags.iter().try_fold(logged, |at, lag| if lag.has(at) { lag.until } else { Some(at) })
+    }
+
+    /// Extends the periods of keys to the time when they ceased to open the key file.
+    pub(super) fn opening(&self, keys: &[Period]) -> Vec<Period> {
+        let until = |key: &Period| key.until.and_then(|logged| self.followed(logged));
+        keys.iter().map(|key| Period { until: until(key), ..*key }).collect()
+    }
+
+    /// Returns the first time after `at` by which all keys had been replaced. A first lock counts only if `or_locked`.
+    pub(super) fn renewed_after(&self, at: Time, or_locked: bool) -> Option<Time> {
+        let is_declared = |time| self.unlock_keys.iter().any(|key| key.until == Some(time));
+        // A key file that catches up with a lock and its removal at once may keep its keys.
+        let is_skipped = |time| {
+            let mut lags = self.lags.iter().filter(|lag| lag.has(time));
+            lags.any(|lag| self.unlocked.iter().any(|off| lag.has(*off)))
         };
-        let keys = self.unlock_keys.iter_mut().chain(&mut self.recovery_keys);
-        keys.filter(|key| key.until >= Some(since)).for_each(|key| key.until = until);
-        let postponed = |at: &Time| if *at < since { Some(*at) } else { until };
-        self.renewed = self.renewed.iter().filter_map(postponed).collect();
+        let renewed = self.renewed.iter().copied();
+        let renewed =
+            renewed.filter(|time| (or_locked || is_declared(*time)) && !is_skipped(*time));
+        renewed.filter_map(|time| self.followed(time)).find(|time| *time > at)
     }
 
     pub(super) const fn has_lost_lines(&self) -> bool {

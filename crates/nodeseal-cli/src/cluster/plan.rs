@@ -53,12 +53,19 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
              --unlock-key-file FILE";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let mut plan = Plan::of(&View::of(data)?, *what, *at, node.as_deref())?;
+    let view = View::of(data)?;
+    let mut plan = Plan::of(&view, *what, *at, node.as_deref())?;
     if *act {
+        // The first step would finish that change, and the key may not open the store for the second.
+        if view.key_file_lags() && !view.awaits_new_key {
+            return Err(refused(
+                "--do cannot continue an interrupted key change: omit it, and run the plan's commands one by one",
+            ));
+        }
         if plan.steps.is_empty() {
             tell!("nothing was changed: the plan has no step that --do can take");
         }
-        if plan.steps.contains(&Step::ReplaceUnlockKey) {
+        if plan.steps.iter().any(|step| matches!(step, Step::Lock | Step::ReplaceUnlockKey)) {
             // Fail before an earlier step changes anything.
             let to = key_file(to.as_deref())?;
             if to != Path::new("-") && to.symlink_metadata().is_ok() {
@@ -178,9 +185,7 @@ impl Plan {
     fn of_store(view: &View, ledger: &Ledger, what: Leaked, at: Time) -> Result<Self> {
         let lock = in_use(&ledger.unlock_keys, at);
         // A node may have been compromised at any time since `at`, so an ordinary `lock` does not end that.
-        let is_declared = |time| ledger.unlock_keys.iter().any(|key| key.until == Some(time));
-        let mut renewed = ledger.renewed.iter().copied().filter(|renewed| *renewed > at);
-        let renewed = renewed.find(|renewed| what != Leaked::Node || is_declared(*renewed));
+        let renewed = ledger.renewed_after(at, what != Leaked::Node);
         let is_locked = !view.keys.slots.is_empty() && view.lock_record.is_locked();
         let end = if is_locked { Step::ReplaceUnlockKey } else { Step::Lock };
         let until = |period: &Period| match period.until {
@@ -189,11 +194,15 @@ impl Plan {
         };
         let keys =
             if what == Leaked::RecoveryKey { &ledger.recovery_keys } else { &ledger.unlock_keys };
+        let leaked = in_use(&ledger.opening(keys), at);
         let is_partial = ledger.deleted > 0 || ledger.restored.is_some();
-        let is_unknown = is_partial && in_use(keys, at).is_none();
+        let is_unknown = is_partial && leaked.is_none();
         let is_locking = ledger.locking.iter().any(|period| period.has(at));
         // A log keeps removed secrets until it is compacted, which a change of the unlock key ensures.
         let logged = lock.filter(|_| !is_locking).map_or_else(Time::default, |key| key.from);
+        // A backup follows the log, and the audit file may not have the line of an interrupted `unlock` yet.
+        let is_unlocking = view.key_file_lags() && !view.lock_record.is_locked();
+        let is_clear = is_locking || is_unlocking && what == Leaked::Backup;
         let mut plan = Self::default();
         let period = match (what, lock) {
             // The history of the keys is lost, so assume the worst.
@@ -207,18 +216,16 @@ impl Plan {
                 plan.opens = format!("at worst, everything {}", until(&period));
                 period
             }
-            (Leaked::UnlockKey, None) => {
-                return Err(refused(
-                    "the store had no unlock key at that time: check --what and --at",
-                ));
-            }
-            (Leaked::UnlockKey, Some(key)) => {
+            (Leaked::UnlockKey, _) => {
+                let key = leaked.ok_or_else(|| {
+                    refused("the store had no unlock key at that time: check --what and --at")
+                })?;
                 plan.opens =
                     format!("copies of the disk and backups from {} {}", key.from, until(&key));
                 key
             }
             (Leaked::RecoveryKey, _) => {
-                let key = in_use(&ledger.recovery_keys, at).ok_or_else(|| {
+                let key = leaked.ok_or_else(|| {
                     refused("the store had no recovery key at that time: check --what and --at")
                 })?;
                 plan.opens =
@@ -228,7 +235,7 @@ impl Plan {
                 }
                 key
             }
-            (Leaked::KeyFile | Leaked::Disk | Leaked::Backup, Some(_)) if !is_locking => {
+            (Leaked::KeyFile | Leaked::Disk | Leaked::Backup, Some(_)) if !is_clear => {
                 plan.opens = "names, sizes and times; the rest with the unlock key of that time, or another key that \
                      opened the store"
                     .to_owned();

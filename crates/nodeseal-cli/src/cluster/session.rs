@@ -13,7 +13,7 @@ use nodeseal::key::Protection;
 use nodeseal::keyring::Exposed;
 use nodeseal::store::Options;
 use nodeseal::time::Time;
-use nodeseal::{Error, Identity, Keyring, LockRecord, Protector, Store, UnlockKey};
+use nodeseal::{Error, Identity, Keyring, Protector, Store, UnlockKey};
 
 use super::args::Data;
 use super::attempts::Attempts;
@@ -62,8 +62,10 @@ pub(super) struct Session {
     maintained: bool,
     /// Opening the store finished an interrupted unlock key change.
     pub(super) confirmed: bool,
-    /// The key file's lock record before the store was opened, if that was behind the log.
-    pub(super) lagged: Option<LockRecord>,
+    /// The key file had a recovery key before the store was opened.
+    pub(super) had_recovery: bool,
+    /// The version of the key file's keys before the store was opened, if they were behind the log.
+    lagged: Option<u64>,
     /// The key that opened the store.
     pub(super) opener: Opener,
     /// A request failed, but may be in the log.
@@ -90,20 +92,24 @@ impl Session {
     /// Like [`Session::open`], with an unlock key that was read before.
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
-        let ((replica, confirmed, held), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(&files, key)?;
-            let confirmed = is_confirmed(&files, &store, key, change)?;
-            let held = store.keyring().lock_record();
-            let open = match (change, confirmed) {
-                (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
-                _ => Replica::open,
-            };
-            let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
-            Ok((accept(data, store, open)?, confirmed == Some(true), held))
-        })?;
-        let lags = replica.view().lock_record().is_some_and(|it| it.version() > held.version());
-        let lagged = lags.then_some(held);
-        Ok(Self { confirmed, lagged, ..Self::begin(&files, replica, key, turn) })
+        let ((replica, confirmed, (version, had_recovery)), turn) =
+            data.wait.in_turn(&data.data_dir, || {
+                let store = open_store(&files, key)?;
+                let confirmed = is_confirmed(&files, &store, key, change)?;
+                let held = (
+                    store.keyring().status().kek_version,
+                    store.keyring().lock_record().has_recovery(),
+                );
+                let open = match (change, confirmed) {
+                    (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
+                    _ => Replica::open,
+                };
+                let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
+                Ok((accept(data, store, open)?, confirmed == Some(true), held))
+            })?;
+        let lags = replica.view().lock_record().is_some_and(|it| it.version() > version);
+        let lagged = lags.then_some(version);
+        Ok(Self { confirmed, had_recovery, lagged, ..Self::begin(&files, replica, key, turn) })
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
@@ -142,6 +148,7 @@ impl Session {
             by,
             maintained,
             confirmed,
+            had_recovery: false,
             lagged: None,
             opener,
             is_unsure: false,
@@ -229,9 +236,9 @@ impl Session {
         {
             tell!("an earlier key change is still unfinished: {failure}");
         }
-        if let Some(held) = &self.lagged {
+        if self.lagged.is_some() {
             let mut event = Event::new(Action::Unlocked, Time::now());
-            (event.version, event.detail) = (Some(held.version()), Some(LAGGED.to_owned()));
+            (event.version, event.detail) = (self.lagged, Some(LAGGED.to_owned()));
             if let Err(error) = self.replica.audit().record_all(&[event]) {
                 tell!(
                     "could not record that the previous keys opened the store until now: {error}"

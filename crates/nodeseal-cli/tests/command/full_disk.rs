@@ -10,6 +10,7 @@
 )]
 
 mod faults;
+mod interrupted;
 mod refusals;
 mod strace;
 mod swarm;

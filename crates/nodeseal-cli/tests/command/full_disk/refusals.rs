@@ -1,14 +1,12 @@
 //! Commands that have to be refused, also when a check cannot read what it looks at.
 
-use nodeseal::time::Time;
-
 use super::faults::DELIVER;
 use super::*;
 use crate::support::text;
 
 impl Made {
     /// Calls `check` after each run of `line` in which calls of one kind fail: the `n`th, and every `step`th after it.
-    fn refused(&self, line: &str, call: &str, step: usize, check: impl Fn(&str)) {
+    pub(super) fn refused(&self, line: &str, call: &str, step: usize, check: impl Fn(&str)) {
         let count = self.traced((line, ""), call, None).1.lines().count();
         assert_ne!(count, 0, "{line}: no {call}");
         for n in 1..=count {
@@ -18,15 +16,6 @@ impl Made {
             assert!(!output.status.success(), "{what}");
             check(&what);
         }
-    }
-
-    /// Runs `line` on the original store, and kills it before the key file follows the log.
-    fn interrupt(&self, line: &str) {
-        let base = self.path("base");
-        let (output, _) =
-            strace::run(&self.words(&base, line), "", "fdatasync", Some("signal=KILL"));
-        assert_eq!(output.status.code(), None);
-        assert!(self.ok(&base, "status", "").contains("interrupted"));
     }
 }
 
@@ -56,80 +45,6 @@ fn backup_keeps_a_file_that_it_cannot_read() {
     for call in ["openat", "statx"] {
         let check = |what: &str| assert!(read("copy") == read("base"), "{what}");
         made.refused("backup @/old-backup", call, 1000, check);
-    }
-}
-
-#[test]
-fn no_error_finishes_a_change_to_an_unlock_key_that_was_not_presented() {
-    if strace::is_missing() {
-        return;
-    }
-    let made = Made::new();
-    made.interrupt("unlock-key rotate --leaked --to @/new-key");
-    made.refused("node add w9", "statx", 1000, |_| {
-        drop(made.ok(&made.path("copy"), "node ls", ""))
-    });
-}
-
-#[test]
-fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
-    if strace::is_missing() {
-        return;
-    }
-    let made = Made::new();
-    made.interrupt("recovery drop");
-    let dir = made.copy();
-    assert!(made.ok(&dir, "status", "").contains("the previous keys still open the store"));
-    assert!(made.with_key("secret ls", "recovery").is_some());
-    // An operator who has lost the unlock key keeps the recovery key, and can take the advice.
-    for line in ["recovery drop", "secret rm unknown", DELIVER] {
-        assert_eq!(made.with_key(line, "recovery"), None);
-    }
-    assert!(made.with_key("unlock-key rotate --leaked --to @/new-key", "recovery").is_some());
-    assert!(made.with_key("secret ls", "new-key").is_some());
-    made.copy();
-    made.ok(&dir, "recovery drop", "");
-    assert_eq!(made.with_key("secret ls", "recovery"), None);
-    assert!(!made.ok(&dir, "status", "").contains("interrupted"));
-}
-
-#[test]
-fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
-    if strace::is_missing() {
-        return;
-    }
-    for (line, what) in [
-        ("recovery drop", "recovery-key"),
-        ("unlock", "recovery-key"),
-        ("unlock", "unlock-key"),
-        ("unlock-key confirm --new-key-file @/pending", "unlock-key"),
-    ] {
-        let (made, before) = (Made::new(), Time::now());
-        let base = made.path("base");
-        made.ok(&base, "secret rm unused", "");
-        made.interrupt(line);
-        let during = Time::now();
-        let plan = |at: Time, key: &str| {
-            let mut words = made.words(&base, &format!("plan leak --what {what} --at {at} --json"));
-            *words.last_mut().unwrap() = base.join(key).display().to_string();
-            words.truncate(words.len() - if key.is_empty() { 2 } else { 0 });
-            let output = run(&words.iter().map(String::as_str).collect::<Vec<_>>(), b"");
-            let plan = serde_json::from_slice::<serde_json::Value>(&output.stdout);
-            plan.unwrap_or_else(|_| panic!("{line}, {what}: {output:?}"))
-        };
-        let check = |key: &str| {
-            let [before, during] = [before, during].map(|at| plan(at, key));
-            assert_eq!(before, during, "{line}, {what}");
-            assert_eq!(during["secrets"]["unused"], serde_json::json!([1]), "{line}, {what}");
-            during
-        };
-        assert!(check("key")["opens"].as_str().unwrap().ends_with("until now"), "{line}, {what}");
-        made.ok(&base, "node add w9", "");
-        check(match line {
-            "unlock" => "",
-            "recovery drop" => "key",
-            _ => "pending",
-        });
     }
 }
 
