@@ -32,7 +32,7 @@ use openraft::{AnyError, BasicNode, Config, SnapshotPolicy};
 use support::server::Server;
 
 mod support {
-    pub mod server;
+    pub(crate) mod server;
 }
 
 openraft::declare_raft_types!(
