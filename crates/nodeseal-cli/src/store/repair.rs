@@ -15,25 +15,27 @@ const ALL: [Accept; 5] =
 pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     // Holding the keyring keeps other processes from opening the store.
     let keyring = args.keyring(if accept { Access::Write } else { Access::Read })?;
-    match args.open(&keyring, args.options()) {
-        Ok(_) => {
-            say!("the store opens: nothing to repair")?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        Err(error) if is_damage(&error, &args.dir) => say!("refused: {error}")?,
-        // No CRC covers a frame's kind.
-        Err(error) if error.kind() == ErrorKind::Unsupported => {
-            say!("refused: {error}")?;
-            say!("unless a newer version wrote this log, it is corrupted")?;
-        }
-        Err(error) => return Err(error.into()),
+    let Err(error) = args.open(&keyring, args.options()) else {
+        say!("the store opens: nothing to repair")?;
+        return Ok(ExitCode::SUCCESS);
+    };
+    // No CRC covers a frame's kind, so this may be corruption. If it is not, the log must stay as it is.
+    let is_unsupported = error.kind() == ErrorKind::Unsupported;
+    if !is_unsupported && !is_damage(&error, &args.dir) {
+        return Err(error.into());
+    }
+    say!("refused: {error}")?;
+    if is_unsupported {
+        say!("unless a newer version wrote this log, it is corrupted")?;
     }
     let needed = match plan(args, &keyring) {
         // The store does not open even with everything accepted.
         Err(Failure::Library(error)) if is_damage(&error, &args.dir) => vec![Accept::Corruption],
         needed => needed?,
     };
-    if needed.iter().any(|one| matches!(one, Accept::Snapshot | Accept::Corruption)) {
+    if is_unsupported
+        || needed.iter().any(|one| matches!(one, Accept::Snapshot | Accept::Corruption))
+    {
         tell!(
             "repair cannot recover lost data, so nothing was changed: restore a backup, or \
              let a peer's snapshot replace the log; for a store that `init` created, try \
