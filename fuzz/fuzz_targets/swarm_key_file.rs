@@ -10,7 +10,7 @@ use libfuzzer_sys::fuzz_target;
 use nodeseal::swarm::{DekHeader, DekSlot, KeyFile, NodeKeys};
 use nodeseal::{Error, UnlockKey};
 use nodeseal_fuzz::split_mode;
-use nodeseal_fuzz::swarm::{boxed_record, clear_record, fernet_record, open_record};
+use nodeseal_fuzz::swarm::{self, boxed_record, clear_record, fernet_record, fields, open_record};
 
 /// Opens the files of `tests/data/swarm-keys/made`.
 const UNLOCK_KEY: &str = include_str!("../../tests/data/swarm-keys/made/unlock-key");
@@ -56,17 +56,34 @@ fuzz_target!(|data: &[u8]| {
     let Some(keys) = check(text.as_bytes()) else { return };
     // The opened data must equal what was sealed.
     let locked = KeyFile::parse(text.as_bytes()).expect("it was parsed").locked();
-    for (value, dek) in [(&input.current, &keys.current), (&input.pending, &keys.pending)] {
-        let record = value.as_ref().and_then(|value| value.record(&kek));
-        let expected = record.and_then(|record| match locked {
+    for (name, dek) in [("raft-dek", &keys.current), ("raft-dek-pending", &keys.pending)] {
+        let Some(dek) = dek else { continue };
+        let records = text.split("\n-----BEGIN ").filter_map(|block| last_header(block, name));
+        let mut expected = records.filter_map(|record| match locked {
             true => open_record(&kek, &record),
-            false => Some(record),
+            false => record_data(&record),
         });
-        if let Some(dek) = dek {
-            assert!(expected.expect("a record").ends_with(dek.expose()));
-        }
+        assert!(expected.any(|expected| expected == dek.expose()));
     }
 });
+
+/// Decodes a header of a PEM block. The input's strings can add lines, and Docker uses the last header of a name.
+fn last_header(block: &str, name: &str) -> Option<Vec<u8>> {
+    let headers = block.split('\n').skip(1).map_while(|line| line.split_once(':'));
+    let (_, value) = headers.filter(|(it, _)| it.trim() == name).last()?;
+    // Go ignores carriage returns, and the spare bits before the padding.
+    let mut bytes = Base64::decode_vec(&value.trim().replace('\r', "").replace('=', "A")).ok()?;
+    bytes.truncate(bytes.len() - value.matches('=').count());
+    Some(bytes)
+}
+
+/// Returns the data of an unencrypted record. Other fields may follow it.
+fn record_data(record: &[u8]) -> Option<Vec<u8>> {
+    fields(record)?.into_iter().rev().find_map(|field| match field {
+        (2, swarm::Value::Bytes(data)) => Some(data.to_vec()),
+        _ => None,
+    })
+}
 
 fn unlock_key() -> UnlockKey {
     UnlockKey::from_text(UNLOCK_KEY.trim_end()).expect("an unlock key")
