@@ -96,6 +96,8 @@ impl Searched {
     fn dump(mut self) -> Option<Vec<u8>> {
         let all = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
         let pid = self.process.id().cast_signed();
+        // `wait` would close this first, and the process could drop its secrets before it is dumped.
+        let _orders = self.process.stdin.take();
         // SAFETY: `all` is only read, and the process is this one's child.
         unsafe {
             libc::prlimit(pid, libc::RLIMIT_CORE, &all, std::ptr::null_mut());
