@@ -93,7 +93,7 @@ fn everything(kernel: &str) -> ExitCode {
         eprintln!("this must run under valgrind");
         return ExitCode::from(2);
     }
-    let lengths = [0, 1, 15, 16, 63, 64, 100, 256, 480, 481, 1024, 1500, 4096, 20_000, 40_000];
+    let lengths = [0, 1, 15, 16, 63, 64, 100, 256, 480, 481, 1024, 1500, 4096, 20_000, 70_000];
     let ran = hazmat::on_kernel(kernel, || {
         for work in BOXES.iter().chain(OTHERS).chain(CURVES) {
             for len in lengths {

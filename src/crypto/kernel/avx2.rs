@@ -6,7 +6,7 @@ mod rows;
 mod stream;
 
 use self::lanes::EIGHT;
-use self::poly::{Powers, WIDTH};
+use self::poly::WIDTH;
 use self::rows::{FEW, few};
 use self::stream::Stream;
 use super::many::{self, ABREAST, Direction};
@@ -30,8 +30,8 @@ const NINE: usize = 1 + EIGHT;
 const NEAR: usize = NINE * 64 - 32;
 /// The minimum length at which the powers of `r` pay off, in bytes.
 const WIDE: usize = 512;
-/// The number of bytes encrypted before they are authenticated, chosen to fit the L1 cache.
-const PIECE: usize = 16 << 10;
+/// The number of bytes encrypted before they are authenticated, chosen to fit the L2 cache.
+const PIECE: usize = 64 << 10;
 
 /// The first blocks of longer messages. Aligning them also aligns the frames below, which matters because vectors that
 /// span two cache lines are slower.
@@ -94,11 +94,6 @@ fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
     let stream = Stream::new(key, suffix);
     let mut poly = seal_near(&stream, data);
     let len = data.len();
-    if len < WIDE {
-        // The first blocks covered more than that.
-        return poly.tag(data);
-    }
-    let powers = Powers::new(&poly);
     let (mut taken, mut done, mut counter) = (0, len.min(NEAR), NINE as u64);
     loop {
         let next = len.min(done + PIECE);
@@ -108,10 +103,10 @@ fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
             break;
         }
         let whole = done & !63;
-        poly::update(&mut poly, &powers, &data[taken..whole]);
+        update(&mut poly, &data[taken..whole]);
         taken = whole;
     }
-    poly::update(&mut poly, &powers, &data[taken..]);
+    update(&mut poly, &data[taken..]);
     poly.finish()
 }
 
@@ -215,13 +210,13 @@ pub(super) fn xor(data: &mut [u8], block: &[u8; 64]) {
     words::xor_block(data, block);
 }
 
-/// Absorbs all of `data`. It is not inlined, so the powers leave the stack before more keystream is computed.
-#[inline(never)]
+/// Absorbs `data`; unless it is the last call, a multiple of 16 bytes.
+#[inline]
 #[target_feature(enable = "avx2")]
 fn update(poly: &mut Poly64, data: &[u8]) {
     match data.len() {
         ..WIDE => poly.update(data),
-        _ => poly::update(poly, &Powers::new(poly), data),
+        _ => poly::update(poly, data),
     }
 }
 

@@ -14,6 +14,7 @@
 //! of twenty products below 2⁶¹.
 
 pub(super) mod abreast;
+pub(super) mod steps;
 
 /// The arithmetic for one width of vectors. The module that calls it names its [`Vector`] and the intrinsics
 /// `zero`, `every`, `add`, `and`, `or`, `times32`, `left` and `right`.
@@ -48,17 +49,6 @@ macro_rules! narrow {
         }
 
         impl Limbs {
-            /// Returns a power in all lanes. As with the bits, the compiler must not know how large a limb is.
-            #[inline]
-            #[target_feature(enable = $features)]
-            fn spread(power: Power) -> Self {
-                let mut limbs = [zero(); 5];
-                for (limb, word) in limbs.iter_mut().zip(power.narrow()) {
-                    *limb = every(word.cast_signed());
-                }
-                Self(core::hint::black_box(limbs))
-            }
-
             #[inline]
             #[target_feature(enable = $features)]
             fn factor(self) -> Factor {
@@ -72,8 +62,33 @@ macro_rules! narrow {
 
             #[inline]
             #[target_feature(enable = $features)]
+            fn plus(self, Self(others): Self) -> Self {
+                let Self(mut limbs) = self;
+                for (limb, other) in limbs.iter_mut().zip(others) {
+                    *limb = add(*limb, other);
+                }
+                Self(limbs)
+            }
+
+            #[inline]
+            #[target_feature(enable = $features)]
             fn times(self, by: &Factor, bits: Bits) -> Self {
                 Products([zero(); 5]).and(self, by).carried(bits)
+            }
+
+            #[inline]
+            #[target_feature(enable = $features)]
+            fn square(self, bits: Bits) -> Self {
+                let Factor { r: [x0, x1, x2, x3, x4], s: [_, _, s3, s4] } = self.factor();
+                let [y0, y1, y2, y3] = [add(x0, x0), add(x1, x1), add(x2, x2), add(x3, x3)];
+                Products([
+                    add(add(times32(x0, x0), times32(y1, s4)), times32(y2, s3)),
+                    add(add(times32(y0, x1), times32(y2, s4)), times32(x3, s3)),
+                    add(add(times32(y0, x2), times32(x1, x1)), times32(y3, s4)),
+                    add(add(times32(y0, x3), times32(y1, x2)), times32(x4, s4)),
+                    add(add(times32(y0, x4), times32(y1, x3)), times32(x2, x2)),
+                ])
+                .carried(bits)
             }
 
             /// Returns each lane's number from its two words; what is above them is zero.
@@ -136,12 +151,6 @@ macro_rules! narrow {
                 let d4 = add(d4, over(d3));
                 Limbs([d0, d1, d2, low(d3), d4])
             }
-        }
-
-        #[inline]
-        #[target_feature(enable = $features)]
-        fn factor(power: Power) -> Factor {
-            Limbs::spread(power).factor()
         }
     };
 }

@@ -94,6 +94,19 @@ impl Poly64 {
         self.h = fold([d0, d1, h2 * r0 + carry]);
     }
 
+    /// Returns the first `N` powers of `r`, in the form of `h`.
+    #[cfg(target_arch = "x86_64")]
+    #[inline(always)]
+    pub(super) fn powers<const N: usize>(&self) -> [[u64; 3]; N] {
+        let mut chain = Self { h: [self.r[0], self.r[1], 0], ..*self };
+        let mut powers = [chain.h; N];
+        for power in &mut powers[1..] {
+            chain.block(0, 0);
+            *power = chain.h;
+        }
+        powers
+    }
+
     /// Returns the tag of all that was absorbed, and `data`.
     #[inline(always)]
     pub(crate) fn tag(mut self, data: &[u8]) -> [u8; TAG_LEN] {

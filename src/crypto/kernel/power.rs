@@ -1,8 +1,8 @@
-//! The powers of Poly1305's `r`, on integers: what the kernels multiply many blocks by.
+//! The powers of Poly1305's `r`, on integers, for the kernels with the 52-bit multiplier.
 //!
 //! Numbers are `x0 + x1·2⁴⁴ + x2·2⁸⁸`; as `2¹³² ≡ 20`, the part at 2¹³² and above comes back twenty times.
 
-use super::poly64::{fold, halves, wide};
+use super::poly64::{halves, wide};
 
 pub(super) const LIMB: u64 = (1 << 44) - 1;
 pub(super) const TOP: u64 = (1 << 42) - 1;
@@ -35,32 +35,6 @@ impl Power {
         let x0 = (d0 & LIMB) + 5 * over;
         Self([x0 & LIMB, (d1 & LIMB) + (x0 >> 44), x2 & TOP])
     }
-
-    /// Returns the number in limbs of 26 bits, for a multiplier of 32.
-    #[inline(always)]
-    pub(super) const fn narrow(self) -> [u64; 5] {
-        let (Self([x0, x1, x2]), limb) = (self, (1 << 26) - 1);
-        // The middle limb's excess carries into the last one.
-        let (x1, x2) = (x1 & LIMB, x2 + (x1 >> 44));
-        [
-            x0 & limb,
-            (x0 >> 26 | x1 << 18) & limb,
-            x1 >> 8 & limb,
-            (x1 >> 34 | x2 << 10) & limb,
-            x2 >> 16,
-        ]
-    }
-}
-
-/// Returns the words of a number in limbs of 26 bits and a few more.
-#[inline(always)]
-pub(super) fn joined(limbs: [u64; 5]) -> [u64; 3] {
-    let [x0, x1, x2, x3, x4] = limbs.map(u128::from);
-    let (low, carry) =
-        (x0 + (x1 << 26) + (x2 << 52) + (x3 << 78)).overflowing_add((x4 & ((1 << 24) - 1)) << 104);
-    let [h0, h1] = halves(low);
-    let [top, _] = halves(x4 >> 24);
-    fold([h0, h1, top + u64::from(carry)])
 }
 
 /// Returns the limbs of a number in words.

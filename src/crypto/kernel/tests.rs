@@ -73,6 +73,12 @@ fn long_messages_agree() {
                 agree(kernel, len, len, len % 7);
             }
         }
+        // Sealing authenticates in pieces, and continues from the sum of the previous ones.
+        for edge in [64 * kib + 544, 128 * kib + 32, 256 * kib + 32] {
+            for len in [edge - 1, edge, edge + 1, edge + 700, edge + 3000] {
+                agree(kernel, len, len, len % 7);
+            }
+        }
         for (seed, noise) in pattern(240).chunks_exact(8).enumerate() {
             let noise = u64::from_le_bytes(noise.try_into().unwrap());
             agree(kernel, seed, usize::try_from(noise % 200_000).unwrap(), seed % 64);
@@ -87,12 +93,13 @@ fn the_edges_of_poly1305_agree() {
         |r: u128, pad: u128| [r.to_le_bytes(), pad.to_le_bytes()].concat().try_into().unwrap();
     let r = [0, 1, 2, 4, 5, 1 << 44, 1 << 88, (1 << 44) - 1, u128::MAX, 0x0fff_fffc << 96];
     let blocks = [0, 1, 4, 5, u128::MAX, u128::MAX - 1, u128::MAX - 4, u128::MAX << 64, 1 << 127];
+    let counts = [0, 1, 2, 3, 4, 5, 8, 16, 17, 24, 31, 32, 33, 63, 64, 72, 128, 200];
     for kernel in Kernel::available() {
         for r in r {
             for pad in [0, 1, u128::MAX] {
                 let key: [u8; 32] = key(r, pad);
                 for (i, block) in blocks.into_iter().enumerate() {
-                    for count in [0, 1, 2, 3, 4, 5, 8, 16, 17, 24, 31, 32, 33, 63, 64, 72, 128] {
+                    for count in counts {
                         let mut data = block.to_le_bytes().repeat(count);
                         if let Some(last) = data.last_chunk_mut() {
                             *last = blocks[(i + count) % blocks.len()].to_le_bytes();
@@ -113,7 +120,19 @@ fn the_edges_of_poly1305_agree() {
     }
 }
 
-/// The same with eight texts at once, so that each lane has carries of its own.
+/// The largest words, under keys whose powers look random, in steps of every length.
+#[test]
+fn no_sum_of_poly1305_overflows() {
+    let data = [0xff; 4096];
+    for kernel in Kernel::available() {
+        for seed in 0..512 {
+            let (key, data) = (array(seed), &data[..2048 + 64 * (seed % 32)]);
+            assert_eq!(kernel.mac(&key, data), reference::mac(&key, data), "{kernel:?} {seed}");
+        }
+    }
+}
+
+/// The edges with eight texts at once, so that each lane has carries of its own.
 #[test]
 fn the_edges_of_poly1305_agree_abreast() {
     let r = [0, 1, 4, 5, 1 << 44, 1 << 88, u128::MAX, 0x0fff_fffc << 96];

@@ -3,7 +3,6 @@
 
 mod poly;
 
-use self::poly::{Powers, Sums};
 use super::rows::Key;
 use super::{BEYOND_MEDIUM, MEDIUM, derived, lanes, short, split, xor_start};
 use crate::crypto::TAG_LEN;
@@ -18,17 +17,14 @@ pub(in crate::crypto::kernel) use super::{at, derive_in_vectors as derive, strea
 
 /// The minimum length at which the powers of `r` pay off, in bytes.
 const WIDE: usize = BEYOND_MEDIUM;
-/// The minimum length at which higher powers pay off.
-const LONG: usize = 2 << 10;
-/// The number of bytes encrypted before they are authenticated, chosen to fit the L1 cache.
-const PIECE: usize = 8 << 10;
+/// The number of bytes encrypted before they are authenticated, chosen to fit the L2 cache.
+const PIECE: usize = 128 << 10;
 
 /// Returns the maximum stack use of a call, in bytes.
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=MEDIUM) | Call::Open(..=MEDIUM) => 1280,
-        Call::Seal(..LONG) | Call::Open(..LONG) => 4608,
-        Call::Seal(_) | Call::Open(_) => 9216,
+        Call::Seal(_) | Call::Open(_) => 6144,
         Call::Many => 10240,
     }
 }
@@ -94,17 +90,15 @@ pub(in crate::crypto::kernel) fn derive_open(
 fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
     let mut first = [0; 64];
     let mut waiting = lanes::first(key, suffix, &mut first);
-    let (poly, head) = split(&first);
+    let ((mut poly, head), mut taken) = (split(&first), 0);
     xor_start(data, head);
-    let powers = Powers::new(poly.r, data.len() >= LONG);
-    let (mut sums, mut taken) = (Sums::none(), 0);
     lanes::apply(key, suffix, 1, &mut waiting, data, 32, |data, done| {
         if let Some(piece) = data[taken..done].first_chunk::<PIECE>() {
-            sums.update_long(&powers, piece);
+            poly::update(&mut poly, piece);
             taken += PIECE;
         }
     });
-    finish(sums, &powers, poly, &data[taken..])
+    authenticate(poly, &data[taken..])
 }
 
 #[inline(never)]
@@ -158,18 +152,10 @@ pub(in crate::crypto::kernel) fn macs(
 
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn authenticate(poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
+fn authenticate(mut poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
     match data.len() {
-        ..WIDE => poly.tag(data),
-        len => finish(Sums::none(), &Powers::new(poly.r, len >= LONG), poly, data),
+        ..WIDE => poly.update(data),
+        _ => poly::update(&mut poly, data),
     }
-}
-
-/// Absorbs the rest of the text, and returns the tag.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn finish(mut sums: Sums, powers: &Powers, mut poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
-    let data = if data.len() >= LONG { sums.update_long(powers, data) } else { data };
-    let rest = sums.finish(powers, data, &mut poly);
-    poly.tag(rest)
+    poly.finish()
 }

@@ -39,19 +39,17 @@ macro_rules! abreast {
             let r = Limbs::new(and(low, every(clamp0)), and(high, every(clamp1)), bits);
             // As with the bits, the compiler must not know how large a limb is.
             let r = core::hint::black_box(r);
-            let (square, r) = (r.times(&r.factor(), bits).factor(), r.factor());
+            let (square, r) = (r.square(bits).factor(), r.factor());
             let mut steps: [&[[u8; STEP]]; WIDTH] = [&[]; WIDTH];
             for (steps, text) in steps.iter_mut().zip(texts) {
                 *steps = &text.as_chunks().0[..len / STEP];
             }
             let mut h = Limbs([zero(); 5]);
             for step in 0..len / STEP {
-                let load = |block: usize| {
-                    let [low, high] = gather(|lane| &steps[lane][step].as_chunks().0[block]);
-                    Limbs::block(low, high, bits)
-                };
-                let second = Products([zero(); 5]).and(load(1), &r);
-                h = second.and(h.plus(load(0)), &square).carried(bits);
+                let [low, high] = gather(|lane| &steps[lane][step].as_chunks().0[1]);
+                let second = Products([zero(); 5]).and(Limbs::block(low, high, bits), &r);
+                let [low, high] = gather(|lane| &steps[lane][step].as_chunks().0[0]);
+                h = second.and(h.plus(Limbs::block(low, high, bits)), &square).carried(bits);
             }
             let [h0, h1, h2] = h.words(bits);
             let (h0, h1, h2) = (lanes(h0), lanes(h1), lanes(h2));
@@ -63,16 +61,6 @@ macro_rules! abreast {
         }
 
         impl Limbs {
-            #[inline]
-            #[target_feature(enable = $features)]
-            fn plus(self, Self(others): Self) -> Self {
-                let Self(mut limbs) = self;
-                for (limb, other) in limbs.iter_mut().zip(others) {
-                    *limb = add(*limb, other);
-                }
-                Self(limbs)
-            }
-
             /// Returns the three words of numbers that were just carried. The last is at most 4.
             #[inline]
             #[target_feature(enable = $features)]
