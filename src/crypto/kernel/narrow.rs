@@ -10,8 +10,8 @@
 //! d4 = h0·r4 + h1·r3 + h2·r2 + h3·r1 + h4·r0
 //! ```
 //!
-//! Limbs are below 2²⁷ where a product begins, `s` below 2²⁹: all are in the multiplier's range, and sums
-//! of twenty products below 2⁶¹.
+//! Before a product, limbs are below 2²⁷ + 2¹⁶, and `s` is below 2²⁹. All are in the multiplier's range, and a sum of
+//! twenty products is below 2⁶¹.
 
 pub(super) mod abreast;
 pub(super) mod steps;

@@ -10,9 +10,8 @@
 //! d2 = h2·r0
 //! ```
 //!
-//! with products below 2¹²⁵, so that sums of three fit. `h2` is at most 4 wherever a block begins, and 10
-//! with the carries and what the block has at 2¹²⁸, at most 4 as well: `h2·s1` fits a word, also with what
-//! `d0` carries.
+//! with products below 2¹²⁵, so that sums of three fit. `h2` is at most 4 before a block, and at most 6 after adding
+//! the block, its padding bit and the carry. So `h2·s1` fits a word, together with the carry of `d0`.
 
 use crate::crypto::TAG_LEN;
 
