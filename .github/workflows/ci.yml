@@ -28,7 +28,7 @@ jobs:
           - lint
           - test examples manual nemesis
           - optimized aarch64
-          - benches
+          - valgrind
           - fuzz
     steps:
       - uses: actions/checkout@v4
