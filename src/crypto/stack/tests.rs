@@ -29,7 +29,11 @@ pub(crate) fn dead_stack(call: impl FnOnce() + Send) -> Vec<u8> {
 /// Returns the depths in `stack` at which any eight consecutive bytes of `secrets` are found.
 pub(crate) fn depths(stack: &[u8], secrets: &[&[u8]]) -> Vec<usize> {
     let windows: HashSet<_> = secrets.iter().flat_map(|secret| secret.windows(8)).collect();
-    let found = stack.windows(8).enumerate().filter(|(_, bytes)| windows.contains(*bytes));
+    // Most of the stack is zeros, and hashing them would take minutes in all.
+    let has_zeros = windows.contains(&[0; 8][..]);
+    let is_secret =
+        |bytes: &[u8]| if bytes == [0; 8] { has_zeros } else { windows.contains(bytes) };
+    let found = stack.windows(8).enumerate().filter(|(_, bytes)| is_secret(bytes));
     found.map(|(at, _)| (DEPTH - at).saturating_sub(GAP)).collect()
 }
 

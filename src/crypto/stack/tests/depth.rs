@@ -25,8 +25,7 @@ fn paint() {
 pub(super) fn left_below(call: impl FnOnce() + Send) -> usize {
     let stack = stack_after(paint, call);
     let touched = stack.iter().position(|byte| *byte != PAINT).unwrap();
-    let wiped = stack.windows(512).position(|bytes| bytes.iter().all(|byte| *byte == 0));
-    wiped.unwrap() - touched
+    stack[touched..].windows(512).position(|bytes| bytes.iter().all(|byte| *byte == 0)).unwrap()
 }
 
 /// Returns the dead stack after `call`, which `prepare` filled before.
