@@ -50,7 +50,6 @@ use super::stack::{DEEP, LARGE_FRAMES, UNOPTIMIZED, wiped_to};
 use vector::{Avx2, Avx512, Avx512f};
 
 /// One message of a batch.
-#[derive(Default)]
 pub(crate) struct Message<'a> {
     /// The nonce's second part.
     pub(crate) suffix: [u8; 8],
@@ -58,6 +57,13 @@ pub(crate) struct Message<'a> {
     pub(crate) sealed: &'a mut [u8],
     /// `true` if the message was sealed or opened, `false` if it is shorter than a tag or not authentic.
     pub(crate) right: bool,
+}
+
+impl Message<'_> {
+    /// Returns a placeholder for an array of messages.
+    pub(crate) const fn none() -> Self {
+        Self { suffix: [0; 8], sealed: &mut [], right: false }
+    }
 }
 
 /// The stream position of each block in one pass.
@@ -73,7 +79,15 @@ enum Call {
     Derive,
     Seal(usize),
     Open(usize),
-    Many,
+    /// A batch, with the length of its longest text.
+    Many(usize),
+}
+
+impl Call {
+    fn many(messages: &[Message<'_>]) -> Self {
+        let longest = messages.iter().fold(TAG_LEN, |len, message| len.max(message.sealed.len()));
+        Self::Many(longest - TAG_LEN)
+    }
 }
 
 /// One way to compute the box.
@@ -288,12 +302,12 @@ impl Kernel {
 
     /// Like [`Kernel::seal`], for each of `messages`.
     pub(crate) fn seal_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
-        dispatch!(self, Call::Many, seal_many(key, messages));
+        dispatch!(self, Call::many(messages), seal_many(key, messages));
     }
 
     /// Like [`Kernel::open`], for each of `messages`.
     pub(crate) fn open_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
-        dispatch!(self, Call::Many, open_many(key, messages));
+        dispatch!(self, Call::many(messages), open_many(key, messages));
     }
 }
 

@@ -11,6 +11,8 @@
 //! `K = HKDF(DEK, "record", 0x01, cluster, node, keyspace id)`, `K' = HSalsa20(K, era ‖ prev)`, both u64
 //! little-endian; the record is a NaCl secretbox under `K'` with the nonce `prefix ‖ index`.
 
+use core::ops::RangeInclusive;
+
 use super::log_id::{Era, LogId};
 use super::{MAX_PLAINTEXT, NAME_LEN, RECORD, named, put_name};
 use crate::crypto::TAG_LEN;
@@ -22,6 +24,9 @@ use crate::secret::KEY_LEN;
 /// The number of bytes that a record adds to its plaintext.
 pub const RECORD_OVERHEAD: usize = NAME_LEN + PREFIX_LEN + TAG_LEN;
 
+/// The lengths that a sealed record can have, in bytes.
+const LENS: RangeInclusive<usize> = RECORD_OVERHEAD..=RECORD_OVERHEAD + MAX_PLAINTEXT;
+
 /// Seals records that were checked, as [`seal`] does; `prev` is the era before the first. `derive` fills in the subkey
 /// for a prefix and two eras.
 pub(super) fn seal_all<'r>(
@@ -30,13 +35,13 @@ pub(super) fn seal_all<'r>(
     mut prev: Era,
     records: impl Iterator<Item = Result<(LogId, &'r mut [u8])>>,
 ) -> Result<()> {
-    let (mut group, mut run) = (Group::default(), None);
+    let (mut group, mut run) = (Group::new(), None);
     for record in records {
         let (id, record) = record?;
         let eras = (id.era, prev);
         let same = run == Some(eras);
         if group.is_full() || !same {
-            group.take(Subkey::seal_many);
+            group.seal();
         }
         if !same {
             derive(eras, prefix(head), &mut group.subkey);
@@ -45,7 +50,7 @@ pub(super) fn seal_all<'r>(
         group.push(suffix(id), put_head(head, record)?);
         prev = id.era;
     }
-    group.take(Subkey::seal_many);
+    group.seal();
     Ok(())
 }
 
@@ -84,8 +89,7 @@ pub(super) type Eras = (Era, Era);
 /// The maximum number of records that are sealed or opened in one call.
 const GROUP: usize = 32;
 
-/// Records under one subkey, to be sealed or opened in one go.
-#[derive(Default)]
+/// Records under one subkey, to be sealed in one go.
 struct Group<'r> {
     subkey: Subkey,
     messages: [Message<'r>; GROUP],
@@ -93,6 +97,10 @@ struct Group<'r> {
 }
 
 impl<'r> Group<'r> {
+    fn new() -> Self {
+        Self { subkey: Subkey::default(), messages: [const { Message::none() }; GROUP], used: 0 }
+    }
+
     const fn is_full(&self) -> bool {
         self.used == GROUP
     }
@@ -105,14 +113,11 @@ impl<'r> Group<'r> {
         }
     }
 
-    /// Has `call` work on them, empties the group, and returns them.
-    fn take(&mut self, call: fn(&Subkey, &mut [Message<'r>])) -> &[Message<'r>] {
-        let used = core::mem::take(&mut self.used);
-        let messages = self.messages.get_mut(..used).unwrap_or_default();
-        if !messages.is_empty() {
-            call(&self.subkey, messages);
+    /// Seals them, and empties the group.
+    fn seal(&mut self) {
+        if let Some(messages @ [_, ..]) = self.messages.get_mut(..core::mem::take(&mut self.used)) {
+            self.subkey.seal_many(messages);
         }
-        messages
     }
 }
 
@@ -145,44 +150,44 @@ pub(super) fn open<'a>(
 pub(super) fn open_all(
     derive: impl Fn(DekId, Eras, &[u8; PREFIX_LEN], &mut Subkey) -> Result<()>,
     mut prev: Era,
-    records: &mut [(LogId, &mut [u8])],
+    mut records: &mut [(LogId, &mut [u8])],
 ) -> Result<(), (usize, Error)> {
-    let (mut group, mut run) = (Group::default(), None::<(Head, Eras)>);
-    let mut judged = 0;
-    let mut judge = |messages: &[Message<'_>]| {
-        let wrong = messages.iter().position(|message| !message.right);
-        judged += messages.len();
-        wrong.map_or(Ok(()), |at| Err((judged - messages.len() + at, Error::Unauthentic)))
-    };
-    for (at, (id, record)) in records.iter_mut().enumerate() {
-        let eras = (id.era, prev);
-        let (head, sealed) = match parts(record) {
-            Ok(parts) => parts,
-            Err(short) => {
-                // Those before it are judged first, so that the error is the first one.
-                judge(group.take(Subkey::open_many))?;
-                return Err((at, named(RECORD, record).err().unwrap_or(short)));
-            }
+    let (mut subkey, mut opened) = (Subkey::default(), 0);
+    let mut messages = [const { Message::none() }; GROUP];
+    while let [(id, first), others @ ..] = records {
+        let (eras, fail) = ((id.era, prev), |error| (opened, error));
+        let head = match parts(first) {
+            Ok((head, _)) => *head,
+            Err(size) => return Err(fail(named(RECORD, first).err().unwrap_or(size))),
         };
-        let same = run.as_ref().is_some_and(|(h, e)| h == head && *e == eras);
-        if group.is_full() || !same {
-            judge(group.take(Subkey::open_many))?;
+        let dek = named(RECORD, &head).map_err(fail)?;
+        derive(dek, eras, prefix(&head), &mut subkey).map_err(fail)?;
+        // The records that share the subkey. An era's first record shares it with none.
+        let shares = |(id, record): &&(LogId, &mut [u8])| {
+            (id.era, eras.0) == eras && LENS.contains(&record.len()) && record.starts_with(&head)
+        };
+        let len = 1 + others.iter().take_while(shares).count();
+        let (run, rest) = core::mem::take(&mut records).split_at_mut(len);
+        for records in run.chunks_mut(GROUP) {
+            let len = records.len();
+            for (message, (id, record)) in messages.iter_mut().zip(records) {
+                (message.suffix, message.sealed) = (suffix(*id), &mut record[HEAD_LEN..]);
+            }
+            let messages = &mut messages[..len];
+            subkey.open_many(messages);
+            if let Some(wrong) = messages.iter().position(|message| !message.right) {
+                return Err((opened + wrong, Error::Unauthentic));
+            }
+            opened += len;
         }
-        if !same {
-            named(RECORD, head)
-                .and_then(|dek| derive(dek, eras, prefix(head), &mut group.subkey))
-                .map_err(|error| (at, error))?;
-            run = Some((*head, eras));
-        }
-        group.push(suffix(*id), sealed);
-        prev = id.era;
+        (prev, records) = (eras.0, rest);
     }
-    judge(group.take(Subkey::open_many))
+    Ok(())
 }
 
 /// Splits a sealed record into its head and the rest.
 fn parts(record: &mut [u8]) -> Result<(&Head, &mut [u8])> {
-    if record.len().saturating_sub(RECORD_OVERHEAD) > MAX_PLAINTEXT {
+    if record.len() > *LENS.end() {
         return Err(Error::corrupted("longer than a record can be"));
     }
     match record.split_first_chunk_mut() {

@@ -10,7 +10,6 @@ use self::poly::WIDTH;
 use self::rows::{FEW, few};
 use self::stream::Stream;
 use super::many::{self, ABREAST, Direction};
-use super::narrow::abreast::common;
 use super::poly64::Poly64;
 use super::vector::Avx2;
 use super::words;
@@ -20,6 +19,7 @@ use crate::crypto::verdict::equal;
 
 pub(super) use self::lanes::{at, sixteen};
 pub(super) use self::stream::stream;
+pub(super) use super::words::xor_block as xor;
 
 /// The maximum length at which a message is encrypted with blocks of diagonals, in bytes: the first half of block 0 is
 /// the authenticator's.
@@ -43,7 +43,8 @@ pub(super) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1536,
         Call::Seal(_) | Call::Open(_) => 4608,
-        Call::Many => 8192,
+        Call::Many(..WIDE) => 6144,
+        Call::Many(_) => 8192,
     }
 }
 
@@ -150,9 +151,7 @@ pub(super) fn many(lanes: Avx2, way: Direction, key: &[u8; 32], messages: &mut [
 #[cfg(test)]
 #[target_feature(enable = "avx2")]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
-    let mut poly = Poly64::from_key(key);
-    update(&mut poly, data);
-    poly.finish()
+    authenticate(Poly64::from_key(key), data)
 }
 
 /// Returns the tags of texts, each under the one-time key that its block begins with.
@@ -164,50 +163,16 @@ pub(super) fn macs(
 ) {
     let fours = tags.as_chunks_mut().0.iter_mut().zip(keys.as_chunks().0);
     for ((tags, keys), texts) in fours.zip(texts.chunks(WIDTH)) {
-        if let Some(four) = texts.first_chunk()
-            && let Some(len) = common(four)
-        {
-            poly::abreast(keys, four, len, tags);
-        } else {
-            macs_in_pairs(keys, texts, tags);
-        }
+        poly::macs(keys, texts, tags);
     }
 }
 
-/// Like [`macs`], for texts of any lengths.
+/// Returns the tag of all that was absorbed, and `data`.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn macs_in_pairs(keys: &[[u8; 64]; WIDTH], texts: &[&[u8]], tags: &mut [[u8; TAG_LEN]; WIDTH]) {
-    let pairs = tags.as_chunks_mut::<2>().0.iter_mut().zip(keys.as_chunks::<2>().0);
-    for ((tags, keys), texts) in pairs.zip(texts.chunks(2)) {
-        let mut polys = [authenticator(&keys[..1]), authenticator(&keys[1..])];
-        // Each block depends on the previous one, so two short texts are interleaved.
-        if let [one, two] = texts
-            && one.len().max(two.len()) < 2 * WIDE
-        {
-            let [first, second] = &mut polys;
-            let blocks = one.as_chunks::<16>().0.iter().zip(two.as_chunks::<16>().0);
-            let taken = 16 * blocks.len();
-            for (one, two) in blocks {
-                first.block(u128::from_le_bytes(*one), 1);
-                second.block(u128::from_le_bytes(*two), 1);
-            }
-            first.update(&one[taken..]);
-            second.update(&two[taken..]);
-        } else {
-            for (poly, text) in polys.iter_mut().zip(texts) {
-                update(poly, text);
-            }
-        }
-        *tags = polys.map(Poly64::finish);
-    }
-}
-
-/// XORs a block into the beginning of `data`, up to the shorter length.
-#[inline]
-#[target_feature(enable = "avx2")]
-pub(super) fn xor(data: &mut [u8], block: &[u8; 64]) {
-    words::xor_block(data, block);
+fn authenticate(mut poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
+    update(&mut poly, data);
+    poly.finish()
 }
 
 /// Absorbs `data`; unless it is the last call, a multiple of 16 bytes.

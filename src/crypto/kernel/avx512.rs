@@ -48,7 +48,7 @@ pub(super) const fn depth(call: Call) -> usize {
         // Up to `NEAR`, half of this is enough only if `xor_near` is inlined.
         Call::Seal(..LONG) | Call::Open(_) => 3072,
         Call::Seal(_) => 3840,
-        Call::Many => 9216,
+        Call::Many(_) => 9216,
     }
 }
 

@@ -63,13 +63,17 @@ pub(super) fn run<L: Lanes>(
     let mut pass = Pass::new();
     let Aligned([firsts, stream]) = &mut Aligned([[[0; 64]; LANES]; 2]);
     for group in messages.chunks_mut(LANES) {
-        for (at, message) in group.iter_mut().enumerate() {
+        let (mut shortest, mut longest) = (usize::MAX, 0);
+        for (nonce, message) in pass.places.nonces.iter_mut().zip(&mut *group) {
             // A message shorter than a tag wastes its lane.
-            message.right = message.sealed.len() >= TAG_LEN;
-            pass.set(at, at, 0, message.suffix);
+            let len = message.sealed.len();
+            (*nonce, message.right) = (u64::from_le_bytes(message.suffix), len >= TAG_LEN);
+            (shortest, longest) = (shortest.min(len), longest.max(len));
         }
-        pass.used = group.len();
-        let mut shared = Shared { next: 0, suffix: [0; 8], blocks: 0..0 };
+        (pass.places.counters, pass.used) = ([0; LANES], group.len());
+        let even = if group.len() == LANES && last(longest) < FILLED { last(shortest) } else { 0 };
+        let next = if even == last(longest) { group.len() } else { 0 };
+        let mut shared = Shared { even, next, suffix: [0; 8], blocks: 0..0 };
         pass.fill(&mut shared, group);
         // Blocks 0 of the group, and what else there is room for.
         lanes.blocks(key, &pass.places, pass.used, firsts);
@@ -82,6 +86,13 @@ pub(super) fn run<L: Lanes>(
             }
         }
         pass.finish(lanes, firsts, group.len(), group);
+        for block in 1..even + 1 {
+            pass.places.counters = [block as u64; LANES];
+            lanes.blocks(key, &pass.places, LANES, stream);
+            for (message, stream) in group.iter_mut().zip(&*stream) {
+                xor_at(lanes, message, block, stream);
+            }
+        }
         while pass.fill(&mut shared, group) {
             lanes.blocks(key, &pass.places, pass.used, stream);
             pass.finish(lanes, stream, 0, group);
@@ -95,17 +106,32 @@ pub(super) fn run<L: Lanes>(
     }
 }
 
+/// Returns the number of the last block of a message that has `len` bytes with its tag.
+#[inline(always)]
+const fn last(len: usize) -> usize {
+    (len + 31 - TAG_LEN) / 64
+}
+
+/// Applies a block other than the first to a message.
+#[inline(always)]
+fn xor_at<L: Lanes>(lanes: L, message: &mut Message<'_>, block: usize, stream: &[u8; 64]) {
+    if message.right {
+        lanes.xor(&mut message.sealed[TAG_LEN + 64 * block - 32..], stream);
+    }
+}
+
 /// Applies block 0 and the unshared blocks to a message.
 #[inline(always)]
 fn begin<L: Lanes>(lanes: L, key: &[u8; 32], message: &mut Message<'_>, first: &[u8; 64]) {
-    let (_, text) = message.sealed.split_at_mut(TAG_LEN);
-    let (head, body) = text.split_at_mut(text.len().min(32));
-    match (head.first_chunk_mut::<32>(), first.last_chunk()) {
-        (Some(head), Some(stream)) => xor_whole(head, stream),
-        _ => xor(head, &first[32..]),
-    }
-    if body.len() > 64 * (FILLED - 1) {
-        let len = body.len().min(64 * (shared_blocks(body.len()).start - 1));
+    let (last, text) = (last(message.sealed.len()), &mut message.sealed[TAG_LEN..]);
+    let (Some((head, body)), Some(stream)) =
+        (text.split_first_chunk_mut::<32>(), first.last_chunk())
+    else {
+        return xor(text, &first[32..]);
+    };
+    xor_whole(head, stream);
+    if last >= FILLED {
+        let len = body.len().min(64 * unshared(last));
         lanes.apply(key, &message.suffix, 1, &mut body[..len]);
     }
 }
@@ -125,25 +151,26 @@ fn authenticate<L: Lanes>(
             *text = message.sealed.get(TAG_LEN..).unwrap_or_default();
         }
         lanes.macs(keys, &texts[..part.len()], &mut tags);
-        for (message, made) in part.iter_mut().zip(tags) {
+        for (message, made) in part.iter_mut().zip(&tags) {
             message.right = match message.sealed.first_chunk_mut() {
-                Some(tag) => call(tag, made),
+                Some(tag) => call(tag, *made),
                 None => false,
             };
         }
     }
 }
 
-/// Returns the blocks that share a pass, which are the last ones of a message with `len` bytes after block 0.
+/// Returns the number of blocks after block 0 that get passes of their own, in a message that ends with block `last`.
 #[inline(always)]
-const fn shared_blocks(len: usize) -> Range<usize> {
-    let last = len.div_ceil(64);
+const fn unshared(last: usize) -> usize {
     let over = last % LANES;
-    (if over >= FILLED { last + 1 } else { last + 1 - over })..last + 1
+    if over >= FILLED { last } else { last - over }
 }
 
 /// The shared blocks of a group that have no lane yet.
 struct Shared {
+    /// The number of blocks after block 0 for which each message keeps its lane.
+    even: usize,
     /// The first message that has not been looked at.
     next: usize,
     /// The nonce and the remaining blocks of the message before it.
@@ -184,8 +211,9 @@ impl Pass {
                 self.set(lane, shared.next - 1, block, shared.suffix);
                 lane += 1;
             } else if let Some(Message { suffix, sealed, .. }) = group.get(shared.next) {
-                let blocks = shared_blocks(sealed.len().saturating_sub(TAG_LEN + 32));
-                *shared = Shared { next: shared.next + 1, suffix: *suffix, blocks };
+                let last = last(sealed.len());
+                shared.blocks = shared.even + unshared(last) + 1..last + 1;
+                (shared.next, shared.suffix) = (shared.next + 1, *suffix);
             } else {
                 break;
             }
@@ -204,13 +232,9 @@ impl Pass {
         from: usize,
         group: &mut [Message<'_>],
     ) {
-        let owners = self.owners.iter().zip(&self.places.counters).take(self.used);
-        for ((at, counter), block) in owners.zip(stream).skip(from) {
-            let message = &mut group[*at];
-            if message.right {
-                let start = TAG_LEN + 64 * (*counter as usize) - 32;
-                lanes.xor(&mut message.sealed[start..], block);
-            }
+        for lane in from..self.used.min(LANES) {
+            let (at, block) = (self.owners[lane], self.places.counters[lane] as usize);
+            xor_at(lanes, &mut group[at], block, &stream[lane]);
         }
         self.used = 0;
     }

@@ -21,7 +21,7 @@ pub(super) const fn depth(call: Call) -> usize {
         Call::Seal(_) | Call::Open(_) if cfg!(target_arch = "aarch64") => 1536,
         Call::Derive | Call::Seal(..=SHORT) | Call::Open(..=SHORT) => 1280,
         Call::Seal(_) | Call::Open(_) => 2048,
-        Call::Many => 6144,
+        Call::Many(_) => 6144,
     }
 }
 

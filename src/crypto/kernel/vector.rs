@@ -287,7 +287,8 @@ macro_rules! batches {
                 self.stream(key, suffix, counter, data);
             }
 
-            #[inline]
+            #[inline(always)]
+            #[allow(unused_unsafe, reason = "AVX2 has no function of its own")]
             fn xor(self, data: &mut [u8], block: &[u8; 64]) {
                 // SAFETY: as in `methods`.
                 unsafe { $kernel::xor(data, block) }

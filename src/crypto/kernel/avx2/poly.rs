@@ -4,13 +4,15 @@ use core::arch::x86_64::{
     __m256i as Vector, _mm256_add_epi64 as add, _mm256_and_si256 as and,
     _mm256_mul_epu32 as times32, _mm256_or_si256 as or, _mm256_permute4x64_epi64,
     _mm256_set1_epi64x as every, _mm256_setr_m128i, _mm256_setzero_si256 as zero,
-    _mm256_slli_epi64 as left, _mm256_srli_epi64 as right, _mm256_unpackhi_epi64,
+    _mm256_slli_epi64 as left, _mm256_sllv_epi64 as left_by, _mm256_srli_epi64 as right,
+    _mm256_srlv_epi64 as right_by, _mm256_sub_epi64 as sub, _mm256_unpackhi_epi64,
     _mm256_unpacklo_epi64,
 };
 
+use super::authenticate;
 use crate::crypto::TAG_LEN;
 use crate::crypto::kernel::memory::{load_words256, load128, load256, store256};
-use crate::crypto::kernel::narrow::abreast::{STEP, abreast};
+use crate::crypto::kernel::narrow::abreast::{abreast, pays};
 use crate::crypto::kernel::narrow::narrow;
 use crate::crypto::kernel::narrow::steps::{joined, steps};
 use crate::crypto::kernel::poly64::{CLAMP, Poly64, halves};

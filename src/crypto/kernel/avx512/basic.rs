@@ -7,7 +7,6 @@ use super::rows::Key;
 use super::{BEYOND_MEDIUM, MEDIUM, derived, lanes, short, split, xor_start};
 use crate::crypto::TAG_LEN;
 use crate::crypto::kernel::many::{self, ABREAST, Direction};
-use crate::crypto::kernel::narrow::abreast::common;
 use crate::crypto::kernel::poly64::Poly64;
 use crate::crypto::kernel::vector::Avx512f;
 use crate::crypto::kernel::{Call, Message};
@@ -24,8 +23,8 @@ const PIECE: usize = 128 << 10;
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=MEDIUM) | Call::Open(..=MEDIUM) => 1280,
-        Call::Seal(_) | Call::Open(_) => 6144,
-        Call::Many => 10240,
+        Call::Seal(_) | Call::Open(_) | Call::Many(..WIDE) => 6144,
+        Call::Many(_) => 10240,
     }
 }
 
@@ -140,14 +139,7 @@ pub(in crate::crypto::kernel) fn macs(
     texts: &[&[u8]],
     tags: &mut [[u8; TAG_LEN]; ABREAST],
 ) {
-    if let Some(eight) = texts.first_chunk()
-        && let Some(len) = common(eight)
-    {
-        return poly::abreast(keys, eight, len, tags);
-    }
-    for ((tag, key), text) in tags.iter_mut().zip(keys).zip(texts) {
-        *tag = authenticate(split(key).0, text);
-    }
+    poly::macs(keys, texts, tags);
 }
 
 #[inline]

@@ -28,7 +28,7 @@ pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
         Call::Derive | Call::Seal(..=FIVE) | Call::Open(..=FIVE) => 1280,
         Call::Seal(..=NEAR) | Call::Open(_) => 3072,
         Call::Seal(_) => 3840,
-        Call::Many => 9216,
+        Call::Many(_) => 9216,
     }
 }
 

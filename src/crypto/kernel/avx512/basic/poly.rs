@@ -4,13 +4,15 @@ use core::arch::x86_64::{
     __m512i as Vector, _mm256_setr_m128i, _mm512_add_epi64 as add, _mm512_and_si512 as and,
     _mm512_castsi256_si512, _mm512_inserti64x4, _mm512_mul_epu32 as times32, _mm512_or_si512 as or,
     _mm512_permutexvar_epi64, _mm512_set1_epi64 as every, _mm512_setzero_si512 as zero,
-    _mm512_slli_epi64 as left, _mm512_srli_epi64 as right, _mm512_unpackhi_epi64,
+    _mm512_slli_epi64 as left, _mm512_sllv_epi64 as left_by, _mm512_srli_epi64 as right,
+    _mm512_srlv_epi64 as right_by, _mm512_sub_epi64 as sub, _mm512_unpackhi_epi64,
     _mm512_unpacklo_epi64,
 };
 
+use super::authenticate;
 use crate::crypto::TAG_LEN;
 use crate::crypto::kernel::memory::{load_words512, load128, load512, store512};
-use crate::crypto::kernel::narrow::abreast::{STEP, abreast};
+use crate::crypto::kernel::narrow::abreast::{abreast, pays};
 use crate::crypto::kernel::narrow::narrow;
 use crate::crypto::kernel::narrow::steps::{joined, steps};
 use crate::crypto::kernel::poly64::{CLAMP, Poly64, halves};
