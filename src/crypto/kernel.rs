@@ -7,7 +7,7 @@
 //! | `avx512f` | AVX-512 F, BW, VL | like `avx512` | eight blocks, or messages, by lanes |
 //! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks, or messages, by lanes |
 //! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same |
-//! | `portable` | nothing | one block on integers; 4 by lanes of SSE2 or NEON, also across messages | one block on integers |
+//! | `portable` | nothing | 1 block on integers; 2 by SSE2 diagonals; 4 by SSE2 or NEON lanes, also in batches | one block on integers |
 //!
 //! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
 //! it returns, so the kernels wipe nothing themselves.
@@ -37,6 +37,8 @@ mod portable;
 #[cfg(target_arch = "x86_64")]
 mod power;
 #[cfg(target_arch = "x86_64")]
+mod sse2;
+#[cfg(target_arch = "x86_64")]
 mod vector;
 mod words;
 
@@ -47,7 +49,7 @@ pub(super) use poly64::Poly64;
 use super::TAG_LEN;
 use super::stack::{DEEP, LARGE_FRAMES, UNOPTIMIZED, wiped_to};
 #[cfg(target_arch = "x86_64")]
-use vector::{Avx2, Avx512, Avx512f};
+use vector::{Avx2, Avx512, Avx512f, Sse2};
 
 /// One message of a batch.
 pub(crate) struct Message<'a> {
@@ -99,6 +101,9 @@ pub(crate) enum Kernel {
     Avx512f(Avx512f),
     #[cfg(target_arch = "x86_64")]
     Avx2(Avx2),
+    /// The portable kernel, with vectors for two blocks.
+    #[cfg(target_arch = "x86_64")]
+    Sse2(Sse2),
     Portable,
 }
 
@@ -123,6 +128,8 @@ macro_rules! dispatch {
             Kernel::Avx512f(kernel) => kernel.$call($($argument),*),
             #[cfg(target_arch = "x86_64")]
             Kernel::Avx2(kernel) => kernel.$call($($argument),*),
+            #[cfg(target_arch = "x86_64")]
+            Kernel::Sse2(kernel) => kernel.$call($($argument),*),
             Kernel::Portable => portable::$call($($argument),*),
         })
     };
@@ -142,7 +149,7 @@ impl Kernel {
             return forced;
         }
         let is_allowed = |kernel: &Self| ONLY.is_none_or(|name| kernel.name() == name);
-        *CURRENT.get_or_init(|| Self::available().find(is_allowed).unwrap_or(Self::Portable))
+        *CURRENT.get_or_init(|| Self::available().find(is_allowed).unwrap_or_else(Self::portable))
     }
 
     /// Returns the supported kernels, fastest first.
@@ -156,7 +163,16 @@ impl Kernel {
             .chain(Avx2::detect().into_iter().flatten().map(Self::Avx2));
         #[cfg(not(target_arch = "x86_64"))]
         let vector = core::iter::empty();
-        vector.chain([Self::Portable])
+        vector.chain(core::iter::once_with(Self::portable))
+    }
+
+    /// Returns the faster form of the portable kernel.
+    fn portable() -> Self {
+        #[cfg(target_arch = "x86_64")]
+        if !vector::family().chains_on_integers() {
+            return Self::Sse2(Sse2);
+        }
+        Self::Portable
     }
 
     pub(crate) const fn name(self) -> &'static str {
@@ -171,6 +187,8 @@ impl Kernel {
             Self::Avx2(Avx2 { chains_on_integers: false }) => "avx2",
             #[cfg(target_arch = "x86_64")]
             Self::Avx2(_) => "avx2-integers",
+            #[cfg(target_arch = "x86_64")]
+            Self::Sse2(_) => "portable",
             Self::Portable => "portable",
         }
     }
@@ -194,7 +212,7 @@ impl Kernel {
                     "has AVX2, and runs dependent steps faster on integers than in vectors"
                 }
                 Self::Avx2(_) => "has AVX2, and not all of AVX-512 F, BW and VL",
-                Self::Portable => "has no AVX2",
+                Self::Sse2(_) | Self::Portable => "has no AVX2",
             },
         );
         #[cfg(not(target_arch = "x86_64"))]
@@ -218,6 +236,8 @@ impl Kernel {
             Self::Avx512f(_) => avx512::basic::depth(call),
             #[cfg(target_arch = "x86_64")]
             Self::Avx2(_) => avx2::depth(call),
+            #[cfg(target_arch = "x86_64")]
+            Self::Sse2(_) => portable::depth(call),
             Self::Portable => portable::depth(call),
         }
     }
@@ -270,7 +290,7 @@ impl Kernel {
             Self::Avx512f(vector) => many::Lanes::macs(vector, keys, texts, &mut tags),
             #[cfg(target_arch = "x86_64")]
             Self::Avx2(vector) => many::Lanes::macs(vector, keys, texts, &mut tags),
-            Self::Portable => many::Lanes::macs(portable::Batch, keys, texts, &mut tags),
+            _ => many::Lanes::macs(portable::Batch, keys, texts, &mut tags),
         }
         tags
     }

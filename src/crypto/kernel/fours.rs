@@ -3,6 +3,8 @@
 
 use quad::{Beside, Quad, add, begin, load, quad, rows, spread, store, turn, xor};
 
+#[cfg(target_arch = "x86_64")]
+pub(super) use self::quad::turn as turn_sse2;
 use super::many::LANES;
 use super::{Places, words};
 

@@ -53,6 +53,15 @@ fn every_length_agrees() {
     }
 }
 
+/// A processor is offered only one of them.
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn both_forms_of_the_portable_kernel_agree() {
+    for kernel in [Kernel::Sse2(Sse2), Kernel::Portable] {
+        (0..=128).for_each(|len| agree(kernel, len, len, len % 67));
+    }
+}
+
 #[test]
 fn every_alignment_agrees() {
     for kernel in Kernel::available() {
@@ -288,7 +297,7 @@ fn the_counter_carries_into_its_high_word() {
                     Kernel::Avx2(kernel) => {
                         many::Lanes::apply(kernel, &key, &suffix, counter, &mut data);
                     }
-                    Kernel::Portable => {
+                    _ => {
                         many::Lanes::apply(portable::Batch, &key, &suffix, counter, &mut data);
                     }
                 }
@@ -338,5 +347,5 @@ fn the_chosen_kernel_is_the_fastest_one_that_the_build_allows() {
     let forced = std::env::var("NODESEAL_FORCED_KERNEL").ok();
     let expected =
         Kernel::available().find(|kernel| forced.as_ref().is_none_or(|name| kernel.name() == name));
-    assert_eq!(Kernel::current(), expected.unwrap_or(Kernel::Portable));
+    assert_eq!(Kernel::current(), expected.unwrap_or_else(Kernel::portable));
 }

@@ -7,7 +7,7 @@ use super::avx512::{basic, integers, twice};
 use super::family::Family;
 use super::many::{ABREAST, Direction, LANES, Lanes};
 use super::words::{self, derived};
-use super::{Message, Places, avx2, avx512};
+use super::{Message, Places, avx2, avx512, portable, sse2};
 use crate::crypto::TAG_LEN;
 
 /// The processor has AVX-512 F, BW, VL and IFMA.
@@ -68,6 +68,10 @@ impl Avx2 {
     }
 }
 
+/// The processor has SSE2, which is a part of x86-64.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Sse2;
+
 /// Methods of the same names as a kernel's functions.
 macro_rules! methods {
     ($token:ident, $kernel:ident; $(fn $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {
@@ -101,6 +105,7 @@ macro_rules! messages {
 
 messages!(Avx512f, basic);
 messages!(Avx2, avx2);
+messages!(Sse2, sse2);
 
 #[cfg(test)]
 methods! { Avx512, avx512;
@@ -211,8 +216,6 @@ impl Avx512 {
     }
 }
 
-/// Without rotations a vector takes four steps where an integer takes three: subkeys are derived on
-/// integers. Inlined into the dispatch, that would add its frame to every other kernel's.
 impl Avx2 {
     #[inline]
     fn at(self, key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]) {
@@ -225,35 +228,46 @@ impl Avx2 {
             }
         }
     }
-
-    #[inline]
-    pub(super) fn derive(self, key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
-        words::derive(key, input, out);
-    }
-
-    #[inline(never)]
-    pub(super) fn derive_seal(
-        self,
-        key: &[u8; 32],
-        prefix: &[u8; 16],
-        suffix: &[u8; 8],
-        data: &mut [u8],
-    ) -> [u8; TAG_LEN] {
-        self.seal(&derived(key, prefix), suffix, data)
-    }
-
-    #[inline(never)]
-    pub(super) fn derive_open(
-        self,
-        key: &[u8; 32],
-        prefix: &[u8; 16],
-        suffix: &[u8; 8],
-        tag: &[u8; TAG_LEN],
-        data: &mut [u8],
-    ) -> bool {
-        self.open(&derived(key, prefix), suffix, tag, data)
-    }
 }
+
+/// Without rotations a vector takes four steps where an integer takes three: subkeys are derived on
+/// integers. Inlined into the dispatch, that would add its frame to every other kernel's.
+macro_rules! subkeys_on_integers {
+    ($token:ident) => {
+        impl $token {
+            #[inline]
+            pub(super) fn derive(self, key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
+                words::derive(key, input, out);
+            }
+
+            #[inline(never)]
+            pub(super) fn derive_seal(
+                self,
+                key: &[u8; 32],
+                prefix: &[u8; 16],
+                suffix: &[u8; 8],
+                data: &mut [u8],
+            ) -> [u8; TAG_LEN] {
+                self.seal(&derived(key, prefix), suffix, data)
+            }
+
+            #[inline(never)]
+            pub(super) fn derive_open(
+                self,
+                key: &[u8; 32],
+                prefix: &[u8; 16],
+                suffix: &[u8; 8],
+                tag: &[u8; TAG_LEN],
+                data: &mut [u8],
+            ) -> bool {
+                self.open(&derived(key, prefix), suffix, tag, data)
+            }
+        }
+    };
+}
+
+subkeys_on_integers!(Avx2);
+subkeys_on_integers!(Sse2);
 
 /// Batches on a kernel of vectors.
 macro_rules! batches {
@@ -311,3 +325,14 @@ macro_rules! batches {
 batches!(Avx512, avx512);
 batches!(Avx512f, basic);
 batches!(Avx2, avx2);
+
+#[expect(clippy::unused_self, reason = "all kernels are called alike")]
+impl Sse2 {
+    pub(super) fn seal_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
+        portable::seal_many(key, messages);
+    }
+
+    pub(super) fn open_many(self, key: &[u8; 32], messages: &mut [Message<'_>]) {
+        portable::open_many(key, messages);
+    }
+}

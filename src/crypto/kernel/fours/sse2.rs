@@ -17,7 +17,7 @@ macro_rules! turn {
         _mm_xor_si128(_mm_xor_si128($x, high), low)
     }};
 }
-pub(super) use turn;
+pub(in crate::crypto::kernel) use turn;
 
 #[inline]
 #[target_feature(enable = "sse2")]
