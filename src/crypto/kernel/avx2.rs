@@ -28,8 +28,10 @@ const SHORT: usize = FEW - 32;
 const NINE: usize = 1 + EIGHT;
 /// The number of message bytes that they cover.
 const NEAR: usize = NINE * 64 - 32;
-/// The minimum length at which the powers of `r` pay off, in bytes.
-const WIDE: usize = 512;
+/// The minimum length at which Poly1305 is faster in vectors, in bytes.
+const WIDE: usize = 384;
+/// The minimum length at which it is faster with multiples of the powers of `r`, in bytes.
+const LONG: usize = 1344;
 /// The number of bytes encrypted before they are authenticated, chosen to fit the L2 cache.
 const PIECE: usize = 64 << 10;
 
@@ -181,6 +183,7 @@ fn authenticate(mut poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
 fn update(poly: &mut Poly64, data: &[u8]) {
     match data.len() {
         ..WIDE => poly.update(data),
+        WIDE..LONG => poly::quarters(poly, data),
         _ => poly::update(poly, data),
     }
 }

@@ -106,6 +106,20 @@ impl Poly64 {
         powers
     }
 
+    /// Returns `rⁿ` in the form of `h`. `n` is public, and not zero.
+    #[cfg(target_arch = "x86_64")]
+    #[inline(always)]
+    pub(super) fn power(&self, n: usize) -> [u64; 3] {
+        let mut chain = Self { h: [self.r[0], self.r[1], 0], ..*self };
+        for bit in (0..n.ilog2()).rev() {
+            chain.h = times_plus(chain.h, chain.h, [0; 3]);
+            if n >> bit & 1 == 1 {
+                chain.block(0, 0);
+            }
+        }
+        chain.h
+    }
+
     /// Returns the tag of all that was absorbed, and `data`.
     #[inline(always)]
     pub(crate) fn tag(mut self, data: &[u8]) -> [u8; TAG_LEN] {
@@ -124,6 +138,31 @@ impl Poly64 {
         let h = u128::from(h0) | u128::from(h1) << 64;
         h.wrapping_add(self.pad).wrapping_add((5 * over).into()).to_le_bytes()
     }
+}
+
+/// Returns `a·b + c`. All four numbers have the form of `h`, and neither factor needs to be clamped.
+#[cfg(target_arch = "x86_64")]
+#[inline(always)]
+pub(super) fn times_plus(
+    [a0, a1, a2]: [u64; 3],
+    [b0, b1, b2]: [u64; 3],
+    [c0, c1, c2]: [u64; 3],
+) -> [u64; 3] {
+    // A product and two words fit 128 bits. So does any sum here whose products are with `a2` or `b2`.
+    let sum = |product: u128, x: u64, y: u64| halves(product + u128::from(x) + u128::from(y));
+    let [d0, carry] = sum(wide(a0, b0), c0, 0);
+    let [d1, first] = sum(wide(a0, b1), c1, carry);
+    let [d1, second] = sum(wide(a1, b0), d1, 0);
+    let [d2, d3] = sum(wide(a1, b1), first, second);
+    let [d2, carry] = sum(wide(a0, b2) + wide(a2, b0), d2, c2);
+    let [d3, carry] = sum(wide(a1, b2) + wide(a2, b1), d3, carry);
+    let d4 = a2 * b2 + carry;
+    // The bits from 2¹³⁰ on come back four times, and once more.
+    let four = u128::from(d2 & !3) | u128::from(d3) << 64;
+    let (low, first) = (u128::from(d0) | u128::from(d1) << 64).overflowing_add(four);
+    let (low, second) = low.overflowing_add(four >> 2 | u128::from(d4) << 126);
+    let [h0, h1] = halves(low);
+    fold([h0, h1, (d2 & 3) + d4 + (d4 >> 2) + u64::from(first) + u64::from(second)])
 }
 
 /// Folds the bits at or above 2¹³⁰ back in, multiplied by five.

@@ -15,7 +15,7 @@ use crate::crypto::kernel::memory::{load_words256, load128, load256, store256};
 use crate::crypto::kernel::narrow::abreast::{abreast, pays};
 use crate::crypto::kernel::narrow::narrow;
 use crate::crypto::kernel::narrow::steps::{joined, steps};
-use crate::crypto::kernel::poly64::{CLAMP, Poly64, halves};
+use crate::crypto::kernel::poly64::{CLAMP, Poly64, halves, times_plus};
 
 narrow!("avx2");
 abreast!("avx2");
@@ -23,8 +23,35 @@ steps!("avx2");
 
 /// The number of lanes.
 pub(super) const WIDTH: usize = 4;
-/// The number of groups from which steps pay off.
-const LONG: usize = 20;
+/// The number of groups from which steps pay off. Messages that are too short for them take [`quarters`].
+const LONG: usize = 0;
+
+/// Absorbs `data`, of at least 64 bytes; unless it is the last call, a multiple of 16 bytes.
+///
+/// Each lane absorbs a quarter of `n` blocks as if it were a message, which needs only the clamped `r`. The sum is then
+/// `((h0·rⁿ + h1)·rⁿ + h2)·rⁿ + h3`.
+#[inline(never)]
+#[target_feature(enable = "avx2")]
+pub(super) fn quarters(state: &mut Poly64, data: &[u8]) {
+    let (blocks, n) = (data.as_chunks::<16>().0, data.len() / size_of::<Group>());
+    let quarter = |lane: usize| &blocks[lane * n..][..n];
+    let quarters = [quarter(0), quarter(1), quarter(2), quarter(3)];
+    let ([r0, r1], [h0, h1, h2]) = (state.r.map(u64::cast_signed), state.h);
+    let r = Clamped::new([every(r0), every(r1)]);
+    let first = |word| vector([word, 0, 0, 0]);
+    let mut sums = Words([zero(); 5]).plus([first(h0), first(h1)], first(h2));
+    let power = state.power(n);
+    for at in 0..n {
+        sums = sums.step(gather(|lane| &quarters[lane][at]), every(1), &r);
+    }
+    let [h0, h1, h2] = sums.reduced().joined();
+    let (h0, h1, h2) = (lanes(h0), lanes(h1), lanes(h2));
+    state.h = [h0[0], h1[0], h2[0]];
+    for lane in 1..WIDTH {
+        state.h = times_plus(state.h, power, [h0[lane], h1[lane], h2[lane]]);
+    }
+    state.update(&data[n * size_of::<Group>()..]);
+}
 
 /// Returns the low and the high words of each lane's block.
 #[inline]

@@ -85,15 +85,22 @@ impl Stream {
             if high == self.0.input[9] {
                 self.apply_below(low, here);
             } else {
-                let mut input = self.0.input;
-                input[9] = high;
-                Self(Common::from(input)).apply_below(low, here);
+                self.with_high(high).apply_below(low, here);
             }
             (counter, data) = (counter.wrapping_add(blocks), beyond);
         }
     }
 
-    /// The same, where the counter's low word does not overflow before the end of `data`.
+    /// Returns the stream for another high word of the counter. Inlined, it would be computed in every call.
+    #[cold]
+    #[inline(never)]
+    fn with_high(&self, high: u32) -> Self {
+        let mut input = self.0.input;
+        input[9] = high;
+        Self(Common::from(input))
+    }
+
+    /// Like [`Stream::apply`], where the counter's low word does not overflow before the end of `data`.
     #[inline(never)]
     #[target_feature(enable = "avx2")]
     fn apply_below(&self, mut counter: u32, data: &mut [u8]) {

@@ -200,19 +200,33 @@ macro_rules! abreast {
                 ])
             }
 
+            /// Like [`Words::carried`], but the last limb is at most 4.
+            #[inline]
+            #[target_feature(enable = $features)]
+            fn reduced(self) -> Self {
+                let Self([d0, d1, d2, d3, d4]) = self;
+                Self([d0, d1, d2, low_half(d3), add(d4, right::<32>(d3))]).carried()
+            }
+
+            /// Returns the three 64-bit words of numbers that were just carried.
+            #[inline]
+            #[target_feature(enable = $features)]
+            fn joined(self) -> [Vector; 3] {
+                let Self([h0, h1, h2, h3, h4]) = self;
+                [or(low_half(h0), left::<32>(h1)), or(low_half(h2), left::<32>(h3)), h4]
+            }
+
             /// Returns the low and the high words of the tags.
             #[inline]
             #[target_feature(enable = $features)]
             fn finish(self, pad: [Vector; 2]) -> [Vector; 2] {
-                let Self([d0, d1, d2, d3, d4]) = self;
-                let Self([h0, h1, h2, h3, h4]) =
-                    Self([d0, d1, d2, low_half(d3), add(d4, right::<32>(d3))]).carried();
+                let Self([h0, h1, h2, h3, h4]) = self.reduced();
                 let [h0, h1, h2, h3] = [low_half(h0), low_half(h1), low_half(h2), low_half(h3)];
                 // As h4 is at most 4, h is below 2·p, and p = 2¹³⁰ - 5 must come off exactly if h + 5 ≥ 2¹³⁰.
                 let Self([.., top]) = Self([add(h0, every(5)), h1, h2, h3, zero()]).carried();
                 let h = Self([h0, h1, h2, h3, add(h4, top)]);
-                let Self([t0, t1, t2, t3, _]) = h.plus(pad, zero()).carried();
-                [or(low_half(t0), left::<32>(t1)), or(low_half(t2), left::<32>(t3))]
+                let [low, high, _] = h.plus(pad, zero()).carried().joined();
+                [low, high]
             }
         }
 

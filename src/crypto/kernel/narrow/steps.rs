@@ -51,7 +51,7 @@ macro_rules! steps {
                 let bits = Bits::new();
                 let powers = Limbs::of(&state.powers::<WIDTH>(), bits);
                 let mut h = Limbs::group(first, bits).plus(Limbs::of(&[state.h], bits));
-                if groups.len() < LONG {
+                if (..LONG).contains(&groups.len()) {
                     let by = spread(&powers.row(), WIDTH - 1).factor();
                     for group in groups {
                         h = Products(Limbs::group(group, bits).0).and(h, &by).carried(bits);
@@ -63,8 +63,14 @@ macro_rules! steps {
                 for limb in &mut last {
                     *limb = by_block(*limb);
                 }
-                let sums = h.times(&Limbs(last).factor(), bits).row();
-                state.h = joined(sums.map(|lanes| lanes.iter().sum()));
+                let mut sums = [0; 5];
+                for (sum, lanes) in sums.iter_mut().zip(h.times(&Limbs(last).factor(), bits).row())
+                {
+                    for lane in lanes {
+                        *sum += lane;
+                    }
+                }
+                state.h = joined(sums);
             }
             state.update(rest);
         }
