@@ -80,17 +80,16 @@ pub(super) fn run<L: Lanes>(
         if way == Direction::Open {
             authenticate(lanes, firsts, group, |tag, made| equal(tag, made));
         }
-        for (message, first) in group.iter_mut().zip(&*firsts) {
-            if message.right {
-                begin(lanes, key, message, first);
-            }
-        }
+        each_right(group, firsts, |sealed, first| xor_head(sealed, first));
         pass.finish(lanes, firsts, group.len(), group);
         for block in 1..even + 1 {
             pass.places.counters = [block as u64; LANES];
             lanes.blocks(key, &pass.places, LANES, stream);
-            for (message, stream) in group.iter_mut().zip(&*stream) {
-                xor_at(lanes, message, block, stream);
+            each_right(group, stream, |sealed, stream| xor_at(lanes, sealed, block, stream));
+        }
+        if last(longest) >= FILLED {
+            for message in group.iter_mut().filter(|message| message.right) {
+                apply_unshared(lanes, key, message);
             }
         }
         while pass.fill(&mut shared, group) {
@@ -112,27 +111,42 @@ const fn last(len: usize) -> usize {
     (len + 31 - TAG_LEN) / 64
 }
 
-/// Applies a block other than the first to a message.
+/// Passes each message that is right so far to `call`, with the block in its lane.
 #[inline(always)]
-fn xor_at<L: Lanes>(lanes: L, message: &mut Message<'_>, block: usize, stream: &[u8; 64]) {
-    if message.right {
-        lanes.xor(&mut message.sealed[TAG_LEN + 64 * block - 32..], stream);
+fn each_right(group: &mut [Message<'_>], blocks: &[[u8; 64]], call: impl Fn(&mut [u8], &[u8; 64])) {
+    // With `zip`, the loop computes both addresses from an index, again and again.
+    let mut blocks = blocks.iter();
+    for message in group {
+        let Some(block) = blocks.next() else { break };
+        if message.right {
+            call(message.sealed, block);
+        }
     }
 }
 
-/// Applies block 0 and the unshared blocks to a message.
+/// Applies the second half of block 0 to a message.
 #[inline(always)]
-fn begin<L: Lanes>(lanes: L, key: &[u8; 32], message: &mut Message<'_>, first: &[u8; 64]) {
-    let (last, text) = (last(message.sealed.len()), &mut message.sealed[TAG_LEN..]);
-    let (Some((head, body)), Some(stream)) =
-        (text.split_first_chunk_mut::<32>(), first.last_chunk())
-    else {
-        return xor(text, &first[32..]);
-    };
-    xor_whole(head, stream);
-    if last >= FILLED {
-        let len = body.len().min(64 * unshared(last));
-        lanes.apply(key, &message.suffix, 1, &mut body[..len]);
+fn xor_head(sealed: &mut [u8], first: &[u8; 64]) {
+    let head = sealed.get_mut(TAG_LEN..TAG_LEN + 32).and_then(|head| head.first_chunk_mut::<32>());
+    match (head, first.last_chunk()) {
+        (Some(head), Some(stream)) => xor_whole(head, stream),
+        _ => xor(&mut sealed[TAG_LEN..], &first[32..]),
+    }
+}
+
+/// Applies a later block to a message.
+#[inline(always)]
+fn xor_at<L: Lanes>(lanes: L, sealed: &mut [u8], block: usize, stream: &[u8; 64]) {
+    lanes.xor(&mut sealed[TAG_LEN + 64 * block - 32..], stream);
+}
+
+/// Applies the blocks that get passes of their own to a message.
+#[inline(always)]
+fn apply_unshared<L: Lanes>(lanes: L, key: &[u8; 32], message: &mut Message<'_>) {
+    let (start, len) = (TAG_LEN + 32, message.sealed.len());
+    let end = len.min(start + 64 * unshared(last(len)));
+    if let Some(body @ [_, ..]) = message.sealed.get_mut(start..end) {
+        lanes.apply(key, &message.suffix, 1, body);
     }
 }
 
@@ -234,7 +248,9 @@ impl Pass {
     ) {
         for lane in from..self.used.min(LANES) {
             let (at, block) = (self.owners[lane], self.places.counters[lane] as usize);
-            xor_at(lanes, &mut group[at], block, &stream[lane]);
+            if group[at].right {
+                xor_at(lanes, group[at].sealed, block, &stream[lane]);
+            }
         }
         self.used = 0;
     }

@@ -172,7 +172,9 @@ pub(super) fn xor_block(data: &mut [u8], block: &[u8; 64]) {
         xor_whole(data, block);
     } else if let Some((data, rest)) = data.split_first_chunk_mut() {
         xor_whole(data, half);
-        xor(rest, other);
+        if !rest.is_empty() {
+            xor(rest, other);
+        }
     } else {
         xor(data, half);
     }

@@ -27,15 +27,15 @@ const LONG: usize = 16 << 10;
 /// Returns `true` if `N` lanes can absorb `texts`, and do so faster than one text at a time.
 #[inline(always)]
 pub(in crate::crypto::kernel) fn pays<const N: usize>(texts: &[&[u8]]) -> bool {
-    let (mut longest, mut alone) = (0, 0);
+    let (mut longest, mut total) = (0, 0);
     for len in texts.iter().map(|text| text.len()) {
-        if len < 16 {
+        if !(16..LONG).contains(&len) {
             return false;
         }
-        // Without the powers, a text takes about twice as long as in a lane.
-        (longest, alone) = (len.max(longest), alone + len + len.min(POWERS));
+        (longest, total) = (len.max(longest), total + len);
     }
-    longest < LONG && N * longest <= alone
+    // Without the powers, a text takes about twice as long as in a lane.
+    N * longest <= total + total.min(texts.len() * POWERS)
 }
 
 /// The code for one width of vectors. Besides the names that [`narrow`](super::narrow) needs, the module defines:
