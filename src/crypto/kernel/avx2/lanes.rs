@@ -32,31 +32,27 @@ macro_rules! step {
 }
 pub(super) use step;
 
-/// Runs the quarter-rounds in sequence. Of the orders tried, this one spills the fewest words.
-macro_rules! quarter_round {
-    ($x:ident, $a:literal, $b:literal, $c:literal, $d:literal) => {
-        step!($x, 7, [$b, $a, $d]);
-        step!($x, 9, [$c, $b, $a]);
-        step!($x, 13, [$d, $c, $b]);
-        step!($x, 18, [$a, $d, $c]);
+/// Runs two quarter-rounds step by step. One at a time keeps the vector units waiting, and four spill more words.
+macro_rules! quarter_rounds {
+    ($x:ident, $([$a:literal, $b:literal, $c:literal, $d:literal]),*) => {
+        step!($x, 7, $([$b, $a, $d]),*);
+        step!($x, 9, $([$c, $b, $a]),*);
+        step!($x, 13, $([$d, $c, $b]),*);
+        step!($x, 18, $([$a, $d, $c]),*);
     };
 }
 
 macro_rules! columns {
     ($x:ident) => {
-        quarter_round!($x, 0, 4, 8, 12);
-        quarter_round!($x, 5, 9, 13, 1);
-        quarter_round!($x, 10, 14, 2, 6);
-        quarter_round!($x, 15, 3, 7, 11);
+        quarter_rounds!($x, [0, 4, 8, 12], [5, 9, 13, 1]);
+        quarter_rounds!($x, [10, 14, 2, 6], [15, 3, 7, 11]);
     };
 }
 
 macro_rules! rows {
     ($x:ident) => {
-        quarter_round!($x, 0, 1, 2, 3);
-        quarter_round!($x, 5, 6, 7, 4);
-        quarter_round!($x, 10, 11, 8, 9);
-        quarter_round!($x, 15, 12, 13, 14);
+        quarter_rounds!($x, [0, 1, 2, 3], [5, 6, 7, 4]);
+        quarter_rounds!($x, [10, 11, 8, 9], [15, 12, 13, 14]);
     };
 }
 
@@ -66,7 +62,7 @@ macro_rules! double_round {
         rows!($x);
     };
 }
-pub(super) use {columns, double_round, quarter_round, rows};
+pub(super) use {columns, double_round, quarter_rounds, rows};
 
 /// Adds the blocks' initial state, and turns words of blocks into blocks of words.
 #[inline]

@@ -3,7 +3,7 @@
 use core::arch::x86_64::*;
 
 use super::lanes::{
-    EIGHT, Words, columns, double_round, finish, quarter_round, rows, spread, step,
+    EIGHT, Words, columns, double_round, finish, quarter_rounds, rows, spread, step,
 };
 use super::rows::{FEW, few, turn};
 use crate::crypto::kernel::common::Common;
