@@ -194,3 +194,32 @@ fn read_tail(data: &[u8], tail: &[u8]) -> u128 {
         None => tail.iter().rev().fold(0, |word, byte| word << 8 | u128::from(*byte)),
     }
 }
+
+#[cfg(test)]
+#[cfg(target_arch = "x86_64")]
+mod tests {
+    use super::*;
+
+    fn plus([a0, a1, a2]: [u64; 3], [b0, b1, b2]: [u64; 3]) -> [u64; 3] {
+        let [low, carry] = halves(u128::from(a0) + u128::from(b0));
+        let [high, carry] = halves(u128::from(a1) + u128::from(b1) + u128::from(carry));
+        fold([low, high, a2 + b2 + carry])
+    }
+
+    /// Messages cannot be chosen to reach these carries, because the factors are powers of the key.
+    #[test]
+    fn products_agree_with_doubling_and_adding() {
+        let words = [0, 3, 1 << 63, u64::MAX - 4, u64::MAX];
+        let numbers = || (0..75).map(|i| [words[i % 5], words[i / 5 % 5], [0, 3, 4][i / 25]]);
+        let tag = |h| Poly64 { h, ..Poly64::new(0, 0) }.finish();
+        for (a, b) in numbers().flat_map(|a| numbers().map(move |b| (a, b))) {
+            let product = (0..131).rev().fold([0; 3], |sum, bit: usize| {
+                plus(plus(sum, sum), if b[bit / 64] >> (bit % 64) & 1 == 1 { a } else { [0; 3] })
+            });
+            for c in [[0; 3], [u64::MAX, u64::MAX, 4]] {
+                let (made, expected) = (times_plus(a, b, c), plus(product, c));
+                assert!(made[2] <= 4 && tag(made) == tag(expected), "{a:x?} {b:x?} {c:x?}");
+            }
+        }
+    }
+}

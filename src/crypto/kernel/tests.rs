@@ -261,6 +261,9 @@ fn batches_agree() {
             let lens: Vec<_> =
                 noise[seed..].iter().map(|n| usize::from(*n).pow(3) / 9001).collect();
             batch_agrees(kernel, seed, &lens);
+            // Whole groups whose first blocks keep their lanes.
+            let lens: Vec<_> = noise[seed..].iter().map(|n| seed + usize::from(*n)).collect();
+            batch_agrees(kernel, seed, &lens);
         }
     }
 }
@@ -311,8 +314,8 @@ fn the_counter_carries_into_its_high_word() {
 fn what_is_shorter_than_a_tag_is_no_message() {
     for kernel in Kernel::available() {
         // The portable kernel takes another path for few messages.
-        for count in [1, 4] {
-            let mut data = vec![([2; 8], vec![6; 16]); 1 + count];
+        for count in [1, 4, 16] {
+            let mut data = vec![([2; 8], vec![6; 16 + 7 * (count - 1)]); 1 + count];
             data[0] = ([1; 8], vec![5; 15]);
             let mut parts = messages(&mut data);
             kernel.seal_many(&[3; 32], &mut parts);

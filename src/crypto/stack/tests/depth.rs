@@ -83,7 +83,7 @@ fn kernels_go_no_deeper_than_they_are_wiped() {
     for kernel in Kernel::available() {
         // The way changes with the number of blocks, and a message starts in the middle of one.
         let edges = (32..=2200).step_by(64).chain([1024, 2047]).flat_map(|len| [len, len + 1]);
-        for len in edges.chain([0, 1, 64, 4000, 8192, 20_000, 140_000]) {
+        for len in edges.chain([0, 1, 64, 383, 4000, 8192, 20_000, 140_000]) {
             goes_no_deeper(kernel, len);
         }
     }
