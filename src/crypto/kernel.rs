@@ -7,7 +7,7 @@
 //! | `avx512f` | AVX-512 F, BW, VL | like `avx512` | eight blocks, or messages, by lanes |
 //! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks, or messages, by lanes |
 //! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same |
-//! | `portable` | nothing | 1 block on integers; 2 by SSE2 diagonals; 4 by SSE2 or NEON lanes, also in batches | one block on integers |
+//! | `portable` | nothing | 1 block on integers; 2 by SSE2 diagonals; 4 by SSE2 or NEON lanes | one block on integers |
 //!
 //! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
 //! it returns, so the kernels wipe nothing themselves.

@@ -46,8 +46,8 @@ pub(super) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=MEDIUM) | Call::Open(..=MEDIUM) => 1280,
         // Up to `NEAR`, half of this is enough only if `xor_near` is inlined.
-        Call::Seal(..LONG) | Call::Open(_) => 3072,
-        Call::Seal(_) => 3840,
+        Call::Seal(..=NEAR) | Call::Open(..=NEAR) => 3072,
+        Call::Seal(_) | Call::Open(_) => 3840,
         Call::Many(_) => 9216,
     }
 }

@@ -1,10 +1,12 @@
 //! Many messages under one subkey: the lanes hold blocks of different messages.
 //!
-//! Messages come in groups of as many as there are lanes. A message of `n` bytes takes block 0, whose
-//! first half is its authenticator's key, and the blocks after it. Runs of blocks that fill all lanes
-//! are left to the path of one message; the others share their lanes: first all blocks 0, and then what
-//! remains of each message, in their order. After the first pass all messages can be authenticated, which
-//! the kernel gets to do for eight of them at once.
+//! Messages come in groups of as many as there are lanes. The first pass computes block 0 of each, whose first half is
+//! its authenticator's key. The kernel can then authenticate them, eight at once. The other blocks take one of three
+//! ways:
+//!
+//! - In a full group of short messages, each block that all of them have gets a pass, with one message in each lane.
+//! - Runs of one message's blocks that fill the lanes get passes of their own.
+//! - The remaining blocks share passes, in their order.
 
 use core::ops::Range;
 
@@ -80,7 +82,7 @@ pub(super) fn run<L: Lanes>(
         if way == Direction::Open {
             authenticate(lanes, firsts, group, |tag, made| equal(tag, made));
         }
-        each_right(group, firsts, |sealed, first| xor_head(sealed, first));
+        each_right(group, firsts, xor_head);
         pass.finish(lanes, firsts, group.len(), group);
         for block in 1..even + 1 {
             pass.places.counters = [block as u64; LANES];
@@ -246,10 +248,10 @@ impl Pass {
         from: usize,
         group: &mut [Message<'_>],
     ) {
-        for lane in from..self.used.min(LANES) {
+        for (lane, stream) in (from..self.used.min(LANES)).zip(&stream[from..]) {
             let (at, block) = (self.owners[lane], self.places.counters[lane] as usize);
             if group[at].right {
-                xor_at(lanes, group[at].sealed, block, &stream[lane]);
+                xor_at(lanes, group[at].sealed, block, stream);
             }
         }
         self.used = 0;

@@ -1,4 +1,4 @@
-//! Loads and stores of vectors, from and to byte arrays of any alignment: the only place where the
+//! Loads and stores of vectors, from and to arrays of any alignment: the only place where the
 //! kernels touch memory through pointers.
 #![expect(unsafe_code, reason = "the intrinsics that load and store take raw pointers")]
 
@@ -28,39 +28,43 @@ const fn mask(len: usize) -> u64 {
 }
 
 macro_rules! whole {
-    ($load:ident, $store:ident, $vector:ident, $bytes:literal, $feature:literal, $from:ident, $to:ident) => {
+    ($load:ident, $store:ident, $vector:ident, $array:ty, $feature:literal, $from:ident, $to:ident) => {
+        const _: () = assert!(size_of::<$array>() == size_of::<$vector>());
+
         #[inline]
         #[target_feature(enable = $feature)]
-        pub(super) fn $load(data: &[u8; $bytes]) -> $vector {
+        pub(super) fn $load(data: &$array) -> $vector {
             // SAFETY: `data` is as long as the vector; the intrinsic needs no alignment.
             unsafe { $from(data.as_ptr().cast()) }
         }
 
         #[inline]
         #[target_feature(enable = $feature)]
-        pub(super) fn $store(data: &mut [u8; $bytes], vector: $vector) {
+        pub(super) fn $store(data: &mut $array, vector: $vector) {
             // SAFETY: as above.
             unsafe { $to(data.as_mut_ptr().cast(), vector) }
         }
     };
 }
 
-whole!(load128, store128, __m128i, 16, "sse2", _mm_loadu_si128, _mm_storeu_si128);
-whole!(load256, store256, __m256i, 32, "avx", _mm256_loadu_si256, _mm256_storeu_si256);
-whole!(load512, store512, __m512i, 64, "avx512f", _mm512_loadu_si512, _mm512_storeu_si512);
-
-/// Returns eight words, in memory order.
-#[inline]
-#[target_feature(enable = "avx512f")]
-pub(super) fn load_words512(words: &[u64; 8]) -> __m512i {
-    // SAFETY: `words` is as long as the vector; the intrinsic needs no alignment.
-    unsafe { _mm512_loadu_si512(words.as_ptr().cast()) }
-}
-
-/// Returns four words, in memory order.
-#[inline]
-#[target_feature(enable = "avx")]
-pub(super) fn load_words256(words: &[u64; 4]) -> __m256i {
-    // SAFETY: as above.
-    unsafe { _mm256_loadu_si256(words.as_ptr().cast()) }
-}
+whole!(load128, store128, __m128i, [u8; 16], "sse2", _mm_loadu_si128, _mm_storeu_si128);
+whole!(load256, store256, __m256i, [u8; 32], "avx", _mm256_loadu_si256, _mm256_storeu_si256);
+whole!(load512, store512, __m512i, [u8; 64], "avx512f", _mm512_loadu_si512, _mm512_storeu_si512);
+whole!(
+    load_words256,
+    store_words256,
+    __m256i,
+    [u64; 4],
+    "avx",
+    _mm256_loadu_si256,
+    _mm256_storeu_si256
+);
+whole!(
+    load_words512,
+    store_words512,
+    __m512i,
+    [u64; 8],
+    "avx512f",
+    _mm512_loadu_si512,
+    _mm512_storeu_si512
+);

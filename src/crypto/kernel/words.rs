@@ -6,11 +6,8 @@ pub(super) const CONSTANTS: [u32; 4] = [0x6170_7865, 0x3320_646e, 0x7962_2d32, 0
 /// Returns the words of a key.
 #[inline(always)]
 pub(super) fn key_words(key: &[u8; 32]) -> [u32; 8] {
-    let mut words = [0; 8];
-    for (word, bytes) in words.iter_mut().zip(key.as_chunks::<4>().0) {
-        *word = u32::from_le_bytes(*bytes);
-    }
-    words
+    let word = |i: usize| u32::from_le_bytes(key.as_chunks().0[i]);
+    [word(0), word(1), word(2), word(3), word(4), word(5), word(6), word(7)]
 }
 
 /// Returns the low and the high word.

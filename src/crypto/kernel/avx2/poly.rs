@@ -11,7 +11,7 @@ use core::arch::x86_64::{
 
 use super::authenticate;
 use crate::crypto::TAG_LEN;
-use crate::crypto::kernel::memory::{load_words256, load128, load256, store256};
+use crate::crypto::kernel::memory::{load_words256, load128, load256, store_words256};
 use crate::crypto::kernel::narrow::abreast::{abreast, pays};
 use crate::crypto::kernel::narrow::narrow;
 use crate::crypto::kernel::narrow::steps::{joined, steps};
@@ -28,8 +28,8 @@ const LONG: usize = 0;
 
 /// Absorbs `data`, of at least 64 bytes; unless it is the last call, a multiple of 16 bytes.
 ///
-/// Each lane absorbs a quarter of `n` blocks as if it were a message, which needs only the clamped `r`. The sum is then
-/// `((h0·rⁿ + h1)·rⁿ + h2)·rⁿ + h3`.
+/// Each lane absorbs one quarter, `n` blocks, as a message of its own, which needs only the clamped `r`. The sum is
+/// then `((h0·rⁿ + h1)·rⁿ + h2)·rⁿ + h3`.
 #[inline(never)]
 #[target_feature(enable = "avx2")]
 pub(super) fn quarters(state: &mut Poly64, data: &[u8]) {
@@ -41,6 +41,7 @@ pub(super) fn quarters(state: &mut Poly64, data: &[u8]) {
     let first = |word| vector([word, 0, 0, 0]);
     let mut sums = Words([zero(); 5]).plus([first(h0), first(h1)], first(h2));
     let power = state.power(n);
+    #[expect(clippy::needless_range_loop, reason = "it counts the blocks of each quarter")]
     for at in 0..n {
         sums = sums.step(gather(|lane| &quarters[lane][at]), every(1), &r);
     }
@@ -71,9 +72,9 @@ fn vector(words: [u64; WIDTH]) -> Vector {
 #[inline]
 #[target_feature(enable = "avx2")]
 fn lanes(words: Vector) -> [u64; WIDTH] {
-    let mut bytes = [0; 8 * WIDTH];
-    store256(&mut bytes, words);
-    core::array::from_fn(|lane| u64::from_le_bytes(bytes.as_chunks().0[lane]))
+    let mut lanes = [0; WIDTH];
+    store_words256(&mut lanes, words);
+    lanes
 }
 
 /// Returns the low and the high words of four blocks, in the order 0, 2, 1, 3.

@@ -53,13 +53,14 @@ pub(super) fn blocks_beside<const N: usize>(
     first: i32,
     mut beside: impl FnMut(),
 ) -> [[__m512i; 4]; N] {
-    let [a, b, c, d] = [rows.a, rows.b, rows.c, rows.d].map(|row| _mm512_broadcast_i32x4(row));
-    let mut counters = [_mm512_setzero_si512(); N];
-    for (i, counters) in (first..).step_by(4).zip(&mut counters) {
+    let spread = |row| _mm512_broadcast_i32x4(row);
+    let [a, b, c, d] = [spread(rows.a), spread(rows.b), spread(rows.c), spread(rows.d)];
+    let mut start = [c; N];
+    for (i, start) in (first..).step_by(4).zip(&mut start) {
         let [n0, n1, n2, n3] = [i, i + 1, i + 2, i + 3];
-        *counters = _mm512_setr_epi32(n0, 0, 0, 0, n1, 0, 0, 0, n2, 0, 0, 0, n3, 0, 0, 0);
+        let counters = _mm512_setr_epi32(n0, 0, 0, 0, n1, 0, 0, 0, n2, 0, 0, 0, n3, 0, 0, 0);
+        *start = _mm512_add_epi32(c, counters);
     }
-    let start = counters.map(|counters| _mm512_add_epi32(c, counters));
     let mut wide = Wide { a: [a; N], b: [b; N], c: start, d: [d; N] };
     for _ in 0..10 {
         wide.round();

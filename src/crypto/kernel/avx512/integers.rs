@@ -26,8 +26,9 @@ const BEYOND_FIVE: usize = FIVE + 1;
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {
     match call {
         Call::Derive | Call::Seal(..=FIVE) | Call::Open(..=FIVE) => 1280,
-        Call::Seal(..=NEAR) | Call::Open(_) => 3072,
-        Call::Seal(_) => 3840,
+        Call::Seal(..=NEAR) | Call::Open(..=NEAR) => 3072,
+        Call::Open(_) => 3840,
+        Call::Seal(_) => 4608,
         Call::Many(_) => 9216,
     }
 }
@@ -185,7 +186,8 @@ fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
     let mut left = 0;
     for start in (0..data.len()).step_by(PIECE) {
         // The stream runs half a block ahead.
-        let [from, end, to] = [32, PIECE, PIECE + 32].map(|offset| data.len().min(start + offset));
+        let at = |offset| data.len().min(start + offset);
+        let [from, end, to] = [at(32), at(PIECE), at(PIECE + 32)];
         twice::stream(key, suffix, 1 + start as u64 / 64, &mut data[from..to]);
         left = absorb(&mut sums, &powers, &high, &data[start..end]);
     }

@@ -1,4 +1,8 @@
 //! Salsa20 on sixteen blocks at once, one in each lane: word `i` of all blocks is one vector.
+#![expect(
+    clippy::needless_range_loop,
+    reason = "some builds do not unroll `zip`, and keep its arrays on the stack"
+)]
 
 use core::arch::x86_64::*;
 use core::hint::black_box;
@@ -19,11 +23,21 @@ pub(super) const CHUNK: usize = 64 * LANES;
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn start(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
-    let key = key_words(key).map(|word| _mm512_set1_epi32(word.cast_signed()));
-    let constants = CONSTANTS.map(|word| _mm512_set1_epi32(word.cast_signed()));
-    let ([k0, k1, k2, k3, k4, k5, k6, k7], [x0, x1, x2, x3]) = (key, constants);
+    let [k0, k1, k2, k3, k4, k5, k6, k7] = spread(key_words(key));
+    let [x0, x1, x2, x3] = spread(CONSTANTS);
     let ([n0, n1], [c0, c1]) = (nonce, counter);
     [x0, k0, k1, k2, k3, x1, n0, n1, c0, c1, x2, k4, k5, k6, k7, x3]
+}
+
+/// Returns each word in all lanes. A loop: `map` is not always inlined where features differ.
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+fn spread<const N: usize>(words: [u32; N]) -> [__m512i; N] {
+    let mut out = [_mm512_setzero_si512(); N];
+    for i in 0..N {
+        out[i] = _mm512_set1_epi32(words[i].cast_signed());
+    }
+    out
 }
 
 /// Reloads that state from memory, or the compiler would keep all its earlier results in registers or the frame.
@@ -78,17 +92,13 @@ pub(super) fn rows(x: &mut Words) {
 pub(super) fn begun(common: &Common, counter: __m512i) -> Words {
     // From memory, as in `start_again`.
     let common = black_box(common);
-    let spread = |word: u32| _mm512_set1_epi32(word.cast_signed());
-    let mut x = [_mm512_setzero_si512(); 16];
-    for (x, word) in x.iter_mut().zip(common.x) {
-        *x = spread(word);
-    }
+    let mut x = spread(common.x);
+    let [column4, row8, row12] = spread([common.column4, common.row8, common.row12]);
     x[8] = _mm512_xor_si512(x[8], counter);
-    let column4 = spread(common.column4);
     x[12] = turn!(x[12], 13, x[8], column4);
     x[0] = turn!(x[0], 18, x[12], x[8]);
-    x[8] = _mm512_xor_si512(x[8], spread(common.row8));
-    x[12] = _mm512_xor_si512(x[12], spread(common.row12));
+    x[8] = _mm512_xor_si512(x[8], row8);
+    x[12] = _mm512_xor_si512(x[12], row12);
     step!(x, 7, [1, 0, 3]);
     step!(x, 9, [2, 1, 0], [13, 12, 15]);
     step!(x, 13, [3, 2, 1], [9, 8, 11], [14, 13, 12]);
@@ -251,8 +261,8 @@ pub(in crate::crypto::kernel) fn stream(
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn sum(mut x: Words, start: Words) -> Words {
-    for (x, start) in x.iter_mut().zip(start) {
-        *x = _mm512_add_epi32(*x, start);
+    for i in 0..LANES {
+        x[i] = _mm512_add_epi32(x[i], start[i]);
     }
     x
 }
@@ -261,8 +271,8 @@ pub(super) fn sum(mut x: Words, start: Words) -> Words {
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn wait(words: Words) -> Waiting {
     let mut waiting = Waiting([[0; 64]; LANES]);
-    for (bytes, word) in waiting.0.iter_mut().zip(words) {
-        store512(bytes, word);
+    for i in 0..LANES {
+        store512(&mut waiting.0[i], words[i]);
     }
     waiting
 }
@@ -283,8 +293,9 @@ fn to_quarters(words: &mut [[u8; 64]; 4]) {
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn to_blocks(quarters: &[[u8; 64]; LANES], j: usize, data: &mut [u8; CHUNK]) {
     let blocks = blocks(quarters, j);
-    for (bytes, block) in data.as_chunks_mut::<64>().0.iter_mut().skip(j).step_by(4).zip(blocks) {
-        store512(bytes, _mm512_xor_si512(load512(bytes), block));
+    for i in 0..4 {
+        let bytes = &mut data.as_chunks_mut().0[4 * i + j];
+        store512(bytes, _mm512_xor_si512(load512(bytes), blocks[i]));
     }
 }
 
@@ -336,5 +347,5 @@ pub(in crate::crypto::kernel) fn at(
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn nonce(suffix: &[u8; 8]) -> [__m512i; 2] {
-    split(u64::from_le_bytes(*suffix)).map(|word| _mm512_set1_epi32(word.cast_signed()))
+    spread(split(u64::from_le_bytes(*suffix)))
 }

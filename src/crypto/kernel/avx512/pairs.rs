@@ -58,7 +58,8 @@ impl<const N: usize> Wide<N> {
 #[inline]
 #[target_feature(enable = "avx512f,avx512vl")]
 pub(super) fn blocks<const N: usize>(rows: Rows) -> [[__m512i; 2]; N] {
-    let [a, b, c, d] = [rows.a, rows.b, rows.c, rows.d].map(|row| _mm256_broadcastsi128_si256(row));
+    let twice = |row| _mm256_broadcastsi128_si256(row);
+    let [a, b, c, d] = [twice(rows.a), twice(rows.b), twice(rows.c), twice(rows.d)];
     let mut start = [c; N];
     for (i, start) in (0i32..).step_by(2).zip(&mut start) {
         *start = _mm256_add_epi32(c, _mm256_setr_epi32(i, 0, 0, 0, i + 1, 0, 0, 0));

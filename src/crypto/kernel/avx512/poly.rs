@@ -53,9 +53,8 @@ impl Limbs {
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn factor(self) -> Factor {
         let Self([_, r1, r2]) = self;
-        let s = [r1, r2]
-            .map(|r| _mm512_add_epi64(_mm512_slli_epi64::<4>(r), _mm512_slli_epi64::<2>(r)));
-        Factor { r: self.0, s }
+        let s = |r| _mm512_add_epi64(_mm512_slli_epi64::<4>(r), _mm512_slli_epi64::<2>(r));
+        Factor { r: self.0, s: [s(r1), s(r2)] }
     }
 
     #[inline]
@@ -271,9 +270,9 @@ impl Sums {
     #[inline]
     #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
     pub(super) fn after(state: &Poly64, data: &[u8; 128]) -> Self {
-        let before = limbs(state.h)
-            .map(|limb| _mm512_zextsi128_si512(_mm_cvtsi64_si128(limb.cast_signed())));
-        Self(Limbs::load(data).plus(Limbs(before)))
+        let [h0, h1, h2] = limbs(state.h);
+        let first = |limb: u64| _mm512_zextsi128_si512(_mm_cvtsi64_si128(limb.cast_signed()));
+        Self(Limbs::load(data).plus(Limbs([first(h0), first(h1), first(h2)])))
     }
 
     /// Absorbs `data` in groups of eight blocks and returns the rest.

@@ -11,7 +11,7 @@ use core::arch::x86_64::{
 
 use super::authenticate;
 use crate::crypto::TAG_LEN;
-use crate::crypto::kernel::memory::{load_words512, load128, load512, store512};
+use crate::crypto::kernel::memory::{load_words512, load128, load512, store_words512};
 use crate::crypto::kernel::narrow::abreast::{abreast, pays};
 use crate::crypto::kernel::narrow::narrow;
 use crate::crypto::kernel::narrow::steps::{joined, steps};
@@ -45,9 +45,9 @@ fn vector(words: [u64; WIDTH]) -> Vector {
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn lanes(words: Vector) -> [u64; WIDTH] {
-    let mut bytes = [0; 8 * WIDTH];
-    store512(&mut bytes, words);
-    core::array::from_fn(|lane| u64::from_le_bytes(bytes.as_chunks().0[lane]))
+    let mut lanes = [0; WIDTH];
+    store_words512(&mut lanes, words);
+    lanes
 }
 
 /// Returns the low and the high words of eight blocks, in the order 0, 4, 1, 5, 2, 6, 3, 7.
