@@ -180,6 +180,28 @@ fn the_edges_of_poly1305_agree_abreast() {
     }
 }
 
+/// Two blocks that were solved for a sum next to 2¹³⁰ - 5, or for one with long carries.
+#[test]
+fn the_last_reduction_is_exact() {
+    let cases: [(u128, [u128; 2], u128); 6] = [
+        (1, [u128::MAX, u128::MAX - 4], u128::MAX - 5),
+        (1, [u128::MAX, u128::MAX - 3], 0),
+        (u128::MAX, [47, 0xfc00_00bd_fc00_00bd_fc00_00bd_fc00_002a], 0),
+        (u128::MAX, [0, 0x3f1a_d3e5_84ad_887a_7037_172d_6651_082c], 4),
+        (u128::MAX, [5, 0xfd0d_c5e2_ba94_4223_b5f8_624e_cbb6_3aa8], 1 << 64),
+        (u128::MAX, [46, 0xf739_4bc1_e5d4_9e9c_aaf2_3aef_ed6b_be1e], u128::MAX - 5),
+    ];
+    for (r, blocks, sum) in cases {
+        let mut key = [0; 64];
+        key[..16].copy_from_slice(&r.to_le_bytes());
+        let text = blocks.map(u128::to_le_bytes).concat();
+        for kernel in Kernel::available() {
+            let tags = kernel.macs(&[key; 8], &[&text[..]; 8]);
+            assert_eq!(tags, [sum.to_le_bytes(); 8], "{kernel:?} {blocks:x?}");
+        }
+    }
+}
+
 #[test]
 fn texts_of_all_lengths_agree_abreast() {
     let keys = core::array::from_fn(|lane| array::<64>(3 * lane));
