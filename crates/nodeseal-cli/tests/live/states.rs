@@ -13,6 +13,7 @@ use nodeseal::swarm::{DekHeader, DekSlot, KeyFile};
 /// it.
 pub(crate) const SOURCE: &str = "/d/swarm";
 pub(crate) const TARGET: &str = "/d/new";
+const KEY_FILE: &str = "certificates/swarm-node.key";
 
 /// The length of the file prefix that distinguishes states, in bytes. Only zeros follow it.
 const LOOKED_AT: usize = 1 << 20;
@@ -102,11 +103,12 @@ pub(crate) fn interrupted(
     distinct: Distinct,
     run: impl Fn(&SimFs),
 ) -> Vec<State> {
-    let whole = begin.after_kill();
-    run(&whole);
+    let first = signature(begin, keys, distinct);
+    let is_unchanged =
+        |disk: &SimFs| distinct == Distinct::Coarse && signature(disk, keys, distinct) == first;
     let mut states = Vec::new();
     let mut seen = BTreeSet::new();
-    for n in 0..=whole.operations() {
+    for n in cuts(begin, &run, is_unchanged) {
         let disk = begin.after_kill();
         disk.cut_at(n);
         run(&disk);
@@ -125,17 +127,31 @@ pub(crate) fn interrupted(
     states
 }
 
+/// Returns the operations of a command, starting with the last at which a kill leaves the disk unchanged. Bisection
+/// skips the thousand writes that fill a new segment with zeros.
+fn cuts(begin: &SimFs, run: impl Fn(&SimFs), is_unchanged: impl Fn(&SimFs) -> bool) -> Vec<u64> {
+    let whole = begin.after_kill();
+    run(&whole);
+    let mut all: Vec<_> = (0..=whole.operations()).collect();
+    let unchanged = all.partition_point(|n| is_unchanged(&killed(begin, *n, &run)));
+    all.split_off(unchanged.saturating_sub(1))
+}
+
+/// Returns the state left by a command that is killed at operation `n`.
+fn killed(begin: &SimFs, n: u64, run: impl Fn(&SimFs)) -> SimFs {
+    let disk = begin.after_kill();
+    disk.cut_at(n);
+    run(&disk);
+    disk.after_kill()
+}
+
 /// Returns the state left by a change that is killed when the key file has two DEKs.
 pub(crate) fn half_done(begin: &SimFs, run: impl Fn(&SimFs)) -> SimFs {
-    let cut = |n| {
-        let disk = begin.after_kill();
-        disk.cut_at(n);
-        run(&disk);
-        disk.after_kill()
-    };
+    let text = |disk: &SimFs| disk.read_file(&Path::new(SOURCE).join(KEY_FILE));
+    let cuts = cuts(begin, &run, |disk| text(disk) == text(begin));
     let pending =
         |disk: &SimFs| key_file(disk, SOURCE).unwrap().dek(DekSlot::Pending) != DekHeader::Absent;
-    (0..).map(cut).find(pending).unwrap()
+    cuts.into_iter().map(|n| killed(begin, n, &run)).find(pending).unwrap()
 }
 
 /// Returns the key that opens a key file, or none if it is not locked.
@@ -147,7 +163,7 @@ pub(crate) fn opened_by<'a>(file: &KeyFile, keys: &[&'a UnlockKey]) -> Option<&'
 }
 
 pub(crate) fn key_file(disk: &SimFs, dir: &str) -> Option<KeyFile> {
-    let path = Path::new(dir).join("certificates/swarm-node.key");
+    let path = Path::new(dir).join(KEY_FILE);
     disk.read_file(&path).map(|text| KeyFile::parse(&text).unwrap())
 }
 
