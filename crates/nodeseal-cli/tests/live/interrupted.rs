@@ -3,9 +3,9 @@
 //! everything.
 //!
 //! The states are made on a simulated disk, from a directory that a genuine dockerd wrote, and then put on
-//! the real one. Ordinarily a few of those are taken that dockerd tells apart after a kill; with
-//! `NODESEAL_LONG` in the environment all, with what power cuts leave. dockerd 20.10.24 has started
-//! from each of these, in 15 minutes:
+//! the real one. Ordinarily the cuts begin at the first change that dockerd would see after a kill, and it
+//! gets a few of the states. With `NODESEAL_LONG` in the environment, every operation is cut, and it gets all
+//! states, with what power cuts leave. dockerd 20.10.24 has started from each of these, in 15 minutes:
 //!
 //! | command | distinct states |
 //! |---|---|
