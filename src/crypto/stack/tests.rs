@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::hint::black_box;
 
-use self::depth::{DEPTH, GAP, RETURN, left_below, message, stack_after};
+use self::depth::{DEPTH, GAP, PART, RETURN, left_below, message, stack_after};
 use super::*;
 use crate::crypto::kernel::{Kernel, force};
 use crate::crypto::testing::pattern;
@@ -23,18 +23,33 @@ fn residue(secrets: &[&[u8]], call: impl FnOnce() + Send) -> Vec<usize> {
 /// Returns the dead stack that `call` leaves, for secrets that are known only after it.
 pub(crate) fn dead_stack(call: impl FnOnce() + Send) -> Vec<u8> {
     // A new thread may get the stack of one that ended.
-    stack_after(zeroize_stack::<{ DEPTH + GAP }>, call)
+    stack_after(DEPTH, zeroize_stack::<{ DEPTH + GAP }>, call)
 }
 
 /// Returns the depths in `stack` at which any eight consecutive bytes of `secrets` are found.
 pub(crate) fn depths(stack: &[u8], secrets: &[&[u8]]) -> Vec<usize> {
     let windows: HashSet<_> = secrets.iter().flat_map(|secret| secret.windows(8)).collect();
-    // Most of the stack is zeros, and hashing them would take minutes in all.
+    // Most of the stack is zeros, and searching them byte by byte would take minutes in all.
     let has_zeros = windows.contains(&[0; 8][..]);
-    let is_secret =
-        |bytes: &[u8]| if bytes == [0; 8] { has_zeros } else { windows.contains(bytes) };
-    let found = stack.windows(8).enumerate().filter(|(_, bytes)| is_secret(bytes));
-    found.map(|(at, _)| (DEPTH - at).saturating_sub(GAP)).collect()
+    let mut found = Vec::new();
+    for start in (0..stack.len()).step_by(PART) {
+        let part = &stack[start..stack.len().min(start + PART + 7)];
+        if has_zeros || part != [0; PART + 7] {
+            let places = (start..).zip(part.windows(8)).filter(|(_, it)| windows.contains(it));
+            found.extend(places.map(|(at, _)| (DEPTH - at).saturating_sub(GAP)));
+        }
+    }
+    found
+}
+
+#[test]
+fn a_secret_is_found_across_parts_and_at_the_end() {
+    let secret = [0, 0, 0, 0, 0, 0, 0, 1];
+    for at in (PART - 8..=PART).chain([4 * PART - 8]) {
+        let mut stack = [0; 4 * PART];
+        stack[at..][..8].copy_from_slice(&secret);
+        assert_eq!(depths(&stack, &[&secret]), [DEPTH - at - GAP]);
+    }
 }
 
 #[track_caller]

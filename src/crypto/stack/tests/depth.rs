@@ -5,39 +5,46 @@ use std::hint::black_box;
 use std::os::unix::fs::FileExt;
 
 use crate::crypto::kernel::{Kernel, Message};
-use crate::crypto::stack::{UNOPTIMIZED, wiped, wiped_to};
+use crate::crypto::stack::{LARGE_FRAMES, UNOPTIMIZED, wiped, wiped_to};
 use crate::crypto::testing::pattern;
 
 /// The amount of dead stack that is searched, in bytes.
 pub(super) const DEPTH: usize = 256 << 10;
 /// Stack between the search's own frames and those of the call, in bytes.
 pub(super) const GAP: usize = 8 << 10;
+/// The length of the parts that a search skips at once, in bytes.
+pub(super) const PART: usize = 128;
 
 /// The byte that the stack is filled with, to detect writes.
 const PAINT: u8 = 0xa5;
 
 #[inline(never)]
-fn paint() {
-    black_box([PAINT; DEPTH + GAP]);
+fn paint<const LEN: usize>() {
+    black_box([PAINT; LEN]);
 }
 
 /// Returns how far below the overwritten stack `call` left something.
 pub(super) fn left_below(call: impl FnOnce() + Send) -> usize {
-    let stack = stack_after(paint, call);
-    let touched = stack.iter().position(|byte| *byte != PAINT).unwrap();
+    left_in(&stack_after(DEPTH, paint::<{ DEPTH + GAP }>, call))
+}
+
+fn left_in(stack: &[u8]) -> usize {
+    let skipped = PART * stack.chunks(PART).position(|part| part != [PAINT; PART]).unwrap();
+    let touched = skipped + stack[skipped..].iter().position(|byte| *byte != PAINT).unwrap();
+    assert!(touched >= GAP, "the call may have gone deeper than the search");
     stack[touched..].windows(512).position(|bytes| bytes.iter().all(|byte| *byte == 0)).unwrap()
 }
 
-/// Returns the dead stack after `call`, which `prepare` filled before.
-pub(super) fn stack_after(prepare: fn(), call: impl FnOnce() + Send) -> Vec<u8> {
+/// Returns `depth` bytes of the dead stack after `call`, which `prepare` filled before.
+pub(super) fn stack_after(depth: usize, prepare: fn(), call: impl FnOnce() + Send) -> Vec<u8> {
     let find = || {
         let memory = File::open("/proc/self/mem").unwrap();
-        let mut stack = vec![0; DEPTH];
+        let mut stack = vec![0; depth];
         let mark = 0u8;
         let top = core::ptr::from_ref(black_box(&mark)).addr();
         prepare();
         deeper(call);
-        memory.read_exact_at(&mut stack, (top - DEPTH) as u64).unwrap();
+        memory.read_exact_at(&mut stack, (top - depth) as u64).unwrap();
         stack
     };
     std::thread::scope(|scope| {
@@ -57,7 +64,7 @@ fn deeper(call: impl FnOnce()) {
 #[test]
 fn the_overwritten_stack_has_no_gaps() {
     for bytes in (1024..=10_240).step_by(256).chain([16, 32, 64, 96, 192].map(|kib| kib << 10)) {
-        let stack = stack_after(paint, || wiped_to(bytes, || ()));
+        let stack = stack_after(DEPTH, paint::<{ DEPTH + GAP }>, || wiped_to(bytes, || ()));
         let longest = stack.split(|byte| *byte != 0).map(<[u8]>::len).max().unwrap();
         assert!(longest >= bytes, "{longest} of {bytes}");
     }
@@ -90,11 +97,13 @@ fn kernels_go_no_deeper_than_they_are_wiped() {
 }
 
 fn goes_no_deeper(kernel: Kernel, len: usize) {
+    // Painting and copying take most of the time, which matters in an emulator.
+    const SEARCHED: usize = if LARGE_FRAMES { DEPTH } else { 32 << 10 };
     let (key, prefix, suffix) = ([1; 32], [2; 16], [3; 8]);
     let (mut subkey, mut data, mut tag) = ([0; 32], pattern(len), [0; 16]);
     let what = (kernel.name(), len);
     let check = |call: &mut (dyn FnMut() + Send)| {
-        let left = left_below(call);
+        let left = left_in(&stack_after(SEARCHED, paint::<{ SEARCHED + GAP }>, call));
         assert!(left <= RETURN, "{what:?}: {left} bytes too deep");
     };
     check(&mut || kernel.derive(&key, &prefix, &mut subkey));
