@@ -6,6 +6,7 @@ mod fours;
 pub(super) mod integers;
 mod lanes;
 mod pairs;
+mod pipeline;
 mod poly;
 mod rows;
 mod short;
@@ -25,7 +26,8 @@ use super::{Call, Message};
 use crate::crypto::TAG_LEN;
 use crate::crypto::verdict::equal;
 
-pub(super) use self::lanes::{at, stream};
+pub(super) use self::lanes::at;
+pub(super) use self::pipeline::stream;
 
 /// The maximum length at which a message is encrypted with blocks of diagonals, in bytes.
 const MEDIUM: usize = room(8);
@@ -192,7 +194,7 @@ pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn seal_near(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
     let mut first = [0; 64];
-    let ((), blocks) = lanes::near(key, suffix, |zero| zero.finish(&mut first));
+    let ((), blocks) = pipeline::near(key, suffix, |zero| zero.finish(&mut first));
     let (poly, _) = split(&first);
     let powers = Powers::new(poly.r);
     xor_near(load512(&first), blocks, data);
@@ -203,7 +205,7 @@ fn seal_near(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn open_near(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     let mut first = [0; 64];
-    let ((), blocks) = lanes::near(key, suffix, |zero| zero.finish(&mut first));
+    let ((), blocks) = pipeline::near(key, suffix, |zero| zero.finish(&mut first));
     let (poly, _) = split(&first);
     let right = equal(tag, authenticate_with(&Powers::new(poly.r), poly, data));
     if right {
@@ -216,14 +218,14 @@ fn open_near(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
     let mut first = [0; 64];
-    let mut waiting = lanes::first(key, suffix, &mut first);
+    let mut waiting = pipeline::first(key, suffix, &mut first);
     let (poly, head) = split(&first);
     xor_start(data, head);
     if data.len() >= LONG {
         return seal_pieces(key, suffix, &mut waiting, poly, data);
     }
     let powers = Powers::new(poly.r);
-    lanes::apply(key, suffix, 1, &mut waiting, data, 32, |_, _| {});
+    pipeline::apply(key, suffix, &mut waiting, data, |_, _| {});
     authenticate_with(&powers, poly, data)
 }
 
@@ -233,14 +235,14 @@ fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
 fn seal_pieces(
     key: &[u8; 32],
     suffix: &[u8; 8],
-    waiting: &mut lanes::Waiting,
+    waiting: &mut pipeline::Waiting,
     mut poly: Poly64,
     data: &mut [u8],
 ) -> [u8; TAG_LEN] {
     let powers = Powers::new(poly.r);
     let high = HighPowers::new(&powers);
     let (mut sums, mut taken) = (Sums::none(), 0);
-    lanes::apply(key, suffix, 1, waiting, data, 32, |data, done| {
+    pipeline::apply(key, suffix, waiting, data, |data, done| {
         if let Some(piece) = data[taken..done].first_chunk::<PIECE>() {
             sums.update_long(&powers, &high, piece);
             taken += PIECE;
@@ -256,12 +258,12 @@ fn seal_pieces(
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 fn open_long(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     let mut first = [0; 64];
-    let mut waiting = lanes::first(key, suffix, &mut first);
+    let mut waiting = pipeline::first(key, suffix, &mut first);
     let (poly, head) = split(&first);
     let right = equal(tag, authenticate(poly, data));
     if right {
         xor_start(data, head);
-        lanes::apply(key, suffix, 1, &mut waiting, data, 32, |_, _| {});
+        pipeline::apply(key, suffix, &mut waiting, data, |_, _| {});
     }
     right
 }

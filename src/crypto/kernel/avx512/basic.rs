@@ -4,7 +4,7 @@
 mod poly;
 
 use super::rows::Key;
-use super::{BEYOND_MEDIUM, MEDIUM, derived, lanes, short, split, xor_start};
+use super::{BEYOND_MEDIUM, MEDIUM, derived, pipeline, short, split, xor_start};
 use crate::crypto::TAG_LEN;
 use crate::crypto::kernel::many::{self, ABREAST, Direction};
 use crate::crypto::kernel::poly64::Poly64;
@@ -88,10 +88,10 @@ pub(in crate::crypto::kernel) fn derive_open(
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
     let mut first = [0; 64];
-    let mut waiting = lanes::first(key, suffix, &mut first);
+    let mut waiting = pipeline::first(key, suffix, &mut first);
     let ((mut poly, head), mut taken) = (split(&first), 0);
     xor_start(data, head);
-    lanes::apply(key, suffix, 1, &mut waiting, data, 32, |data, done| {
+    pipeline::apply(key, suffix, &mut waiting, data, |data, done| {
         if let Some(piece) = data[taken..done].first_chunk::<PIECE>() {
             poly::update(&mut poly, piece);
             taken += PIECE;
@@ -104,12 +104,12 @@ fn seal_long(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn open_long(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: &mut [u8]) -> bool {
     let mut first = [0; 64];
-    let mut waiting = lanes::first(key, suffix, &mut first);
+    let mut waiting = pipeline::first(key, suffix, &mut first);
     let (poly, head) = split(&first);
     let right = equal(tag, authenticate(poly, data));
     if right {
         xor_start(data, head);
-        lanes::apply(key, suffix, 1, &mut waiting, data, 32, |_, _| {});
+        pipeline::apply(key, suffix, &mut waiting, data, |_, _| {});
     }
     right
 }

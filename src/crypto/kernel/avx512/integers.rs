@@ -9,7 +9,7 @@ use super::poly::{HighPowers, Sums};
 use super::rows::Rows;
 use super::short::xor_blocks;
 use super::{
-    NEAR, PIECE, Powers, authenticate, authenticate_with, fours, lanes, room, split, twice,
+    NEAR, PIECE, Powers, authenticate, authenticate_with, fours, pipeline, room, split, twice,
     xor_near, xor_start,
 };
 use crate::crypto::TAG_LEN;
@@ -125,7 +125,7 @@ fn open_five(
     right
 }
 
-/// Returns the quarters of block 0, and blocks 1 to 4. `OPEN` gives each caller a copy, as in [`lanes::near`].
+/// Returns the quarters of block 0, and blocks 1 to 4. `OPEN` gives each caller a copy, as in [`pipeline::near`].
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn five<const OPEN: bool>(
@@ -147,7 +147,7 @@ fn seal_near(
     data: &mut [u8],
 ) -> [u8; TAG_LEN] {
     let ([r, pad, head @ ..], blocks) =
-        lanes::near(&derived(key, prefix), suffix, |zero| zero.quarters());
+        pipeline::near(&derived(key, prefix), suffix, |zero| zero.quarters());
     let poly = Poly64::new(r, pad);
     let powers = Powers::new(poly.r);
     xor_near(second_half(head), blocks, data);
@@ -164,7 +164,7 @@ fn open_near(
     data: &mut [u8],
 ) -> bool {
     let ([r, pad, head @ ..], blocks) =
-        lanes::near(&derived(key, prefix), suffix, |zero| zero.quarters());
+        pipeline::near(&derived(key, prefix), suffix, |zero| zero.quarters());
     let poly = Poly64::new(r, pad);
     let right = equal(tag, authenticate_with(&Powers::new(poly.r), poly, data));
     if right {

@@ -7,12 +7,12 @@
 use core::arch::x86_64::*;
 use core::hint::black_box;
 
-use super::transpose::{all, quarters, whole};
+use super::transpose::all;
 use crate::crypto::kernel::Places;
 use crate::crypto::kernel::common::Common;
 use crate::crypto::kernel::many::LANES;
-use crate::crypto::kernel::memory::{load_part, load_words512, load512, store_part, store512};
-use crate::crypto::kernel::words::{self, Block, CONSTANTS, key_words, split};
+use crate::crypto::kernel::memory::{load_words512, store512};
+use crate::crypto::kernel::words::{CONSTANTS, key_words, split};
 
 pub(super) type Words = [__m512i; LANES];
 
@@ -22,7 +22,7 @@ pub(super) const CHUNK: usize = 64 * LANES;
 /// Returns the initial state of sixteen blocks.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn start(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
+pub(super) fn start(key: &[u8; 32], nonce: [__m512i; 2], counter: [__m512i; 2]) -> Words {
     let [k0, k1, k2, k3, k4, k5, k6, k7] = spread(key_words(key));
     let [x0, x1, x2, x3] = spread(CONSTANTS);
     let ([n0, n1], [c0, c1]) = (nonce, counter);
@@ -63,7 +63,7 @@ macro_rules! step {
 
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn double_round(x: &mut Words) {
+pub(super) fn double_round(x: &mut Words) {
     columns(x);
     rows(x);
 }
@@ -92,7 +92,11 @@ pub(super) fn rows(x: &mut Words) {
 pub(super) fn begun(common: &Common, counter: __m512i) -> Words {
     // From memory, as in `start_again`.
     let common = black_box(common);
-    let mut x = spread(common.x);
+    // With `spread`, the words go through the integer registers, and each then costs a shuffle.
+    let mut x = [_mm512_setzero_si512(); LANES];
+    for i in 0..LANES {
+        x[i] = _mm512_set1_epi32(common.x[i].cast_signed());
+    }
     let [column4, row8, row12] = spread([common.column4, common.row8, common.row12]);
     x[8] = _mm512_xor_si512(x[8], counter);
     x[12] = turn!(x[12], 13, x[8], column4);
@@ -106,15 +110,6 @@ pub(super) fn begun(common: &Common, counter: __m512i) -> Words {
     x
 }
 
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn rounds(mut x: Words) -> Words {
-    for _ in 0..10 {
-        double_round(&mut x);
-    }
-    x
-}
-
 /// Returns counters from `first` on, as their low and high words.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
@@ -124,6 +119,14 @@ pub(super) fn counters(first: u64) -> [__m512i; 2] {
         _mm512_add_epi64(ones, _mm512_setr_epi64(0, 1, 2, 3, 4, 5, 6, 7)),
         _mm512_add_epi64(ones, _mm512_setr_epi64(8, 9, 10, 11, 12, 13, 14, 15)),
     )
+}
+
+/// Returns only their low words.
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+pub(super) fn low_counters(first: u64) -> __m512i {
+    let steps = _mm512_setr_epi32(0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15);
+    _mm512_add_epi32(_mm512_set1_epi32(split(first)[0].cast_signed()), steps)
 }
 
 /// Returns the low and the high words of sixteen numbers.
@@ -145,118 +148,6 @@ fn halves_of(numbers: &[u64; LANES]) -> [__m512i; 2] {
     }
 }
 
-/// Sixteen pending blocks, stored word by word.
-///
-/// The shuffles, loads and stores after the rounds leave the adders idle, so they run during the rounds of the next
-/// sixteen blocks. The type is aligned because a vector that spans two cache lines takes twice as long.
-#[repr(align(64))]
-pub(super) struct Waiting([[u8; 64]; LANES]);
-
-/// Computes blocks 1 to 16, and block 0 in parallel on the integer units. Passing them to `call`, the sixteen word by
-/// word, gives each copy of this function a single caller and keeps them in registers.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn beside<Z, T>(
-    key: &[u8; 32],
-    suffix: &[u8; 8],
-    zero: impl FnOnce(Block) -> Z,
-    call: impl FnOnce(Z, Words) -> T,
-) -> T {
-    let (nonce, counters) = (nonce(suffix), counters(1));
-    let mut x = start(key, nonce, counters);
-    let mut beside = Block::from(words::start(key, suffix));
-    for _ in 0..10 {
-        double_round(&mut x);
-        beside.double_round();
-    }
-    call(zero(beside), sum(x, start_again(key, nonce, counters)))
-}
-
-/// Computes block 0 and the pending blocks 1 to 16.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-pub(super) fn first(key: &[u8; 32], suffix: &[u8; 8], zero: &mut [u8; 64]) -> Waiting {
-    beside(key, suffix, |block| block.finish(zero), |(), words| wait(words))
-}
-
-/// Returns what `zero` makes of block 0, and blocks 1 to 16 in registers.
-///
-/// Each caller's closure gives it a copy of its own. A shared one is not inlined and returns its blocks through memory.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-pub(super) fn near<Z>(
-    key: &[u8; 32],
-    suffix: &[u8; 8],
-    zero: impl FnOnce(Block) -> Z,
-) -> (Z, [__m512i; LANES]) {
-    beside(key, suffix, zero, |zero, words| (zero, all(words)))
-}
-
-/// XORs the stream into `data` from byte `at`. The pending blocks start at `counter`. Calls `encrypted` along the way
-/// with all of `data` and the length that is done.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-pub(super) fn apply(
-    key: &[u8; 32],
-    suffix: &[u8; 8],
-    mut counter: u64,
-    waiting: &mut Waiting,
-    data: &mut [u8],
-    mut at: usize,
-    mut encrypted: impl FnMut(&[u8], usize),
-) {
-    let nonce = nonce(suffix);
-    let common = (data.len() - at > 2 * CHUNK).then(|| Common::new(key, suffix));
-    while data.len() - at > CHUNK
-        && let Some(chunk) = data[at..].first_chunk_mut()
-    {
-        counter = counter.wrapping_add(LANES as u64);
-        let counters = counters(counter);
-        let mut x = match &common {
-            Some(common) if counter < Common::END - LANES as u64 => begun(common, counters[0]),
-            _ => {
-                let mut x = start_again(key, nonce, counters);
-                double_round(&mut x);
-                x
-            }
-        };
-        for words in waiting.0.as_chunks_mut::<4>().0 {
-            double_round(&mut x);
-            to_quarters(words);
-        }
-        for j in 0..4 {
-            double_round(&mut x);
-            to_blocks(&waiting.0, j, chunk);
-        }
-        double_round(&mut x);
-        *waiting = wait(sum(x, start_again(key, nonce, counters)));
-        // The compiler would keep them in registers too, and so in the frame.
-        black_box(&mut *waiting);
-        at += CHUNK;
-        encrypted(data, at);
-    }
-    waiting.0.as_chunks_mut().0.iter_mut().for_each(|words| to_quarters(words));
-    xor_blocks(&waiting.0, &mut data[at..]);
-}
-
-/// XORs the stream from block `counter` onward into `data`.
-#[inline(never)]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-pub(in crate::crypto::kernel) fn stream(
-    key: &[u8; 32],
-    suffix: &[u8; 8],
-    counter: u64,
-    data: &mut [u8],
-) {
-    if data.is_empty() {
-        return;
-    }
-    let (nonce, counters) = (nonce(suffix), counters(counter));
-    let x = rounds(start(key, nonce, counters));
-    let mut waiting = wait(sum(x, start_again(key, nonce, counters)));
-    apply(key, suffix, counter, &mut waiting, data, 0, |_, _| {});
-}
-
 /// Adds the blocks' initial state.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
@@ -265,66 +156,6 @@ pub(super) fn sum(mut x: Words, start: Words) -> Words {
         x[i] = _mm512_add_epi32(x[i], start[i]);
     }
     x
-}
-
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn wait(words: Words) -> Waiting {
-    let mut waiting = Waiting([[0; 64]; LANES]);
-    for i in 0..LANES {
-        store512(&mut waiting.0[i], words[i]);
-    }
-    waiting
-}
-
-/// Turns words 4·i … 4·i + 3 of all blocks into quarters of blocks.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn to_quarters(words: &mut [[u8; 64]; 4]) {
-    let quarters =
-        quarters([load512(&words[0]), load512(&words[1]), load512(&words[2]), load512(&words[3])]);
-    for (bytes, quarter) in words.iter_mut().zip(quarters) {
-        store512(bytes, quarter);
-    }
-}
-
-/// XORs the blocks j, 4 + j, 8 + j, 12 + j into `data`.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn to_blocks(quarters: &[[u8; 64]; LANES], j: usize, data: &mut [u8; CHUNK]) {
-    let blocks = blocks(quarters, j);
-    for i in 0..4 {
-        let bytes = &mut data.as_chunks_mut().0[4 * i + j];
-        store512(bytes, _mm512_xor_si512(load512(bytes), blocks[i]));
-    }
-}
-
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn blocks(quarters: &[[u8; 64]; LANES], j: usize) -> [__m512i; 4] {
-    whole([
-        load512(&quarters[j]),
-        load512(&quarters[4 + j]),
-        load512(&quarters[8 + j]),
-        load512(&quarters[12 + j]),
-    ])
-}
-
-/// XORs the blocks into `data`, which is no longer than they are.
-#[inline]
-#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
-fn xor_blocks(quarters: &[[u8; 64]; LANES], data: &mut [u8]) {
-    let (chunks, rest) = data.as_chunks_mut::<64>();
-    let len = chunks.len();
-    for j in 0..4 {
-        for (i, block) in (j..).step_by(4).zip(blocks(quarters, j)) {
-            if let Some(bytes) = chunks.get_mut(i) {
-                store512(bytes, _mm512_xor_si512(load512(bytes), block));
-            } else if i == len && !rest.is_empty() {
-                store_part(rest, _mm512_xor_si512(load_part(rest), block));
-            }
-        }
-    }
 }
 
 /// Computes the blocks at sixteen positions, even if fewer are needed.
@@ -337,7 +168,10 @@ pub(in crate::crypto::kernel) fn at(
     out: &mut [[u8; 64]; LANES],
 ) {
     let (nonces, counters) = (halves_of(&places.nonces), halves_of(&places.counters));
-    let x = rounds(start(key, nonces, counters));
+    let mut x = start(key, nonces, counters);
+    for _ in 0..10 {
+        double_round(&mut x);
+    }
     let words = sum(x, start_again(key, nonces, counters));
     for (out, block) in out.iter_mut().zip(all(words)) {
         store512(out, block);
