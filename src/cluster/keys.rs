@@ -51,6 +51,18 @@ pub(super) struct StoredKey {
 record!(StoredKey { key, made, exposed });
 
 impl Keys {
+    /// Refuses a record that brings back a removed recovery key. The cluster does not learn why a key is removed, nor
+    /// whether it leaks afterward.
+    pub(super) fn check_recovery(&self, record: &LockRecord) -> Result<(), &'static str> {
+        let is_kept = self.lock.as_ref().is_some_and(|lock| record.same_recovery(lock));
+        match record.recovery_fingerprint() {
+            Some(key) if !is_kept && self.former_recovery.contains(&key) => {
+                Err("this recovery key was removed before and may be exposed: make a new one")
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn current(&self) -> Option<&HeldKey> {
         self.payload.last()
     }

@@ -126,11 +126,7 @@ impl Cluster {
         if self.keys.recovery_exposed && record.same_recovery(lock) {
             return Err(Misuse::State("this recovery key is exposed: make a new one").into());
         }
-        // The cluster does not learn why a key is removed, nor whether it leaks afterwards.
-        if record.recovery_fingerprint().is_some_and(|it| self.keys.former_recovery.contains(&it)) {
-            let why = "this recovery key was removed before and may be exposed: make a new one";
-            return Err(Misuse::State(why).into());
-        }
+        self.keys.check_recovery(&record).map_err(Misuse::State)?;
         Ok(Request::set_lock(record))
     }
 

@@ -210,7 +210,8 @@ pub enum Request {
         /// The object.
         referrer: Referrer,
     },
-    /// Replaces the cluster's lock record with one of a higher version.
+    /// Replaces the cluster's lock record with one of a higher version. It is refused if it brings back one of the last
+    /// 64 recovery keys that were removed.
     #[non_exhaustive]
     SetLock {
         /// The record.

@@ -32,6 +32,7 @@ impl Applier<'_> {
             let text = "the lock record's version is too far ahead: no key file would follow";
             return Err(Refusal::State(text.to_owned()));
         }
+        self.state.keys.check_recovery(&record).map_err(|text| Refusal::State(text.to_owned()))?;
         let before = lock.map_or(0, LockRecord::leaked);
         // The first record of a new lock does not know about earlier leaks.
         let begins =

@@ -74,6 +74,8 @@ fn a_recovery_key_that_was_removed_is_not_set_again() {
         set(&mut bench, LockRecord::locked(10, &UnlockKey::generate().unwrap()));
         let cluster = Cluster::decode(bench.cluster.encode().expose()).unwrap();
         assert!(matches!(cluster.set_recovery(Some(&card)), Err(Error::Misuse(_))));
+        let by_hand = cluster.lock_record().unwrap().with_recovery(&card).unwrap();
+        assert!(bench.refused(Request::set_lock(by_hand)).to_string().contains("removed before"));
         cluster.set_recovery(Some(&RecoveryKey::generate().unwrap().card())).unwrap();
     }
 }
