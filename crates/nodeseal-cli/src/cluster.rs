@@ -173,7 +173,7 @@ pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
 }
 
 pub(crate) fn unlock(data: &args::Data) -> Result<ExitCode> {
-    in_key_change(data, KeyChange::Replaced, |session, _| keys::unlock(session))
+    in_key_change(data, KeyChange::Replaced, keys::unlock)
 }
 
 pub(crate) fn payload_key(command: &args::PayloadKey) -> Result<ExitCode> {

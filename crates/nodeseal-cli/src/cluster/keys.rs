@@ -32,10 +32,14 @@ pub(super) fn lock(session: &mut Session, was_open: bool, to: &Path) -> Result<E
 }
 
 /// Turns the lock off.
-pub(super) fn unlock(session: &mut Session) -> Result<ExitCode> {
-    let before = locked(&session.cluster)?;
+pub(super) fn unlock(session: &mut Session, was_open: bool) -> Result<ExitCode> {
+    // A store that needed a key but has no locked record is left over from an interrupted `unlock`.
+    let before = match record(&session.cluster) {
+        Some(record) if !was_open => record,
+        _ => locked(&session.cluster)?,
+    };
     finish(session, Request::set_lock(before.turned_off()?))?;
-    if before.has_recovery() {
+    if before.has_recovery() || session.had_recovery {
         tell!(
             "the recovery key was removed: after the next `lock`, enroll a new one, because the \
              log shows how to forge a key file for this one"

@@ -126,10 +126,11 @@ fn the_next_command_finishes_a_change_of_keys() {
         Request::set_lock(record)
     });
     assert_eq!(data.status()["keys"]["protection"], "Unlocking");
-    let (code, said) = data.fails(&["unlock"], "");
-    assert!(code == 1 && said.contains("not locked"), "{said}");
+    data.ok(&["unlock"]);
     data.key = None;
     assert_eq!(data.status()["keys"]["protection"], "Clear");
+    let (code, said) = data.fails(&["unlock"], "");
+    assert!(code == 1 && said.contains("not locked"), "{said}");
 }
 
 /// An operator who takes the variable for the key's does not read it in a log.

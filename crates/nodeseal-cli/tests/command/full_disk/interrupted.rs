@@ -70,6 +70,18 @@ fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
 }
 
 #[test]
+fn an_interrupted_unlock_can_be_repeated() {
+    if strace::is_missing() {
+        return;
+    }
+    let made = Made::new();
+    made.interrupt("unlock");
+    let output = made.on_base("unlock", "key");
+    assert!(output.status.success() && text(&output.stderr).contains("recovery key was removed"));
+    assert!(made.on_base("secret ls", "").status.success());
+}
+
+#[test]
 fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
     if strace::is_missing() {
         return;
