@@ -82,6 +82,10 @@ enum Call {
     Seal(usize),
     Open(usize),
     /// A batch, with the length of its longest text.
+    #[cfg_attr(
+        not(target_arch = "x86_64"),
+        expect(dead_code, reason = "only vectors need the length")
+    )]
     Many(usize),
 }
 
