@@ -50,6 +50,7 @@ jobs:
           - msrv minimal semver targets
           - aarch64
           - s390x
+          - ifma
           - builds
           - latest
           - benches
