@@ -10,7 +10,7 @@ use nodeseal::audit_file::FileSink;
 use nodeseal::cluster::{Cluster, Outcome, Replica, Request, Unopened, Untrusted};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::key::Protection;
-use nodeseal::keyring::Exposed;
+use nodeseal::keyring::{Exposed, SlotKind};
 use nodeseal::store::Options;
 use nodeseal::time::Time;
 use nodeseal::{Error, Identity, Keyring, Protector, Store, UnlockKey};
@@ -96,10 +96,9 @@ impl Session {
             data.wait.in_turn(&data.data_dir, || {
                 let store = open_store(&files, key)?;
                 let confirmed = is_confirmed(&files, &store, key, change)?;
-                let held = (
-                    store.keyring().status().kek_version,
-                    store.keyring().lock_record().has_recovery(),
-                );
+                let keys = store.keyring().status();
+                let has_recovery = keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey);
+                let held = (keys.kek_version, has_recovery);
                 let open = match (change, confirmed) {
                     (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
                     _ => Replica::open,

@@ -74,11 +74,15 @@ fn an_interrupted_unlock_can_be_repeated() {
     if strace::is_missing() {
         return;
     }
-    let made = Made::new();
-    made.interrupt("unlock");
-    let output = made.on_base("unlock", "key");
-    assert!(output.status.success() && text(&output.stderr).contains("recovery key was removed"));
-    assert!(made.on_base("secret ls", "").status.success());
+    // Before and after the key file begins to follow the log.
+    for fault in ["signal=KILL", "signal=KILL:when=3"] {
+        let made = Made::new();
+        strace::run(&made.words(&made.path("base"), "unlock"), "", "fdatasync", Some(fault));
+        let output = made.on_base("unlock", "key");
+        let said = text(&output.stderr);
+        assert!(output.status.success() && said.contains("recovery key was removed"), "{said}");
+        assert!(made.on_base("secret ls", "").status.success());
+    }
 }
 
 #[test]
