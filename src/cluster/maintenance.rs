@@ -172,6 +172,10 @@ impl Cluster {
     /// Returns the request that adopts the lock record of a key file that is ahead of this state.
     pub(super) fn adoption(&self, held: LockRecord) -> Result<Request> {
         let leaked = self.keys.lock.as_ref().map_or(0, |lock| lock.leaked());
+        let held = match self.keys.check_recovery(&held) {
+            Ok(()) => held,
+            Err(_) => held.without_recovery()?,
+        };
         // The cluster accepts only new leaks, so a lost one is declared again.
         let record = if held.leaked() == leaked { held } else { held.renewed()?.with_leak() };
         Ok(Request::set_lock(record))

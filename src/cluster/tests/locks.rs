@@ -81,6 +81,18 @@ fn a_recovery_key_that_was_removed_is_not_set_again() {
 }
 
 #[test]
+fn a_key_file_with_a_removed_recovery_key_is_adopted_without_it() {
+    let (mut bench, card) = (locked(), RecoveryKey::generate().unwrap().card());
+    bench.ok(bench.cluster.set_recovery(Some(&card)).unwrap());
+    change(&mut bench, LockRecord::without_recovery);
+    let held = bench.cluster.lock_record().unwrap().with_recovery(&card).unwrap();
+    let version = held.version();
+    bench.ok(bench.cluster.adoption(held).unwrap());
+    let adopted = bench.cluster.lock_record().unwrap();
+    assert!(adopted.version() > version && !adopted.has_recovery());
+}
+
+#[test]
 fn the_last_64_recovery_keys_are_remembered() {
     let mut bench = locked();
     let cards: Vec<_> = (0..66).map(|_| RecoveryKey::generate().unwrap().card()).collect();
