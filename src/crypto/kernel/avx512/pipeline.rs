@@ -82,8 +82,8 @@ pub(super) fn near<Z>(
     beside(key, suffix, zero, |zero, words| (zero, all(words)))
 }
 
-/// XORs the stream from block 1 onward, where the pending blocks start, into `data` from byte 32. Calls `encrypted` along
-/// the way with all of `data` and the length that is done.
+/// XORs the stream from block 1 onward, where the pending blocks start, into `data` from byte 32. Calls `encrypted`
+/// along the way with all of `data` and the length that is done.
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(super) fn apply(
