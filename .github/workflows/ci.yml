@@ -59,6 +59,7 @@ jobs:
           - dist
           - reproducible
           - faults
+          - fuzz
           - schedules
           - miri
           - sanitizers
