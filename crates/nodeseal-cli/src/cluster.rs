@@ -173,7 +173,15 @@ pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
 }
 
 pub(crate) fn unlock(data: &args::Data) -> Result<ExitCode> {
-    in_key_change(data, KeyChange::Replaced, keys::unlock)
+    let mut was_locked = false;
+    let done = in_key_change(data, KeyChange::Replaced, |session, was_open| {
+        was_locked = !was_open;
+        keys::unlock(session, was_open)
+    });
+    if was_locked && done.is_err() {
+        keys::after_failed_unlock(&files::Files::of(&data.data_dir));
+    }
+    done
 }
 
 pub(crate) fn payload_key(command: &args::PayloadKey) -> Result<ExitCode> {

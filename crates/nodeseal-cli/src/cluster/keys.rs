@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use nodeseal::cluster::{Cluster, PayloadKeyInfo, Request, UnlockKeyTask};
 use nodeseal::key::RecoveryCard;
-use nodeseal::keyring::Exposed;
+use nodeseal::keyring::{Exposed, KeyFileInspection};
 use nodeseal::time::Time;
 use nodeseal::{LockRecord, Status, UnlockKey};
 use serde::Serialize;
 
+use super::files::Files;
 use super::session::{Opener, Session};
 use super::view::View;
 use crate::fail::{Failure, Result};
@@ -51,6 +52,22 @@ pub(super) fn unlock(session: &mut Session, was_open: bool) -> Result<ExitCode> 
          lock it with a new one"
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reports what a failed [`unlock`] has left on disk. Call it after the session is closed, which may finish the change.
+pub(super) fn after_failed_unlock(files: &Files) {
+    match KeyFileInspection::read(files.keys.join("node.keys")).map(|found| found.is_locked()) {
+        Ok(true) => tell!(
+            "the store is still locked, and the keys that opened it still do: repeat `unlock`"
+        ),
+        Ok(false) => tell!(
+            "the store is no longer locked, and has no recovery key: omit the unlock key from now \
+             on, but keep it until another change has succeeded"
+        ),
+        Err(_) => {
+            tell!("the store may or may not be locked: keep the unlock key, and run `status`")
+        }
+    }
 }
 
 pub(super) fn rotate(session: &mut Session, to: &Path, leaked: bool) -> Result<ExitCode> {
@@ -156,7 +173,7 @@ pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
             return follow_up(session);
         }
         return Err(Failure::Refused(
-            "the store has no recovery key to drop: check --data-dir if you expected one"
+            "the store has no recovery key: unless an earlier command dropped it, check --data-dir"
                 .to_owned(),
         ));
     }
@@ -192,8 +209,8 @@ fn finish(session: &mut Session, request: Request) -> Result<ExitCode> {
     session.propose(request)?;
     follow_up(session).inspect_err(|_| {
         tell!(
-            "the key change was applied: the next command that changes the store finishes the \
-             remaining steps"
+            "the key change is in the log, but not finished: the next command that changes the \
+             store finishes it"
         );
     })
 }

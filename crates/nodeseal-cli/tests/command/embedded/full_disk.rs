@@ -85,3 +85,24 @@ fn a_withdrawal_from_a_full_directory_is_not_undone_by_an_older_copy() {
         ! deliver old && ! cat /mnt/w1/*/one";
     on_full_disk(&with_task(&["one"]), 0, script);
 }
+
+/// Without space to re-seal the log, the lock stays on although the log says that it is off.
+#[test]
+fn an_unlock_that_leaves_the_store_locked_says_so_and_can_be_repeated() {
+    const SCRIPT: &str = "$N unlock --unlock-key-file key && exit
+        $N secret ls 2> /dev/null; [ $? = 3 ] || exit 0
+        echo locked
+        rm /mnt/fill
+        $N unlock --unlock-key-file key && $N secret ls";
+    let data = Data::locked();
+    data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
+    let mut locked = 0;
+    for free_kib in [0, 4, 16, 1024] {
+        let Some(output) = on_full_disk(&data, free_kib, SCRIPT) else { return };
+        let is_locked = out(&output).starts_with("locked");
+        assert_eq!(err(&output).contains("still locked"), is_locked, "{free_kib} KiB: {output:?}");
+        assert_eq!(out(&output).contains("password"), is_locked, "{free_kib} KiB: {output:?}");
+        locked += usize::from(is_locked);
+    }
+    assert!(locked > 0, "every unlock had enough space");
+}

@@ -86,6 +86,32 @@ fn an_interrupted_unlock_can_be_repeated() {
 }
 
 #[test]
+fn a_failed_unlock_says_whether_the_store_is_locked() {
+    if strace::is_missing() {
+        return;
+    }
+    let made = Made::new();
+    let mut seen = BTreeSet::new();
+    for call in ["fsync", "fdatasync"] {
+        for n in 1.. {
+            let (dir, fault) = (made.copy(), format!("error=EIO:when={n}"));
+            let (output, trace) = strace::run(&made.words(&dir, "unlock"), "", call, Some(&fault));
+            if !strace::was_met(&output, &trace) {
+                break;
+            }
+            let said = text(&output.stderr);
+            let ls = ["secret", "ls", "--data-dir", &format!("{}/data", dir.display())];
+            let is_open = run(&ls, b"").status.success();
+            let says_open = output.status.success() || said.contains("no longer locked");
+            assert_eq!(says_open, is_open, "{call} {n}: {said}");
+            assert!(!(is_open && said.contains("still locked")), "{call} {n}: {said}");
+            seen.insert((output.status.success(), is_open));
+        }
+    }
+    assert!(seen.contains(&(false, true)) && seen.contains(&(false, false)), "{seen:?}");
+}
+
+#[test]
 fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
     if strace::is_missing() {
         return;
