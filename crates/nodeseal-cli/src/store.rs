@@ -15,6 +15,9 @@ use crate::keys::{self, Access};
 use crate::shown::Shown;
 use crate::stdio;
 
+/// No CRC covers a frame's kind, so corruption can look like a newer format.
+const UNSUPPORTED: &str = "unless a newer version wrote this log, it is corrupted";
+
 #[derive(Subcommand)]
 pub(crate) enum Store {
     /// Reports the status of every file.
@@ -189,6 +192,10 @@ fn verify(args: &StoreArgs) -> Result<ExitCode> {
                 "{error}; run `store inspect` for details, or `store repair --dry-run` to see \
                  the options"
             );
+            return Ok(ExitCode::from(CORRUPTED));
+        }
+        Err(error) if error.kind() == ErrorKind::Unsupported => {
+            tell!("{error}; {UNSUPPORTED}");
             return Ok(ExitCode::from(CORRUPTED));
         }
         store => store?,

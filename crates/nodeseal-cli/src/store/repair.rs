@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use nodeseal::store::{Accept, Options};
 use nodeseal::{ErrorKind, Keyring, Store};
 
-use super::{StoreArgs, is_damage};
+use super::{StoreArgs, UNSUPPORTED, is_damage};
 use crate::fail::{CORRUPTED, Failure, Result};
 use crate::keys::Access;
 
@@ -19,18 +19,22 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
         say!("the store opens: nothing to repair")?;
         return Ok(ExitCode::SUCCESS);
     };
-    // No CRC covers a frame's kind, so this may be corruption. If it is not, the log must stay as it is.
+    // If a newer version wrote it, the log must stay as it is.
     let is_unsupported = error.kind() == ErrorKind::Unsupported;
     if !is_unsupported && !is_damage(&error, &args.dir) {
         return Err(error.into());
     }
     say!("refused: {error}")?;
     if is_unsupported {
-        say!("unless a newer version wrote this log, it is corrupted")?;
+        say!("{UNSUPPORTED}")?;
     }
     let needed = match plan(args, &keyring) {
         // The store does not open even with everything accepted.
-        Err(Failure::Library(error)) if is_damage(&error, &args.dir) => vec![Accept::Corruption],
+        Err(Failure::Library(error))
+            if error.kind() == ErrorKind::Unsupported || is_damage(&error, &args.dir) =>
+        {
+            vec![Accept::Corruption]
+        }
         needed => needed?,
     };
     if is_unsupported

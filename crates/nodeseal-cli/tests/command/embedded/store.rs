@@ -1,5 +1,7 @@
 //! `store inspect|verify|repair`, on the log of an embedded store.
 
+use nodeseal_testkit::segment;
+
 use super::*;
 
 /// Runs `store …` on the log, with the unlock key unless `key` is another file's name.
@@ -87,14 +89,39 @@ fn a_frame_of_an_unknown_kind_is_treated_as_possible_corruption() {
     let data = filled();
     let frames = out(&on_log(&data, &["inspect", "--frames"], None));
     let at = frames.split("entry 4 at ").nth(1).unwrap();
-    let at: usize = at.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap();
-    let (segment, mut bytes) = files(&data).swap_remove(0);
-    bytes[at + 9] ^= 8;
-    write(&segment, &bytes);
-    let output = on_log(&data, &["repair", "--accept"], None);
-    assert!(out(&output).contains("unless a newer version wrote"), "{output:?}");
-    assert!(output.status.code() == Some(4) && err(&output).contains("restore a backup"));
-    assert_eq!(fs::read(&segment).unwrap(), bytes);
+    let at: u64 = at.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap();
+    let (path, intact) = files(&data).swap_remove(0);
+    let last = segment::frames(&path).pop().unwrap().range.start;
+    for (at, bit) in [(at, 8), (last, 0x40)] {
+        let mut bytes = intact.clone();
+        bytes[usize::try_from(at).unwrap() + 9] ^= bit;
+        write(&path, &bytes);
+        is_newer_or_corrupted(&data);
+    }
+}
+
+#[test]
+fn a_log_of_a_newer_format_is_left_alone() {
+    let data = filled();
+    let (path, _) = files(&data).swap_remove(0);
+    let mut frames = segment::frames(&path);
+    let first = frames.iter_mut().find(|frame| frame.kind == segment::METADATA).unwrap();
+    first.data =
+        [b"nodeseal store 2", first.data.strip_prefix(b"nodeseal store 1").unwrap()].concat();
+    write(&path, &segment::encode(&frames, 0).0);
+    is_newer_or_corrupted(&data);
+}
+
+/// Checks that the commands agree, name both causes, and change nothing.
+fn is_newer_or_corrupted(data: &Data) {
+    let before = files(data);
+    assert_eq!(on_log(data, &["inspect"], None).status.code(), Some(4));
+    for words in [&["verify"][..], &["repair", "--accept"]] {
+        let output = on_log(data, words, None);
+        assert_eq!(output.status.code(), Some(4), "{output:?}");
+        assert!((out(&output) + &err(&output)).contains("unless a newer version"), "{output:?}");
+    }
+    assert!(files(data) == before);
 }
 
 #[test]
