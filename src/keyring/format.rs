@@ -140,6 +140,9 @@ impl KeyFile {
     }
 
     pub(super) fn parse(bytes: &SecretBytes) -> Result<Self> {
+        if !bytes.expose().starts_with(MAGIC.as_bytes()) {
+            return Err(Error::corrupted("not a nodeseal key file, or its start is overwritten"));
+        }
         if bytes.len() > MAX_FILE {
             return Err(Error::corrupted("the key file is larger than its format allows"));
         }

@@ -279,6 +279,9 @@ fn keys_inspect_tells_a_key_files_public_facts() {
     bytes[30] ^= 1;
     rewrite(&file, &bytes);
     assert_eq!(code(&run(&["keys", "inspect", path], b"")), 4);
+    rewrite(&file, key.to_text().as_bytes());
+    let said = String::from_utf8(run(&["keys", "inspect", path], b"").stderr).unwrap();
+    assert!(said.contains("not a nodeseal key file") && !said.contains("SWMKEY"), "{said}");
     assert_eq!(code(&run(&["keys", "inspect", "/does/not/exist"], b"")), 1);
 }
 
