@@ -19,7 +19,9 @@ use crate::store::{Options, Store};
 use crate::time::Time;
 
 mod catching_up;
+mod engine;
 mod faults;
+mod keys;
 mod untrusted;
 mod withdrawal;
 
@@ -263,138 +265,6 @@ fn a_log_of_large_payloads_does_too() {
     assert!(log < 5 << 20 && snapshot < 1 << 20, "{log} {snapshot}");
 }
 
-/// Lock, change of the key with a confirmation, and no lock again: the key file follows, and at the end of
-/// each step nothing exposed is left.
-#[test]
-fn the_keys_follow_the_cluster() {
-    let disk = SimFs::new();
-    let replica = create(&disk, Protector::none()).unwrap();
-    add(&replica, "a").unwrap();
-    let lock = |record: LockRecord| {
-        let request = Request::SetLock { record: Arc::new(record), rotation: false };
-        replica.propose("alice", request).unwrap().result.unwrap();
-        replica.maintain().unwrap();
-    };
-    let record = |replica: &Replica| Arc::clone(replica.view().lock_record().unwrap());
-    lock(LockRecord::locked(1, &key(1)));
-    assert_eq!(replica.keyring().status().protection, Protection::Locked);
-    // The first payload key was stored in a log that anyone could read.
-    let keys = replica.view().payload_keys();
-    assert_eq!((keys.len(), keys[0].version, keys[0].exposed), (1, 2, false));
-    // The record itself is in what was sealed before.
-    assert_eq!(replica.view().unlock_key_task(), Some(UnlockKeyTask::Change));
-    lock(record(&replica).with_pending(&key(2)).unwrap());
-    assert_eq!(replica.view().unlock_key_task(), Some(UnlockKeyTask::Confirm));
-    let confirm = replica.view().confirm_unlock_key(&key(2)).unwrap();
-    replica.propose("alice", confirm).unwrap().result.unwrap();
-    replica.maintain().unwrap();
-    assert_eq!(replica.view().unlock_key_task(), None);
-    assert_eq!(replica.keyring().status().exposed(), []);
-    let next = record(&replica).turned_off().unwrap();
-    drop(replica);
-    assert!(matches!(keyring(&disk, &[key(1)]), Err(Error::WrongKey)));
-    let replica = open(&disk).unwrap();
-    let request = Request::SetLock { record: Arc::new(next), rotation: false };
-    replica.propose("alice", request).unwrap().result.unwrap();
-    replica.maintain().unwrap();
-    assert_eq!(replica.keyring().status().protection, Protection::Clear);
-}
-
-/// Power fails at any point during or after the first lock. In the end, keys that were stored in a readable log are
-/// replaced or reported as due.
-#[test]
-fn no_power_cut_hides_that_the_first_lock_was_in_an_open_log() {
-    for cut in (0..).step_by(3) {
-        let disk = SimFs::new();
-        let replica = create(&disk, Protector::none()).unwrap();
-        add(&replica, "a").unwrap();
-        disk.cut_at(cut);
-        let request = Request::set_lock(LockRecord::locked(1, &key(1)));
-        let locked = replica.propose("alice", request).and_then(|_| replica.maintain());
-        drop(replica);
-        for (loss, up) in disk.power_cuts([cut]) {
-            let replica = open(&up).unwrap();
-            let view = replica.view();
-            if !view.lock_record().is_some_and(|record| record.is_locked()) {
-                assert!(locked.is_err());
-                continue;
-            }
-            replica.maintain().unwrap();
-            let (view, what) = (replica.view(), format!("{cut}, {loss}"));
-            assert_eq!(replica.keyring().status().protection, Protection::Locked, "{what}");
-            assert_eq!(view.unlock_key_task(), Some(UnlockKeyTask::Change), "{what}");
-            assert!(view.payload_keys().iter().all(|key| key.version > 1 && !key.exposed));
-        }
-        if locked.is_ok() {
-            break;
-        }
-    }
-}
-
-/// This happens after an operator accepts the loss of the log's tail.
-#[test]
-fn a_cluster_behind_its_key_file_takes_up_the_lock_record() {
-    for leaked in [false, true] {
-        let disk = SimFs::new();
-        let replica = create(&disk, Protector::unlock_key(&key(1))).unwrap();
-        let next = replica.view().lock_record().unwrap().with_key(&key(2)).unwrap();
-        let next = if leaked { next.with_leak() } else { next };
-        replica.keyring().reconcile(&next).unwrap();
-        drop(replica);
-
-        let replica = open(&disk).unwrap();
-        let record = Arc::clone(replica.view().lock_record().unwrap());
-        assert!(record.is_for(&key(2)) && record.version() >= next.version());
-        let request = Request::SetLock {
-            record: Arc::new(record.with_key(&key(1)).unwrap()),
-            rotation: true,
-        };
-        replica.propose("alice", request).unwrap().result.unwrap();
-        replica.maintain().unwrap();
-        assert_eq!(replica.keyring().status().exposed(), []);
-        drop(replica);
-        assert!(matches!(keyring(&disk, &[key(2)]), Err(Error::WrongKey)));
-        let replica = open(&disk).unwrap();
-        assert!(replica.view().lock_record().unwrap().is_for(&key(1)));
-    }
-}
-
-/// The key file cannot follow while a store is closed, and still opens with the old key.
-#[test]
-fn a_backup_does_not_open_with_a_key_that_leaked() {
-    let disk = SimFs::new();
-    let replica = create(&disk, Protector::unlock_key(&key(1))).unwrap();
-    drop(Store::create(at(&disk, "/other"), replica.keyring(), Options::new("other")).unwrap());
-    let record = replica.view().lock_record().unwrap().with_key(&key(2)).unwrap().with_leak();
-    let request = Request::SetLock { record: Arc::new(record), rotation: true };
-    let behind = replica.propose("alice", request).unwrap_err();
-    assert!(matches!(behind, Error::Misuse(Misuse::Unfenced(_))), "{behind}");
-    assert!(replica.keyring().lock_record().is_for(&key(1)));
-
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("backup");
-    replica.backup(&path).unwrap();
-    let unlock = |byte| Backup::open(&path).unwrap().unlock(&key(byte));
-    assert!(matches!(unlock(1), Err(Error::WrongKey)));
-    unlock(2).unwrap();
-}
-
-#[test]
-fn a_leak_is_handled_although_no_payload_key_can_be_added() {
-    let replica = create(&SimFs::new(), Protector::unlock_key(&key(1))).unwrap();
-    let propose = |request| replica.propose("alice", request).unwrap().result;
-    for n in 0.. {
-        add(&replica, &format!("s{n}")).unwrap();
-        if propose(replica.view().new_payload_key(false).unwrap()).is_err() {
-            break;
-        }
-    }
-    let record = replica.view().lock_record().unwrap().with_key(&key(2)).unwrap().with_leak();
-    propose(Request::set_lock(record)).unwrap();
-    replica.maintain().unwrap();
-    assert_eq!(replica.view().under_exposed_key(), []);
-}
-
 /// A node that runs a task with the secret `a`.
 fn assign(replica: &Replica) -> NodeId {
     let (node, service) = (NodeId::new("w1").unwrap(), ServiceId::new("v1").unwrap());
@@ -461,84 +331,6 @@ fn a_backup_becomes_a_cluster_that_nodes_follow() {
     assert!(matches!(full, Err(Error::Misuse(Misuse::State(_)))));
 }
 
-/// Each change of the unlock key that is cut short leaves a DEK.
-#[test]
-fn a_full_key_file_makes_room_to_follow() {
-    let disk = SimFs::new();
-    let replica = create(&disk, Protector::unlock_key(&key(1))).unwrap();
-    add(&replica, "a").unwrap();
-    let fill = |keyring: &Keyring| while keyring.rotate_dek(Reason::Leaked).is_ok() {};
-    let leaked = |replica: &Replica, new: &UnlockKey| {
-        let record = replica.view().lock_record().unwrap().with_key(new).unwrap().with_leak();
-        replica.propose("alice", Request::replace_unlock_key(record))
-    };
-    fill(replica.keyring());
-    leaked(&replica, &key(2)).unwrap().result.unwrap();
-    assert_eq!(replica.keyring().status().deks.len(), 2);
-    drop(replica);
-    let keyring = keyring(&disk, &[key(2)]).unwrap();
-    fill(&keyring);
-    drop(keyring);
-    assert_eq!(names(&open(&disk).unwrap().view()), ["a"]);
-}
-
-#[test]
-fn an_engine_applies_what_it_has_committed() {
-    let disk = SimFs::new();
-    let single = create(&disk, Protector::none()).unwrap();
-    add(&single, "a").unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let keyring = Keyring::create(dir.path(), &me(), Protector::none(), &[]).unwrap();
-    let audit = dir.path().join("audit.log");
-    let apply = |replica: &Replica<Engine>| {
-        single.store().read(1.., |id, entry| replica.apply(id.index, entry).map(drop)).unwrap();
-        replica.follow_lock().unwrap();
-    };
-    let replica = Replica::with_engine(&keyring, &audit, None, 0).unwrap();
-    apply(&replica);
-    let state = replica.view().encode();
-    assert_eq!(state.expose(), single.view().encode().expose());
-    let anchor = replica.audit().anchor();
-    drop(replica);
-
-    let last = single.store().state().last.index;
-    let older = Replica::with_engine(&keyring, &audit, Some(&anchor), last - 1);
-    assert!(matches!(older, Err(Error::RolledBack { what: "log", .. })));
-    // The engine begins with its log again, or with a snapshot: no event comes twice.
-    let replica = Replica::with_engine(&keyring, &audit, Some(&anchor), last).unwrap();
-    apply(&replica);
-    drop(replica);
-    let replica = Replica::with_engine(&keyring, &audit, Some(&anchor), last).unwrap();
-    replica.install(state.expose()).unwrap();
-    let older = replica.install(Cluster::new().encode().expose());
-    assert!(matches!(older, Err(Error::Misuse(Misuse::NotIncreasing { .. }))));
-    assert_eq!(replica.audit().anchor(), anchor);
-    assert_eq!(names(&replica.view()), ["a"]);
-    let key = AuditKey::from_bytes(keyring.attachment("audit-key").unwrap().expose()).unwrap();
-    assert_eq!(FileSink::verify(&audit, &key, Some(&anchor)).unwrap().lines, anchor.lines());
-    assert!(matches!(replica.apply(9, b"\x01"), Err(Error::Corrupted { .. })));
-}
-
-/// The key was stored unencrypted until the cluster was locked. Replacing it needs no restart.
-#[test]
-fn behind_an_engine_an_exposed_audit_key_is_replaced_too() {
-    let dir = tempfile::tempdir().unwrap();
-    let keyring = Keyring::create(dir.path(), &me(), Protector::none(), &[]).unwrap();
-    let replica = Replica::with_engine(&keyring, dir.path().join("audit.log"), None, 0).unwrap();
-    let exposed = || keyring.status().attachments;
-    assert_eq!(exposed(), [("audit-key".to_owned(), true)]);
-    let lock = Request::set_lock(LockRecord::locked(1, &key(1)));
-    let command = Command::new(Time::from_seconds(1), "alice", lock);
-    assert_eq!(replica.apply(1, command.encode().expose()).unwrap().result, Ok(()));
-    replica.follow_lock().unwrap();
-    assert_eq!(exposed(), [("audit-key".to_owned(), false)]);
-    // This includes a leak that no lock record declares.
-    keyring.rotate_dek(Reason::Leaked).unwrap();
-    assert_eq!(exposed(), [("audit-key".to_owned(), true)]);
-    replica.follow_lock().unwrap();
-    assert_eq!(exposed(), [("audit-key".to_owned(), false)]);
-}
-
 /// Proposes each manager's due requests and applies them on all managers, as an engine would.
 fn settle(managers: &[Replica<Engine>], index: &mut u64) {
     for manager in managers {
@@ -551,35 +343,6 @@ fn settle(managers: &[Replica<Engine>], index: &mut u64) {
             }
         }
     }
-}
-
-#[test]
-fn behind_an_engine_each_manager_says_what_the_cluster_needs() {
-    let disks = [SimFs::new(), SimFs::new()];
-    let names = ["m1", "m2"].map(|name| Identity::new("prod", name).unwrap());
-    let managers = [0, 1].map(|at| {
-        let (disk, name) = (&disks[at], &names[at]);
-        let protector = Protector::unlock_key(&key(1));
-        let keyring = Keyring::create(self::at(disk, "/keys"), name, protector, &[]).unwrap();
-        Replica::with_engine(&keyring, AUDIT, None, 0).unwrap()
-    });
-    let mut index = 0;
-    settle(&managers, &mut index);
-    let view = managers[0].view();
-    assert!(view.lock_record().unwrap().is_for(&key(1)));
-    assert_eq!(view.payload_keys().len(), 1);
-    assert!(names.iter().all(|name| view.node(name.node_id()).unwrap().keys.unwrap().locked));
-
-    // A node that was removed does not come back by itself.
-    let remove = Request::RemoveNode { node: names[1].node_id().clone() };
-    let remove = Command::new(Time::from_seconds(2), "alice", remove).encode();
-    index += 1;
-    for manager in &managers {
-        manager.apply(index, remove.expose()).unwrap().result.unwrap();
-    }
-    settle(&managers, &mut index);
-    assert!(managers[1].view().node(names[1].node_id()).is_none());
-    assert_eq!(managers[0].view().encode().expose(), managers[1].view().encode().expose());
 }
 
 #[test]
@@ -611,13 +374,4 @@ fn an_interrupted_restart_of_the_audit_file_is_finished_by_the_next() {
             }
         }
     }
-}
-
-#[test]
-fn a_leak_that_is_applied_beside_maintenance_is_not_declared_again() {
-    let replica = create(&SimFs::new(), Protector::unlock_key(&key(1))).unwrap();
-    let view = replica.view();
-    let leak = view.lock_record().unwrap().with_key(&key(2)).unwrap().with_leak();
-    replica.propose("alice", Request::replace_unlock_key(leak)).unwrap().result.unwrap();
-    assert!(replica.to_join(&view).unwrap().is_none());
 }

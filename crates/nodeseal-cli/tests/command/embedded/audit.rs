@@ -181,3 +181,130 @@ fn a_failed_unlock_is_not_appended_to_a_linked_file() {
     data.ok(&["service", "create", "web"]);
     assert_eq!(fs::read(other).unwrap(), b"kept");
 }
+
+#[test]
+fn the_audit_file_tells_what_happened_and_which_line_was_changed() {
+    let data = Data::locked();
+    data.ok_with(&["secret", "create", "db_password", "-"], PAYLOAD);
+    data.ok(&["service", "create", "web", "--secret", "db_password"]);
+    data.fails(&["secret", "rm", "db_password"], "");
+    data.ok(&["service", "rm", "web"]);
+    data.ok(&["secret", "rm", "db_password"]);
+    let text = fs::read_to_string(data.audit_file()).unwrap();
+    let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let actions: Vec<&str> = lines.iter().map(|line| line["action"].as_str().unwrap()).collect();
+    let expected = [
+        "lock.change",
+        "payload-key.rotate",
+        "secret.create",
+        "grant",
+        "refuse",
+        "revoke",
+        "secret.remove",
+    ];
+    assert_eq!(actions, expected);
+    assert!(!text.contains(PAYLOAD));
+    let verified = data.ok(&["audit", "verify"]);
+    assert_eq!(verified, format!("{} lines, intact and in order", lines.len()));
+
+    // An edited line, and a cut.
+    let whole = fs::read_to_string(data.audit_file()).unwrap();
+    write(&data.audit_file(), whole.replace("secret.remove", "secret.create").as_bytes());
+    let (code, said) = data.fails(&["audit", "verify"], "");
+    let line = whole.lines().position(|line| line.contains("secret.remove")).unwrap() + 1;
+    assert!(code == 4 && said.contains(&format!("(entry {line})")), "{said}");
+    assert!(said.contains("`audit restart`") && !said.contains("later files"), "{said}");
+    let cut: String = whole.split_inclusive('\n').take(3).collect();
+    write(&data.audit_file(), cut.as_bytes());
+    let (code, said) = data.fails(&["secret", "create", "x", "-"], PAYLOAD);
+    assert!(code == 4 && said.contains("truncated before this line") && said.contains("(entry 4)"));
+    // A read-only command warns, and still shows the store.
+    let looked = data.run(&["secret", "ls"], "");
+    assert!(looked.status.success() && err(&looked).contains("(entry 4)"), "{}", err(&looked));
+    // Also together with an end mark of that time: the store remembers.
+    fs::remove_file(data.audit_file()).unwrap();
+    assert_eq!(data.fails(&["audit", "verify"], "").0, 4);
+
+    let output = data.run(&["audit", "restart"], "");
+    assert!(output.status.success(), "{}", err(&output));
+    data.ok(&["audit", "verify"]);
+    data.ok_with(&["secret", "create", "next", "-"], PAYLOAD);
+}
+
+/// The audit file's key is behind the lock: what failed becomes lines of it later.
+#[test]
+fn failed_unlocks_become_lines_of_the_audit_file_with_the_next_change() {
+    let mut data = Data::locked();
+    let note = data.dir.path().join("data/unlock-failures");
+    // Any command that may change the store does it, also one that is refused.
+    let change = |data: &Data| {
+        assert_eq!(data.fails(&["secret", "rm", "nope"], "").0, 1);
+        data.ok(&["audit", "verify"])
+    };
+    change(&data);
+    assert!(!note.exists());
+    let fails = |data: &mut Data, times: u32| {
+        let other = nodeseal::UnlockKey::generate().unwrap().to_text().to_string();
+        let key = data.key.replace(other);
+        (0..times).for_each(|_| assert_eq!(data.fails(&["secret", "ls"], "").0, 3));
+        data.key = key;
+    };
+    let failures = |data: &Data| -> Vec<Value> {
+        let text = fs::read_to_string(data.audit_file()).unwrap();
+        let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        lines.filter(|line| line["action"] == "unlock.fail").collect()
+    };
+    fails(&mut data, 3);
+    assert!(
+        err(&data.run(&["audit", "verify"], ""))
+            .contains("3 failed unlocks are not in the audit file yet")
+    );
+    assert_eq!(failures(&data).len(), 0);
+    let mode = fs::metadata(&note).unwrap().permissions();
+    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&mode) & 0o777, 0o600);
+    data.ok_with(&["secret", "create", "a", "-"], PAYLOAD);
+    let found = failures(&data);
+    assert_eq!(found.len(), 3);
+    for line in found {
+        assert_eq!(line["node"], "node");
+        assert!(line["by"].as_str().unwrap().starts_with("uid "), "{line}");
+        assert!(line["detail"].as_str().unwrap().ends_with("(noted while locked)"), "{line}");
+    }
+    assert!(!note.exists(), "told once");
+    change(&data);
+    assert_eq!(failures(&data).len(), 3);
+
+    // An attacker who writes to the note puts no other event into the audit file, and stops nothing.
+    fails(&mut data, 1);
+    let mut bytes = fs::read(&note).unwrap();
+    let forged = Event::new(Action::SecretRemoved, Time::from_seconds(1)).encode();
+    bytes.extend_from_slice(&u16::try_from(forged.len()).unwrap().to_le_bytes());
+    bytes.extend_from_slice(&forged);
+    write(&note, &bytes);
+    change(&data);
+    let found = failures(&data);
+    assert_eq!(found.len(), 5);
+    assert_eq!(found[4]["detail"], "what was noted of further ones is corrupted");
+    assert!(!fs::read_to_string(data.audit_file()).unwrap().contains("secret.remove"));
+
+    // It does not grow without end, and says that it did not.
+    write(&note, &vec![0; 64 << 10]);
+    fails(&mut data, 2);
+    assert_eq!(fs::metadata(&note).unwrap().len(), 64 << 10);
+    change(&data);
+    assert_eq!(failures(&data).last().unwrap()["detail"], "more were not noted");
+}
+
+#[test]
+fn an_old_audit_file_that_is_put_back_with_its_end_mark_shows() {
+    let data = Data::new();
+    data.ok_with(&["secret", "create", "a", "-"], PAYLOAD);
+    let end = data.dir.path().join("data/audit.log.end");
+    let old = [data.audit_file(), end].map(|path| (path.clone(), fs::read(path).unwrap()));
+    data.ok(&["secret", "rm", "a"]);
+    for (path, bytes) in old {
+        write(&path, &bytes);
+    }
+    let (code, said) = data.fails(&["audit", "verify"], "");
+    assert!(code == 4 && said.contains("rolled back"), "{said}");
+}
