@@ -116,11 +116,13 @@ fn a_log_of_a_newer_format_is_left_alone() {
 fn is_newer_or_corrupted(data: &Data) {
     let before = files(data);
     assert_eq!(on_log(data, &["inspect"], None).status.code(), Some(4));
-    for words in [&["verify"][..], &["repair", "--accept"]] {
-        let output = on_log(data, words, None);
-        assert_eq!(output.status.code(), Some(4), "{output:?}");
-        assert!((out(&output) + &err(&output)).contains("unless a newer version"), "{output:?}");
-    }
+    let output = on_log(data, &["verify"], None);
+    assert!(
+        output.status.code() == Some(4) && err(&output).contains("unless a newer version wrote")
+    );
+    let output = on_log(data, &["repair", "--accept"], None);
+    assert!(out(&output).contains("unless a newer version wrote"), "{output:?}");
+    assert!(output.status.code() == Some(4) && err(&output).contains("restore a backup"));
     assert!(files(data) == before);
 }
 
