@@ -52,11 +52,15 @@ impl Key {
     }
 }
 
+/// Reads the public part of the key file in `dir`.
+pub(crate) fn inspect(dir: &Path) -> nodeseal::Result<KeyFileInspection> {
+    KeyFileInspection::read(dir.join("node.keys"))
+}
+
 /// Reads the unlock key or recovery key from `file`. Without a file, prompts on a terminal if the key file in `dir` is
 /// locked.
 pub(crate) fn key(file: Option<&Path>, dir: &Path) -> Result<Option<Key>> {
-    let is_locked =
-        || KeyFileInspection::read(dir.join("node.keys")).is_ok_and(|found| found.is_locked());
+    let is_locked = || inspect(dir).is_ok_and(|found| found.is_locked());
     let typed = || (io::stdin().is_terminal() && is_locked()).then_some(Path::new("-"));
     file.or_else(typed).map(stdio::key).transpose()
 }
@@ -68,7 +72,7 @@ pub(crate) fn open(
     access: Access,
     sink: Option<Arc<dyn Sink>>,
 ) -> Result<Keyring> {
-    let identity = KeyFileInspection::read(dir.join("node.keys"))?.identity;
+    let identity = inspect(dir)?.identity;
     // An operator who has an unlock key expects a locked file.
     let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
     let opened = match access {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use nodeseal::cluster::{Cluster, PayloadKeyInfo, Request, UnlockKeyTask};
 use nodeseal::key::RecoveryCard;
-use nodeseal::keyring::{Exposed, KeyFileInspection};
+use nodeseal::keyring::Exposed;
 use nodeseal::time::Time;
 use nodeseal::{LockRecord, Status, UnlockKey};
 use serde::Serialize;
@@ -56,7 +56,7 @@ pub(super) fn unlock(session: &mut Session, was_open: bool) -> Result<ExitCode> 
 
 /// Reports what a failed [`unlock`] has left on disk. Call it after the session is closed, which may finish the change.
 pub(super) fn after_failed_unlock(files: &Files) {
-    match KeyFileInspection::read(files.keys.join("node.keys")).map(|found| found.is_locked()) {
+    match crate::keys::inspect(&files.keys).map(|found| found.is_locked()) {
         Ok(true) => tell!(
             "the store is still locked, and the keys that opened it still do: repeat `unlock`"
         ),
