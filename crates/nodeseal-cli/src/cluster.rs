@@ -173,12 +173,12 @@ pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
 }
 
 pub(crate) fn unlock(data: &args::Data) -> Result<ExitCode> {
-    let mut was_locked = false;
-    let done = in_key_change(data, KeyChange::Replaced, |session, was_open| {
-        was_locked = !was_open;
-        keys::unlock(session, was_open)
-    });
-    if was_locked && done.is_err() {
+    let key = data.unlock_key()?;
+    let mut session = Session::open_with(data, key.as_ref(), KeyChange::Replaced)?;
+    let done = keys::unlock(&mut session, key.is_none());
+    // No other command may change the key file before it is read.
+    let _turn = session.close();
+    if key.is_some() && done.is_err() {
         keys::after_failed_unlock(&files::Files::of(&data.data_dir));
     }
     done

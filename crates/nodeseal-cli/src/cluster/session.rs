@@ -72,7 +72,7 @@ pub(super) struct Session {
     pub(super) is_unsure: bool,
     key_change: PathBuf,
     attempts: Attempts,
-    _turn: Turn,
+    turn: Turn,
 }
 
 /// Makes a store, locked with `key` if there is one.
@@ -153,7 +153,7 @@ impl Session {
             is_unsure: false,
             key_change,
             attempts: files.attempts(),
-            _turn: turn,
+            turn,
         }
     }
 
@@ -227,8 +227,8 @@ impl Session {
     }
 
     /// Closes the store, finishing any key change that an earlier command was killed in. The command's own work is
-    /// already done, so errors here are only warnings.
-    pub(super) fn close(mut self) {
+    /// already done, so errors here are only warnings. Other commands wait until the result is dropped.
+    pub(super) fn close(mut self) -> Turn {
         if !self.maintained
             && self.is_changing_keys()
             && let Err(failure) = self.maintain()
@@ -251,6 +251,7 @@ impl Session {
         if let Err(error) = self.replica.close() {
             tell!("could not record the audit file's position in the log: {error}");
         }
+        self.turn
     }
 
     fn is_changing_keys(&self) -> bool {

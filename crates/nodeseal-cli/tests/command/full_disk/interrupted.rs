@@ -105,6 +105,11 @@ fn a_failed_unlock_says_whether_the_store_is_locked() {
             let says_open = output.status.success() || said.contains("no longer locked");
             assert_eq!(says_open, is_open, "{call} {n}: {said}");
             assert!(!(is_open && said.contains("still locked")), "{call} {n}: {said}");
+            if said.contains("still locked") {
+                made.ok(&dir, "node add w9", "");
+                let warned = said.contains("may remove the lock");
+                assert!(warned || !run(&ls, b"").status.success(), "{call} {n}: {said}");
+            }
             seen.insert((output.status.success(), is_open));
         }
     }
