@@ -14,6 +14,8 @@ mod help;
 mod keys;
 mod prompt;
 mod recovery;
+#[cfg(test)]
+mod released;
 mod stdio;
 mod store;
 mod swarm;

@@ -7,6 +7,7 @@ mod embedded;
 mod forged;
 mod full_disk;
 mod on_capture;
+mod release;
 mod support;
 mod swarm;
 

@@ -1,0 +1,58 @@
+//! Replays a transcript: lines of an exit code and a command, each followed by indented facts about its output.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Deserializer, Value};
+
+use super::{DATA, Unpacked};
+use crate::support::{code, text};
+
+/// Adds the facts about a value. `place` has the indexes of arrays, and `key` omits them.
+fn describe(value: &Value, place: &str, key: &str, facts: &mut BTreeSet<String>) {
+    let kind = match value {
+        Value::Null => "null",
+        Value::Bool(_) => "boolean",
+        Value::Number(number) if number.is_f64() => "float",
+        Value::Number(_) => "integer",
+        Value::String(_) => "string",
+        Value::Array(items) => {
+            facts.insert(format!("{place} has {}", items.len()));
+            for (index, item) in items.iter().enumerate() {
+                describe(item, &format!("{place}[{index}]"), &format!("{key}[]"), facts);
+            }
+            "array"
+        }
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                describe(field, &format!("{place}.{name}"), &format!("{key}.{name}"), facts);
+            }
+            "object"
+        }
+    };
+    facts.extend([format!("{key}: {kind}"), format!("{place} = {value}")]);
+}
+
+fn facts(output: &[u8]) -> BTreeSet<String> {
+    let mut facts: BTreeSet<_> = text(output).lines().map(|line| format!("> {line}")).collect();
+    if let Ok(documents) = Deserializer::from_slice(output).into_iter().collect() {
+        describe(&Value::Array(documents), "out", "out", &mut facts);
+    }
+    facts
+}
+
+pub(super) fn replay(unpacked: &Unpacked, name: &str) {
+    let transcript = fs::read_to_string(Path::new(DATA).join(name)).unwrap();
+    let mut lines = transcript.lines().filter(|line| !line.starts_with('#')).peekable();
+    assert!(lines.peek().is_some());
+    while let Some(line) = lines.next() {
+        let (expected, command) = line.split_once(' ').unwrap();
+        let output = unpacked.run(command);
+        assert_eq!(code(&output).to_string(), expected, "{command}: {}", text(&output.stderr));
+        let facts = facts(&output.stdout);
+        let released = std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  ")));
+        let gone: Vec<_> = released.filter(|fact| !facts.contains(&fact[2..])).collect();
+        assert!(gone.is_empty(), "{command}: {gone:#?} not in {}", text(&output.stdout));
+    }
+}
