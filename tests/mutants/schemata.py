@@ -16,8 +16,7 @@ WORK = ROOT / "target" / "mutants"
 TREE = WORK / "tree"
 MODULES = ["audit", "audit_file", "cluster/apply", "delivery", "key", "keyring", "seal", "store", "wal"]
 FEATURES = "bytes,cluster,oci,serde,swarm,tracing"
-PROGRAMS = ["alloc", "delivery", "exposed_locks", "forged_log", "fork", "keyring_files", "keyring_format", "keyspaces",
-            "put_back_keys", "seal_properties", "swarm", "thief", "vectors", "wipe"]
+PROGRAMS = ["alloc", "delivery", "fork", "library", "wipe"]
 UNIT, INTEGRATION = ["--lib"], [f"--test={name}" for name in PROGRAMS]
 
 
@@ -110,7 +109,7 @@ def write_tree(mutants, alone=None):
 
 def cargo(*arguments):
     env = {**os.environ, "RUSTC_BOOTSTRAP": "nodeseal", "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "1"}
-    command = ["cargo", *arguments, "--quiet", "--locked", "--features", FEATURES, "--message-format=json"]
+    command = ["cargo", *arguments, "-pnodeseal", "--quiet", "--locked", "--features", FEATURES, "--message-format=json"]
     done = subprocess.run([*command, "--target-dir=target"], cwd=TREE, env=env, stdout=subprocess.PIPE, text=True)
     messages = [json.loads(line) for line in done.stdout.splitlines()]
     errors = [m["message"] for m in messages if m.get("message", {}).get("level") == "error"]

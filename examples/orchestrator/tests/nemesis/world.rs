@@ -96,7 +96,7 @@ impl World {
         let memory = Path::new("/dev/shm");
         let base = if memory.is_dir() { TempDir::new_in(memory)? } else { TempDir::new()? };
         let hook = base.path().join("hook.so");
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/store_sync_fault/hook.c");
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/store/sync_fault/hook.c");
         let built = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-o"])
             .args([&hook, Path::new(source)])

@@ -1,0 +1,16 @@
+//! Tests of the adapter. They are one program, because openraft's generic code takes long to compile.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::unwrap_in_result,
+    clippy::result_large_err,
+    reason = "a test says that it failed by panicking"
+)]
+#![allow(unreachable_pub, reason = "a program of several files")]
+
+mod blocking;
+mod cluster;
+mod managers;
+mod snapshots;
+mod suite;
+mod support;

@@ -1,0 +1,12 @@
+//! Tests of the shared part of the adapters.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::unwrap_in_result,
+    reason = "a test says that it failed by panicking"
+)]
+#![allow(unreachable_pub, reason = "a program of several files")]
+
+mod format;
+mod machine;
+mod storage;

@@ -1,0 +1,23 @@
+//! Tests of the public API, and of the repository.
+//!
+//! Each program takes seconds to link, so a test gets another one only if it needs a process to itself.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::unwrap_in_result,
+    reason = "a test says that it failed by panicking"
+)]
+
+mod architecture;
+mod documents;
+mod exposed_locks;
+mod forged_log;
+mod fuzz_regressions;
+mod keyring_files;
+mod keyring_format;
+mod keyspaces;
+mod put_back_keys;
+mod seal_properties;
+mod swarm;
+mod thief;
+mod vectors;
