@@ -106,14 +106,13 @@ fn short_reads_and_a_shrunken_file_give_what_is_there() {
 
 /// Root changes a file of somebody else, who could not read it afterwards.
 #[test]
+#[ignore = "needs root"]
 fn what_is_replaced_keeps_its_owner_and_mode() {
     use super::whole_file::create_in_dir;
 
     use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
     let dir = tempfile::tempdir().unwrap();
-    if dir.path().metadata().unwrap().uid() != 0 {
-        return println!("SKIPPED: not root");
-    }
+    assert_eq!(dir.path().metadata().unwrap().uid(), 0, "this test needs root");
     let path = dir.path().join("file");
     chown(dir.path(), Some(1234), Some(1235)).unwrap();
     let owner = |path: &Path| {

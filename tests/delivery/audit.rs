@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use nodeseal::audit::{Event, Sink};
 use nodeseal::delivery::{Deliveries, DeliveryOptions};
 use nodeseal::{Error, Result};
-use nodeseal_testkit::namespace::in_namespaces;
+use nodeseal_testkit::namespace::isolated;
 
 use crate::support::{PAYLOAD, assign, me, on_disk, task_id, with_task};
 
@@ -21,8 +21,9 @@ impl Sink for Lines {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn events_name_the_version_the_task_and_the_node() {
-    in_namespaces("audit::events_name_the_version_the_task_and_the_node", |_| {
+    isolated("audit::events_name_the_version_the_task_and_the_node", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let lines = Arc::new(Lines::default());

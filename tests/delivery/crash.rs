@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nodeseal::delivery::{Deliveries, DeliveryOptions};
-use nodeseal_testkit::namespace::{child, in_namespaces, role};
+use nodeseal_testkit::namespace::{child, isolated, role};
 
 use crate::support::{
     PAYLOAD, all_bytes, assert_empty, assign, me, mounts, on_disk, task_id, tree, with_task,
@@ -18,8 +18,9 @@ use crate::support::{
 const KILLS: u64 = 25;
 
 #[test]
+#[ignore = "needs root"]
 fn living_tasks_keep_their_files_over_a_restart() {
-    in_namespaces("crash::living_tasks_keep_their_files_over_a_restart", |_| {
+    isolated("crash::living_tasks_keep_their_files_over_a_restart", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
@@ -64,8 +65,9 @@ fn living_tasks_keep_their_files_over_a_restart() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn what_another_mounted_is_left_alone() {
-    in_namespaces("crash::what_another_mounted_is_left_alone", |_| {
+    isolated("crash::what_another_mounted_is_left_alone", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         drop(Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap());
@@ -86,8 +88,9 @@ fn what_another_mounted_is_left_alone() {
 
 /// A container that was started before still sees the files, so that they must not count as gone.
 #[test]
+#[ignore = "needs root"]
 fn files_that_something_was_bound_over_are_reported() {
-    in_namespaces("crash::files_that_something_was_bound_over_are_reported", |_| {
+    isolated("crash::files_that_something_was_bound_over_are_reported", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
@@ -116,8 +119,9 @@ fn bytes_read() -> u64 {
 
 /// The system's list of mounts has a line for each task: who reads it for each of them is slow with many.
 #[test]
+#[ignore = "needs root"]
 fn many_tasks_are_recovered_and_removed_in_linear_time() {
-    in_namespaces("crash::many_tasks_are_recovered_and_removed_in_linear_time", |_| {
+    isolated("crash::many_tasks_are_recovered_and_removed_in_linear_time", |_| {
         let read_for = |tasks: usize| {
             let disk = on_disk();
             let deliveries =
@@ -145,13 +149,14 @@ fn many_tasks_are_recovered_and_removed_in_linear_time() {
 /// A process that delivers, updates and releases is killed again and again. What has its name then is
 /// whole; what lives on is kept, with all files of one version, and the rest goes.
 #[test]
+#[ignore = "needs root"]
 fn a_killed_process_leaves_whole_files_or_none() {
     const NAME: &str = "crash::a_killed_process_leaves_whole_files_or_none";
     if let Some(role) = role() {
         let (plain, dir) = role.split_once(' ').unwrap();
         deliver_for_ever(Path::new(dir), options(plain == "plain"));
     }
-    in_namespaces(NAME, |_| {
+    isolated(NAME, |_| {
         for plain in [false, true] {
             let disk = on_disk();
             let dir = disk.path().join("secrets");
@@ -198,6 +203,7 @@ fn a_killed_process_leaves_whole_files_or_none() {
 
 /// A process is killed at every link and rename of an update that fails, also while it puts the old files back.
 #[test]
+#[ignore = "needs root and strace"]
 fn plain_files_of_two_versions_never_stay_after_a_kill() {
     const NAME: &str = "crash::plain_files_of_two_versions_never_stay_after_a_kill";
     const FILES: [&str; 5] = ["a", "b", "c/d", "e", "f"];
@@ -214,10 +220,8 @@ fn plain_files_of_two_versions_never_stay_after_a_kill() {
         delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap_err();
         std::process::exit(0);
     }
-    if Command::new("strace").arg("-V").stdout(Stdio::null()).status().is_err() {
-        return println!("SKIPPED: no strace");
-    }
-    in_namespaces(NAME, |_| {
+    nodeseal_testkit::needs::program("strace");
+    isolated(NAME, |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let mut kept = 0;

@@ -13,7 +13,7 @@ use std::panic::catch_unwind;
 use std::path::Path;
 use std::process::Command;
 
-use nodeseal_testkit::namespace::{child, in_namespaces, role};
+use nodeseal_testkit::namespace::{child, isolated, role};
 
 mod life;
 mod strace;
@@ -54,10 +54,8 @@ fn search(
     cases: impl IntoIterator<Item = Case>,
     mut chosen: impl FnMut(&str, &str) -> bool,
 ) {
-    if Command::new("strace").arg("-V").output().is_err() {
-        return println!("SKIPPED: no strace");
-    }
-    in_namespaces(name, |who| {
+    nodeseal_testkit::needs::program("strace");
+    isolated(name, |who| {
         let (mut operations, mut tried, mut met) = (0_usize, 0_usize, 0_usize);
         for case in cases {
             let trace = attempt(case, |dir| case.take(dir, None));
@@ -80,6 +78,7 @@ fn search(
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn no_fault_at_any_operation_breaks_a_delivery() {
     if let Some(role) = role() {
         let parts: Vec<_> = role.splitn(3, '|').collect();
@@ -97,6 +96,7 @@ fn in_place(step: Step) -> Case {
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn a_directory_that_cannot_be_finished_is_removed() {
     let name = "faults::a_directory_that_cannot_be_finished_is_removed";
     search(name, [in_place(Step::Deliver)], |line, fault| {
@@ -109,12 +109,14 @@ fn is_stat_of(line: &str, name: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn a_failed_stat_hides_no_task_from_recovery() {
     let name = "faults::a_failed_stat_hides_no_task_from_recovery";
     search(name, [in_place(Step::Recover)], |line, fault| fault == EIO && is_stat_of(line, "t2"));
 }
 
 #[test]
+#[ignore = "needs root and strace"]
 fn a_failed_stat_costs_a_task_no_file() {
     let name = "faults::a_failed_stat_costs_a_task_no_file";
     let cases = [Step::Deliver, Step::Withdraw].map(in_place);

@@ -9,11 +9,12 @@ use std::process::Command;
 use nodeseal::Error;
 use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions};
 use nodeseal::grant::Target;
-use nodeseal_testkit::namespace::{As, child, in_namespaces, role};
+use nodeseal_testkit::namespace::{As, child, isolated, role};
 
 use crate::support::{PAYLOAD, assert_empty, assign, me, on_disk, task_id, with_task};
 
 #[test]
+#[ignore = "needs root"]
 fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
     for name in ["", "/", "/etc/passwd", "..", "../x", "a/../../x", "a//b", "a/", "./a", "a\0b"] {
         assert!(Target::new(name).is_err(), "{name:?}");
@@ -24,7 +25,7 @@ fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
     {
         assert!(Target::new(name).is_err(), "{name:?}");
     }
-    in_namespaces("hostile::names_that_lead_elsewhere_are_refused_and_leave_nothing", |who| {
+    isolated("hostile::names_that_lead_elsewhere_are_refused_and_leave_nothing", |who| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
@@ -58,6 +59,7 @@ fn names_that_lead_elsewhere_are_refused_and_leave_nothing() {
 
 /// Without the right to mount, the error says so; in place it works, for the process's own user.
 #[test]
+#[ignore = "needs root"]
 fn a_process_that_may_not_mount_is_told_so() {
     const NAME: &str = "hostile::a_process_that_may_not_mount_is_told_so";
     if let Some(dir) = role() {
@@ -99,7 +101,7 @@ fn a_process_that_may_not_mount_is_told_so() {
         assert_empty(&dir.join("placed"));
         return;
     }
-    in_namespaces(NAME, |who| {
+    isolated(NAME, |who| {
         if who == As::User {
             return;
         }
@@ -112,17 +114,18 @@ fn a_process_that_may_not_mount_is_told_so() {
             .args(this.get_args())
             .envs(this.get_envs().filter_map(|(name, value)| Some((name, value?))))
             .status();
-        match nobody {
-            // 126 and 127: setpriv cannot run it, for example because this user may not read it.
-            Ok(status) if !matches!(status.code(), Some(126 | 127)) => assert!(status.success()),
-            _ => println!("SKIPPED: the test cannot be run as another user here"),
-        }
+        // 126 and 127: setpriv cannot run it, for example because this user may not read it.
+        let nobody = nobody.ok().filter(|status| !matches!(status.code(), Some(126 | 127)));
+        assert!(
+            nobody.expect("this test needs setpriv, and a program that any user may run").success()
+        );
     });
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_name_that_is_taken_is_refused() {
-    in_namespaces("hostile::a_name_that_is_taken_is_refused", |_| {
+    isolated("hostile::a_name_that_is_taken_is_refused", |_| {
         let disk = on_disk();
         let (dir, outside) = (disk.path().join("secrets"), disk.path().join("outside"));
         fs::create_dir(&outside).unwrap();
@@ -146,8 +149,9 @@ fn a_name_that_is_taken_is_refused() {
 
 /// Whatever can be granted can be laid out.
 #[test]
+#[ignore = "needs root"]
 fn the_longest_and_deepest_targets_are_delivered() {
-    in_namespaces("hostile::the_longest_and_deepest_targets_are_delivered", |_| {
+    isolated("hostile::the_longest_and_deepest_targets_are_delivered", |_| {
         let names =
             [".nodeseal/x".into(), "A".into(), "a".into(), "x".repeat(255), ["d"; 32].join("/")];
         let files: Vec<_> =
@@ -166,8 +170,9 @@ fn the_longest_and_deepest_targets_are_delivered() {
 
 /// A symbolic link to a file that is just as it should be is not that file.
 #[test]
+#[ignore = "needs root"]
 fn a_link_in_a_files_place_is_replaced() {
-    in_namespaces("hostile::a_link_in_a_files_place_is_replaced", |_| {
+    isolated("hostile::a_link_in_a_files_place_is_replaced", |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let (dir, outside) = (memory.path().join("secrets"), memory.path().join("outside"));
         let assigned = with_task(&[("a", 0, 0, 0o400, PAYLOAD)]);
@@ -192,8 +197,9 @@ fn mount(args: &[&str]) {
 
 /// Another store's task may run in a directory that was bound below this one. Its secrets are its own.
 #[test]
+#[ignore = "needs root"]
 fn what_others_mounted_there_is_left_alone() {
-    in_namespaces("hostile::what_others_mounted_there_is_left_alone", |_| {
+    isolated("hostile::what_others_mounted_there_is_left_alone", |_| {
         let disk = on_disk();
         let (theirs, ours) = (disk.path().join("theirs"), disk.path().join("ours"));
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
@@ -211,8 +217,9 @@ fn what_others_mounted_there_is_left_alone() {
 
 /// Somebody made the file system read-only on which the directory stands, and not the tasks' own.
 #[test]
+#[ignore = "needs root"]
 fn what_was_revoked_goes_from_a_read_only_directory_too() {
-    in_namespaces("hostile::what_was_revoked_goes_from_a_read_only_directory_too", |_| {
+    isolated("hostile::what_was_revoked_goes_from_a_read_only_directory_too", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD), ("b", 0, 0, 0o444, PAYLOAD)]);

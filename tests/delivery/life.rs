@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodeseal::Error;
 use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Missing};
-use nodeseal_testkit::namespace::{As, in_namespaces};
+use nodeseal_testkit::namespace::{As, isolated};
 use rustix::fs::StatVfsMountFlags;
 
 use crate::support::{
@@ -20,8 +20,9 @@ use crate::support::{
 use crate::withdrawal::file;
 
 #[test]
+#[ignore = "needs root"]
 fn files_have_owner_and_mode_and_their_mount_its_flags() {
-    in_namespaces("life::files_have_owner_and_mode_and_their_mount_its_flags", |who| {
+    isolated("life::files_have_owner_and_mode_and_their_mount_its_flags", |who| {
         let dir = on_disk();
         let dir = dir.path().join("secrets");
         // In the user namespace there is only root.
@@ -94,8 +95,9 @@ fn files_have_owner_and_mode_and_their_mount_its_flags() {
 
 /// A mount that others are told of is said to be no private one.
 #[test]
+#[ignore = "needs root"]
 fn a_directory_on_a_shared_mount_is_reported() {
-    in_namespaces("life::a_directory_on_a_shared_mount_is_reported", |_| {
+    isolated("life::a_directory_on_a_shared_mount_is_reported", |_| {
         let disk = on_disk();
         let mount = |args: &[&str]| {
             let done = Command::new("mount").args(args).arg(disk.path()).status().unwrap();
@@ -116,9 +118,10 @@ fn a_directory_on_a_shared_mount_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_recovered_delivery_that_swaps_gets_no_new_payload_once_noswap_is_required() {
     let test = "life::a_recovered_delivery_that_swaps_gets_no_new_payload_once_noswap_is_required";
-    in_namespaces(test, |_| {
+    isolated(test, |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let (dir, task) = (memory.path().join("secrets"), task_id("t1"));
         let open = |options: DeliveryOptions| Deliveries::open(&dir, &me(), options.in_place());
@@ -150,8 +153,9 @@ fn noswap_can_be_required_in_place() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn noswap_can_be_required() {
-    in_namespaces("life::noswap_can_be_required", |who| {
+    isolated("life::noswap_can_be_required", |who| {
         let dir = on_disk();
         let dir = dir.path().join("secrets");
         let assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
@@ -172,8 +176,9 @@ fn noswap_can_be_required() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_tmpfs_is_an_error_and_changes_nothing() {
-    in_namespaces("life::a_full_tmpfs_is_an_error_and_changes_nothing", |_| {
+    isolated("life::a_full_tmpfs_is_an_error_and_changes_nothing", |_| {
         let dir = on_disk();
         let dir = dir.path().join("secrets");
         let page = [b'p'; 4096];
@@ -214,86 +219,85 @@ fn a_full_tmpfs_is_an_error_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_update_changes_what_is_other_and_takes_away_what_is_not_granted() {
-    in_namespaces(
-        "life::an_update_changes_what_is_other_and_takes_away_what_is_not_granted",
-        |_| {
-            let dir = on_disk();
-            let dir = dir.path().join("secrets");
-            let files = [
-                ("same", 0, 0, 0o444, b"same".as_slice()),
-                ("d/next", 0, 0, 0o444, b"version one"),
-                ("mode", 0, 0, 0o444, b"mode"),
-                ("e/f/gone", 0, 0, 0o400, b"gone"),
-                ("d/gone", 0, 0, 0o400, b"gone"),
-            ];
-            let mut assigned = with_task(&files);
-            let events = Arc::new(Events::default());
-            let sink = Arc::clone(&events) as Arc<_>;
-            let deliveries =
-                Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
-            let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-            assert_eq!(
-                events.take(),
-                [
-                    "deliver s0 same",
-                    "deliver s1 d/next",
-                    "deliver s2 mode",
-                    "deliver s3 e/f/gone",
-                    "deliver s4 d/gone"
-                ]
-            );
-            let mut old = File::open(delivery.path().join("d/next")).unwrap();
-            let mut revoked = File::open(delivery.path().join("d/gone")).unwrap();
-            let inode = |name: &str| fs::metadata(delivery.path().join(name)).unwrap().ino();
-            let (same, next) = (inode("same"), inode("d/next"));
+    isolated("life::an_update_changes_what_is_other_and_takes_away_what_is_not_granted", |_| {
+        let dir = on_disk();
+        let dir = dir.path().join("secrets");
+        let files = [
+            ("same", 0, 0, 0o444, b"same".as_slice()),
+            ("d/next", 0, 0, 0o444, b"version one"),
+            ("mode", 0, 0, 0o444, b"mode"),
+            ("e/f/gone", 0, 0, 0o400, b"gone"),
+            ("d/gone", 0, 0, 0o400, b"gone"),
+        ];
+        let mut assigned = with_task(&files);
+        let events = Arc::new(Events::default());
+        let sink = Arc::clone(&events) as Arc<_>;
+        let deliveries =
+            Deliveries::open_audited(&dir, &me(), DeliveryOptions::new(), sink).unwrap();
+        let mut delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        assert_eq!(
+            events.take(),
+            [
+                "deliver s0 same",
+                "deliver s1 d/next",
+                "deliver s2 mode",
+                "deliver s3 e/f/gone",
+                "deliver s4 d/gone"
+            ]
+        );
+        let mut old = File::open(delivery.path().join("d/next")).unwrap();
+        let mut revoked = File::open(delivery.path().join("d/gone")).unwrap();
+        let inode = |name: &str| fs::metadata(delivery.path().join(name)).unwrap().ino();
+        let (same, next) = (inode("same"), inode("d/next"));
 
-            let files = [
-                ("same", 0, 0, 0o444, b"same".as_slice()),
-                ("d/next", 0, 0, 0o444, b"version two"),
-                ("mode", 0, 0, 0o400, b"mode"),
-            ];
-            assign(&mut assigned, "t1", 2, &files);
-            let changed = delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-            let changed: Vec<&str> = changed.iter().map(|target| target.as_str()).collect();
-            assert_eq!(changed, ["d/next", "mode"]);
-            let inode = |name: &str| fs::metadata(delivery.path().join(name)).unwrap().ino();
-            assert!(inode("same") == same && inode("d/next") != next);
-            assert_eq!(fs::read(delivery.path().join("d/next")).unwrap(), b"version two");
-            assert_eq!(tree(delivery.path()).len(), 4, "three files and a directory");
+        let files = [
+            ("same", 0, 0, 0o444, b"same".as_slice()),
+            ("d/next", 0, 0, 0o444, b"version two"),
+            ("mode", 0, 0, 0o400, b"mode"),
+        ];
+        assign(&mut assigned, "t1", 2, &files);
+        let changed = delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let changed: Vec<&str> = changed.iter().map(|target| target.as_str()).collect();
+        assert_eq!(changed, ["d/next", "mode"]);
+        let inode = |name: &str| fs::metadata(delivery.path().join(name)).unwrap().ino();
+        assert!(inode("same") == same && inode("d/next") != next);
+        assert_eq!(fs::read(delivery.path().join("d/next")).unwrap(), b"version two");
+        assert_eq!(tree(delivery.path()).len(), 4, "three files and a directory");
 
-            // A process that has the old version open keeps it. Withdrawn secrets are overwritten.
-            let mut text = String::new();
-            old.read_to_string(&mut text).unwrap();
-            assert_eq!(text, "version one");
-            let mut bytes = Vec::new();
-            revoked.read_to_end(&mut bytes).unwrap();
-            assert_eq!(bytes, [0; 4]);
-            let unchanged = delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-            assert_eq!(unchanged, []);
-            // Removals come first. The sink records versions, not files, and every version has changed.
-            let mut seen = events.take();
-            seen[..2].sort();
-            assert_eq!(seen[..2], ["withdraw s3 e/f/gone", "withdraw s4 d/gone"]);
-            assert_eq!(seen[2..5], ["deliver s0 same", "deliver s1 d/next", "deliver s2 mode"]);
-            seen[5..].sort();
-            assert_eq!(seen[5..], ["withdraw s0 same", "withdraw s1 d/next", "withdraw s2 mode"]);
+        // A process that has the old version open keeps it. Withdrawn secrets are overwritten.
+        let mut text = String::new();
+        old.read_to_string(&mut text).unwrap();
+        assert_eq!(text, "version one");
+        let mut bytes = Vec::new();
+        revoked.read_to_end(&mut bytes).unwrap();
+        assert_eq!(bytes, [0; 4]);
+        let unchanged = delivery.update(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        assert_eq!(unchanged, []);
+        // Removals come first. The sink records versions, not files, and every version has changed.
+        let mut seen = events.take();
+        seen[..2].sort();
+        assert_eq!(seen[..2], ["withdraw s3 e/f/gone", "withdraw s4 d/gone"]);
+        assert_eq!(seen[2..5], ["deliver s0 same", "deliver s1 d/next", "deliver s2 mode"]);
+        seen[5..].sort();
+        assert_eq!(seen[5..], ["withdraw s0 same", "withdraw s1 d/next", "withdraw s2 mode"]);
 
-            let mut held = File::open(delivery.path().join("same")).unwrap();
-            delivery.release().unwrap();
-            assert_eq!(events.take().len(), 3);
-            let mut bytes = Vec::new();
-            held.rewind().unwrap();
-            held.read_to_end(&mut bytes).unwrap();
-            assert_eq!(bytes, [0; 4], "released means overwritten");
-            assert_empty(&dir);
-        },
-    );
+        let mut held = File::open(delivery.path().join("same")).unwrap();
+        delivery.release().unwrap();
+        assert_eq!(events.take().len(), 3);
+        let mut bytes = Vec::new();
+        held.rewind().unwrap();
+        held.read_to_end(&mut bytes).unwrap();
+        assert_eq!(bytes, [0; 4], "released means overwritten");
+        assert_empty(&dir);
+    });
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_reader_sees_the_old_version_or_the_new_one_whole() {
-    in_namespaces("life::a_reader_sees_the_old_version_or_the_new_one_whole", |_| {
+    isolated("life::a_reader_sees_the_old_version_or_the_new_one_whole", |_| {
         let dir = on_disk();
         let dir = dir.path().join("secrets");
         // Also when another secret takes the place: Docker's recipe for a rotation.
@@ -327,8 +331,9 @@ fn a_reader_sees_the_old_version_or_the_new_one_whole() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn what_cannot_be_recorded_is_not_delivered() {
-    in_namespaces("life::what_cannot_be_recorded_is_not_delivered", |_| {
+    isolated("life::what_cannot_be_recorded_is_not_delivered", |_| {
         let dir = on_disk();
         let dir = dir.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
@@ -353,39 +358,37 @@ fn what_cannot_be_recorded_is_not_delivered() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_directory_that_is_not_in_memory_is_refused_unless_told_otherwise() {
-    in_namespaces(
-        "life::a_directory_that_is_not_in_memory_is_refused_unless_told_otherwise",
-        |_| {
-            let disk = on_disk();
-            let dir = disk.path().join("secrets");
-            let refused =
-                Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap_err();
-            assert!(matches!(refused, DeliveryError::NotInMemory(path) if path == dir));
-            let assigned = with_task(&[("d/a", 0, 0, 0o400, PAYLOAD)]);
-            let deliver = |dir: &Path, options: DeliveryOptions| {
-                let deliveries = Deliveries::open(dir, &me(), options).unwrap();
-                let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
-                assert_eq!(fs::read(delivery.path().join("d/a")).unwrap(), PAYLOAD);
-                assert_eq!(mounts(dir), Vec::<String>::new());
-                let missing = delivery.report().missing().to_vec();
-                drop(delivery);
-                assert_empty(dir);
-                missing
-            };
-            let missing = deliver(&dir, DeliveryOptions::new().in_place().allow_disk());
-            assert!(missing.contains(&Missing::Memory) && missing.contains(&Missing::OwnMount));
-            let memory = tempfile::tempdir_in("/dev/shm").unwrap();
-            let missing = deliver(&memory.path().join("s"), DeliveryOptions::new().in_place());
-            assert!(!missing.contains(&Missing::Memory) && missing.contains(&Missing::Flag("ro")));
-            assert!(missing.iter().any(|missing| matches!(missing, Missing::NoSwap { .. })));
-        },
-    );
+    isolated("life::a_directory_that_is_not_in_memory_is_refused_unless_told_otherwise", |_| {
+        let disk = on_disk();
+        let dir = disk.path().join("secrets");
+        let refused = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap_err();
+        assert!(matches!(refused, DeliveryError::NotInMemory(path) if path == dir));
+        let assigned = with_task(&[("d/a", 0, 0, 0o400, PAYLOAD)]);
+        let deliver = |dir: &Path, options: DeliveryOptions| {
+            let deliveries = Deliveries::open(dir, &me(), options).unwrap();
+            let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+            assert_eq!(fs::read(delivery.path().join("d/a")).unwrap(), PAYLOAD);
+            assert_eq!(mounts(dir), Vec::<String>::new());
+            let missing = delivery.report().missing().to_vec();
+            drop(delivery);
+            assert_empty(dir);
+            missing
+        };
+        let missing = deliver(&dir, DeliveryOptions::new().in_place().allow_disk());
+        assert!(missing.contains(&Missing::Memory) && missing.contains(&Missing::OwnMount));
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let missing = deliver(&memory.path().join("s"), DeliveryOptions::new().in_place());
+        assert!(!missing.contains(&Missing::Memory) && missing.contains(&Missing::Flag("ro")));
+        assert!(missing.iter().any(|missing| matches!(missing, Missing::NoSwap { .. })));
+    });
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_directory_has_one_owner_and_holds_nothing_else() {
-    in_namespaces("life::a_directory_has_one_owner_and_holds_nothing_else", |who| {
+    isolated("life::a_directory_has_one_owner_and_holds_nothing_else", |who| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
@@ -428,8 +431,9 @@ fn a_directory_has_one_owner_and_holds_nothing_else() {
 
 /// The disk below the directory is searched, to the last block of it where the machine has loop devices.
 #[test]
+#[ignore = "needs root"]
 fn no_byte_of_a_payload_is_on_the_disk_afterwards() {
-    in_namespaces("life::no_byte_of_a_payload_is_on_the_disk_afterwards", |_| {
+    isolated("life::no_byte_of_a_payload_is_on_the_disk_afterwards", |_| {
         let disk = on_disk();
         let (image, mount) = (disk.path().join("image"), disk.path().join("mount"));
         fs::create_dir(&mount).unwrap();

@@ -2,7 +2,11 @@
 //! namespace of its own. What the machine does not allow is passed over, and said.
 
 #![cfg(all(feature = "delivery", target_os = "linux"))]
-#![allow(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    reason = "a test that cannot set itself up fails"
+)]
 
 mod audit;
 mod crash;

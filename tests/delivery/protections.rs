@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nodeseal::delivery::{Deliveries, Delivery, DeliveryOptions, Missing};
-use nodeseal_testkit::namespace::in_namespaces;
+use nodeseal_testkit::namespace::isolated;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::support::{PAYLOAD, me, on_disk, task_id, with_task};
@@ -23,8 +23,9 @@ fn mode(path: &Path) -> u32 {
 
 /// No read-only mount keeps a task's users from replacing these files.
 #[test]
+#[ignore = "needs root"]
 fn directories_in_place_are_writable_only_by_their_owner() {
-    in_namespaces("protections::directories_in_place_are_writable_only_by_their_owner", |_| {
+    isolated("protections::directories_in_place_are_writable_only_by_their_owner", |_| {
         let disk = on_disk();
         let delivery = deliver(disk.path(), DeliveryOptions::new().in_place().allow_disk());
         for name in [".", "..data", "d"] {
@@ -34,8 +35,9 @@ fn directories_in_place_are_writable_only_by_their_owner() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_directory_under_a_mount_is_private() {
-    in_namespaces("protections::the_directory_under_a_mount_is_private", |_| {
+    isolated("protections::the_directory_under_a_mount_is_private", |_| {
         let disk = on_disk();
         let delivery = deliver(disk.path(), DeliveryOptions::new());
         let path = delivery.path().to_owned();
@@ -46,8 +48,9 @@ fn the_directory_under_a_mount_is_private() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_missing_mount_flag_is_reported() {
-    in_namespaces("protections::each_missing_mount_flag_is_reported", |_| {
+    isolated("protections::each_missing_mount_flag_is_reported", |_| {
         for (name, others) in [
             ("nodev", MountFlags::NOSUID | MountFlags::NOEXEC),
             ("nosuid", MountFlags::NODEV | MountFlags::NOEXEC),

@@ -7,15 +7,16 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use nodeseal::delivery::{Deliveries, Delivery, DeliveryOptions};
-use nodeseal_testkit::namespace::in_namespaces;
+use nodeseal_testkit::namespace::isolated;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::support::{Over, PAYLOAD, assert_empty, assign, me, task_id, with_task};
 
 /// Names are swapped for symbolic links. Whatever fails then, no file outside is written, read or removed.
 #[test]
+#[ignore = "needs root"]
 fn swapped_names_lead_nowhere() {
-    in_namespaces("races::swapped_names_lead_nowhere", |_| {
+    isolated("races::swapped_names_lead_nowhere", |_| {
         let (memory, key) = outside();
         let (dir, outside) = (memory.path().join("secrets"), memory.path().join("outside"));
         let mut assigned = with_task(&[("d/key", 0, 0, 0o400, PAYLOAD)]);
@@ -73,8 +74,9 @@ fn swapped_names_lead_nowhere() {
 /// Like [`swapped_names_lead_nowhere`], for what is overwritten and removed: between the look at a name
 /// and its opening a link may take its place.
 #[test]
+#[ignore = "needs root"]
 fn swapped_names_lead_nowhere_when_they_are_removed() {
-    in_namespaces("races::swapped_names_lead_nowhere_when_they_are_removed", |_| {
+    isolated("races::swapped_names_lead_nowhere_when_they_are_removed", |_| {
         let (memory, key) = outside();
         let dir = memory.path().join("secrets");
         let mut assigned = with_task(&[("stays", 0, 0, 0o400, PAYLOAD)]);
@@ -125,8 +127,9 @@ fn swapped_names_lead_nowhere_when_they_are_removed() {
 
 /// Links put where a file is about to be written, before it has its name.
 #[test]
+#[ignore = "needs root"]
 fn nothing_is_written_through_a_name_that_was_there_first() {
-    in_namespaces("races::nothing_is_written_through_a_name_that_was_there_first", |_| {
+    isolated("races::nothing_is_written_through_a_name_that_was_there_first", |_| {
         for plain in [false, true] {
             let (memory, key) = outside();
             let dir = memory.path().join("secrets");
@@ -168,8 +171,9 @@ fn nothing_is_written_through_a_name_that_was_there_first() {
 
 /// The thread that loses must not make the winner's directory unknown to recovery.
 #[test]
+#[ignore = "needs root"]
 fn a_task_that_two_threads_deliver_at_once_is_wiped_by_recovery() {
-    in_namespaces("races::a_task_that_two_threads_deliver_at_once_is_wiped_by_recovery", |_| {
+    isolated("races::a_task_that_two_threads_deliver_at_once_is_wiped_by_recovery", |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let dir = memory.path().join("secrets");
         let assigned = with_task(&[("key", 0, 0, 0o400, PAYLOAD)]);

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nodeseal::delivery::{Deliveries, Delivery, DeliveryOptions};
-use nodeseal_testkit::namespace::{As, in_namespaces};
+use nodeseal_testkit::namespace::{As, isolated};
 use oci_spec::runtime::{Mount, Spec};
 
 use crate::support::{assign, me, on_disk, task_id, with_task};
@@ -63,8 +63,9 @@ fn bundle(dir: &Path, script: &str, secrets: Option<Mount>) {
 }
 
 #[test]
+#[ignore = "needs root, runc and crun"]
 fn oci_runtimes_show_a_container_its_secrets() {
-    in_namespaces("runtimes::oci_runtimes_show_a_container_its_secrets", |who| {
+    isolated("runtimes::oci_runtimes_show_a_container_its_secrets", |who| {
         if who == As::User {
             return;
         }
@@ -82,14 +83,11 @@ fn oci_runtimes_show_a_container_its_secrets() {
                 command
             };
             bundle(dir.path(), "exit 0", None);
-            let Ok(probed) = run("probe").status() else {
-                println!("SKIPPED: no {runtime}");
-                continue;
-            };
-            if !probed.success() {
-                println!("SKIPPED: {runtime} runs no container here");
-                continue;
-            }
+            nodeseal_testkit::needs::program(runtime);
+            assert!(
+                run("probe").status().unwrap().success(),
+                "this test needs a machine where {runtime} runs containers"
+            );
             let seen = deliver_to(|delivery| {
                 bundle(dir.path(), SCRIPT, Some(delivery.oci_mount("/run/secrets")));
                 run("task").stdout(Stdio::piped()).spawn().unwrap()
@@ -102,8 +100,9 @@ fn oci_runtimes_show_a_container_its_secrets() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn docker_shows_a_container_its_secrets() {
-    in_namespaces("runtimes::docker_shows_a_container_its_secrets", |who| {
+    isolated("runtimes::docker_shows_a_container_its_secrets", |who| {
         if who == As::User {
             return;
         }
@@ -114,10 +113,8 @@ fn docker_shows_a_container_its_secrets() {
         daemon.arg("--data-root").arg(at("data")).arg("--exec-root").arg(at("exec"));
         daemon.arg("--pidfile").arg(at("pid")).args(["-H", &socket, "--bridge=none"]);
         daemon.args(["--iptables=false", "--ip6tables=false", "--storage-driver=vfs"]);
-        let Ok(mut daemon) = daemon.stdout(Stdio::null()).stderr(Stdio::null()).spawn() else {
-            println!("SKIPPED: there is no dockerd here");
-            return;
-        };
+        nodeseal_testkit::needs::program("dockerd");
+        let mut daemon = daemon.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let docker = || {
             let mut command = Command::new("docker");
             command.args(["-H", &socket]);
@@ -140,7 +137,8 @@ fn docker_shows_a_container_its_secrets() {
             command.args(more).args(["empty", "/bin/sh", "-c", script]);
             command
         };
-        if imported.status.success() && run(&[], "exit 0").status().unwrap().success() {
+        let runs = imported.status.success() && run(&[], "exit 0").status().unwrap().success();
+        if runs {
             let seen = deliver_to(|delivery| {
                 let source = delivery.path().display();
                 let mount = format!("type=bind,source={source},target=/run/secrets");
@@ -150,10 +148,9 @@ fn docker_shows_a_container_its_secrets() {
             for flag in ["nosuid", "nodev", "noexec"] {
                 assert!(seen.split(',').any(|set| set == flag), "{seen}");
             }
-        } else {
-            println!("SKIPPED: dockerd runs no container here");
         }
         let _ = Command::new("kill").arg(daemon.id().to_string()).status();
         daemon.wait().unwrap();
+        assert!(runs, "this test needs a machine where dockerd runs containers");
     });
 }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions};
 use nodeseal::{Error, Identity};
-use nodeseal_testkit::namespace::in_namespaces;
+use nodeseal_testkit::namespace::isolated;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::fs::{Mode, OFlags};
 
@@ -21,8 +21,9 @@ use crate::support::{
 
 /// A certificate and its key, read through one handle of `..data`, are of one version.
 #[test]
+#[ignore = "needs root"]
 fn files_that_belong_together_are_never_mixed() {
-    in_namespaces("sets::files_that_belong_together_are_never_mixed", |_| {
+    isolated("sets::files_that_belong_together_are_never_mixed", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let pair = |n: u64| [format!("certificate {n}"), format!("key {n}")];
@@ -78,8 +79,9 @@ fn read_at(dir: &OwnedFd, name: &str) -> Option<String> {
 /// Checks the documented behavior of watches: one on the directory sees `..data` replaced, one on a file sees
 /// that file go and then nothing more.
 #[test]
+#[ignore = "needs root"]
 fn a_watch_on_the_directory_sees_every_update() {
-    in_namespaces("sets::a_watch_on_the_directory_sees_every_update", |_| {
+    isolated("sets::a_watch_on_the_directory_sees_every_update", |_| {
         for plain in [false, true] {
             let disk = on_disk();
             let dir = disk.path().join("secrets");
@@ -125,8 +127,9 @@ fn a_watch_on_the_directory_sees_every_update() {
 
 /// After a reboot the directory is there and every mount is gone.
 #[test]
+#[ignore = "needs root"]
 fn a_node_that_comes_back_from_a_reboot_delivers_again() {
-    in_namespaces("sets::a_node_that_comes_back_from_a_reboot_delivers_again", |_| {
+    isolated("sets::a_node_that_comes_back_from_a_reboot_delivers_again", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let mut assigned = with_task(&[("a", 0, 0, 0o444, PAYLOAD)]);
@@ -159,8 +162,9 @@ fn a_node_that_comes_back_from_a_reboot_delivers_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_directory_is_one_nodes_and_what_is_not_ours_stays() {
-    in_namespaces("sets::a_directory_is_one_nodes_and_what_is_not_ours_stays", |_| {
+    isolated("sets::a_directory_is_one_nodes_and_what_is_not_ours_stays", |_| {
         for in_place in [false, true] {
             let memory = tempfile::tempdir_in("/dev/shm").unwrap();
             let dir = memory.path().join("secrets");
@@ -219,8 +223,9 @@ fn a_directory_is_one_nodes_and_what_is_not_ours_stays() {
 
 /// Plain files take their places one after the other. If one cannot, all of them stay what they were.
 #[test]
+#[ignore = "needs root"]
 fn a_failed_update_leaves_no_new_certificate_beside_an_old_key() {
-    in_namespaces("sets::a_failed_update_leaves_no_new_certificate_beside_an_old_key", |_| {
+    isolated("sets::a_failed_update_leaves_no_new_certificate_beside_an_old_key", |_| {
         let disk = on_disk();
         let deliveries =
             Deliveries::open(disk.path().join("s"), &me(), DeliveryOptions::new().plain_files());
@@ -255,8 +260,9 @@ fn a_failed_update_leaves_no_new_certificate_beside_an_old_key() {
 
 /// If the files are stored in the directory itself, somebody can mount something there.
 #[test]
+#[ignore = "needs root"]
 fn what_is_mounted_over_files_is_neither_read_nor_written() {
-    in_namespaces("sets::what_is_mounted_over_files_is_neither_read_nor_written", |_| {
+    isolated("sets::what_is_mounted_over_files_is_neither_read_nor_written", |_| {
         for options in
             [DeliveryOptions::new().in_place(), DeliveryOptions::new().in_place().plain_files()]
         {
@@ -306,8 +312,9 @@ fn what_is_mounted_over_files_is_neither_read_nor_written() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_withdrawal_does_not_enter_a_mount_on_the_set() {
-    in_namespaces("sets::a_withdrawal_does_not_enter_a_mount_on_the_set", |_| {
+    isolated("sets::a_withdrawal_does_not_enter_a_mount_on_the_set", |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let (dir, home) = (memory.path().join("secrets"), memory.path().join("home"));
         fs::create_dir(&home).unwrap();
@@ -329,12 +336,13 @@ fn a_withdrawal_does_not_enter_a_mount_on_the_set() {
 /// A kernel without SELinux does not take a context, and says so before anything is laid out. With
 /// SELinux this was never tried.
 #[test]
+#[ignore = "needs root, and a kernel without SELinux"]
 fn an_selinux_context_that_the_kernel_refuses_is_reported() {
-    if std::path::Path::new("/sys/fs/selinux/enforce").exists() {
-        println!("SKIPPED: this kernel has SELinux");
-        return;
-    }
-    in_namespaces("sets::an_selinux_context_that_the_kernel_refuses_is_reported", |_| {
+    assert!(
+        !std::path::Path::new("/sys/fs/selinux/enforce").exists(),
+        "this test needs a kernel without SELinux"
+    );
+    isolated("sets::an_selinux_context_that_the_kernel_refuses_is_reported", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let context = "system_u:object_r:container_file_t:s0";

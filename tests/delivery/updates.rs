@@ -9,7 +9,7 @@ use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryError, Delivery
 use nodeseal::grant::{Grant, Target};
 use nodeseal::id::SecretId;
 use nodeseal::{Error, Misuse};
-use nodeseal_testkit::namespace::in_namespaces;
+use nodeseal_testkit::namespace::isolated;
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use tempfile::TempDir;
 
@@ -45,8 +45,9 @@ fn in_place() -> DeliveryOptions {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_secrets_of_another_task_are_refused() {
-    in_namespaces("updates::the_secrets_of_another_task_are_refused", |_| {
+    isolated("updates::the_secrets_of_another_task_are_refused", |_| {
         let mut task = Task::new(in_place());
         let mut other = Assigned::new(node());
         assign(&mut other, "t2", 2, &[("a", 0, 0, 0o444, b"other")]);
@@ -59,8 +60,9 @@ fn the_secrets_of_another_task_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_payload_is_needed_only_for_a_file_that_is_not_there() {
-    in_namespaces("updates::a_payload_is_needed_only_for_a_file_that_is_not_there", |_| {
+    isolated("updates::a_payload_is_needed_only_for_a_file_that_is_not_there", |_| {
         let mut task = Task::new(in_place());
         let held = task.assigned.task(&task_id("t1")).unwrap().grants()[0].clone();
         give(&mut task.assigned, "t1", vec![(held.clone(), None)]);
@@ -73,8 +75,9 @@ fn a_payload_is_needed_only_for_a_file_that_is_not_there() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_update_without_a_change_replaces_no_link() {
-    in_namespaces("updates::an_update_without_a_change_replaces_no_link", |_| {
+    isolated("updates::an_update_without_a_change_replaces_no_link", |_| {
         let mut task = Task::new(in_place());
         let links = ["..data", "a"].map(|name| task.delivery.path().join(name));
         let inodes = || links.each_ref().map(|link| link.symlink_metadata().unwrap().ino());
@@ -85,8 +88,9 @@ fn an_update_without_a_change_replaces_no_link() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_update_repairs_a_link_that_was_replaced() {
-    in_namespaces("updates::an_update_repairs_a_link_that_was_replaced", |_| {
+    isolated("updates::an_update_repairs_a_link_that_was_replaced", |_| {
         let mut task = Task::new(in_place());
         let link = task.delivery.path().join("a");
         for by_directory in [false, true] {
@@ -99,8 +103,9 @@ fn an_update_repairs_a_link_that_was_replaced() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_plain_file_that_is_open_stays_readable_when_it_is_replaced() {
-    in_namespaces("updates::a_plain_file_that_is_open_stays_readable_when_it_is_replaced", |_| {
+    isolated("updates::a_plain_file_that_is_open_stays_readable_when_it_is_replaced", |_| {
         let mut task = Task::new(in_place().plain_files());
         let mut open = File::open(task.delivery.path().join("a")).unwrap();
         assign(&mut task.assigned, "t1", 2, &[("a", 0, 0, 0o444, b"newer")]);
@@ -113,8 +118,9 @@ fn a_plain_file_that_is_open_stays_readable_when_it_is_replaced() {
 
 /// Any of the files may hold a secret that was revoked.
 #[test]
+#[ignore = "needs root"]
 fn a_withdrawal_that_cannot_read_the_grants_removes_every_file() {
-    in_namespaces("updates::a_withdrawal_that_cannot_read_the_grants_removes_every_file", |_| {
+    isolated("updates::a_withdrawal_that_cannot_read_the_grants_removes_every_file", |_| {
         let mut task = Task::new(in_place().plain_files());
         let grants = task.delivery.path().join("..data.grants");
         fs::remove_file(&grants).unwrap();
@@ -125,8 +131,9 @@ fn a_withdrawal_that_cannot_read_the_grants_removes_every_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_tmpfs_grows_if_it_lacks_only_inodes_or_only_bytes() {
-    in_namespaces("updates::a_tmpfs_grows_if_it_lacks_only_inodes_or_only_bytes", |_| {
+    isolated("updates::a_tmpfs_grows_if_it_lacks_only_inodes_or_only_bytes", |_| {
         let mut task = Task::new(DeliveryOptions::new());
         let deep = "d/".repeat(31) + "a";
         assign(&mut task.assigned, "t1", 2, &[(&deep, 0, 0, 0o444, PAYLOAD)]);
@@ -139,8 +146,9 @@ fn a_tmpfs_grows_if_it_lacks_only_inodes_or_only_bytes() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn debug_output_names_the_task_and_shows_no_payload() {
-    in_namespaces("updates::debug_output_names_the_task_and_shows_no_payload", |_| {
+    isolated("updates::debug_output_names_the_task_and_shows_no_payload", |_| {
         let task = Task::new(in_place());
         for (text, part) in [
             (format!("{:?}", task.deliveries), "secrets"),
@@ -155,9 +163,10 @@ fn debug_output_names_the_task_and_shows_no_payload() {
 }
 
 #[test]
+#[ignore = "needs root"]
 #[cfg(feature = "oci")]
 fn the_oci_mount_binds_the_files_read_only() {
-    in_namespaces("updates::the_oci_mount_binds_the_files_read_only", |_| {
+    isolated("updates::the_oci_mount_binds_the_files_read_only", |_| {
         let task = Task::new(in_place());
         let mount = task.delivery.oci_mount("/run/secrets");
         assert_eq!(mount.source().as_deref(), Some(task.delivery.path()));

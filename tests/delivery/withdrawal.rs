@@ -10,7 +10,7 @@ use nodeseal::Error;
 use nodeseal::delivery::{Assigned, Deliveries, Delivery, DeliveryError, DeliveryOptions};
 use nodeseal::grant::{Grant, Mode, Target};
 use nodeseal::id::SecretId;
-use nodeseal_testkit::namespace::in_namespaces;
+use nodeseal_testkit::namespace::isolated;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
@@ -41,8 +41,9 @@ fn readable(delivery: &Delivery) -> BTreeMap<String, Vec<u8>> {
 
 /// `revoked` was granted and is not any more; something else goes wrong in the same update.
 #[test]
+#[ignore = "needs root"]
 fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
-    in_namespaces("withdrawal::a_failure_elsewhere_keeps_nothing_that_was_revoked", |_| {
+    isolated("withdrawal::a_failure_elsewhere_keeps_nothing_that_was_revoked", |_| {
         for plain in [false, true] {
             let disk = on_disk();
             let events = Arc::new(Events::default());
@@ -125,9 +126,10 @@ fn a_failure_elsewhere_keeps_nothing_that_was_revoked() {
 
 /// Reduced access takes effect even if the new version is not delivered.
 #[test]
+#[ignore = "needs root"]
 fn permissions_are_withdrawn_too() {
     use std::os::unix::fs::MetadataExt;
-    in_namespaces("withdrawal::permissions_are_withdrawn_too", |_| {
+    isolated("withdrawal::permissions_are_withdrawn_too", |_| {
         let disk = on_disk();
         let events = Arc::new(Events::default());
         let sink = Arc::clone(&events) as Arc<_>;
@@ -151,8 +153,9 @@ fn permissions_are_withdrawn_too() {
 
 /// A container would keep reading a tmpfs that nothing here leads to any more.
 #[test]
+#[ignore = "needs root"]
 fn a_delivery_that_cannot_be_wiped_stays_for_recovery() {
-    in_namespaces("withdrawal::a_delivery_that_cannot_be_wiped_stays_for_recovery", |_| {
+    isolated("withdrawal::a_delivery_that_cannot_be_wiped_stays_for_recovery", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
@@ -171,8 +174,9 @@ fn a_delivery_that_cannot_be_wiped_stays_for_recovery() {
 
 /// Its files went, and nobody recorded that: it still needs them again.
 #[test]
+#[ignore = "needs root"]
 fn a_running_task_is_lost_whatever_the_sink_says() {
-    in_namespaces("withdrawal::a_running_task_is_lost_whatever_the_sink_says", |_| {
+    isolated("withdrawal::a_running_task_is_lost_whatever_the_sink_says", |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let dir = memory.path().join("secrets");
         let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new().in_place()).unwrap();
@@ -192,8 +196,9 @@ fn a_running_task_is_lost_whatever_the_sink_says() {
 
 /// A tmpfs grows with what a task is granted, and an operator who made it read-only stops nothing.
 #[test]
+#[ignore = "needs root"]
 fn a_delivery_in_use_takes_many_more_files() {
-    in_namespaces("withdrawal::a_delivery_in_use_takes_many_more_files", |_| {
+    isolated("withdrawal::a_delivery_in_use_takes_many_more_files", |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();
@@ -258,8 +263,9 @@ fn step() -> impl Strategy<Value = Step> {
 /// After any update, failed or not, a task reads what it is granted at that moment, and nothing else but
 /// an earlier version of it. After one that succeeded it reads exactly that.
 #[test]
+#[ignore = "needs root"]
 fn only_what_is_granted_is_readable_after_any_update() {
-    in_namespaces("withdrawal::only_what_is_granted_is_readable_after_any_update", |_| {
+    isolated("withdrawal::only_what_is_granted_is_readable_after_any_update", |_| {
         let memory = tempfile::tempdir_in("/dev/shm").unwrap();
         let mut runner = TestRunner::new(Config { cases: 60, ..Config::default() });
         let (fine, failed) = (Cell::new(0), Cell::new(0));
@@ -376,8 +382,9 @@ fn run(dir: &std::path::Path, options: &DeliveryOptions, steps: &[Step]) -> (u32
 
 /// Events name what came and what went, and an update that changes nothing adds none.
 #[test]
+#[ignore = "needs root"]
 fn what_does_not_change_is_not_reported() {
-    in_namespaces("withdrawal::what_does_not_change_is_not_reported", |_| {
+    isolated("withdrawal::what_does_not_change_is_not_reported", |_| {
         let disk = on_disk();
         let events = Arc::new(Events::default());
         let dir = disk.path().join("secrets");
@@ -406,9 +413,10 @@ fn what_does_not_change_is_not_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_that_loses_its_last_secret_keeps_its_mount_for_the_next() {
     let test = "withdrawal::a_task_that_loses_its_last_secret_keeps_its_mount_for_the_next";
-    in_namespaces(test, |_| {
+    isolated(test, |_| {
         let disk = on_disk();
         let dir = disk.path().join("secrets");
         let deliveries = Deliveries::open(&dir, &me(), DeliveryOptions::new()).unwrap();

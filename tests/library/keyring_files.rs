@@ -158,15 +158,14 @@ fn use_a_store(dir: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 #[cfg(target_os = "linux")]
 fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
     if let Some(dir) = std::env::var_os(SHARED) {
         return use_a_store(Path::new(&dir));
     }
     let (users, roots) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    if chown(&users, Some(NOBODY), Some(NOBODY)).is_err() {
-        return println!("SKIPPED: it needs root");
-    }
+    chown(&users, Some(NOBODY), Some(NOBODY)).expect("this test needs root");
     let assert_are_nobodys = |dir: &Path| {
         // A lock file is created once, with the store.
         for name in files(dir).iter().filter(|name| !name.ends_with("lock")) {
@@ -179,7 +178,11 @@ fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
     fs::set_permissions(&roots, fs::Permissions::from_mode(0o777)).unwrap();
     // The path of this program may lead through a private directory.
     let mut child = Command::new("/proc/self/exe");
-    child.arg("root_leaves_a_users_files").env(SHARED, roots.path()).uid(NOBODY).gid(NOBODY);
+    child
+        .args(["root_leaves_a_users_files", "--ignored"])
+        .env(SHARED, roots.path())
+        .uid(NOBODY)
+        .gid(NOBODY);
     let said = String::from_utf8(child.output().unwrap().stdout).unwrap();
     assert!(said.contains(" 1 passed"), "{said}");
     let Ok(Opened::Unlocked(keyring)) = Keyring::open(roots.path(), &me(), LockPolicy::Any) else {
@@ -190,22 +193,25 @@ fn root_leaves_a_users_files_to_them_and_a_user_can_share_roots_directory() {
 }
 
 #[test]
+#[ignore = "needs root"]
 #[cfg(target_os = "linux")]
 fn a_group_that_cannot_be_kept_leaves_its_rights_to_no_other() {
     if let Some(dir) = std::env::var_os(SHARED) {
         return drop(Keyring::open(Path::new(&dir), &me(), LockPolicy::Any).unwrap());
     }
     let dir = tempfile::tempdir().unwrap();
-    if chown(&dir, Some(NOBODY), Some(NOBODY)).is_err() {
-        return println!("SKIPPED: it needs root");
-    }
+    chown(&dir, Some(NOBODY), Some(NOBODY)).expect("this test needs root");
     drop(Keyring::create(dir.path(), &me(), Protector::none(), &[]).unwrap());
     let file = dir.path().join("node.keys");
     fs::remove_file(file.with_extension("keys.lock")).unwrap();
     chown(&file, Some(NOBODY), Some(1234)).unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
     let mut child = Command::new("/proc/self/exe");
-    child.arg("a_group_that_cannot_be_kept").env(SHARED, dir.path()).uid(NOBODY).gid(NOBODY);
+    child
+        .args(["a_group_that_cannot_be_kept", "--ignored"])
+        .env(SHARED, dir.path())
+        .uid(NOBODY)
+        .gid(NOBODY);
     let said = String::from_utf8(child.output().unwrap().stdout).unwrap();
     assert!(said.contains(" 1 passed"), "{said}");
     assert_eq!(fs::metadata(file).unwrap().mode() & 0o777, 0o600);

@@ -27,7 +27,7 @@ class Test:
         # The tests of delivery need a directory that is not in memory.
         with tempfile.TemporaryDirectory(dir=WORK, ignore_cleanup_errors=True) as disk:
             command = [*BWRAP, *mounts, "--bind", disk, TREE / "target" / "tmp", "prlimit", f"--data={2 << 30}",
-                       "--core=0", self.program, "--exact", self.name]
+                       "--core=0", self.program, "--exact", "--include-ignored", self.name]
             try:
                 done = subprocess.run(command, env={**ENV, "MUTANT": str(mutant)}, timeout=limit, start_new_session=True,
                                       stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
@@ -57,5 +57,7 @@ class Test:
 
 
 def list_tests(program):
-    listed = subprocess.check_output([program, "--list", "--format=terse"], text=True)
+    # These read the sources, write files, or change the machine.
+    skipped = [f"--skip={name}" for name in ("architecture::", "documents::", "make_the_", "swap_has_no_secret")]
+    listed = subprocess.check_output([program, "--list", "--format=terse", *skipped], text=True)
     return [Test(program, line.removesuffix(": test")) for line in listed.splitlines()]

@@ -30,16 +30,16 @@ fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
 
-/// The file systems that this machine has, or of them those that are asked for.
+/// Returns the file systems that are asked for, or else all.
 fn systems() -> Vec<FileSystem> {
-    if !device::usable() {
-        return Vec::new();
-    }
     let wanted = std::env::var("NODESEAL_DISK_SYSTEMS").unwrap_or_default();
     let wanted = |system: &FileSystem| {
         wanted.is_empty() || wanted.split(',').any(|name| name == system.name)
     };
-    FILE_SYSTEMS.into_iter().filter(|system| wanted(system) && system.is_there()).collect()
+    let systems: Vec<_> = FILE_SYSTEMS.into_iter().filter(wanted).collect();
+    assert!(!systems.is_empty(), "NODESEAL_DISK_SYSTEMS names no known file system");
+    systems.iter().for_each(FileSystem::require);
+    systems
 }
 
 /// A new device with a new store on it, everything so far durable.

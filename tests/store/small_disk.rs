@@ -1,6 +1,4 @@
 //! Disks that are full, mounts that are read-only and few open files, all of them real.
-//!
-//! The mounts need root and a kernel with tmpfs; where either is missing the output says `SKIPPED`.
 #![cfg(target_os = "linux")]
 
 mod descriptors;

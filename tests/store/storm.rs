@@ -37,7 +37,7 @@ fn run(owner: &Owner, test: &str, lacks: Lacks, draw: &mut Draw) -> Vec<[Model; 
     let mut child = Command::new("sh")
         .args(["-c", "ulimit -n \"$1\"; shift; exec \"$@\"", "sh", lacks.descriptors()])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
         .env(work::DIR, &owner.dir)
         .env(work::SAID, &owner.said)
         .env(work::SEED, draw.below(u64::MAX).to_string())
@@ -87,7 +87,7 @@ fn storm(test: &str, lacks: Lacks) {
     while first < rounds || acknowledged == 0 {
         assert!(first < rounds + 20, "nothing was done");
         let count = rounds.saturating_sub(first).clamp(1, KILLS);
-        let Some(disk) = Disk::new(lacks) else { return };
+        let disk = Disk::new(lacks);
         let said = tempfile::tempdir().unwrap();
         let mut owner = Owner::create(disk.path(), said.path());
         let mut thief = Thief::default();
@@ -123,6 +123,7 @@ fn no_kill_and_no_thief_takes_anything_from_the_owner() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_disk_that_is_full_now_and_then_loses_nothing() {
     storm("storm::a_disk_that_is_full_now_and_then_loses_nothing", Lacks::Room);
 }

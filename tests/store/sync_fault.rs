@@ -25,7 +25,7 @@ fn try_all(test: &str, fault: &str) {
     if let Some(dir) = std::env::var_os(appends::DIR) {
         return appends::run(Path::new(&dir));
     }
-    let Some(hook) = Hook::build() else { return };
+    let hook = Hook::build();
     let runs = std::env::var("NODESEAL_SYNC_RUNS").map_or(RUNS, |runs| runs.parse().unwrap());
     let mut bad = Vec::new();
     for threads in [2, 4, 8, 32] {

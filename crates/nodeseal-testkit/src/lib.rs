@@ -13,6 +13,7 @@
 pub mod capture;
 pub mod model;
 pub mod namespace;
+pub mod needs;
 pub mod oracle;
 pub mod rotation;
 #[cfg(unix)]

@@ -32,9 +32,27 @@ impl As {
     }
 }
 
-/// Runs `test` as root and as the root of a user namespace, each in its own process. Prints
-/// `SKIPPED` for a namespace that the machine does not allow.
+/// Runs `test`, whose full name is `name`, as root and as the root of a user namespace, each in its own process.
+/// Panics if the machine does not allow both, so mark the test `#[ignore = "needs root"]`.
+///
+/// ```no_run
+/// use nodeseal_testkit::{namespace, tmpfs::Tmpfs};
+///
+/// namespace::isolated("disk::a_small_disk_has_room", |_| assert!(Tmpfs::with_size(1).free() > 0));
+/// ```
+pub fn isolated(name: &str, test: impl FnOnce(As)) {
+    run(name, test, |who| panic!("this test needs root, unshare, and a mount namespace as {who}"));
+}
+
+/// Like [`isolated`], but prints `SKIPPED` for a namespace that the machine does not allow.
+#[deprecated = "a test that did not run passes; use `isolated`"]
 pub fn in_namespaces(name: &str, test: impl FnOnce(As)) {
+    run(name, test, |who| {
+        println!("SKIPPED as {who}: this machine allows no such mount namespace")
+    });
+}
+
+fn run(name: &str, test: impl FnOnce(As), refused: fn(&str)) {
     for who in [As::Root, As::User] {
         if env::var(WHO).is_ok_and(|set| set == who.name()) {
             return test(who);
@@ -43,13 +61,13 @@ pub fn in_namespaces(name: &str, test: impl FnOnce(As)) {
     for who in [As::Root, As::User] {
         let probe = who.unshare().arg("true").stderr(Stdio::null()).status();
         if !probe.is_ok_and(|status| status.success()) {
-            println!("SKIPPED as {}: this machine allows no such mount namespace", who.name());
+            refused(who.name());
             continue;
         }
         let output = who
             .unshare()
             .arg(env::current_exe().unwrap())
-            .args([name, "--exact", "--nocapture"])
+            .args([name, "--exact", "--include-ignored", "--nocapture"])
             .env(WHO, who.name())
             .stderr(Stdio::inherit())
             .output()
@@ -65,7 +83,9 @@ pub fn in_namespaces(name: &str, test: impl FnOnce(As)) {
 /// Returns a command that runs the test `name` in a child process, with the given role.
 pub fn child(name: &str, role: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args([name, "--exact", "--nocapture"]).env("NODESEAL_TEST_ROLE", role);
+    command
+        .args([name, "--exact", "--include-ignored", "--nocapture"])
+        .env("NODESEAL_TEST_ROLE", role);
     command.stdout(Stdio::null());
     command
 }

@@ -15,19 +15,31 @@ pub struct Tmpfs {
 }
 
 impl Tmpfs {
+    /// Mounts a tmpfs. Panics if that fails, so mark the test `#[ignore = "needs root"]`.
+    ///
+    /// ```no_run
+    /// assert!(nodeseal_testkit::tmpfs::Tmpfs::with_size(1).free() <= 1 << 20);
+    /// ```
+    pub fn with_size(mebibytes: u64) -> Self {
+        Self::try_mount(mebibytes)
+            .unwrap_or_else(|said| panic!("this test needs root and a tmpfs: {said}"))
+    }
+
     /// Mounts a tmpfs. If that fails, prints `SKIPPED` and returns `None`.
+    #[deprecated = "a test that did not run passes; use `with_size`"]
     #[expect(clippy::explicit_write, reason = "the test runner keeps what `eprintln!` writes")]
     pub fn mount(mebibytes: u64) -> Option<Self> {
+        let skip = |said| writeln!(std::io::stderr(), "SKIPPED: no tmpfs here: {said}").unwrap();
+        Self::try_mount(mebibytes).map_err(skip).ok()
+    }
+
+    fn try_mount(mebibytes: u64) -> Result<Self, String> {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={mebibytes}m");
         let arguments = ["-t", "tmpfs", "-o", &size, "nodeseal-test"];
-        let mounted = Command::new("mount").args(arguments).arg(dir.path()).output();
-        match mounted {
-            Ok(out) if out.status.success() => Some(Self { dir }),
-            other => {
-                writeln!(std::io::stderr(), "SKIPPED: no tmpfs here: {other:?}").unwrap();
-                None
-            }
+        match Command::new("mount").args(arguments).arg(dir.path()).output() {
+            Ok(out) if out.status.success() => Ok(Self { dir }),
+            other => Err(format!("{other:?}")),
         }
     }
 

@@ -8,7 +8,10 @@ const ROLE: &str = "NODESEAL_TEST_ROLE";
 /// Returns a command that runs the named test with the given [`role`].
 pub(super) fn child(name: &str, role: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
-    command.args([name, "--exact", "--nocapture"]).env(ROLE, role).stdout(Stdio::null());
+    command
+        .args([name, "--exact", "--include-ignored", "--nocapture"])
+        .env(ROLE, role)
+        .stdout(Stdio::null());
     command
 }
 
@@ -35,10 +38,8 @@ pub(super) fn in_namespaces(name: &str, test: impl FnOnce()) {
             command.args(flags).args(["--mount", "--propagation", "private", "--"]).env(ROLE, who);
             command
         };
-        if !unshare().arg("true").output().is_ok_and(|probe| probe.status.success()) {
-            println!("SKIPPED as {who}: this machine allows no such mount namespace");
-            continue;
-        }
+        let allowed = unshare().arg("true").output().is_ok_and(|probe| probe.status.success());
+        assert!(allowed, "this test needs root, unshare, and a mount namespace as {who}");
         let child = child(name, who);
         assert_passed(&unshare().arg(child.get_program()).args(child.get_args()).output().unwrap());
     }

@@ -69,6 +69,7 @@ fn holds(log: &PlainLog, acknowledged: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_takes_nothing_that_was_acknowledged() {
     let name = "tests::real::a_full_disk_takes_nothing_that_was_acknowledged";
     process::in_namespaces(name, || {

@@ -1,4 +1,4 @@
-//! Mistakes that newcomers made on the command line.
+//! Mistakes on the command line.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test")]
 

@@ -5,15 +5,15 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_ends_if_its_watcher_was_killed_before_it_began() {
     let unshare = || {
         let mut command = Command::new("unshare");
         command.args(["--mount", "--pid", "--fork"]);
         command
     };
-    if !unshare().arg("true").output().is_ok_and(|output| output.status.success()) {
-        return println!("SKIPPED: no right to make namespaces");
-    }
+    let allowed = unshare().arg("true").output().is_ok_and(|output| output.status.success());
+    assert!(allowed, "this test needs root and unshare");
     let dir = tempfile::tempdir().unwrap();
     let run = |script: &str, watcher_lives: bool| {
         let mut task = unshare();

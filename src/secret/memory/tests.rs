@@ -49,9 +49,8 @@ fn child() -> Option<Command> {
 
 /// Runs `test` in an unprivileged process that has no keys yet, and may lock `limit` bytes.
 fn with_limit(limit: usize, test: fn()) {
-    if pages::limit() < limit || pages::page() > 16 << 10 {
-        return println!("SKIPPED: `ulimit -l` is too low, or pages are larger than a region");
-    }
+    assert!(pages::limit() >= limit, "this test needs `ulimit -l` of {}", limit >> 10);
+    assert!(pages::page() <= 16 << 10, "this test needs pages of at most 16 KiB");
     if let Some(mut command) = child() {
         let output = command.output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -104,6 +103,7 @@ fn a_thousand_keys_are_locked_within_a_containers_limit() {
 }
 
 #[test]
+#[ignore = "needs `ulimit -l` of 1024"]
 fn payloads_are_locked_as_far_as_the_limit_goes_and_leave_mappings_to_the_process() {
     with_limit(1 << 20, || {
         let all: Vec<_> = (0..40_000).map(|_| GuardedBytes::from(&[7; 10][..])).collect();

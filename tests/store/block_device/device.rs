@@ -73,8 +73,12 @@ fn run(program: &str, arguments: &[&str], stdin: Stdio) -> Result<String, String
 /// whatever ends that. `false` if this is that run.
 pub(crate) fn in_namespace(test: &str) -> bool {
     const INSIDE: &str = "NODESEAL_DISK_INSIDE";
-    if std::env::var_os(INSIDE).is_some() || !usable() {
+    if std::env::var_os(INSIDE).is_some() {
         return false;
+    }
+    nodeseal_testkit::needs::root();
+    for device in ["/dev/fuse", "/dev/loop-control"] {
+        assert!(Path::new(device).exists(), "this test needs {device}");
     }
     let out = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
@@ -91,21 +95,9 @@ pub(crate) fn in_namespace(test: &str) -> bool {
     true
 }
 
-/// Returns `true` if the machine can run these tests, and prints the requirements otherwise.
-pub(crate) fn usable() -> bool {
-    let root = run("id", &["-u"], Stdio::null()).is_ok_and(|id| id == "0");
-    let device = |name: &str| Path::new(name).exists();
-    let usable = root && device("/dev/fuse") && device("/dev/loop-control");
-    if !usable {
-        eprintln!("SKIPPED: needs root, /dev/fuse and loop devices");
-    }
-    usable
-}
-
 impl FileSystem {
-    pub(crate) fn is_there(&self) -> bool {
-        let there = run(&format!("mkfs.{}", self.kind), &["-V"], Stdio::null());
-        there.inspect_err(|e| eprintln!("SKIPPED: {}: {e}", self.name)).is_ok()
+    pub(crate) fn require(&self) {
+        nodeseal_testkit::needs::program(&format!("mkfs.{}", self.kind));
     }
 
     /// Mounts a file by way of a loop device, which goes when it is unmounted.

@@ -24,7 +24,7 @@ fn fill(store: &Store) -> u64 {
 }
 
 fn try_with(options: impl Fn() -> Options<'static>) {
-    let Some(disk) = Tmpfs::mount(SIZE) else { return };
+    let disk = Tmpfs::with_size(SIZE);
     let node = Node::on(disk.path());
     let (keyring, store) = node.create(options());
     let last = fill(&store);
@@ -79,16 +79,19 @@ fn try_with(options: impl Fn() -> Options<'static>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_refuses_appends_and_nothing_else() {
     try_with(|| Options::new("raft").segment_size(1 << 20).prepare_ahead(false));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_refuses_appends_and_nothing_else_with_the_next_segment_prepared() {
     try_with(|| Options::new("raft").segment_size(1 << 20));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_refuses_appends_and_nothing_else_with_the_usual_segments() {
     try_with(|| Options::new("raft"));
 }

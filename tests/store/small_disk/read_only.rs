@@ -15,8 +15,9 @@ fn options<'a>() -> Options<'a> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_read_only_mount_is_read_and_nothing_is_written() {
-    let Some(disk) = Tmpfs::mount(8) else { return };
+    let disk = Tmpfs::with_size(8);
     let node = Node::on(disk.path());
     let (keyring, store) = node.create(options());
     for _ in 0..ENTRIES {

@@ -62,14 +62,13 @@ pub(crate) enum Disk {
 }
 
 impl Disk {
-    /// `None` where no small disk can be had.
-    pub(crate) fn new(lacks: Lacks) -> Option<Self> {
+    pub(crate) fn new(lacks: Lacks) -> Self {
         if lacks != Lacks::Room {
-            return Some(Self::Usual(tempfile::tempdir().unwrap()));
+            return Self::Usual(tempfile::tempdir().unwrap());
         }
-        let (stores, keys) = (Tmpfs::mount(8)?, Tmpfs::mount(1)?);
+        let (stores, keys) = (Tmpfs::with_size(8), Tmpfs::with_size(1));
         std::os::unix::fs::symlink(keys.path(), stores.path().join("keys")).unwrap();
-        Some(Self::Small { stores, _keys: keys })
+        Self::Small { stores, _keys: keys }
     }
 
     pub(crate) fn path(&self) -> &Path {

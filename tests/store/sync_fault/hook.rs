@@ -1,6 +1,6 @@
 //! The shared object, built with the system's C compiler, and processes that have it preloaded.
 
-use std::io::{ErrorKind, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -20,8 +20,8 @@ pub(crate) fn say(line: &str) {
 }
 
 impl Hook {
-    /// `None` where there is no C compiler; the output then counts the test as skipped.
-    pub(crate) fn build() -> Option<Self> {
+    pub(crate) fn build() -> Self {
+        nodeseal_testkit::needs::program("cc");
         let dir = tempfile::tempdir().unwrap();
         let object = dir.path().join("hook.so");
         let built = Command::new("cc")
@@ -29,16 +29,10 @@ impl Hook {
             .arg(&object)
             .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/store/sync_fault/hook.c"))
             .args(["-ldl", "-pthread"])
-            .status();
-        match built {
-            Ok(status) => assert!(status.success(), "cc: {status}"),
-            Err(e) if e.kind() == ErrorKind::NotFound => {
-                say("SKIPPED: no cc to build the shared object that makes a sync fail");
-                return None;
-            }
-            Err(e) => panic!("cc: {e}"),
-        }
-        Some(Self { object, _dir: dir })
+            .status()
+            .unwrap();
+        assert!(built.success(), "cc: {built}");
+        Self { object, _dir: dir }
     }
 
     /// Runs `test` of this binary as the process under test, and returns what happened in it.

@@ -54,12 +54,11 @@ fn what_repeats_or_follows_is_told_once() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn whose_a_salvaged_directory_must_become_is_told() {
     use std::os::unix::fs::{MetadataExt, chown};
     let capture = Capture::unpack("3-unlocked");
-    if capture.dir().metadata().unwrap().uid() != 0 {
-        return println!("SKIPPED: not root");
-    }
+    nodeseal_testkit::needs::root();
     let to = capture.dir().with_file_name("new");
     let salvage = || text(&swarm(&capture, &["salvage", "--to", to.to_str().unwrap()]).stderr);
     assert!(!salvage().contains("chown"));

@@ -245,10 +245,9 @@ impl Made {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn without_room_for_a_write_every_command_says_so_and_the_store_opens() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let every = std::env::var_os("NODESEAL_LONG").is_some();
     let (made, mut count) = (Made::new(), 0);
     for (number, (line, input)) in COMMANDS.iter().enumerate() {

@@ -27,27 +27,20 @@ pub(crate) struct Docker {
 
 impl Docker {
     /// `NODESEAL_DOCKERD` in the environment names another dockerd than the system's.
-    pub(crate) fn find() -> Option<Self> {
+    pub(crate) fn find() -> Self {
         let named = std::env::var_os("NODESEAL_DOCKERD").map(PathBuf::from);
         let find = |name: &str, first: &str| {
             let path = std::env::var_os("PATH").unwrap_or_default();
             let dirs = std::env::split_paths(&path).map(|dir| dir.join(name));
             [PathBuf::from(first)].into_iter().chain(dirs).find(|file| file.is_file())
         };
-        let skipped = |reason: &str| {
-            eprintln!("SKIPPED: {reason}");
-            None
-        };
         // The distribution's client beside its daemon, whatever else is in the path.
         let dockerd = named.or_else(|| find("dockerd", "/usr/sbin/dockerd"));
         let docker = find("docker", "/usr/bin/docker");
         let (Some(dockerd), Some(docker)) = (dockerd, docker) else {
-            return skipped("there is no dockerd here (apt-get install docker.io)");
+            panic!("this test needs dockerd and docker (Debian: docker.io)");
         };
-        let id = Command::new("id").arg("-u").output().unwrap();
-        if id.stdout != b"0\n" {
-            return skipped("dockerd needs root");
-        }
+        nodeseal_testkit::needs::root();
         loop {
             for (turn, lock) in TURNS.iter().enumerate() {
                 let _turn = match lock.try_lock() {
@@ -55,7 +48,7 @@ impl Docker {
                     Err(TryLockError::Poisoned(held)) => held.into_inner(),
                     Err(TryLockError::WouldBlock) => continue,
                 };
-                return Some(Self { dockerd, docker, turn, _turn });
+                return Self { dockerd, docker, turn, _turn };
             }
             std::thread::sleep(Duration::from_millis(50));
         }

@@ -27,8 +27,9 @@ fn wrapped(dir: &Path) -> DekHeader {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn dockerd_starts_from_what_is_sealed_as_in_fips_mode() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut daemon = docker.daemon(1);
     daemon.init(&["--autolock"]);
     for n in 0..5_u8 {

@@ -116,7 +116,7 @@ impl Case {
     }
 
     fn test(&self) {
-        let Some(docker) = Docker::find() else { return };
+        let docker = Docker::find();
         let start = Start::of(self.begins_with, &docker);
         let old = start.key.as_deref().map(|text| UnlockKey::from_text(text).unwrap());
         let keys = Keys { old, new: UnlockKey::generate().unwrap() };
@@ -167,6 +167,7 @@ fn open(disk: &SimFs, key: Option<&UnlockKey>) -> Result<Directory, Error> {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn rotate_unlock_key() {
     Case::change(Kind::Locked, |disk, keys| {
         let new = ManagerChange::RotateUnlockKey { new: &keys.new, rekey: Rekey::NewDek };
@@ -176,6 +177,7 @@ fn rotate_unlock_key() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn rotate_unlock_key_keep_dek() {
     Case::change(Kind::Locked, |disk, keys| {
         let new = ManagerChange::RotateUnlockKey { new: &keys.new, rekey: Rekey::KeepDek };
@@ -185,6 +187,7 @@ fn rotate_unlock_key_keep_dek() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn rotate_dek() {
     Case::change(Kind::Locked, |disk, keys| {
         change(disk, keys.old.as_ref(), ManagerChange::RotateDek)
@@ -193,6 +196,7 @@ fn rotate_dek() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn lock() {
     Case::change(Kind::Unlocked, |disk, keys| {
         change(disk, None, ManagerChange::Lock { new: &keys.new })
@@ -201,6 +205,7 @@ fn lock() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn autolock_off() {
     Case::change(Kind::Locked, |disk, keys| {
         change(disk, keys.old.as_ref(), ManagerChange::AutolockOff)
@@ -210,6 +215,7 @@ fn autolock_off() {
 
 /// Of a rotation that was interrupted when the key file had two DEKs.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn finish_rotation() {
     Case {
         before: |disk, keys| {
@@ -227,6 +233,7 @@ fn finish_rotation() {
 /// If two members remain, dockerd would wait for the other one forever, and the command
 /// runs again.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn force_new_cluster() {
     let run: Run = |disk, keys| {
         change(disk, keys.old.as_ref(), ManagerChange::ForceNewCluster { address: None })
@@ -246,6 +253,7 @@ fn force_new_cluster() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn clean() {
     Case {
         before: |disk, _| {
@@ -273,6 +281,7 @@ fn clean() {
 // If these had not made the directory yet, they run again.
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn salvage() {
     fn run(disk: &SimFs, keys: &Keys) -> Result<(), Error> {
         open(disk, keys.old.as_ref())?.salvage(TARGET, &[])?.apply().map(drop)
@@ -299,6 +308,7 @@ fn import_from(disk: &SimFs, from: &str, to: &str, keys: &Keys) -> Result<(), Er
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn export() {
     let run: Run = |disk, keys| export_to(disk, TARGET, keys);
     Case::make(run, |disk, keys| {
@@ -312,6 +322,7 @@ fn export() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn import() {
     let run: Run = |disk, keys| import_from(disk, NATIVE, TARGET, keys);
     let case = Case::make(run, |disk, keys| {

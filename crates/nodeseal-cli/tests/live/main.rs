@@ -1,7 +1,7 @@
 //! A genuine dockerd before and after: it makes a cluster and stops, the command changes the
 //! cluster's directory, and dockerd continues with it.
 //!
-//! Needs Debian's `docker.io` and root; skips, and says so, where either is missing. `NODESEAL_DOCKERD`
+//! Needs Debian's `docker.io` and root, so the tests run only with `--ignored`. `NODESEAL_DOCKERD`
 //! names another dockerd. That of Debian 13 in a chroot, 26.1.5, was such a one, by this script:
 //!
 //! ```sh
@@ -33,8 +33,9 @@ use nodeseal::swarm::{DekHeader, DekSlot, Directory, KeyFile};
 use nodeseal_testkit::segment;
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn the_unlock_key_is_rotated() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut cluster = Cluster::make(&docker, true);
     let (old, dek) = (cluster.key.clone().unwrap(), cluster.dek());
     assert!(!search::opened_by(&cluster.dir(), &dek).is_empty(), "the search finds what is there");
@@ -59,8 +60,9 @@ fn the_unlock_key_is_rotated() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn the_dek_is_rotated() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut cluster = Cluster::make(&docker, true);
     let dek = cluster.dek();
     // Not stopped, but killed.
@@ -80,8 +82,9 @@ fn the_dek_is_rotated() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn a_manager_is_locked() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut cluster = Cluster::make(&docker, false);
     let dek = cluster.dek();
     cluster.done_with_new_key(&["lock"]);
@@ -91,8 +94,9 @@ fn a_manager_is_locked() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn autolock_is_switched_off() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut cluster = Cluster::make(&docker, true);
     let (old, dek) = (cluster.key.clone(), cluster.dek());
     cluster.done(&["autolock-off"]);
@@ -104,8 +108,9 @@ fn autolock_is_switched_off() {
 
 /// A rotation that dockerd could not end: as long as no snapshot can be written, there are two DEKs.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn a_rotation_that_dockerd_left_half_done_is_finished() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&[]);
     let mut payloads = BTreeMap::new();
@@ -141,8 +146,9 @@ fn a_rotation_that_dockerd_left_half_done_is_finished() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn one_of_two_managers_continues_alone() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let first = docker.daemon(1);
     first.init(&["--autolock"]);
     let second = docker.daemon(2);
@@ -175,8 +181,9 @@ fn one_of_two_managers_continues_alone() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn one_of_three_managers_comes_back_with_another_dek() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut first = docker.daemon(1);
     first.init(&["--autolock"]);
     let second = docker.daemon(2);

@@ -62,8 +62,9 @@ fn entry_of<'a>(cluster: &Cluster<'_>, name: &str, frames: &'a [Frame]) -> &'a F
 
 /// dockerd takes a directory without the node's certificate for that of no Swarm.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn dockerd_deletes_a_directory_without_certificate_and_not_what_was_salvaged_from_it() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&[]);
     daemon.create_secret("f1", "env=prod", &of("f1"));
@@ -86,8 +87,9 @@ fn dockerd_deletes_a_directory_without_certificate_and_not_what_was_salvaged_fro
 
 /// W27, W28: what dockerd reads before it looks at the log.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn dockerd_starts_with_a_renewed_certificate_and_with_files_that_were_recreated() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&[]);
     daemon.create_secret("f1", "env=prod", &of("f1"));
@@ -113,8 +115,9 @@ fn dockerd_starts_with_a_renewed_certificate_and_with_files_that_were_recreated(
 
 /// W27, W28 and W31 at once.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn after_one_repair_dockerd_starts_and_a_manager_joins() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&["--autolock"]);
     daemon.create_secret("f1", "env=prod", &of("f1"));
@@ -156,8 +159,9 @@ fn after_one_repair_dockerd_starts_and_a_manager_joins() {
 
 /// W29: a restore on another machine. The token that dockerd prints names the address that the cluster knows.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn a_manager_that_moved_is_joined_at_its_new_address() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&[]);
     daemon.create_secret("f1", "env=prod", &of("f1"));
@@ -175,8 +179,9 @@ fn a_manager_that_moved_is_joined_at_its_new_address() {
 
 /// After a total loss: what a cluster is set up again with.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn services_and_configs_can_be_read_without_dockerd() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&[]);
     let payload = b"listen 80;\0\xff";
@@ -234,8 +239,9 @@ type Fault<'a> = (&'a str, &'a [&'a str], &'a str, bool, Box<dyn Fn(&Path) + 'a>
 
 /// If nothing is reported, no evidence of the fault is left.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn after_each_fault_of_the_log_dockerd_starts_from_what_was_salvaged() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&["--autolock"]);
     let names = ["f1", "f2", "f3"];
@@ -358,8 +364,9 @@ fn after_each_fault_of_the_log_dockerd_starts_from_what_was_salvaged() {
 
 /// W11: after a rotation the only snapshot has all that the old key sealed.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn after_the_loss_of_log_or_snapshot_dockerd_starts_from_what_was_salvaged() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let daemon = docker.daemon(1);
     daemon.init(&[]);
     daemon.create_secret("early", "under=the first DEK", &of("early"));
@@ -398,8 +405,9 @@ fn after_the_loss_of_log_or_snapshot_dockerd_starts_from_what_was_salvaged() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn dockerd_starts_from_what_went_through_the_native_store() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     for locked in [true, false] {
         let daemon = docker.daemon(1);
         // So that there is a snapshot and a log behind it.
@@ -433,8 +441,9 @@ fn dockerd_starts_from_what_went_through_the_native_store() {
 }
 
 #[test]
+#[ignore = "needs root and dockerd"]
 fn a_redacted_copy_has_the_names_and_nothing_more() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut cluster = Cluster::make(&docker, true);
     let (dek, to) = (cluster.dek(), cluster.file("redacted"));
     let before = search::files(&cluster.dir());
@@ -459,8 +468,9 @@ fn a_redacted_copy_has_the_names_and_nothing_more() {
 /// Some are a killed dockerd's own: a segment that it had prepared, and a copy of the log that it
 /// repaired. In the latter is all that was ever sealed under the DEK so far.
 #[test]
+#[ignore = "needs root and dockerd"]
 fn leftovers_go_and_dockerd_continues() {
-    let Some(docker) = Docker::find() else { return };
+    let docker = Docker::find();
     let mut cluster = Cluster::make(&docker, true);
     let wal = only(&cluster.dir());
     let end = segment::frames(&wal).last().unwrap().range.end;

@@ -14,7 +14,7 @@
 //! - no manager's disk, no worker's directory and no packet contains a payload, an unlock key, or the key of a
 //!   certificate or an audit file, and no process left a core dump.
 //!
-//! Needs root, `/dev/net/tun` and loop devices. Without them it says so and exits successfully.
+//! Needs root, `/dev/net/tun` and loop devices. Without them it says so and fails.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test says that it failed by panicking")]
 #![expect(clippy::disallowed_methods, reason = "these files are the test's")]
@@ -54,8 +54,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if let Err(refused) = world::check() {
-        println!("SKIPPED: the nemesis needs {refused}");
-        return ExitCode::SUCCESS;
+        println!("the nemesis needs {refused}");
+        return ExitCode::FAILURE;
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut failed = Vec::new();

@@ -19,8 +19,9 @@ fn secret() -> SecretKey {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn a_node_opens_with_the_plugin_that_it_was_enrolled_with() {
-    let Some(mut plugin) = Plugin::start() else { return };
+    let mut plugin = Plugin::start();
     let node = Node::enroll(&plugin.provider()).unwrap();
     let tried = node.open(&plugin.provider(), PATIENCE);
     assert!(matches!(tried.opened, Some(Ok(()))) && tried.enrolled.is_none(), "{tried:?}");
@@ -35,8 +36,9 @@ fn a_node_opens_with_the_plugin_that_it_was_enrolled_with() {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn a_slot_follows_the_rotation_of_the_key() {
-    let Some(plugin) = Plugin::start() else { return };
+    let plugin = Plugin::start();
     let node = Node::enroll(&plugin.provider()).unwrap();
     plugin.rotate();
     let tried = node.open(&plugin.provider(), PATIENCE);
@@ -47,8 +49,9 @@ fn a_slot_follows_the_rotation_of_the_key() {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn a_plugin_that_hangs_is_not_waited_for() {
-    let Some(plugin) = Plugin::start() else { return };
+    let plugin = Plugin::start();
     let node = Node::enroll(&plugin.provider()).unwrap();
     plugin.signal("STOP");
     let hung = node.open(&plugin.provider(), Duration::from_millis(500)).opened;
@@ -61,8 +64,9 @@ fn a_plugin_that_hangs_is_not_waited_for() {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn another_plugin_does_not_open_the_slot() {
-    let (Some(plugin), Some(other)) = (Plugin::start(), Plugin::start()) else { return };
+    let (plugin, other) = (Plugin::start(), Plugin::start());
     let node = Node::enroll(&plugin.provider()).unwrap();
     let refused = node.open(&other.provider(), PATIENCE).opened;
     assert!(matches!(refused, Some(Err(WayError::Refused(_)))), "{refused:?}");
@@ -74,8 +78,9 @@ fn another_plugin_does_not_open_the_slot() {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn a_key_file_cannot_choose_another_key_that_the_plugin_would_use() {
-    let Some(plugin) = Plugin::start() else { return };
+    let plugin = Plugin::start();
     let (forged, own) = (Node::enroll(&plugin.provider()).unwrap(), plugin.provider_for(&["own/"]));
     let tried = forged.open(&own, PATIENCE);
     assert!(matches!(tried.opened, Some(Err(WayError::Wrong))), "{tried:?}");
@@ -83,8 +88,9 @@ fn a_key_file_cannot_choose_another_key_that_the_plugin_would_use() {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn a_blob_opens_only_whole_and_in_its_context() {
-    let Some(plugin) = Plugin::start() else { return };
+    let plugin = Plugin::start();
     let provider = plugin.provider();
     let blob = provider.wrap(CONTEXT, &secret()).unwrap();
     assert!(provider.unwrap(CONTEXT, &blob).unwrap().ct_eq(&secret()));
@@ -102,8 +108,9 @@ fn a_blob_opens_only_whole_and_in_its_context() {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn threads_share_a_handle() {
-    let Some(plugin) = Plugin::start() else { return };
+    let plugin = Plugin::start();
     let provider = &plugin.provider();
     thread::scope(|scope| {
         for n in 0..8 {
@@ -117,8 +124,9 @@ fn threads_share_a_handle() {
 }
 
 #[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn refusals_name_their_reason() {
-    let Some(mut plugin) = Plugin::start() else { return };
+    let mut plugin = Plugin::start();
     let provider = plugin.provider();
     let long = "a".repeat(1025);
     let faults = [

@@ -23,14 +23,13 @@ pub(crate) struct Plugin {
 }
 
 impl Plugin {
-    /// Returns `None` where Python is not installed.
-    pub(crate) fn start() -> Option<Self> {
+    pub(crate) fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         write(&dir.path().join("keys"), &new_key());
-        let process = spawn(python()?, dir.path());
+        let process = spawn(python(), dir.path());
         let mut plugin = Self { dir, process };
         plugin.wait();
-        Some(plugin)
+        plugin
     }
 
     /// Returns a new handle.
@@ -49,7 +48,7 @@ impl Plugin {
 
     /// Starts the plugin again, with the keys that it had.
     pub(crate) fn restart(&mut self) {
-        self.process = spawn(python().unwrap(), self.dir.path());
+        self.process = spawn(python(), self.dir.path());
         self.wait();
     }
 
@@ -106,17 +105,14 @@ fn spawn(python: &Path, dir: &Path) -> Child {
 }
 
 /// Returns the interpreter of a virtual environment with the packages, which stays for later runs.
-fn python() -> Option<&'static Path> {
+fn python() -> &'static Path {
     static PYTHON: OnceLock<Option<PathBuf>> = OnceLock::new();
     let python = PYTHON.get_or_init(|| {
         let version = "import ensurepip, sys, venv; print(sys.version)";
         let version = Command::new("python3").args(["-c", version]).output().ok()?;
         version.status.success().then(|| environment(&String::from_utf8(version.stdout).unwrap()))
     });
-    if python.is_none() {
-        println!("SKIPPED: python3 is not installed, or lacks venv");
-    }
-    python.as_deref()
+    python.as_deref().unwrap_or_else(|| panic!("this test needs python3 with venv"))
 }
 
 fn environment(version: &str) -> PathBuf {

@@ -34,15 +34,18 @@ pub(crate) fn with_softhsm(name: &str, case: impl FnOnce(&Hsm)) {
         hsm.init_token("t");
         return case(&hsm);
     }
-    if !Path::new(MODULE).exists() || Command::new(UTIL).arg("--version").output().is_err() {
-        return println!("SKIPPED: {MODULE} or {UTIL} is missing (Debian: softhsm2)");
-    }
+    let installed =
+        Path::new(MODULE).exists() && Command::new(UTIL).arg("--version").output().is_ok();
+    assert!(installed, "this test needs {MODULE} and {UTIL} (Debian: softhsm2)");
     let dir = tempfile::tempdir().unwrap();
     let [conf, tokens] = ["conf", "tokens"].map(|name| dir.path().join(name));
     fs::create_dir(&tokens).unwrap();
     writeln!(File::create(&conf).unwrap(), "directories.tokendir = {}", tokens.display()).unwrap();
     let mut child = Command::new(env::current_exe().unwrap());
-    child.args(["--exact", name, "--nocapture"]).env(DIR, dir.path()).env("SOFTHSM2_CONF", conf);
+    child
+        .args(["--exact", name, "--ignored", "--nocapture"])
+        .env(DIR, dir.path())
+        .env("SOFTHSM2_CONF", conf);
     let output = child.output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let passed = output.status.success() && text.contains("1 passed");

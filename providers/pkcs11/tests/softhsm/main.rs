@@ -25,6 +25,7 @@ fn secret() -> SecretKey {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn another_handle_opens_what_was_enrolled() {
     with_softhsm("another_handle_opens_what_was_enrolled", |hsm| {
         hsm.on("t", PIN).generate_key().unwrap();
@@ -36,6 +37,7 @@ fn another_handle_opens_what_was_enrolled() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_newer_key_takes_the_place_of_the_old_one() {
     with_softhsm("a_newer_key_takes_the_place_of_the_old_one", |hsm| {
         let handle = hsm.on("t", PIN);
@@ -58,6 +60,7 @@ fn a_newer_key_takes_the_place_of_the_old_one() {
 
 /// SoftHSM finds a token that came back only if it is initialized again, as by another user of the module.
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_removed_token_is_gone_until_it_comes_back() {
     with_softhsm("a_removed_token_is_gone_until_it_comes_back", |hsm| {
         hsm.on("t", PIN).generate_key().unwrap();
@@ -78,6 +81,7 @@ fn a_removed_token_is_gone_until_it_comes_back() {
 
 /// The module waits for a file of the token, which is a pipe that nobody writes to.
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_token_that_hangs_is_not_waited_for() {
     with_softhsm("a_token_that_hangs_is_not_waited_for", |hsm| {
         hsm.on("t", PIN).generate_key().unwrap();
@@ -99,6 +103,7 @@ fn a_token_that_hangs_is_not_waited_for() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_refused_pin_is_not_tried_again() {
     with_softhsm("a_refused_pin_is_not_tried_again", |hsm| {
         hsm.on("t", PIN).generate_key().unwrap();
@@ -119,6 +124,7 @@ fn a_refused_pin_is_not_tried_again() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn the_last_try_is_left_to_the_operator() {
     with_softhsm("the_last_try_is_left_to_the_operator", |hsm| {
         // The flags follow the attribute's number and type. SoftHSM itself never sets this one, nor locks a token.
@@ -133,6 +139,7 @@ fn the_last_try_is_left_to_the_operator() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn another_token_does_not_open_it() {
     with_softhsm("another_token_does_not_open_it", |hsm| {
         hsm.init_token("u");
@@ -158,6 +165,7 @@ fn another_token_does_not_open_it() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_key_that_was_made_without_the_pin_is_not_used() {
     with_softhsm("a_key_that_was_made_without_the_pin_is_not_used", |hsm| {
         let (module, slot) = other_user("t");
@@ -181,6 +189,7 @@ fn a_key_that_was_made_without_the_pin_is_not_used() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn an_imported_key_is_not_used() {
     with_softhsm("an_imported_key_is_not_used", |hsm| {
         let token = hsm.on("t", PIN);
@@ -205,6 +214,7 @@ fn an_imported_key_is_not_used() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn an_altered_blob_does_not_open() {
     with_softhsm("an_altered_blob_does_not_open", |hsm| {
         let token = hsm.on("t", PIN);
@@ -226,6 +236,7 @@ fn an_altered_blob_does_not_open() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn threads_and_other_users_share_the_login() {
     with_softhsm("threads_and_other_users_share_the_login", |hsm| {
         let session = logged_in("t");
@@ -247,6 +258,7 @@ fn threads_and_other_users_share_the_login() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn a_token_without_aes_gcm_is_refused() {
     with_softhsm("a_token_without_aes_gcm_is_refused", |hsm| {
         hsm.configure("slots.mechanisms = CKM_AES_KEY_GEN");
@@ -258,6 +270,7 @@ fn a_token_without_aes_gcm_is_refused() {
 }
 
 #[test]
+#[ignore = "needs SoftHSM"]
 fn tokens_and_keys_must_be_the_ones_that_are_meant() {
     with_softhsm("tokens_and_keys_must_be_the_ones_that_are_meant", |hsm| {
         hsm.init_token("twin");

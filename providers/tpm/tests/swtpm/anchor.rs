@@ -57,8 +57,9 @@ fn define_at(device: &Device, index: u32, kind: NvIndexType, value: u64) {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn an_epoch_only_grows() {
-    let Some(mut device) = Device::start() else { return };
+    let mut device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 700).unwrap();
     assert_eq!(anchor.epoch().unwrap(), 700);
     anchor.raise(703).unwrap();
@@ -74,8 +75,9 @@ fn an_epoch_only_grows() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_long_way_takes_several_calls() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 700).unwrap();
     let far = anchor.raise(700 + 257);
     assert!(matches!(&far, Err(WayError::Refused(why)) if why.contains(" 1 epoch")), "{far:?}");
@@ -84,8 +86,9 @@ fn a_long_way_takes_several_calls() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn an_anchor_that_was_not_finished_leaves_no_index() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let bus = Bus::new(&device, |code, command, tpm| match code {
         NV_INCREMENT => vec![0x80, 1, 0, 0, 0, 10, 0, 0, 1, 1],
         _ => tpm(command),
@@ -114,8 +117,9 @@ fn set_up(node: &Path, device: &Device) {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn yesterdays_directory_is_refused() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let dir = tempfile::tempdir().unwrap();
     let [node, yesterday] = ["node", "yesterday"].map(|name| dir.path().join(name));
     set_up(&node, &device);
@@ -128,8 +132,9 @@ fn yesterdays_directory_is_refused() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_crash_before_the_tpm_was_reached_locks_nobody_out() {
-    let Some(mut device) = Device::start() else { return };
+    let mut device = Device::start();
     let dir = tempfile::tempdir().unwrap();
     set_up(dir.path(), &device);
     let (keyring, anchor) = start(dir.path(), &device).unwrap();
@@ -146,8 +151,9 @@ fn a_crash_before_the_tpm_was_reached_locks_nobody_out() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn threads_do_not_raise_it_too_far() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 0).unwrap();
     scope(|threads| {
         for _ in 0..4 {
@@ -158,8 +164,9 @@ fn threads_do_not_raise_it_too_far() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_raise_that_was_interrupted_continues() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 0).unwrap();
     let bus = Bus::new(&device, |code, command, tpm| {
         static INCREMENTS: AtomicU32 = AtomicU32::new(0);
@@ -178,8 +185,9 @@ fn a_raise_that_was_interrupted_continues() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn an_attacker_cannot_turn_it_back() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap();
     anchor.raise(15).unwrap();
     let taken = TpmAnchor::create(&device.tcti(), INDEX, 1);
@@ -196,8 +204,9 @@ fn an_attacker_cannot_turn_it_back() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn another_tpm_does_not_stand_in() {
-    let (Some(device), Some(other)) = (Device::start(), Device::start()) else { return };
+    let (device, other) = (Device::start(), Device::start());
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap();
     TpmAnchor::create(&other.tcti(), INDEX, 5).unwrap();
     let moved = TpmAnchor::from_bytes(&other.tcti(), &anchor.to_bytes()).unwrap();
@@ -205,8 +214,9 @@ fn another_tpm_does_not_stand_in() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn an_epoch_that_was_forged_on_the_bus_is_refused() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap();
     let bus = Bus::new(&device, |code, command, tpm| {
         let mut answer = tpm(command);
@@ -221,8 +231,9 @@ fn an_epoch_that_was_forged_on_the_bus_is_refused() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn an_ordinary_index_that_the_bus_describes_as_the_counter_is_refused() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap();
     anchor.raise(15).unwrap();
     remove(&device);
@@ -240,9 +251,10 @@ fn an_ordinary_index_that_the_bus_describes_as_the_counter_is_refused() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn another_index_does_not_stand_in_after_the_first_increment() {
     static INCREMENTS: AtomicU32 = AtomicU32::new(0);
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let anchor = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap();
     define_at(&device, INDEX + 1, NvIndexType::Ordinary, 1000);
     let bus = Bus::new(&device, |code, command, tpm| {
@@ -267,8 +279,9 @@ fn another_index_does_not_stand_in_after_the_first_increment() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn bytes_of_something_else_are_refused() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let bytes = TpmAnchor::create(&device.tcti(), INDEX, 10).unwrap().to_bytes();
     for length in 0..bytes.len() {
         assert!(TpmAnchor::from_bytes(&device.tcti(), &bytes[..length]).is_err(), "{length}");

@@ -35,13 +35,10 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    /// Starts a new TPM. Returns `None`, and prints why, if `swtpm` is not installed.
-    pub(crate) fn start() -> Option<Self> {
+    /// Starts a new TPM.
+    pub(crate) fn start() -> Self {
         let version = Command::new("swtpm").arg("--version").stdout(Stdio::null()).status();
-        if let Err(error) = version {
-            println!("SKIPPED: swtpm: {error}");
-            return None;
-        }
+        assert!(version.is_ok(), "this test needs swtpm");
         let state = tempfile::tempdir().unwrap();
         // Another program may take a port before swtpm does.
         let started = (0..20).find_map(|_| {
@@ -49,7 +46,7 @@ impl Device {
             run(state.path(), port).map(|process| (port, process))
         });
         let (port, process) = started.unwrap();
-        Some(Self { state, port, process })
+        Self { state, port, process }
     }
 
     pub(crate) fn tcti(&self) -> String {

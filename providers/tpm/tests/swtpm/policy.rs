@@ -43,8 +43,9 @@ fn provider(device: &Device, key: &SigningKey, signatures: &[SignedPolicy]) -> A
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn an_update_that_was_signed_needs_no_enrollment() {
-    let Some(mut device) = Device::start() else { return };
+    let mut device = Device::start();
     let key = key(1);
     let (old, new) = (signed(&key, "kernel 1"), signed(&key, "kernel 2"));
     device.measure("kernel 1");
@@ -63,8 +64,9 @@ fn an_update_that_was_signed_needs_no_enrollment() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_signature_by_another_key_or_for_another_purpose_counts_for_nothing() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     device.measure("kernel 1");
     let node = Node::enroll(&provider(&device, &key(1), &[signed(&key(1), "kernel 1")])).unwrap();
     let garbage = |byte| SignedPolicy { pcrs: vec![11], signature: [byte; 64] };
@@ -77,8 +79,9 @@ fn a_signature_by_another_key_or_for_another_purpose_counts_for_nothing() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn another_signing_key_is_enrolled_again() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     device.measure("kernel 1");
     let old = provider(&device, &key(1), &[signed(&key(1), "kernel 1")]);
     let new = provider(&device, &key(2), &[signed(&key(2), "kernel 1")]);
@@ -93,8 +96,9 @@ fn another_signing_key_is_enrolled_again() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_slot_moves_from_measurements_to_a_key() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     device.measure("kernel 1");
     let measured = TpmProvider::new(&device.tcti(), Policy::Measured(vec![11]));
     let node = Node::enroll(&(Arc::new(measured) as Arc<dyn Provider>)).unwrap();

@@ -23,8 +23,9 @@ fn secret() -> SecretKey {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_second_handle_opens_what_the_first_enrolled() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     device.measure("kernel 1");
     let node = Node::enroll(&provider(&device.tcti(), &[7, 11])).unwrap();
     let tried = node.open(&provider(&device.tcti(), &[7, 11]), PATIENCE);
@@ -33,8 +34,9 @@ fn a_second_handle_opens_what_the_first_enrolled() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn another_measurement_is_enrolled_again() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let tpm = provider(&device.tcti(), &[7, 11]);
     let node = Node::enroll(&tpm).unwrap();
     device.measure("kernel 2");
@@ -47,8 +49,9 @@ fn another_measurement_is_enrolled_again() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn other_pcrs_are_enrolled_again_without_another_way() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let node = Node::enroll(&provider(&device.tcti(), &[7])).unwrap();
     let tried = node.open(&provider(&device.tcti(), &[11]), PATIENCE);
     assert!(matches!((&tried.opened, &tried.enrolled), (Some(Ok(())), Some(Ok(())))), "{tried:?}");
@@ -58,8 +61,9 @@ fn other_pcrs_are_enrolled_again_without_another_way() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_secret_is_bound_to_every_pcr_that_was_chosen() {
-    let Some(mut device) = Device::start() else { return };
+    let mut device = Device::start();
     let wrap = |pcrs: &[u8]| provider(&device.tcti(), pcrs).wrap(b"slot", &secret());
     assert!(matches!(wrap(&[]), Err(WayError::Refused(_))));
     wrap(&[7, 11, 23]).unwrap();
@@ -76,8 +80,9 @@ fn a_secret_is_bound_to_every_pcr_that_was_chosen() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_tpm_that_is_gone_is_said_to_be_and_opens_when_it_is_back() {
-    let Some(mut device) = Device::start() else { return };
+    let mut device = Device::start();
     let tpm = provider(&device.tcti(), &[7]);
     let node = Node::enroll(&tpm).unwrap();
     device.stop();
@@ -89,8 +94,9 @@ fn a_tpm_that_is_gone_is_said_to_be_and_opens_when_it_is_back() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_tpm_that_hangs_is_not_waited_for() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let tpm = provider(&device.tcti(), &[7]);
     let node = Node::enroll(&tpm).unwrap();
     device.signal("-STOP");
@@ -104,8 +110,9 @@ fn a_tpm_that_hangs_is_not_waited_for() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn another_tpm_does_not_open_it() {
-    let (Some(device), Some(other)) = (Device::start(), Device::start()) else { return };
+    let (device, other) = (Device::start(), Device::start());
     let node = Node::enroll(&provider(&device.tcti(), &[7])).unwrap();
     let tried = node.open(&provider(&other.tcti(), &[7]), PATIENCE);
     assert!(matches!(tried.opened, Some(Err(WayError::Wrong))), "{tried:?}");
@@ -113,8 +120,9 @@ fn another_tpm_does_not_open_it() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_tpm_that_was_cleared_is_another_one() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let tpm = provider(&device.tcti(), &[7]);
     let node = Node::enroll(&tpm).unwrap();
     device.connect().clear(AuthHandle::Platform).unwrap();
@@ -123,8 +131,9 @@ fn a_tpm_that_was_cleared_is_another_one() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_password_of_the_owner_is_named_as_the_reason() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let password = b"password".to_vec().try_into().unwrap();
     device.connect().hierarchy_change_auth(AuthHandle::Owner, password).unwrap();
     let refused = provider(&device.tcti(), &[7]).wrap(b"slot", &secret());
@@ -133,8 +142,9 @@ fn a_password_of_the_owner_is_named_as_the_reason() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_blob_opens_whole_and_in_its_own_slot_alone() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let tpm = provider(&device.tcti(), &[7]);
     let blob = tpm.wrap(b"slot 1", &secret()).unwrap();
     assert!(blob.len() < 512, "{}", blob.len());
@@ -155,8 +165,9 @@ fn a_blob_opens_whole_and_in_its_own_slot_alone() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn several_threads_use_it_at_once() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let tpm = provider(&device.tcti(), &[7]);
     scope(|threads| {
         for thread in 0..6_u8 {
@@ -173,8 +184,9 @@ fn several_threads_use_it_at_once() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn the_bus_does_not_carry_the_secret() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let bus = Bus::new(&device, |_, command, tpm| tpm(command));
     let tpm = provider(&bus.tcti(), &[7]);
     let blob = tpm.wrap(b"slot", &secret()).unwrap();
@@ -189,8 +201,9 @@ fn the_bus_does_not_carry_the_secret() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn an_answer_that_was_altered_on_the_bus_is_refused() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let bus = Bus::new(&device, |code, command, tpm| {
         let mut answer = tpm(command);
         if code == UNSEAL {
@@ -205,8 +218,9 @@ fn an_answer_that_was_altered_on_the_bus_is_refused() {
 }
 
 #[test]
+#[ignore = "needs swtpm"]
 fn a_measurement_by_another_program_does_not_disturb() {
-    let Some(device) = Device::start() else { return };
+    let device = Device::start();
     let bus = Bus::new(&device, |code, command, tpm| {
         static MEASURED: std::sync::Once = std::sync::Once::new();
         if code == UNSEAL {

@@ -218,29 +218,29 @@ fn work_with_a_control(dir: &Path) -> impl Sized + use<> {
 }
 
 #[test]
+#[ignore = "needs core files in the working directory"]
 fn a_core_file_has_no_secret() {
     let Some(searched) = Searched::start(work_with_a_control) else { return };
     let secrets = searched.secrets();
-    let Some(core) = searched.dump() else {
-        return println!("SKIPPED: this machine writes no core file to the working directory");
-    };
+    let core = searched.dump().expect("this test needs core files in the working directory");
     assert_eq!(secrets.find(&core).len(), 1, "the control alone");
 }
 
 /// gdb reads the memory itself, so it does not share the kernel's code that leaves guarded pages out.
 #[test]
+#[ignore = "needs gdb"]
 fn a_dump_by_gcore_has_no_secret() {
     let Some(searched) = Searched::start(work_with_a_control) else { return };
     let (secrets, pid) = (searched.secrets(), searched.process.id().to_string());
     let prefix = searched.dir.path().join("dump");
-    let Ok(output) = Command::new("gcore").arg("-o").arg(&prefix).arg(&pid).output() else {
-        return println!("SKIPPED: no gdb");
-    };
+    let output = Command::new("gcore")
+        .arg("-o")
+        .arg(&prefix)
+        .arg(&pid)
+        .output()
+        .expect("this test needs gdb");
     let said = String::from_utf8_lossy(&output.stderr);
-    if !output.status.success() && said.contains("ptrace: ") {
-        return println!("SKIPPED: gdb may not attach to a process here");
-    }
-    assert!(output.status.success(), "{said}");
+    assert!(output.status.success(), "this test needs gdb, and the right to attach: {said}");
     let dump = search::core(&prefix.with_extension(pid));
     assert_eq!(secrets.find(&dump).len(), 1, "the control alone");
 }

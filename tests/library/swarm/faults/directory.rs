@@ -182,6 +182,7 @@ fn nothing_changes_under_a_dockerd_that_waits_for_its_key() {
 
 /// Root's files in the directory of a rootless dockerd.
 #[test]
+#[ignore = "needs root"]
 fn what_dockerd_cannot_read_is_told_with_the_command_that_mends_it() {
     use std::os::unix::fs::{MetadataExt, chown};
     let patient = Patient::new(ROTATED);
@@ -192,9 +193,7 @@ fn what_dockerd_cannot_read_is_told_with_the_command_that_mends_it() {
         let found = found.findings.into_iter().find(|one| one.kind == FindingKind::Owner);
         found.map(|one| one.text)
     };
-    if dir.metadata().unwrap().uid() != 0 {
-        return println!("SKIPPED: not root");
-    }
+    nodeseal_testkit::needs::root();
     assert_eq!(told(), None);
     chown(&dir, Some(1234), Some(1235)).unwrap();
     assert!(told().unwrap().ends_with(&format!("chown -R 1234:1235 {}", dir.display())));

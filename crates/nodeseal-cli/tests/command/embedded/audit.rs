@@ -125,11 +125,10 @@ fn nothing_in_place_of_the_failed_unlocks_holds_up_a_change() {
 
 /// The owner of the directory could hide a hard link from every count by removing and restoring it.
 #[test]
+#[ignore = "needs root"]
 fn root_records_a_failed_unlock_only_in_a_file_of_the_stores_owner() {
     use std::os::unix::fs::{MetadataExt, chown};
-    if !rustix::process::geteuid().is_root() {
-        return println!("SKIPPED: not root");
-    }
+    nodeseal_testkit::needs::root();
     let mut data = Data::locked();
     data.key = Some(nodeseal::UnlockKey::generate().unwrap().to_text().to_string());
     let path = data.path() + "/unlock-failures";

@@ -5,7 +5,8 @@ use super::*;
 
 /// Runs `script` in a mount namespace of its own, on a copy of the store with `free_kib` of free space, and returns its
 /// output. `$N` is the command. Removing `/mnt/fill` frees space.
-fn on_full_disk(data: &Data, free_kib: u32, script: &str) -> Option<Output> {
+fn on_full_disk(data: &Data, free_kib: u32, script: &str) -> Output {
+    nodeseal_testkit::needs::program("unshare");
     let script = format!(
         "mount -t tmpfs -o size=8m tmpfs /mnt || exit 77
          cp -r data /mnt
@@ -17,15 +18,14 @@ fn on_full_disk(data: &Data, free_kib: u32, script: &str) -> Option<Output> {
     command.args(["--mount", "--map-root-user", "sh", "-c", &script]).current_dir(data.dir.path());
     command.env("N", env!("CARGO_BIN_EXE_nodeseal")).env("NODESEAL_DATA_DIR", "/mnt/data");
     let output = command.output().unwrap();
-    if output.status.code() == Some(77) || err(&output).starts_with("unshare:") {
-        eprintln!("SKIPPED: no mount namespace: {}", err(&output));
-        return None;
-    }
+    let refused = output.status.code() == Some(77) || err(&output).starts_with("unshare:");
+    assert!(!refused, "this test needs a user namespace that may mount: {}", err(&output));
     assert!(output.status.success(), "{free_kib} KiB: {}", err(&output));
-    Some(output)
+    output
 }
 
 #[test]
+#[ignore = "needs a user namespace"]
 fn a_leaked_unlock_key_stops_working() {
     const SCRIPT: &str = "rm -f new
         $N unlock-key rotate --leaked --to new --unlock-key-file key
@@ -36,7 +36,7 @@ fn a_leaked_unlock_key_stops_working() {
     let data = Data::locked();
     data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
     for free_kib in [0, 4, 16, 32, 128, 272] {
-        let Some(output) = on_full_disk(&data, free_kib, SCRIPT) else { return };
+        let output = on_full_disk(&data, free_kib, SCRIPT);
         assert!(!err(&output).contains("may still open"), "{free_kib} KiB: {}", err(&output));
         assert!(!out(&output).contains("exposed   "), "{free_kib} KiB: {}", out(&output));
     }
@@ -44,6 +44,7 @@ fn a_leaked_unlock_key_stops_working() {
 
 /// Their events fill several blocks, and another writer takes all space that becomes free.
 #[test]
+#[ignore = "needs a user namespace"]
 fn revocations_succeed_one_after_the_other() {
     let data = with_task(&["one"]);
     (0..20).for_each(|_| drop(data.ok(&["task", "run", "web", "--node", "w1"])));
@@ -58,6 +59,7 @@ fn revocations_succeed_one_after_the_other() {
 }
 
 #[test]
+#[ignore = "needs a user namespace"]
 fn failed_unlocks_do_not_hold_up_a_revocation() {
     let mut data = Data::locked();
     data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
@@ -74,6 +76,7 @@ fn failed_unlocks_do_not_hold_up_a_revocation() {
 }
 
 #[test]
+#[ignore = "needs a user namespace"]
 fn a_withdrawal_from_a_full_directory_is_not_undone_by_an_older_copy() {
     let script = "rm /mnt/fill
         deliver() { $N deliver --node w1 --in-place --dir /mnt/w1 --data-dir $1; }
@@ -88,6 +91,7 @@ fn a_withdrawal_from_a_full_directory_is_not_undone_by_an_older_copy() {
 
 /// Without space to re-seal the log, the lock stays on although the log says that it is off.
 #[test]
+#[ignore = "needs a user namespace"]
 fn an_unlock_that_leaves_the_store_locked_says_so_and_can_be_repeated() {
     const SCRIPT: &str = "$N unlock --unlock-key-file key && exit
         $N secret ls 2> /dev/null; [ $? = 3 ] || exit 0
@@ -98,7 +102,7 @@ fn an_unlock_that_leaves_the_store_locked_says_so_and_can_be_repeated() {
     data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
     let mut locked = 0;
     for free_kib in [0, 4, 16, 1024] {
-        let Some(output) = on_full_disk(&data, free_kib, SCRIPT) else { return };
+        let output = on_full_disk(&data, free_kib, SCRIPT);
         let is_locked = out(&output).starts_with("locked");
         assert_eq!(err(&output).contains("still locked"), is_locked, "{free_kib} KiB: {output:?}");
         assert_eq!(out(&output).contains("password"), is_locked, "{free_kib} KiB: {output:?}");

@@ -134,6 +134,7 @@ fn certinel_23_certificate_and_key_change_together() {
 /// device"), and a running process suddenly saw other credentials. Here the file system grows, and a task keeps
 /// what it was granted until it is refreshed.
 #[test]
+#[ignore = "needs root"]
 fn systemd_31202_a_large_secret_is_replaced_only_when_the_task_is_refreshed() {
     let large = |byte: &str| byte.repeat(511_999);
     let data = with_task(&["state"]);
@@ -142,10 +143,7 @@ fn systemd_31202_a_large_secret_is_replaced_only_when_the_task_is_refreshed() {
     let dir = dir.to_str().unwrap();
     let deliver = || data.run(&["deliver", "--node", "w1", "--dir", dir], "");
     let first = deliver();
-    if !first.status.success() {
-        assert!(err(&first).contains("mount"), "{shown}: {}", err(&first));
-        return eprintln!("SKIPPED: no right to mount");
-    }
+    assert!(first.status.success(), "this test needs root, to mount: {shown}: {}", err(&first));
     let file = super::out(&first).trim_end().split_once(' ').unwrap().1.to_owned() + "/state";
     for byte in ["2", "3"] {
         let before = fs::read_to_string(&file).unwrap();

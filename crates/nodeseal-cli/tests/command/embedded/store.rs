@@ -240,12 +240,11 @@ fn what_comes_before_damage_is_salvaged_from_a_log_that_was_rewritten() {
 
 /// `sudo nodeseal …` on the store of somebody who could not open it afterwards.
 #[test]
+#[ignore = "needs root"]
 fn root_writes_into_no_other_users_store() {
     let data = filled();
     let uid = |path: &Path| fs::metadata(path).unwrap().uid();
-    if uid(Path::new("/proc/self")) != 0 {
-        return println!("SKIPPED: not root");
-    }
+    nodeseal_testkit::needs::root();
     std::os::unix::fs::chown(data.path(), Some(1234), None).unwrap();
     let before = files(&data);
     let (code, said) = data.fails(&["secret", "rm", "a"], "");

@@ -121,9 +121,10 @@ fn parallel_commands_all_succeed_and_a_kill_loses_nothing_that_was_printed() {
     }
 }
 
-/// In a mount namespace of its own, where the system allows that.
+/// In a mount namespace of its own.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "needs a user namespace"]
 fn a_look_works_on_a_full_disk_and_on_a_read_only_mount() {
     const SCRIPT: &str = r#"
         set -e
@@ -138,6 +139,7 @@ fn a_look_works_on_a_full_disk_and_on_a_read_only_mount() {
         shift 4
         exec "$nodeseal" "$@" --data-dir /mnt/data --unlock-key-file "$key"
     "#;
+    nodeseal_testkit::needs::program("unshare");
     let data = filled();
     let key = data.key_file();
     for state in ["full", "read-only"] {
@@ -145,11 +147,9 @@ fn a_look_works_on_a_full_disk_and_on_a_read_only_mount() {
             let mut command = Command::new("unshare");
             command.args(["--mount", "--map-root-user", "sh", "-c", SCRIPT, "sh", &data.path()]);
             command.args([state, env!("CARGO_BIN_EXE_nodeseal")]).arg(&key).args(words);
-            let Ok(output) = command.output() else { return eprintln!("SKIPPED: no unshare") };
-            if output.status.code() == Some(77) || err(&output).starts_with("unshare:") {
-                eprintln!("SKIPPED: no mount namespace: {}", err(&output));
-                return;
-            }
+            let output = command.output().unwrap();
+            let refused = output.status.code() == Some(77) || err(&output).starts_with("unshare:");
+            assert!(!refused, "this test needs a user namespace that may mount: {}", err(&output));
             assert!(output.status.success(), "{state}, {words:?}: {}", err(&output));
             assert!(!output.stdout.is_empty());
         }

@@ -86,10 +86,9 @@ impl Made {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_error_and_no_kill_at_any_system_call_loses_what_was_acknowledged() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     // The next delivery replaces one secret and withdraws another.
     for line in [
@@ -122,11 +121,10 @@ fn no_error_and_no_kill_at_any_system_call_loses_what_was_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_error_and_no_kill_in_a_repair_loses_a_secret() {
     const REPAIR: &str = "store repair --accept --dir @/data/log --keys @/data/keys --name cluster";
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let (made, mut met) = (Made::new(), 0);
     made.copy();
     let before = made.secrets();
@@ -149,9 +147,7 @@ fn no_error_and_no_kill_in_a_repair_loses_a_secret() {
 
 /// Creates a store with `line`, which is repeated if it was interrupted.
 fn create(line: &str, key: &str, secrets: &[&str]) {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let (made, mut met) = (Made::new(), 0);
     let [new, key] = ["new", key].map(|name| made.path("copy").join(name).display().to_string());
     let on_new = |line: &str| {
@@ -182,11 +178,13 @@ fn create(line: &str, key: &str, secrets: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_error_and_no_kill_leaves_half_of_a_restored_backup() {
     create("restore @/old-backup", "key", &["password", "unused"]);
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_error_and_no_kill_leaves_half_of_a_new_store() {
     create("init --unlock-key-file @/new-key", "new-key", &[]);
 }

@@ -36,10 +36,9 @@ impl Made {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_error_finishes_a_change_to_an_unlock_key_that_was_not_presented() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     made.interrupt("unlock-key rotate --leaked --to @/new-key");
     made.refused("node add w9", "statx", 1000, |_| {
@@ -48,10 +47,9 @@ fn no_error_finishes_a_change_to_an_unlock_key_that_was_not_presented() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     made.interrupt("recovery drop");
     let dir = made.copy();
@@ -70,10 +68,9 @@ fn an_interrupted_drop_of_the_recovery_key_is_reported_and_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn an_interrupted_unlock_can_be_repeated() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     // Before and after the key file begins to follow the log.
     for fault in ["signal=KILL", "signal=KILL:when=3"] {
         let made = Made::new();
@@ -86,10 +83,9 @@ fn an_interrupted_unlock_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_failed_unlock_says_whether_the_store_is_locked() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     let mut seen = BTreeSet::new();
     for call in ["fsync", "fdatasync"] {
@@ -117,10 +113,9 @@ fn a_failed_unlock_says_whether_the_store_is_locked() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     for (line, what) in [
         ("recovery drop", "recovery-key"),
         ("unlock", "recovery-key"),
@@ -151,10 +146,9 @@ fn a_plan_covers_the_keys_that_an_interrupted_change_left_in_use() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_plan_knows_that_a_backup_after_an_interrupted_unlock_is_not_locked() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     made.interrupt("unlock");
     assert!(text(&made.on_base("backup @/backup", "key").stderr).contains("NOT locked"));
@@ -165,10 +159,9 @@ fn a_plan_knows_that_a_backup_after_an_interrupted_unlock_is_not_locked() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_lock_that_the_key_file_never_had_ends_no_leak() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let (made, at) = (Made::new(), Time::now());
     assert!(made.on_base("unlock", "key").status.success());
     made.interrupt("lock --to @/new-key");

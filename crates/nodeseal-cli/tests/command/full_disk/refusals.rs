@@ -20,10 +20,9 @@ impl Made {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn init_keeps_a_store_that_it_cannot_list() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     copy(&made.path("base/data"), &made.path("base/new"));
     for step in 1..=4 {
@@ -35,10 +34,9 @@ fn init_keeps_a_store_that_it_cannot_list() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn backup_keeps_a_file_that_it_cannot_read() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let (made, other) = (Made::new(), Made::new());
     fs::copy(other.path("base/old-backup"), made.path("base/old-backup")).unwrap();
     let read = |name| fs::read(made.path(name).join("old-backup")).unwrap();
@@ -49,10 +47,9 @@ fn backup_keeps_a_file_that_it_cannot_read() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_slow_backup_does_not_replace_a_later_one() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     let dir = made.copy();
     let is_temp = |entry: fs::DirEntry| entry.path().extension().is_some_and(|it| it == "tmp");
@@ -88,10 +85,9 @@ fn marks_that_cannot_be_listed_do_not_block_a_withdrawal() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_error_lets_an_older_copy_of_the_store_deliver_a_revoked_secret() {
-    if strace::is_missing() {
-        return;
-    }
+    nodeseal_testkit::needs::program("strace");
     let made = Made::new();
     let base = made.path("base");
     made.ok(&base, DELIVER, "");

@@ -25,15 +25,6 @@ const CALLS: &[(&str, &[&str])] = &[
     ("/^(mkdir|symlink|link)", &["ENOSPC", "EIO"]),
 ];
 
-/// Returns `true`, and reports the test as skipped, if strace is not installed.
-pub(super) fn is_missing() -> bool {
-    let is_missing = Command::new("strace").arg("-V").output().is_err();
-    if is_missing {
-        println!("SKIPPED: no strace");
-    }
-    is_missing
-}
-
 /// Runs the command, and returns its output and its system calls of one kind, which may meet a fault.
 pub(super) fn run(
     words: &[String],

@@ -90,9 +90,7 @@ impl Manager {
 
     /// Calls `judge` after each fault, with whether the command succeeded.
     fn try_faults(&self, line: &str, judge: impl Fn(bool, &str)) {
-        if strace::is_missing() {
-            return;
-        }
+        nodeseal_testkit::needs::program("strace");
         let traced = |call: &str, fault: Option<&str>| {
             copy(&self.path("base"), &self.path("copy"));
             strace::run(&self.words(line, "key"), "", call, fault)
@@ -144,6 +142,7 @@ impl Manager {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_fault_in_a_change_of_the_keys_loses_a_secret() {
     let locked = Manager::new("1-autolocked");
     locked.change("rotate-unlock-key --new-unlock-key-file @/new-key", "new-key", KEY_FILE);
@@ -153,6 +152,7 @@ fn no_fault_in_a_change_of_the_keys_loses_a_secret() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_fault_in_a_rescue_loses_a_secret() {
     Manager::new("three-managers-m1").change("force-new-cluster", "key", SEGMENT);
     let manager = Manager::new("1-autolocked");
@@ -164,6 +164,7 @@ fn no_fault_in_a_rescue_loses_a_secret() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_fault_leaves_a_payload_in_a_redacted_copy() {
     let manager = Manager::new("1-autolocked");
     manager.create("redact --to @/new", |what| {
@@ -177,6 +178,7 @@ fn no_fault_leaves_a_payload_in_a_redacted_copy() {
 
 /// A kill can leave an empty manifest, which `verify` must refuse.
 #[test]
+#[ignore = "needs strace"]
 fn no_fault_leaves_a_manifest_that_vouches_for_less() {
     let manager = Manager::new("1-autolocked");
     manager.try_faults("manifest --to @/new", |done, what| {
@@ -189,6 +191,7 @@ fn no_fault_leaves_a_manifest_that_vouches_for_less() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn no_fault_leaves_half_of_a_copy() {
     let manager = Manager::new("1-autolocked");
     let is_whole = |dir, what: &str| assert!(manager.opens(dir, "key", what), "{what}");
