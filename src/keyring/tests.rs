@@ -217,7 +217,7 @@ fn round(keyring: &Keyring, entries: &mut [Entry]) {
 
 /// Writes the key file of `seal`'s golden bytes again, with the DEK that they are sealed under.
 #[test]
-#[ignore = "writes tests/data/seal/node.keys again"]
+#[ignore = "writes target/golden/seal/node.keys"]
 fn make_the_golden_key_file() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/seal");
     let golden = std::fs::read_to_string(data.join("golden.txt")).unwrap();
@@ -236,8 +236,10 @@ fn make_the_golden_key_file() {
     set.keyspaces
         .insert("second".to_owned(), registry::Registered::new(id, registry::Owner::Caller));
     let file = shared::encode(&me(), 1, &set).unwrap();
+    let made = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/golden/seal");
+    std::fs::create_dir_all(&made).unwrap();
     std::io::Write::write_all(
-        &mut std::fs::File::create(data.join("node.keys")).unwrap(),
+        &mut std::fs::File::create(made.join("node.keys")).unwrap(),
         file.expose(),
     )
     .unwrap();

@@ -449,10 +449,11 @@ fn slots_of_every_kind_are_what_the_design_says() {
 
 /// As below.
 #[test]
-#[ignore = "writes tests/data/keyring/slots again"]
+#[ignore = "writes target/golden/keyring/slots"]
 fn make_the_committed_file_with_other_slots() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/keyring/slots");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/golden/keyring/slots");
     std::fs::remove_dir_all(&dir).ok();
+    std::fs::create_dir_all(&dir).unwrap();
     drop(with_other_slots(&dir));
     std::fs::remove_file(dir.join("node.keys.lock")).unwrap();
 }
@@ -482,11 +483,11 @@ fn committed_files_open_today() {
     assert_eq!(keyring.status().protection, Protection::Clear);
 }
 
-/// Makes the committed files. Run again, it makes others: only for another form of the bytes.
+/// Makes files like the committed ones, for a new version of the format.
 #[test]
-#[ignore = "writes tests/data/keyring again"]
+#[ignore = "writes target/golden/keyring"]
 fn make_the_committed_files() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/keyring");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/golden/keyring");
     let (key, passphrase) = (UnlockKey::generate().unwrap(), "correct horse battery staple");
     let pem: &[(&str, &[u8])] = &[("tls-key", b"not a real key")];
     let mut facts = format!("unlock-key {}\npassphrase {passphrase}\n", *key.to_text());
@@ -494,7 +495,8 @@ fn make_the_committed_files() {
         [("locked", Protector::unlock_key(&key)), ("clear", Protector::none())]
     {
         let dir = dir.join(which);
-        std::fs::remove_file(dir.join("node.keys")).ok();
+        std::fs::remove_dir_all(&dir).ok();
+        std::fs::create_dir_all(&dir).unwrap();
         let keyring = Keyring::create(&dir, &me(), protector, pem).unwrap();
         if which == "locked" {
             let record = LockRecord::locked(5, &key);
@@ -523,5 +525,5 @@ fn make_the_committed_files() {
 
 const FACTS: &str = "\
 # Two key files, and what is in them. Test keys: they protect nothing.
-# Written, with the files, by: cargo test --test keyring_format -- --ignored
+# Written, with the files, by: .ci/golden
 ";

@@ -302,12 +302,14 @@ fn everything_opens_or_is_refused_as_it_is_said() {
     assert_eq!(refused, [7, 42, 16, 12, 14]);
 }
 
-/// Made the committed file. Run again, it makes one of other keys: for a new form of what it holds.
+/// Makes a file like the committed one, with other keys, for a new version of the formats.
 #[test]
-#[ignore = "rewrites tests/data/seal/vectors.json"]
+#[ignore = "writes target/golden/seal/vectors.json"]
 fn make_the_vectors() {
     let vectors = make::vectors();
     vectors.check();
     let text = serde_json::to_string_pretty(&vectors).unwrap();
-    std::fs::write(data().join("vectors.json"), text + "\n").unwrap();
+    let made = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("target/golden/seal");
+    std::fs::create_dir_all(&made).unwrap();
+    std::fs::write(made.join("vectors.json"), text + "\n").unwrap();
 }

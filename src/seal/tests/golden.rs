@@ -131,7 +131,7 @@ fn streams_are_opened_as_ever() {
 
 /// Makes the golden bytes again, of the DEK and keyspace that the files name.
 #[test]
-#[ignore = "writes tests/data/seal again"]
+#[ignore = "writes target/golden/seal"]
 fn make_the_golden_bytes() {
     let by_hand = by_hand();
     let plain = stream_plain();
@@ -156,7 +156,8 @@ fn make_the_golden_bytes() {
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         text += &format!("{name} {hex}\n");
     }
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/seal");
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/golden/seal");
+    std::fs::create_dir_all(&data).unwrap();
     let write = |name, bytes: &[u8]| {
         let mut file = std::fs::File::create(data.join(name)).unwrap();
         std::io::Write::write_all(&mut file, bytes).unwrap();
