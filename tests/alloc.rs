@@ -148,21 +148,29 @@ fn sealing_and_opening_records_in_place_allocates_nothing() {
     assert_eq!(count.calls, 0);
 }
 
-/// Whatever runs: each kernel that the machine has.
-#[test]
-fn no_kernel_allocates() {
+fn assert_sealing_allocates_nothing() {
     let key = SecretKey::init(|bytes| bytes.fill(1));
+    for len in [0, 64, 256, 1024, 1500, 4096, 65_536] {
+        let mut data = vec![7; len];
+        let (count, opened) = counted(|| {
+            let tag = hazmat::secretbox_seal(&key, &[2; 24], &mut data);
+            hazmat::secretbox_open(&key, &[2; 24], &tag, &mut data).is_ok()
+        });
+        assert_eq!((count.calls, opened), (0, true), "{} {len}", hazmat::kernel());
+    }
+}
+
+#[test]
+fn the_selected_kernel_does_not_allocate() {
+    assert_sealing_allocates_nothing();
+}
+
+/// `.ci/full builds` sets the flag.
+#[test]
+#[cfg(nodeseal_kernel = "each")]
+fn no_kernel_allocates() {
     for kernel in hazmat::kernels() {
-        for len in [0, 64, 256, 1024, 1500, 4096, 65_536] {
-            let mut data = vec![7; len];
-            let (count, opened) = counted(|| {
-                hazmat::on_kernel(kernel, || {
-                    let tag = hazmat::secretbox_seal(&key, &[2; 24], &mut data);
-                    hazmat::secretbox_open(&key, &[2; 24], &tag, &mut data).is_ok()
-                })
-            });
-            assert_eq!((count.calls, opened), (0, Some(true)), "{kernel} {len}");
-        }
+        hazmat::on_kernel(kernel, assert_sealing_allocates_nothing).unwrap();
     }
 }
 

@@ -3,7 +3,6 @@
 set -euo pipefail
 cd "$SRC/nodeseal"
 
-export RUSTFLAGS="--cfg nodeseal_fuzzing ${RUSTFLAGS:-}"
 cargo fuzz build -O --debug-assertions
 fuzz/target/x86_64-unknown-linux-gnu/release/seeds fuzz/corpus
 

@@ -309,7 +309,7 @@ fn make_the_vectors() {
     let vectors = make::vectors();
     vectors.check();
     let text = serde_json::to_string_pretty(&vectors).unwrap();
-    let made = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("target/golden/seal");
+    let made = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/golden/seal");
     std::fs::create_dir_all(&made).unwrap();
     std::fs::write(made.join("vectors.json"), text + "\n").unwrap();
 }

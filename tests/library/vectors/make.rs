@@ -11,8 +11,8 @@ use super::{CellCase, KeyFileCase, RecordCase, StreamCase, UnlockKeyCase, Vector
 
 const ABOUT: &str = "nodeseal's native formats, version 1, as docs/design.md has them: what opens, \
     and what must be refused with which error. Bytes are hexadecimal, streams base64. Records, cells \
-    and streams are under the DEK of the first key file, which is not locked, and in its keyspaces. Made by `cargo test \
-    --test vectors -- --ignored`; tests/vectors/read.py reads it without this library.";
+    and streams are under the DEK of the first key file, which is not locked, and in its keyspaces. Made by \
+    .ci/golden; tests/vectors/read.py reads it without this library.";
 const PHRASE: &str = "correct horse battery staple";
 
 pub(super) fn vectors() -> Vectors {
