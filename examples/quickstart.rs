@@ -1,7 +1,7 @@
 //! A tour of the library that checks each claim as it prints it.
 //!
 //! ```text
-//! cargo run --release --features swarm --example quickstart
+//! cargo run -p quickstart
 //! ```
 
 use std::fs;
@@ -160,16 +160,13 @@ fn moved(keyring: &Keyring) -> Result<()> {
 
 fn docker_swarm(dir: &Path) -> Result<()> {
     println!("A real Docker Swarm manager, autolocked");
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/swarm/1-autolocked");
-    let unpacked = Command::new("tar")
-        .args(["--sparse", "-xJf"])
-        .arg(data.join("state.tar.xz"))
-        .arg("-C")
-        .arg(dir)
-        .status()?;
+    let archive = dir.join("state.tar.xz");
+    put(&archive, include_bytes!("../tests/data/swarm/1-autolocked/state.tar.xz"))?;
+    let unpacked =
+        Command::new("tar").args(["--sparse", "-xJf"]).arg(archive).arg("-C").arg(dir).status()?;
     fact!(unpacked.success(), "unpacked the directory as dockerd left it");
     let expected: serde_json::Value =
-        serde_json::from_slice(&fs::read(data.join("expected.json"))?)?;
+        serde_json::from_str(include_str!("../tests/data/swarm/1-autolocked/expected.json"))?;
     let state_dir = dir.join("swarm");
 
     let without = swarm::Directory::open(&state_dir, None).and_then(|it| it.state());
@@ -244,7 +241,7 @@ fn altered(segment: &[u8]) -> Vec<u8> {
     bytes
 }
 
-#[expect(clippy::disallowed_methods, reason = "an attacker's copy")]
+#[expect(clippy::disallowed_methods, reason = "these files need not be durable")]
 fn put(path: &Path, bytes: &[u8]) -> Result<()> {
     Ok(fs::write(path, bytes)?)
 }
