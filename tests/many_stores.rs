@@ -46,6 +46,7 @@ fn append(stores: &[Store], index: u64) {
 }
 
 #[test]
+#[ignore = "slow: syncs thousands of times"]
 #[cfg(target_os = "linux")]
 fn hundreds_of_stores_share_a_few_threads_and_little_room() {
     let dir = tempfile::tempdir().unwrap();

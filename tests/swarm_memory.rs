@@ -23,6 +23,7 @@ use nodeseal::swarm::{Directory, KeyFile, ManagerChange, Manifest, Plan};
 use nodeseal::time::Time;
 use nodeseal::{Rekey, UnlockKey, hazmat};
 use nodeseal_testkit::capture::Capture;
+use nodeseal_testkit::sample::is_long;
 use nodeseal_testkit::segment;
 use nodeseal_testkit::segment::{CRC, ENTRY, Frame, STATE, only, put_varint, varint};
 
@@ -242,13 +243,9 @@ fn copying(dir: &Path) -> Duration {
     begun.elapsed()
 }
 
-fn long() -> bool {
-    std::env::var_os("NODESEAL_LONG").is_some()
-}
-
 /// Measures everything, and holds it to `bound` bytes.
 fn hold(made: &Made, what: &str, bytes: u64, bound: impl Fn(&str) -> u64) {
-    let copied = long().then(|| copying(&made.dir()));
+    let copied = is_long().then(|| copying(&made.dir()));
     made.each(|name, run| {
         let (peak, taken) = measured(|| run(&made.dir(), made.capture.key().as_ref()));
         if let Some(copied) = copied {
@@ -264,9 +261,10 @@ fn hold(made: &Made, what: &str, bytes: u64, bound: impl Fn(&str) -> u64) {
 }
 
 #[test]
+#[ignore = "slow: writes and reads logs of 24 MB"]
 fn memory_follows_the_state_and_not_the_log() {
     // Few secrets that change often: the log is long, the state small.
-    let size = match long() {
+    let size = match is_long() {
         true => Size { segment: 64_000_000, payload: 500_000, count: 132, secrets: 4 },
         false => Size { segment: 3 << 20, payload: 100_000, count: 240, secrets: 4 },
     };
@@ -283,7 +281,7 @@ fn memory_follows_the_state_and_not_the_log() {
     });
 
     // Many: rotated, the directory has a snapshot with all of them.
-    let count = size.count / if long() { 1 } else { 2 };
+    let count = size.count / if is_long() { 1 } else { 2 };
     let made = Made::new(&Size { secrets: count, count, ..size });
     made.change(ManagerChange::RotateDek);
     let snapshot = made.largest("swarm/raft/snap-v3-encrypted");

@@ -42,10 +42,6 @@ impl fmt::Display for Size {
     }
 }
 
-pub(crate) fn is_long() -> bool {
-    std::env::var_os("NODESEAL_LONG").is_some()
-}
-
 /// Visits every state, and panics with a trace if one breaks a rule.
 pub(crate) fn close(space: impl Space) -> Size {
     search(space).unwrap_or_else(|trace| panic!("{trace}"))

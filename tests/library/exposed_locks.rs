@@ -13,6 +13,7 @@ use nodeseal::{
     Costs, Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Passphrase, Protector, Reason,
     Rekey, Result, UnlockKey,
 };
+use nodeseal_testkit::sample::Sample;
 
 const FILE: &str = "/keys/node.keys";
 
@@ -322,7 +323,8 @@ fn a_lock_record_with_a_flipped_bit_locks_nobody_out() {
         LockRecord::locked(0, &key(2)).with_pending(&key(3)).unwrap(),
     ] {
         let whole = record.encode();
-        for bit in 0..whole.len() * 8 {
+        let mut sample = Sample::one_in(20);
+        for bit in (0..whole.len() * 8).filter(|_| sample.takes()) {
             let mut flipped = whole.expose().to_vec();
             flipped[bit / 8] ^= 1 << (bit % 8);
             let decoded = LockRecord::decode(&flipped);

@@ -13,6 +13,7 @@ use nodeseal::{
     Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, Result, Store,
     UnlockKey,
 };
+use nodeseal_testkit::sample::extent;
 
 const KEYS: &str = "/keys/node.keys";
 
@@ -222,7 +223,7 @@ fn nothing_written_under_a_leaked_dek_is_believed() {
 fn no_crash_of_the_defender_lets_a_forgery_in() {
     for case in [Case::Leaked, Case::FirstLock] {
         let mut tried = 0;
-        for cut in 0.. {
+        for cut in (0..).step_by(extent(7, 1)) {
             let (attack, node) = Attack::new(case);
             let before = attack.disk.read_file(Path::new(KEYS)).unwrap();
             attack.disk.cut_at(cut);
@@ -255,7 +256,7 @@ fn no_crash_of_the_defender_lets_a_forgery_in() {
             }
         }
         println!("{case:?}: {tried} disks");
-        assert!(tried > 500, "{tried}");
+        assert!(tried > extent(50, 500), "{tried}");
     }
 }
 
@@ -293,7 +294,7 @@ fn an_opening_that_ends_a_declaration_can_be_cut_short() {
             if ended {
                 break;
             }
-            cuts += 1;
+            cuts += extent(7, 1);
         }
         assert!(cuts > 10, "{cuts}");
     }

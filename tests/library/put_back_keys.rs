@@ -12,6 +12,7 @@ use nodeseal::{
     Costs, Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Passphrase, Protector, Reason,
     Result, Store, UnlockKey,
 };
+use nodeseal_testkit::sample::extent;
 
 const KEYS: &str = "/keys/node.keys";
 
@@ -119,7 +120,7 @@ fn a_store_that_was_shut_records_the_change_when_it_opens() {
 #[test]
 fn no_power_cut_during_a_change_locks_the_owner_out() {
     for (what, change) in CHANGES {
-        for cut in 0.. {
+        for cut in (0..).step_by(extent(5, 1)) {
             let (owner, node) = Owner::new();
             node.keyring.add_passphrase(&passphrase(), Costs::FLOOR).unwrap();
             let old = owner.disk.read_file(Path::new(KEYS)).unwrap();

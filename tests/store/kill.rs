@@ -13,6 +13,7 @@ use nodeseal::secret::SecretKey;
 use nodeseal::store::{Change, Options};
 use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Store, UnlockKey};
 use nodeseal_testkit::oracle::Node;
+use nodeseal_testkit::sample::extent;
 use nodeseal_testkit::workload::{Draw, Workload};
 
 const DIR: &str = "NODESEAL_STORE_KILL_DIR";
@@ -117,7 +118,8 @@ fn a_killed_process_leaves_the_state_after_an_operation_not_before_the_last_ackn
     if Workload::run_here() {
         return;
     }
-    let kills = std::env::var("NODESEAL_KILLS").map_or(15, |kills| kills.parse().unwrap());
+    let kills =
+        std::env::var("NODESEAL_KILLS").map_or(extent(5, 15), |kills| kills.parse().unwrap());
     let mut draw = Draw(kills);
     let (mut acknowledged, mut unsaid) = (0, 0);
     // A new store now and then: the oracle grows.

@@ -15,10 +15,8 @@ mod verdict;
 use std::path::Path;
 
 use hook::Hook;
+use nodeseal_testkit::sample::extent;
 use verdict::Verdict;
-
-/// The number of runs per thread count, unless the environment says otherwise.
-const RUNS: u64 = 20;
 
 /// One way to fail, with each number of threads.
 fn try_all(test: &str, fault: &str) {
@@ -26,7 +24,8 @@ fn try_all(test: &str, fault: &str) {
         return appends::run(Path::new(&dir));
     }
     let hook = Hook::build();
-    let runs = std::env::var("NODESEAL_SYNC_RUNS").map_or(RUNS, |runs| runs.parse().unwrap());
+    let runs =
+        std::env::var("NODESEAL_SYNC_RUNS").map_or(extent(3, 20), |runs| runs.parse().unwrap());
     let mut bad = Vec::new();
     for threads in [2, 4, 8, 32] {
         let (mut failed, mut late, mut beside) = (0, Vec::new(), Vec::new());

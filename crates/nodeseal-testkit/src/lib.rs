@@ -16,6 +16,7 @@ pub mod namespace;
 pub mod needs;
 pub mod oracle;
 pub mod rotation;
+pub mod sample;
 #[cfg(unix)]
 pub mod segment;
 pub mod tmpfs;

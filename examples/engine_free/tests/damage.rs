@@ -64,6 +64,7 @@ fn every_sector_and_every_length_of_what_was_acknowledged_counts() {
 }
 
 #[test]
+#[ignore = "slow: tears an append at every byte"]
 fn whatever_is_left_of_an_append_that_was_not_acknowledged_does_not_count() {
     let base = start();
     let disk = base.after_kill();

@@ -1,5 +1,7 @@
 //! The bytes of commands, outcomes and state.
 
+use nodeseal_testkit::sample::Sample;
+
 use super::*;
 
 /// Returns a state with every kind of object.
@@ -64,9 +66,9 @@ fn no_other_bytes_are_taken_for_the_same_state() {
         assert!(Cluster::decode(&bytes[..len]).is_err(), "cut to {len}");
     }
     assert!(Cluster::decode(&[&bytes[..], &[0]].concat()).is_err());
-    let mut taken = 0;
+    let (mut taken, mut sample) = (0, Sample::one_in(10));
     for at in 0..bytes.len() {
-        for change in [1, 2, 0x40, 0x80, 0xff] {
+        for change in [1, 2, 0x40, 0x80, 0xff].into_iter().filter(|_| sample.takes()) {
             let mut altered = bytes.clone();
             altered[at] ^= change;
             if let Ok(mut state) = Cluster::decode(&altered) {

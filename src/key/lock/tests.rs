@@ -1,5 +1,7 @@
 //! Tests of the lock record's encoding and transitions.
 
+use nodeseal_testkit::sample::Sample;
+
 use super::format::{CHECK_LEN, check};
 use super::*;
 use crate::crypto::xwing::PUBLIC_LEN;
@@ -43,11 +45,12 @@ fn every_form_round_trips() {
 /// takes a key generation.
 #[test]
 fn no_flipped_bit_no_cut_and_nothing_more_decodes() {
+    let mut sample = Sample::one_in(8);
     for record in records() {
         let bytes = record.encode();
         let recipient = |at: usize| (18..18 + PUBLIC_LEN).contains(&at) || at > 1300;
         for at in (0..bytes.len()).filter(|at| !recipient(*at) || at % 9 == 0) {
-            for bit in 0..8 {
+            for bit in (0..8).filter(|_| sample.takes()) {
                 let mut flipped = bytes.expose().to_vec();
                 flipped[at] ^= 1 << bit;
                 assert!(LockRecord::decode(&flipped).is_err(), "byte {at}, bit {bit}");

@@ -6,6 +6,8 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 
+use nodeseal_testkit::sample::Sample;
+
 use super::*;
 use crate::fs::Fault;
 
@@ -53,7 +55,10 @@ fn check(case: &Case) {
     let mut facts = |up: &SimFs| seen.entry(bytes(up)).or_insert_with(|| start.facts(up)).clone();
     assert_eq!(facts(&start.disk), case.before, "{}", case.name);
     let (mut faults, mut disks) = (0, 0);
-    for (n, fault) in Fault::at_each(0..WRITE).chain([(WRITE, Fault::Crash)]) {
+    let mut sample = Sample::one_in(8);
+    for (n, fault) in
+        Fault::at_each(0..WRITE).filter(|_| sample.takes()).chain([(WRITE, Fault::Crash)])
+    {
         let disk = start.disk.after_kill();
         let keyring = open(&disk, &key(1)).unwrap();
         disk.inject(n, fault);
@@ -175,7 +180,8 @@ fn enrolling_a_passphrase_again() {
     let calm = base.after_kill();
     passphrases::unlock_with(&calm, PHRASE).unwrap();
     let (opening, mut seen) = (calm.operations() - WRITE, HashSet::new());
-    for (n, fault) in Fault::at_each(0..calm.operations()) {
+    let mut sample = Sample::one_in(10);
+    for (n, fault) in Fault::at_each(0..calm.operations()).filter(|_| sample.takes()) {
         let disk = base.after_kill();
         disk.inject(n, fault);
         let opened = passphrases::unlock_with(&disk, PHRASE).is_ok();

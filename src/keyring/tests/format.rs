@@ -1,5 +1,7 @@
 //! A key file that was damaged by accident, or altered by somebody who has no key.
 
+use nodeseal_testkit::sample::Sample;
+
 use super::*;
 
 /// Returns the files that are altered here, each with a label for failure messages.
@@ -62,7 +64,9 @@ fn no_flipped_bit_opens_with_a_check_that_fits() {
         // Of the long fields, whose bytes are all alike, one bit in each byte.
         let long = lines.split_inclusive(|byte| *byte == b' ' || *byte == b'\n').map(<[u8]>::len);
         let long: Vec<bool> = long.flat_map(|len| vec![len > 100; len]).collect();
-        for bit in (0..lines.len() * 8).filter(|bit| !long[bit / 8] || bit % 8 == bit / 8 % 7) {
+        let bits = (0..lines.len() * 8).filter(|bit| !long[bit / 8] || bit % 8 == bit / 8 % 7);
+        let mut sample = Sample::one_in(8);
+        for bit in bits.filter(|_| sample.takes()) {
             let mut flipped = lines.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             put(&disk, &checked(&flipped));

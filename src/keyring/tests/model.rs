@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use nodeseal_testkit::sample::extent;
 use proptest::prelude::*;
 
 use super::*;
@@ -287,7 +288,7 @@ impl Node {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: extent(12, 48), ..ProptestConfig::default() })]
     #[test]
     fn everything_that_was_sealed_opens_after_any_life(
         life in prop::collection::vec((moves(), troubles()), 1..60),

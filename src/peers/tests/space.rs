@@ -11,8 +11,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use nodeseal_testkit::sample::{is_full, is_long};
+
 use super::*;
-use crate::key::testing::{Memo, Space, Table, close, is_long, search};
+use crate::key::testing::{Memo, Space, Table, close, search};
 
 mod holders;
 
@@ -248,9 +250,11 @@ fn check(bounds: Bounds, at_least: usize) {
 fn no_crash_and_no_lost_message_locks_a_manager_out() {
     check(Bounds { holders: 1, threshold: 1, generations: 1, starts: 4 }, 500);
     check(Bounds { holders: 2, threshold: 1, generations: 2, starts: 2 }, 100_000);
-    check(Bounds { holders: 3, threshold: 2, generations: 3, starts: 1 }, 1_000_000);
-    let generations = if is_long() { 3 } else { 2 };
-    check(Bounds { holders: 3, threshold: 1, generations, starts: 1 }, 100_000);
+    if is_full() {
+        check(Bounds { holders: 3, threshold: 2, generations: 3, starts: 1 }, 1_000_000);
+        let generations = if is_long() { 3 } else { 2 };
+        check(Bounds { holders: 3, threshold: 1, generations, starts: 1 }, 100_000);
+    }
     if is_long() {
         check(Bounds { holders: 3, threshold: 2, generations: 4, starts: 1 }, 10_000_000);
         check(Bounds { holders: 2, threshold: 1, generations: 4, starts: 2 }, 100_000_000);

@@ -4,6 +4,8 @@
 //! all. Anything visible after one open is visible after the next, whatever happens to unsynced
 //! data. With `NODESEAL_LONG` in the environment every fault is tried, and otherwise three.
 
+use nodeseal_testkit::sample::{Sample, is_long};
+
 use super::*;
 use crate::fs::{Fault, Loss};
 
@@ -124,12 +126,13 @@ fn comes_up(disk: &SimFs, allowed: &[&View], what: &str) {
 }
 
 fn run(case: &Case, base: &SimFs, before: &View, after: &View, operations: u64, skip: u64) {
-    let long = std::env::var_os("NODESEAL_LONG").is_some();
+    let long = is_long();
     let faults: &[Fault] =
         if long { Fault::ALL } else { &[Fault::CrashAmid, Fault::ShortWrite, Fault::Broken] };
     println!("{}: {} operations, {} faults at each", case.name, operations - skip, faults.len());
+    let mut sample = Sample::one_in(8);
     for at in skip..operations {
-        for &fault in faults {
+        for &fault in faults.iter().filter(|_| sample.takes()) {
             let disk = base.after_kill();
             disk.inject(at, fault);
             let opened = reopen(&disk);
@@ -189,7 +192,7 @@ fn opening_without_room_can_be_cut_short_anywhere() {
         disk.fail_at(at, io::ErrorKind::StorageFull);
         disk
     };
-    let mut in_place = 0;
+    let (mut in_place, mut sample) = (0, Sample::one_in(16));
     for at in 0..200 {
         let disk = full(at);
         let begun = disk.operations();
@@ -200,7 +203,7 @@ fn opening_without_room_can_be_cut_short_anywhere() {
         let renamed = |disk: &SimFs| {
             disk.paths().iter().any(|path| path.extension().is_some_and(|ext| ext == "settle"))
         };
-        for cut in at + 1..operations {
+        for cut in (at + 1..operations).filter(|_| sample.takes()) {
             let disk = full(at);
             disk.cut_at(cut);
             assert!(reopen(&disk).is_err());

@@ -1,5 +1,6 @@
 //! A log that begins with entry 0 behaves like one that begins with entry 1, although [`LogId::START`] has index 0 too.
 
+use nodeseal_testkit::sample::extent;
 use proptest::prelude::*;
 
 use super::*;
@@ -89,7 +90,7 @@ fn run(first: u64, steps: &[Step], may_skip: bool) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: extent(100, 1000), ..ProptestConfig::default() })]
 
     #[test]
     fn the_first_index_makes_no_difference(steps in prop::collection::vec(step(), 1..7)) {

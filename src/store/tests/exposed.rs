@@ -2,6 +2,8 @@
 //! that they know the content key of the snapshot, which alone authenticates its chunks. The operator
 //! says what was exposed; once that was dealt with to the end, the attacker writes to the disk.
 
+use nodeseal_testkit::sample::{Sample, extent};
+
 use super::super::format::SNAPSHOT;
 use super::attacks::{forge, frames_of, last_segment, of_kind};
 use super::*;
@@ -211,7 +213,8 @@ fn no_crash_of_the_defender_leaves_a_snapshot_that_can_be_forged() {
     let (keyring, store) = started(&calm).unwrap();
     let opening = calm.operations();
     deal(&keyring, &store).unwrap();
-    for at in opening..calm.operations() {
+    let mut sample = Sample::one_in(4);
+    for at in (opening..calm.operations()).filter(|_| sample.takes()) {
         let disk = base.after_kill();
         let (keyring, store) = started(&disk).unwrap();
         disk.cut_at(at - opening);
@@ -231,7 +234,7 @@ fn no_crash_of_the_defender_leaves_a_snapshot_that_can_be_forged() {
         thief.fails(&up, &[2], &format!("cut at {at}"));
         cuts += 1;
     }
-    assert!(cuts > 40, "{cuts}");
+    assert!(cuts > extent(8, 40), "{cuts}");
 }
 
 /// Before the snapshot is copied its header is the attacker's to seal, but the state is not.

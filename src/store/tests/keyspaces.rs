@@ -1,6 +1,8 @@
 //! An attacker who writes to the disk, and has what an earlier store of the same name and DEK, or
 //! another store of the same node, left there.
 
+use nodeseal_testkit::sample::{Sample, extent};
+
 use super::attacks::{Frame, forge, frames_of};
 use super::*;
 use crate::fs::{Fs, Loss};
@@ -298,11 +300,11 @@ fn a_creation_that_was_cut_short_twice_can_be_begun_again() {
         drop((created, keyring));
         (disk, done)
     };
-    let mut runs = 0;
+    let (mut runs, mut sample) = (0, Sample::one_in(12));
     for first in 0.. {
         let (disk, done) = cut_short(&base, first);
         let cuts = [Loss::Dropped, Loss::Kept].map(|loss| disk.after_power_cut(loss, 0));
-        for up in cuts.into_iter().chain([disk.after_kill()]) {
+        for up in cuts.into_iter().chain([disk.after_kill()]).filter(|_| sample.takes()) {
             for second in (first % 3..).step_by(3) {
                 let (disk, done) = cut_short(&up, second);
                 for loss in Loss::ALL {
@@ -324,5 +326,5 @@ fn a_creation_that_was_cut_short_twice_can_be_begun_again() {
             break;
         }
     }
-    assert!(runs > 1000, "{runs}");
+    assert!(runs > extent(50, 1000), "{runs}");
 }

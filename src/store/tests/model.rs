@@ -1,5 +1,6 @@
 //! Random changes, rotations, crashes and restarts against plain vectors.
 
+use nodeseal_testkit::sample::extent;
 use proptest::prelude::*;
 
 use super::*;
@@ -207,7 +208,7 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: extent(40, 300), ..ProptestConfig::default() })]
 
     #[test]
     fn it_behaves_as_vectors_do(

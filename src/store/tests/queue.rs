@@ -5,6 +5,8 @@ use std::sync::mpsc::channel;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 
+use nodeseal_testkit::sample::extent;
+
 use super::faulty::{FULL, Faulty};
 use super::gate::{Door, Gate, returns};
 use super::*;
@@ -220,7 +222,7 @@ fn what_nobody_waits_for_causes_no_sync() {
 fn no_thread_keeps_a_store_open_whose_changes_are_durable() {
     let (disk, keyring, mut store) = fresh();
     drop(keyring);
-    for n in 1..=500 {
+    for n in 1..=extent(60, 500) {
         store.queue(entries(n..=n, 1)).wait().unwrap();
         drop(store);
         store = reopen(&disk).unwrap().1;

@@ -1,5 +1,7 @@
 //! Tests of operator overrides and read-only access.
 
+use nodeseal_testkit::sample::extent;
+
 use super::*;
 use crate::fs::Fs;
 
@@ -141,7 +143,7 @@ fn whatever_is_lost_nothing_is_given_that_is_not_the_logs() {
     };
     let log = [ids(1..=13, 1), ids(14..=17, 2)].concat();
     let (mut opened, mut all_of_it) = (0, 0);
-    for from in (0..end).step_by(83) {
+    for from in (0..end).step_by(extent(5 * 83, 83)) {
         for length in [1, 40, 700, 2500, 6000] {
             let disk = disk.after_kill();
             overwrite(&disk, &path, from, (from + length).min(end));
@@ -157,7 +159,7 @@ fn whatever_is_lost_nothing_is_given_that_is_not_the_logs() {
             all_of_it += usize::from(found.len() == log.len());
         }
     }
-    assert!(opened > 100, "{opened} of them opened, {all_of_it} with all entries");
+    assert!(opened > extent(15, 100), "{opened} of them opened, {all_of_it} with all entries");
 }
 
 /// A log of several segments, two of them lost: the head, one during, each with everything in it.

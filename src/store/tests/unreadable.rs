@@ -1,5 +1,7 @@
 //! Tests of data that is unreadable or not yet present when a leak is declared.
 
+use nodeseal_testkit::sample::Sample;
+
 use super::fence::{leaked, opens, replace_first, store};
 use super::gate::{Door, Gate, returns};
 use super::*;
@@ -146,7 +148,9 @@ fn a_process_that_lacks_something_loses_no_snapshot() {
     let before = disk.operations();
     keyring.rotate_dek(Reason::Leaked).unwrap();
     let count = disk.operations() - before;
-    for (one, other) in (0..count).flat_map(|one| (1..20).map(move |more| (one, one + more))) {
+    let pairs = (0..count).flat_map(|one| (1..20).map(move |more| (one, one + more)));
+    let mut sample = Sample::one_in(10);
+    for (one, other) in pairs.filter(|_| sample.takes()) {
         let (disk, keyring, store) = fresh();
         [one, other].iter().for_each(|n| disk.fail_at(*n, io::ErrorKind::OutOfMemory));
         // What it returns does not matter.

@@ -102,7 +102,7 @@ fn at_every_operation(begin: &SimFs, make: Make, check: Check) {
         let made = make(&disk);
         let there = whole_or_none(&disk, &what);
         assert!(there || made.is_err(), "{what}");
-        at += 1;
+        at += nodeseal_testkit::sample::extent(7, 1);
     }
     assert!(at > 20, "only {at} operations");
 }

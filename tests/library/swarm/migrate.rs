@@ -15,11 +15,14 @@ use std::path::{Path, PathBuf};
 use nodeseal::swarm::{Directory, ManagerState};
 use nodeseal_testkit::capture;
 use nodeseal_testkit::capture::Capture;
+use nodeseal_testkit::sample::is_full;
 
 /// The captures but for the second of a kind that is long to read.
 fn captures() -> Vec<String> {
     let mut names = capture::all();
     names.retain(|name| !name.starts_with("docker-26-2") && !name.ends_with("-m2"));
+    names
+        .retain(|name| is_full() || ["1-", "3-", "5-"].iter().any(|small| name.starts_with(small)));
     names
 }
 

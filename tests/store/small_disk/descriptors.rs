@@ -7,11 +7,15 @@ use std::process::Command;
 
 use nodeseal::store::Options;
 use nodeseal::{Keyring, Reason, Store};
+use nodeseal_testkit::sample::extent;
 
 use crate::small_disk::log::{Node, holds, id, payload};
 
 const DIR: &str = "NODESEAL_DESCRIPTORS_DIR";
-const ENTRIES: u64 = 3000;
+
+fn entries() -> u64 {
+    extent(1000, 3000)
+}
 
 fn options<'a>() -> Options<'a> {
     Options::new("raft").segment_size(4 << 10)
@@ -20,7 +24,7 @@ fn options<'a>() -> Options<'a> {
 /// Appends everything, and waits now and then.
 fn fill(store: &Store) {
     let mut pending = None;
-    for index in 1..=ENTRIES {
+    for index in 1..=entries() {
         let mut change = store.change();
         change.push(id(index), |out| out.extend_from_slice(&payload(index))).unwrap();
         if index > 1 {
@@ -42,13 +46,13 @@ fn rotate(keyring: &Keyring, store: &Store) {
 fn with_few(dir: &Path) {
     let (keyring, store) = Node::on(dir).create(options());
     fill(&store);
-    holds(&store, 1, ENTRIES);
+    holds(&store, 1, entries());
     rotate(&keyring, &store);
     drop((keyring, store));
     let threads = NonZeroUsize::new(4).unwrap();
     let (_keyring, store) = Node::on(dir).open(options().verify(|_| {}).threads(threads));
-    holds(&store, 1, ENTRIES);
-    for index in [1, ENTRIES / 2, ENTRIES] {
+    holds(&store, 1, entries());
+    for index in [1, entries() / 2, entries()] {
         assert_eq!(store.entry(index).unwrap().unwrap().1.expose(), payload(index));
     }
 }
@@ -75,5 +79,5 @@ fn a_long_log_needs_few_open_files() {
     let names = std::fs::read_dir(dir.path().join("raft")).unwrap();
     let segments = names
         .filter(|name| name.as_ref().unwrap().path().extension().is_some_and(|ext| ext == "wal"));
-    assert!(segments.count() > 200, "more segments than files that may be open");
+    assert!(segments.count() > extent(64, 200), "more segments than files that may be open");
 }

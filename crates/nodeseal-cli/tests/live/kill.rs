@@ -290,13 +290,13 @@ fn kill(case: &'static Case) {
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn rotate_unlock_key() {
     kill(&Case { words: &["rotate-unlock-key"], capture: "2-snapshots", does: Does::Lock });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn rotate_unlock_key_keep_dek() {
     kill(&Case {
         words: &["rotate-unlock-key", "--keep-dek"],
@@ -306,61 +306,61 @@ fn rotate_unlock_key_keep_dek() {
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn rotate_dek() {
     kill(&Case { words: &["rotate-dek"], capture: "4-dek-rotated", does: Does::Change });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn lock() {
     kill(&Case { words: &["lock"], capture: "3-unlocked", does: Does::Lock });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn autolock_off() {
     kill(&Case { words: &["autolock-off"], capture: "2-snapshots", does: Does::Change });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn finish_rotation() {
     kill(&Case { words: &["finish-rotation"], capture: "2-snapshots", does: Does::Change });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn force_new_cluster() {
     kill(&Case { words: &["force-new-cluster"], capture: "three-managers-m1", does: Does::Change });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn clean() {
     kill(&Case { words: &["clean", "--remove"], capture: "1-autolocked", does: Does::Change });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn salvage() {
     kill(&Case { words: &["salvage"], capture: "2-snapshots", does: Does::Make });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn redact() {
     kill(&Case { words: &["redact"], capture: "2-snapshots", does: Does::Redact });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn export() {
     kill(&Case { words: &["export"], capture: "2-snapshots", does: Does::Export });
 }
 
 #[test]
-#[ignore = "needs root and dockerd"]
+#[ignore = "slow: kills the command at random moments"]
 fn import() {
     kill(&Case { words: &["import"], capture: "2-snapshots", does: Does::Import });
 }

@@ -1,6 +1,6 @@
 //! A cluster of openraft itself, on a network that loses, delays and repeats messages.
 //!
-//! By hand, longer: `NODESEAL_CHAOS_SECONDS=600 cargo test --release --test openraft chaos -- --nocapture`
+//! By hand, longer: `NODESEAL_CHAOS_SECONDS=600 cargo test --release --test openraft chaos -- --ignored --nocapture`
 
 mod chaos;
 mod client;

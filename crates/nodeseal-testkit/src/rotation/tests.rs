@@ -141,7 +141,7 @@ fn rejects<S: Storage>(parts: &[&str]) {
 
 #[test]
 fn the_sample_survives_its_crashes() {
-    let stride = if std::env::var_os("NODESEAL_LONG").is_some() { 1 } else { 3 };
+    let stride = if crate::sample::is_long() { 1 } else { 3 };
     let checked = check_every::<Files>(stride).unwrap();
     println!("{checked:?}");
     assert!(checked.operations > 100 && checked.disks > checked.operations, "{checked:?}");

@@ -8,6 +8,8 @@ use std::ffi::OsString;
 use std::io;
 use std::panic::catch_unwind;
 
+use nodeseal_testkit::sample::{extent, is_long};
+
 use super::*;
 use crate::cluster::tests::Told;
 use crate::fs::{Fault, File, Fs, Lock};
@@ -119,8 +121,9 @@ fn search(mount: Mount, stride: usize) {
 /// Shares no factor with the number of faults, so that a sample has all of them.
 const SAMPLE: usize = 31;
 
-fn stride(sample: usize) -> usize {
-    if std::env::var_os("NODESEAL_LONG").is_some() { 1 } else { sample }
+/// Returns the stride of a search, given that of a full run. The factor, too, is prime to the number of faults.
+fn stride(full: usize) -> usize {
+    if is_long() { 1 } else { extent(7 * full, full) }
 }
 
 #[test]

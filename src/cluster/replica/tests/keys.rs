@@ -1,5 +1,7 @@
 //! Changes of the unlock key, and leaks.
 
+use nodeseal_testkit::sample::extent;
+
 use super::*;
 
 /// Lock, change of the key with a confirmation, and no lock again: the key file follows, and at the end of
@@ -43,7 +45,7 @@ fn the_keys_follow_the_cluster() {
 /// replaced or reported as due.
 #[test]
 fn no_power_cut_hides_that_the_first_lock_was_in_an_open_log() {
-    for cut in (0..).step_by(3) {
+    for cut in (0..).step_by(extent(17, 3)) {
         let disk = SimFs::new();
         let replica = create(&disk, Protector::none()).unwrap();
         add(&replica, "a").unwrap();

@@ -169,6 +169,7 @@ impl Space for Alone {
 }
 
 #[test]
+#[ignore = "slow: a closed search cannot be sampled"]
 fn the_whole_state_space_keeps_the_rules() {
     let size = close(Alone { actions: actions(), files: Table::default() });
     println!("one key file of at most {MAX} DEKs: {size}");

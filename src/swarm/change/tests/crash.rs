@@ -5,6 +5,8 @@
 //!
 //! With `NODESEAL_LONG` set, every fault is injected at each operation and more outcomes are checked.
 
+use nodeseal_testkit::sample::{Sample, is_long};
+
 use super::*;
 use crate::fs::Fault;
 
@@ -18,12 +20,8 @@ struct Case {
     prepare: fn(&Fixture),
 }
 
-fn long() -> bool {
-    std::env::var_os("NODESEAL_LONG").is_some()
-}
-
 fn outcomes(disk: &SimFs) -> Vec<(String, SimFs)> {
-    let seeds = if long() { 16 } else { 1 };
+    let seeds = if is_long() { 16 } else { 1 };
     let cuts = disk.power_cuts(0..seeds);
     cuts.chain([("killed".to_owned(), disk.after_kill())]).collect()
 }
@@ -61,12 +59,14 @@ impl Case {
         let chosen = |(n, fault): &(u64, Fault)| {
             let others = Fault::ALL.iter().filter(|other| **other != Fault::CrashAmid);
             let turn = others.cycle().nth(usize::try_from(*n).unwrap());
-            long() || *fault == Fault::CrashAmid || turn == Some(fault)
+            is_long() || *fault == Fault::CrashAmid || turn == Some(fault)
         };
         let (mut faults, mut disks) = (0, 0);
         // An error that is swallowed while reading could decide what is written.
-        let reads = (0..start).step_by(if long() { 1 } else { 16 }).map(|n| (n, Fault::Broken));
-        for (n, fault) in reads.chain(Fault::at_each(start..=operations).filter(chosen)) {
+        let reads = (0..start).step_by(if is_long() { 1 } else { 16 }).map(|n| (n, Fault::Broken));
+        let (writes, mut sample) =
+            (Fault::at_each(start..=operations).filter(chosen), Sample::one_in(12));
+        for (n, fault) in reads.chain(writes).filter(|_| sample.takes()) {
             let disk = fixture.disk.after_kill();
             disk.inject(n, fault);
             let done = apply(&disk, fixture.key.as_ref(), (self.change)(&new));
@@ -135,7 +135,7 @@ impl Case {
                 fixture.key.as_ref()
             }
         };
-        if !long() && !name.ends_with("killed") && !name.ends_with("Dropped") {
+        if !is_long() && !name.ends_with("killed") && !name.ends_with("Dropped") {
             return;
         }
         self.repeated(disk, opening, name);

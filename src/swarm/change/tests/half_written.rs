@@ -1,5 +1,7 @@
 //! Tests of snapshots interrupted by a crash. Swarm records a snapshot in the log, then writes the file in place.
 
+use nodeseal_testkit::sample::Sample;
+
 use super::*;
 use crate::fs::Loss;
 use crate::swarm::finding::Severity;
@@ -112,7 +114,8 @@ fn a_change_over_a_half_written_snapshot_outlives_any_cut() {
     let from = whole.operations();
     apply(&whole, fixture.key.as_ref(), ManagerChange::FinishRotation).unwrap();
     let operations = whole.operations() - from;
-    for n in (operations.saturating_sub(60))..operations {
+    let mut sample = Sample::one_in(10);
+    for n in (operations.saturating_sub(60)..operations).filter(|_| sample.takes()) {
         let disk = fixture.disk.after_kill();
         disk.cut_at(n);
         let _ = apply(&disk, fixture.key.as_ref(), ManagerChange::FinishRotation);

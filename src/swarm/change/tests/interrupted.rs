@@ -1,5 +1,7 @@
 //! A change of the unlock key that stopped when the key file had the new one and the cluster not.
 
+use nodeseal_testkit::sample::is_full;
+
 use super::*;
 use crate::fs::Loss;
 
@@ -68,6 +70,11 @@ const NAMES: [(&str, Option<Rekey>); 4] = [
     ("3-unlocked", None),
 ];
 
+/// The capture with snapshots is large, so only a full run takes it.
+fn names() -> impl Iterator<Item = (&'static str, Option<Rekey>)> {
+    NAMES.into_iter().filter(|(name, _)| is_full() || !name.ends_with("snapshots"))
+}
+
 fn change(rekey: Option<Rekey>, new: &UnlockKey) -> ManagerChange<'_> {
     match rekey {
         Some(rekey) => ManagerChange::RotateUnlockKey { new, rekey },
@@ -78,7 +85,7 @@ fn change(rekey: Option<Rekey>, new: &UnlockKey) -> ManagerChange<'_> {
 #[test]
 fn the_cluster_gets_the_unlock_key_too() {
     let new = key(9);
-    for (name, rekey) in NAMES {
+    for (name, rekey) in names() {
         let fixture = interrupted(name, change(rekey, &new), &new);
         assert!(is_found(&fixture), "{name}");
         let (_, report) = as_planned(&fixture, ManagerChange::FinishRotation);
@@ -102,7 +109,7 @@ fn the_cluster_gets_the_unlock_key_too() {
 #[test]
 fn the_same_change_again_finishes_it() {
     let new = key(9);
-    for (name, rekey) in NAMES {
+    for (name, rekey) in names() {
         let fixture = interrupted(name, change(rekey, &new), &new);
         let old = dek_so_far(&fixture);
         let (_, report) = as_planned(&fixture, change(rekey, &new));

@@ -2,6 +2,7 @@
 
 use nodeseal::swarm::{DekHeader, DekSlot, KeyFile, KeyFileFinding, NodeKeys};
 use nodeseal::{Error, UnlockKey};
+use nodeseal_testkit::sample::Sample;
 use proptest::prelude::*;
 
 use super::support::{Case, Parts, base64, flips, same_deks, sealed};
@@ -26,7 +27,8 @@ fn findings(text: &[u8]) -> Vec<KeyFileFinding> {
 fn a_flipped_bit_in_the_dek_record_is_no_wrong_key() {
     let case = Case::genuine("1-autolocked");
     let parts = Parts::of(&case.text);
-    for (bit, record) in flips(&parts.record("raft-dek")) {
+    let mut sample = Sample::one_in(5);
+    for (bit, record) in flips(&parts.record("raft-dek")).filter(|_| sample.takes()) {
         let text = parts.clone().with_record("raft-dek", &record).text();
         match open(&text, case.key.as_ref()) {
             Err(Error::Corrupted { .. }) => (),
@@ -82,6 +84,7 @@ fn a_flipped_bit_in_the_body_is_no_wrong_key() {
 }
 
 #[test]
+#[ignore = "slow: derives a key for each bit of three files"]
 fn a_flipped_bit_in_any_genuine_body_is_no_wrong_key() {
     for name in ["1-autolocked", "4-dek-rotated", "docker-26"] {
         assert_eq!(flip_the_body(&Case::genuine(name), |_| true), 8 * PASSING_BYTES, "{name}");

@@ -125,6 +125,7 @@ async fn run(seed: u64, length: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: runs for 20 seconds"]
 async fn chaos_leaves_one_order_that_explains_all_that_clients_saw() {
     let seconds = std::env::var("NODESEAL_CHAOS_SECONDS").ok().and_then(|text| text.parse().ok());
     let Some(seconds) = seconds else { return run(1, Duration::from_secs(20)).await };

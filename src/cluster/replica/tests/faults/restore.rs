@@ -48,7 +48,7 @@ fn no_fault_leaves_half_of_a_backup() {
     let calm = base.after_kill();
     restore(&calm).unwrap().close().unwrap();
     let (operations, mut faults, mut disks) = (calm.operations(), 0, 0);
-    // With one in seven, the sample has a fault at every operation.
+    // With one in seven, a full run has a fault at every operation.
     for (n, fault) in Fault::at_each(0..=operations).step_by(stride(7)) {
         let disk = base.after_kill();
         disk.inject(n, fault);

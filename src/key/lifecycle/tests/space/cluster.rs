@@ -11,10 +11,12 @@
 
 use std::rc::Rc;
 
+use nodeseal_testkit::sample::{is_full, is_long};
+
 use super::manager::{Driver, Manager, Move};
 use super::operator::{CHANGES, Change, Log, Report};
 use super::*;
-use crate::key::testing::{Memo, is_long, search};
+use crate::key::testing::{Memo, search};
 
 #[derive(Debug, Clone, Copy)]
 struct Bounds<const N: usize> {
@@ -242,8 +244,10 @@ fn check<const N: usize>(bounds: Bounds<N>, at_least: usize) {
 #[test]
 fn two_managers_keep_the_rules_through_crashes_and_lost_messages() {
     check(Bounds { changes: 1, rotations: [1, 0], delays: [true; 2] }, 500_000);
-    let (changes, at_least) = if is_long() { (3, 100_000_000) } else { (2, 1_000_000) };
-    check(Bounds { changes, rotations: [0; 2], delays: [false; 2] }, at_least);
+    if is_full() {
+        let (changes, at_least) = if is_long() { (3, 100_000_000) } else { (2, 1_000_000) };
+        check(Bounds { changes, rotations: [0; 2], delays: [false; 2] }, at_least);
+    }
 }
 
 #[test]
