@@ -17,6 +17,7 @@ mod keyring_files;
 mod keyring_format;
 mod keyspaces;
 mod put_back_keys;
+mod release;
 mod seal_properties;
 mod swarm;
 mod thief;

@@ -1,8 +1,15 @@
 //! Opens what release 964e6d2f stored. `tests/data/releases/README.md` describes the fixtures.
 
 mod audit;
+#[cfg(feature = "cluster")]
+mod backup;
+#[cfg(all(feature = "delivery", target_os = "linux"))]
+mod delivery;
+mod grant;
 mod keys;
 mod peers;
+#[cfg(feature = "cluster")]
+mod replica;
 mod seal;
 mod store;
 #[cfg(feature = "swarm")]

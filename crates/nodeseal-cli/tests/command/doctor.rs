@@ -56,7 +56,7 @@ fn what_repeats_or_follows_is_told_once() {
 #[test]
 #[ignore = "needs root"]
 fn whose_a_salvaged_directory_must_become_is_told() {
-    use std::os::unix::fs::{MetadataExt, chown};
+    use std::os::unix::fs::chown;
     let capture = Capture::unpack("3-unlocked");
     nodeseal_testkit::needs::root();
     let to = capture.dir().with_file_name("new");

@@ -11,6 +11,7 @@
 mod blocking;
 mod cluster;
 mod managers;
+mod release;
 mod snapshots;
 mod suite;
 mod support;

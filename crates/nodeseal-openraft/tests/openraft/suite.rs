@@ -6,6 +6,7 @@ mod stored;
 use std::sync::Arc;
 
 use crate::support::machine::{Machine, Types};
+use lenient::Lenient;
 use nodeseal::Store;
 use nodeseal::fs::RealFs;
 use nodeseal_openraft::{
@@ -13,7 +14,6 @@ use nodeseal_openraft::{
 };
 use openraft::StorageError;
 use openraft::testing::{StoreBuilder, Suite};
-use suite::lenient::Lenient;
 use tempfile::TempDir;
 
 /// A store in a directory.

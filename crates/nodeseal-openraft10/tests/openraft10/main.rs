@@ -9,6 +9,7 @@
 #![allow(unreachable_pub, reason = "a program of several files")]
 
 mod cluster;
+mod release;
 mod suite;
 mod support;
 mod versions;

@@ -6,12 +6,12 @@ mod stored;
 use std::sync::Arc;
 
 use crate::support::machine::{App, Machine, Several, Single};
+use covered::Covered;
 use nodeseal::Store;
 use nodeseal::fs::RealFs;
 use nodeseal_openraft10::{LogStore, Settings};
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use suite::covered::Covered;
 use tempfile::TempDir;
 
 /// A store in a directory.

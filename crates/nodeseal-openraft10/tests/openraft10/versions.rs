@@ -12,7 +12,6 @@ use crate::support::network::Network;
 use crate::support::node::Node;
 use crate::support::until;
 use nodeseal::fs::SimFs;
-use versions::nine;
 
 fn values(range: std::ops::Range<u64>) -> Vec<Value> {
     range.map(|n| Value(format!("value {n}"))).collect()

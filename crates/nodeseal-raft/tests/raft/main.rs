@@ -9,4 +9,5 @@
 
 mod format;
 mod machine;
+mod release;
 mod storage;

@@ -243,7 +243,6 @@ fn what_comes_before_damage_is_salvaged_from_a_log_that_was_rewritten() {
 #[ignore = "needs root"]
 fn root_writes_into_no_other_users_store() {
     let data = filled();
-    let uid = |path: &Path| fs::metadata(path).unwrap().uid();
     nodeseal_testkit::needs::root();
     std::os::unix::fs::chown(data.path(), Some(1234), None).unwrap();
     let before = files(&data);
