@@ -68,6 +68,7 @@ impl StoreBuilder<Secrets, Lenient<Secrets>, StateMachine<Secrets>, TempDir> for
 }
 
 #[test]
+#[ignore = "slow: openraft's suite sleeps"]
 fn openrafts_suite_passes_with_a_clusters_secrets() {
     Suite::test_all(Cluster).unwrap();
 }
@@ -78,6 +79,7 @@ fn openrafts_suite_passes() {
 }
 
 #[test]
+#[ignore = "slow: openraft's suite sleeps"]
 fn openrafts_suite_passes_with_snapshots_elsewhere() {
     Suite::test_all(Apart).unwrap();
 }

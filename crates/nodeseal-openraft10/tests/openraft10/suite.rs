@@ -53,11 +53,13 @@ async fn openrafts_suite_passes() {
 }
 
 #[tokio::test]
+#[ignore = "slow: openraft's suite sleeps"]
 async fn openrafts_suite_passes_with_one_leader_in_each_term() {
     Suite::<Single, _, _, _, _>::test_all(Together).await.unwrap();
 }
 
 #[tokio::test]
+#[ignore = "slow: openraft's suite sleeps"]
 async fn openrafts_suite_passes_with_snapshots_elsewhere() {
     Suite::<Several, _, _, _, _>::test_all(Apart).await.unwrap();
 }

@@ -246,7 +246,7 @@ fn a_dump_by_gcore_has_no_secret() {
 }
 
 #[test]
-#[ignore = "needs root, and gives the machine a swap file for some seconds"]
+#[ignore = "by hand: needs root, and gives the machine a swap file for some seconds"]
 fn swap_has_no_secret() {
     struct Swap(PathBuf);
     impl Swap {

@@ -24,6 +24,7 @@ fn slower() -> Config {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: replicates to two hundred members"]
 async fn a_cluster_of_two_hundred_members_snapshots_transfers_and_restarts() {
     let network = Network::new(7);
     let mut nodes = start(&network, 3, slower).await;

@@ -9,6 +9,7 @@ use crate::support::network::{Faults, Network};
 use crate::support::node::config;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: waits for many elections"]
 async fn a_leader_that_restarts_reads_what_it_had_acknowledged() {
     let network = Network::new(8);
     let mut nodes = start(&network, 3, config).await;

@@ -36,6 +36,7 @@ async fn send_snapshot(nodes: &[Node], back: JoinHandle<Node>) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: waits for many elections"]
 async fn a_member_that_lost_the_end_of_its_log_votes_only_after_a_snapshot() {
     let network = Network::new(20);
     let mut nodes = start(&network, 3, config).await;

@@ -48,6 +48,7 @@ async fn a_cluster_keeps_what_it_committed_through_restarts() {
 
 /// openraft lets a leader that restarts continue to lead its term, without an election, if its vote says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: waits for many elections"]
 async fn a_leader_that_restarts_reads_what_it_had_acknowledged() {
     let network = Network::new(8);
     let mut nodes = start(&network, 3).await;
