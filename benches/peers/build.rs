@@ -8,6 +8,7 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rustc-check-cfg=cfg(dryoc_avx2)");
+    println!("cargo::rustc-check-cfg=cfg(nodeseal_kernel, values(any()))");
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=dryoc-avx2");
     let var = |name| std::env::var(name).unwrap_or_default();
