@@ -25,10 +25,8 @@ jobs:
       matrix:
         stages:
           - format dependencies
-          - lint
-          - test examples manual nemesis
-          - optimized aarch64
-          - valgrind
+          - lint providers api
+          - test docs root live nemesis
           - fuzz
     steps:
       - uses: actions/checkout@v4
@@ -45,7 +43,10 @@ jobs:
       fail-fast: false
       matrix:
         stages:
-          - api providers
+          - searches
+          - system docker nemesis manual
+          - kernels valgrind
+          - rustdoc providers
           - features
           - msrv minimal semver targets
           - aarch64
@@ -80,9 +81,7 @@ jobs:
           - { os: macos-14, command: test --features cluster }
     steps:
       - uses: actions/checkout@v4
-      # These runners are not root, so tests may skip. They are counted.
-      - run: cargo ${{ matrix.command }} --locked --lib -- --show-output 2>&1 | .ci/skips .
-        shell: bash
+      - run: cargo ${{ matrix.command }} --locked -p nodeseal --lib
 
   history:
     if: github.event_name == 'pull_request'

@@ -132,3 +132,14 @@ fn every_cfg_of_the_sources_is_the_compilers_or_bears_the_crates_name() {
 fn no_module_is_included_by_path() {
     assert!(!sources(&["src", "tests", "crates", "examples"]).contains(concat!("#[", "path")));
 }
+
+/// `.ci/full` selects ignored tests by their reasons, so a test with another kind of reason would run nowhere.
+#[test]
+fn every_ignored_test_says_where_it_runs() {
+    let all = sources(&["."]);
+    let attributes = all.lines().filter_map(|line| line.trim().strip_prefix("#[ignore"));
+    for reason in attributes {
+        let kinds = ["needs ", "slow: ", "by hand: ", "writes target/golden"];
+        assert!(kinds.iter().any(|kind| reason.starts_with(&format!(" = \"{kind}"))), "{reason}");
+    }
+}

@@ -12,7 +12,7 @@ from schemata import TREE, WORK
 SYSTEM = [word for path in ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc") for word in ("--ro-bind-try", path, path)]
 BWRAP = ["bwrap", "--unshare-pid", "--die-with-parent", *SYSTEM, "--proc", "/proc", "--dev", "/dev",
          "--perms", "1777", "--size", str(1 << 30), "--tmpfs", "/tmp", "--ro-bind", TREE, TREE, "--chdir", TREE]
-ENV = {"PATH": "/usr/sbin:/usr/bin", "PROPTEST_MAX_SHRINK_ITERS": "0", "PROPTEST_RNG_SEED": "1"}
+ENV = {"PATH": "/usr/sbin:/usr/bin", "NODESEAL_FULL": "1", "PROPTEST_MAX_SHRINK_ITERS": "0", "PROPTEST_RNG_SEED": "1"}
 
 
 @dataclass(eq=False)
