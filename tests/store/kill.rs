@@ -13,7 +13,6 @@ use nodeseal::secret::SecretKey;
 use nodeseal::store::{Change, Options};
 use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Store, UnlockKey};
 use nodeseal_testkit::oracle::Node;
-use nodeseal_testkit::sample::extent;
 use nodeseal_testkit::workload::{Draw, Workload};
 
 const DIR: &str = "NODESEAL_STORE_KILL_DIR";
@@ -118,8 +117,7 @@ fn a_killed_process_leaves_the_state_after_an_operation_not_before_the_last_ackn
     if Workload::run_here() {
         return;
     }
-    let kills =
-        std::env::var("NODESEAL_KILLS").map_or(extent(5, 15), |kills| kills.parse().unwrap());
+    let kills = std::env::var("NODESEAL_KILLS").map_or(15, |kills| kills.parse().unwrap());
     let mut draw = Draw(kills);
     let (mut acknowledged, mut unsaid) = (0, 0);
     // A new store now and then: the oracle grows.
@@ -131,8 +129,8 @@ fn a_killed_process_leaves_the_state_after_an_operation_not_before_the_last_ackn
         for seed in first..kills.min(first + 25) {
             let workload =
                 Workload { node: node.clone(), position: None, seed, changes: 0, appends: false };
-            let test = "a_killed_process_leaves_the_state_after_an_operation_not_before_the_last_\
-                        acknowledged";
+            let test = "kill::a_killed_process_leaves_the_state_after_an_operation_not_before_the_\
+                        last_acknowledged";
             let mut child = workload.start(test);
             std::thread::sleep(Duration::from_micros(20_000 + draw.below(200_000)));
             child.kill().unwrap();

@@ -203,11 +203,19 @@ fn opening_without_room_can_be_cut_short_anywhere() {
         let renamed = |disk: &SimFs| {
             disk.paths().iter().any(|path| path.extension().is_some_and(|ext| ext == "settle"))
         };
-        for cut in (at + 1..operations).filter(|_| sample.takes()) {
+        for cut in at + 1..operations {
+            // Few cuts fall into the rewrite, so the sample includes the first that does.
+            let is_taken = sample.takes();
+            if !is_taken && in_place > 0 {
+                continue;
+            }
             let disk = full(at);
             disk.cut_at(cut);
             assert!(reopen(&disk).is_err());
             in_place += usize::from(renamed(&disk));
+            if !is_taken && in_place == 0 {
+                continue;
+            }
             for (loss, up) in disk.power_cuts(0..SEEDS) {
                 comes_up(&up, &[&expected], &format!("full at {at}, cut at {cut}, {loss}"));
             }
