@@ -165,7 +165,7 @@ fn the_selected_kernel_does_not_allocate() {
     assert_sealing_allocates_nothing();
 }
 
-/// `.ci/full builds` sets the flag.
+/// `.ci/full kernels` sets the flag.
 #[test]
 #[cfg(nodeseal_kernel = "each")]
 fn no_kernel_allocates() {

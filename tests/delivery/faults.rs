@@ -11,7 +11,6 @@
 use std::os::unix::process::ExitStatusExt;
 use std::panic::catch_unwind;
 use std::path::Path;
-use std::process::Command;
 
 use nodeseal_testkit::namespace::{child, isolated, role};
 

@@ -184,7 +184,7 @@ fn nothing_changes_under_a_dockerd_that_waits_for_its_key() {
 #[test]
 #[ignore = "needs root"]
 fn what_dockerd_cannot_read_is_told_with_the_command_that_mends_it() {
-    use std::os::unix::fs::{MetadataExt, chown};
+    use std::os::unix::fs::chown;
     let patient = Patient::new(ROTATED);
     let dir = patient.capture.dir();
     let told = || {
