@@ -1,7 +1,9 @@
 //! Implementations of NaCl's secretbox behind one trait, to compare nodeseal with.
 
 #[cfg(not(nodeseal_kernel = "each"))]
-compile_error!("run cargo in `benches`, whose .cargo/config.toml lets the benchmark select kernels");
+compile_error!(
+    "run cargo in `benches`, whose .cargo/config.toml lets the benchmark select kernels"
+);
 
 #[cfg(feature = "aws-lc-rs")]
 mod aws_lc;
