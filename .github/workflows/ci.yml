@@ -46,7 +46,7 @@ jobs:
           - searches
           - system docker nemesis manual
           - kernels valgrind
-          - rustdoc providers
+          - listing providers
           - features
           - msrv minimal semver targets
           - aarch64
