@@ -11,6 +11,7 @@
 //! assert!(extent(70..=130, 1000..=1000).contains(&tried));
 //! ```
 
+use std::cell::Cell;
 use std::env;
 
 /// Returns `true` if `NODESEAL_LONG` is set.
@@ -29,7 +30,7 @@ pub fn extent<T>(quick: T, full: T) -> T {
 }
 
 /// A choice among the cases of a search, the same in every run. Unlike a stride, it does not fall into step with
-/// nested loops.
+/// nested loops, and each further sample of a test makes another choice.
 #[derive(Debug)]
 pub struct Sample {
     one_in: u64,
@@ -40,7 +41,10 @@ impl Sample {
     /// Returns a sample of about one in `cases`, which in a full run takes all. Panics if `cases` is 0.
     pub fn one_in(cases: u64) -> Self {
         assert!(cases > 0, "a sample of one in 0");
-        Self { one_in: extent(cases, 1), state: 1 }
+        // Each test has a thread of its own.
+        thread_local!(static MADE: Cell<u64> = const { Cell::new(0) });
+        MADE.set(MADE.get() + 1);
+        Self { one_in: extent(cases, 1), state: MADE.get() }
     }
 
     /// Returns `true` if the next case is to be tried.
