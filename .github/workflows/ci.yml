@@ -69,6 +69,7 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --global safe.directory "$PWD" && rustup component add clippy
+      - run: echo core >/proc/sys/kernel/core_pattern
       - run: .ci/full ${{ matrix.stages }}
 
   platforms:
