@@ -16,7 +16,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// So many tests have daemons at a time, which wait more than they work.
 static TURNS: [Mutex<()>; 4] = [const { Mutex::new(()) }; 4];
 
-/// The paths of Docker's programs. Without dockerd, a test is skipped and prints the reason.
+/// The paths of Docker's programs. Without dockerd, a test fails.
 pub(crate) struct Docker {
     dockerd: PathBuf,
     docker: PathBuf,

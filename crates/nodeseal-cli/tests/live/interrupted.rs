@@ -21,7 +21,7 @@
 //! | export, then import | 11 |
 //! | import | 29 |
 //!
-//! Needs Debian's `docker.io` and root; skips, and says so, where either is missing.
+//! Needs Debian's `docker.io` and root.
 
 use std::path::Path;
 use std::sync::OnceLock;

@@ -1,7 +1,7 @@
 //! A genuine dockerd and directories that it cannot use any more, or that move: what is salvaged, and what
 //! went through the native store, it starts from; what is copied or cleaned leaves it as it was.
 //!
-//! Needs Debian's `docker.io` and root; skips, and says so, where either is missing.
+//! Needs Debian's `docker.io` and root.
 
 use std::collections::BTreeMap;
 use std::fs;
