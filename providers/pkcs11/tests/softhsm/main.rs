@@ -196,8 +196,8 @@ fn an_imported_key_is_not_used() {
         token.generate_key().unwrap();
         let blob = token.wrap(CONTEXT, &secret()).unwrap();
         let key = [
-            Attribute::Class(cryptoki::object::ObjectClass::SECRET_KEY),
-            Attribute::KeyType(cryptoki::object::KeyType::AES),
+            Attribute::Class(ObjectClass::SECRET_KEY),
+            Attribute::KeyType(KeyType::AES),
             Attribute::Value(vec![7; 32]),
             Attribute::Token(true),
             Attribute::Private(true),
