@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod plugin;
+mod release;
 
 use std::thread;
 use std::time::Duration;

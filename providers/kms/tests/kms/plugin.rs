@@ -24,8 +24,13 @@ pub(crate) struct Plugin {
 
 impl Plugin {
     pub(crate) fn start() -> Self {
+        Self::with_keys(&new_key())
+    }
+
+    /// Starts a plugin with this text as its file `keys`.
+    pub(crate) fn with_keys(keys: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        write(&dir.path().join("keys"), &new_key());
+        write(&dir.path().join("keys"), keys);
         let process = spawn(python(), dir.path());
         let mut plugin = Self { dir, process };
         plugin.wait();

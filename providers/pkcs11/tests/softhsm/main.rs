@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 mod hsm;
+mod release;
 
 use std::fs::{self, File};
 use std::process::Command;

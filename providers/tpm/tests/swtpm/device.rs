@@ -37,9 +37,13 @@ pub(crate) struct Device {
 impl Device {
     /// Starts a new TPM.
     pub(crate) fn start() -> Self {
+        Self::with_state(tempfile::tempdir().unwrap())
+    }
+
+    /// Starts the TPM whose state is in this directory.
+    pub(crate) fn with_state(state: TempDir) -> Self {
         let version = Command::new("swtpm").arg("--version").stdout(Stdio::null()).status();
         assert!(version.is_ok(), "this test needs swtpm");
-        let state = tempfile::tempdir().unwrap();
         // Another program may take a port before swtpm does.
         let started = (0..20).find_map(|_| {
             let port = free_ports();

@@ -6,3 +6,4 @@ mod bus;
 mod device;
 mod policy;
 mod provider;
+mod release;
