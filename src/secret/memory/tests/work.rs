@@ -110,7 +110,8 @@ pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     let propose = |request| replica.propose("", request).unwrap().result.unwrap();
     let new = NewSecret::new(secret.clone(), "s1");
     propose(key.create_secret(new, payload.expose()).unwrap());
-    let references = vec![Reference::new(secret, "s1").unwrap()];
+    let (uid, gid) = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
+    let references = vec![Reference::new(secret, "s1").unwrap().owned_by(uid, gid)];
     propose(Request::create_service(service.clone(), "v1".to_owned(), Labels::new(), references));
     let (node, task) = (NodeId::new("w1").unwrap(), TaskId::new("t1").unwrap());
     propose(Request::put_node(node.clone(), Labels::new(), None));
