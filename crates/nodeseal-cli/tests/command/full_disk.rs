@@ -131,7 +131,7 @@ impl Made {
         ok("secret create password -", "payload");
         ok("secret create unused -", "payload");
         ok("secret rotate password -", "second");
-        ok("service create web --secret password", "");
+        ok(&format!("service create web --secret {}", crate::support::own("password")), "");
         ok("node add w3", "");
         let task = ok("task run web --node w1", "").trim().to_owned();
         ok("backup @/old-backup", "");

@@ -31,3 +31,9 @@ pub(crate) fn json(output: &Output) -> Value {
     assert!(output.status.success(), "{}", text(&output.stderr));
     serde_json::from_slice(&output.stdout).unwrap()
 }
+
+/// Returns the value of `--secret` for a file of the present user: only root may deliver one to another.
+pub(crate) fn own(source: &str) -> String {
+    let (uid, gid) = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
+    format!("source={source},uid={uid},gid={gid}")
+}

@@ -76,8 +76,9 @@ fn failed_unlocks_do_not_hold_up_a_revocation() {
 }
 
 #[test]
-#[ignore = "needs a user namespace"]
+#[ignore = "needs root"]
 fn a_withdrawal_from_a_full_directory_is_not_undone_by_an_older_copy() {
+    nodeseal_testkit::needs::root();
     let script = "rm /mnt/fill
         deliver() { $N deliver --node w1 --in-place --dir /mnt/w1 --data-dir $1; }
         deliver data && cp -r data old || exit

@@ -5,15 +5,16 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use super::{Data, err};
-use crate::support::run;
+use crate::support::{own, run};
 
 /// A store with a service `web` that has `secrets`, and a task of it on the node `w1`.
 pub(super) fn with_task(secrets: &[&str]) -> Data {
     let data = Data::new();
     let mut create = vec!["service", "create", "web"];
-    for secret in secrets {
+    let references: Vec<_> = secrets.iter().map(|secret| own(secret)).collect();
+    for (secret, reference) in secrets.iter().zip(&references) {
         data.ok_with(&["secret", "create", secret, "-"], secret);
-        create.extend(["--secret", secret]);
+        create.extend(["--secret", reference]);
     }
     data.ok(&create);
     data.ok(&["task", "run", "web", "--node", "w1"]);
@@ -98,8 +99,16 @@ fn moby_33945_the_order_of_secrets_is_no_change() {
     let (data, dir) = (with_task(&["one", "two", "three"]), memory());
     let task = deliver(&data, dir.path());
     let before = fs::read_link(task.join("..data")).unwrap();
-    let again =
-        ["--secret-rm", "one", "--secret-rm", "two", "--secret-add", "two", "--secret-add", "one"];
+    let again = [
+        "--secret-rm",
+        "one",
+        "--secret-rm",
+        "two",
+        "--secret-add",
+        &own("two"),
+        "--secret-add",
+        &own("one"),
+    ];
     data.ok(&[&["service", "update", "web"][..], &again].concat());
     assert_eq!(data.ok(&["task", "refresh", "--service", "web"]), "", "no task is behind");
     deliver(&data, dir.path());
@@ -166,7 +175,7 @@ fn portainer_3180_a_secret_in_use_is_moved_and_removed() {
     let (data, dir) = (with_task(&["config"]), memory());
     let task = deliver(&data, dir.path());
     let moved =
-        ["--secret-rm", "config", "--secret-add", "source=config,target=app/config", "--refresh"];
+        ["--secret-rm", "config", "--secret-add", &own("config,target=app/config"), "--refresh"];
     data.ok(&[&["service", "update", "web"][..], &moved].concat());
     deliver(&data, dir.path());
     assert_eq!(fs::read_to_string(task.join("app/config")).unwrap(), "config");

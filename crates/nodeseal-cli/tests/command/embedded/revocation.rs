@@ -4,6 +4,7 @@ use std::process::Command;
 
 use super::reports::{deliver, memory, restored, with_task};
 use super::*;
+use crate::support::own;
 
 /// Runs a shell script in which `$N` is the command, `$DATA` the store and `$DIR` the deliveries of `w1`.
 fn shell(data: &Data, dir: &Path, script: &str) -> Output {
@@ -225,7 +226,7 @@ fn a_secret_whose_name_is_the_id_of_another_is_revoked_by_that_name() {
     let (data, dir) = (with_task(&["one"]), memory());
     let name = data.ok(&["secret", "ls", "-q"]).trim().to_owned();
     data.ok_with(&["secret", "create", &name, "-"], PAYLOAD);
-    data.ok(&["service", "update", "web", "--secret-add", &name, "--refresh"]);
+    data.ok(&["service", "update", "web", "--secret-add", &own(&name), "--refresh"]);
     let task = deliver(&data, dir.path());
     data.ok(&["service", "update", "web", "--secret-rm", &name, "--refresh"]);
     deliver(&data, dir.path());
@@ -244,7 +245,8 @@ fn a_rotation_reaches_a_task_whose_service_has_dropped_the_secret() {
 fn a_refresh_alone_keeps_the_target_of_a_rollback() {
     let (data, dir) = (with_task(&["one"]), memory());
     data.ok_with(&["secret", "create", "two", "-"], PAYLOAD);
-    for change in [&["--secret-add", "two"][..], &["--refresh"], &["--rollback", "--refresh"]] {
+    for change in [&["--secret-add", &own("two")][..], &["--refresh"], &["--rollback", "--refresh"]]
+    {
         data.ok(&[&REVOKE[..3], change].concat());
     }
     assert!(!deliver(&data, dir.path()).join("two").exists());
@@ -263,7 +265,7 @@ fn a_policy_is_not_widened_silently() {
 fn a_task_that_is_refused_adds_no_node() {
     let data = Data::new();
     data.ok_with(&["secret", "create", "db", "-"], "payload");
-    data.ok(&["service", "create", "web", "--secret", "db"]);
+    data.ok(&["service", "create", "web", "--secret", &own("db")]);
     data.ok(&["secret", "update", "db", "--node-selector", "zone=pci"]);
     assert!(data.fails(&["task", "run", "web", "--node", "typo"], "").1.contains("policy"));
     assert!(!data.ok(&["node", "ls"]).contains("typo"));
