@@ -106,7 +106,7 @@ fn overwriting_zeros_a_file_and_keeps_its_length() {
     write(&root, "long", &vec![7; len]).unwrap();
     overwrite(&root, c"long").unwrap();
     // Only root can read a file that is being wiped.
-    rustix::fs::chmod(temp.path().join("long"), rustix::fs::Mode::RUSR).unwrap();
+    fs::chmod(temp.path().join("long"), Mode::RUSR).unwrap();
     assert!(std::fs::read(temp.path().join("long")).unwrap() == vec![0; len]);
 }
 
