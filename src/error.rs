@@ -4,12 +4,14 @@
 //! that it failed.
 
 mod advice;
+mod data_keys;
 mod text;
 
 use core::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use self::data_keys::DataKeysError;
 use crate::length::wide;
 
 /// The result type of this crate's fallible calls.
@@ -147,6 +149,8 @@ pub enum Error {
     OutOfMemory,
     /// The call is invalid, regardless of the stored data.
     Misuse(Misuse),
+    /// Keys that live in the caller's database refuse the call.
+    DataKeys(DataKeysError),
 }
 
 /// The location of corruption. Unknown parts are `None`.
@@ -338,6 +342,7 @@ impl Error {
             | Self::Random
             | Self::OutOfMemory => ErrorKind::Io,
             Self::Misuse(_) => ErrorKind::Misuse,
+            Self::DataKeys(refusal) => refusal.kind(),
         }
     }
 
@@ -388,6 +393,12 @@ impl Error {
 impl From<Misuse> for Error {
     fn from(misuse: Misuse) -> Self {
         Self::Misuse(misuse)
+    }
+}
+
+impl From<DataKeysError> for Error {
+    fn from(refusal: DataKeysError) -> Self {
+        Self::DataKeys(refusal)
     }
 }
 

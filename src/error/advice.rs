@@ -62,6 +62,7 @@ impl Error {
             | Self::Compacted { .. }
             | Self::Truncated { .. }
             | Self::Poisoned
+            | Self::DataKeys(_)
             | Self::Misuse(_) => return None,
         })
     }

@@ -71,6 +71,7 @@ impl fmt::Display for Error {
             Self::Random => f.write_str("the system's random generator failed"),
             Self::OutOfMemory => f.write_str("not enough memory"),
             Self::Misuse(misuse) => misuse.fmt(f),
+            Self::DataKeys(refusal) => refusal.fmt(f),
         }
     }
 }
