@@ -14,7 +14,7 @@ use super::verdict::equal;
 use super::{TAG_LEN, random};
 use crate::error::{Error, Misuse, Result};
 use crate::length::wide;
-use crate::secret::KEY_LEN;
+use crate::secret::{KEY_LEN, SecretBytes};
 
 /// The longest message: the block counter has 32 bits, and its first value is the authenticator's.
 const LIMIT: u64 = (1 << 38) - 65;
@@ -36,6 +36,21 @@ pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Resul
     head[..NONCE_LEN].copy_from_slice(&nonce);
     head[NONCE_LEN..].copy_from_slice(&tag);
     Ok(())
+}
+
+/// Returns `head`, and after it `plaintext` as a sealed message.
+pub(crate) fn seal_to(
+    key: &[u8; KEY_LEN],
+    aad: &[u8],
+    head: &[u8],
+    plaintext: &[u8],
+) -> Result<Vec<u8>> {
+    let mut sealed = SecretBytes::with_capacity(head.len() + OVERHEAD + plaintext.len());
+    sealed.extend_from_slice(head);
+    sealed.extend_from_slice(&[0; OVERHEAD]);
+    sealed.extend_from_slice(plaintext);
+    seal(key, aad, &mut sealed.expose_mut()[head.len()..])?;
+    Ok(sealed.into_vec())
 }
 
 /// Turns `message`, which is sealed under `before`, into what [`seal`] made of its plaintext under `key`, given the
@@ -91,6 +106,20 @@ pub(crate) fn open<'a>(
     message: &'a mut [u8],
 ) -> Result<&'a mut [u8]> {
     let (head, body) = split(message)?;
+    decrypt(key, aad, head, body)?;
+    Ok(body)
+}
+
+/// Returns the plaintext of `message`.
+pub(crate) fn open_from(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> Result<SecretBytes> {
+    let (head, body) = message.split_first_chunk().ok_or_else(too_short)?;
+    let mut text = SecretBytes::from(body);
+    decrypt(key, aad, head, text.expose_mut())?;
+    Ok(text)
+}
+
+/// Decrypts `body` in place if it is authentic.
+fn decrypt(key: &[u8; KEY_LEN], aad: &[u8], head: &[u8; OVERHEAD], body: &mut [u8]) -> Result<()> {
     let (nonce, tag) = parts(head);
     let opened = length(body) <= LIMIT
         && wiped::<SHALLOW, _>(|| {
@@ -101,7 +130,7 @@ pub(crate) fn open<'a>(
             }
             right
         });
-    if opened { Ok(body) } else { Err(Error::Unauthentic) }
+    if opened { Ok(()) } else { Err(Error::Unauthentic) }
 }
 
 /// Returns `true` if `message` would open. Nothing is decrypted.
@@ -146,7 +175,11 @@ fn length(bytes: &[u8]) -> u64 {
 }
 
 fn split(message: &mut [u8]) -> Result<(&mut [u8; OVERHEAD], &mut [u8])> {
-    message.split_first_chunk_mut().ok_or(Error::corrupted("a sealed message is too short"))
+    message.split_first_chunk_mut().ok_or_else(too_short)
+}
+
+fn too_short() -> Error {
+    Error::corrupted("a sealed message is too short")
 }
 
 #[cfg(test)]

@@ -169,23 +169,18 @@ impl Cells {
         plaintext: &[u8],
     ) -> Result<SealedCell> {
         let dek = in_flight.0.dek();
-        let mut sealed = SecretBytes::with_capacity(NAME_LEN + xchacha::OVERHEAD + plaintext.len());
-        sealed.resize(NAME_LEN + xchacha::OVERHEAD);
-        sealed.extend_from_slice(plaintext);
-        let (name, message) =
-            sealed.expose_mut().split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
-        put_name(CELL, dek.id(), name);
-        self.with_key(dek, |key| xchacha::seal(key, &aad(&[table.as_bytes(), row]), message))?;
-        Ok(SealedCell { bytes: sealed.into_vec(), in_flight })
+        let mut name = [0; NAME_LEN];
+        put_name(CELL, dek.id(), &mut name);
+        let aad = aad(&[table.as_bytes(), row]);
+        let bytes = self.with_key(dek, |key| xchacha::seal_to(key, &aad, &name, plaintext))?;
+        Ok(SealedCell { bytes, in_flight })
     }
 
     pub(crate) fn open_any(&self, table: &str, row: &[u8], sealed: &[u8]) -> Result<SecretBytes> {
         let dek = self.shared().find(named(CELL, sealed)?)?;
-        let mut message = SecretBytes::from(sealed.get(NAME_LEN..).unwrap_or_default());
+        let message = sealed.get(NAME_LEN..).unwrap_or_default();
         let aad = aad(&[table.as_bytes(), row]);
-        self.with_key(&dek, |key| xchacha::open(key, &aad, message.expose_mut()).map(drop))?;
-        message.remove_front(xchacha::OVERHEAD);
-        Ok(message)
+        self.with_key(&dek, |key| xchacha::open_from(key, &aad, message))
     }
 
     /// Runs `call` with this thread's copy of the key, so that threads share no lock.
