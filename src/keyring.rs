@@ -49,8 +49,7 @@ pub use anchor::{Anchor, FileAnchor};
 use attachment::MAX_ATTACHMENTS;
 pub use create::Protector;
 pub(crate) use follow::{Follower, Following, Quiet};
-#[cfg(feature = "cluster")]
-pub(crate) use format::MAX_FILE;
+pub(crate) use format::{KeyFile, MAX_FILE};
 pub use inspect::{KeyFileInspection, SlotInfo};
 pub use keyspace::Keyspace;
 pub(crate) use live::{LiveDek, Pin};
@@ -62,7 +61,7 @@ pub(crate) use shared::Shared;
 pub use slot::MAX_BLOB;
 #[cfg(nodeseal_ct)]
 pub(crate) use slot::wrap_unwrap;
-use slot::{Opener, Slot};
+pub(crate) use slot::{Opener, Slot, With};
 pub use status::{DekStatus, Exposed, KeyspaceStatus, SlotKind, SlotStatus, Status};
 pub use sweep::Sweep;
 use transition::Edits;

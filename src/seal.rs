@@ -44,6 +44,7 @@ pub use log_id::{Era, LogId};
 pub(crate) use ordered::ordered;
 pub use record::RECORD_OVERHEAD;
 pub use state::LogState;
+pub(crate) use stream::{CHUNK_OVERHEAD, fill, open_chunk, seal_chunk};
 pub use stream::{
     STREAM_HEADER_LEN, SealedStream, StreamId, StreamInfo, StreamReader, StreamWriter, Streams,
 };
@@ -55,7 +56,7 @@ const CELL: u8 = 0x03;
 /// The length of format byte and DEK id, in bytes.
 const NAME_LEN: usize = 9;
 /// The size of the largest plaintext of a record or a cell, in bytes.
-const MAX_PLAINTEXT: usize = 1 << 30;
+pub(crate) const MAX_PLAINTEXT: usize = 1 << 30;
 
 /// A guard for sealed data that has not been acknowledged as durable.
 ///

@@ -34,12 +34,22 @@ pub(crate) fn encode<T: Wire>(version: u8, value: &T, capacity: usize) -> Secret
 
 /// Decodes the output of [`encode`]; `what` names it in errors.
 pub(crate) fn decode<T: Wire>(what: &'static str, version: u8, bytes: &[u8]) -> Result<T> {
+    decode_with(what, version, bytes, T::get)
+}
+
+/// Like [`decode`], for a value that `get` reads.
+pub(crate) fn decode_with<T>(
+    what: &'static str,
+    version: u8,
+    bytes: &[u8],
+    get: impl FnOnce(&mut Reader<'_>) -> Result<T>,
+) -> Result<T> {
     let (&found, rest) = bytes.split_first().ok_or(Error::corrupted(what))?;
     if found != version {
         return Err(Error::unsupported(what, found));
     }
     let mut input = Reader { what, rest };
-    let value = T::get(&mut input)?;
+    let value = get(&mut input)?;
     if input.rest.is_empty() { Ok(value) } else { Err(input.damaged()) }
 }
 

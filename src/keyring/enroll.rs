@@ -12,7 +12,8 @@ use super::ways::{self, Provider, Way, WayError};
 use super::{Keyring, valid_name};
 use crate::error::{Error, Misuse, Result};
 use crate::key::{
-    Costs, DekId, KeyEvent, MAX_PASSPHRASES, MAX_PROVIDERS, Passphrase, RecoveryCard, SlotIds,
+    Costs, DekId, Identity, KeyEvent, MAX_PASSPHRASES, MAX_PROVIDERS, Passphrase, RecoveryCard,
+    SlotIds,
 };
 
 const NOT_LOCKED: Misuse = Misuse::State("the key file is not locked");
@@ -21,6 +22,26 @@ const ENROLLED: Misuse =
 const NOT_PROVEN: Misuse = Misuse::State(
     "none of the remaining slots was opened in this process: test one with Keyring::drill first",
 );
+
+impl Slot {
+    /// Makes a provider's slot, and checks that the provider opens it.
+    pub(crate) fn enroll(
+        identity: &Identity,
+        name: &str,
+        provider: &Arc<dyn Provider>,
+        within: Duration,
+    ) -> Result<Self, WayError> {
+        let (identity, name, provider) = (identity.clone(), name.to_owned(), Arc::clone(provider));
+        ways::within(within, move || {
+            Self::for_provider(&identity, &name, |context, secret| {
+                let blob = provider.wrap(context, secret)?;
+                // A provider may have permission to wrap but not to unwrap.
+                let opens = provider.unwrap(context, &blob)?.ct_eq(secret);
+                if opens { Ok(blob) } else { Err(WayError::Wrong) }
+            })
+        })
+    }
+}
 
 impl Keyring {
     /// Adds a passphrase as another way to unlock this file. This takes one key derivation.
@@ -101,7 +122,7 @@ impl Keyring {
         if known.iter().any(|slot| slot.provider.as_deref() == Some(name)) {
             return Err(Error::from(ENROLLED).into());
         }
-        Ok(self.add_slot(self.provider_slot(name, provider, within)?, true, dek)?)
+        Ok(self.add_slot(Slot::enroll(self.identity(), name, provider, within)?, true, dek)?)
     }
 
     /// Replaces a provider's slot with one that has a new secret. The old slot opens the file until the new one is
@@ -132,7 +153,7 @@ impl Keyring {
         within: Duration,
         rekey: impl FnOnce(&[u8]) -> bool,
     ) -> Result<(), WayError> {
-        let slot = Arc::new(self.provider_slot(name, provider, within)?);
+        let slot = Arc::new(Slot::enroll(self.identity(), name, provider, within)?);
         let rekey = rekey(&slot.head.blob);
         let replace = |set: &KeySet| {
             let old = set.own_slots().find(|old| old.head.kind == slot.head.kind);
@@ -148,24 +169,6 @@ impl Keyring {
             Ok((KeyEvent::SlotReplaced { old, new, rekey }, edit))
         };
         Ok(self.shared().drive(replace).map(drop)?)
-    }
-
-    fn provider_slot(
-        &self,
-        name: &str,
-        provider: &Arc<dyn Provider>,
-        within: Duration,
-    ) -> Result<Slot, WayError> {
-        let (identity, provider) = (self.identity().clone(), Arc::clone(provider));
-        let name = name.to_owned();
-        ways::within(within, move || {
-            Slot::for_provider(&identity, &name, |context, secret| {
-                let blob = provider.wrap(context, secret)?;
-                // A provider may have permission to wrap but not to unwrap.
-                let opens = provider.unwrap(context, &blob)?.ct_eq(secret);
-                if opens { Ok(blob) } else { Err(WayError::Wrong) }
-            })
-        })
     }
 
     /// Adds a slot that does not follow the lock record.

@@ -29,17 +29,17 @@ const OF_CLUSTER: &str = "cluster";
 const OF_NODE: &str = "node";
 
 /// A key file as it is stored on disk.
-pub(super) struct KeyFile {
-    pub(super) header: Header,
+pub(crate) struct KeyFile {
+    pub(crate) header: Header,
     /// The sealed key set.
     pub(super) sealed: Vec<u8>,
 }
 
 /// The lines above `sealed`.
-pub(super) struct Header {
-    pub(super) identity: Identity,
-    pub(super) epoch: u64,
-    pub(super) kek_version: u64,
+pub(crate) struct Header {
+    pub(crate) identity: Identity,
+    pub(crate) epoch: u64,
+    pub(crate) kek_version: u64,
     pub(super) slots: Slots,
     /// The commitment to the file key, which ensures that all slots hold the same one.
     pub(super) commit: [u8; CONFIRM_LEN],
@@ -139,7 +139,7 @@ impl KeyFile {
         text.0
     }
 
-    pub(super) fn parse(bytes: &SecretBytes) -> Result<Self> {
+    pub(crate) fn parse(bytes: &SecretBytes) -> Result<Self> {
         if !bytes.expose().starts_with(MAGIC.as_bytes()) {
             return Err(Error::corrupted("not a nodeseal key file, or its start is overwritten"));
         }

@@ -8,14 +8,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Location;
 use super::follow::{Followers, Following, Opening};
-use super::format::{Header, KeyFile, MAX_FILE, SlotLine, Slots, read};
+use super::format::{KeyFile, MAX_FILE, read};
 use super::live::{DekHandle, Live, OVERDRAFT, Pin, Poison};
 use super::registry::Names;
 use super::set::KeySet;
-use super::slot::Slot;
 use super::striped::Striped;
 use super::transition::RESERVE;
-use crate::crypto::{random, xchacha};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Lock, Unreplaced};
 use crate::key::{DekId, Identity, Mode};
@@ -372,23 +370,8 @@ pub(super) fn destroy(location: &Location, lock: Held) -> Result<()> {
 
 /// Returns the bytes of a key file with fresh keys for everything that is wrapped or sealed.
 pub(super) fn encode(identity: &Identity, epoch: u64, set: &KeySet) -> Result<SecretBytes> {
-    let file_key = random::key()?;
-    let slots = if set.lifecycle.mode == Mode::Clear {
-        Slots::Clear(file_key.duplicate())
-    } else {
-        let wrap = |slot: &Arc<Slot>| slot.wrap(identity, &file_key).map(SlotLine::Known);
-        Slots::Wrapped(set.slots.iter().map(wrap).collect::<Result<_>>()?)
-    };
-    let kek_version = set.lifecycle.kek_version;
-    let header = Header::new(identity.clone(), epoch, kek_version, slots, &file_key).encode();
-    let mut sealed = set.encode()?;
-    xchacha::seal(file_key.expose(), header.expose(), sealed.expose_mut())?;
-    let file = KeyFile::encode(&header, sealed.expose());
-    // Nobody could read it again.
-    if file.len() > MAX_FILE {
-        return Err(Error::too_large("the key file", file.len(), MAX_FILE));
-    }
-    Ok(file)
+    let slots = (set.lifecycle.mode != Mode::Clear).then_some(&set.slots[..]);
+    KeyFile::seal(identity, epoch, set.lifecycle.kek_version, slots, set.encode()?)
 }
 
 pub(super) fn live(set: &KeySet, epoch: u64) -> Result<Live> {

@@ -22,7 +22,7 @@ pub const MAX_BLOB: usize = 4 << 10;
 
 /// The kind of secret that opens a slot, with its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Opener {
+pub(crate) enum Opener {
     /// An unlock key of the lock record.
     Unlock,
     /// A recovery key: that of the lock record, or one for this node only.
@@ -45,7 +45,7 @@ impl Opener {
     }
 
     /// Returns `true` if the lock record decides over the slot.
-    pub(super) const fn follows_record(&self) -> bool {
+    pub(crate) const fn follows_record(&self) -> bool {
         matches!(self, Self::Unlock | Self::Recovery { of_cluster: true })
     }
 
@@ -65,18 +65,18 @@ impl Opener {
 
 /// The fields of a slot's line that precede the wrapped key.
 #[derive(Clone)]
-pub(super) struct Head {
-    pub(super) kind: Opener,
+pub(crate) struct Head {
+    pub(crate) kind: Opener,
     /// Random, generated when the slot is made; a passphrase's salt.
-    pub(super) id: SlotId,
+    pub(crate) id: SlotId,
     /// The provider's blob.
     pub(super) blob: Vec<u8>,
 }
 
 /// A slot as the keyring keeps it: what it takes to wrap again at every write.
-pub(super) struct Slot {
-    pub(super) head: Head,
-    pub(super) card: Card,
+pub(crate) struct Slot {
+    pub(crate) head: Head,
+    pub(crate) card: Card,
 }
 
 /// A slot as it is stored in the file.
@@ -90,7 +90,7 @@ pub(super) struct WrappedSlot {
 
 /// The secret that a file is opened with.
 #[derive(Clone, Copy)]
-pub(super) enum With<'a> {
+pub(crate) enum With<'a> {
     /// A secret, forevery slot of its kind.
     Secret(CredentialRef<'a>),
     /// The secret that the provider of this slot returned.
@@ -98,7 +98,7 @@ pub(super) enum With<'a> {
 }
 
 impl Slot {
-    pub(super) fn for_card(kind: Opener, card: Card) -> Result<Self> {
+    pub(crate) fn for_card(kind: Opener, card: Card) -> Result<Self> {
         card.auth.check()?;
         Ok(Self { head: Head { kind, id: random::array()?, blob: Vec::new() }, card })
     }
@@ -120,7 +120,7 @@ impl Slot {
         Ok(Self { head, card })
     }
 
-    pub(super) fn for_passphrase(
+    pub(crate) fn for_passphrase(
         identity: &Identity,
         passphrase: &Passphrase,
         costs: Costs,

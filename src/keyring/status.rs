@@ -6,7 +6,7 @@ use super::registry::Owner;
 use super::set::KeySet;
 use super::slot::{Opener, Slot};
 use super::{Keyring, KeyspaceId};
-use crate::key::{DekId, Protection, Reasons};
+use crate::key::{DekId, Protection, Reasons, SlotId};
 
 /// The state of an open key file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,15 +187,22 @@ pub struct DekStatus {
 impl KeySet {
     pub(super) fn slot_status(&self, slot: &Slot) -> SlotStatus {
         let current = self.unlock_slots().next().map(|slot| slot.head.id);
-        let (kind, provider) = match &slot.head.kind {
-            Opener::Unlock if Some(slot.head.id) == current => (SlotKind::UnlockKey, None),
+        let exposed = self.lifecycle.slots.get(&slot.head.id).copied().unwrap_or(true);
+        slot.status(current, exposed)
+    }
+}
+
+impl Slot {
+    /// `current` is the slot of the current unlock key.
+    pub(crate) fn status(&self, current: Option<SlotId>, exposed: bool) -> SlotStatus {
+        let (kind, provider) = match &self.head.kind {
+            Opener::Unlock if Some(self.head.id) == current => (SlotKind::UnlockKey, None),
             Opener::Unlock => (SlotKind::PendingUnlockKey, None),
             Opener::Recovery { of_cluster: true } => (SlotKind::RecoveryKey, None),
             Opener::Recovery { of_cluster: false } => (SlotKind::OwnRecoveryKey, None),
             Opener::Passphrase(_) => (SlotKind::Passphrase, None),
             Opener::Provider(name) => (SlotKind::Provider, Some(name.clone())),
         };
-        let exposed = self.lifecycle.slots.get(&slot.head.id).copied().unwrap_or(true);
         SlotStatus { kind, provider, exposed }
     }
 }

@@ -141,13 +141,13 @@ enum Source {
 }
 
 /// The answer of a way.
-pub(super) enum Answer {
+pub(crate) enum Answer {
     Credential(Box<dyn Credential>),
     Provided { slot: SlotId, secret: SecretKey },
 }
 
 impl Answer {
-    pub(super) fn with(&self) -> With<'_> {
+    pub(crate) fn with(&self) -> With<'_> {
         match self {
             Self::Credential(credential) => With::Secret(credential.secret()),
             Self::Provided { slot, secret } => With::Provided(*slot, secret),
@@ -186,7 +186,7 @@ impl Way {
     }
 
     /// Asks for what opens `file`, and waits.
-    pub(super) fn ask_for(self, file: &KeyFile) -> Result<Answer, WayError> {
+    pub(crate) fn ask_for(self, file: &KeyFile) -> Result<Answer, WayError> {
         let time = self.within;
         within(time, self.question(file)?)
     }

@@ -29,7 +29,9 @@ mod reader;
 mod writer;
 
 pub use reader::StreamReader;
+pub(crate) use reader::open_chunk;
 pub use writer::{SealedStream, StreamWriter};
+pub(crate) use writer::{fill, seal_chunk};
 
 /// The length of a stream's header, in bytes.
 pub const STREAM_HEADER_LEN: usize = 4096;
@@ -38,7 +40,7 @@ const CHUNK: u32 = 64 << 10;
 /// Bounds on the chunk size that a header may name, in bytes.
 const CHUNKS: core::ops::RangeInclusive<u32> = 1 << 10..=16 << 20;
 /// The number of bytes that a chunk adds to its plaintext.
-const CHUNK_OVERHEAD: usize = secretbox::PREFIX_LEN + crate::crypto::TAG_LEN;
+pub(crate) const CHUNK_OVERHEAD: usize = secretbox::PREFIX_LEN + crate::crypto::TAG_LEN;
 const FIXED: usize = KEY_LEN + 8 + 8 + 8 + 4 + 2;
 /// The size of the largest meta, in bytes.
 const MAX_META: usize = STREAM_HEADER_LEN - NAME_LEN - xchacha::OVERHEAD - FIXED;

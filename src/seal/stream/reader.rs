@@ -12,7 +12,7 @@ use crate::crypto::secretbox::{PREFIX_LEN, Subkey};
 use crate::error::{Error, Result};
 use crate::length::wide;
 use crate::seal::ordered::ordered;
-use crate::secret::SecretBytes;
+use crate::secret::{SecretBytes, SecretKey};
 
 /// A reader for the plaintext of a sealed stream, with random access.
 ///
@@ -161,7 +161,14 @@ impl<R: Read + Seek> StreamReader<R> {
                 }
                 None => Ok(false),
             },
-            |job| open_chunk(header, job.index, job.bytes.expose_mut()),
+            |job| {
+                open_chunk(
+                    &header.content,
+                    job.bytes.expose_mut(),
+                    job.index,
+                    is_last(&header.info, job.index),
+                )
+            },
             |job| each(job.index, job.bytes.expose().get(CHUNK_OVERHEAD..).unwrap_or_default()),
         )
     }
@@ -188,7 +195,8 @@ impl<R: Read + Seek> StreamReader<R> {
         if self.loaded != Some(index) {
             self.loaded = None;
             read_chunk(&mut self.input, self.start, &self.header, index, &mut self.chunk)?;
-            open_chunk(&self.header, index, self.chunk.expose_mut())?;
+            let Header { content, info } = &self.header;
+            open_chunk(content, self.chunk.expose_mut(), index, is_last(info, index))?;
             self.loaded = Some(index);
         }
         Ok(())
@@ -224,14 +232,19 @@ fn read_chunk(
 }
 
 /// Opens a chunk in place; its plaintext is then stored after [`CHUNK_OVERHEAD`] bytes.
-fn open_chunk(header: &Header, index: u64, chunk: &mut [u8]) -> Result<()> {
-    header.content.check()?;
+pub(crate) fn open_chunk(
+    content: &SecretKey,
+    chunk: &mut [u8],
+    index: u64,
+    last: bool,
+) -> Result<()> {
+    content.check()?;
     let short = || Error::corrupted("a chunk of a stream is too short");
     let (head, body) = chunk.split_first_chunk_mut::<CHUNK_OVERHEAD>().ok_or_else(short)?;
     let (prefix, tag) = head.split_first_chunk::<PREFIX_LEN>().ok_or_else(short)?;
     let tag = tag.first_chunk().ok_or_else(short)?;
-    let suffix = chunk_suffix(index, is_last(&header.info, index));
-    Subkey::with(header.content.expose(), prefix, |subkey| subkey.open(&suffix, tag, body))
+    let suffix = chunk_suffix(index, last);
+    Subkey::with(content.expose(), prefix, |subkey| subkey.open(&suffix, tag, body))
 }
 
 fn is_last(info: &StreamInfo, index: u64) -> bool {

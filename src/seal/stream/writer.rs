@@ -177,7 +177,7 @@ impl<W: Write + Seek> StreamWriter<W> {
             },
             |job| {
                 let index = job.index;
-                seal(content, job.chunk()?, index, false)
+                seal_chunk(content, job.chunk()?, index, false)
             },
             |job| out.write_all(job.chunk()?).map_err(Error::Stream),
         )?;
@@ -213,7 +213,7 @@ impl<W: Write + Seek> StreamWriter<W> {
         // Set until the chunk is fully written, even if `out` panics: a chunk that is sealed already must not be taken
         // for plaintext and sealed again.
         self.failed = true;
-        seal(&self.content, self.chunk.expose_mut(), self.index, last)?;
+        seal_chunk(&self.content, self.chunk.expose_mut(), self.index, last)?;
         self.out.write_all(self.chunk.expose()).map_err(Error::Stream)?;
         self.chunk.cut_sealed(CHUNK_OVERHEAD);
         self.index += 1;
@@ -223,7 +223,12 @@ impl<W: Write + Seek> StreamWriter<W> {
 }
 
 /// Seals a chunk, whose plaintext is stored after [`CHUNK_OVERHEAD`] bytes of room.
-fn seal(content: &SecretKey, chunk: &mut [u8], index: u64, last: bool) -> Result<()> {
+pub(crate) fn seal_chunk(
+    content: &SecretKey,
+    chunk: &mut [u8],
+    index: u64,
+    last: bool,
+) -> Result<()> {
     content.check()?;
     // Drawn here, where the plaintext is at hand.
     let prefix: [u8; PREFIX_LEN] = random::array()?;
@@ -237,7 +242,7 @@ fn seal(content: &SecretKey, chunk: &mut [u8], index: u64, last: bool) -> Result
 }
 
 /// Fills `room` from `input`, and returns the number of bytes read.
-fn fill(mut room: &mut [u8], input: &mut impl Read) -> io::Result<usize> {
+pub(crate) fn fill(mut room: &mut [u8], input: &mut impl Read) -> io::Result<usize> {
     let len = room.len();
     while !room.is_empty() {
         match input.read(room) {
