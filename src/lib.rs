@@ -80,6 +80,7 @@ pub mod audit_file;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 mod crypto;
+pub mod data_keys;
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 pub mod delivery;
 mod error;
@@ -107,6 +108,7 @@ pub mod time;
 mod wal;
 mod wire;
 
+pub use data_keys::DataKeys;
 pub use error::{Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result};
 pub use key::{
     Costs, DekId, Identity, LockRecord, Passphrase, Protection, Reason, RecoveryKey, Rekey,

@@ -80,7 +80,9 @@ impl fmt::Display for DataKeysError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const ANEW: &str = "the database was restored or a key change was rolled back";
         match self {
-            Self::Reload => f.write_str("the keys have changed since they were loaded: reload them"),
+            Self::Reload => {
+                f.write_str("the keys have changed since they were loaded: reload them")
+            }
             Self::Older => write!(
                 f,
                 "the stored keys are older than the loaded ones: on a replica try again; if {ANEW}, \

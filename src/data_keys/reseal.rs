@@ -1,0 +1,193 @@
+//! Re-sealing and migration, row by row.
+
+use core::fmt;
+
+use super::DataKeys;
+use super::head::{self, Head, Kind};
+use crate::error::{DataKeysError, Error, ErrorKind, Result};
+use crate::secret::SecretBytes;
+
+/// The number of unreadable rows that are listed.
+const LISTED: usize = 1000;
+
+/// Gets a row's name and its unsealed bytes, and returns its value.
+type Migration<'a> = Box<dyn FnMut(&[u8], &[u8]) -> Option<SecretBytes> + Send + 'a>;
+
+/// One pass over a table or a log that brings each row under the active DEK, and its counts.
+///
+/// It holds no rows and no keys. Read the table in pages, and pass each page with a [checked](DataKeys::check) handle.
+/// After an interruption, begin again: rows that are done cost no cryptography and no write.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{DataKeys, Error, UnlockKey};
+/// use nodeseal::data_keys::Resealer;
+///
+/// # let unlock_key = UnlockKey::generate()?;
+/// # let stored = DataKeys::create("prod", &["secrets"], &unlock_key)?;
+/// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
+/// let mut row = b"hunter2".to_vec();
+/// let mut resealer = Resealer::new("secrets").migrate(|_row, plain| Some(plain.into()));
+/// resealer.value(&keys, "password", &row.clone(), |old, new| {
+///     // UPDATE secrets SET value = new WHERE id = 'password' AND value = old
+///     let unchanged = row == old;
+///     if unchanged {
+///         row = new.to_vec();
+///     }
+///     Ok::<_, Error>(unchanged)
+/// })?;
+/// assert_eq!(resealer.replaced, 1);
+/// assert_eq!(keys.open("secrets", "password", &row)?.expose(), b"hunter2");
+/// # Ok::<(), Error>(())
+/// ```
+pub struct Resealer<'a> {
+    name: &'a str,
+    migration: Option<Migration<'a>>,
+    /// The number of rows that were re-sealed or migrated.
+    pub replaced: u64,
+    /// The number of rows that need nothing: they are under the active DEK, or a tenant or its parent sealed them and
+    /// the handle is the other's. They were not opened.
+    pub current: u64,
+    /// The number of rows that changed after they were read, and were left.
+    pub raced: u64,
+    /// The number of rows that are not sealed, and were left because this is no migration.
+    pub unsealed: u64,
+    /// The number of rows that do not open, and were left.
+    pub unreadable: u64,
+    /// The first 1,000 unreadable rows, and why. An entry's name is its index, in decimal.
+    pub listed: Vec<(Vec<u8>, Error)>,
+}
+
+impl<'a> Resealer<'a> {
+    /// Begins a pass over the table or log `name`.
+    #[must_use]
+    pub fn new(name: &'a str) -> Self {
+        let (migration, listed) = (None, Vec::new());
+        Self {
+            name,
+            migration,
+            replaced: 0,
+            current: 0,
+            raced: 0,
+            unsealed: 0,
+            unreadable: 0,
+            listed,
+        }
+    }
+
+    /// Also seals the rows that are not [sealed](DataKeys::is_sealed). `unsealed` gets a row's name and bytes, and
+    /// returns its value: a copy of plaintext, or what your old cipher opens. If it returns `None`, the row is listed
+    /// and left.
+    #[must_use]
+    pub fn migrate(
+        self,
+        unsealed: impl FnMut(&[u8], &[u8]) -> Option<SecretBytes> + Send + 'a,
+    ) -> Self {
+        Self { migration: Some(Box::new(unsealed)), ..self }
+    }
+
+    /// Handles one value, or one tenant's keys. If it needs new bytes, `swap` gets the old and the new ones. It must
+    /// write the new ones only if the row still holds the old ones, and return whether it did.
+    ///
+    /// # Errors
+    ///
+    /// Fails with the error of `swap`, or like [`DataKeys::seal`]. A row that does not open is no error.
+    pub fn value<E: From<Error>>(
+        &mut self,
+        keys: &DataKeys,
+        row: impl AsRef<[u8]>,
+        stored: &[u8],
+        swap: impl FnOnce(&[u8], &[u8]) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        let (table, row) = (self.name, row.as_ref());
+        keys.names.get(table)?;
+        let seal = |value: Option<&[u8]>| match value {
+            Some(value) => keys.seal(table, row, value),
+            None => keys.rebind((table, row), (table, row), stored),
+        };
+        self.row(keys, row, stored, seal, swap)
+    }
+
+    /// Like [`Resealer::value`], for the entry at `index`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Resealer::value`].
+    pub fn entry<E: From<Error>>(
+        &mut self,
+        keys: &DataKeys,
+        index: u64,
+        stored: &[u8],
+        swap: impl FnOnce(&[u8], &[u8]) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        let log = self.name;
+        keys.names.placed(log)?;
+        let seal = |entry: Option<&[u8]>| match entry {
+            Some(entry) => keys.seal_entry(log, index, entry),
+            None => keys.seal_entry(log, index, keys.open_entry(log, index, stored)?.expose()),
+        };
+        self.row(keys, index.to_string().as_bytes(), stored, seal, swap)
+    }
+
+    /// `seal` seals the migrated value that it is given, or else the stored one again.
+    fn row<E: From<Error>>(
+        &mut self,
+        keys: &DataKeys,
+        row: &[u8],
+        stored: &[u8],
+        seal: impl FnOnce(Option<&[u8]>) -> Result<Vec<u8>>,
+        swap: impl FnOnce(&[u8], &[u8]) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        let is_current = |head: Head| {
+            head.kind == Kind::Keys
+                || head.of_tenant != keys.is_tenant()
+                || head.dek == keys.set.active().id()
+        };
+        let sealed = if Head::parse(stored).is_ok_and(is_current) {
+            self.current += 1;
+            return Ok(());
+        } else if head::is_marked(stored) {
+            seal(None)
+        } else if let Some(migration) = &mut self.migration {
+            let value = migration(row, stored).ok_or(Error::Unauthentic);
+            value.and_then(|value| seal(Some(value.expose())))
+        } else {
+            self.unsealed += 1;
+            return Ok(());
+        };
+        match sealed {
+            Ok(new) if swap(stored, &new)? => self.replaced += 1,
+            Ok(_) => self.raced += 1,
+            Err(error) if is_of_the_row(&error) => {
+                self.unreadable += 1;
+                if self.listed.len() < LISTED {
+                    self.listed.push((row.to_vec(), error));
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+}
+
+/// Returns `true` if the next row may fare better. With a checked handle, a row that asks for a reload has a damaged or
+/// foreign DEK id, and must not stop every pass.
+fn is_of_the_row(error: &Error) -> bool {
+    matches!(error, Error::DataKeys(DataKeysError::Reload))
+        || matches!(error.kind(), ErrorKind::Key | ErrorKind::Corrupted | ErrorKind::Unsupported)
+}
+
+impl fmt::Debug for Resealer<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, replaced, current, raced, unsealed, unreadable, .. } = self;
+        f.debug_struct("Resealer")
+            .field("name", name)
+            .field("replaced", replaced)
+            .field("current", current)
+            .field("raced", raced)
+            .field("unsealed", unsealed)
+            .field("unreadable", unreadable)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,205 @@
+//! Values: `head · nonce 24 · tag 16 · ciphertext`, a cell whose AAD is head, label and row.
+
+use super::DataKeys;
+use super::dek::Dek;
+use super::head::{self, HEAD_LEN, Head, Kind, STAMP_LEN};
+use super::names::Label;
+use crate::crypto::{hkdf, xchacha};
+use crate::error::{DataKeysError, Error, Misuse, Result};
+use crate::seal::MAX_PLAINTEXT;
+use crate::secret::SecretBytes;
+
+/// The length of the longest row name, in bytes.
+const MAX_ROW: usize = 64 << 10;
+
+impl DataKeys {
+    /// Seals `value` under the active DEK, so that it opens only as `row` of `table`. The result is 56 bytes longer.
+    /// [`DataKeys`] has an example.
+    ///
+    /// # Errors
+    ///
+    /// Fails with:
+    ///
+    /// - [`DataKeysError::Undeclared`] or [`Misuse::Name`] for the table.
+    /// - [`Misuse::TooLarge`] for a value over 1 GiB, or a row over 64 KiB.
+    /// - [`DataKeysError::TenantExposed`], [`Error::Random`] or [`Misuse::Forked`].
+    pub fn seal(&self, table: &str, row: impl AsRef<[u8]>, value: &[u8]) -> Result<Vec<u8>> {
+        self.seal_as(Kind::Value, self.names.get(table)?, row.as_ref(), value)
+    }
+
+    /// Opens the value of `row` in `table`.
+    ///
+    /// # Errors
+    ///
+    /// Fails with:
+    ///
+    /// - [`DataKeysError::Reload`] if its DEK is newer than this handle.
+    /// - [`DataKeysError::Disabled`], or [`Error::UnknownDek`] if its DEK was destroyed or is of other keys.
+    /// - [`DataKeysError::Foreign`] if a tenant sealed it and this is the parent, or the reverse.
+    /// - [`Error::Unauthentic`] if it was altered, or belongs to another table or row.
+    /// - [`DataKeysError::Unsealed`], [`Error::Corrupted`] or [`Error::Unsupported`] if it is no sealed value.
+    /// - The errors of [`DataKeys::seal`] for table and row.
+    pub fn open(&self, table: &str, row: impl AsRef<[u8]>, sealed: &[u8]) -> Result<SecretBytes> {
+        self.open_as(Kind::Value, self.names.get(table)?, row.as_ref(), sealed)
+    }
+
+    /// Like [`DataKeys::open`], during a migration: bytes that are not [sealed](DataKeys::is_sealed) go to `unsealed`,
+    /// which copies them or opens them with your old cipher. Sealed bytes that fail to open never do.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{DataKeys, Error, UnlockKey};
+    /// # let unlock_key = UnlockKey::generate()?;
+    /// # let stored = DataKeys::create("prod", &["secrets"], &unlock_key)?;
+    /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
+    /// let value = keys.open_or("secrets", "row", b"hunter2", |plain| Ok::<_, Error>(plain.into()))?;
+    /// assert_eq!(value.expose(), b"hunter2");
+    /// # Ok::<(), Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`DataKeys::open`], or with the error of `unsealed`.
+    ///
+    /// # Security
+    ///
+    /// Anyone who can write a row can plant a value. Return to [`DataKeys::open`] when the migration is done.
+    pub fn open_or<E: From<Error>>(
+        &self,
+        table: &str,
+        row: impl AsRef<[u8]>,
+        stored: &[u8],
+        unsealed: impl FnOnce(&[u8]) -> Result<SecretBytes, E>,
+    ) -> Result<SecretBytes, E> {
+        match self.open(table, row, stored) {
+            Err(Error::DataKeys(DataKeysError::Unsealed)) => unsealed(stored),
+            opened => Ok(opened?),
+        }
+    }
+
+    /// Returns `true` if `bytes` have the marker of sealed data, which no UTF-8 text has. A marker with one wrong byte
+    /// counts, and so does one behind a prefix of up to three bytes.
+    #[must_use]
+    pub fn is_sealed(bytes: &[u8]) -> bool {
+        head::is_marked(bytes)
+    }
+
+    /// Moves a value, or a tenant's keys, `from` one table and row `to` another. The result is under the active DEK.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{DataKeys, UnlockKey};
+    /// # let unlock_key = UnlockKey::generate()?;
+    /// # let stored = DataKeys::create("prod", &["secrets", "archive"], &unlock_key)?;
+    /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
+    /// let sealed = keys.seal("secrets", "token", b"value")?;
+    /// let moved = keys.rebind(("secrets", "token"), ("archive", "token-1"), &sealed)?;
+    /// assert_eq!(keys.open("archive", "token-1", &moved)?.expose(), b"value");
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`DataKeys::open`] and [`DataKeys::seal`].
+    pub fn rebind(
+        &self,
+        from: (&str, impl AsRef<[u8]>),
+        to: (&str, impl AsRef<[u8]>),
+        sealed: &[u8],
+    ) -> Result<Vec<u8>> {
+        let (from, to) = ((self.names.get(from.0)?, from.1), (self.names.get(to.0)?, to.1));
+        if let (Some(stamp), (Kind::Tenant, _)) = (sealed.first_chunk(), head::kind(sealed)?) {
+            let set = self.open_as(Kind::Tenant, from.0, from.1.as_ref(), sealed)?;
+            return self.seal_stamped(stamp, to.0, to.1.as_ref(), set.expose());
+        }
+        let value = self.open_as(Kind::Value, from.0, from.1.as_ref(), sealed)?;
+        self.seal_as(Kind::Value, to.0, to.1.as_ref(), value.expose())
+    }
+
+    /// Returns the active DEK, and the head of what it seals.
+    pub(super) fn sealer(&self, kind: Kind) -> Result<(&Dek, [u8; HEAD_LEN])> {
+        if self.missed_leak() {
+            return Err(DataKeysError::TenantExposed.into());
+        }
+        let dek = self.set.active();
+        Ok((dek, Head { kind, of_tenant: self.is_tenant(), dek: dek.id() }.to_bytes()))
+    }
+
+    /// Returns the DEK that `sealed` names, for so many items.
+    pub(super) fn opener(&self, kind: Kind, sealed: &[u8], items: u64) -> Result<&Dek> {
+        let head = Head::parse(sealed)?;
+        if head.kind != kind {
+            return Err(Error::corrupted(
+                "the sealed bytes are of another kind than the call expects",
+            ));
+        }
+        if head.of_tenant != self.is_tenant() {
+            return Err(DataKeysError::Foreign.into());
+        }
+        self.set.opener(head.dek, items)
+    }
+
+    pub(super) fn seal_as(
+        &self,
+        kind: Kind,
+        label: Label<'_>,
+        row: &[u8],
+        value: &[u8],
+    ) -> Result<Vec<u8>> {
+        let (dek, head) = self.sealer(kind)?;
+        self.seal_under(dek, &head, label, row, value)
+    }
+
+    /// Seals a tenant's set behind its stamp.
+    pub(super) fn seal_stamped(
+        &self,
+        stamp: &[u8; STAMP_LEN],
+        label: Label<'_>,
+        row: &[u8],
+        set: &[u8],
+    ) -> Result<Vec<u8>> {
+        if self.is_tenant() {
+            return Err(Misuse::State("a tenant has no tenants").into());
+        }
+        let dek = self.set.active();
+        self.seal_under(dek, &[&stamp[..], &dek.id().to_bytes()].concat(), label, row, set)
+    }
+
+    fn seal_under(
+        &self,
+        dek: &Dek,
+        head: &[u8],
+        label: Label<'_>,
+        row: &[u8],
+        value: &[u8],
+    ) -> Result<Vec<u8>> {
+        if value.len() > MAX_PLAINTEXT {
+            return Err(Error::too_large("a value", value.len(), MAX_PLAINTEXT));
+        }
+        xchacha::seal_to(dek.value_key(&self.set.stamp.set)?, &aad(head, label, row)?, head, value)
+    }
+
+    pub(super) fn open_as(
+        &self,
+        kind: Kind,
+        label: Label<'_>,
+        row: &[u8],
+        sealed: &[u8],
+    ) -> Result<SecretBytes> {
+        let dek = self.opener(kind, sealed, 1)?;
+        let (head, message) = sealed
+            .split_at_checked(Head::len(kind))
+            .filter(|(_, message)| message.len() <= xchacha::OVERHEAD + MAX_PLAINTEXT)
+            .ok_or_else(|| Error::corrupted("longer than a value can be"))?;
+        xchacha::open_from(dek.value_key(&self.set.stamp.set)?, &aad(head, label, row)?, message)
+    }
+}
+
+fn aad(head: &[u8], label: Label<'_>, row: &[u8]) -> Result<Vec<u8>> {
+    if row.len() > MAX_ROW {
+        return Err(Error::too_large("a row's name", row.len(), MAX_ROW));
+    }
+    Ok(hkdf::encode(&[head, label.text.as_bytes(), row]))
+}
