@@ -3,7 +3,7 @@
 //! A node has one key file, `node.keys` in a directory of the caller's choice. It holds the node's DEKs and a few
 //! attachments (the node's TLS key, for example), sealed under a file key that is fresh at every write; the file key is
 //! wrapped in [slots](crate::glossary#slot), for the cluster's unlock key, a recovery key, passphrases and
-//! [providers](Provider). `docs/design.md` specifies the format.
+//! [providers](Provider). `docs/formats.md` specifies the format.
 //!
 //! All calls block on the disk; none is `async`. Under an async runtime, call them where blocking
 //! is allowed (`spawn_blocking`).

@@ -14,7 +14,7 @@
 //!
 //! # Messages
 //!
-//! `1 (0x01)`, then a tag and its fields, in the encoding of `docs/design.md`, §6:
+//! `1 (0x01)`, then a tag and its fields, in the encoding of `docs/formats.md`:
 //!
 //! | tag | to a holder | fields |
 //! |---|---|---|
@@ -35,8 +35,8 @@
 //! random, generated once for a key file: epochs restart in a recreated file. `auth` is
 //! `HKDF(r, "peer", slot context, holder)`, where `r` is 32 random bytes in the slot's blob. `code` is HMAC-SHA256
 //! under `HKDF(auth, "peer-ask")` over the fields before it. The share is sealed with HPKE like the file key of a slot
-//! (§3), to the key in the request, with `HKDF(auth, "psk")`, the id `peer`, and `nodeseal/v1/peer`, the suite and the
-//! request as info.
+//! (`docs/formats.md`), to the key in the request, with `HKDF(auth, "psk")`, the id `peer`, and `nodeseal/v1/peer`, the
+//! suite and the request as info.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -7,7 +7,7 @@
 //! | cell | `0x03` | a vote, metadata: anything small that has a name | 49 bytes |
 //!
 //! Each begins with its format byte and the 8-byte id of the DEK, so readers never try several keys. The caller chooses
-//! which format to open: the first byte is checked, never dispatched on. `docs/design.md` specifies each format.
+//! which format to open: the first byte is checked, never dispatched on. `docs/formats.md` specifies each format.
 //!
 //! Every sealer belongs to a [`Keyspace`], and the data that it seals opens only there.
 //!

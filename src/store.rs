@@ -17,7 +17,7 @@
 //! A store is registered by name in the key file, as a [`Keyspace`]. It can be moved to any
 //! directory, but no other store can be substituted for it.
 //!
-//! Other files in the directory are left alone. `docs/design.md` specifies the format.
+//! Other files in the directory are left alone. `docs/formats.md` specifies the format.
 //!
 //! Calls block; none is `async`. [`Store::state`], [`Store::meta`], [`Store::anchor`] and similar
 //! accessors return without waiting for the disk. [`Store::queue`] returns immediately and reports

@@ -14,7 +14,7 @@ const FORMAT: u8 = 1;
 ///
 /// # Format
 ///
-/// `0x01`, then the fields in the crate's own encoding (`docs/design.md`).
+/// `0x01`, then the fields in the crate's own encoding (`docs/formats.md`).
 ///
 /// # Security
 ///

@@ -16,7 +16,7 @@ const FORMAT: u8 = 1;
 ///
 /// # Format
 ///
-/// `0x01`, then the fields in the crate's own encoding (`docs/design.md`).
+/// `0x01`, then the fields in the crate's own encoding (`docs/formats.md`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Outcome {

@@ -61,7 +61,7 @@ impl Grant {
 ///
 /// # Format
 ///
-/// `0x01`, then node, scope, position and changes in the crate's own encoding (`docs/design.md`).
+/// `0x01`, then node, scope, position and changes in the crate's own encoding (`docs/formats.md`).
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Assignment {

@@ -367,7 +367,7 @@ impl Directory {
     ///
     /// The entries and the snapshot are copied byte for byte, so even fields unknown to this version are preserved.
     /// [`Directory::import`] converts them back. The result is locked with the same unlock key, if there is one.
-    /// `docs/design.md` describes the layout.
+    /// `docs/formats.md` describes the layout.
     ///
     /// # Errors
     ///

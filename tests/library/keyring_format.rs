@@ -1,4 +1,4 @@
-//! An independent reader of the key file, written from `docs/design.md` and not from the code,
+//! An independent reader of the key file, written from `docs/formats.md` and not from the code,
 //! and key files that were written once and must open forever.
 
 use std::collections::BTreeMap;

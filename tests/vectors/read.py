@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Reads tests/data/seal/vectors.json with nothing but Python, from docs/design.md alone.
+"""Reads tests/data/seal/vectors.json with nothing but Python, from docs/formats.md alone.
 
 Opens what must open and refuses what must not: records, cells, streams, and key files that are not
 locked. Key files that need a key are left to the Rust test: Argon2id and the wrapping have no place here.

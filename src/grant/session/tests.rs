@@ -118,7 +118,7 @@ fn a_card_has_one_form_and_tells_nothing() {
     assert_eq!(format!("{card:?} {:?}", key(1)), "NodeCard(..) NodeKey(..)");
 }
 
-/// The crate `hpke`, and the derivations as `docs/design.md` says them.
+/// The crate `hpke`, and the derivations as `docs/formats.md` says them.
 #[test]
 fn an_independent_implementation_opens_the_messages() {
     let (inbox, _, sealed) = session();

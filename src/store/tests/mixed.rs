@@ -49,7 +49,7 @@ fn rewritten() -> SimFs {
     disk
 }
 
-/// By hand, from the bytes of the segment: `docs/design.md` has the table.
+/// By hand, from the bytes of the segment: `docs/formats.md` has the table.
 #[test]
 fn the_chain_is_over_the_heads_that_the_design_names() {
     use sha2::{Digest, Sha256};

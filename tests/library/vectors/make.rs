@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::{CellCase, KeyFileCase, RecordCase, StreamCase, UnlockKeyCase, Vectors, data, hex};
 
-const ABOUT: &str = "nodeseal's native formats, version 1, as docs/design.md has them: what opens, \
+const ABOUT: &str = "nodeseal's native formats, version 1, as docs/formats.md has them: what opens, \
     and what must be refused with which error. Bytes are hexadecimal, streams base64. Records, cells \
     and streams are under the DEK of the first key file, which is not locked, and in its keyspaces. Made by \
     .ci/golden; tests/vectors/read.py reads it without this library.";
