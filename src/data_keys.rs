@@ -17,6 +17,8 @@ mod census;
 mod change;
 mod dek;
 mod entry;
+#[cfg(nodeseal_fuzzing)]
+mod forge;
 mod head;
 mod names;
 mod reseal;
@@ -153,6 +155,55 @@ impl DataKeys {
         self.advance(Self::load(&stored, With::Secret(credential.secret()))?).map(|()| true)
     }
 
+    /// Makes this handle match the stored keys, and returns it: what a write does when its [check](DataKeys::check)
+    /// fails. Unlike [`DataKeys::reload`], it also follows a restore or a change that was rolled back.
+    ///
+    /// Call it only inside a write transaction, where the stored keys are the truth. A replica may lag: there, reload.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{DataKeys, UnlockKey};
+    /// # use nodeseal::data_keys::KeyChange;
+    /// # let unlock_key = UnlockKey::generate()?;
+    /// # let backup = DataKeys::create("prod", &["secrets"], &unlock_key)?;
+    /// let mut keys = DataKeys::unlock(&backup, "prod", &unlock_key)?;
+    /// keys.reload(&keys.change(&backup, KeyChange::Rotate)?, &unlock_key)?;
+    ///
+    /// // The backup was restored under the handle.
+    /// let sealed = keys.follow(&backup, &unlock_key)?.seal("secrets", "row", b"value")?;
+    /// DataKeys::unlock(&backup, "prod", &unlock_key)?.open("secrets", "row", &sealed)?;
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`DataKeys::unlock`], with [`DataKeysError::Foreign`], with [`Error::RolledBack`] for keys from before
+    /// a leak that this handle knows of, or with [`Misuse::State`] for a tenant. The handle is then unchanged.
+    pub fn follow(
+        &mut self,
+        stored: &[u8],
+        credential: &(impl Credential + ?Sized),
+    ) -> Result<&Self> {
+        match self.reload(stored, credential) {
+            Err(Error::DataKeys(DataKeysError::Older | DataKeysError::Diverged)) => {
+                let other = Self::unlock(stored, self.slots()?.identity.cluster(), credential)?;
+                let (found, expected) = (other.set.leaks, self.set.leaks);
+                if found < expected {
+                    return Err(Error::RolledBack {
+                        what: "stored keys' count of leaks",
+                        found,
+                        expected,
+                    });
+                }
+                self.replace(other);
+            }
+            Err(error) => return Err(error),
+            Ok(_) => {}
+        }
+        Ok(self)
+    }
+
     /// Replaces this handle with one that continues it. This reloads a [tenant](DataKeys::tenant), or keys that a
     /// [provider](DataKeys::unlock_by) opens.
     ///
@@ -160,19 +211,23 @@ impl DataKeys {
     ///
     /// Fails with [`DataKeysError::Older`], [`DataKeysError::Diverged`] or [`DataKeysError::Foreign`]. The handle is
     /// then unchanged.
-    pub fn advance(&mut self, mut newer: Self) -> Result<()> {
+    pub fn advance(&mut self, newer: Self) -> Result<()> {
         match self.set.compare(&newer.set.stamp) {
             Ok(()) | Err(DataKeysError::Reload) if newer.set.continues(&self.set.stamp) => {}
             Ok(()) | Err(DataKeysError::Reload) => return Err(DataKeysError::Diverged.into()),
             Err(refusal) => return Err(refusal.into()),
         }
-        newer.set.keep_attempts(&self.set);
-        if !self.is_tenant() {
-            self.leaks.store(newer.set.leaks, Ordering::Release);
-            newer.leaks = Arc::clone(&self.leaks);
-        }
-        *self = newer;
+        self.replace(newer);
         Ok(())
+    }
+
+    fn replace(&mut self, mut other: Self) {
+        other.set.keep_attempts(&self.set);
+        if !self.is_tenant() {
+            self.leaks.store(other.set.leaks, Ordering::Release);
+            other.leaks = Arc::clone(&self.leaks);
+        }
+        *self = other;
     }
 
     /// Returns the stamp of the loaded keys, which is the start of their stored bytes. It is not secret.

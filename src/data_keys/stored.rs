@@ -24,9 +24,11 @@ pub(super) struct Stored {
 }
 
 pub(super) fn encode(set: &Set, names: &Names, slots: &Slots) -> Result<Vec<u8>> {
-    if slots.later {
-        return Err(Misuse::ReadOnly.into());
-    }
+    seal(&set.stamp, slots, contents(set, names, slots))
+}
+
+/// Returns what is sealed, behind room for the nonce and the tag.
+pub(super) fn contents(set: &Set, names: &Names, slots: &Slots) -> SecretBytes {
     let mut body = SecretBytes::new();
     body.resize(xchacha::OVERHEAD);
     body.extend_from_slice(&[VERSION]);
@@ -38,11 +40,17 @@ pub(super) fn encode(set: &Set, names: &Names, slots: &Slots) -> Result<Vec<u8>>
         exposed.put(&mut body);
         slot.card.put(&mut body);
     }
+    body
+}
+
+pub(super) fn seal(stamp: &Stamp, slots: &Slots, body: SecretBytes) -> Result<Vec<u8>> {
+    if slots.later {
+        return Err(Misuse::ReadOnly.into());
+    }
     let held: Vec<_> = slots.held.iter().map(|(slot, _)| slot.clone()).collect();
-    let Stamp { generation, change, .. } = set.stamp;
-    let change = u64::from_le_bytes(change);
-    let file = KeyFile::seal(&slots.identity, generation, change, Some(&held), body)?;
-    Ok([&set.stamp.to_bytes(), file.expose()].concat())
+    let change = u64::from_le_bytes(stamp.change);
+    let file = KeyFile::seal(&slots.identity, stamp.generation, change, Some(&held), body)?;
+    Ok([&stamp.to_bytes(), file.expose()].concat())
 }
 
 impl Stored {

@@ -26,10 +26,11 @@ pub enum DataKeysError {
     /// The stored keys, or the DEK of a value, are newer than the handle. Reload it, and try again.
     Reload,
     /// The stored keys are older than the handle. A replica that lags catches up: try again. Inside a write
-    /// transaction, the database was restored or the change was rolled back: unlock the stored keys anew.
+    /// transaction, the database was restored or the change was rolled back: use
+    /// [`DataKeys::follow`](crate::DataKeys::follow), or load a tenant anew.
     Older,
     /// The stored keys and the handle went separate ways, or are too many changes apart to tell. The database was
-    /// restored or a change was rolled back: unlock the stored keys anew.
+    /// restored or a change was rolled back: proceed as for [`DataKeysError::Older`] in a write transaction.
     Diverged,
     /// The stored keys, the census or the value belong to another set of keys.
     Foreign,
@@ -86,11 +87,11 @@ impl fmt::Display for DataKeysError {
             Self::Older => write!(
                 f,
                 "the stored keys are older than the loaded ones: on a replica try again; if {ANEW}, \
-                 unlock them anew"
+                 use DataKeys::follow"
             ),
             Self::Diverged => write!(
                 f,
-                "the stored keys do not continue the loaded ones: if {ANEW}, unlock them anew"
+                "the stored keys do not continue the loaded ones: if {ANEW}, use DataKeys::follow"
             ),
             Self::Foreign => f.write_str(
                 "the bytes belong to another set of keys: check the database and the tenant",
