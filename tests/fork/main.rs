@@ -16,12 +16,13 @@ use std::os::fd::FromRawFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use nodeseal::data_keys::KeyChange;
 use nodeseal::grant::NodeKey;
 use nodeseal::grant::{Assignment, Position, Scope};
 use nodeseal::id::NodeId;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::SecretKey;
-use nodeseal::{Keyring, LockPolicy, Opened, Protector, UnlockKey};
+use nodeseal::{DataKeys, Keyring, LockPolicy, Opened, Protector, UnlockKey};
 use writes::{child_leaves, me, refused};
 
 const PLAIN: &[u8] = b"the same plaintext in both processes";
@@ -70,6 +71,26 @@ fn in_both<T>(
             (parents, in_child)
         }
     }
+}
+
+#[test]
+fn a_forked_child_cannot_use_data_keys() {
+    let _alone = alone();
+    let (dir, unlock) = (tempfile::tempdir().unwrap(), UnlockKey::generate().unwrap());
+    let stored = DataKeys::create("prod", &["t", "log@a"], &unlock).unwrap();
+    let keys = DataKeys::unlock(&stored, "prod", &unlock).unwrap();
+    let sealed = keys.seal("t", "r", PLAIN).unwrap();
+    child_leaves(dir.path(), (), |()| {
+        refused("seal", keys.seal("t", "r", PLAIN));
+        refused("open", keys.open("t", "r", &sealed));
+        refused("seal an entry", keys.seal_entry("log@a", 1, PLAIN));
+        refused("seal a stream", keys.seal_stream("log@a", Vec::new(), |_| Ok(())));
+        refused("change", keys.change(&stored, KeyChange::Rotate));
+        refused("create a tenant", keys.create_tenant(&stored, "t", "acme"));
+        refused("create", DataKeys::create("prod", &[], &unlock));
+        refused("unlock", DataKeys::unlock(&stored, "prod", &unlock));
+    });
+    assert_eq!(keys.open("t", "r", &sealed).unwrap().expose(), PLAIN);
 }
 
 /// No nonce can come twice, and nothing is sealed under a key of zeros, which is what the child has.

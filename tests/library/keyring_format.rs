@@ -26,7 +26,7 @@ use sha2::{Digest, Sha256};
 
 /// The key that a reader unlocks with.
 #[derive(Clone, Copy)]
-enum With<'a> {
+pub(crate) enum With<'a> {
     Nothing,
     UnlockKey(&'a [u8]),
     Passphrase(&'a str),
@@ -87,7 +87,7 @@ fn base64(text: &str) -> Vec<u8> {
     Base64Unpadded::decode_vec(text).unwrap()
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -102,7 +102,12 @@ fn parts(parts: &[&[u8]]) -> Vec<u8> {
 }
 
 /// The file key, if the slot `fields` is for what the reader has.
-fn unwrap(fields: &[&str], cluster: &str, node: &str, with: With<'_>) -> Option<Vec<u8>> {
+pub(crate) fn unwrap(
+    fields: &[&str],
+    cluster: &str,
+    node: &str,
+    with: With<'_>,
+) -> Option<Vec<u8>> {
     let kind = fields[0];
     if kind == "none" {
         return matches!(with, With::Nothing).then(|| base64(fields[1]));

@@ -9,6 +9,7 @@
 )]
 
 mod architecture;
+mod data_keys;
 mod documents;
 mod exposed_locks;
 mod forged_log;

@@ -7,6 +7,7 @@
 mod by_hand;
 #[cfg(feature = "cluster")]
 mod cluster;
+mod data_keys;
 mod keys;
 mod payloads;
 #[cfg(feature = "swarm")]

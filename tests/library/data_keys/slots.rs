@@ -1,0 +1,164 @@
+//! Changing the unlock key, leaks, and the other ways to unlock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodeseal::data_keys::{DekState, KeyChange};
+use nodeseal::keyring::{Provider, SlotKind, Way, WayError};
+use nodeseal::secret::SecretKey;
+use nodeseal::{Costs, DataKeys, Passphrase, RecoveryKey};
+
+use super::{Node, dek_of, key, refused, unlock};
+
+const WITHIN: Duration = Duration::from_secs(600);
+
+/// Masks the secret with its byte. Like a real one, it refuses a blob of another context.
+struct Token(u8);
+
+impl Provider for Token {
+    fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        Ok([context, &secret.expose().map(|byte| byte ^ self.0)].concat())
+    }
+
+    fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        let masked = blob.strip_prefix(context).ok_or(WayError::Refused("context".into()))?;
+        Ok(SecretKey::init(|key| *key = std::array::from_fn(|at| masked[at] ^ self.0)))
+    }
+}
+
+fn set_provider(node: &mut Node, name: &str, byte: u8) -> Result<(), WayError> {
+    let token: Arc<dyn Provider> = Arc::new(Token(byte));
+    node.stored = node.keys.set_provider(&node.stored, name, &token, WITHIN)?;
+    Ok(node.keys.advance(by_provider(node, name, byte)?)?)
+}
+
+fn by_provider(node: &Node, name: &str, byte: u8) -> Result<DataKeys, WayError> {
+    DataKeys::unlock_by(
+        &node.stored,
+        "prod",
+        Way::provider(name, Arc::new(Token(byte))).within(WITHIN),
+    )
+}
+
+fn slots(node: &Node) -> Vec<(SlotKind, bool)> {
+    node.keys.status().slots.iter().map(|slot| (slot.kind, slot.exposed)).collect()
+}
+
+/// Checks that `before`, opened with the first key, has no DEK for what the node seals now.
+fn is_shut_out(before: &[u8], node: &Node) {
+    let sealed = node.keys.seal("t", "r", b"v").unwrap();
+    assert!(unlock(before).status().deks.iter().all(|dek| dek.id != dek_of(&sealed)));
+}
+
+#[test]
+fn both_unlock_keys_are_valid_until_one_is_kept() {
+    let mut node = Node::new(&["t"]);
+    let old = node.keys.seal("t", "r", b"v").unwrap();
+    refused!(node.try_change(KeyChange::AddUnlockKey(&key(1))), Misuse(State(_)));
+    refused!(node.try_change(KeyChange::KeepUnlockKey(&key(2))), WrongKey);
+    node.change(KeyChange::AddUnlockKey(&key(2)));
+    node.change(KeyChange::AddUnlockKey(&key(2)));
+    refused!(node.try_change(KeyChange::AddUnlockKey(&key(3))), Misuse(State(_)));
+    assert_eq!(slots(&node), [(SlotKind::UnlockKey, false), (SlotKind::PendingUnlockKey, false)]);
+    node.unlock_key = key(2);
+    node.change(KeyChange::Stage);
+    let (before, staged) = (node.stored.clone(), node.keys.deks(DekState::Staged)[0]);
+
+    node.change(KeyChange::KeepUnlockKey(&key(2)));
+    is_shut_out(&before, &node);
+    refused!(DataKeys::unlock(&node.stored, "prod", &key(1)), WrongKey);
+    refused!(node.try_change(KeyChange::Activate(staged)), Misuse(State(_)));
+    refused!(node.try_change(KeyChange::AddUnlockKey(&key(1))), Misuse(State(_)));
+    assert_eq!(node.keys.open("t", "r", &old).unwrap().expose(), b"v");
+    assert!(node.keys.status().deks.iter().all(|dek| !dek.exposed));
+}
+
+#[test]
+fn a_pending_unlock_key_is_withdrawn() {
+    let mut node = Node::new(&["t"]);
+    node.change(KeyChange::AddUnlockKey(&key(2)));
+    let before = node.stored.clone();
+    node.change(KeyChange::KeepUnlockKey(&key(1)));
+    is_shut_out(&before, &node);
+    refused!(DataKeys::unlock(&node.stored, "prod", &key(2)), WrongKey);
+}
+
+#[test]
+fn a_leak_replaces_the_unlock_keys_and_flags_the_rest() {
+    let mut node = Node::new(&["t"]);
+    let recovery = RecoveryKey::generate().unwrap();
+    node.change(KeyChange::SetRecovery(&recovery.card()));
+    set_provider(&mut node, "kms", 7).unwrap();
+    node.change(KeyChange::AddUnlockKey(&key(2)));
+    node.change(KeyChange::Stage);
+    let before = node.stored.clone();
+    for used in [1, 2] {
+        refused!(node.try_change(KeyChange::Leaked(&key(used))), Misuse(State(_)));
+    }
+
+    node.unlock_key = key(3);
+    node.change(KeyChange::Leaked(&key(3)));
+    is_shut_out(&before, &node);
+    for used in [1, 2] {
+        refused!(DataKeys::unlock(&node.stored, "prod", &key(used)), WrongKey);
+        refused!(node.try_change(KeyChange::AddUnlockKey(&key(used))), Misuse(State(_)));
+    }
+    refused!(node.keys.follow(&before, &recovery), RolledBack { .. });
+    let status = node.keys.status();
+    assert_eq!(status.deks.iter().map(|dek| dek.exposed).collect::<Vec<_>>(), [true, true, false]);
+    assert_eq!((status.leaks, node.keys.deks(DekState::Staged)), (1, Vec::new()));
+    let kinds =
+        [(SlotKind::RecoveryKey, true), (SlotKind::Provider, true), (SlotKind::UnlockKey, false)];
+    assert_eq!(slots(&node), kinds);
+
+    refused!(node.try_change(KeyChange::SetRecovery(&recovery.card())), Misuse(State(_)));
+    node.change(KeyChange::SetRecovery(&RecoveryKey::generate().unwrap().card()));
+    set_provider(&mut node, "kms", 7).unwrap();
+    assert!(slots(&node).iter().all(|(_, exposed)| !exposed));
+}
+
+#[test]
+fn a_recovery_key_replaces_a_lost_unlock_key_and_cannot_remove_itself() {
+    let mut node = Node::new(&["t"]);
+    let (recovery, other) = (RecoveryKey::generate().unwrap(), RecoveryKey::generate().unwrap());
+    node.change(KeyChange::SetRecovery(&recovery.card()));
+    node.keys = DataKeys::unlock(&node.stored, "prod", &recovery).unwrap();
+    for slot in node.keys.status().slots {
+        refused!(node.try_change(KeyChange::RemoveSlot(&slot)), Misuse(State(_)));
+    }
+    refused!(node.try_change(KeyChange::SetRecovery(&other.card())), Misuse(State(_)));
+
+    node.unlock_key = key(2);
+    node.change(KeyChange::AddUnlockKey(&key(2)));
+    let before = node.stored.clone();
+    node.change(KeyChange::RemoveSlot(&node.keys.status().slots[1]));
+    is_shut_out(&before, &node);
+    refused!(DataKeys::unlock(&node.stored, "prod", &recovery), WrongKey);
+}
+
+#[test]
+fn providers_are_replaced_by_name_up_to_four() {
+    let mut node = Node::new(&["t"]);
+    ["a", "b", "c", "d"].iter().for_each(|name| set_provider(&mut node, name, 1).unwrap());
+    assert!(matches!(set_provider(&mut node, "e", 1), Err(WayError::File(_))));
+    let before = node.stored.clone();
+    set_provider(&mut node, "a", 2).unwrap();
+    is_shut_out(&before, &node);
+    assert!(matches!(by_provider(&node, "a", 1), Err(WayError::Wrong)));
+    assert!(matches!(by_provider(&node, "e", 1), Err(WayError::NoSlot)));
+}
+
+#[test]
+fn a_passphrase_unlocks_within_its_limits() {
+    let mut node = Node::new(&["t"]);
+    let phrase = |text: &str| Passphrase::new(text.as_bytes().into()).unwrap();
+    let (weak, good) = (phrase("short"), phrase("correct horse"));
+    refused!(
+        node.try_change(KeyChange::SetPassphrase(&weak, Costs::FLOOR)),
+        Misuse(TooWeak { .. })
+    );
+    let costly = Costs::new(1 << 20, 2, 1).unwrap();
+    refused!(node.try_change(KeyChange::SetPassphrase(&good, costly)), Misuse(OutOfBounds(_)));
+    node.change(KeyChange::SetPassphrase(&good, Costs::FLOOR));
+    DataKeys::unlock(&node.stored, "prod", &good).unwrap().check(&node.stored).unwrap();
+}
