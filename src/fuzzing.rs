@@ -5,12 +5,26 @@ use std::sync::Arc;
 
 use crate::audit_file::{AuditAnchor, AuditKey, FileSink, Verified};
 use crate::cluster::Replica;
+use crate::data_keys::DataKeys;
 use crate::delivery::Mounts;
 use crate::error::{ErrorLocation, Result};
 use crate::fs::SimFs;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::store::Store;
 use crate::swarm::{Certificate, Finding, Findings, Objects, Record, Replay};
+
+/// Returns the stored form of `keys`, or of their tenant `acme` of `tenants`, with contents that `edit` has changed.
+///
+/// # Errors
+///
+/// Fails if the tenant does not open.
+pub fn forge_data_keys(
+    keys: &DataKeys,
+    tenant: Option<&[u8]>,
+    edit: impl FnOnce(&[u8]) -> Vec<u8>,
+) -> Result<Vec<u8>> {
+    keys.forge(tenant, edit)
+}
 
 /// Opens a Swarm record.
 ///

@@ -83,6 +83,9 @@ fn with_mode(mode: u8, seed: &[u8]) -> Vec<u8> {
 }
 
 fn native(seeds: &mut Seeds) {
+    for mode in 0..8 {
+        seeds.add("data_keys", format!("mode-{mode}"), [mode, 9, 0, 1, 2]);
+    }
     let key = fixed::unlock_key();
     seeds.add("unlock_key_text", "key", key.to_text().as_bytes());
     let zeros = UnlockKey::from_key(SecretKey::init(|_| ()));
