@@ -3,9 +3,9 @@
 //! A node's data encryption keys (DEKs) are stored in a key file, wrapped for the cluster's unlock key. Its raft log,
 //! snapshots and votes are sealed under them. There is no daemon, no socket and no async runtime.
 //!
-//! Create or unlock a [`Keyring`], then open a [`Store`] with it. If you have your own storage, seal entries with a
-//! [`seal::Log`] instead. The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a
-//! tutorial and guides.
+//! If you have a database, seal its values with [`DataKeys`], which it stores too. If you need a log, create or unlock a
+//! [`Keyring`], then open a [`Store`] with it. The [glossary] defines the terms. The manual, in `docs/book` in the
+//! repository, has a tutorial and guides.
 //!
 //! # Examples
 //!
@@ -30,6 +30,7 @@
 //!
 //! # Modules
 //!
+//! - [`data_keys`]: DEKs that live in your own database, and the values, log entries and streams under them.
 //! - [`keyring`]: the key file, its slots, lock states, rotation and sweeps.
 //! - [`store`]: a durable sealed log in segment files, for any raft engine or none.
 //! - [`seal`]: records, batches, streams and cells, and their formats.
@@ -51,7 +52,8 @@
 //! - `oci`: a task's secrets as an OCI runtime mount. Implies `delivery`.
 //! - `swarm`: the `swarm` module, which reads and modifies the state of a Docker Swarm manager.
 //! - `bytes`: `bytes::BufMut` for entries and secrets.
-//! - `serde`: `Serialize` for types without secrets. Replicated types serialize as their own encoding.
+//! - `serde`: `Serialize` for types without secrets, and `Deserialize` for an unlock key. Replicated types serialize as
+//!   their own encoding.
 //! - `tracing`: a sink that sends audit events to a `tracing` subscriber.
 //!
 //! # Security

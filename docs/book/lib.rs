@@ -5,6 +5,10 @@
 mod engine_free {}
 
 #[cfg(doctest)]
+#[doc = include_str!("src/embed/own-database.md")]
+mod own_database {}
+
+#[cfg(doctest)]
 #[doc = include_str!("src/life/first-start.md")]
 mod first_start {}
 
