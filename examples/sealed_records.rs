@@ -52,10 +52,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             in_flight.durable(); // once it is on the disk
         }
     }
-    let mut sweep = keyring.sweep()?;
+    let mut sweep = keyring.sweep()?; // before a read transaction is opened
     stored.iter().try_for_each(|sealed| sweep.see(sealed))?;
     sweep.shown("raft");
-    assert!(sweep.finish()?.is_empty(), "nothing uses the old DEK");
+    // Sync your storage in this closure: a crash must not bring back what the scan no longer saw. A vector needs none.
+    let left = sweep.finish_after(|| Ok(()))?;
+    assert!(left.is_empty(), "nothing uses the old DEK");
     Ok(())
 }
 // ANCHOR_END: all

@@ -141,6 +141,8 @@ pub enum Error {
     },
     /// A reader or writer supplied by the caller failed.
     Stream(io::Error),
+    /// The sync that the caller passed to a sweep failed. No DEK was dropped.
+    Unsynced(Box<dyn std::error::Error + Send + Sync>),
     /// The system's random generator failed.
     Random,
     /// The required memory could not be allocated.
@@ -256,7 +258,7 @@ pub enum Misuse {
     ReadOnly,
     /// The call is not valid in the object's current state.
     State(&'static str),
-    /// Sealed data that references the DEK was not yet acknowledged as durable.
+    /// Sealed data that references the DEK, or may have replaced such data, was not yet acknowledged as durable.
     InFlight,
     /// The DEK of a stream's header was exposed, and with it the content key, which a new header would
     /// keep: copy the stream with [`Streams::rewrite`](crate::seal::Streams::rewrite).
@@ -271,6 +273,13 @@ pub enum Misuse {
     NotShown(Vec<String>),
     /// A DEK would become exposed while these stores are closed or poisoned.
     Unfenced(Vec<String>),
+    /// A sweep was shown items that name DEKs which the keyring does not hold.
+    Orphans {
+        /// The number of such items.
+        count: u64,
+        /// The DEK id of the first, in hexadecimal.
+        first: String,
+    },
 }
 
 impl Misuse {
@@ -335,6 +344,7 @@ impl Error {
             Self::Unanchored(_)
             | Self::Io { .. }
             | Self::Stream(_)
+            | Self::Unsynced(_)
             | Self::Random
             | Self::OutOfMemory => ErrorKind::Io,
             Self::Misuse(_) => ErrorKind::Misuse,
@@ -396,6 +406,7 @@ impl std::error::Error for Error {
         match self {
             Self::Io { source, .. } | Self::Stream(source) => Some(source),
             Self::Unrecorded { source, .. } => Some(source),
+            Self::Unsynced(source) => Some(&**source),
             _ => None,
         }
     }

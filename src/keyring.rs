@@ -294,6 +294,9 @@ impl Keyring {
 
     /// Starts a sweep, which finds the DEKs that are no longer referenced.
     ///
+    /// Open the transaction that scans your storage only after this call: the sweep destroys the DEK of rows that an
+    /// earlier one does not show. [`Sweep`] lists the other rules.
+    ///
     /// # Errors
     ///
     /// Fails with [`Misuse::InFlight`] as long as data that was sealed under a retiring DEK is not acknowledged as

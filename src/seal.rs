@@ -1,4 +1,4 @@
-//! Sealed records, cells and streams: bytes in, bytes out, no files.
+//! Sealed records, cells and streams: bytes in, bytes out.
 //!
 //! | format | first byte | purpose | longer than its plaintext by |
 //! |---|---|---|---|
@@ -59,8 +59,11 @@ const MAX_PLAINTEXT: usize = 1 << 30;
 
 /// A guard for sealed data that has not been acknowledged as durable.
 ///
-/// While a guard for a retiring DEK is held, [`Keyring::sweep`](crate::Keyring::sweep) refuses to start. Dropping the
-/// guard counts as an acknowledgment.
+/// While a guard for a retiring DEK is held, [`Keyring::sweep`](crate::Keyring::sweep) refuses to start. A sweep
+/// also drops nothing while a guard for any DEK is held whose data it may have seen.
+///
+/// **Dropping the guard counts as an acknowledgment.** If that happens before the data is stored, a sweep in between
+/// does not see the data and destroys its DEK.
 #[must_use = "say that it is durable once it is"]
 pub struct InFlight(Pin);
 

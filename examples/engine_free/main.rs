@@ -13,7 +13,7 @@
 //! | append | `batch`, `push`, `seal`; `seal_state` | records and state cell, under one fsync, before the entries are acknowledged and `durable` is called |
 //! | rotate | `rotate_dek` | done when it returns; from then on the new DEK seals |
 //! | re-seal | `reseal` of everything, in bounded steps, only where it is still stored | each new location, before its old one is overwritten or removed |
-//! | end of the rotation | `sweep`, `see` everything, `shown`, `finish` | everything re-sealed, before `sweep` |
+//! | end of the rotation | `sweep`, `see` everything, `shown`, `finish_after` | every write and removal that the scan saw, when the sync passed to `finish_after` returns |
 //!
 //! Follow these rules:
 //!
@@ -72,7 +72,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut sweep = keyring.sweep()?;
     log.sealed(|sealed| sweep.see(sealed))?;
     sweep.shown(log.name());
-    assert!(sweep.finish()?.is_empty(), "nothing uses the old DEK");
+    assert!(sweep.finish_after(|| Ok(log.sync()?))?.is_empty(), "nothing uses the old DEK");
     assert_eq!(keyring.status().deks.len(), 1);
     assert_eq!(entries(&log)?, 3);
     println!("rotated, {} entries under one DEK", entries(&log)?);

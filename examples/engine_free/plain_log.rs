@@ -143,6 +143,14 @@ impl PlainLog {
         self.contents(&self.bytes()?)?.sealed().try_for_each(each)
     }
 
+    /// Makes everything durable that a sweep has seen. Appends are durable already, but the last mark is not.
+    pub(crate) fn sync(&mut self) -> Result<()> {
+        let file = self.file.take().ok_or(Error::Poisoned)?;
+        file.sync_data().map_err(|e| failed("sync", &self.path, e))?;
+        self.file = Some(file);
+        Ok(())
+    }
+
     /// Replaces the log with a copy sealed under the active DEK.
     pub(crate) fn reseal(&mut self) -> Result<()> {
         let bytes = self.bytes()?;

@@ -89,7 +89,7 @@ fn end_rotation(keyring: &Keyring, log: &mut PlainLog) -> Result<()> {
     let mut sweep = keyring.sweep()?;
     log.sealed(|sealed| sweep.see(sealed))?;
     sweep.shown(log.name());
-    sweep.finish().map(drop)
+    sweep.finish_after(|| Ok(log.sync()?)).map(drop)
 }
 
 /// A disk with keys and a log of four entries in two appends, as a killed process leaves it: the

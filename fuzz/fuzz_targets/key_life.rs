@@ -148,7 +148,7 @@ impl Node {
             sweep.see(&self.history[*at].bytes)?;
         }
         sweep.shown(KEYSPACE);
-        sweep.finish().map(drop)
+        sweep.finish_after(|| Ok(())).map(drop)
     }
 
     fn restart(&mut self) -> Result<()> {

@@ -82,7 +82,7 @@ fuzz_target!(|data: &[u8]| {
     let sweep = || {
         let mut sweep = keyring.sweep()?;
         keyring.status().keyspaces.iter().for_each(|keyspace| sweep.shown(&keyspace.name));
-        sweep.finish().map(drop)
+        sweep.finish_after(|| Ok(())).map(drop)
     };
     let steps: [&dyn Fn() -> nodeseal::Result<()>; 7] = [
         &|| keyring.rotate_dek(Reason::Requested).map(drop),

@@ -25,7 +25,10 @@ impl Error {
     pub fn advice(&self) -> Option<&'static str> {
         Some(match self {
             Self::WrongKey => "use the key that was current when the file was last written",
-            Self::UnknownDek(_) => "use the key file that belongs to this data, in its latest copy",
+            Self::UnknownDek(_) => {
+                "use a copy of this data's keys from the time when it was stored: older copies lack \
+                 its DEK, and newer ones may have destroyed it"
+            }
             Self::UnknownKeyspace(_) => {
                 "check the store's name, and use the latest copy of its key file"
             }
@@ -54,6 +57,7 @@ impl Error {
             Self::Unrecorded { .. } => "check that store's disk: its next change records the keys",
             Self::Unanchored(_) => "make the anchor's device available, then try again",
             Self::Io { source, .. } | Self::Stream(source) => after_io(source),
+            Self::Unsynced(_) => "reopen the storage, then sweep again",
             Self::Random => "check that no sandbox blocks getrandom",
             Self::OutOfMemory => "free some memory, or raise this process's limit",
             Self::Misuse(Misuse::ReadOnly) => "use that version to change it",

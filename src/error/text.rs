@@ -68,6 +68,9 @@ impl fmt::Display for Error {
             Self::Unanchored(why) => write!(f, "the key file's anchor does not answer: {why}"),
             Self::Io { op, path, source } => write!(f, "{op} {}: {source}", path.display()),
             Self::Stream(source) => write!(f, "cannot read or write the stream: {source}"),
+            Self::Unsynced(source) => {
+                write!(f, "no DEK was dropped because the sync failed: {source}")
+            }
             Self::Random => f.write_str("the system's random generator failed"),
             Self::OutOfMemory => f.write_str("not enough memory"),
             Self::Misuse(misuse) => misuse.fmt(f),
@@ -175,6 +178,12 @@ impl fmt::Display for Misuse {
                  show it with Rotation::also, Store::show or Sweep::shown, or forget them with \
                  Keyring::forget",
                 Few(names)
+            ),
+            Self::Orphans { count, first } => write!(
+                f,
+                "no DEK was dropped because {count} of the items shown name a DEK that is not in the \
+                 keyring, such as {first}; show the sealed bytes without any prefix, or give up data \
+                 that is lost with Sweep::allow_orphans"
             ),
             Self::Unfenced(names) => write!(
                 f,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError, Weak};
 
-use super::striped::{Striped, stripe};
+use super::striped::Striped;
 use crate::key::{Dek, DekId};
 use crate::secret::{KEY_LEN, SecretKey};
 
@@ -30,8 +30,6 @@ pub(crate) struct LiveDek {
 struct Thread {
     /// Uses that it has leased and not yet consumed.
     left: AtomicU64,
-    /// Sealed data that names the DEK and is not yet acknowledged as durable.
-    pins: AtomicU64,
     /// The key that it derived last.
     last: Mutex<Last>,
 }
@@ -150,41 +148,48 @@ impl LiveDek {
     pub(super) fn allow(&self, reserved: u64) {
         self.reserved.store(reserved, Ordering::Release);
     }
-
-    pub(super) fn is_pinned(&self) -> bool {
-        self.threads.all().any(|one| one.pins.load(Ordering::Acquire) != 0)
-    }
 }
 
 /// A thread's handle on a DEK, with its own reference count.
 pub(crate) type DekHandle = Arc<Arc<LiveDek>>;
 
 /// Keeps a DEK from being dropped while in-flight sealed data references it.
-pub(crate) struct Pin {
-    dek: DekHandle,
-    stripe: usize,
-}
+pub(crate) struct Pin(pub(super) DekHandle);
 
 impl Pin {
-    pub(super) fn new(dek: DekHandle) -> Self {
-        let stripe = stripe();
-        dek.threads.at(stripe).pins.fetch_add(1, Ordering::AcqRel);
-        Self { dek, stripe }
-    }
-
     pub(crate) fn dek(&self) -> &LiveDek {
-        &self.dek
+        &self.0
     }
 }
 
-impl Drop for Pin {
-    fn drop(&mut self) {
-        self.dek.threads.at(self.stripe).pins.fetch_sub(1, Ordering::AcqRel);
+/// Handles that were once [`Live::active`]. They give out no new pins, so constant sealing does not keep them held.
+#[derive(Clone, Default)]
+pub(super) struct Pins(Vec<(DekId, Weak<Arc<LiveDek>>)>);
+
+impl Pins {
+    /// Replaces `live`, and remembers the pins that it gave out.
+    pub(super) fn replace(&mut self, live: &mut Live, next: Live) {
+        self.0.push((live.active.id(), Arc::downgrade(&live.active)));
+        *live = next;
+        self.0.retain(|(_, handle)| is_held(handle));
     }
+
+    /// Returns the DEKs that are still pinned.
+    pub(super) fn held(&self) -> impl Iterator<Item = DekId> {
+        self.0.iter().filter(|(_, handle)| is_held(handle)).map(|(id, _)| *id)
+    }
+}
+
+fn is_held(handle: &Weak<Arc<LiveDek>>) -> bool {
+    let held = handle.strong_count() != 0;
+    // Pairs with the drop of the last pin: what was stored before it is visible to the scan.
+    core::sync::atomic::fence(Ordering::Acquire);
+    held
 }
 
 /// The DEKs that seal and open at this moment.
 pub(super) struct Live {
+    /// Cloned only for a [`Pin`], so that its reference count tells whether one is held.
     pub(super) active: DekHandle,
     pub(super) all: Vec<DekHandle>,
     pub(super) exposed: Vec<DekId>,

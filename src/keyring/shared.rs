@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::Location;
 use super::follow::{Followers, Following, Opening};
 use super::format::{Header, KeyFile, MAX_FILE, SlotLine, Slots, read};
-use super::live::{DekHandle, Live, OVERDRAFT, Pin, Poison};
+use super::live::{DekHandle, Live, OVERDRAFT, Pin, Pins, Poison};
 use super::registry::Names;
 use super::set::KeySet;
 use super::slot::Slot;
@@ -50,6 +50,8 @@ pub(super) struct KeyFileWriter {
     /// The file has slots that this version does not know, and so cannot write.
     later: bool,
     access: Access,
+    /// Every pin that was taken before the last write or [`Shared::pins`].
+    pins: Pins,
 }
 
 /// The access mode of the file.
@@ -69,8 +71,8 @@ pub(super) struct Held {
 pub(super) const READ_ONLY: &str = "the key file is open read-only";
 
 impl KeyFileWriter {
-    pub(super) const fn new(set: KeySet, later: bool, access: Access) -> Self {
-        Self { set, unfenced: BTreeSet::new(), renews: false, later, access }
+    pub(super) fn new(set: KeySet, later: bool, access: Access) -> Self {
+        Self { set, unfenced: BTreeSet::new(), renews: false, later, access, pins: Pins::default() }
     }
 }
 
@@ -158,12 +160,24 @@ impl Shared {
                 let live = self.live();
                 live.active.secret().check()?;
                 if live.active.count(uses) {
-                    return Ok(Pin::new(Arc::clone(&live.active)));
+                    return Ok(Pin(Arc::clone(&live.active)));
                 }
                 live.active.id()
             };
             self.reserve(dek, uses)?;
         }
+    }
+
+    /// Returns the pins that are held now, of any DEK, without those that are taken later.
+    pub(super) fn pins(&self) -> Result<Pins> {
+        self.process.check()?;
+        let mut writer = self.writer();
+        for live in self.live.all() {
+            let mut live = live.write().unwrap_or_else(PoisonError::into_inner);
+            let next = live.again();
+            writer.pins.replace(&mut live, next);
+        }
+        Ok(writer.pins.clone())
     }
 
     /// Returns `true` if `id` is the DEK that seals now.
@@ -322,7 +336,7 @@ impl Shared {
         // For all threads at once: a DEK that was active is in use nowhere after this.
         let all = self.live.all().map(|live| live.write().unwrap_or_else(PoisonError::into_inner));
         for mut live in all.collect::<Vec<_>>() {
-            *live = next.again();
+            writer.pins.replace(&mut live, next.again());
         }
         writer.set = set;
         Ok(())
@@ -349,8 +363,11 @@ impl Shared {
 /// Returns the retiring DEKs. Fails if in-flight sealed data references one of them.
 pub(super) fn idle_retiring(writer: &KeyFileWriter) -> Result<Vec<DekId>> {
     let ids: Vec<DekId> = writer.set.lifecycle.retiring.iter().map(|dek| dek.id).collect();
-    let pinned = |id: &DekId| writer.set.stored(*id).is_some_and(|stored| stored.live.is_pinned());
-    if ids.iter().any(pinned) { Err(Misuse::InFlight.into()) } else { Ok(ids) }
+    if writer.pins.held().any(|id| ids.contains(&id)) {
+        Err(Misuse::InFlight.into())
+    } else {
+        Ok(ids)
+    }
 }
 
 /// Overwrites a key file with zeros and removes it.

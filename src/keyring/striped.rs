@@ -19,12 +19,7 @@ impl<T> Striped<T> {
 
     /// Returns the value of this thread.
     pub(super) fn mine(&self) -> &T {
-        self.at(stripe())
-    }
-
-    /// Returns the value of the threads with this number.
-    pub(super) fn at(&self, stripe: usize) -> &T {
-        let Line(value) = &self.0[stripe % STRIPES];
+        let Line(value) = &self.0[stripe() % STRIPES];
         value
     }
 
@@ -34,7 +29,7 @@ impl<T> Striped<T> {
 }
 
 /// Returns the number of this thread. Threads get theirs in turn.
-pub(super) fn stripe() -> usize {
+fn stripe() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     std::thread_local! {
         static MINE: usize = NEXT.fetch_add(1, Ordering::Relaxed) % STRIPES;

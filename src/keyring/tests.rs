@@ -212,7 +212,7 @@ fn round(keyring: &Keyring, entries: &mut [Entry]) {
     entries.iter_mut().for_each(|entry| entry.reseal(keyring));
     let mut sweep = shown(keyring).unwrap();
     entries.iter().for_each(|entry| sweep.see(&entry.record).unwrap());
-    assert_eq!(sweep.finish().unwrap(), []);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap(), []);
 }
 
 /// Writes the key file of `seal`'s golden bytes again, with the DEK that they are sealed under.

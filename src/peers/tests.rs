@@ -427,8 +427,8 @@ fn shares_are_never_stored_unencrypted() {
     let keyring = b.keyring();
     let off = keyring.lock_record().turned_off().unwrap();
     keyring.reconcile(&off).unwrap();
-    let sweep = keyring.sweep().unwrap();
-    sweep.finish().unwrap();
+    let mut sweep = keyring.sweep().unwrap();
+    sweep.finish_after(|| Ok(())).unwrap();
     assert!(keyring.status().slots.is_empty());
     assert!(keyring.attachment("peer-shares").is_none());
     assert!(net.restart(&a).is_err());

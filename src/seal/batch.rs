@@ -26,7 +26,7 @@ pub struct Batch<'a> {
     records: Vec<(LogId, Range<usize>)>,
 }
 
-/// Records that were sealed together.
+/// Records that were sealed together, with the [guard](InFlight) that keeps their DEK. Keep it until they are durable.
 #[must_use = "write the records, then say that they are durable"]
 pub struct SealedBatch {
     buffer: SecretBytes,

@@ -47,7 +47,11 @@ pub struct Cells {
     keyspace: Keyspace,
 }
 
-/// A sealed cell.
+/// A sealed cell, with the [guard](InFlight) that keeps its DEK.
+///
+/// **Keep it until the cell is durable.** `cells.seal(..)?.bytes().to_vec()` drops the guard at once, and a sweep
+/// between that call and the commit destroys the cell's DEK. A function that must return plain bytes cannot use cells
+/// safely while sweeps run.
 #[derive(Debug)]
 #[must_use = "write the cell, then say that it is durable"]
 pub struct SealedCell {

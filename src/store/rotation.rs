@@ -53,8 +53,8 @@ pub enum RotationStep {
     },
     /// The step counted the DEK references in part of the store.
     Counted,
-    /// Data sealed under a retiring DEK is not yet durable, either in this store or in the caller's
-    /// own storage. Try again.
+    /// Data sealed under a retiring DEK, or its replacement, is not yet durable, either in this store
+    /// or in the caller's own storage. Try again.
     Waiting,
     /// Unreferenced DEKs were dropped from the key file. Any pending work follows.
     Dropped,
@@ -94,7 +94,7 @@ pub enum RotationStep {
 ///
 /// use nodeseal::{Reason, store::RotationStep};
 ///
-/// keyring.rotate_dek(Reason::Age)?;
+/// let _ = keyring.rotate_dek(Reason::Age)?; // the run also completes a request that is queued
 /// let done = store.rotation().run(|step| {
 ///     if let RotationStep::Resealed { left, .. } = step {
 ///         println!("{left} entries to go");
@@ -118,6 +118,8 @@ enum Work {
     Rewrite(Box<Rewrite>),
     Reseal(Box<Reseal>),
     Count(Count, Sweep),
+    /// The sweep has seen everything, and waits for guards.
+    Finish(Sweep),
 }
 
 type Also = Box<dyn FnMut(&mut Sweep) -> Result<()> + Send>;
@@ -172,6 +174,9 @@ impl Rotation {
     /// No DEK is dropped until every registered keyspace has been shown. Use [`Store::show`] for
     /// other stores, and [`Sweep::see`] and [`Sweep::shown`] for data stored elsewhere. The
     /// callback runs before each drop, and all of that data must be under the active DEK by then.
+    ///
+    /// If your storage defers its syncs, sync it at the end of the callback, for the reasons that
+    /// [`Sweep::finish_after`] gives. The drop then waits for the guards that are still held.
     #[must_use]
     pub fn also(mut self, see: impl FnMut(&mut Sweep) -> Result<()> + Send + 'static) -> Self {
         self.also = Some(Box::new(see));
@@ -183,17 +188,25 @@ impl Rotation {
     ///
     /// # Errors
     ///
-    /// Fails like [`Rotation::step`].
+    /// Fails like [`Rotation::step`], and with [`Misuse::InFlight`] after waiting ten seconds for a
+    /// guard that was held when [`Rotation::also`] returned. Call it again to continue.
     pub fn run(
         &mut self,
         mut progress: impl FnMut(RotationStep) -> ControlFlow<()>,
     ) -> Result<bool> {
         let pause = pause(self.budget, self.rate);
+        let mut scanned = None;
         loop {
             let begun = Instant::now();
             let step = self.step()?;
             if progress(step).is_break() || step == RotationStep::Done {
                 return Ok(step == RotationStep::Done);
+            }
+            if !matches!(self.work, Work::Finish(_)) {
+                scanned = None;
+            } else if scanned.get_or_insert_with(Instant::now).elapsed() > Sweep::PATIENCE {
+                // The calling thread may hold the guard itself.
+                return Err(Misuse::InFlight.into());
             }
             match step {
                 RotationStep::Resealed { .. }
@@ -215,6 +228,7 @@ impl Rotation {
     ///
     /// - [`Misuse::NotShown`] if the store is under the active DEK, but the keyring has other
     ///   keyspaces that [`Rotation::also`] did not show.
+    /// - [`Misuse::Orphans`] if that callback showed data under a DEK that the keyring does not hold.
     /// - [`Error::Corrupted`] if corruption keeps the sweep from completing.
     /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
     pub fn step(&mut self) -> Result<RotationStep> {
@@ -230,6 +244,7 @@ impl Rotation {
             Work::Rewrite(rewrite) => return self.rewrite(rewrite),
             Work::Reseal(reseal) => return self.reseal(&inner, reseal),
             Work::Count(count, sweep) => return self.count(&inner, count, sweep),
+            Work::Finish(sweep) => return self.finish(sweep),
         }
         let retiring = inner.retiring();
         if retiring.is_empty() {
@@ -295,8 +310,17 @@ impl Rotation {
         if let Some(also) = &mut self.also {
             also(&mut sweep)?;
         }
-        let left = sweep.finish()?;
-        Ok(if left.is_empty() { RotationStep::Dropped } else { RotationStep::Waiting })
+        self.finish(sweep)
+    }
+
+    fn finish(&mut self, mut sweep: Sweep) -> Result<RotationStep> {
+        match sweep.drop_unseen(Duration::ZERO) {
+            Ok(left) if left.is_empty() => return Ok(RotationStep::Dropped),
+            Ok(_) => {}
+            Err(Error::Misuse(Misuse::InFlight)) => self.work = Work::Finish(sweep),
+            Err(error) => return Err(error),
+        }
+        Ok(RotationStep::Waiting)
     }
 }
 

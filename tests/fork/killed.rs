@@ -29,7 +29,7 @@ fn defend(keyring: &Keyring, mut say: impl Write) -> ! {
         let mut sweep = keyring.sweep().unwrap();
         sweep.see(&record).unwrap();
         sweep.shown("mine");
-        sweep.finish().unwrap();
+        sweep.finish_after(|| Ok(())).unwrap();
     }
 }
 

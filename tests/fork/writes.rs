@@ -183,7 +183,7 @@ fn a_child_cannot_change_the_key_file() {
             "sweep",
             keyring.sweep().and_then(|mut sweep| {
                 sweep.shown("mine");
-                sweep.finish()
+                sweep.finish_after(|| Ok(()))
             }),
         );
         // Nothing would change, but what the file holds is not known here.

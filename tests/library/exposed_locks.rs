@@ -71,7 +71,7 @@ fn read(keyring: &Keyring, record: &[u8]) -> Result<Vec<u8>> {
 fn sweep(keyring: &Keyring) {
     let mut sweep = keyring.sweep().unwrap();
     sweep.shown("raft");
-    sweep.finish().unwrap();
+    sweep.finish_after(|| Ok(())).unwrap();
 }
 
 /// The defender makes `change` on a disk as `start` leaves it, once whole and once with the power cut at

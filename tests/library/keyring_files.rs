@@ -124,7 +124,7 @@ fn a_whole_life() {
     let mut sweep = keyring.sweep().unwrap();
     sweep.see(&record).unwrap();
     sweep.shown("raft");
-    assert_eq!(sweep.finish().unwrap(), []);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap(), []);
     drop((log, keyring));
 
     assert!(matches!(unlock(dir, &first), Err(Error::WrongKey)));

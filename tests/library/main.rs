@@ -16,6 +16,7 @@ mod fuzz_regressions;
 mod keyring_files;
 mod keyring_format;
 mod keyspaces;
+mod own_storage;
 mod put_back_keys;
 mod release;
 mod seal_properties;

@@ -141,7 +141,7 @@ fn a_locked_key_file_through_its_life() {
         keyring.detach("tls").unwrap();
         assert!(keyring.attach("no name", TLS).is_err());
         keyring.rotate_dek(Reason::Requested).unwrap();
-        keyring.sweep().unwrap().finish().unwrap();
+        keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap();
         let record = LockRecord::locked(1, &unlock_key(&OTHER_KEY));
         keyring.reconcile_with(&record, Rekey::NewDek).unwrap();
         assert!(keyring.reconcile(&LockRecord::locked(1, &unlock_key(&KEY))).is_err());
@@ -284,7 +284,7 @@ fn deks_and_what_is_derived_from_them() {
         log.reseal(id, Era::NONE, &mut sealed).unwrap().unwrap().durable();
         let mut sweep = keyring.sweep().unwrap();
         sweep.shown("raft");
-        sweep.finish().unwrap();
+        sweep.finish_after(|| Ok(())).unwrap();
         assert_eq!(keyring.status().deks.len(), 1);
     });
 }

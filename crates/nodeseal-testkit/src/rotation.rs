@@ -12,6 +12,8 @@
 //! # Limits
 //!
 //! - The storage must do all its I/O through the given [`Fs`]. The model calls it from one thread.
+//! - Every call must be durable when it returns, so the model passes no sync to [`Sweep::finish_after`]. A storage that
+//!   defers its syncs must pass one in production, and the model does not check that.
 //! - The model injects no crash into [`Storage::create`] or into a recovery, and no error that a process survives.
 //! - Data that a sweep omits is lost, and so detected, only if nothing else keeps its DEK. The model therefore
 //!   creates the storage and appends the first two values under three different DEKs.

@@ -140,7 +140,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
     let (disk, keyring) = locked();
     let entry = sealed(&keyring, 1);
     let log = raft(&keyring).unwrap().log();
-    let swept = shown(&keyring).unwrap();
+    let mut swept = shown(&keyring).unwrap();
     let mut old = sealed(&keyring, 2);
     let stream =
         raft(&keyring).unwrap().streams().create("s", io::Cursor::new(Vec::new())).unwrap();
@@ -159,7 +159,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
         other.reconcile(&LockRecord::locked(0, &key(1))).map(drop),
         other.reconcile(&LockRecord::locked(1, &key(2))).map(drop),
         other.sweep().map(drop),
-        swept.finish().map(drop),
+        swept.finish_after(|| Ok(())).map(drop),
         other.attach("tls", PEM),
         other.attach("x", PEM),
         other.detach("x").map(drop),

@@ -41,7 +41,7 @@ fn an_urgent_request_waits_for_one_dropped_dek_and_says_so() {
     // The entry's DEK is named still, all others go: the new one does not wait for it.
     let mut sweep = shown(&keyring).unwrap();
     sweep.see(&entries[0].record).unwrap();
-    assert_eq!(sweep.finish().unwrap().len(), 1);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap().len(), 1);
     let after = keyring.status();
     assert!(after.deks[0].id != status.deks[0].id);
     assert_eq!(after.deks.len(), 3);
@@ -67,7 +67,7 @@ fn a_changed_unlock_key_gets_its_dek_from_a_sweep_that_drops_one() {
     let mut sweep = shown(&keyring).unwrap();
     entries.iter().for_each(|entry| sweep.see(&entry.record).unwrap());
     // All that were retiring but one are named still.
-    assert_eq!(sweep.finish().unwrap().len(), OPEN - 2);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap().len(), OPEN - 2);
     let after = keyring.status();
     assert!(after.queued.is_empty() && after.deks[0].id != queued.deks[0].id);
     assert_eq!(after.deks.len(), OPEN);

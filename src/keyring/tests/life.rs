@@ -67,7 +67,7 @@ fn from_locked_to_the_clear() {
     entries[1].reseal(&keyring);
     let mut sweep = shown(&keyring).unwrap();
     entries.iter().for_each(|entry| sweep.see(&entry.record).unwrap());
-    assert_eq!(sweep.finish().unwrap(), [(locked_dek, 1)]);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap(), [(locked_dek, 1)]);
     let keyring = restart(&disk, keyring, &key(1));
     assert_eq!(keyring.status().protection, Protection::Unlocking);
 

@@ -155,7 +155,7 @@ impl Node {
                 for sealed in self.entries.iter().map(|e| &e.record).chain(self.cells.values()) {
                     sweep.see(sealed)?;
                 }
-                sweep.finish()?;
+                sweep.finish_after(|| Ok(()))?;
             }
             Move::Rotate(reason) => keyring.rotate_dek(*reason).map(drop)?,
             Move::OtherKey(rekey) => {

@@ -64,7 +64,7 @@ fn a_sweep_waits_for_what_is_on_its_way() {
     sweep.see(&entry.record).unwrap();
     // A DEK that begins to retire while a sweep runs is not its concern.
     keyring.rotate_dek(Reason::UnlockKeyChanged).unwrap();
-    assert_eq!(sweep.finish().unwrap(), [(old, 2)]);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap(), [(old, 2)]);
     assert_eq!(keyring.status().deks.len(), 3);
     entry.open(&keyring).unwrap();
 
@@ -73,7 +73,7 @@ fn a_sweep_waits_for_what_is_on_its_way() {
         assert!(matches!(sweep.see(not_sealed), Err(Error::Corrupted { .. })));
     }
     sweep.see(&entry.record).unwrap();
-    sweep.finish().unwrap();
+    sweep.finish_after(|| Ok(())).unwrap();
     assert_eq!(keyring.status().deks.len(), 2);
     entry.open(&keyring).unwrap();
 }
@@ -83,7 +83,7 @@ fn what_a_dropped_dek_sealed_is_gone() {
     let (_disk, keyring) = locked();
     let entry = sealed(&keyring, 1);
     keyring.rotate_dek(Reason::Requested).unwrap();
-    shown(&keyring).unwrap().finish().unwrap();
+    shown(&keyring).unwrap().finish_after(|| Ok(())).unwrap();
     let named = Log::dek_of(&entry.record).unwrap();
     match entry.open(&keyring) {
         Err(Error::UnknownDek(id)) => assert_eq!(id, named.to_string()),

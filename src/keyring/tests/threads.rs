@@ -55,7 +55,7 @@ fn everything_opens_that_was_sealed_during_rotations() {
                     let seen = stored.lock().unwrap();
                     seen.values().for_each(|entry| sweep.see(&entry.record).unwrap());
                     drop(seen);
-                    sweep.finish().unwrap();
+                    sweep.finish_after(|| Ok(())).unwrap();
                     rounds += 1;
                 }
                 Err(Error::Misuse(Misuse::InFlight)) => thread::yield_now(),

@@ -354,7 +354,7 @@ fn a_stream_is_rewritten_under_another_content_key() {
         let mut read = Vec::new();
         new.read_to_end(&mut read).unwrap();
         assert!(read == plain, "{len}");
-        sweep(&keyring).finish().unwrap();
+        sweep(&keyring).finish_after(|| Ok(())).unwrap();
     }
     // Chunks of another size; and what does not open is not copied.
     let plan = Plan {
@@ -384,7 +384,7 @@ fn a_header_is_not_resealed_if_its_content_key_was_exposed() {
     // In an unlocked key file, one DEK is as good as another.
     keyring.rotate_dek(Reason::Age).unwrap();
     streams.reseal_header("s", &mut header).unwrap().unwrap().durable();
-    sweep(&keyring).finish().unwrap();
+    sweep(&keyring).finish_after(|| Ok(())).unwrap();
     assert_eq!(keyring.status().deks.len(), 1);
 
     keyring.reconcile(&LockRecord::locked(1, &UnlockKey::generate().unwrap())).unwrap();
@@ -447,7 +447,7 @@ fn a_header_is_resealed_alone() {
     streams.reseal_header("s", &mut header).unwrap().unwrap().durable();
     assert_eq!(Streams::dek_of(&header).unwrap(), keyring.status().deks[0].id);
     stream[..HEAD].copy_from_slice(&header);
-    sweep(&keyring).finish().unwrap();
+    sweep(&keyring).finish_after(|| Ok(())).unwrap();
     let mut reader = streams.open("s", Cursor::new(&stream)).unwrap();
     assert_eq!(reader.info(), &info);
     let mut read = Vec::new();

@@ -15,7 +15,7 @@ fn holds<T>(what: &str, keyring: &Keyring, held: T, release: impl FnOnce(T)) {
         "{what} does not hold its DEK"
     );
     release(held);
-    let left = sweep(keyring).finish().unwrap();
+    let left = sweep(keyring).finish_after(|| Ok(())).unwrap();
     assert!(left.is_empty());
     assert_eq!(keyring.status().deks.len(), 1, "{what} holds its DEK for ever");
 }
@@ -54,7 +54,7 @@ fn what_is_in_flight_holds_its_dek() {
     let record = log.reseal(entry(1, 1), Era::NONE, &mut record).unwrap().unwrap();
     let cell = cells.reseal("t", b"r", &cell).unwrap().unwrap();
     let header = streams.reseal_header("s", &mut header).unwrap().unwrap();
-    sweep(&keyring).finish().unwrap();
+    sweep(&keyring).finish_after(|| Ok(())).unwrap();
     holds("what was re-sealed", &keyring, (record, cell, header), |(record, cell, header)| {
         record.durable();
         assert!(matches!(keyring.sweep().map(drop), Err(Error::Misuse(Misuse::InFlight))));
@@ -71,7 +71,7 @@ fn a_stream_that_is_being_written_ends_under_the_dek_of_its_end() {
     let mut writer = streams.create("s", Cursor::new(Vec::new())).unwrap();
     writer.write_all(b"begun under the first").unwrap();
     keyring.rotate_dek(Reason::Requested).unwrap();
-    sweep(&keyring).finish().unwrap();
+    sweep(&keyring).finish_after(|| Ok(())).unwrap();
     let (file, sealed) = writer.finish(LogId::START, b"").unwrap();
     assert_eq!(Streams::dek_of(file.get_ref()).unwrap(), keyring.status().deks[0].id);
     sealed.durable();
@@ -92,9 +92,9 @@ fn a_stream_that_is_shown_keeps_its_dek() {
     keyring.rotate_dek(Reason::Requested).unwrap();
     let mut seen = sweep(&keyring);
     seen.see(&file).unwrap();
-    assert_eq!(seen.finish().unwrap(), [(old, 1)]);
+    assert_eq!(seen.finish_after(|| Ok(())).unwrap(), [(old, 1)]);
     open().unwrap();
-    sweep(&keyring).finish().unwrap();
+    sweep(&keyring).finish_after(|| Ok(())).unwrap();
     assert!(matches!(open(), Err(Error::UnknownDek(_))));
 }
 
@@ -107,9 +107,9 @@ fn what_is_opened_needs_no_pin_and_a_dropped_dek_opens_nothing() {
     assert!(log.open_in_place(entry(1, 1), Era::NONE, &mut record.clone()).is_ok());
     let mut seen = sweep(&keyring);
     seen.see(&record).unwrap();
-    assert_eq!(seen.finish().unwrap().len(), 1);
+    assert_eq!(seen.finish_after(|| Ok(())).unwrap().len(), 1);
     assert!(log.open_in_place(entry(1, 1), Era::NONE, &mut record.clone()).is_ok());
-    sweep(&keyring).finish().unwrap();
+    sweep(&keyring).finish_after(|| Ok(())).unwrap();
     assert!(matches!(refused(&log, entry(1, 1), 0, &record), Error::UnknownDek(_)));
 }
 
@@ -145,7 +145,7 @@ fn nothing_that_was_stored_loses_its_dek_while_others_seal() {
                 sweep.see(record).unwrap();
             }
             sweep.shown("raft");
-            sweep.finish().unwrap();
+            sweep.finish_after(|| Ok(())).unwrap();
             rounds.fetch_add(1, Ordering::Relaxed);
         }
     });

@@ -118,9 +118,9 @@ impl Count {
 
     /// Shows the data stored outside segments, and marks the keyspace as shown unless the store is read-only.
     pub(in crate::store) fn finish(self, inner: &Inner, sweep: &mut Sweep) -> Result<()> {
-        self.header.iter().try_for_each(|header| sweep.see(&header[..]))?;
+        self.header.iter().try_for_each(|header| sweep.count(&header[..]).map(drop))?;
         let cells = HighWater::sealed(&*inner.fs, &inner.dir)?;
-        cells.iter().try_for_each(|cell| sweep.see(cell))?;
+        cells.iter().try_for_each(|cell| sweep.count(cell).map(drop))?;
         if inner.next.is_some() {
             // A file that was counted may be a copy that another rotation has just renamed. That rotation holds the
             // writer's lock until a power cut can no longer bring back the original, which names the retiring DEK.
@@ -141,5 +141,5 @@ fn see(reader: &SegmentReader<'_>, record: Record, sweep: &mut Sweep) -> Result<
         SNAPSHOT => Some(data),
         _ => return Ok(()),
     };
-    sweep.see(sealed.ok_or_else(|| Error::corrupted("the frame is too short"))?)
+    sweep.count(sealed.ok_or_else(|| Error::corrupted("the frame is too short"))?).map(drop)
 }

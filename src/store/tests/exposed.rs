@@ -289,7 +289,10 @@ fn a_segment_that_is_rolled_keeps_the_header_under_the_dek_that_was_exposed() {
     assert_eq!(header(&disk), old);
     let mut sweep = keyring.sweep().unwrap();
     store.show(&mut sweep).unwrap();
-    assert_eq!(sweep.finish().unwrap().iter().map(|(dek, _)| *dek).collect::<Vec<_>>(), [old]);
+    assert_eq!(
+        sweep.finish_after(|| Ok(())).unwrap().iter().map(|(dek, _)| *dek).collect::<Vec<_>>(),
+        [old]
+    );
     assert_eq!(keyring.status().protection, Protection::Locking);
     drop((store, keyring));
     let (keyring, store) = reopen(&disk).unwrap();
@@ -452,7 +455,7 @@ fn a_header_that_moves_on_while_it_is_looked_for_is_seen() {
     while count.advance(&store.inner, u64::MAX, &mut sweep).unwrap() {}
     count.finish(&store.inner, &mut sweep).unwrap();
     sweep.shown(NAME);
-    assert_eq!(sweep.finish().unwrap().len(), 1, "the header names it");
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap().len(), 1, "the header names it");
     drop((store, keyring));
     let (_keyring, store) = reopen(&disk).unwrap();
     assert_eq!(read_snapshot(&store).unwrap(), Some((id(9, 1), CONTENT.to_vec())));

@@ -79,7 +79,7 @@ fn a_sweep_is_shown_every_reference_in_the_files() {
     let mut sweep = keyring.sweep().unwrap();
     store.show(&mut sweep).unwrap();
     let stored = u64::try_from(named(&disk, old)).unwrap();
-    assert_eq!(sweep.finish().unwrap(), [(old, stored)]);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap(), [(old, stored)]);
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn roll(store: &Store) {
 fn swept(keyring: &Keyring, store: &Store) -> usize {
     let mut sweep = keyring.sweep().unwrap();
     store.show(&mut sweep).unwrap();
-    sweep.finish().unwrap();
+    sweep.finish_after(|| Ok(())).unwrap();
     keyring.status().deks.len()
 }
 

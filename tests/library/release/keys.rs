@@ -137,7 +137,7 @@ fn finish_rotation(keyring: &Keyring, sealed: &mut [Vec<u8>]) {
         sealed.iter().for_each(|cell| sweep.see(cell).unwrap());
         sweep.shown("app");
         sweep.shown("unused");
-        sweep.finish().unwrap();
+        sweep.finish_after(|| Ok(())).unwrap();
     }
     assert_eq!(keyring.status().deks.len(), 1);
 }

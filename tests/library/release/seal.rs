@@ -110,7 +110,7 @@ fn sealed_data_opens_and_outlives_its_deks() {
         let mut sweep = keyring.sweep().unwrap();
         files.values().for_each(|sealed| sweep.see(sealed).unwrap());
         sweep.shown("app");
-        sweep.finish().unwrap();
+        sweep.finish_after(|| Ok(())).unwrap();
     }
     let keyring = unlock(&temp.path().join("keys"), "m1", &all);
     assert_eq!(keyring.status().deks.len(), 1);

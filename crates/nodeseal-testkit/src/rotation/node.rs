@@ -168,6 +168,7 @@ impl<S: Storage> Node<S> {
     fn sweep(&self) -> Result<Vec<(DekId, u64)>> {
         let mut sweep = self.keyring.sweep()?;
         self.storage.show(&mut sweep)?;
-        Ok(sweep.finish()?)
+        // A `Storage` makes every change durable before it returns.
+        Ok(sweep.finish_after(|| Ok(()))?)
     }
 }

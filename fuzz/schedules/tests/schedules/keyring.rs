@@ -60,7 +60,11 @@ impl Engine {
         };
         self.stored.lock().unwrap().iter().for_each(|(_, cell)| sweep.see(cell).unwrap());
         sweep.shown("raft");
-        sweep.finish().unwrap();
+        match sweep.finish_after(|| Ok(())) {
+            // The scheduler may keep a thread that holds a guard from running.
+            Err(Error::Misuse(Misuse::InFlight)) => {}
+            finished => drop(finished.unwrap()),
+        }
     }
 
     /// Checks the key file as a power cut would leave it now.

@@ -56,7 +56,7 @@ fn a_manager_that_joined_after_a_leak_is_cleaned_in_the_documented_order() {
         }
         managers.iter().for_each(|manager| drop(manager.follow_lock()));
         for manager in managers {
-            manager.keyring().sweep().unwrap().finish().unwrap();
+            manager.keyring().sweep().unwrap().finish_after(|| Ok(())).unwrap();
         }
         settle(managers, &mut index);
     };

@@ -90,14 +90,14 @@ pub(super) const CASES: &[Case] = &[
     Case {
         name: "finish a sweep",
         prepare: |keyring| keyring.rotate_dek(Reason::Requested).map(drop),
-        call: |keyring| shown(keyring)?.finish().map(drop),
+        call: |keyring| shown(keyring)?.finish_after(|| Ok(())).map(drop),
         before: &[Key(1), Tls],
         after: &[Key(1), Tls, FirstDekGone],
     },
     Case {
         name: "finish a sweep that unlocks the file",
         prepare: |keyring| keyring.reconcile(&LockRecord::off(1)).map(drop),
-        call: |keyring| shown(keyring)?.finish().map(drop),
+        call: |keyring| shown(keyring)?.finish_after(|| Ok(())).map(drop),
         before: &[Key(1), Tls, EndsUnlocked],
         after: &[NoKey, Tls, FirstDekGone, EndsUnlocked],
     },
@@ -228,7 +228,7 @@ impl Start {
 
         let mut sweep = shown(&keyring).unwrap();
         sweep.shown(OTHER);
-        sweep.finish().unwrap();
+        sweep.finish_after(|| Ok(())).unwrap();
         facts.push((EndsUnlocked, needs_no_key()));
         facts.into_iter().filter_map(|(fact, holds)| holds.then_some(fact)).collect()
     }

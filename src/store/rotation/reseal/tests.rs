@@ -83,7 +83,7 @@ fn no_dek_is_dropped_that_a_power_cut_would_bring_back() {
 
     let mut sweep = keyring.sweep().unwrap();
     store.show(&mut sweep).unwrap();
-    assert_eq!(sweep.finish().unwrap(), []);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap(), []);
     let up = disk.after_power_cut(fs::Loss::Dropped, 0);
     let opened = Keyring::open(at(&up, "/keys"), &me, LockPolicy::Any).unwrap();
     let Opened::Unlocked(keyring) = opened else { panic!("it is not locked") };
