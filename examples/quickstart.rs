@@ -99,7 +99,7 @@ fn native(dir: &Path) -> Result<()> {
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     let (old_key, old_file, old_log) = (unlock_key, fs::read(&key_file)?, fs::read(&segment)?);
     let unlock_key = UnlockKey::generate()?;
-    keyring.reconcile(&LockRecord::locked(1, &unlock_key))?;
+    keyring.change_unlock_key(&unlock_key)?;
     // The preallocated space after the entries now holds a state with the key file's new epoch.
     let end = old_log.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let untouched = fs::read(&segment)?.starts_with(&old_log[..end]);

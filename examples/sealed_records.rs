@@ -4,7 +4,7 @@
 
 // ANCHOR: all
 use nodeseal::seal::{Era, LogId};
-use nodeseal::{Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, UnlockKey};
+use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dir = tempfile::tempdir()?;
@@ -33,18 +33,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     drop((log, keyring));
 
     // The next start.
-    let keyring = match Keyring::open(dir.path(), &me, LockPolicy::Locked)? {
-        Opened::Locked(locked) => locked.unlock(&unlock_key)?,
-        Opened::Unlocked(keyring) => keyring,
-    };
-    let log = keyring.keyspace("raft")?.log();
+    let keyring = Keyring::unlock(dir.path(), &me, &unlock_key)?;
+    let log = keyring.existing_keyspace("raft")?.log();
     let mut second = stored[1].clone();
     assert_eq!(log.open_in_place(LogId::new(2, term), term, &mut second)?, b"create service web");
 
-    // A new unlock key arrives in the lock record that the cluster replicates. One write rewraps the
-    // key file and adds a new DEK for later entries. The log is not touched.
+    // One write rewraps the key file for a new unlock key, and adds a new DEK for later entries. The log
+    // is not touched.
     let next = UnlockKey::generate()?;
-    keyring.reconcile(&LockRecord::locked(1, &next))?;
+    keyring.change_unlock_key(&next)?;
 
     // Later, re-seal the stored entries. A sweep confirms that nothing uses the old DEK, and drops it.
     for (record, (index, prev)) in stored.iter_mut().zip([(1, Era::NONE), (2, term)]) {

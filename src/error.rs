@@ -280,6 +280,8 @@ pub enum Misuse {
         /// The DEK id of the first, in hexadecimal.
         first: String,
     },
+    /// The uses that [`Keyspace::reserve`](crate::Keyspace::reserve) reserved are consumed. Nothing was sealed.
+    Unreserved,
 }
 
 impl Misuse {

@@ -18,7 +18,7 @@ use crate::error::{Error, Misuse, Result};
 use crate::fs::{Fs, RealFs};
 use crate::key::{
     Card, Holder, Identity, KeyEvent, LockRecord, LockSetting, MAX_VERSION, Mode, Reason,
-    Reconciled, Rekey, RotateDek, SlotChange, SlotId, SlotIds, Wanted, valid_name,
+    Reconciled, Rekey, RotateDek, SlotChange, SlotId, SlotIds, UnlockKey, Wanted, valid_name,
 };
 
 mod anchor;
@@ -239,6 +239,41 @@ impl Keyring {
             Ok((event, Edits { record: record_slots, ..Edits::default() }))
         });
         done.map(|(reconciled, _)| reconciled)
+    }
+
+    /// Makes `key` the only unlock key of this key file, durably, and requests a new DEK as [`Keyring::reconcile`]
+    /// does. Store `key` first: the old one no longer opens the file.
+    ///
+    /// The old key and an old copy of the file open the stored data until it is re-sealed. This call is for a node that
+    /// keeps its own lock record. In a cluster that replicates one, replicate [`LockRecord::with_key`] instead.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::State`] if the file is not locked, if `key` is the current key, or if another thread
+    /// applied later lock records meanwhile. Otherwise it fails like [`Keyring::reconcile`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let me = Identity::new("prod", "m1")?;
+    /// # let protector = Protector::unlock_key(&UnlockKey::generate()?);
+    /// # let keyring = Keyring::create(dir.path(), &me, protector, &[])?;
+    /// let next = UnlockKey::generate()?;
+    /// keyring.change_unlock_key(&next)?;
+    /// drop(keyring);
+    /// Keyring::unlock(dir.path(), &me, &next)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn change_unlock_key(&self, key: &UnlockKey) -> Result<()> {
+        self.shared.check_process()?;
+        match self.reconcile(&self.lock_record().with_key(key)?)? {
+            Reconciled::Applied | Reconciled::Unchanged => Ok(()),
+            Reconciled::Stale { .. } => {
+                Err(Misuse::State("another thread changed the lock record: try again").into())
+            }
+        }
     }
 
     /// Makes a new DEK the active one, or queues the request. [`Keyring::sweep`] ends a round: it drops the DEKs that

@@ -9,7 +9,8 @@
 //! Each begins with its format byte and the 8-byte id of the DEK, so readers never try several keys. The caller chooses
 //! which format to open: the first byte is checked, never dispatched on. `docs/design.md` specifies each format.
 //!
-//! Every sealer belongs to a [`Keyspace`], and the data that it seals opens only there.
+//! Every sealer belongs to a [`Keyspace`], and the data that it seals opens only there. A seal occasionally writes and
+//! syncs the key file, unless [`Keyspace::reserve`] does that ahead of time.
 //!
 //! Sealed data belongs to one node and never leaves it: peers get the plaintext through the transport's TLS and seal it
 //! for themselves.

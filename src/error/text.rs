@@ -185,6 +185,9 @@ impl fmt::Display for Misuse {
                  keyring, such as {first}; show the sealed bytes without any prefix, or give up data \
                  that is lost with Sweep::allow_orphans"
             ),
+            Self::Unreserved => f.write_str(
+                "the DEK's reserved uses are consumed: call Keyspace::reserve, then seal again",
+            ),
             Self::Unfenced(names) => write!(
                 f,
                 "cannot mark a DEK as exposed while these stores are not open: {}; open them first, name \

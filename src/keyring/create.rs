@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, Shared, encode, live, now};
 use super::slot::{Opener, Slot};
+use super::sweep::dek_of;
 use super::transition::first_reserve;
 use super::{Keyring, Location, check_attachment};
 use crate::error::{Error, Misuse, Result};
@@ -148,6 +149,54 @@ impl Keyring {
         let live = live(&set, epoch)?;
         let writer = KeyFileWriter::new(set, false, Access::Write(lock));
         Ok(Self::new(Shared::new(identity.clone(), location, live, writer)))
+    }
+
+    /// Unlocks the key file with `key`, or creates it if there is neither a key file nor sealed data.
+    ///
+    /// `stored` is any one record, cell or stream from your storage, or its first nine bytes. Pass `None` only after
+    /// looking and finding none. A key directory on a volume that is not mounted then cannot pass for a first start,
+    /// nor another key file for the right one.
+    ///
+    /// # Errors
+    ///
+    /// Fails with:
+    ///
+    /// - [`Error::Missing`] if there is sealed data but no key file. Nothing is created.
+    /// - [`Error::UnknownDek`] if the key file does not hold the DEK of `stored`.
+    /// - [`Error::Corrupted`] if `stored` is not of a sealed format.
+    /// - Any error of [`Keyring::unlock`] or [`Keyring::create`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Error, Identity, Keyring, UnlockKey};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (keys, unmounted) = (dir.path().join("keys"), dir.path().join("unmounted"));
+    /// # let (me, key) = (Identity::new("prod", "m1")?, UnlockKey::generate()?);
+    /// let mut rows: Vec<Vec<u8>> = Vec::new();
+    /// let keyring = Keyring::open_or_create(&keys, &me, &key, rows.first().map(Vec::as_slice))?;
+    /// let sealed = keyring.keyspace("rows")?.cells().seal("table", b"row", b"value")?;
+    /// rows.push(sealed.bytes().to_vec());
+    /// sealed.durable();
+    ///
+    /// let refused = Keyring::open_or_create(&unmounted, &me, &key, rows.first().map(Vec::as_slice));
+    /// assert!(matches!(refused, Err(Error::Missing(_))));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn open_or_create(
+        at: impl Into<Location>,
+        identity: &Identity,
+        key: &UnlockKey,
+        stored: Option<&[u8]>,
+    ) -> Result<Self> {
+        let location = at.into();
+        match (stored.map(dek_of).transpose()?, Self::unlock(location.clone(), identity, key)) {
+            (None, Err(Error::Missing(_))) => {
+                Self::create(location, identity, Protector::unlock_key(key), &[])
+            }
+            (Some(dek), Ok(keyring)) => keyring.shared().find(dek).map(|_| keyring),
+            (_, unlocked) => unlocked,
+        }
     }
 }
 

@@ -5,9 +5,11 @@
 //! is derived for that id.
 
 use core::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
 use super::Keyring;
+use super::live::Pin;
 use super::registry::{Fence, KeyspaceId, MAX_KEYSPACES, Owner, Registered};
 use super::shared::Shared;
 use super::transition::Edits;
@@ -51,6 +53,8 @@ struct Open {
     shared: Arc<Shared>,
     name: String,
     id: KeyspaceId,
+    /// Cleared once the caller reserves uses itself.
+    seals_write: AtomicBool,
     /// `None` for a reader, which may coexist with the handle that has the keyspace open.
     _claim: Option<Claim>,
 }
@@ -58,7 +62,8 @@ struct Open {
 impl Keyspace {
     fn new(shared: &Arc<Shared>, name: &str, id: KeyspaceId, claim: Option<Claim>) -> Self {
         let (shared, name) = (Arc::clone(shared), name.to_owned());
-        Self { open: Arc::new(Open { shared, name, id, _claim: claim }) }
+        let seals_write = AtomicBool::new(true);
+        Self { open: Arc::new(Open { shared, name, id, seals_write, _claim: claim }) }
     }
 
     /// Returns the keyspace's name.
@@ -71,6 +76,53 @@ impl Keyspace {
     #[must_use]
     pub fn id(&self) -> KeyspaceId {
         self.open.id
+    }
+
+    /// Reserves at least `uses` uses of the active DEK now, so that no seal in this keyspace writes the key file.
+    ///
+    /// The key file counts a DEK's uses ahead of time; each record, cell and stream is one. By default the seal that
+    /// finds none left writes and syncs the file: the first after an unlock, and then one in 2²⁰. From this call on,
+    /// until the keyspace is closed, such a seal fails with [`Misuse::Unreserved`] instead. Call this again then, or
+    /// earlier when [`Keyspace::reserved`] runs low. It writes nothing while enough uses are left.
+    ///
+    /// Leave a margin: all keyspaces draw on the same uses, each thread takes up to 1,024 ahead, and a new DEK starts
+    /// with 2²⁰. At the next start, reserved uses count as consumed.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::OutOfBounds`] if the count would overflow, [`Misuse::State`] if the key file is open
+    /// read-only, [`Error::Poisoned`] after an earlier failure, or [`Error::Io`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, Protector::none(), &[])?;
+    /// let keyspace = keyring.keyspace("rows")?;
+    /// // At the start and then periodically, on a thread that may block:
+    /// keyspace.reserve(500_000)?;
+    /// assert!(keyspace.reserved() >= 500_000);
+    /// // On any thread, without I/O:
+    /// let sealed = keyspace.cells().seal("table", b"row", b"value")?;
+    /// # sealed.durable();
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn reserve(&self, uses: u64) -> Result<()> {
+        self.open.seals_write.store(false, Ordering::Relaxed);
+        self.shared().intact()?;
+        self.shared().reserve(self.shared().reserved().0, uses)
+    }
+
+    /// Returns the number of uses that are left before [`Keyspace::reserve`] is needed. It waits for no I/O.
+    #[must_use]
+    pub fn reserved(&self) -> u64 {
+        self.shared().reserved().1
+    }
+
+    /// Returns the active DEK, pinned, for `uses` uses.
+    pub(crate) fn acquire(&self, uses: u64) -> Result<Pin> {
+        self.shared().acquire_if(uses, || self.open.seals_write.load(Ordering::Relaxed))
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -147,6 +199,17 @@ impl Claim {
         }
     }
 
+    /// Like [`Claim::open`], but refuses a store that was never completed.
+    fn open_made(self) -> Result<Keyspace> {
+        match self.registered() {
+            Some((_, false)) => Err(Misuse::State(
+                "a store of that name was being created: create it again, or forget the keyspace",
+            )
+            .into()),
+            _ => self.open(),
+        }
+    }
+
     /// Registers the name for a store that is being created, under a new id. It may replace one that was never
     /// completed.
     pub(crate) fn register_store(self) -> Result<Keyspace> {
@@ -211,7 +274,8 @@ impl Shared {
 }
 
 impl Keyring {
-    /// Opens the keyspace `name`, and registers it in the key file if necessary.
+    /// Opens the keyspace `name`, and registers it in the key file if necessary. For data that is already stored, use
+    /// [`Keyring::existing_keyspace`].
     ///
     /// # Errors
     ///
@@ -225,14 +289,31 @@ impl Keyring {
     /// - Any error of [`Keyring::rotate_dek`].
     pub fn keyspace(&self, name: &str) -> Result<Keyspace> {
         let claim = self.claim(name)?;
-        match claim.registered() {
-            Some((_, true)) => claim.open(),
-            Some((_, false)) => Err(Misuse::State(
-                "a store of that name was being created: create it again, or forget the keyspace",
-            )
-            .into()),
-            None => claim.register(Owner::Caller),
-        }
+        if claim.registered().is_some() { claim.open_made() } else { claim.register(Owner::Caller) }
+    }
+
+    /// Opens the keyspace `name` only if it is registered. It never writes the key file.
+    ///
+    /// With a mistyped name, or a key file that predates the keyspace, [`Keyring::keyspace`] would register a new one,
+    /// in which no stored data opens.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::UnknownKeyspace`] if it is not registered, and otherwise like [`Keyring::keyspace`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Error, Identity, Keyring, Protector};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, Protector::none(), &[])?;
+    /// let id = keyring.keyspace("rows")?.id();
+    /// assert_eq!(keyring.existing_keyspace("rows")?.id(), id);
+    /// assert!(matches!(keyring.existing_keyspace("row"), Err(Error::UnknownKeyspace(_))));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn existing_keyspace(&self, name: &str) -> Result<Keyspace> {
+        self.claim(name)?.open_made()
     }
 
     /// Removes the keyspace `name` from the key file. Returns `true` if it was registered.

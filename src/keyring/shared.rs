@@ -154,6 +154,11 @@ impl Shared {
 
     /// Returns the active DEK, pinned, for `uses` uses that are counted and reserved on disk.
     pub(crate) fn acquire(&self, uses: u64) -> Result<Pin> {
+        self.acquire_if(uses, || true)
+    }
+
+    /// Like [`Shared::acquire`], but asks `may_write` before it writes the key file.
+    pub(super) fn acquire_if(&self, uses: u64, may_write: impl Fn() -> bool) -> Result<Pin> {
         loop {
             self.intact()?;
             let dek = {
@@ -164,8 +169,17 @@ impl Shared {
                 }
                 live.active.id()
             };
+            if !may_write() {
+                return Err(Misuse::Unreserved.into());
+            }
             self.reserve(dek, uses)?;
         }
+    }
+
+    /// Returns the active DEK, and the number of its uses that are reserved and not yet taken.
+    pub(super) fn reserved(&self) -> (DekId, u64) {
+        let live = self.live();
+        (live.active.id(), live.active.left())
     }
 
     /// Returns the pins that are held now, of any DEK, without those that are taken later.
@@ -206,7 +220,7 @@ impl Shared {
         live.exposed.contains(&id) && !live.exposed.contains(&live.active.id())
     }
 
-    fn reserve(&self, id: DekId, uses: u64) -> Result<()> {
+    pub(super) fn reserve(&self, id: DekId, uses: u64) -> Result<()> {
         self.process.check()?;
         let mut writer = self.writer();
         let mut set = writer.set.clone();

@@ -145,7 +145,7 @@ impl Cells {
 
     /// Pins the active DEK for one cell.
     pub(super) fn acquire(&self) -> Result<InFlight> {
-        self.shared().acquire(1).map(InFlight)
+        self.keyspace.acquire(1).map(InFlight)
     }
 
     pub(crate) fn seal_any(&self, table: &str, row: &[u8], plaintext: &[u8]) -> Result<SealedCell> {

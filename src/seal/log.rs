@@ -65,7 +65,7 @@ impl Log {
     /// Fails like [`Log::seal_batch`].
     pub fn seal_in_place(&self, id: LogId, prev: Era, record: &mut [u8]) -> Result<InFlight> {
         record::check(record)?;
-        let pin = self.keyspace.shared().acquire(1)?;
+        let pin = self.keyspace.acquire(1)?;
         let head = record::head(pin.dek().id(), random::array()?);
         self.with_key(pin.dek(), (id.era, prev), |key| record::seal(key, &head, id, record))?;
         Ok(InFlight(pin))
@@ -82,7 +82,9 @@ impl Log {
     /// - [`Misuse::Buffer`](crate::Misuse::Buffer) if there is no room for a header.
     /// - [`Misuse::TooLarge`](crate::Misuse::TooLarge) for a plaintext over 1 GiB.
     /// - [`Error::Poisoned`](crate::Error::Poisoned) or [`Error::Random`](crate::Error::Random).
-    /// - [`Error::Io`](crate::Error::Io) when the key file is written, once in 2²⁰ records.
+    /// - [`Error::Io`](crate::Error::Io) when the key file is written: at the first seal after an unlock, and then
+    ///   once in 2²⁰ records.
+    /// - [`Misuse::Unreserved`](crate::Misuse::Unreserved) in place of that write, after [`Keyspace::reserve`].
     ///
     /// These errors occur before anything is sealed.
     pub fn seal_batch(&self, after: LogId, records: &mut [(LogId, &mut [u8])]) -> Result<InFlight> {
@@ -103,7 +105,7 @@ impl Log {
         prev: Era,
         records: impl ExactSizeIterator<Item = Result<(LogId, &'r mut [u8])>>,
     ) -> Result<InFlight> {
-        let pin = self.keyspace.shared().acquire(wide(records.len()))?;
+        let pin = self.keyspace.acquire(wide(records.len()))?;
         // Drawn here, where all plaintexts are at hand, and kept nowhere: neither a fork nor a
         // counter can repeat it.
         let head = record::head(pin.dek().id(), random::array()?);
@@ -183,7 +185,7 @@ impl Log {
             return Ok(None);
         }
         // Everything that can fail happens before the caller's buffer holds plaintext.
-        let pin = self.keyspace.shared().acquire(1)?;
+        let pin = self.keyspace.acquire(1)?;
         let head = record::head(pin.dek().id(), random::array()?);
         self.open_in_place(id, prev, record)?;
         self.with_key(pin.dek(), (id.era, prev), |key| record::seal(key, &head, id, record))?;

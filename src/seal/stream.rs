@@ -168,7 +168,7 @@ impl Streams {
             return Ok(None);
         }
         let opened = self.open_header(name, header)?;
-        let pin = self.keyspace.shared().acquire(1)?;
+        let pin = self.keyspace.acquire(1)?;
         // Checked after pinning: from here on, whatever exposes the old DEK also exposes the pinned one, so an exposed
         // content key never moves under a trusted DEK.
         if self.keyspace.shared().is_exposed(old)?

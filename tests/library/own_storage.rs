@@ -1,5 +1,6 @@
 //! A keyring beside a database that defers its syncs. The oracle is the database's record of what was durable.
 
+mod start;
 mod sweeps;
 
 use std::collections::BTreeMap;
