@@ -25,6 +25,8 @@ mod anchor;
 mod attachment;
 mod contents;
 mod create;
+#[cfg(feature = "cluster")]
+mod detached;
 mod enroll;
 mod expose;
 mod follow;

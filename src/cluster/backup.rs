@@ -22,17 +22,14 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
-
 use super::Cluster;
-use crate::crypto::random;
+use crate::crypto::{random, sha256};
 use crate::error::{Error, Result};
-use crate::fs::{self, Fs, Positioned, RealFs, SimFs, with_suffix};
+use crate::fs::{self, Fs, Positioned, RealFs, with_suffix};
 use crate::grant::Incarnation;
 use crate::key::{Credential, Identity, LockRecord};
 use crate::keyring::{
-    KeyFileInspection, Keyring, Location, LockPolicy, LockedKeyring, MAX_FILE, Opened, Protector,
-    UnlockError,
+    KeyFileInspection, Keyring, LockedKeyring, MAX_FILE, Opened, Protector, UnlockError,
 };
 use crate::seal::{Era, LogId};
 use crate::secret::SecretBytes;
@@ -46,8 +43,6 @@ const VERSION: &str = "1";
 /// The keyspace and the stream.
 const KEYSPACE: &str = "backup";
 const STREAM: &str = "state";
-/// Path of the key file in the in-memory file system.
-const KEY_FILE: &str = "/node.keys";
 /// Maximum length of a header line, in bytes.
 const MAX_LINE: usize = 256;
 
@@ -145,12 +140,9 @@ impl Backup {
         protector: Protector,
     ) -> Result<BackupInfo> {
         cluster.payload_key().map(|key| key.check()).transpose()?;
-        // The backup gets its own key file, built in memory, so the same slots and credentials work for it.
-        let memory = SimFs::new();
-        let at = Location::on(Arc::new(memory.clone()), "/");
-        let keyring = Keyring::create(at, identity, protector, &[])?;
-        let streams = keyring.keyspace(KEYSPACE)?.streams();
-        let keys = memory.read_file(Path::new(KEY_FILE)).ok_or_else(malformed)?;
+        // The backup gets its own key file, so the same slots and credentials work for it.
+        let (keyring, keys) = Keyring::create_detached(identity, protector, KEYSPACE)?;
+        let streams = keyring.existing_keyspace(KEYSPACE)?.streams();
         let info = BackupInfo {
             identity: identity.clone(),
             incarnation: cluster.incarnation(),
@@ -168,10 +160,10 @@ impl Backup {
             };
             let mut file = Positioned::new(file);
             file.write_all(head.as_bytes()).map_err(|e| Error::io("write", &temp, e))?;
-            file.write_all(&keys).map_err(|e| Error::io("write", &temp, e))?;
+            file.write_all(keys.expose()).map_err(|e| Error::io("write", &temp, e))?;
             let mut stream = streams.create(STREAM, file).map_err(in_file)?;
             stream.put(cluster.encode().expose()).map_err(in_file)?;
-            let hash = Sha256::new().chain_update(&head).chain_update(&keys).finalize();
+            let hash = sha256::digest(&[head.as_bytes(), keys.expose()]);
             let at = LogId::new(cluster.applied(), Era::NONE);
             let (file, sealed) = stream.finish(at, &hash).map_err(in_file)?;
             file.sync().map_err(|e| Error::io("sync", &temp, e))?;
@@ -218,20 +210,15 @@ impl Backup {
         let (index, time) = (number(&fact("index")?)?, Time::from_nanos(number(&fact("time")?)?));
         let len = usize::try_from(number(&fact("keys")?)?).ok();
         let len = len.filter(|len| *len <= MAX_FILE).ok_or_else(malformed)?;
-        let mut keys = vec![0; len];
-        file.read_exact(&mut keys).map_err(cut_short)?;
+        let mut bytes = SecretBytes::from_vec(vec![0; len]);
+        file.read_exact(bytes.expose_mut()).map_err(cut_short)?;
 
-        let memory = SimFs::new();
-        let written = memory.write_file(Path::new(KEY_FILE), &keys);
-        written.map_err(|e| Error::io("write", Path::new(KEY_FILE), e))?;
-        let at = || Location::on(Arc::new(memory.clone()), "/");
-        let inspection = Keyring::inspect(at())?;
+        let (keys, inspection) = Keyring::open_detached(&bytes)?;
         let identity = inspection.identity.clone();
         if identity.cluster() != cluster {
             return Err(malformed());
         }
-        let hash = Sha256::new().chain_update(&head).chain_update(&keys).finalize().into();
-        let keys = Keyring::open_read_only(at(), &identity, LockPolicy::Any)?;
+        let hash = sha256::digest(&[head.as_bytes(), bytes.expose()]);
         let info = BackupInfo { identity, incarnation, index, time };
         Ok(Self { info, hash, keys, inspection, file })
     }

@@ -98,40 +98,7 @@ impl Keyring {
         attachments: &[(&str, &[u8])],
     ) -> Result<Self> {
         let location = at.into();
-        let attachments = collect(attachments)?;
-        if protector.kek_version > MAX_VERSION {
-            return Err(
-                Misuse::OutOfBounds("a lock record's version must be below 2^64 - 1").into()
-            );
-        }
-        let slot = |(kind, card)| Slot::for_card(kind, card).map(Arc::new);
-        let slots = protector.cards.into_iter().map(slot).collect::<Result<Vec<_>>>()?;
-        let proven = slots.iter().filter(|_| protector.has_key).map(|slot| slot.head.id).collect();
-        let mode = if slots.is_empty() { Mode::Clear } else { Mode::Locked };
-        let dek = Dek::generate(|_| false)?;
-        let offer = Offer { id: dek.id(), now: now() };
-        let mut lifecycle = Lifecycle::first(mode, protector.kek_version, offer);
-        let exposed = mode == Mode::Clear;
-        lifecycle.leak = protector.leak;
-        let declares_leak = protector.leak != 0 && protector.leak == protector.kek_version;
-        let older = super::older_than_leak(&slots);
-        let leaked = |id| declares_leak && older.iter().any(|one| one == id);
-        lifecycle.slots = slots.iter().map(|slot| (slot.head.id, leaked(slot.head.id))).collect();
-        lifecycle.attachments = attachments.keys().map(|name| (name.clone(), exposed)).collect();
-        let deks = vec![first_reserve(dek)];
-        let keyspaces = BTreeMap::new();
-        let set = KeySet {
-            lifecycle,
-            deks,
-            slots,
-            attachments,
-            keyspaces,
-            renewals: 0,
-            kept: Vec::new(),
-            proven,
-        };
-
-        secret::check()?;
+        let set = first_set(protector, attachments)?;
         location.fs.at(&location.dir).create_dir_all()?;
         let lock = location.lock()?;
         let path = location.file();
@@ -198,6 +165,41 @@ impl Keyring {
             (_, unlocked) => unlocked,
         }
     }
+}
+
+/// Generates the keys of a new key file.
+pub(super) fn first_set(protector: Protector, attachments: &[(&str, &[u8])]) -> Result<KeySet> {
+    let attachments = collect(attachments)?;
+    if protector.kek_version > MAX_VERSION {
+        return Err(Misuse::OutOfBounds("a lock record's version must be below 2^64 - 1").into());
+    }
+    let slot = |(kind, card)| Slot::for_card(kind, card).map(Arc::new);
+    let slots = protector.cards.into_iter().map(slot).collect::<Result<Vec<_>>>()?;
+    let proven = slots.iter().filter(|_| protector.has_key).map(|slot| slot.head.id).collect();
+    let mode = if slots.is_empty() { Mode::Clear } else { Mode::Locked };
+    let dek = Dek::generate(|_| false)?;
+    let offer = Offer { id: dek.id(), now: now() };
+    let mut lifecycle = Lifecycle::first(mode, protector.kek_version, offer);
+    let exposed = mode == Mode::Clear;
+    lifecycle.leak = protector.leak;
+    let declares_leak = protector.leak != 0 && protector.leak == protector.kek_version;
+    let older = super::older_than_leak(&slots);
+    let leaked = |id| declares_leak && older.iter().any(|one| one == id);
+    lifecycle.slots = slots.iter().map(|slot| (slot.head.id, leaked(slot.head.id))).collect();
+    lifecycle.attachments = attachments.keys().map(|name| (name.clone(), exposed)).collect();
+    let deks = vec![first_reserve(dek)];
+    let keyspaces = BTreeMap::new();
+    secret::check()?;
+    Ok(KeySet {
+        lifecycle,
+        deks,
+        slots,
+        attachments,
+        keyspaces,
+        renewals: 0,
+        kept: Vec::new(),
+        proven,
+    })
 }
 
 fn collect(attachments: &[(&str, &[u8])]) -> Result<BTreeMap<String, Arc<GuardedBytes>>> {

@@ -70,7 +70,7 @@ impl Opened {
 /// To try several ways, see [`LockedKeyring::unlock_any`].
 pub struct LockedKeyring(Box<LockedFile>);
 
-struct LockedFile {
+pub(super) struct LockedFile {
     location: Location,
     access: Access,
     file: KeyFile,
@@ -122,17 +122,7 @@ impl Keyring {
             return Err(Error::ExpectedLocked);
         }
         settle(&location, &bytes)?;
-        let access = Access::Write(lock);
-        LockedFile {
-            location,
-            access,
-            file,
-            bytes: bytes.len(),
-            audit: None,
-            ceiling: Costs::CEILING,
-            not_before: 0,
-        }
-        .opened()
+        LockedFile::opened(location, Access::Write(lock), file, bytes.len())
     }
 
     /// Opens the key file of `identity`, which must be locked, with the cluster's unlock key or another credential:
@@ -174,17 +164,7 @@ impl Keyring {
         if policy == LockPolicy::Locked && matches!(file.header.slots, Slots::Clear(_)) {
             return Err(Error::ExpectedLocked);
         }
-        let access = Access::Read { _lock: lock };
-        LockedFile {
-            location,
-            access,
-            file,
-            bytes: bytes.len(),
-            audit: None,
-            ceiling: Costs::CEILING,
-            not_before: 0,
-        }
-        .opened()
+        LockedFile::opened(location, Access::Read { _lock: lock }, file, bytes.len())
     }
 }
 
@@ -266,9 +246,16 @@ impl LockedKeyring {
 }
 
 impl LockedFile {
-    /// Opens it at once if it is not locked.
-    fn opened(self) -> Result<Opened> {
-        let locked = Box::new(self);
+    /// Opens `file`, of `bytes` bytes, at once if it is not locked.
+    pub(super) fn opened(
+        location: Location,
+        access: Access,
+        file: KeyFile,
+        bytes: usize,
+    ) -> Result<Opened> {
+        let (audit, ceiling) = (None, Costs::CEILING);
+        let locked =
+            Box::new(Self { location, access, file, bytes, audit, ceiling, not_before: 0 });
         match &locked.file.header.slots {
             Slots::Clear(file_key) => {
                 let file_key = file_key.duplicate();

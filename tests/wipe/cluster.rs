@@ -1,7 +1,8 @@
 //! The cluster's state machine holds no payload, alive or released, and no payload key unwiped.
 
+use nodeseal::Protector;
 use nodeseal::audit::{Event, Sink};
-use nodeseal::cluster::{Cluster, Command, Labels, NewSecret, Request, TaskState};
+use nodeseal::cluster::{Backup, Cluster, Command, Labels, NewSecret, Request, TaskState};
 use nodeseal::grant::NodeKey;
 use nodeseal::grant::{NodeProgress, Reference};
 use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
@@ -119,5 +120,21 @@ fn payload_keys() {
         let next = cluster.new_payload_key(true).unwrap();
         apply(&mut cluster, next);
         drop(std::mem::take(&mut cluster));
+    });
+}
+
+#[test]
+fn the_file_key_of_an_unlocked_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let (path, me) = (dir.path().join("backup"), Identity::new("prod", "m1").unwrap());
+    // The key is not known before it is made, but it follows these words.
+    let line = b"slot none ";
+    wiped("written", &[("the file key's line", line)], || {
+        Backup::write(&path, &Cluster::new(), &me, Protector::none()).unwrap();
+    });
+    let bytes = SecretBytes::from_vec(std::fs::read(&path).unwrap());
+    let at = bytes.expose().windows(line.len()).position(|found| found == line).unwrap();
+    wiped("read", &[("the file key", &bytes.expose()[at + line.len()..][..43])], || {
+        Backup::open(&path).unwrap().read_unlocked().unwrap();
     });
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::cluster::{Command, Request};
 use crate::error::ErrorKind;
-use crate::fs::Loss;
+use crate::fs::{Loss, SimFs};
 use crate::key::UnlockKey;
 use crate::secret::SecretKey;
 
