@@ -6,7 +6,18 @@
 //! | [`SecretBytes`] | ordinary | on drop, and when it grows or shrinks |
 //!
 //! All are filled in place, and are wiped even if filling fails halfway. None can be cloned, compared with `==` or
-//! serialized, and their `Debug` shows no contents.
+//! serialized, and their `Debug` shows no contents. They implement `secrecy`'s [`ExposeSecret`], as does every key type
+//! whose bytes the caller can read:
+//!
+//! ```
+//! use nodeseal::secret::{ExposeSecret, GuardedBytes, SecretBytes};
+//!
+//! fn length(password: &impl ExposeSecret<[u8]>) -> usize {
+//!     password.expose_secret().len()
+//! }
+//! assert_eq!(length(&SecretBytes::from(&b"correct horse"[..])), 13);
+//! assert_eq!(length(&GuardedBytes::from(&b"correct horse"[..])), 13);
+//! ```
 //!
 //! Memory is guarded on Linux. [`protection`] reports what the system grants, and [`require_protection`] makes it
 //! mandatory.
@@ -41,3 +52,4 @@ pub(crate) use key::KEY_LEN;
 pub use key::SecretKey;
 pub(crate) use report::check;
 pub use report::{MemoryGuard, ProtectionReport, protection, require_protection};
+pub use secrecy::ExposeSecret;

@@ -4,7 +4,7 @@ use core::fmt;
 
 use crate::crypto::{hkdf, random};
 use crate::error::{Error, Result};
-use crate::secret::SecretKey;
+use crate::secret::{ExposeSecret, SecretKey};
 
 /// The key that authenticates an audit file. An attacker who has it can forge a file that verifies.
 ///
@@ -63,6 +63,12 @@ impl AuditKey {
     pub(super) fn for_end(&self) -> Result<SecretKey> {
         self.0.check()?;
         Ok(hkdf::derive(self.0.expose(), "nodeseal/v1/audit-end", &[]))
+    }
+}
+
+impl ExposeSecret<[u8]> for AuditKey {
+    fn expose_secret(&self) -> &[u8] {
+        self.expose()
     }
 }
 

@@ -8,7 +8,7 @@ use crate::crypto::random;
 use crate::crypto::xwing::PUBLIC_LEN;
 use crate::error::{Error, Result};
 use crate::key::{Card, Identity};
-use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
+use crate::secret::{ExposeSecret, KEY_LEN, SecretBytes, SecretKey};
 use crate::wire::{Reader, Wire};
 
 /// The key with which a node opens the assignments that managers seal for it.
@@ -86,6 +86,12 @@ impl NodeKey {
     pub fn inbox(&self, me: &Identity) -> Result<Inbox> {
         self.0.check()?;
         Ok(Inbox::new(self.0.duplicate(), me, random::array()?))
+    }
+}
+
+impl ExposeSecret<[u8]> for NodeKey {
+    fn expose_secret(&self) -> &[u8] {
+        self.expose()
     }
 }
 

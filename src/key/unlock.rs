@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 use crate::crypto::random;
 use crate::crypto::stack::{SHALLOW, wiped};
 use crate::error::{Error, KeyTextFault, Result};
-use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
+use crate::secret::{ExposeSecret, KEY_LEN, SecretBytes, SecretKey};
 
 const PREFIX: &str = "SWMKEY-1-";
 /// 32 bytes in base64 without padding.
@@ -29,7 +29,7 @@ const BODY_LEN: usize = 43;
 ///
 /// let key = UnlockKey::generate()?;
 /// let text = key.to_text();
-/// let again = UnlockKey::from_text(&text)?;
+/// let again: UnlockKey = text.parse()?;
 /// assert!(key.ct_eq(&again));
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
@@ -100,6 +100,57 @@ impl UnlockKey {
     }
 }
 
+impl core::str::FromStr for UnlockKey {
+    type Err = Error;
+
+    /// Parses the text form, like [`UnlockKey::from_text`].
+    fn from_str(text: &str) -> Result<Self> {
+        Self::from_text(text)
+    }
+}
+
+/// Reads the text form, and wipes a string that it is given to own.
+///
+/// # Security
+///
+/// The error holds none of the text, but a format's own error may quote the input line, as TOML's does. The input and
+/// the format's buffers are not wiped.
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for UnlockKey {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Text;
+
+        impl serde::de::Visitor<'_> for Text {
+            type Value = UnlockKey;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("the text of an unlock key")
+            }
+
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<UnlockKey, E> {
+                text.parse().map_err(E::custom)
+            }
+
+            fn visit_string<E: serde::de::Error>(self, text: String) -> Result<UnlockKey, E> {
+                self.visit_str(&Zeroizing::new(text))
+            }
+
+            fn visit_byte_buf<E: serde::de::Error>(self, bytes: Vec<u8>) -> Result<UnlockKey, E> {
+                self.visit_bytes(SecretBytes::from_vec(bytes).expose())
+            }
+        }
+
+        // A format that has to allocate the text then hands it over, to be wiped.
+        deserializer.deserialize_string(Text)
+    }
+}
+
+impl ExposeSecret<[u8; KEY_LEN]> for UnlockKey {
+    fn expose_secret(&self) -> &[u8; KEY_LEN] {
+        self.0.expose()
+    }
+}
+
 impl fmt::Debug for UnlockKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("UnlockKey(..)")
@@ -156,6 +207,30 @@ mod tests {
         assert_eq!(refused(&format!("SWMKEY-1-{body}\n\n")), KeyTextFault::Alphabet);
         assert_eq!(refused(&format!("SWMKEY-1-{body}\r")), KeyTextFault::Alphabet);
         assert_eq!(refused(&format!("SWMKEY-1-{}é", &body[2..])), KeyTextFault::Alphabet);
+    }
+
+    #[test]
+    fn a_parsed_key_exposes_its_bytes() {
+        let key: UnlockKey = format!("SWMKEY-1-{}8", "/".repeat(42)).parse().unwrap();
+        assert_eq!([key.expose_secret(), key.secret().expose_secret()], [&[0xff; 32]; 2]);
+        assert!(matches!("SWMKEY-1-".parse::<UnlockKey>(), Err(Error::KeyText(_))));
+    }
+
+    #[cfg(feature = "serde")]
+    #[test]
+    fn a_key_is_deserialized_from_its_text_which_no_error_repeats() {
+        let text = format!("SWMKEY-1-{}8", "/".repeat(42));
+        let read = |text: &str| {
+            [serde_json::from_str(&format!("{text:?}")), serde_json::from_value(text.into())]
+        };
+        for key in read(&text).map(Result::<UnlockKey, _>::unwrap) {
+            assert_eq!(key.expose_secret(), &[0xff; 32]);
+        }
+        for bad in [&text[1..], &text[..50], &format!("{text}=")] {
+            for error in read(bad).map(Result::unwrap_err) {
+                assert!(!format!("{error} {error:?}").contains("//"));
+            }
+        }
     }
 
     #[test]

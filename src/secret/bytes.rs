@@ -4,6 +4,7 @@ use core::fmt;
 use core::mem::MaybeUninit;
 use std::io;
 
+use secrecy::ExposeSecret;
 use zeroize::optimization_barrier;
 
 /// Secret bytes of any length in memory that is wiped when it grows, shrinks or is dropped.
@@ -162,6 +163,12 @@ impl io::Write for SecretBytes {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+impl ExposeSecret<[u8]> for SecretBytes {
+    fn expose_secret(&self) -> &[u8] {
+        self.expose()
     }
 }
 

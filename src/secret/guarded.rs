@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use secrecy::ExposeSecret;
+
 use super::SecretBytes;
 use super::memory::Pages;
 use super::report::{KEYS_AT_RISK, ORDINARY};
@@ -109,6 +111,12 @@ impl Drop for GuardedBytes {
         if matches!(self.memory, Memory::Ordinary(_)) {
             ORDINARY.sub(self.len);
         }
+    }
+}
+
+impl ExposeSecret<[u8]> for GuardedBytes {
+    fn expose_secret(&self) -> &[u8] {
+        self.expose()
     }
 }
 

@@ -133,6 +133,12 @@ impl Drop for Memory {
     }
 }
 
+impl ExposeSecret<[u8; KEY_LEN]> for SecretKey {
+    fn expose_secret(&self) -> &[u8; KEY_LEN] {
+        self.expose()
+    }
+}
+
 impl fmt::Debug for SecretKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("SecretKey(..)")

@@ -288,3 +288,13 @@ fn deks_and_what_is_derived_from_them() {
         assert_eq!(keyring.status().deks.len(), 1);
     });
 }
+
+#[cfg(feature = "serde")]
+#[test]
+fn the_text_of_a_deserialized_unlock_key() {
+    let text = UnlockKey::generate().unwrap().to_text();
+    wiped("accepted and refused", &[("text", &text.as_bytes()[9..50])], || {
+        serde_json::from_value::<UnlockKey>(text.as_str().into()).unwrap();
+        serde_json::from_value::<UnlockKey>(text[..50].into()).unwrap_err();
+    });
+}
