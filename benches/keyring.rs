@@ -52,7 +52,7 @@ fn key_file(c: &mut Criterion) {
     let recoverable = SimFs::new();
     let keyring = create(&recoverable, &me, &key);
     let record = keyring.lock_record().with_recovery(&recovery.card()).expect("a next version");
-    keyring.reconcile(&record).expect("reconciled");
+    let _ = keyring.reconcile(&record).expect("reconciled");
     drop(keyring);
     group.bench_function("unlock-recovery-key", |b| {
         b.iter(|| Keyring::unlock(place(&recoverable), &me, &recovery).expect("unlocked"));
@@ -82,7 +82,7 @@ fn key_file(c: &mut Criterion) {
     });
     // A write wraps for both keys.
     let pending = LockRecord::locked(version + 1, one).with_pending(other).expect("a next version");
-    keyring.reconcile(&pending).expect("reconciled");
+    let _ = keyring.reconcile(&pending).expect("reconciled");
     group.bench_function("write-two-slots", |b| {
         let mut n = 0_u64;
         b.iter(|| {

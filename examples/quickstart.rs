@@ -12,8 +12,7 @@ use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::swarm;
 use nodeseal::{
-    DekId, Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, Store,
-    UnlockKey,
+    DekId, Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Store, UnlockKey,
 };
 use sha2::{Digest, Sha256};
 
@@ -120,7 +119,8 @@ fn native(dir: &Path) -> Result<()> {
     println!("DEK rotation");
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     let old: Vec<DekId> = keyring.status().deks.iter().map(|dek| dek.id).collect();
-    keyring.rotate_dek(Reason::Requested)?;
+    // Queued behind the rotation that the new unlock key began. The steps below complete both.
+    let _ = keyring.rotate_dek(Reason::Requested)?;
     let mut rotation = store.rotation();
     let mut next = ENTRIES + 3;
     while rotation.step()? != RotationStep::Done {

@@ -31,6 +31,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use nodeseal::fs::{Fs, RealFs};
+use nodeseal::key::{Reconciled, RotateDek};
 use nodeseal::seal::Era;
 use nodeseal::{Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, UnlockKey};
 use plain_log::PlainLog;
@@ -59,14 +60,14 @@ fn main() -> Result<(), Box<dyn Error>> {
         Opened::Locked(locked) => locked.unlock(&unlock_key)?,
         Opened::Unlocked(keyring) => keyring,
     };
-    keyring.reconcile(&lock_record)?;
+    assert_eq!(keyring.reconcile(&lock_record)?, Reconciled::Unchanged);
     let mut log = PlainLog::open(Arc::clone(&fs), &file, &keyring)?;
     assert_eq!(std::fs::metadata(&file)?.len(), whole, "the unacknowledged append is dropped");
     assert_eq!(entries(&log)?, 2);
     println!("reopened with {} entries", entries(&log)?);
 
     // Rotation: switch to a new DEK, re-seal everything, then let a sweep confirm that the old DEK can be dropped.
-    keyring.rotate_dek(Reason::Age)?;
+    assert_eq!(keyring.rotate_dek(Reason::Age)?, RotateDek::Rotated, "no rotation was running");
     log.append(Era::term(2), &["while it rotates"])?;
     log.reseal()?;
     let mut sweep = keyring.sweep()?;

@@ -72,7 +72,7 @@ impl Node {
             2 => self.sweep()?,
             3 => self.keyring().rotate_dek(Reason::Requested).map(drop)?,
             4 => {
-                self.keyring().rotate_dek(Reason::Leaked)?;
+                let _ = self.keyring().rotate_dek(Reason::Leaked)?;
                 self.compromised = self.history.len();
             }
             5 => {
@@ -82,7 +82,7 @@ impl Node {
             6 => {
                 self.version += 1;
                 self.keys.possible.push(NO_KEY);
-                self.keyring().reconcile(&LockRecord::off(self.version))?;
+                let _ = self.keyring().reconcile(&LockRecord::off(self.version))?;
             }
             7 => {
                 self.attached.push(Some(vec![argument]));
@@ -104,7 +104,9 @@ impl Node {
         let was_unlocked = self.keys.possible.iter().all(|old| *old == NO_KEY);
         self.version += 1;
         self.keys.possible.push(number);
-        self.keyring().reconcile_with(&LockRecord::locked(self.version, &key(number)), rekey)?;
+        let _ = self
+            .keyring()
+            .reconcile_with(&LockRecord::locked(self.version, &key(number)), rekey)?;
         self.keys.settle(&[number]);
         if replaces || was_unlocked || rekey == Rekey::Leaked {
             self.compromised = self.history.len();

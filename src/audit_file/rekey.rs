@@ -45,7 +45,7 @@ impl FileSink {
     /// keyring.attach("audit-key", key.expose())?;
     /// let sink = FileSink::create(&path, &key)?;
     ///
-    /// keyring.rotate_dek(Reason::Leaked)?; // exposes every attachment
+    /// let _ = keyring.rotate_dek(Reason::Leaked)?; // never queued; exposes every attachment
     /// let event = Event::new(Action::AuditKeyRotated, Time::now());
     /// sink.rekey(&event, |key| keyring.attach("audit-key", key.expose()))?;
     ///

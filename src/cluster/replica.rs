@@ -195,7 +195,8 @@ impl<L> Replica<L> {
         // Read first, so that the next call sees any concurrent exposure.
         let now = (record.version(), self.keyring.shared().exposures());
         if order.followed != Some(now) && order.skipped != Some(now.0) {
-            self.keyring.reconcile(record).inspect_err(|error| {
+            // A record is stale while the log is replayed, or if the key file is ahead of a restored state.
+            let _ = self.keyring.reconcile(record).inspect_err(|error| {
                 if let Error::Misuse(Misuse::ConflictingLockRecord { version }) = error {
                     order.conflicting = Some(*version);
                 }

@@ -67,6 +67,7 @@ pub enum Rekey {
 /// The outcome of applying a lock record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[must_use = "a stale record is ignored, and its unlock key then opens nothing"]
 pub enum Reconciled {
     /// The key file already matches the record.
     Unchanged,
@@ -82,6 +83,7 @@ pub enum Reconciled {
 /// The outcome of a request to rotate the DEK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[must_use = "a request may only be queued, and the old DEK then still seals"]
 pub enum RotateDek {
     /// A new DEK is active.
     Rotated,

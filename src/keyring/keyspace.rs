@@ -269,7 +269,6 @@ impl Shared {
             let unrecorded = registered.owner != Owner::Caller;
             Ok((KeyEvent::Normalize, Edits { unrecorded, ..edit }))
         })
-        .map(drop)
     }
 }
 

@@ -401,7 +401,7 @@ fn a_leak_of_a_holder_ends_the_shares_that_it_had() {
     let [a, b, d] = ["a", "b", "d"].map(|name| net.machine(name));
     net.enroll(&a, &["b"], 1).unwrap();
     let generation = a.generation();
-    b.keyring().rotate_dek(Reason::Leaked).unwrap();
+    let _ = b.keyring().rotate_dek(Reason::Leaked).unwrap();
     // Another node's message comes first: what leaked must not become clean by it.
     net.enroll(&d, &["b"], 1).unwrap();
     assert!(net.restart(&a).is_err(), "the thief knows the share");
@@ -411,7 +411,7 @@ fn a_leak_of_a_holder_ends_the_shares_that_it_had() {
     assert!(a.generation() > generation);
 
     let generation = a.generation();
-    a.keyring().rotate_dek(Reason::Leaked).unwrap();
+    let _ = a.keyring().rotate_dek(Reason::Leaked).unwrap();
     let slots = a.keyring().status().slots;
     assert!(slots.iter().all(|slot| slot.provider.is_none()), "the thief may know its secret");
     net.enroll(&a, &["b"], 1).unwrap();
@@ -426,7 +426,7 @@ fn shares_are_never_stored_unencrypted() {
     net.enroll(&a, &["b"], 1).unwrap();
     let keyring = b.keyring();
     let off = keyring.lock_record().turned_off().unwrap();
-    keyring.reconcile(&off).unwrap();
+    let _ = keyring.reconcile(&off).unwrap();
     let mut sweep = keyring.sweep().unwrap();
     sweep.finish_after(|| Ok(())).unwrap();
     assert!(keyring.status().slots.is_empty());

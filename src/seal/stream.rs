@@ -206,7 +206,7 @@ impl Streams {
     /// sealed.durable(); // once the file is on disk
     /// let mut header: [u8; STREAM_HEADER_LEN] = *old.get_ref().first_chunk().unwrap();
     ///
-    /// keyring.rotate_dek(Reason::Leaked)?;
+    /// let _ = keyring.rotate_dek(Reason::Leaked)?; // never queued
     /// let resealed = streams.reseal_header("backup", &mut header);
     /// assert!(matches!(resealed, Err(Error::Misuse(Misuse::ExposedStream))));
     /// let old = Cursor::new(old.into_inner());

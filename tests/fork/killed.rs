@@ -22,7 +22,7 @@ fn id() -> LogId {
 fn defend(keyring: &Keyring, mut say: impl Write) -> ! {
     let log = keyring.keyspace("mine").unwrap().log();
     loop {
-        keyring.rotate_dek(Reason::Leaked).unwrap();
+        let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
         let mut record = [&[0; RECORD_OVERHEAD], PLAIN].concat();
         log.seal_in_place(id(), Era::NONE, &mut record).unwrap().durable();
         say.write_all(&record).unwrap();

@@ -132,7 +132,7 @@ fn a_child_does_not_take_a_dek_from_its_parent() {
         Some(DONE.to_vec())
     };
     let parent = |keyring: &Keyring| {
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         let log = keyring.keyspace("mine").unwrap().log();
         log.seal_in_place(id(1), Era::NONE, &mut record).unwrap().durable();
         say.write_all(&[1]).unwrap();
@@ -211,7 +211,7 @@ fn a_child_cannot_change_a_key_file_that_it_unlocked() {
         let keyring = locked.unlock(&unlock).unwrap();
         refused("rotate", keyring.rotate_dek(Reason::Requested));
     });
-    locked.unlock(&unlock).unwrap().rotate_dek(Reason::Requested).unwrap();
+    let _ = locked.unlock(&unlock).unwrap().rotate_dek(Reason::Requested).unwrap();
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn a_child_leaves_a_rotation_alone() {
     let _alone = alone();
     let node = Node::new();
     let store = node.store();
-    node.keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = node.keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation().budget(1);
     while !matches!(rotation.step().unwrap(), RotationStep::Resealed { entries: 1.., .. }) {}
     let is_temp = |path: &PathBuf| path.extension().is_some_and(|end| end == "tmp");

@@ -105,7 +105,7 @@ fn with_crashes(
             change(&keyring).unwrap_err();
             let up = disk.after_power_cut(*loss, at);
             let keyring = opened(&up);
-            keyring.reconcile(record).unwrap();
+            let _ = keyring.reconcile(record).unwrap();
             look(&up, keyring);
         }
     }
@@ -119,7 +119,7 @@ fn a_leak_said_after_the_record_was_applied_ends_what_the_old_key_reads() {
     let disk = SimFs::new();
     let keyring = create(&disk, Protector::unlock_key(&key(1)));
     let stolen = copy(&disk);
-    keyring.reconcile_with(&record, Rekey::KeepDek).unwrap();
+    let _ = keyring.reconcile_with(&record, Rekey::KeepDek).unwrap();
     let said = keyring.reconcile_with(&record, Rekey::Leaked).unwrap();
     assert_eq!(said, Reconciled::Applied);
     let sealed = seal(&keyring, b"after the leak");
@@ -139,7 +139,7 @@ fn a_leak_in_the_record_ends_what_the_old_key_reads_on_every_node() {
         |disk| {
             disk.write_file(Path::new(FILE), &dir.read_file(Path::new(FILE)).unwrap()).unwrap();
             let keyring = open(disk, &key(1)).unwrap();
-            keyring.reconcile_with(&applied, Rekey::KeepDek).unwrap();
+            let _ = keyring.reconcile_with(&applied, Rekey::KeepDek).unwrap();
         },
         &[3, 2],
         &leaked,
@@ -163,7 +163,7 @@ fn a_node_that_was_away_says_what_leaked() {
     let keyring = create(&disk, Protector::unlock_key(&key(1)));
     let leaked = LockRecord::locked(0, &key(1)).with_key(&key(2)).unwrap().with_leak();
     let later = leaked.with_key(&key(3)).unwrap();
-    keyring.reconcile(&later).unwrap();
+    let _ = keyring.reconcile(&later).unwrap();
     let status = keyring.status();
     assert_eq!(status.protection, Protection::Locking);
     assert!(status.deks[1].exposed && !status.deks[0].exposed);
@@ -187,7 +187,7 @@ fn a_new_key_that_its_operator_never_got_locks_nobody_out() {
         let keyring = open(disk, &key(1)).unwrap();
         // Nobody can type it, so nobody can confirm it.
         assert!(!record.is_pending_for(&key(1)) && record.is_for(&key(1)));
-        keyring.reconcile(&record.withdraw().unwrap()).unwrap();
+        let _ = keyring.reconcile(&record.withdraw().unwrap()).unwrap();
         assert!(!keyring.status().pending_unlock_key);
         drop(keyring);
         assert!(matches!(open(disk, &lost), Err(Error::WrongKey)));
@@ -209,7 +209,7 @@ fn the_holder_of_an_old_key_set_forges_until_the_unlock_key_changes_and_the_stat
         drop(create(&forged, Protector::lock_record(&card)));
         open(&forged, operator).map(drop)
     };
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     keyring.attach("tls", b"another").unwrap();
     sweep(&keyring);
     let left = |keyring: &Keyring| (keyring.status().protection, keyring.status().exposed());
@@ -231,7 +231,7 @@ fn the_holder_of_an_old_key_set_forges_until_the_unlock_key_changes_and_the_stat
     let confirmed = pending.confirm().unwrap();
     let start = |disk: &SimFs| {
         disk.write_file(Path::new(FILE), &whole).unwrap();
-        open(disk, &key(1)).unwrap().reconcile(&pending).unwrap();
+        let _ = open(disk, &key(1)).unwrap().reconcile(&pending).unwrap();
     };
     let confirm = |keyring: &Keyring| keyring.reconcile(&confirmed).map(drop);
     with_crashes(start, &[2], &confirmed, confirm, |disk, keyring| {
@@ -282,7 +282,7 @@ fn the_first_lock_is_not_the_last_change_that_hygiene_asks_for() {
     let first = LockRecord::retrievable(1, &key(1));
     let entry = seal(&keyring, first.encode().expose());
     set(&mut cluster, LockRecord::decode(first.encode().expose()).unwrap());
-    keyring.reconcile(&first).unwrap();
+    let _ = keyring.reconcile(&first).unwrap();
     report(&mut cluster, &keyring);
     assert_eq!(cluster.unlock_key_task(), None, "it would come under the same DEKs");
     keyring.attach("tls", b"another").unwrap();
@@ -300,13 +300,13 @@ fn the_first_lock_is_not_the_last_change_that_hygiene_asks_for() {
     let entry = seal(&keyring, pending.encode().expose());
     set(&mut cluster, LockRecord::decode(pending.encode().expose()).unwrap());
     assert!(matches!(read(&thief, &entry), Err(Error::UnknownDek(_))));
-    keyring.reconcile(&pending).unwrap();
+    let _ = keyring.reconcile(&pending).unwrap();
     report(&mut cluster, &keyring);
     assert_eq!(cluster.unlock_key_task(), Some(UnlockKeyTask::Confirm));
     assert!(matches!(cluster.confirm_unlock_key(&key(1)), Err(Error::WrongKey)));
     let confirm = cluster.confirm_unlock_key(&key(2)).unwrap();
     apply(&mut cluster, confirm);
-    keyring.reconcile(cluster.lock_record().unwrap()).unwrap();
+    let _ = keyring.reconcile(cluster.lock_record().unwrap()).unwrap();
     sweep(&keyring);
     report(&mut cluster, &keyring);
     assert_eq!(cluster.unlock_key_task(), None);
@@ -344,7 +344,7 @@ fn no_version_leaves_no_room_for_the_next() {
         let refused = keyring.reconcile(&LockRecord::locked(version, &key(2)));
         assert!(matches!(refused, Err(Error::Misuse(_))), "{version}: {refused:?}");
     }
-    keyring.reconcile(&LockRecord::locked(1 << 32, &key(2))).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1 << 32, &key(2))).unwrap();
     let far = LockRecord::locked(u64::MAX, &key(2)).encode();
     assert!(matches!(LockRecord::decode(far.expose()), Err(Error::Corrupted { .. })));
     let joins = Keyring::create(
@@ -369,7 +369,7 @@ fn a_node_that_missed_the_leaked_key_knows_that_it_is_exposed() {
         let me = Identity::new("prod", "m1").unwrap();
         let keyring = Keyring::create(dir.path(), &me, Protector::lock_record(start), &[]).unwrap();
         let is_exposed = |record: &LockRecord| {
-            keyring.reconcile(record).unwrap();
+            let _ = keyring.reconcile(record).unwrap();
             keyring.status().exposed().contains(&Exposed::UnlockKey)
         };
         assert!(is_exposed(&leak));
@@ -389,7 +389,7 @@ fn a_node_that_missed_nothing_does_not_take_later_keys_for_exposed() {
         let me = Identity::new("prod", "m1").unwrap();
         let keyring = Keyring::create(dir.path(), &me, Protector::lock_record(start), &[]).unwrap();
         if start.version() == 1 {
-            keyring.reconcile(&later).unwrap();
+            let _ = keyring.reconcile(&later).unwrap();
         }
         assert!(!keyring.status().exposed().contains(&Exposed::UnlockKey), "{start:?}");
     }
@@ -401,7 +401,7 @@ fn a_passphrase_that_was_renewed_beside_the_leaked_key_is_exposed_when_that_key_
     let keyring = create(&disk, Protector::unlock_key(&key(1)));
     keyring.add_passphrase(&passphrase(), Costs::FLOOR).unwrap();
     let leak = keyring.lock_record().with_pending(&key(2)).unwrap().with_leak();
-    keyring.reconcile(&leak).unwrap();
+    let _ = keyring.reconcile(&leak).unwrap();
     drop(keyring);
     let keyring = Keyring::unlock(place(&disk), &me(), &passphrase()).unwrap();
     let is_exposed = || {
@@ -409,7 +409,7 @@ fn a_passphrase_that_was_renewed_beside_the_leaked_key_is_exposed_when_that_key_
     };
     assert!(!is_exposed(), "it was renewed");
     assert!(open(&copy(&disk), &key(1)).is_ok(), "the attacker reads its new auth");
-    keyring.reconcile(&leak.confirm().unwrap()).unwrap();
+    let _ = keyring.reconcile(&leak.confirm().unwrap()).unwrap();
     assert!(is_exposed());
 }
 
@@ -419,7 +419,7 @@ fn a_passphrase_is_exposed_again_when_the_nodes_own_exposed_recovery_key_goes() 
     let keyring = create(&disk, Protector::unlock_key(&key(1)));
     keyring.add_passphrase(&passphrase(), Costs::FLOOR).unwrap();
     keyring.add_recovery(&nodeseal::key::RecoveryKey::generate().unwrap().card()).unwrap();
-    keyring.reconcile(&LockRecord::locked(1, &key(2)).with_leak()).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(2)).with_leak()).unwrap();
     drop(keyring);
     let keyring = Keyring::unlock(place(&disk), &me(), &passphrase()).unwrap();
     keyring.remove_slots(|slot| slot.exposed).unwrap();

@@ -306,7 +306,7 @@ fn an_opening_that_ends_a_declaration_can_be_cut_short() {
 fn an_older_key_file_brings_a_forged_log_with_it_unless_there_is_an_anchor() {
     let (attack, node) = Attack::new(Case::Leaked);
     let forged = attack.forged().pop().unwrap();
-    node.keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = node.keyring.rotate_dek(Reason::Leaked).unwrap();
     // The file that the attacker's run left is a little newer than the one that they took.
     (0..9).for_each(|n| node.keyring.attach("tls", &[n]).unwrap());
     let anchor = node.store.anchor();

@@ -54,7 +54,7 @@ fn only_its_owner_reads_it_and_nothing_lies_about() {
     assert_eq!(fs::metadata(dir).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(files(dir), expected);
     let lock = fs::metadata(dir.join("node.keys.lock")).unwrap().ino();
-    keyring.reconcile(&LockRecord::locked(1, &key)).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key)).unwrap();
     keyring.attach("tls", b"pem").unwrap();
     drop(keyring);
     // Leftovers of a killed process are removed.
@@ -99,7 +99,7 @@ fn a_link_in_place_of_the_temporary_file_is_not_written_through() {
     let key = UnlockKey::generate().unwrap();
     let keyring = Keyring::create(dir, &me(), Protector::unlock_key(&key), &[]).unwrap();
     symlink(elsewhere.path(), dir.join("node.keys.tmp")).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     assert_eq!(fs::read(elsewhere.path()).unwrap(), b"");
     assert_eq!(files(dir), ["node.keys", "node.keys.lock"]);
 }
@@ -116,7 +116,7 @@ fn a_whole_life() {
     drop(keyring);
 
     let keyring = unlock(dir, &first).unwrap();
-    keyring.reconcile(&LockRecord::locked(1, &second)).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &second)).unwrap();
     let log = keyring.keyspace("raft").unwrap().log();
     if let Some(sealed) = log.reseal(id, prev, &mut record).unwrap() {
         sealed.durable();
@@ -150,7 +150,7 @@ fn use_a_store(dir: &Path) {
     store
         .install(store.write_snapshot().unwrap().finish(id(1), b"").unwrap(), Change::new())
         .unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation();
     while rotation.step().unwrap() != RotationStep::Done {}
     drop((rotation, store));

@@ -293,9 +293,9 @@ fn what_a_keyring_writes_is_what_the_design_says() {
     assert_eq!((set.rotation, &set.cards[..]), ((0, 0, 0, 0), &[][..]));
 
     let key = UnlockKey::generate().unwrap();
-    keyring.reconcile(&LockRecord::locked(3, &key)).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(3, &key)).unwrap();
     keyring.add_passphrase(&phrase("open sesame"), Costs::new(19 << 10, 2, 2).unwrap()).unwrap();
-    keyring.rotate_dek(Reason::Age).unwrap();
+    let _ = keyring.rotate_dek(Reason::Age).unwrap();
     // In the order of their names.
     let keyspaces = ["second", "first"].map(|name| keyring.keyspace(name).unwrap());
     let bytes = key.secret().expose();
@@ -313,12 +313,12 @@ fn what_a_keyring_writes_is_what_the_design_says() {
         assert_eq!(read(&text(dir), wrong), None);
     }
 
-    keyring.reconcile(&LockRecord::locked(4, &key).with_leak()).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(4, &key).with_leak()).unwrap();
     let set = read(&text(dir), With::UnlockKey(bytes)).unwrap();
     agree(&set, &keyring);
     assert_eq!((set.leak, set.cards[0][0], set.cards[1][0]), (4, 1, 1));
 
-    keyring.reconcile(&LockRecord::off(5)).unwrap();
+    let _ = keyring.reconcile(&LockRecord::off(5)).unwrap();
     let set = read(&text(dir), With::UnlockKey(bytes)).unwrap();
     agree(&set, &keyring);
     assert_eq!((set.rotation.0, set.rotation.1, set.kek_version), (2, 5, 4));
@@ -410,7 +410,7 @@ fn with_other_slots(dir: &Path) -> Keyring {
     let key = UnlockKey::from_key(SecretKey::init(|bytes| bytes.fill(1)));
     let keyring = Keyring::create(dir, &me(), Protector::unlock_key(&key), &[]).unwrap();
     let record = keyring.lock_record().with_recovery(&recovery(2).card()).unwrap();
-    keyring.reconcile(&record).unwrap();
+    let _ = keyring.reconcile(&record).unwrap();
     keyring.add_recovery(&recovery(3).card()).unwrap();
     let glass: Arc<dyn Provider> = Arc::new(Glass);
     keyring.add_provider("glass", &glass, Duration::from_secs(10)).unwrap();
@@ -500,11 +500,11 @@ fn make_the_committed_files() {
         let keyring = Keyring::create(&dir, &me(), protector, pem).unwrap();
         if which == "locked" {
             let record = LockRecord::locked(5, &key);
-            keyring.reconcile_with(&record, Rekey::KeepDek).unwrap();
+            let _ = keyring.reconcile_with(&record, Rekey::KeepDek).unwrap();
             keyring
                 .add_passphrase(&phrase(passphrase), Costs::new(19 << 10, 2, 2).unwrap())
                 .unwrap();
-            keyring.rotate_dek(Reason::Requested).unwrap();
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         }
         let mut record = [vec![0; RECORD_OVERHEAD], b"an entry".to_vec()].concat();
         let (id, prev) = (LogId::new(7, Era::term(2)), Era::term(1));

@@ -99,7 +99,7 @@ fn one_stores_rotation_takes_no_dek_that_another_needs() {
     let disk = SimFs::new();
     let keyring = new_keyring(&disk);
     let (one, two) = (store(&disk, &keyring, "one"), store(&disk, &keyring, "two"));
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     is_not_shown(run_alone(&one), &["two"]);
     assert_eq!(keyring.status().deks.len(), 2);
     is_whole(&two, "two");
@@ -121,7 +121,7 @@ fn a_store_that_is_shut_keeps_its_dek() {
     let keyring = new_keyring(&disk);
     let (one, two) = (store(&disk, &keyring, "one"), store(&disk, &keyring, "two"));
     drop(two);
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     is_not_shown(run_alone(&one), &["two"]);
     let two = open(&disk, &keyring, "two").unwrap();
     is_whole(&two, "two");
@@ -151,7 +151,7 @@ fn a_rotation_takes_no_dek_that_the_callers_own_data_needs() {
     let cell = cells.seal("table", b"row", b"value").unwrap();
     let bytes = cell.bytes().to_vec();
     cell.durable();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     is_not_shown(run_alone(&one), &["mine"]);
     assert_eq!(cells.open("table", b"row", &bytes).unwrap().expose(), b"value");
     // Shown as it is, it holds the DEK back; sealed again, it does not.
@@ -187,7 +187,7 @@ fn no_power_cut_during_a_rotation_of_two_stores_loses_either() {
         let keyring = open_keyring(disk);
         let one = open(disk, &keyring, "one")?;
         let two = open(disk, &keyring, "two")?;
-        keyring.rotate_dek(Reason::Requested)?;
+        let _ = keyring.rotate_dek(Reason::Requested)?;
         match run_alone(&one) {
             Err(Error::Misuse(Misuse::NotShown(_))) => {}
             other => {

@@ -157,7 +157,7 @@ fn no_key_file_from_before_or_amid_a_rotation_is_put_back() {
         }
         let now = || owner.disk.read_file(Path::new(KEYS)).unwrap();
         let mut known = vec![now()];
-        node.keyring.rotate_dek(reason).unwrap();
+        let _ = node.keyring.rotate_dek(reason).unwrap();
         let mut rotation = node.store.rotation().budget(4 << 10);
         loop {
             drop(owner.open(&owner.disk.after_kill()).unwrap());
@@ -187,7 +187,7 @@ fn a_key_file_without_a_store_is_held_to_its_anchor() {
         let keyring = Keyring::create(at(&disk, dir), &me(), protector, &[]).unwrap();
         let path = Path::new(dir).join("node.keys");
         let old = disk.read_file(&path).unwrap();
-        keyring.rotate_dek(Reason::Leaked).unwrap();
+        let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
         let anchor = keyring.epoch();
         drop(keyring);
         let open = || Keyring::open(at(&disk, dir), &me(), LockPolicy::Any).unwrap();

@@ -61,7 +61,7 @@ fn child(dir: &Path) {
             store.queue(change).then(acknowledge);
         }
         if index.is_multiple_of(50) {
-            keyring.rotate_dek(Reason::Requested).unwrap();
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         }
         rotation.step().unwrap();
     }

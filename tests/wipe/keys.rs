@@ -140,10 +140,10 @@ fn a_locked_key_file_through_its_life() {
         keyring.attach("tls-2", TLS).unwrap();
         keyring.detach("tls").unwrap();
         assert!(keyring.attach("no name", TLS).is_err());
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap();
         let record = LockRecord::locked(1, &unlock_key(&OTHER_KEY));
-        keyring.reconcile_with(&record, Rekey::NewDek).unwrap();
+        let _ = keyring.reconcile_with(&record, Rekey::NewDek).unwrap();
         assert!(keyring.reconcile(&LockRecord::locked(1, &unlock_key(&KEY))).is_err());
     });
     let text = std::fs::read_to_string(file(dir)).unwrap();
@@ -280,7 +280,7 @@ fn deks_and_what_is_derived_from_them() {
         let mut sealed = [0; RECORD_OVERHEAD + 5];
         let id = LogId::new(1, Era::NONE);
         log.seal_in_place(id, Era::NONE, &mut sealed).unwrap().durable();
-        keyring.reconcile(&LockRecord::locked(1, &unlock_key(&KEY))).unwrap();
+        let _ = keyring.reconcile(&LockRecord::locked(1, &unlock_key(&KEY))).unwrap();
         log.reseal(id, Era::NONE, &mut sealed).unwrap().unwrap().durable();
         let mut sweep = keyring.sweep().unwrap();
         sweep.shown("raft");

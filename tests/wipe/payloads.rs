@@ -108,7 +108,7 @@ fn cells_that_are_sealed_opened_or_refused() {
     });
     wiped("re-sealed, or not", &SECRETS, || {
         let sealed = cells.seal("t", b"r", &PLAIN).unwrap().bytes().to_vec();
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         assert!(cells.reseal("t", b"other", &sealed).is_err());
         cells.reseal("t", b"r", &sealed).unwrap().unwrap().durable();
         keyring.clone().destroy().unwrap();
@@ -203,7 +203,7 @@ fn the_content_key_of_a_stream() {
     wiped("opened and re-sealed", &[("content key", &content)], || {
         assert!(streams.open("s", Cursor::new(&file)).unwrap().verify().is_ok());
         assert!(streams.open("t", Cursor::new(&file)).is_err());
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         let mut header: [u8; STREAM_HEADER_LEN] = file[..STREAM_HEADER_LEN].try_into().unwrap();
         assert!(streams.reseal_header("t", &mut header).is_err());
         streams.reseal_header("s", &mut header).unwrap().unwrap().durable();

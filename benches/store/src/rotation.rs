@@ -32,7 +32,7 @@ pub fn run(plan: &Plan) -> Outcome<Figures> {
     }
     let one = batch(1, 256);
     for (name, rate) in RATES {
-        log.keyring.rotate_dek(Reason::Requested)?;
+        let _ = log.keyring.rotate_dek(Reason::Requested)?;
         let store = log.store.clone();
         let (done, paused) = (AtomicBool::new(false), AtomicBool::new(true));
         let (mut without, mut with) = (Vec::new(), Vec::new());

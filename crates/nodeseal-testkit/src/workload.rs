@@ -238,7 +238,7 @@ impl Work {
     fn rotations(&self, keyring: &Keyring) {
         let mut reasons = [Reason::Requested, Reason::Leaked].into_iter().cycle();
         let mut rotate = || {
-            keyring.rotate_dek(reasons.next().unwrap_or(Reason::Leaked))?;
+            let _ = keyring.rotate_dek(reasons.next().unwrap_or(Reason::Leaked))?;
             let mut rotation = self.store.rotation().budget(16 << 10);
             while !self.stopped() && rotation.step()? != RotationStep::Done {
                 thread::sleep(Duration::from_millis(1));

@@ -26,7 +26,7 @@ const CASES: &[Case] = &[
     Case {
         name: "rotation",
         call: |keyring, log| {
-            keyring.rotate_dek(Reason::Requested)?;
+            let _ = keyring.rotate_dek(Reason::Requested)?;
             end_rotation(keyring, log)
         },
     },

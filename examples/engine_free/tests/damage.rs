@@ -167,7 +167,7 @@ fn an_older_key_file_is_refused_and_takes_nothing_with_it() {
     let key_file = Path::new("/keys/node.keys");
     let older = disk.read_file(key_file).unwrap();
     let (keyring, mut log) = open(&disk).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     append(&mut log, 2, 1).unwrap();
     drop((log, keyring));
     // The power cut takes the mark, which alone would show that the append was acknowledged.

@@ -167,7 +167,7 @@ fn what_was_acknowledged_outlives_the_process() {
             let last = log.state().last.index;
             eprintln!("acknowledged {last}");
             if last.is_multiple_of(20) {
-                keyring.rotate_dek(Reason::Requested).unwrap();
+                let _ = keyring.rotate_dek(Reason::Requested).unwrap();
                 end_rotation(&keyring, &mut log).unwrap();
             }
         }

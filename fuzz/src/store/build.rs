@@ -251,7 +251,7 @@ impl Log {
     }
 
     fn rotate(&mut self, until: Rotation) {
-        self.keyring.rotate_dek(Reason::Requested).expect("a new DEK");
+        let _ = self.keyring.rotate_dek(Reason::Requested).expect("a new DEK");
         // Each change of the keys is one of the log.
         self.changed();
         let mut rotation = self.store.rotation().budget(500);

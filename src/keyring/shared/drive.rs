@@ -15,8 +15,8 @@ impl Shared {
     pub(in crate::keyring) fn drive<'a>(
         &self,
         plan: impl FnOnce(&KeySet) -> Result<(KeyEvent<'a>, Edits)>,
-    ) -> Result<(Reconciled, RotateDek)> {
-        self.in_turn(|| self.change(plan))
+    ) -> Result<()> {
+        self.in_turn(|| self.change(plan)).map(drop)
     }
 
     /// Runs `change` after all earlier changes, then notifies the followers.

@@ -201,7 +201,7 @@ fn renewing_slots_does_not_bring_an_older_file_up_to_the_anchor() {
     let (provider, time): (Arc<dyn Provider>, _) = (Arc::new(Stale), Duration::from_secs(60));
     keyring.add_provider("tpm", &provider, time).unwrap();
     keyring.add_passphrase(&phrase("number one"), cheap()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     hold(&keyring, &anchor).unwrap();
     let older = disk.after_kill();
     keyring.checkpoint().unwrap();

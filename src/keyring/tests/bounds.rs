@@ -28,7 +28,7 @@ fn a_lock_record_is_followed_up_to_the_last_version_and_the_longest_step() {
         let keyring = at(from).unwrap();
         let beyond = keyring.reconcile(&LockRecord::off(last + 1));
         assert!(matches!(beyond, Err(Error::Misuse(Misuse::OutOfBounds(_)))), "{beyond:?}");
-        keyring.reconcile(&LockRecord::off(last)).unwrap();
+        let _ = keyring.reconcile(&LockRecord::off(last)).unwrap();
         assert_eq!(keyring.status().applied_version, last);
     }
 }

@@ -175,7 +175,7 @@ fn enrolling_a_passphrase_again() {
     let entry = sealed(&keyring, 1);
     keyring.add_passphrase(&passphrases::phrase(PHRASE), passphrases::cheap()).unwrap();
     let leaked = slot_id(&base);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     assert_eq!(slot_id(&base), leaked);
     let calm = base.after_kill();
     passphrases::unlock_with(&calm, PHRASE).unwrap();

@@ -147,7 +147,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
     let (stream, in_flight) = stream.finish(LogId::START, b"").unwrap();
     in_flight.durable();
     let mut header = *stream.get_ref().first_chunk().unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let before = keyring.status();
     disk.fail_at(2, io::ErrorKind::Other);
     assert!(matches!(keyring.rotate_dek(Reason::Leaked), Err(Error::Io { op: "write", .. })));
@@ -187,7 +187,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
     drop(log);
     let keyring = unlock(&disk, &key(1)).unwrap();
     assert!(!keyring.status().poisoned);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     entry.open(&keyring).unwrap();
 }
 
@@ -199,7 +199,7 @@ fn a_lack_of_descriptors_poisons_no_keyring() {
     disk.fail_at(1, io::ErrorKind::OutOfMemory);
     let refused = keyring.rotate_dek(Reason::Leaked);
     assert!(matches!(refused, Err(Error::Io { op: "create", .. })), "{refused:?}");
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn a_changed_unlock_key_gets_its_dek_from_a_sweep_that_drops_one() {
         entries.push(sealed(&keyring, index.try_into().unwrap()));
         assert_eq!(keyring.rotate_dek(URGENT).unwrap(), RotateDek::Rotated);
     }
-    keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
     let queued = keyring.status();
     assert!(queued.queued.contains(URGENT) && queued.kek_version == 1);
 
@@ -127,7 +127,7 @@ fn an_exposed_slot_that_is_dropped_does_not_wait() {
         keyring.add_passphrase(&phrase("number one"), cheap()).unwrap();
         fill(&keyring, OPEN);
         // One of the reserved DEKs, and the slots are exposed.
-        keyring.rotate_dek(Reason::Leaked).unwrap();
+        let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
         drops(&keyring).unwrap();
         let status = keyring.status();
         assert_eq!(status.deks.len(), MAX_DEKS);

@@ -52,7 +52,7 @@ fn unknown_optional_fields_are_kept() {
     put(&disk, &written(&keyring, |_| {}, |set| set.extend_from_slice(&more)));
     drop(keyring);
     let keyring = unlock(&disk, &key(1)).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     keyring.attach("tls", b"new").unwrap();
     let keyring = restart(&disk, keyring, &key(1));
     let set = keyring.shared().writer().set.encode().unwrap();

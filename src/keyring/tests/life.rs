@@ -54,7 +54,7 @@ fn from_locked_to_the_clear() {
     let mut entries = vec![sealed(&keyring, 1)];
     let locked_dek = ids(&keyring)[0];
 
-    keyring.reconcile(&LockRecord::off(4)).unwrap();
+    let _ = keyring.reconcile(&LockRecord::off(4)).unwrap();
     let status = keyring.status();
     assert_eq!(status.protection, Protection::Unlocking);
     assert_eq!((status.kek_version, status.applied_version), (0, 4));
@@ -86,8 +86,8 @@ fn from_locked_to_the_clear() {
 fn autolock_on_again_before_it_was_off() {
     for (new, rotated) in [(1, 2), (2, 3)] {
         let (disk, keyring) = locked();
-        keyring.reconcile(&LockRecord::off(1)).unwrap();
-        keyring.reconcile(&LockRecord::locked(2, &key(new))).unwrap();
+        let _ = keyring.reconcile(&LockRecord::off(1)).unwrap();
+        let _ = keyring.reconcile(&LockRecord::locked(2, &key(new))).unwrap();
         assert_eq!(ids(&keyring).len(), rotated);
         let keyring = restart(&disk, keyring, &key(new));
         assert_eq!(keyring.status().protection, Protection::Locked);
@@ -104,7 +104,7 @@ fn an_old_file_and_its_key_open_nothing_that_came_after_a_change() {
         let (disk, keyring) = locked();
         let old_file = bytes(&disk);
         let mut entries = vec![sealed(&keyring, 1)];
-        keyring.reconcile_with(&LockRecord::locked(1, &key(2)), rekey).unwrap();
+        let _ = keyring.reconcile_with(&LockRecord::locked(1, &key(2)), rekey).unwrap();
         entries.push(sealed(&keyring, 2));
         let cell = raft(&keyring).unwrap().cells().seal("t", b"r", b"v").unwrap().bytes().to_vec();
         let mut writer =
@@ -142,7 +142,7 @@ fn an_old_file_and_its_key_open_nothing_that_came_after_a_change() {
 fn a_leaked_key_exposes_what_it_locked() {
     let (disk, keyring) = locked();
     let mut entries = [sealed(&keyring, 1)];
-    keyring.reconcile_with(&LockRecord::locked(1, &key(2)), Rekey::Leaked).unwrap();
+    let _ = keyring.reconcile_with(&LockRecord::locked(1, &key(2)), Rekey::Leaked).unwrap();
     let status = keyring.status();
     assert_eq!(status.protection, Protection::Locking);
     assert!(!status.deks[0].exposed && status.deks[1].exposed && status.attachments[0].1);
@@ -156,7 +156,7 @@ fn a_leaked_key_exposes_what_it_locked() {
 fn reconcile_writes_only_what_changed() {
     let (disk, keyring) = locked();
     let newest = LockRecord::locked(3, &key(2));
-    keyring.reconcile(&newest).unwrap();
+    let _ = keyring.reconcile(&newest).unwrap();
     let (status, file) = (keyring.status(), bytes(&disk));
     for _ in 0..3 {
         assert_eq!(keyring.reconcile(&newest).unwrap(), Reconciled::Unchanged);
@@ -183,7 +183,7 @@ fn a_record_that_went_through_raft_locks_for_a_key_that_the_node_never_had() {
     for record in [LockRecord::locked(3, &key(2)), LockRecord::retrievable(3, &key(2))] {
         let record = LockRecord::decode(record.encode().expose()).unwrap();
         let (disk, keyring) = locked();
-        keyring.reconcile(&record).unwrap();
+        let _ = keyring.reconcile(&record).unwrap();
         drop(restart(&disk, keyring, &key(2)));
 
         let joined = SimFs::new();

@@ -164,19 +164,20 @@ impl Node {
                 self.last_key = if self.last_key == 250 { 1 } else { self.last_key + 1 };
                 self.keys.push(self.last_key);
                 let record = LockRecord::locked(self.version, &key(self.last_key));
-                keyring.reconcile_with(&record, *rekey)?;
+                let _ = keyring.reconcile_with(&record, *rekey)?;
                 self.keys = vec![self.last_key];
                 assert_eq!(keyring.reconcile(&record)?, Reconciled::Unchanged);
             }
             Move::SameKey => {
                 self.version += 1;
                 self.keys.push(self.last_key);
-                keyring.reconcile(&LockRecord::locked(self.version, &key(self.last_key)))?;
+                let _ =
+                    keyring.reconcile(&LockRecord::locked(self.version, &key(self.last_key)))?;
                 self.keys = vec![self.last_key];
             }
             Move::Off => {
                 self.version += 1;
-                keyring.reconcile(&LockRecord::off(self.version))?;
+                let _ = keyring.reconcile(&LockRecord::off(self.version))?;
                 assert!(matches!(
                     keyring.status().protection,
                     Protection::Clear | Protection::Unlocking

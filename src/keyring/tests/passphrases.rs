@@ -34,8 +34,8 @@ fn each_of_four_opens_and_no_other() {
     let fifth = keyring.add_passphrase(&phrase("number five"), cheap());
     assert!(matches!(fifth, Err(Error::Misuse(Misuse::TooLarge { limit: 4, .. }))));
     // They are wrapped again without being there.
-    keyring.rotate_dek(Reason::Requested).unwrap();
-    keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
     let status = keyring.status();
     drop(keyring);
 
@@ -207,7 +207,7 @@ fn an_exposed_passphrase_is_enrolled_again_when_it_next_opens() {
         writer.set.own_slots().map(|slot| slot.card.auth.expose().to_vec()).collect()
     };
     let known = auths(&keyring);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     assert_eq!(exposed(&keyring), [true; 3]);
     assert!(keyring.status().exposed().contains(&Exposed::Passphrases(2)));
     let keyring = restart(&disk, keyring, &key(1));
@@ -227,7 +227,7 @@ fn an_exposed_passphrase_is_enrolled_again_when_it_next_opens() {
     assert_eq!(auths(&unlock_with(&disk, "number two").unwrap()), renewed, "once");
     let keyring = unlock_with(&disk, "number one").unwrap();
     assert_eq!(exposed(&keyring), [true, false, false]);
-    keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
     assert_eq!(exposed(&keyring), [false, true, true], "the leaked key has seen them");
     drop(keyring);
     unlock_with(&disk, "number one").unwrap();
@@ -238,7 +238,7 @@ fn an_exposed_passphrase_is_enrolled_again_when_it_next_opens() {
 fn a_passphrase_keeps_its_costs_when_it_is_enrolled_again() {
     let (disk, keyring) = locked();
     keyring.add_passphrase(&phrase("number one"), cheap()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop(keyring);
     let slots = unlock_with(&disk, "number one").unwrap().status().slots;
     assert_eq!(slots.iter().map(|slot| slot.exposed).collect::<Vec<_>>(), [true, false]);

@@ -65,7 +65,7 @@ fn a_providers_secret_is_bound_to_the_node_and_the_slot() {
 fn a_provider_is_enrolled_again_only_while_its_own_slot_is_exposed() {
     let (disk, keyring) = locked();
     add(&keyring, "tpm", 0).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop(keyring);
     let renewed = unlock_by(&disk, "tpm").status();
     assert_eq!(renewed.slots.iter().map(|slot| slot.exposed).collect::<Vec<_>>(), [true, false]);

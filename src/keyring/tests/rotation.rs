@@ -7,15 +7,15 @@ use crate::key::Protection;
 fn requests_coalesce_and_the_last_round_ends() {
     let (disk, keyring) = locked();
     let mut entries = [sealed(&keyring, 1)];
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let active = keyring.status().deks[0].id;
-    keyring.rotate_dek(Reason::Age).unwrap();
-    keyring.rotate_dek(Reason::Uses).unwrap();
+    let _ = keyring.rotate_dek(Reason::Age).unwrap();
+    let _ = keyring.rotate_dek(Reason::Uses).unwrap();
     let status = keyring.status();
     assert_eq!((status.deks[0].id, status.deks.len()), (active, 2));
     assert!(status.queued.contains(Reason::Age) && status.queued.contains(Reason::Uses));
     // Asked for already: not even a write.
-    keyring.rotate_dek(Reason::Age).unwrap();
+    let _ = keyring.rotate_dek(Reason::Age).unwrap();
     assert_eq!(keyring.status().epoch, status.epoch);
     let keyring = restart(&disk, keyring, &key(1));
 
@@ -33,8 +33,8 @@ fn requests_coalesce_and_the_last_round_ends() {
 fn a_leak_does_not_wait_for_a_rotation_under_way() {
     let (disk, keyring) = locked();
     let mut entries = [sealed(&keyring, 1)];
-    keyring.rotate_dek(Reason::Requested).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     let status = keyring.status();
     assert_eq!(status.deks.iter().map(|dek| dek.exposed).collect::<Vec<_>>(), [false, true, true]);
     assert_eq!(status.protection, Protection::Locking);
@@ -44,7 +44,7 @@ fn a_leak_does_not_wait_for_a_rotation_under_way() {
     // Anyone who had the key set has the slot's auth.
     assert_eq!(keyring.status().protection, Protection::Locking);
     assert_eq!(keyring.status().exposed(), [Exposed::UnlockKey]);
-    keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
     keyring.attach("tls", b"newer").unwrap();
     round(&keyring, &mut entries);
     assert_eq!(keyring.status().protection, Protection::Locked);
@@ -55,7 +55,7 @@ fn a_leak_does_not_wait_for_a_rotation_under_way() {
 fn a_sweep_waits_for_what_is_on_its_way() {
     let (_disk, keyring) = locked();
     let (entry, in_flight) = seal(&raft(&keyring).unwrap().log(), 1).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     assert!(matches!(keyring.sweep(), Err(Error::Misuse(Misuse::InFlight))));
     in_flight.durable();
     let old = keyring.status().deks[1].id;
@@ -63,7 +63,7 @@ fn a_sweep_waits_for_what_is_on_its_way() {
     sweep.see(&entry.record).unwrap();
     sweep.see(&entry.record).unwrap();
     // A DEK that begins to retire while a sweep runs is not its concern.
-    keyring.rotate_dek(Reason::UnlockKeyChanged).unwrap();
+    let _ = keyring.rotate_dek(Reason::UnlockKeyChanged).unwrap();
     assert_eq!(sweep.finish_after(|| Ok(())).unwrap(), [(old, 2)]);
     assert_eq!(keyring.status().deks.len(), 3);
     entry.open(&keyring).unwrap();
@@ -82,7 +82,7 @@ fn a_sweep_waits_for_what_is_on_its_way() {
 fn what_a_dropped_dek_sealed_is_gone() {
     let (_disk, keyring) = locked();
     let entry = sealed(&keyring, 1);
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     shown(&keyring).unwrap().finish_after(|| Ok(())).unwrap();
     let named = Log::dek_of(&entry.record).unwrap();
     match entry.open(&keyring) {
@@ -156,7 +156,7 @@ fn a_public_attachment_is_never_exposed() {
     keyring.detach("tls").unwrap();
     keyring.attach_public("certificate", b"public").unwrap();
     keyring.attach("tls-key", b"secret").unwrap();
-    keyring.reconcile(&LockRecord::locked(1, &key(1))).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(1))).unwrap();
     round(&keyring, &mut []);
     assert_eq!(keyring.status().exposed(), [Exposed::Attachment("tls-key".to_owned())]);
     keyring.attach("tls-key", b"another").unwrap();
@@ -166,7 +166,7 @@ fn a_public_attachment_is_never_exposed() {
 
     // The same bytes as a secret: from now on they can be exposed.
     keyring.attach("certificate", b"public").unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     assert!(keyring.status().attachments.iter().all(|(_, exposed)| *exposed));
 }
 

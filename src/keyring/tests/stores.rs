@@ -76,7 +76,7 @@ fn a_fence_is_removed_after_a_leak_or_else_when_the_store_is_opened() {
     };
     let (disk, keyring, _store) = opened();
     let before = disk.operations();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     let operations = disk.operations() - before;
     assert_eq!(on_disk(&disk).fence(), None);
 

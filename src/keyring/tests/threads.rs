@@ -48,7 +48,7 @@ fn everything_opens_that_was_sealed_during_rotations() {
         });
         let mut rounds = 0;
         while rounds < ROUNDS || finished.load(Ordering::Acquire) < SEALERS {
-            keyring.rotate_dek(Reason::Requested).unwrap();
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
             stored.lock().unwrap().values_mut().for_each(|entry| entry.reseal(&keyring));
             match shown(&keyring) {
                 Ok(mut sweep) => {
@@ -154,7 +154,7 @@ fn a_new_dek_is_used_only_once_it_is_durable() {
     let keyring = Keyring::create(at, &me(), Protector::unlock_key(&key(1)), &[]).unwrap();
     let old = keyring.status().deks[0].id;
     *watched.log.lock().unwrap() = Some(raft(&keyring).unwrap().log());
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     *watched.log.lock().unwrap() = None;
     assert_eq!(*watched.sealed_under.lock().unwrap(), [old]);
     let entry = sealed(&keyring, 2);

@@ -87,7 +87,7 @@ fn debug_tells_nothing() {
     let phrase = "correct horse";
     keyring.add_passphrase(&passphrases::phrase(phrase), passphrases::cheap()).unwrap();
     let record = LockRecord::retrievable(1, &key(2));
-    keyring.reconcile(&record).unwrap();
+    let _ = keyring.reconcile(&record).unwrap();
     let auth = Card::of_unlock_key(key(2).secret()).auth;
     let dek = {
         let writer = keyring.shared().writer();

@@ -147,7 +147,7 @@ fn furnished() -> (SimFs, Keyring, Entry, [Arc<Token>; 2]) {
     let (disk, keyring) = locked();
     let entry = sealed(&keyring, 1);
     let record = keyring.lock_record().with_recovery(&recovery(5).card()).unwrap();
-    keyring.reconcile(&record).unwrap();
+    let _ = keyring.reconcile(&record).unwrap();
     keyring.add_recovery(&recovery(6).card()).unwrap();
     keyring.add_passphrase(&phrase("correct horse"), cheap()).unwrap();
     let tokens = [Token::new(), Token::new()];
@@ -278,7 +278,7 @@ fn a_provider_that_cannot_open_what_it_wrapped_is_not_enrolled() {
 #[test]
 fn an_exposed_slot_of_a_provider_is_replaced() {
     let (disk, keyring, _, [token, spare]) = furnished();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     let exposed = keyring.status().exposed();
     for what in ["token", "spare"].map(|name| Exposed::Provider(name.to_owned())) {
         assert!(exposed.contains(&what));
@@ -298,7 +298,7 @@ fn an_exposed_slot_of_a_provider_is_replaced() {
     keyring.remove_slots(|slot| slot.provider.as_deref() == Some("spare")).unwrap();
     add(&keyring, "spare", &spare).unwrap();
     let record = keyring.lock_record().with_key(&key(2)).unwrap();
-    keyring.reconcile(&record.with_recovery(&recovery(7).card()).unwrap()).unwrap();
+    let _ = keyring.reconcile(&record.with_recovery(&recovery(7).card()).unwrap()).unwrap();
     let gone = [SlotKind::OwnRecoveryKey, SlotKind::Passphrase];
     keyring.remove_slots(|slot| gone.contains(&slot.kind)).unwrap();
     // Last, because the exposed keys have opened the file until now.
@@ -341,7 +341,7 @@ fn a_recovery_key_follows_the_lock_record() {
     let with = |keyring: &Keyring, byte| {
         let [record, other] = [byte, byte + 10]
             .map(|byte| keyring.lock_record().with_recovery(&recovery(byte).card()).unwrap());
-        keyring.reconcile(&record).unwrap();
+        let _ = keyring.reconcile(&record).unwrap();
         assert_eq!(keyring.reconcile(&record).unwrap(), Reconciled::Unchanged);
         let conflict = keyring.reconcile(&other);
         assert!(matches!(conflict, Err(Error::Misuse(Misuse::ConflictingLockRecord { .. }))));
@@ -352,7 +352,7 @@ fn a_recovery_key_follows_the_lock_record() {
     assert_eq!(keyring.status().deks[0].id, dek, "a way that is added changes no DEK");
     assert!(keyring.lock_record().is_recovered_with(&recovery(5)));
     // A new unlock key leaves it.
-    keyring.reconcile(&record.with_key(&key(2)).unwrap()).unwrap();
+    let _ = keyring.reconcile(&record.with_key(&key(2)).unwrap()).unwrap();
     drop(keyring);
     let keyring = file(&disk).unlock(&recovery(5)).unwrap();
     let dek = keyring.status().deks[0].id;
@@ -366,7 +366,7 @@ fn a_recovery_key_follows_the_lock_record() {
     assert!(matches!(file(&disk).unlock(&recovery(5)).unwrap_err().error, Error::WrongKey));
     let keyring = file(&disk).unlock(&recovery(6)).unwrap();
     let without = keyring.lock_record().without_recovery().unwrap();
-    keyring.reconcile(&without).unwrap();
+    let _ = keyring.reconcile(&without).unwrap();
     assert_eq!(keyring.status().slots.len(), 1);
 }
 
@@ -401,7 +401,7 @@ fn a_file_has_room_for_so_many_and_takes_no_blob_that_is_too_large() {
         keyring.add_passphrase(&phrase(&format!("number {n} of them")), cheap()).unwrap();
     }
     let pending = keyring.lock_record().with_pending(&key(3)).unwrap();
-    keyring.reconcile(&pending).unwrap();
+    let _ = keyring.reconcile(&pending).unwrap();
     assert_eq!(keyring.status().slots.len(), 12);
     drop(keyring);
     file(&disk).unlock(&key(3)).unwrap();

@@ -25,8 +25,8 @@ fn an_old_unlock_key_opens_no_current_file_through_the_shares_in_an_old_one() {
         net.enroll(&a, &["b"], 1).unwrap();
         let old = copy_of(&b);
         let record = LockRecord::locked(1, &UnlockKey::generate().unwrap());
-        a.keyring().reconcile_with(&record, rekey).unwrap();
-        b.keyring().reconcile_with(&record, rekey).unwrap();
+        let _ = a.keyring().reconcile_with(&record, rekey).unwrap();
+        let _ = b.keyring().reconcile_with(&record, rekey).unwrap();
         let thief = Arc::new(Net::default());
         let me = Identity::new("prod", "b").unwrap();
         thief.runs("b", &Keyring::unlock(old.dir.path(), &me, &key()).unwrap());
@@ -88,7 +88,7 @@ fn a_leak_during_the_first_offers_ends_them() {
     impl Link for Leaking {
         fn ask(&self, peer: &Peer, message: &[u8]) -> Result<Vec<u8>, WayError> {
             if let Some(keyring) = self.1.lock().unwrap().take() {
-                keyring.rotate_dek(Reason::Leaked).unwrap();
+                let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
             }
             self.0.ask(peer, message)
         }
@@ -137,7 +137,7 @@ fn a_withdrawn_share_opens_nothing_new_even_if_no_new_shares_can_be_made() {
         thief.runs("b", &Keyring::unlock(old.dir.path(), &me, &key()).unwrap());
         assert!(thief.open(&copy_of(&a)).is_ok());
         let dek = a.keyring().status().deks[0].id;
-        b.keyring().rotate_dek(Reason::Leaked).unwrap();
+        let _ = b.keyring().rotate_dek(Reason::Leaked).unwrap();
         net.holders.lock().unwrap().remove("c");
         assert!(net.enroll(&a, peers, threshold).is_err());
         assert!(thief.open(&copy_of(&a)).is_err(), "{peers:?} {threshold}");

@@ -77,7 +77,7 @@ fn an_empty_batch_is_nothing_and_holds_nothing() {
     assert!(batch.is_empty());
     let sealed = batch.seal().unwrap();
     assert_eq!((sealed.records().len(), sealed.bytes().len()), (0, 0));
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     assert!(keyring.sweep().is_ok());
     sealed.durable();
     log.seal_batch(LogId::START, &mut []).unwrap().durable();
@@ -197,7 +197,7 @@ fn records_of_several_batches_and_deks_open_together() {
     let log = raft(&keyring).log();
     let mut records = stored(&log);
     let after = LogId::new(79, Era::term(3));
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     for i in 0..3 {
         let (id, prev) = (LogId::new(80 + i, after.era), after.era);
         let mut record = vec![5; RECORD_OVERHEAD + 10];

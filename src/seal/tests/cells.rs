@@ -31,7 +31,7 @@ fn a_cell_is_resealed_under_the_active_dek() {
     let uses = keyring.status().deks[0].uses;
     assert!(cells.reseal("t", b"r", &old).unwrap().is_none());
     assert_eq!(keyring.status().deks[0].uses, uses);
-    keyring.rotate_dek(crate::Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(crate::Reason::Requested).unwrap();
     assert!(matches!(cells.reseal("t", b"other", &old), Err(Error::Unauthentic)));
     let new = cells.reseal("t", b"r", &old).unwrap().unwrap();
     assert_eq!(new.bytes()[1..9], keyring.status().deks[0].id.to_bytes());
@@ -117,7 +117,7 @@ fn an_older_state_opens_and_an_older_key_file_does_not() {
     let newer = raft(&keyring).cells().seal_state(&state()).unwrap().bytes().to_vec();
     // The older one opens: what must not be rolled back is found out only by what it names.
     assert_eq!(raft(&keyring).cells().open_state(&older).unwrap(), LogState::default());
-    keyring.rotate_dek(crate::Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(crate::Reason::Requested).unwrap();
     let newest = raft(&keyring).cells().seal_state(&state()).unwrap().bytes().to_vec();
     drop(keyring);
 

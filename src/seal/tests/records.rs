@@ -63,7 +63,7 @@ fn resealing_is_for_the_active_dek_and_leaves_what_it_cannot_open() {
     let mut record = sealed(&log, entry(5, 2), 1, b"entry");
     assert!(log.reseal(entry(5, 2), Era::term(1), &mut record).unwrap().is_none());
     let before = record.clone();
-    keyring.rotate_dek(crate::Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(crate::Reason::Requested).unwrap();
 
     let error = log.reseal(entry(6, 2), Era::term(1), &mut record).unwrap_err();
     assert!(matches!(error, Error::Unauthentic));

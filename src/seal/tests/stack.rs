@@ -167,7 +167,7 @@ fn single_records_leave_no_key() {
 
         let sealed = watched.sealed(1);
         let before = node(&watched.keyring);
-        watched.keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = watched.keyring.rotate_dek(Reason::Requested).unwrap();
         let mut records = sealed.clone();
         let stack = watched.stack(|| {
             let again = watched.log.reseal(id(0), prev(0), &mut records[0]).unwrap();

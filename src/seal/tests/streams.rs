@@ -332,7 +332,7 @@ fn a_stream_is_rewritten_under_another_content_key() {
         let plain = pattern(len);
         let old = write(&streams, "s", &plain);
         let old_content = content(&old);
-        keyring.rotate_dek(crate::Reason::Leaked).unwrap();
+        let _ = keyring.rotate_dek(crate::Reason::Leaked).unwrap();
         // Both begin behind something else.
         let behind = |mut bytes: Vec<u8>| {
             bytes.splice(..0, *b"before");
@@ -382,12 +382,12 @@ fn a_header_is_not_resealed_if_its_content_key_was_exposed() {
     let streams = raft(&keyring).streams();
     let mut header: [u8; HEAD] = write(&streams, "s", b"state")[..HEAD].try_into().unwrap();
     // In an unlocked key file, one DEK is as good as another.
-    keyring.rotate_dek(Reason::Age).unwrap();
+    let _ = keyring.rotate_dek(Reason::Age).unwrap();
     streams.reseal_header("s", &mut header).unwrap().unwrap().durable();
     sweep(&keyring).finish_after(|| Ok(())).unwrap();
     assert_eq!(keyring.status().deks.len(), 1);
 
-    keyring.reconcile(&LockRecord::locked(1, &UnlockKey::generate().unwrap())).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &UnlockKey::generate().unwrap())).unwrap();
     let before = header;
     let refused = streams.reseal_header("s", &mut header);
     assert!(matches!(&refused, Err(Error::Misuse(crate::Misuse::ExposedStream))));
@@ -397,8 +397,8 @@ fn a_header_is_not_resealed_if_its_content_key_was_exposed() {
 
     // One of the locked time, and then a leak: of the DEK before, and so of this one, too.
     let mut header: [u8; HEAD] = write(&streams, "s", b"state")[..HEAD].try_into().unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     assert!(streams.reseal_header("s", &mut header).is_err());
 }
 
@@ -413,7 +413,7 @@ fn a_leak_beside_a_resealing_is_not_missed() {
     let keyring = Keyring::create(place, &me, protector, &[]).unwrap();
     let streams = raft(&keyring).streams();
     let mut header: [u8; HEAD] = write(&streams, "s", b"state")[..HEAD].try_into().unwrap();
-    keyring.rotate_dek(crate::Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(crate::Reason::Requested).unwrap();
     // All that is reserved: the next use waits for the key file, which is being written.
     drop(keyring.shared().acquire(1 << 20).unwrap());
     let (go, begun) = std::sync::mpsc::channel();
@@ -440,7 +440,7 @@ fn a_header_is_resealed_alone() {
     let uses = keyring.status().deks[0].uses;
     assert!(streams.reseal_header("s", &mut header).unwrap().is_none());
     assert_eq!(keyring.status().deks[0].uses, uses);
-    keyring.rotate_dek(crate::Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(crate::Reason::Requested).unwrap();
     let before = header;
     assert!(matches!(streams.reseal_header("t", &mut header), Err(Error::Unauthentic)));
     assert_eq!(header, before);

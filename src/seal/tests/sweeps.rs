@@ -9,7 +9,7 @@ use crate::{Misuse, Reason};
 
 /// Rotates, and asserts that no sweep may begin before `release` was called on `held`.
 fn holds<T>(what: &str, keyring: &Keyring, held: T, release: impl FnOnce(T)) {
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     assert!(
         matches!(keyring.sweep().map(drop), Err(Error::Misuse(Misuse::InFlight))),
         "{what} does not hold its DEK"
@@ -50,7 +50,7 @@ fn what_is_in_flight_holds_its_dek() {
     let cell = cells.seal("t", b"r", b"cell").unwrap().bytes().to_vec();
     let file = stream().0.into_inner();
     let mut header: [u8; STREAM_HEADER_LEN] = file[..STREAM_HEADER_LEN].try_into().unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let record = log.reseal(entry(1, 1), Era::NONE, &mut record).unwrap().unwrap();
     let cell = cells.reseal("t", b"r", &cell).unwrap().unwrap();
     let header = streams.reseal_header("s", &mut header).unwrap().unwrap();
@@ -70,7 +70,7 @@ fn a_stream_that_is_being_written_ends_under_the_dek_of_its_end() {
     let streams = raft(&keyring).streams();
     let mut writer = streams.create("s", Cursor::new(Vec::new())).unwrap();
     writer.write_all(b"begun under the first").unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     sweep(&keyring).finish_after(|| Ok(())).unwrap();
     let (file, sealed) = writer.finish(LogId::START, b"").unwrap();
     assert_eq!(Streams::dek_of(file.get_ref()).unwrap(), keyring.status().deks[0].id);
@@ -89,7 +89,7 @@ fn a_stream_that_is_shown_keeps_its_dek() {
     let file = file.into_inner();
     let open = || streams.open("s", Cursor::new(file.clone())).map(drop);
 
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut seen = sweep(&keyring);
     seen.see(&file).unwrap();
     assert_eq!(seen.finish_after(|| Ok(())).unwrap(), [(old, 1)]);
@@ -103,7 +103,7 @@ fn what_is_opened_needs_no_pin_and_a_dropped_dek_opens_nothing() {
     let keyring = keyring();
     let log = raft(&keyring).log();
     let record = sealed(&log, entry(1, 1), 0, b"entry");
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     assert!(log.open_in_place(entry(1, 1), Era::NONE, &mut record.clone()).is_ok());
     let mut seen = sweep(&keyring);
     seen.see(&record).unwrap();
@@ -136,7 +136,7 @@ fn nothing_that_was_stored_loses_its_dek_while_others_seal() {
             });
         }
         while done.load(Ordering::Acquire) < 2 {
-            keyring.rotate_dek(Reason::Requested).unwrap();
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
             let Ok(mut sweep) = keyring.sweep() else { continue };
             for (id, record) in &mut *stored.lock().unwrap() {
                 if let Some(in_flight) = log.reseal(*id, Era::NONE, record).unwrap() {

@@ -63,7 +63,7 @@ fn an_unknown_dek_fails_a_read_unless_the_segment_was_rewritten_meanwhile() {
     let read = store.read(.., |id, _| {
         if id.index == 1 {
             put(&disk, offset, &intact);
-            keyring.rotate_dek(Reason::Requested)?;
+            let _ = keyring.rotate_dek(Reason::Requested)?;
             rotate(&store);
         }
         seen.push(id.index);

@@ -242,7 +242,7 @@ fn an_older_key_file_is_found_out() {
     assert!(matches!(error, Error::RolledBack { what: "key file", .. }), "{error}");
     disk.write_file(path, &second).unwrap();
     let (keyring, store) = reopen(&disk).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     store.apply(entries(2..=2, 1)).unwrap();
     drop((store, keyring));
     disk.write_file(path, &second).unwrap();

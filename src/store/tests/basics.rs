@@ -354,7 +354,7 @@ fn it_works_on_the_real_file_system() {
     let mut change = Change::new();
     change.purge(id(9, 1));
     store.apply(change).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     rotate(&store);
     assert_eq!(keyring.status().deks.len(), 1);
     drop(store);

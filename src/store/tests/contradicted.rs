@@ -215,7 +215,7 @@ fn history(draw: &mut Draw) -> (SimFs, Vec<LogId>) {
             store.apply(change).unwrap();
         }
         if draw.below(6) == 0 {
-            keyring.rotate_dek(Reason::Requested).unwrap();
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
             rotate(&store);
         }
     }

@@ -282,7 +282,7 @@ fn every_step_of_a_rotation_can_be_its_last() {
         store.apply(entries(n * 4 + 1..=n * 4 + 4, 1)).unwrap();
     }
     store.install(take_snapshot(&store, id(2, 1), b"state"), Change::new()).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     store.apply(entries(13..=14, 2)).unwrap();
     drop((store, keyring));
     let case = Case { name: "rotation", call: |_, store| whole_rotation(store) };
@@ -295,7 +295,7 @@ fn every_step_of_copying_a_snapshot_can_be_its_last() {
     store.apply(entries(1..=8, 1)).unwrap();
     let state = vec![7; (64 << 10) + 1];
     store.install(take_snapshot(&store, id(2, 1), &state), Change::new()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     store.apply(entries(9..=9, 2)).unwrap();
     drop((store, keyring));
     let call = |_: &Keyring, store: &Store| {
@@ -314,7 +314,7 @@ fn a_rotation_after_a_failed_one_names_the_old_dek_nowhere_after_a_power_cut() {
     for n in 0..3 {
         store.apply(entries(n * 4 + 1..=n * 4 + 4, 1)).unwrap();
     }
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     drop((store, keyring));
     let base = disk.after_kill();
     let disk = base.after_kill();

@@ -28,7 +28,7 @@ fn interrupted(disk: &SimFs, keyring: &Keyring, before: impl FnOnce()) -> SimFs 
     let _store = Store::open(gate.place(), keyring, options()).unwrap();
     before();
     moments.lock().unwrap().clear();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     let declared = |disk: &SimFs| {
         open_keyring(&disk.after_kill()).unwrap().status().deks.iter().any(|dek| dek.exposed)
     };
@@ -77,7 +77,7 @@ fn a_high_water_mark_under_an_exposed_dek_is_refused() {
     let (disk, keyring, store) = fresh();
     let path = Path::new("/raft/store.high-water");
     let old = disk.read_file(path).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
     // This takes the fence out of the key file.
     reopen(&disk).unwrap();
@@ -91,7 +91,7 @@ fn accepted_corruption_brings_in_no_metadata_under_an_exposed_dek() {
     let (disk, keyring, store) = fresh();
     store.apply(change(|change| change.put_meta("members", b"m1"))).unwrap();
     let old = frames_of(&disk, &last_segment(&disk));
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
     let mut frames = frames_of(&disk, &last_segment(&disk));
     let row = of_kind(&frames, META)[0];
@@ -116,7 +116,7 @@ fn an_unreadable_snapshot_stops_a_declaration_only_if_the_error_may_pass() {
 fn an_exposed_snapshot_that_cannot_be_hashed_needs_an_override() {
     let (disk, keyring, _, _) = closed();
     let store = Store::open(place(&disk), &keyring, options()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop(store);
     let open =
         |options| watched((&disk, &keyring), options, failing("snap", 1, io::ErrorKind::Other));
@@ -138,9 +138,9 @@ fn a_second_declaration_keeps_the_hash_of_a_snapshot_that_it_cannot_read() {
             Ok(())
         }
     });
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     *fails.lock().unwrap() = true;
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store.unwrap(), keyring));
     assert_eq!(opens(&disk, &[]).unwrap().1.accepted(), []);
 }
@@ -158,6 +158,6 @@ fn writers_wait_only_while_the_last_segment_is_hashed() {
     })
     .unwrap();
     let last = last_segment(&disk);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     assert_eq!(*blocking.lock().unwrap(), [last]);
 }

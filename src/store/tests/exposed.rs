@@ -135,7 +135,7 @@ impl Thief {
 
 /// The defender's part: the unlock key is replaced, and everything under a DEK that goes.
 fn dealt_with(disk: &SimFs, keyring: &Keyring, store: &Store, record: &LockRecord) {
-    keyring.reconcile_with(record, Rekey::Leaked).unwrap();
+    let _ = keyring.reconcile_with(record, Rekey::Leaked).unwrap();
     assert_eq!(keyring.status().protection, Protection::Locking);
     rotate(store);
     let status = keyring.status();
@@ -160,10 +160,10 @@ fn a_snapshot_is_not_forged_with_a_dek_of_the_time_before_the_lock() {
         let (disk, keyring, store) = node(Protector::none());
         let thief = Thief::steal(&disk, &keyring);
         for _ in 0..rotations {
-            keyring.rotate_dek(Reason::Age).unwrap();
+            let _ = keyring.rotate_dek(Reason::Age).unwrap();
             rotate(&store);
         }
-        keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
+        let _ = keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
         rotate(&store);
         let status = keyring.status();
         assert_eq!((status.protection, status.deks.len()), (Protection::Locked, 1));
@@ -178,7 +178,7 @@ fn a_snapshot_is_not_forged_with_a_dek_of_the_time_before_the_lock() {
 fn a_snapshot_is_not_forged_with_a_dek_that_went_before_the_leak_was_known() {
     let (disk, keyring, store) = node(Protector::unlock_key(&key(1)));
     let thief = Thief::steal(&disk, &keyring);
-    keyring.rotate_dek(Reason::Age).unwrap();
+    let _ = keyring.rotate_dek(Reason::Age).unwrap();
     rotate(&store);
     assert_eq!(
         snapshot_files(&disk),
@@ -199,7 +199,7 @@ fn no_crash_of_the_defender_leaves_a_snapshot_that_can_be_forged() {
     let base = disk.after_kill();
     let record = LockRecord::locked(1, &key(2));
     let deal = |keyring: &Keyring, store: &Store| {
-        keyring.reconcile_with(&record, Rekey::Leaked)?;
+        let _ = keyring.reconcile_with(&record, Rekey::Leaked)?;
         let mut rotation = store.rotation().budget(1000);
         while rotation.step()? != RotationStep::Done {}
         Ok::<(), Error>(())
@@ -225,7 +225,7 @@ fn no_crash_of_the_defender_leaves_a_snapshot_that_can_be_forged() {
         let (keyring, store) = started(&up).unwrap_or_else(|e| panic!("cut at {at}: {e}"));
         assert_eq!(read_snapshot(&store).unwrap(), Some((id(6, 1), CONTENT.to_vec())), "{at}");
         if keyring.status().kek_version == 0 {
-            keyring.reconcile_with(&record, Rekey::Leaked).unwrap();
+            let _ = keyring.reconcile_with(&record, Rekey::Leaked).unwrap();
         }
         rotate(&store);
         let status = keyring.status();
@@ -242,7 +242,7 @@ fn no_crash_of_the_defender_leaves_a_snapshot_that_can_be_forged() {
 fn a_header_does_not_say_that_the_snapshot_covers_something_else() {
     let (disk, keyring, store) = node(Protector::unlock_key(&key(1)));
     let thief = Thief::steal(&disk, &keyring);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     store.apply(entries(13..=13, 1)).unwrap();
     drop((store, keyring));
     for (index, opens) in [(6, true), (5, false), (7, false)] {
@@ -267,7 +267,7 @@ fn leaked(len: usize) -> (SimFs, Keyring, Store, Vec<u8>) {
     store.apply(entries(1..=9, 1)).unwrap();
     let state: Vec<u8> = (0..=255).cycle().take(len).collect();
     store.install(take_snapshot(&store, id(6, 1), &state), Change::new()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     (disk, keyring, store, state)
 }
 
@@ -306,7 +306,7 @@ fn a_segment_that_is_rolled_keeps_the_header_under_the_dek_that_was_exposed() {
 fn a_snapshot_whose_dek_was_not_exposed_keeps_its_file() {
     let (disk, keyring, store) = node(Protector::unlock_key(&key(1)));
     let (id, files) = (store.state().snapshot, snapshot_files(&disk));
-    keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
     rotate(&store);
     assert_eq!(keyring.status().deks.len(), 1);
     assert_eq!((store.state().snapshot, snapshot_files(&disk)), (id, files));
@@ -318,7 +318,7 @@ fn a_snapshot_whose_dek_was_not_exposed_keeps_its_file() {
 fn a_snapshot_is_not_copied_in_the_clear() {
     let (_disk, keyring, store) = node(Protector::none());
     let id = store.state().snapshot;
-    keyring.rotate_dek(Reason::Age).unwrap();
+    let _ = keyring.rotate_dek(Reason::Age).unwrap();
     rotate(&store);
     assert_eq!((keyring.status().deks.len(), store.state().snapshot), (1, id));
 }
@@ -423,7 +423,7 @@ fn a_copy_takes_the_place_of_nothing_but_what_it_is_of() {
 fn a_snapshot_that_was_ended_before_the_leak_is_copied_too() {
     let (disk, keyring, store) = node(Protector::unlock_key(&key(1)));
     let ended = take_snapshot(&store, id(6, 1), CONTENT);
-    keyring.reconcile_with(&LockRecord::locked(1, &key(2)), Rekey::Leaked).unwrap();
+    let _ = keyring.reconcile_with(&LockRecord::locked(1, &key(2)), Rekey::Leaked).unwrap();
     let mut rotation = store.rotation();
     let mut step = rotation.step().unwrap();
     while step != RotationStep::Waiting {
@@ -445,7 +445,7 @@ fn a_header_that_moves_on_while_it_is_looked_for_is_seen() {
     let (disk, keyring, store) = fresh();
     store.apply(entries(1..=9, 1)).unwrap();
     store.install(take_snapshot(&store, id(9, 1), CONTENT), change(|c| c.purge(id(9, 1)))).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     let (mut sweep, before) = (keyring.sweep().unwrap(), segments(&disk));
     let mut count = rotation::Count::new(&store.inner);
     for n in 10..20 {

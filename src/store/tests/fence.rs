@@ -100,7 +100,7 @@ fn a_record_under_the_same_tag_is_found_once_the_dek_was_exposed() {
 fn a_rotation_ends_what_a_leak_began() {
     let (disk, keyring, store, _) = store();
     store.install(take_snapshot(&store, id(4, 1), b"state"), Change::new()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
     // Amid the rotation, too, it opens, and continues.
     let (mut keyring, mut store) = reopen(&disk).unwrap();
@@ -153,9 +153,9 @@ fn a_store_that_is_shut_is_named_when_a_leak_is_declared() {
     assert!(matches!(&error, Error::Misuse(Misuse::Unfenced(left)) if *left == names), "{error}");
     assert_eq!(disk.read_file(Path::new("/keys/node.keys")), before, "nothing was changed");
     // What exposes nothing needs no store.
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     keyring.allow_unfenced(NAME).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop(keyring);
     let error = reopen(&disk).map(drop).unwrap_err();
     assert!(matches!(error, Error::Exposed(_)), "{error}");
@@ -191,7 +191,7 @@ fn a_full_disk_does_not_leave_a_declaration_half_done() {
 fn corruption_that_is_accepted_brings_no_forgery_in() {
     let (disk, keyring, store, dek) = store();
     let attacker = leaked(&keyring, dek);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
     let first = segments(&disk)[0].clone();
     replace_first(&disk, &first, &attacker);
@@ -211,7 +211,7 @@ fn corruption_that_is_accepted_brings_no_forgery_in() {
 #[test]
 fn a_replaced_segment_that_comes_back_locks_nobody_out() {
     let (disk, keyring, store, _) = store();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
     let base = disk.after_kill();
     for at in 0..120 {
@@ -240,7 +240,7 @@ fn a_forged_high_water_mark_does_not_end_a_store() {
     forged.resize(512, 0);
     forged.extend_from_slice(cell.bytes());
     cell.durable();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
     disk.write_file(Path::new("/raft/store.high-water"), &forged).unwrap();
     let (_keyring, store) = opens(&disk, &[Accept::Fence, Accept::HighWater]).unwrap();

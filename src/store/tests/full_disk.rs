@@ -123,7 +123,7 @@ fn a_purge_succeeds_without_space_to_unlist_its_segments() {
 #[test]
 fn a_rotation_removes_the_segments_that_a_purge_could_not_unlist() {
     let (fs, keyring, store) = with_full_segment();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     store.rotation().budget(1).step().unwrap();
     let pending = store.write(change(|c| c.committed(id(12, 1)).purge(id(12, 1)))).unwrap();
     fs.fail("write", ".wal", 0, FULL);
@@ -151,7 +151,7 @@ fn a_snapshot_is_durable_even_if_the_entries_after_it_do_not_fit() {
 fn a_segment_is_resealed_without_space_to_unlist_the_old_file() {
     for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
         let (fs, keyring, store) = with_full_segment();
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         fs.fail_once_replaced(&segments(&fs.disk)[0], "write", kind);
         let mut rotation = store.rotation();
         assert_eq!(io_kind((0..20).try_for_each(|_| rotation.step().map(drop))), error);
@@ -223,7 +223,7 @@ fn opening_needs_no_space_to_take_a_fence_out_of_the_key_file() {
 fn opening_needs_no_space_to_record_a_newer_key_file() {
     let (disk, keyring, store) = fresh();
     drop(store);
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let fs = Faulty::new(&disk);
     fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
     Store::open(fs.place(), &keyring, options()).unwrap();
@@ -235,7 +235,7 @@ fn a_keyring_that_runs_out_of_uses_does_not_poison_the_store() {
     let (base, keyring, store) = fresh();
     store.apply(entries(1..=10, 1)).unwrap();
     store.install(take_snapshot(&store, id(1, 1), b"state"), Change::new()).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let finished = (0..100).any(|left| {
         let fs = Faulty::new(&base.after_kill());
         let keyring = fs.keyring();
@@ -288,7 +288,7 @@ fn a_leak_is_declared_in_the_space_that_was_preallocated_for_entries() {
         }
         fs.fill_up();
         let record = LockRecord::locked(1, &UnlockKey::generate().unwrap()).with_leak();
-        keyring.reconcile(&record).unwrap();
+        let _ = keyring.reconcile(&record).unwrap();
         let disk = fs.disk.after_power_cut(Loss::Dropped, 0);
         assert!(matches!(open_keyring(&disk), Err(Error::WrongKey)));
         store.apply(change(|c| c.vote(b"vote"))).unwrap();

@@ -7,7 +7,7 @@ use super::*;
 fn retiring() -> (SimFs, Keyring, Store) {
     let (disk, keyring, store) = fresh();
     (1..=20).for_each(|n| store.apply(entries(n..=n, 1)).unwrap());
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     (disk, keyring, store)
 }
 
@@ -26,7 +26,7 @@ fn end_segment(rotation: &mut Rotation) {
 fn leaked() -> (Faulty, Keyring, Store) {
     let (fs, keyring, store) = Faulty::fresh();
     store.install(take_snapshot(&store, id(5, 1), &vec![7; 100_000]), Change::new()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     (fs, keyring, store)
 }
 
@@ -50,7 +50,7 @@ fn a_copy_that_is_obsolete_changes_neither_the_segment_nor_the_table() {
         let (disk, keyring, store) = retiring();
         let mut rotation = halfway(&store);
         if leak {
-            keyring.rotate_dek(Reason::Leaked).unwrap();
+            let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
         } else {
             end_segment(&mut halfway(&store));
         }
@@ -66,7 +66,7 @@ fn a_rotation_reseals_each_segment_with_entries_once_and_removes_the_others() {
     for count in [0, 1] {
         let (disk, keyring, store) = fresh();
         store.apply(entries(1..=count, 1)).unwrap();
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         rotate(&store);
         assert_eq!(store.stats().segments_resealed, count);
         assert_eq!(crate::length::wide(segments(&disk).len()), count + 1);

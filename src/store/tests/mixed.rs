@@ -249,7 +249,7 @@ fn a_segment_of_before_a_rotation_is_not_put_back() {
         write(&store, n, &[&format!("new {n} {}", "-".repeat(200))]);
     }
     let before = copy(&disk);
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     rotate(&store);
     for n in 20..40 {
         write(&store, n, &[&format!("new {n} {}", "-".repeat(200))]);

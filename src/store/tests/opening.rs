@@ -67,7 +67,7 @@ fn a_key_file_that_changed_while_the_store_was_closed_is_recorded_once() {
     let (disk, keyring, store) = fresh();
     let sequence = store.state().sequence;
     drop(store);
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     drop(keyring);
     for (kind, error) in [(FULL, None), (BROKEN, Some(BROKEN))] {
         let fs = Faulty::new(&disk.after_kill());

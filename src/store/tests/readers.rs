@@ -171,7 +171,7 @@ fn a_reader_beside_a_rotation_reads_on() {
     thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..60 {
-                keyring.rotate_dek(Reason::Requested).unwrap();
+                let _ = keyring.rotate_dek(Reason::Requested).unwrap();
                 rotate(&store);
             }
             done.store(true, Ordering::Release);
@@ -197,7 +197,7 @@ fn a_run_whose_dek_went_is_read_again() {
     let run = inner.run(&span, 1 << 20).unwrap().unwrap();
     let mut block = SecretBytes::new();
     inner.load(&run, &mut block).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     rotate(&store);
     let (_, failed) = inner.open_run(&run, &mut block);
     assert!(matches!(failed, Some(Error::UnknownDek(_))), "it happens");
@@ -206,7 +206,7 @@ fn a_run_whose_dek_went_is_read_again() {
     store
         .read(1..=9, |id, _| {
             if id.index == 1 {
-                keyring.rotate_dek(Reason::Requested)?;
+                let _ = keyring.rotate_dek(Reason::Requested)?;
                 rotate(&store);
             }
             seen.push(id.index);

@@ -57,7 +57,7 @@ fn a_peers_snapshot_ends_the_loss_of_a_segment_at_once() {
 fn replaced_entries_do_not_return_after_a_roll() {
     let (disk, store) = created();
     store.apply(entries(1..=21, 1)).unwrap();
-    store.keyring().rotate_dek(Reason::Requested).unwrap();
+    let _ = store.keyring().rotate_dek(Reason::Requested).unwrap();
     rotate(&store);
     store.apply(change(|c| c.truncate(5))).unwrap();
     store.apply(entries(5..=22, 2)).unwrap();
@@ -112,7 +112,7 @@ fn a_rotation_leaves_the_segments_before_a_gap_alone() {
         let (path, disk) = (&segments(&disk)[1], disk.after_kill());
         if is_missing { disk.remove(path) } else { disk.write_file(path, b"") }.unwrap();
         let (keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         let mut rotation = store.rotation();
         let refused = (0..100).find_map(|_| rotation.step().err());
         let (_keyring, store) = accepting(&disk.after_kill(), &[Accept::Corruption]).unwrap();
@@ -141,7 +141,7 @@ fn any_other_snapshot_keeps_the_entries_after_it() {
 fn a_rotation_reseals_the_segments_after_a_gap() {
     let disk = without_first_segment(true);
     let (keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation();
     while let Ok(RotationStep::Resealed { .. }) = rotation.step() {}
     let (_keyring, store) = accepting(&disk.after_kill(), &[Accept::Corruption]).unwrap();

@@ -175,7 +175,7 @@ fn one_lost_entry_takes_no_other_with_it() {
             store.apply(entries(n..=n, n)).unwrap();
         }
         if rotated {
-            keyring.rotate_dek(Reason::Requested).unwrap();
+            let _ = keyring.rotate_dek(Reason::Requested).unwrap();
             rotate(&store);
         }
         store.apply(entries(13..=13, 13)).unwrap();
@@ -285,7 +285,7 @@ fn a_peers_snapshot_ends_a_rescue() {
     let len = u64::try_from(disk.read_file(&path).unwrap().len()).unwrap();
     overwrite(&disk, &path, 0, len);
     let (keyring, store) = accepting(&disk, &[Accept::Corruption]).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation();
     let refused = (0..100).find_map(|_| rotation.step().err()).unwrap();
     assert_eq!(refused.kind(), ErrorKind::Corrupted, "{refused}");

@@ -21,7 +21,7 @@ fn everything_is_resealed_while_the_log_is_in_use() {
     store.apply(change).unwrap();
     store.install(take_snapshot(&store, id(12, 1), b"state"), Change::new()).unwrap();
     let old = keyring.status().deks[0].id;
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     assert!(named(&disk, old) > 60);
 
     // Less than a segment a step.
@@ -75,7 +75,7 @@ fn a_sweep_is_shown_every_reference_in_the_files() {
     store.apply(change).unwrap();
     store.install(take_snapshot(&store, id(6, 1), b"state"), Change::new()).unwrap();
     let old = keyring.status().deks[0].id;
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut sweep = keyring.sweep().unwrap();
     store.show(&mut sweep).unwrap();
     let stored = u64::try_from(named(&disk, old)).unwrap();
@@ -89,7 +89,7 @@ fn a_dek_stays_as_long_as_something_elsewhere_names_it() {
     let cells = keyring.keyspace("mine").unwrap().cells();
     let cell = cells.seal("mine", b"row", b"value").unwrap();
     let bytes = Arc::new(Mutex::new(cell.bytes().to_vec()));
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let shown = Arc::clone(&bytes);
     let mut rotation = store.rotation().also(move |sweep| {
         sweep.see(&shown.lock().unwrap())?;
@@ -118,7 +118,7 @@ fn a_rotation_that_was_interrupted_is_gone_on_with() {
         store.apply(entries(n..=n, 1)).unwrap();
     }
     let old = keyring.status().deks[0].id;
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation().budget(900);
     for _ in 0..8 {
         assert!(matches!(rotation.step().unwrap(), RotationStep::Resealed { .. }));
@@ -139,7 +139,7 @@ fn what_a_copy_leaves_out_is_gone_in_a_state_that_is_durable() {
         for n in 0..8 {
             store.apply(entries(n * 3 + 1..=n * 3 + 3, 1)).unwrap();
         }
-        keyring.rotate_dek(Reason::Requested).unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
         let mut rotation = store.rotation().budget(300);
         for _ in 0..=before {
             rotation.step().unwrap();
@@ -167,7 +167,7 @@ fn a_step_is_bounded_and_tells_what_is_left() {
         store.apply(entries(n * 8 + 1..=n * 8 + 8, 1)).unwrap();
     }
     let old = keyring.status().deks[0].id;
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let budget = 1000;
     let mut rotation = store.rotation().budget(budget);
     let (mut resealed, mut before, mut counted) = (0, u64::MAX, 0);
@@ -212,7 +212,7 @@ fn it_runs_at_a_rate_and_can_be_broken_off() {
     for n in 0..10 {
         store.apply(entries(n * 8 + 1..=n * 8 + 8, 1)).unwrap();
     }
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut steps = 0;
     let mut rotation = store.rotation().budget(1000).rate(u64::MAX);
     let done = rotation.run(|_| {
@@ -231,12 +231,12 @@ fn it_runs_at_a_rate_and_can_be_broken_off() {
 fn a_count_survives_that_another_rotation_replaces_its_segment() {
     let (_disk, keyring, store) = fresh();
     store.apply(entries(1..=6, 1)).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut first = store.rotation().budget(300);
     // The first of these steps begins the count, and the second stops inside a segment.
     while first.step().unwrap() != RotationStep::Counted {}
     assert_eq!(first.step().unwrap(), RotationStep::Counted);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     rotate(&store);
     while first.step().unwrap() != RotationStep::Done {}
     assert_eq!(all(&store).unwrap(), ids(1..=6, 1));
@@ -246,7 +246,7 @@ fn a_count_survives_that_another_rotation_replaces_its_segment() {
 fn the_default_rate_ends_a_small_rotation_soon() {
     let (_disk, keyring, store) = fresh();
     store.apply(entries(1..=3, 1)).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     gate::returns("the rotation", move || {
         assert!(store.rotation().run(|_| core::ops::ControlFlow::Continue(())).unwrap());
     });
@@ -264,7 +264,7 @@ fn an_entry_that_does_not_open_ends_the_rotation_and_is_not_left_out() {
     *frames[second].1.last_mut().unwrap() ^= 1;
     forge(&disk, path, &frames);
     let (keyring, store) = reopen(&disk).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation();
     assert!((0..20).try_for_each(|_| rotation.step().map(drop)).is_err());
     assert_eq!(store.stats().segments_resealed, 0);

@@ -162,7 +162,7 @@ fn an_earlier_broken_segment_that_cannot_be_read_is_not_replaced() {
 fn a_segment_whose_replacement_may_not_be_durable_is_copied() {
     let (fs, keyring, store) = Faulty::fresh();
     (1..=20).for_each(|n| store.apply(entries(n..=n, 1)).unwrap());
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     fs.fail_once_replaced(&segments(&fs.disk)[0], "sync_dir", BROKEN);
     let mut rotation = store.rotation();
     assert!((0..10).any(|_| rotation.step().is_err()));

@@ -22,7 +22,7 @@ fn a_dek_stays_that_only_the_end_of_a_long_segment_names() {
     let (_disk, keyring, store) = fresh();
     for (range, reason) in [(1..=4, Reason::Requested), (5..=5, Reason::Leaked)] {
         store.apply(entries(range, 1)).unwrap();
-        keyring.rotate_dek(reason).unwrap();
+        let _ = keyring.rotate_dek(reason).unwrap();
     }
     roll(&store);
     assert_eq!(swept(&keyring, &store), 3);
@@ -33,7 +33,7 @@ fn a_dek_stays_that_only_the_end_of_a_long_segment_names() {
 fn a_dek_stays_that_only_the_header_of_the_snapshot_names() {
     let (disk, keyring, store) = fresh();
     store.install(take_snapshot(&store, id(5, 1), b"state"), Change::new()).unwrap();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     roll(&store);
     store.apply(Change::new()).unwrap();
     assert_eq!(segments(&disk).len(), 1);
@@ -44,7 +44,7 @@ fn a_dek_stays_that_only_the_header_of_the_snapshot_names() {
 #[test]
 fn a_count_in_small_steps_reaches_every_frame_of_the_last_segment() {
     let (_disk, keyring, store) = fresh();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     roll(&store);
     store.apply(entries(1..=20, 1)).unwrap();
     let mut rotation = store.rotation().budget(1);
@@ -57,7 +57,7 @@ fn a_count_in_small_steps_reaches_every_frame_of_the_last_segment() {
 fn a_segment_with_a_forged_entry_is_not_replaced_by_a_shorter_one() {
     let (disk, keyring, store) = fresh();
     store.apply(entries(1..=3, 1)).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     roll(&store);
     let path = segments(&disk).remove(0);
     let mut frames = frames_of(&disk, &path);
@@ -73,7 +73,7 @@ fn a_segment_with_a_forged_entry_is_not_replaced_by_a_shorter_one() {
 fn a_rotation_without_a_budget_still_finishes() {
     let (_disk, keyring, store) = fresh();
     store.apply(entries(1..=3, 1)).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation().budget(0);
     assert!((0..1000).any(|_| rotation.step().is_ok() && keyring.status().deks.len() == 1));
 }

@@ -65,7 +65,7 @@ fn a_snapshot_that_is_back_once_a_leak_is_declared_is_believed() {
     let keyring = locked.unlock(&unlock_key()).unwrap();
     let store = Store::open(place(&disk), &keyring, options()).unwrap();
     hidden.hide();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     drop((store, keyring));
     let (_keyring, store) = reopen(&disk).unwrap();
     assert_eq!(read_snapshot(&store).unwrap(), Some((id(4, 1), b"state".to_vec())));
@@ -125,7 +125,7 @@ fn a_snapshot_that_cannot_be_hashed_is_not_installed() {
     });
     let store = Store::open(gate.place(), &keyring, options()).unwrap();
     let written = take_snapshot(&store, id(4, 1), b"state");
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     hiding.store(true, Ordering::Relaxed);
     store.install(written, Change::new()).unwrap_err();
     hidden.put_back(&disk);
@@ -146,7 +146,7 @@ fn a_process_that_lacks_something_loses_no_snapshot() {
     };
     let (disk, keyring, _store) = fresh();
     let before = disk.operations();
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     let count = disk.operations() - before;
     let pairs = (0..count).flat_map(|one| (1..20).map(move |more| (one, one + more)));
     let mut sample = Sample::one_in(10);
@@ -185,7 +185,7 @@ fn a_leak_is_declared_once_a_store_that_is_being_opened_is_open() {
         let opening = scope.spawn(|| Store::open(other(), &keyring, named()));
         door.knocked();
         let keyring = keyring.clone();
-        returns("the declaration", move || keyring.rotate_dek(Reason::Leaked)).unwrap();
+        let _ = returns("the declaration", move || keyring.rotate_dek(Reason::Leaked)).unwrap();
         opening.join().unwrap().unwrap();
     });
     drop(store);

@@ -105,7 +105,7 @@ fn sealed_data_opens_and_outlives_its_deks() {
         let keyspace = keyring.keyspace("app").unwrap();
         check(&keyspace, &files, &all);
         // Unlike a plain request, this reason does not wait for the running rotation.
-        keyring.rotate_dek(Reason::UnlockKeyChanged).unwrap();
+        let _ = keyring.rotate_dek(Reason::UnlockKeyChanged).unwrap();
         reseal(&keyspace, &mut files, &all);
         let mut sweep = keyring.sweep().unwrap();
         files.values().for_each(|sealed| sweep.see(sealed).unwrap());

@@ -81,7 +81,7 @@ fn check(name: &str) {
     let store = open(&dir, &all, options());
     assert_eq!(describe(&store), contents);
     if status.deks.len() == 1 {
-        store.keyring().rotate_dek(Reason::Requested).unwrap();
+        let _ = store.keyring().rotate_dek(Reason::Requested).unwrap();
     }
     let mut rotation = store.rotation();
     assert!((0..1000).any(|_| rotation.step().unwrap() == RotationStep::Done));

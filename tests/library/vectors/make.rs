@@ -196,10 +196,10 @@ fn locked_files(key: &UnlockKey) -> Vec<KeyFileCase> {
     let keyring = Keyring::create(dir.path(), &me(), Protector::unlock_key(key), attached).unwrap();
     let text = || std::fs::read_to_string(dir.path().join("node.keys")).unwrap();
     let first = text();
-    keyring.reconcile(&LockRecord::locked(5, key)).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(5, key)).unwrap();
     let phrase = Passphrase::new(SecretBytes::from(PHRASE.as_bytes())).unwrap();
     keyring.add_passphrase(&phrase, Costs::FLOOR).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     drop(keyring.keyspace("raft").unwrap());
     drop(keyring);
     let file = text();

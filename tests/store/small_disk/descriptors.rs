@@ -36,7 +36,7 @@ fn fill(store: &Store) {
 }
 
 fn rotate(keyring: &Keyring, store: &Store) {
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let mut rotation = store.rotation().rate(u64::MAX);
     assert!(rotation.run(|_| ControlFlow::Continue(())).unwrap());
     assert_eq!(keyring.status().deks.len(), 1);

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use nodeseal::fs::{Loss, SimFs};
-use nodeseal::{DekId, Error, Keyring, Reason};
+use nodeseal::key::Reconciled;
+use nodeseal::{DekId, Error, Keyring, LockRecord, Reason};
 
 use super::thief::Thief;
 use super::{Result, Storage, keys};
@@ -149,19 +150,26 @@ impl<S: Storage> Node<S> {
     fn change_keys(&self, step: Step, known: &mut Known) -> Result<()> {
         match step {
             Step::RotateDek => {
-                self.keyring.rotate_dek(Reason::Requested)?;
+                let _ = self.keyring.rotate_dek(Reason::Requested)?;
             }
             Step::ChangeKey(next) => {
-                self.keyring.reconcile(&keys::lock_record(next))?;
+                self.follow(&keys::lock_record(next))?;
                 known.key = next;
             }
             Step::Leak(next) => {
-                self.keyring.reconcile(&keys::lock_record(next).with_leak())?;
+                self.follow(&keys::lock_record(next).with_leak())?;
                 known.key = next;
             }
             Step::Append | Step::Sweep | Step::Finish | Step::Restart => {}
         }
         Ok(())
+    }
+
+    fn follow(&self, record: &LockRecord) -> Result<()> {
+        match self.keyring.reconcile(record)? {
+            Reconciled::Stale { applied } => Err(format!("the key file is at {applied}").into()),
+            _ => Ok(()),
+        }
     }
 
     /// Sweeps, and returns the old DEKs that are still in use.

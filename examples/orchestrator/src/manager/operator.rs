@@ -108,8 +108,8 @@ impl Running {
             Call::RemoveNode { node, unlock_key } => self.remove_node(by, node, unlock_key).await?,
 
             Call::NewDek => {
-                // The log follows, in its own time.
-                self.keyring(|keyring| keyring.rotate_dek(Reason::Requested)).await??;
+                // The log follows, in its own time, and then starts a request that was queued.
+                let _ = self.keyring(|keyring| keyring.rotate_dek(Reason::Requested)).await??;
             }
             Call::Snapshot => self.manager.raft().trigger().snapshot().await?,
             Call::State => {

@@ -47,7 +47,7 @@ impl Engine {
     }
 
     fn rotate(&self) {
-        self.keyring.rotate_dek(one_of(&[Reason::Requested, Reason::Leaked])).unwrap();
+        let _ = self.keyring.rotate_dek(one_of(&[Reason::Requested, Reason::Leaked])).unwrap();
         for (row, cell) in self.stored.lock().unwrap().iter_mut() {
             if let Some(again) = self.cells.reseal("rows", row, cell).unwrap() {
                 *cell = again.bytes().to_vec();

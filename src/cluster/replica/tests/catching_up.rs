@@ -29,7 +29,7 @@ fn a_manager_lags_while_the_lock_record_reuses_a_lost_version() {
     settle(&managers, &mut index);
     let [manager] = &managers;
     let change = |byte| record(manager).with_key(&key(byte)).unwrap();
-    manager.keyring().reconcile(&change(2)).unwrap();
+    let _ = manager.keyring().reconcile(&change(2)).unwrap();
     commit(&managers, &mut index, Request::replace_unlock_key(change(3)));
     let refused = manager.follow_lock().unwrap_err();
     assert!(matches!(refused, Error::Misuse(Misuse::ConflictingLockRecord { .. })), "{refused}");
@@ -71,7 +71,7 @@ fn a_manager_that_joined_after_a_leak_is_cleaned_in_the_documented_order() {
     assert!(managers[1].view().recovery_is_exposed());
 
     step(&managers, Some(managers[0].view().set_recovery(None).unwrap()));
-    managers[1].keyring().rotate_dek(Reason::Leaked).unwrap();
+    let _ = managers[1].keyring().rotate_dek(Reason::Leaked).unwrap();
     step(&managers, None);
     step(&managers, Some(Request::replace_unlock_key(change(&managers[0], 4))));
     step(&managers, None);

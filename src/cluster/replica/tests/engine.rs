@@ -53,7 +53,7 @@ fn behind_an_engine_an_exposed_audit_key_is_replaced_too() {
     replica.follow_lock().unwrap();
     assert_eq!(exposed(), [("audit-key".to_owned(), false)]);
     // This includes a leak that no lock record declares.
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     assert_eq!(exposed(), [("audit-key".to_owned(), true)]);
     replica.follow_lock().unwrap();
     assert_eq!(exposed(), [("audit-key".to_owned(), false)]);

@@ -80,7 +80,7 @@ fn a_cluster_behind_its_key_file_takes_up_the_lock_record() {
         let replica = create(&disk, Protector::unlock_key(&key(1))).unwrap();
         let next = replica.view().lock_record().unwrap().with_key(&key(2)).unwrap();
         let next = if leaked { next.with_leak() } else { next };
-        replica.keyring().reconcile(&next).unwrap();
+        let _ = replica.keyring().reconcile(&next).unwrap();
         drop(replica);
 
         let replica = open(&disk).unwrap();

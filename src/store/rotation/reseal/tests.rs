@@ -21,7 +21,7 @@ fn copies_of_one_segment_that_meet_leave_a_store_that_opens() {
         change.push(id, |out| out.extend_from_slice(&[7; 300])).unwrap();
         store.apply(change).unwrap();
     }
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let inner = Arc::clone(&store.inner);
     let copy = || {
         let mut reseal = Reseal::begin(&store, 0).unwrap().unwrap();
@@ -72,7 +72,7 @@ fn no_dek_is_dropped_that_a_power_cut_would_bring_back() {
     let mut change = Change::new();
     change.push(LogId::new(1, Era::term(1)), |out| out.extend_from_slice(b"kept")).unwrap();
     store.apply(change).unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let inner = &store.inner;
     inner.leave_last_segment(&inner.retiring()).unwrap();
     let mut reseal = Reseal::begin(&store, 0).unwrap().unwrap();

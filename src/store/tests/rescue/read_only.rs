@@ -117,7 +117,7 @@ fn beside_a_writer_a_newer_dek_is_busy() {
     };
     let look = || Store::open(place(&disk), &before, options().read_only());
     assert_eq!(all(&look().unwrap()).unwrap(), ids(1..=4, 1));
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     // What it can tell is that what it can open was durable.
     store.apply(entries(5..=5, 1)).unwrap();
     assert!(matches!(look(), Ok(_) | Err(Error::Busy(_))));

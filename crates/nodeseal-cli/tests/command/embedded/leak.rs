@@ -86,7 +86,7 @@ fn a_key_that_was_never_locked_is_replaced_once_it_is() {
     let key = UnlockKey::generate().unwrap();
     let keys = keyring(&data);
     let store = open_store(&data, &keys);
-    keys.reconcile(&LockRecord::locked(1, &key)).unwrap();
+    let _ = keys.reconcile(&LockRecord::locked(1, &key)).unwrap();
     drop((store, keys));
     data.key = Some(key.to_text().to_string());
     data.ok(&["secret", "ls"]);

@@ -90,7 +90,7 @@ impl Follower {
 
     fn rotate(&self) {
         let reason = one_of(&[Reason::Requested, Reason::Leaked]);
-        self.node.store.keyring().rotate_dek(reason).unwrap();
+        let _ = self.node.store.keyring().rotate_dek(reason).unwrap();
         self.reseal();
     }
 
@@ -109,7 +109,8 @@ impl Follower {
     fn change_key(&self) {
         let keyring = self.node.store.keyring();
         let record = keyring.lock_record().with_key(&self.next_key).unwrap();
-        keyring.reconcile(&if below(2) == 0 { record.with_leak() } else { record }).unwrap();
+        let _ =
+            keyring.reconcile(&if below(2) == 0 { record.with_leak() } else { record }).unwrap();
         self.reseal();
     }
 

@@ -74,7 +74,7 @@ fn check(reason: Reason, threads: &'static [fn(&Node)]) {
         let node = Node::at(|disk| {
             Location::on(Arc::new(Stalling { disk: disk.clone(), cuts: cuts.clone() }), "/raft")
         });
-        node.store.keyring().rotate_dek(reason).unwrap();
+        let _ = node.store.keyring().rotate_dek(reason).unwrap();
         cuts.lock().unwrap().clear();
         let node = together(node, threads);
         for (loss, disk) in cuts.lock().unwrap().iter() {

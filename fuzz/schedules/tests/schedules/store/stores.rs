@@ -35,7 +35,7 @@ fn cut_power(node: &Node) {
 
 /// Rotates `store`, and shows `other` to its sweeps.
 fn rotate(node: &Node, store: &Store, other: &Store) {
-    store.keyring().rotate_dek(one_of(&[Reason::Requested, Reason::Leaked])).unwrap();
+    let _ = store.keyring().rotate_dek(one_of(&[Reason::Requested, Reason::Leaked])).unwrap();
     let shown = other.clone();
     let mut rotation = store.rotation().budget(600).also(move |sweep| shown.show(sweep));
     // It may wait for a rotation of the other store that has ended already.
