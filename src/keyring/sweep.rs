@@ -56,7 +56,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// ```
 #[must_use = "a sweep does nothing until it is finished"]
 pub struct Sweep {
-    shared: Arc<Shared>,
+    /// `None` once it is finished, so that it no longer holds the key file's lock.
+    shared: Option<Arc<Shared>>,
     /// The number of references to each DEK that was retiring when the sweep began.
     named: BTreeMap<DekId, u64>,
     /// The other DEKs that the keyring is known to have held since then. Another sweep may drop them.
@@ -86,7 +87,7 @@ impl Sweep {
         let hidden = keyspaces.map(|(name, found)| (name.clone(), found.id)).collect();
         drop(writer);
         Ok(Self {
-            shared,
+            shared: Some(shared),
             named,
             held,
             orphans: None,
@@ -110,7 +111,7 @@ impl Sweep {
         if self.named.contains_key(&id) || self.held.contains(&id) {
             return Ok(());
         }
-        if self.shared.find(id).is_ok() {
+        if self.shared()?.find(id).is_ok() {
             self.held.insert(id);
         } else {
             self.orphans.get_or_insert((id, 0)).1 += 1;
@@ -178,8 +179,10 @@ impl Sweep {
     /// - [`Misuse::Orphans`] if the sweep saw a DEK that the keyring does not hold.
     /// - [`Misuse::NotShown`] if a keyspace that was registered when the sweep began was neither shown nor forgotten.
     /// - [`Error::Unsynced`] if `sync` fails, and [`Error::Poisoned`] from then on.
+    /// - [`Misuse::State`] if the sweep is already finished.
     ///
-    /// It also fails with any error of [`Keyring::rotate_dek`](super::Keyring::rotate_dek).
+    /// It also fails with any error of [`Keyring::rotate_dek`](super::Keyring::rotate_dek). Until it has succeeded, the
+    /// sweep keeps the key file open.
     ///
     /// # Examples
     ///
@@ -206,13 +209,18 @@ impl Sweep {
         self.drop_unseen(Self::PATIENCE)
     }
 
+    fn shared(&self) -> Result<&Shared> {
+        Ok(self.shared.as_deref().ok_or(Misuse::State("the sweep is finished: start another"))?)
+    }
+
     /// Fixes the guards to wait for, unless an earlier attempt has, and nothing was shown since.
     fn end_scan(&mut self) -> Result<()> {
+        self.shared()?;
         if self.unsynced {
             return Err(Error::Poisoned);
         }
         if self.replacements.is_none() {
-            self.replacements = Some(self.shared.pins()?);
+            self.replacements = Some(self.shared()?.pins()?);
         }
         Ok(())
     }
@@ -231,7 +239,7 @@ impl Sweep {
             patience = patience.checked_sub(PAUSE).ok_or(Misuse::InFlight)?;
             thread::sleep(PAUSE);
         }
-        self.shared.drive(|set| {
+        self.shared()?.drive(|set| {
             let registered: BTreeSet<_> = set.keyspaces.values().map(|found| found.id).collect();
             let hidden = self.hidden.iter().filter(|(_, id)| registered.contains(*id));
             let hidden: Vec<String> = hidden.map(|(name, _)| name.clone()).collect();
@@ -240,6 +248,7 @@ impl Sweep {
             }
             Ok((KeyEvent::Unreferenced(&unnamed), Edits::default()))
         })?;
+        self.shared = None;
         Ok(self
             .named
             .iter()

@@ -171,6 +171,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
         raft(&other).unwrap().cells().seal("t", b"r", b"v").map(drop),
         raft(&other).unwrap().streams().reseal_header("s", &mut header).map(drop),
     ];
+    drop(swept);
     for (n, refused) in calls.into_iter().enumerate() {
         assert!(matches!(refused, Err(Error::Poisoned)), "{n}: {refused:?}");
     }

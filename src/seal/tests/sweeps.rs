@@ -9,7 +9,7 @@ use crate::{Misuse, Reason};
 
 /// Rotates, and asserts that no sweep may begin before `release` was called on `held`.
 fn holds<T>(what: &str, keyring: &Keyring, held: T, release: impl FnOnce(T)) {
-    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::UnlockKeyChanged).unwrap();
     assert!(
         matches!(keyring.sweep().map(drop), Err(Error::Misuse(Misuse::InFlight))),
         "{what} does not hold its DEK"
@@ -54,7 +54,8 @@ fn what_is_in_flight_holds_its_dek() {
     let record = log.reseal(entry(1, 1), Era::NONE, &mut record).unwrap().unwrap();
     let cell = cells.reseal("t", b"r", &cell).unwrap().unwrap();
     let header = streams.reseal_header("s", &mut header).unwrap().unwrap();
-    sweep(&keyring).finish_after(|| Ok(())).unwrap();
+    let refused = sweep(&keyring).finish_after(|| Ok(()));
+    assert!(matches!(refused, Err(Error::Misuse(Misuse::InFlight))));
     holds("what was re-sealed", &keyring, (record, cell, header), |(record, cell, header)| {
         record.durable();
         assert!(matches!(keyring.sweep().map(drop), Err(Error::Misuse(Misuse::InFlight))));
