@@ -12,8 +12,7 @@ use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::swarm;
 use nodeseal::{
-    DekId, Error, Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, Store,
-    UnlockKey,
+    DekId, Error, Identity, Keyring, LockPolicy, Opened, Protector, Reason, Store, UnlockKey,
 };
 use sha2::{Digest, Sha256};
 
@@ -99,7 +98,7 @@ fn native(dir: &Path) -> Result<()> {
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     let (old_key, old_file, old_log) = (unlock_key, fs::read(&key_file)?, fs::read(&segment)?);
     let unlock_key = UnlockKey::generate()?;
-    keyring.reconcile(&LockRecord::locked(1, &unlock_key))?;
+    keyring.change_unlock_key(&unlock_key)?;
     // The preallocated space after the entries now holds a state with the key file's new epoch.
     let end = old_log.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let untouched = fs::read(&segment)?.starts_with(&old_log[..end]);
@@ -120,7 +119,8 @@ fn native(dir: &Path) -> Result<()> {
     println!("DEK rotation");
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
     let old: Vec<DekId> = keyring.status().deks.iter().map(|dek| dek.id).collect();
-    keyring.rotate_dek(Reason::Requested)?;
+    // Queued behind the rotation that the new unlock key began. The steps below complete both.
+    let _ = keyring.rotate_dek(Reason::Requested)?;
     let mut rotation = store.rotation();
     let mut next = ENTRIES + 3;
     while rotation.step()? != RotationStep::Done {

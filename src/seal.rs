@@ -1,4 +1,4 @@
-//! Sealed records, cells and streams: bytes in, bytes out, no files.
+//! Sealed records, cells and streams: bytes in, bytes out.
 //!
 //! | format | first byte | purpose | longer than its plaintext by |
 //! |---|---|---|---|
@@ -9,7 +9,8 @@
 //! Each begins with its format byte and the 8-byte id of the DEK, so readers never try several keys. The caller chooses
 //! which format to open: the first byte is checked, never dispatched on. `docs/formats.md` specifies each format.
 //!
-//! Every sealer belongs to a [`Keyspace`], and the data that it seals opens only there.
+//! Every sealer belongs to a [`Keyspace`], and the data that it seals opens only there. A seal occasionally writes and
+//! syncs the key file, unless [`Keyspace::reserve`] does that ahead of time.
 //!
 //! Sealed data belongs to one node and never leaves it: peers get the plaintext through the transport's TLS and seal it
 //! for themselves.
@@ -60,8 +61,11 @@ pub(crate) const MAX_PLAINTEXT: usize = 1 << 30;
 
 /// A guard for sealed data that has not been acknowledged as durable.
 ///
-/// While a guard for a retiring DEK is held, [`Keyring::sweep`](crate::Keyring::sweep) refuses to start. Dropping the
-/// guard counts as an acknowledgment.
+/// While a guard for a retiring DEK is held, [`Keyring::sweep`](crate::Keyring::sweep) refuses to start. A sweep
+/// also drops nothing while a guard for any DEK is held whose data it may have seen.
+///
+/// **Dropping the guard counts as an acknowledgment.** If that happens before the data is stored, a sweep in between
+/// does not see the data and destroys its DEK.
 #[must_use = "say that it is durable once it is"]
 pub struct InFlight(Pin);
 

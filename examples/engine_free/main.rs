@@ -13,7 +13,7 @@
 //! | append | `batch`, `push`, `seal`; `seal_state` | records and state cell, under one fsync, before the entries are acknowledged and `durable` is called |
 //! | rotate | `rotate_dek` | done when it returns; from then on the new DEK seals |
 //! | re-seal | `reseal` of everything, in bounded steps, only where it is still stored | each new location, before its old one is overwritten or removed |
-//! | end of the rotation | `sweep`, `see` everything, `shown`, `finish` | everything re-sealed, before `sweep` |
+//! | end of the rotation | `sweep`, `see` everything, `shown`, `finish_after` | every write and removal that the scan saw, when the sync passed to `finish_after` returns |
 //!
 //! Follow these rules:
 //!
@@ -31,6 +31,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use nodeseal::fs::{Fs, RealFs};
+use nodeseal::key::{Reconciled, RotateDek};
 use nodeseal::seal::Era;
 use nodeseal::{Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, Reason, UnlockKey};
 use plain_log::PlainLog;
@@ -59,20 +60,20 @@ fn main() -> Result<(), Box<dyn Error>> {
         Opened::Locked(locked) => locked.unlock(&unlock_key)?,
         Opened::Unlocked(keyring) => keyring,
     };
-    keyring.reconcile(&lock_record)?;
+    assert_eq!(keyring.reconcile(&lock_record)?, Reconciled::Unchanged);
     let mut log = PlainLog::open(Arc::clone(&fs), &file, &keyring)?;
     assert_eq!(std::fs::metadata(&file)?.len(), whole, "the unacknowledged append is dropped");
     assert_eq!(entries(&log)?, 2);
     println!("reopened with {} entries", entries(&log)?);
 
     // Rotation: switch to a new DEK, re-seal everything, then let a sweep confirm that the old DEK can be dropped.
-    keyring.rotate_dek(Reason::Age)?;
+    assert_eq!(keyring.rotate_dek(Reason::Age)?, RotateDek::Rotated, "no rotation was running");
     log.append(Era::term(2), &["while it rotates"])?;
     log.reseal()?;
     let mut sweep = keyring.sweep()?;
     log.sealed(|sealed| sweep.see(sealed))?;
     sweep.shown(log.name());
-    assert!(sweep.finish()?.is_empty(), "nothing uses the old DEK");
+    assert!(sweep.finish_after(|| Ok(log.sync()?))?.is_empty(), "nothing uses the old DEK");
     assert_eq!(keyring.status().deks.len(), 1);
     assert_eq!(entries(&log)?, 3);
     println!("rotated, {} entries under one DEK", entries(&log)?);

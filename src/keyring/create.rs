@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, Shared, encode, live, now};
 use super::slot::{Opener, Slot};
+use super::sweep::dek_of;
 use super::transition::first_reserve;
 use super::{Keyring, Location, check_attachment};
 use crate::error::{Error, Misuse, Result};
@@ -97,40 +98,7 @@ impl Keyring {
         attachments: &[(&str, &[u8])],
     ) -> Result<Self> {
         let location = at.into();
-        let attachments = collect(attachments)?;
-        if protector.kek_version > MAX_VERSION {
-            return Err(
-                Misuse::OutOfBounds("a lock record's version must be below 2^64 - 1").into()
-            );
-        }
-        let slot = |(kind, card)| Slot::for_card(kind, card).map(Arc::new);
-        let slots = protector.cards.into_iter().map(slot).collect::<Result<Vec<_>>>()?;
-        let proven = slots.iter().filter(|_| protector.has_key).map(|slot| slot.head.id).collect();
-        let mode = if slots.is_empty() { Mode::Clear } else { Mode::Locked };
-        let dek = Dek::generate(|_| false)?;
-        let offer = Offer { id: dek.id(), now: now() };
-        let mut lifecycle = Lifecycle::first(mode, protector.kek_version, offer);
-        let exposed = mode == Mode::Clear;
-        lifecycle.leak = protector.leak;
-        let declares_leak = protector.leak != 0 && protector.leak == protector.kek_version;
-        let older = super::older_than_leak(&slots);
-        let leaked = |id| declares_leak && older.iter().any(|one| one == id);
-        lifecycle.slots = slots.iter().map(|slot| (slot.head.id, leaked(slot.head.id))).collect();
-        lifecycle.attachments = attachments.keys().map(|name| (name.clone(), exposed)).collect();
-        let deks = vec![first_reserve(dek)];
-        let keyspaces = BTreeMap::new();
-        let set = KeySet {
-            lifecycle,
-            deks,
-            slots,
-            attachments,
-            keyspaces,
-            renewals: 0,
-            kept: Vec::new(),
-            proven,
-        };
-
-        secret::check()?;
+        let set = first_set(protector, attachments)?;
         location.fs.at(&location.dir).create_dir_all()?;
         let lock = location.lock()?;
         let path = location.file();
@@ -149,6 +117,89 @@ impl Keyring {
         let writer = KeyFileWriter::new(set, false, Access::Write(lock));
         Ok(Self::new(Shared::new(identity.clone(), location, live, writer)))
     }
+
+    /// Unlocks the key file with `key`, or creates it if there is neither a key file nor sealed data.
+    ///
+    /// `stored` is any one record, cell or stream from your storage, or its first nine bytes. Pass `None` only after
+    /// looking and finding none. A key directory on a volume that is not mounted then cannot pass for a first start,
+    /// nor another key file for the right one.
+    ///
+    /// # Errors
+    ///
+    /// Fails with:
+    ///
+    /// - [`Error::Missing`] if there is sealed data but no key file. Nothing is created.
+    /// - [`Error::UnknownDek`] if the key file does not hold the DEK of `stored`.
+    /// - [`Error::Corrupted`] if `stored` is not of a sealed format.
+    /// - Any error of [`Keyring::unlock`] or [`Keyring::create`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Error, Identity, Keyring, UnlockKey};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (keys, unmounted) = (dir.path().join("keys"), dir.path().join("unmounted"));
+    /// # let (me, key) = (Identity::new("prod", "m1")?, UnlockKey::generate()?);
+    /// let mut rows: Vec<Vec<u8>> = Vec::new();
+    /// let keyring = Keyring::open_or_create(&keys, &me, &key, rows.first().map(Vec::as_slice))?;
+    /// let sealed = keyring.keyspace("rows")?.cells().seal("table", b"row", b"value")?;
+    /// rows.push(sealed.bytes().to_vec());
+    /// sealed.durable();
+    ///
+    /// let refused = Keyring::open_or_create(&unmounted, &me, &key, rows.first().map(Vec::as_slice));
+    /// assert!(matches!(refused, Err(Error::Missing(_))));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn open_or_create(
+        at: impl Into<Location>,
+        identity: &Identity,
+        key: &UnlockKey,
+        stored: Option<&[u8]>,
+    ) -> Result<Self> {
+        let location = at.into();
+        match (stored.map(dek_of).transpose()?, Self::unlock(location.clone(), identity, key)) {
+            (None, Err(Error::Missing(_))) => {
+                Self::create(location, identity, Protector::unlock_key(key), &[])
+            }
+            (Some(dek), Ok(keyring)) => keyring.shared().find(dek).map(|_| keyring),
+            (_, unlocked) => unlocked,
+        }
+    }
+}
+
+/// Generates the keys of a new key file.
+pub(super) fn first_set(protector: Protector, attachments: &[(&str, &[u8])]) -> Result<KeySet> {
+    let attachments = collect(attachments)?;
+    if protector.kek_version > MAX_VERSION {
+        return Err(Misuse::OutOfBounds("a lock record's version must be below 2^64 - 1").into());
+    }
+    let slot = |(kind, card)| Slot::for_card(kind, card).map(Arc::new);
+    let slots = protector.cards.into_iter().map(slot).collect::<Result<Vec<_>>>()?;
+    let proven = slots.iter().filter(|_| protector.has_key).map(|slot| slot.head.id).collect();
+    let mode = if slots.is_empty() { Mode::Clear } else { Mode::Locked };
+    let dek = Dek::generate(|_| false)?;
+    let offer = Offer { id: dek.id(), now: now() };
+    let mut lifecycle = Lifecycle::first(mode, protector.kek_version, offer);
+    let exposed = mode == Mode::Clear;
+    lifecycle.leak = protector.leak;
+    let declares_leak = protector.leak != 0 && protector.leak == protector.kek_version;
+    let older = super::older_than_leak(&slots);
+    let leaked = |id| declares_leak && older.iter().any(|one| one == id);
+    lifecycle.slots = slots.iter().map(|slot| (slot.head.id, leaked(slot.head.id))).collect();
+    lifecycle.attachments = attachments.keys().map(|name| (name.clone(), exposed)).collect();
+    let deks = vec![first_reserve(dek)];
+    let keyspaces = BTreeMap::new();
+    secret::check()?;
+    Ok(KeySet {
+        lifecycle,
+        deks,
+        slots,
+        attachments,
+        keyspaces,
+        renewals: 0,
+        kept: Vec::new(),
+        proven,
+    })
 }
 
 fn collect(attachments: &[(&str, &[u8])]) -> Result<BTreeMap<String, Arc<GuardedBytes>>> {

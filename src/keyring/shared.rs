@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::Location;
 use super::follow::{Followers, Following, Opening};
 use super::format::{KeyFile, MAX_FILE, read};
-use super::live::{DekHandle, Live, OVERDRAFT, Pin, Poison};
+use super::live::{DekHandle, Live, OVERDRAFT, Pin, Pins, Poison};
 use super::registry::Names;
 use super::set::KeySet;
 use super::striped::Striped;
@@ -48,6 +48,8 @@ pub(super) struct KeyFileWriter {
     /// The file has slots that this version does not know, and so cannot write.
     later: bool,
     access: Access,
+    /// Every pin that was taken before the last write or [`Shared::pins`].
+    pins: Pins,
 }
 
 /// The access mode of the file.
@@ -67,8 +69,8 @@ pub(super) struct Held {
 pub(super) const READ_ONLY: &str = "the key file is open read-only";
 
 impl KeyFileWriter {
-    pub(super) const fn new(set: KeySet, later: bool, access: Access) -> Self {
-        Self { set, unfenced: BTreeSet::new(), renews: false, later, access }
+    pub(super) fn new(set: KeySet, later: bool, access: Access) -> Self {
+        Self { set, unfenced: BTreeSet::new(), renews: false, later, access, pins: Pins::default() }
     }
 }
 
@@ -150,18 +152,44 @@ impl Shared {
 
     /// Returns the active DEK, pinned, for `uses` uses that are counted and reserved on disk.
     pub(crate) fn acquire(&self, uses: u64) -> Result<Pin> {
+        self.acquire_if(uses, || true)
+    }
+
+    /// Like [`Shared::acquire`], but asks `may_write` before it writes the key file.
+    pub(super) fn acquire_if(&self, uses: u64, may_write: impl Fn() -> bool) -> Result<Pin> {
         loop {
             self.intact()?;
             let dek = {
                 let live = self.live();
                 live.active.secret().check()?;
                 if live.active.count(uses) {
-                    return Ok(Pin::new(Arc::clone(&live.active)));
+                    return Ok(Pin(Arc::clone(&live.active)));
                 }
                 live.active.id()
             };
+            if !may_write() {
+                return Err(Misuse::Unreserved.into());
+            }
             self.reserve(dek, uses)?;
         }
+    }
+
+    /// Returns the active DEK, and the number of its uses that are reserved and not yet taken.
+    pub(super) fn reserved(&self) -> (DekId, u64) {
+        let live = self.live();
+        (live.active.id(), live.active.left())
+    }
+
+    /// Returns the pins that are held now, of any DEK, without those that are taken later.
+    pub(super) fn pins(&self) -> Result<Pins> {
+        self.process.check()?;
+        let mut writer = self.writer();
+        for live in self.live.all() {
+            let mut live = live.write().unwrap_or_else(PoisonError::into_inner);
+            let next = live.again();
+            writer.pins.replace(&mut live, next);
+        }
+        Ok(writer.pins.clone())
     }
 
     /// Returns `true` if `id` is the DEK that seals now.
@@ -190,7 +218,7 @@ impl Shared {
         live.exposed.contains(&id) && !live.exposed.contains(&live.active.id())
     }
 
-    fn reserve(&self, id: DekId, uses: u64) -> Result<()> {
+    pub(super) fn reserve(&self, id: DekId, uses: u64) -> Result<()> {
         self.process.check()?;
         let mut writer = self.writer();
         let mut set = writer.set.clone();
@@ -320,7 +348,7 @@ impl Shared {
         // For all threads at once: a DEK that was active is in use nowhere after this.
         let all = self.live.all().map(|live| live.write().unwrap_or_else(PoisonError::into_inner));
         for mut live in all.collect::<Vec<_>>() {
-            *live = next.again();
+            writer.pins.replace(&mut live, next.again());
         }
         writer.set = set;
         Ok(())
@@ -347,8 +375,11 @@ impl Shared {
 /// Returns the retiring DEKs. Fails if in-flight sealed data references one of them.
 pub(super) fn idle_retiring(writer: &KeyFileWriter) -> Result<Vec<DekId>> {
     let ids: Vec<DekId> = writer.set.lifecycle.retiring.iter().map(|dek| dek.id).collect();
-    let pinned = |id: &DekId| writer.set.stored(*id).is_some_and(|stored| stored.live.is_pinned());
-    if ids.iter().any(pinned) { Err(Misuse::InFlight.into()) } else { Ok(ids) }
+    if writer.pins.held().any(|id| ids.contains(&id)) {
+        Err(Misuse::InFlight.into())
+    } else {
+        Ok(ids)
+    }
 }
 
 /// Overwrites a key file with zeros and removes it.

@@ -47,7 +47,11 @@ pub struct Cells {
     keyspace: Keyspace,
 }
 
-/// A sealed cell.
+/// A sealed cell, with the [guard](InFlight) that keeps its DEK.
+///
+/// **Keep it until the cell is durable.** `cells.seal(..)?.bytes().to_vec()` drops the guard at once, and a sweep
+/// between that call and the commit destroys the cell's DEK. A function that must return plain bytes cannot use cells
+/// safely while sweeps run.
 #[derive(Debug)]
 #[must_use = "write the cell, then say that it is durable"]
 pub struct SealedCell {
@@ -141,7 +145,7 @@ impl Cells {
 
     /// Pins the active DEK for one cell.
     pub(super) fn acquire(&self) -> Result<InFlight> {
-        self.shared().acquire(1).map(InFlight)
+        self.keyspace.acquire(1).map(InFlight)
     }
 
     pub(crate) fn seal_any(&self, table: &str, row: &[u8], plaintext: &[u8]) -> Result<SealedCell> {

@@ -170,7 +170,7 @@ impl Streams {
             return Ok(None);
         }
         let opened = self.open_header(name, header)?;
-        let pin = self.keyspace.shared().acquire(1)?;
+        let pin = self.keyspace.acquire(1)?;
         // Checked after pinning: from here on, whatever exposes the old DEK also exposes the pinned one, so an exposed
         // content key never moves under a trusted DEK.
         if self.keyspace.shared().is_exposed(old)?
@@ -208,7 +208,7 @@ impl Streams {
     /// sealed.durable(); // once the file is on disk
     /// let mut header: [u8; STREAM_HEADER_LEN] = *old.get_ref().first_chunk().unwrap();
     ///
-    /// keyring.rotate_dek(Reason::Leaked)?;
+    /// let _ = keyring.rotate_dek(Reason::Leaked)?; // never queued
     /// let resealed = streams.reseal_header("backup", &mut header);
     /// assert!(matches!(resealed, Err(Error::Misuse(Misuse::ExposedStream))));
     /// let old = Cursor::new(old.into_inner());

@@ -140,10 +140,10 @@ fn a_locked_key_file_through_its_life() {
         keyring.attach("tls-2", TLS).unwrap();
         keyring.detach("tls").unwrap();
         assert!(keyring.attach("no name", TLS).is_err());
-        keyring.rotate_dek(Reason::Requested).unwrap();
-        keyring.sweep().unwrap().finish().unwrap();
+        let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+        keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap();
         let record = LockRecord::locked(1, &unlock_key(&OTHER_KEY));
-        keyring.reconcile_with(&record, Rekey::NewDek).unwrap();
+        let _ = keyring.reconcile_with(&record, Rekey::NewDek).unwrap();
         assert!(keyring.reconcile(&LockRecord::locked(1, &unlock_key(&KEY))).is_err());
     });
     let text = std::fs::read_to_string(file(dir)).unwrap();
@@ -280,11 +280,21 @@ fn deks_and_what_is_derived_from_them() {
         let mut sealed = [0; RECORD_OVERHEAD + 5];
         let id = LogId::new(1, Era::NONE);
         log.seal_in_place(id, Era::NONE, &mut sealed).unwrap().durable();
-        keyring.reconcile(&LockRecord::locked(1, &unlock_key(&KEY))).unwrap();
+        let _ = keyring.reconcile(&LockRecord::locked(1, &unlock_key(&KEY))).unwrap();
         log.reseal(id, Era::NONE, &mut sealed).unwrap().unwrap().durable();
         let mut sweep = keyring.sweep().unwrap();
         sweep.shown("raft");
-        sweep.finish().unwrap();
+        sweep.finish_after(|| Ok(())).unwrap();
         assert_eq!(keyring.status().deks.len(), 1);
+    });
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn the_text_of_a_deserialized_unlock_key() {
+    let text = UnlockKey::generate().unwrap().to_text();
+    wiped("accepted and refused", &[("text", &text.as_bytes()[9..50])], || {
+        serde_json::from_value::<UnlockKey>(text.as_str().into()).unwrap();
+        serde_json::from_value::<UnlockKey>(text[..50].into()).unwrap_err();
     });
 }

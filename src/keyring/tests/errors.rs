@@ -140,14 +140,14 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
     let (disk, keyring) = locked();
     let entry = sealed(&keyring, 1);
     let log = raft(&keyring).unwrap().log();
-    let swept = shown(&keyring).unwrap();
+    let mut swept = shown(&keyring).unwrap();
     let mut old = sealed(&keyring, 2);
     let stream =
         raft(&keyring).unwrap().streams().create("s", io::Cursor::new(Vec::new())).unwrap();
     let (stream, in_flight) = stream.finish(LogId::START, b"").unwrap();
     in_flight.durable();
     let mut header = *stream.get_ref().first_chunk().unwrap();
-    keyring.rotate_dek(Reason::Requested).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     let before = keyring.status();
     disk.fail_at(2, io::ErrorKind::Other);
     assert!(matches!(keyring.rotate_dek(Reason::Leaked), Err(Error::Io { op: "write", .. })));
@@ -159,7 +159,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
         other.reconcile(&LockRecord::locked(0, &key(1))).map(drop),
         other.reconcile(&LockRecord::locked(1, &key(2))).map(drop),
         other.sweep().map(drop),
-        swept.finish().map(drop),
+        swept.finish_after(|| Ok(())).map(drop),
         other.attach("tls", PEM),
         other.attach("x", PEM),
         other.detach("x").map(drop),
@@ -171,6 +171,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
         raft(&other).unwrap().cells().seal("t", b"r", b"v").map(drop),
         raft(&other).unwrap().streams().reseal_header("s", &mut header).map(drop),
     ];
+    drop(swept);
     for (n, refused) in calls.into_iter().enumerate() {
         assert!(matches!(refused, Err(Error::Poisoned)), "{n}: {refused:?}");
     }
@@ -187,7 +188,7 @@ fn a_poisoned_keyring_refuses_all_but_opening() {
     drop(log);
     let keyring = unlock(&disk, &key(1)).unwrap();
     assert!(!keyring.status().poisoned);
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
     entry.open(&keyring).unwrap();
 }
 
@@ -199,7 +200,7 @@ fn a_lack_of_descriptors_poisons_no_keyring() {
     disk.fail_at(1, io::ErrorKind::OutOfMemory);
     let refused = keyring.rotate_dek(Reason::Leaked);
     assert!(matches!(refused, Err(Error::Io { op: "create", .. })), "{refused:?}");
-    keyring.rotate_dek(Reason::Leaked).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
 }
 
 #[test]

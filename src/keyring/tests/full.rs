@@ -41,7 +41,7 @@ fn an_urgent_request_waits_for_one_dropped_dek_and_says_so() {
     // The entry's DEK is named still, all others go: the new one does not wait for it.
     let mut sweep = shown(&keyring).unwrap();
     sweep.see(&entries[0].record).unwrap();
-    assert_eq!(sweep.finish().unwrap().len(), 1);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap().len(), 1);
     let after = keyring.status();
     assert!(after.deks[0].id != status.deks[0].id);
     assert_eq!(after.deks.len(), 3);
@@ -59,7 +59,7 @@ fn a_changed_unlock_key_gets_its_dek_from_a_sweep_that_drops_one() {
         entries.push(sealed(&keyring, index.try_into().unwrap()));
         assert_eq!(keyring.rotate_dek(URGENT).unwrap(), RotateDek::Rotated);
     }
-    keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
+    let _ = keyring.reconcile(&LockRecord::locked(1, &key(2))).unwrap();
     let queued = keyring.status();
     assert!(queued.queued.contains(URGENT) && queued.kek_version == 1);
 
@@ -67,7 +67,7 @@ fn a_changed_unlock_key_gets_its_dek_from_a_sweep_that_drops_one() {
     let mut sweep = shown(&keyring).unwrap();
     entries.iter().for_each(|entry| sweep.see(&entry.record).unwrap());
     // All that were retiring but one are named still.
-    assert_eq!(sweep.finish().unwrap().len(), OPEN - 2);
+    assert_eq!(sweep.finish_after(|| Ok(())).unwrap().len(), OPEN - 2);
     let after = keyring.status();
     assert!(after.queued.is_empty() && after.deks[0].id != queued.deks[0].id);
     assert_eq!(after.deks.len(), OPEN);
@@ -127,7 +127,7 @@ fn an_exposed_slot_that_is_dropped_does_not_wait() {
         keyring.add_passphrase(&phrase("number one"), cheap()).unwrap();
         fill(&keyring, OPEN);
         // One of the reserved DEKs, and the slots are exposed.
-        keyring.rotate_dek(Reason::Leaked).unwrap();
+        let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
         drops(&keyring).unwrap();
         let status = keyring.status();
         assert_eq!(status.deks.len(), MAX_DEKS);

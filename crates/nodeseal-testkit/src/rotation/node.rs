@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use nodeseal::fs::{Loss, SimFs};
-use nodeseal::{DekId, Error, Keyring, Reason};
+use nodeseal::key::Reconciled;
+use nodeseal::{DekId, Error, Keyring, LockRecord, Reason};
 
 use super::thief::Thief;
 use super::{Result, Storage, keys};
@@ -149,14 +150,14 @@ impl<S: Storage> Node<S> {
     fn change_keys(&self, step: Step, known: &mut Known) -> Result<()> {
         match step {
             Step::RotateDek => {
-                self.keyring.rotate_dek(Reason::Requested)?;
+                let _ = self.keyring.rotate_dek(Reason::Requested)?;
             }
             Step::ChangeKey(next) => {
-                self.keyring.reconcile(&keys::lock_record(next))?;
+                self.follow(&keys::lock_record(next))?;
                 known.key = next;
             }
             Step::Leak(next) => {
-                self.keyring.reconcile(&keys::lock_record(next).with_leak())?;
+                self.follow(&keys::lock_record(next).with_leak())?;
                 known.key = next;
             }
             Step::Append | Step::Sweep | Step::Finish | Step::Restart => {}
@@ -164,10 +165,18 @@ impl<S: Storage> Node<S> {
         Ok(())
     }
 
+    fn follow(&self, record: &LockRecord) -> Result<()> {
+        match self.keyring.reconcile(record)? {
+            Reconciled::Stale { applied } => Err(format!("the key file is at {applied}").into()),
+            _ => Ok(()),
+        }
+    }
+
     /// Sweeps, and returns the old DEKs that are still in use.
     fn sweep(&self) -> Result<Vec<(DekId, u64)>> {
         let mut sweep = self.keyring.sweep()?;
         self.storage.show(&mut sweep)?;
-        Ok(sweep.finish()?)
+        // A `Storage` makes every change durable before it returns.
+        Ok(sweep.finish_after(|| Ok(()))?)
     }
 }

@@ -47,7 +47,7 @@ impl Engine {
     }
 
     fn rotate(&self) {
-        self.keyring.rotate_dek(one_of(&[Reason::Requested, Reason::Leaked])).unwrap();
+        let _ = self.keyring.rotate_dek(one_of(&[Reason::Requested, Reason::Leaked])).unwrap();
         for (row, cell) in self.stored.lock().unwrap().iter_mut() {
             if let Some(again) = self.cells.reseal("rows", row, cell).unwrap() {
                 *cell = again.bytes().to_vec();
@@ -60,7 +60,11 @@ impl Engine {
         };
         self.stored.lock().unwrap().iter().for_each(|(_, cell)| sweep.see(cell).unwrap());
         sweep.shown("raft");
-        sweep.finish().unwrap();
+        match sweep.finish_after(|| Ok(())) {
+            // The scheduler may keep a thread that holds a guard from running.
+            Err(Error::Misuse(Misuse::InFlight)) => {}
+            finished => drop(finished.unwrap()),
+        }
     }
 
     /// Checks the key file as a power cut would leave it now.
