@@ -28,7 +28,7 @@ const WAITING: usize = 256;
 /// The chain of a segment up to some frame:
 /// `SHA-256("nodeseal/v1/segment" · segment number 8 · heads)`. An entry's head is `kind 1 · index
 /// 8 · era 8 · era of the entry before 8 · its record's tag 16`, or only `0x00 · tag 16` if it has
-/// the next index and the era of the segment's previous entry, whose predecessor had that era too.
+/// the next index and the era of the segment's previous entry as both its era and its previous era.
 /// The head of any other frame is `kind 1 · length 8 · data`. States and the CRC record have none.
 #[derive(Clone)]
 pub(super) struct Heads {
