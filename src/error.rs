@@ -36,7 +36,7 @@ pub type Result<T, E = Error> = core::result::Result<T, E>;
 pub enum Error {
     /// The given key does not match. The data is intact as far as can be checked without the key.
     WrongKey,
-    /// The data is sealed under a DEK that the keyring does not hold (id in hexadecimal).
+    /// The data is sealed under a DEK that the keyring or the data keys do not hold (id in hexadecimal).
     UnknownDek(String),
     /// The keyring has no keyspace of this name: the key file predates its registration, or the keyspace was forgotten.
     UnknownKeyspace(String),

@@ -8,7 +8,9 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WrongKey => f.write_str("wrong key"),
-            Self::UnknownDek(id) => write!(f, "sealed under DEK {id}, which is not in the keyring"),
+            Self::UnknownDek(id) => {
+                write!(f, "sealed under DEK {id}, which is not in the keyring or the data keys")
+            }
             Self::UnknownKeyspace(name) => write!(
                 f,
                 "the key file has no keyspace {name}: either the file predates {name}, or {name} was \
