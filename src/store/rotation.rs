@@ -244,7 +244,7 @@ impl Rotation {
             Work::Rewrite(rewrite) => return self.rewrite(rewrite),
             Work::Reseal(reseal) => return self.reseal(&inner, reseal),
             Work::Count(count, sweep) => return self.count(&inner, count, sweep),
-            Work::Finish(sweep) => return self.finish(sweep),
+            Work::Finish(sweep) => return self.finish(&inner, sweep),
         }
         let retiring = inner.retiring();
         if retiring.is_empty() {
@@ -310,14 +310,18 @@ impl Rotation {
         if let Some(also) = &mut self.also {
             also(&mut sweep)?;
         }
-        self.finish(sweep)
+        self.finish(inner, sweep)
     }
 
-    fn finish(&mut self, mut sweep: Sweep) -> Result<RotationStep> {
+    fn finish(&mut self, inner: &Inner, mut sweep: Sweep) -> Result<RotationStep> {
         match sweep.drop_unseen(Duration::ZERO) {
             Ok(left) if left.is_empty() => return Ok(RotationStep::Dropped),
             Ok(_) => {}
-            Err(Error::Misuse(Misuse::InFlight)) => self.work = Work::Finish(sweep),
+            Err(Error::Misuse(Misuse::InFlight)) => {
+                // The guards may be those of this store's own writes, which only a sync releases.
+                inner.sync_written()?;
+                self.work = Work::Finish(sweep);
+            }
             Err(error) => return Err(error),
         }
         Ok(RotationStep::Waiting)

@@ -220,6 +220,24 @@ fn a_rotation_beside_the_callers_rows_finishes_under_constant_appends() {
 }
 
 #[test]
+fn a_rotation_syncs_its_own_stores_writes_instead_of_waiting_for_them() {
+    let node = Arc::new(Node::rotated());
+    let store = Store::create(at(&node.disk, "/log"), &node.keyring, Options::new("log")).unwrap();
+    node.reseal();
+    node.sync();
+    let (shown, writer, mut pending) = (Arc::clone(&node), store.clone(), Vec::new());
+    let mut rotation = store.rotation().also(move |sweep| {
+        let mut change = Change::new();
+        change.push(LogId::new(1, Era::term(1)), |out| out.extend_from_slice(b"a"))?;
+        pending.push(writer.write(change)?);
+        shown.show(sweep);
+        Ok(())
+    });
+    assert!((0..20).any(|_| rotation.step().unwrap() == RotationStep::Dropped));
+    assert_eq!((node.lost(), node.deks()), (0, 1));
+}
+
+#[test]
 fn a_store_alone_waits_for_no_guard_of_the_active_dek() {
     let disk = SimFs::new();
     let keyring = Keyring::create(at(&disk, "/keys"), &me(), Protector::none(), &[]).unwrap();
