@@ -58,6 +58,9 @@ impl DataKeys {
 
     /// Loads the tenant that is stored as `row` of `table`. It has the names that this handle has now.
     ///
+    /// Load it in each write transaction, from a checked parent. If you keep it instead, check both: it hears of a leak
+    /// only when this very handle reloads.
+    ///
     /// # Errors
     ///
     /// Fails like [`DataKeys::open`].
