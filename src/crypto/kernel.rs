@@ -12,6 +12,8 @@
 //! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
 //! it returns, so the kernels wipe nothing themselves.
 //!
+//! XChaCha20-Poly1305 uses the kernels through [`Kernel::absorb`] and [`Kernel::with_rotations`] alone.
+//!
 //! A kernel with vectors is a set of functions that need processor features. Its value in [`Kernel`]
 //! is made only where those were found, and is the one way to call them.
 
@@ -275,6 +277,36 @@ impl Kernel {
         data: &mut [u8],
     ) -> bool {
         dispatch!(self, Call::Open(data.len()), open(key, suffix, tag, data))
+    }
+
+    /// Absorbs `blocks`, a multiple of 16 bytes, for another cipher. The caller overwrites the stack.
+    #[inline(always)]
+    pub(super) fn absorb(self, poly: &mut Poly64, blocks: &[u8]) {
+        match (self, blocks.len()) {
+            #[cfg(target_arch = "x86_64")]
+            (Self::Avx512(kernel), 1024..) => kernel.basic().update(poly, blocks),
+            // These processors lower their clock by a quarter to multiply vectors, which slows the cipher too.
+            #[cfg(target_arch = "x86_64")]
+            (Self::Avx512f(kernel), 16_384..) => kernel.update(poly, blocks),
+            #[cfg(target_arch = "x86_64")]
+            (Self::Avx2(kernel), 1024..) => kernel.update(poly, blocks),
+            #[cfg(target_arch = "x86_64")]
+            (_, 1024..) => poly.update_halves(blocks),
+            _ => poly.update(blocks),
+        }
+    }
+
+    /// Runs `call`. If the processor can rotate vectors, so may the code that is inlined into it. The caller overwrites
+    /// the stack.
+    #[inline(always)]
+    pub(super) fn with_rotations(self, call: impl FnOnce()) {
+        match self {
+            #[cfg(target_arch = "x86_64")]
+            Self::Avx512(kernel) => kernel.basic().run(call),
+            #[cfg(target_arch = "x86_64")]
+            Self::Avx512f(kernel) => kernel.run(call),
+            _ => call(),
+        }
     }
 
     /// Returns the tag of `data` under a one-time key.

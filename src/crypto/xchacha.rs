@@ -2,11 +2,13 @@
 //!
 //! A sealed message is `nonce 24 · tag 16 · ciphertext`. (draft-irtf-cfrg-xchacha-03.)
 
-use chacha20::XChaCha20;
-use chacha20::cipher::{KeyIvInit, StreamCipher, StreamCipherSeek};
+mod stream;
+
+#[cfg(any(test, feature = "cluster"))]
 use zeroize::Zeroize;
 
-use super::kernel::Poly64;
+use self::stream::Stream;
+use super::kernel::{Kernel, Poly64};
 use super::stack::{SHALLOW, wiped};
 #[cfg(test)]
 use super::testing::derived::{Use, note};
@@ -70,9 +72,7 @@ pub(crate) fn repeat(
     *old_head = *head;
     let right = length(body) <= LIMIT
         && wiped::<SHALLOW, _>(|| {
-            let mut old = XChaCha20::new(before.into(), (&old_nonce).into());
-            old.seek(64u32);
-            old.apply_keystream(body);
+            Stream::new(before, &old_nonce).apply(body);
             equal(&tag, encrypt(key, &nonce, aad, body))
         });
     if !right {
@@ -89,14 +89,10 @@ fn encrypt(
     aad: &[u8],
     body: &mut [u8],
 ) -> [u8; TAG_LEN] {
-    let mut stream = XChaCha20::new(key.into(), nonce.into());
-    // Four blocks take hardly longer than one, and hold all of a state cell.
-    let mut first = [[0; 32]; 8];
-    stream.apply_keystream(first.as_flattened_mut());
-    let (start, rest) = body.split_at_mut(body.len().min(192));
-    start.iter_mut().zip(first[2..].as_flattened()).for_each(|(byte, stream)| *byte ^= stream);
-    stream.apply_keystream(rest);
-    tag_of(Poly64::from_key(&first[0]), aad, body)
+    let stream = Stream::new(key, nonce);
+    let mac = stream.mac();
+    stream.apply(body);
+    tag_of(mac, aad, body)
 }
 
 /// Opens `message` in place and returns its plaintext; one that does not authenticate is unchanged.
@@ -123,10 +119,10 @@ fn decrypt(key: &[u8; KEY_LEN], aad: &[u8], head: &[u8; OVERHEAD], body: &mut [u
     let (nonce, tag) = parts(head);
     let opened = length(body) <= LIMIT
         && wiped::<SHALLOW, _>(|| {
-            let (mut stream, mac) = start(key, &nonce);
-            let right = equal(&tag, tag_of(mac, aad, body));
+            let stream = Stream::new(key, &nonce);
+            let right = equal(&tag, tag_of(stream.mac(), aad, body));
             if right {
-                stream.apply_keystream(body);
+                stream.apply(body);
             }
             right
         });
@@ -140,28 +136,18 @@ pub(crate) fn is_authentic(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> b
     let (nonce, tag) = parts(head);
     length(body) <= LIMIT
         && wiped::<SHALLOW, _>(|| {
-            let (_, mac) = start(key, &nonce);
+            let mac = Stream::new(key, &nonce).mac();
             equal(&tag, tag_of(mac, aad, body))
         })
-}
-
-/// Returns the stream from block 1 on, and the authenticator, whose key begins block 0.
-#[inline(always)]
-fn start(key: &[u8; KEY_LEN], nonce: &[u8; NONCE_LEN]) -> (XChaCha20, Poly64) {
-    let mut stream = XChaCha20::new(key.into(), nonce.into());
-    let mut first = [0; 32];
-    stream.apply_keystream(&mut first);
-    stream.seek(64u32);
-    let mac = Poly64::from_key(&first);
-    first.zeroize();
-    (stream, mac)
 }
 
 /// Returns the tag over `aad` and `sealed`, each padded with zeros to whole blocks, and their lengths.
 #[inline(always)]
 fn tag_of(mut mac: Poly64, aad: &[u8], sealed: &[u8]) -> [u8; TAG_LEN] {
     mac.update_padded(aad);
-    mac.update_padded(sealed);
+    let (blocks, tail) = sealed.split_at(sealed.len() & !15);
+    Kernel::current().absorb(&mut mac, blocks);
+    mac.update_padded(tail);
     let lengths = u128::from(length(aad)) | u128::from(length(sealed)) << 64;
     mac.tag(&lengths.to_le_bytes())
 }

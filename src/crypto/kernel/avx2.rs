@@ -180,7 +180,7 @@ fn authenticate(mut poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
 /// Absorbs `data`; unless it is the last call, a multiple of 16 bytes.
 #[inline]
 #[target_feature(enable = "avx2")]
-fn update(poly: &mut Poly64, data: &[u8]) {
+pub(super) fn update(poly: &mut Poly64, data: &[u8]) {
     match data.len() {
         ..WIDE => poly.update(data),
         WIDE..LONG => poly::quarters(poly, data),

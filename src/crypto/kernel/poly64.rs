@@ -79,6 +79,22 @@ impl Poly64 {
         }
     }
 
+    /// Like [`Poly64::update`], for at least two blocks. A block waits for the one before it, so the two halves of
+    /// `data`, `n` blocks each, are absorbed side by side. The sum is then `h0·rⁿ + h1`.
+    #[cfg(target_arch = "x86_64")]
+    #[inline(never)]
+    pub(super) fn update_halves(&mut self, data: &[u8]) {
+        let n = data.len() / 32;
+        let (early, late) = data.as_chunks::<16>().0.split_at(n);
+        let (mut first, mut second) = (Self { ..*self }, Self { h: [0; 3], ..*self });
+        for (early, late) in early.iter().zip(late) {
+            first.block(u128::from_le_bytes(*early), 1);
+            second.block(u128::from_le_bytes(*late), 1);
+        }
+        self.h = times_plus(first.h, self.power(n), second.h);
+        self.update(&data[32 * n..]);
+    }
+
     /// Absorbs a block and its padding bit.
     #[inline(always)]
     pub(super) fn block(&mut self, block: u128, top: u64) {

@@ -6,6 +6,7 @@ use core::arch::x86_64::__cpuid;
 use super::avx512::{basic, integers, twice};
 use super::family::Family;
 use super::many::{ABREAST, Direction, LANES, Lanes};
+use super::poly64::Poly64;
 use super::words::{self, derived};
 use super::{Message, Places, avx2, avx512, portable, sse2};
 use crate::crypto::TAG_LEN;
@@ -22,6 +23,11 @@ impl Avx512 {
     pub(super) fn detect() -> Option<[Self; 2]> {
         (Avx512f::detect().is_some() && is_x86_feature_detected!("avx512ifma"))
             .then(|| both_ways().map(|chains_on_integers| Self { chains_on_integers }))
+    }
+
+    /// Returns the kernel that needs the same features, but for IFMA.
+    pub(super) const fn basic(self) -> Avx512f {
+        Avx512f(())
     }
 }
 
@@ -124,10 +130,13 @@ methods! { Avx512, avx512;
 }
 
 methods! { Avx2, avx2;
+    fn update(poly: &mut Poly64, data: &[u8]);
     fn stream(key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
 }
 
 methods! { Avx512f, basic;
+    fn run(call: impl FnOnce());
+    fn update(poly: &mut Poly64, data: &[u8]);
     fn stream(key: &[u8; 32], suffix: &[u8; 8], counter: u64, data: &mut [u8]);
     fn at(key: &[u8; 32], places: &Places<LANES>, used: usize, out: &mut [[u8; 64]; LANES]);
     fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]);

@@ -133,22 +133,53 @@ fn xchacha_leaves_nothing() {
     });
 }
 
+/// A length for each way of XChaCha20-Poly1305.
+const XCHACHA_LENGTHS: [usize; 5] = [100, 700, 1100, 3000, 20_000];
+
 #[test]
 fn xchacha_leaves_nothing_of_its_stream() {
+    for kernel in Kernel::available() {
+        for len in XCHACHA_LENGTHS {
+            leaves_no_stream(kernel, len);
+        }
+    }
+}
+
+fn leaves_no_stream(kernel: Kernel, len: usize) {
     use chacha20::cipher::{KeyIvInit, StreamCipher};
 
-    let (key, mut old, mut new) = (key(), pattern(700), pattern(700));
+    let (key, mut old, mut new) = (key(), pattern(len), pattern(len));
     xchacha::seal(key.expose(), b"", &mut old).unwrap();
-    let sealed = dead_stack(|| xchacha::seal(key.expose(), b"", &mut new).unwrap());
+    let sealed =
+        dead_stack(|| force::on(kernel, || xchacha::seal(key.expose(), b"", &mut new).unwrap()));
     let [old_stream, new_stream] = [&old, &new].map(|message| {
-        let (nonce, mut stream) = (message.first_chunk::<24>().unwrap(), [0; 768]);
+        // The last pass goes beyond the text.
+        let (nonce, mut stream) = (message.first_chunk::<24>().unwrap(), vec![0; len + 320]);
         chacha20::XChaCha20::new(key.expose().into(), nonce.into()).apply_keystream(&mut stream);
         stream
     });
     assert_eq!(depths(&sealed, &[&new_stream]), [0; 0]);
     assert_none(&[key.expose(), &old_stream, &new_stream], || {
-        assert!(xchacha::repeat([key.expose(); 2], b"", new.first_chunk().unwrap(), &mut old));
+        force::on(kernel, || {
+            assert!(xchacha::repeat([key.expose(); 2], b"", new.first_chunk().unwrap(), &mut old));
+            xchacha::open(key.expose(), b"", &mut new).unwrap();
+        });
     });
+}
+
+/// No search would find the powers of the authenticator's key.
+#[test]
+fn xchacha_goes_no_deeper_than_it_is_wiped() {
+    for (kernel, len) in Kernel::available().flat_map(|it| XCHACHA_LENGTHS.map(|len| (it, len))) {
+        let (key, mut message) = ([1; 32], pattern(len));
+        let check = |call: &mut (dyn FnMut() + Send)| {
+            let left = left_below(|| force::on(kernel, call));
+            assert!(left <= RETURN, "{kernel:?}, {len}: {left} bytes too deep");
+        };
+        check(&mut || xchacha::seal(&key, b"aad", &mut message).unwrap());
+        check(&mut || assert!(xchacha::is_authentic(&key, b"aad", &message)));
+        check(&mut || _ = xchacha::open(&key, b"aad", &mut message).unwrap());
+    }
 }
 
 #[test]

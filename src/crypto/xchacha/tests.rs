@@ -1,6 +1,9 @@
 //! Tests of XChaCha20-Poly1305.
 
+use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
+
 use super::*;
+use crate::crypto::kernel::force;
 use crate::crypto::testing::{Sealer, cases, pattern, run};
 
 const VECTORS: &str = include_str!("../../../tests/data/vectors/xchacha20poly1305.txt");
@@ -44,6 +47,42 @@ fn published_messages_open() {
             }
             Err(error) => panic!("{error}"),
         }
+    }
+}
+
+/// Every length up to three passes of the cipher, and those around each change of the authenticator's way.
+#[test]
+fn every_kernel_agrees_with_the_chacha20poly1305_crate() {
+    let edges = [1024, 1344, 2048, 16_384].into_iter().flat_map(|edge| edge - 17..=edge + 33);
+    for len in (0..=770).chain(edges).chain([3000, 4096, 65_536, 70_001]) {
+        for kernel in Kernel::available() {
+            let aad = [0, 1, 15, 16, 17, 48, 1100][len % 7];
+            force::on(kernel, || agrees(&pattern(aad), &pattern(len)));
+        }
+    }
+}
+
+fn agrees(aad: &[u8], plain: &[u8]) {
+    let (key, what) = ([7; KEY_LEN], (Kernel::current(), aad.len(), plain.len()));
+    let mut sealed = seal_to(&key, aad, b"head", plain).unwrap();
+    let (head, message) = sealed.split_at_mut(4);
+    let (nonce, mut text) = (*message.first_chunk::<NONCE_LEN>().unwrap(), plain.to_vec());
+    let tag = XChaCha20Poly1305::new(&key.into())
+        .encrypt_inout_detached(&nonce.into(), aad, text.as_mut_slice().into())
+        .unwrap();
+    assert!(head == b"head" && *message == [&nonce[..], &tag, &text].concat(), "{what:?}");
+    assert!(open_from(&key, aad, message).unwrap().expose() == plain, "{what:?}");
+    message[message.len() - 1] ^= 1;
+    assert!(matches!(open_from(&key, aad, message), Err(Error::Unauthentic)), "{what:?}");
+}
+
+#[test]
+fn a_message_without_a_whole_tag_is_corrupted() {
+    for len in 0..OVERHEAD {
+        assert!(matches!(
+            open_from(&[7; KEY_LEN], b"", &pattern(len)),
+            Err(Error::Corrupted { .. })
+        ));
     }
 }
 

@@ -125,6 +125,12 @@ pub(in crate::crypto::kernel) fn many(
     many::run(lanes, way, key, messages);
 }
 
+/// Runs `call` with the processor's features.
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+pub(in crate::crypto::kernel) fn run(call: impl FnOnce()) {
+    call();
+}
+
 /// Returns the tag of `data` under a one-time key.
 #[cfg(test)]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
@@ -145,9 +151,16 @@ pub(in crate::crypto::kernel) fn macs(
 #[inline]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 fn authenticate(mut poly: Poly64, data: &[u8]) -> [u8; TAG_LEN] {
+    update(&mut poly, data);
+    poly.finish()
+}
+
+/// Absorbs `data`; unless it is the last call, a multiple of 16 bytes.
+#[inline]
+#[target_feature(enable = "avx512f,avx512bw,avx512vl")]
+pub(in crate::crypto::kernel) fn update(poly: &mut Poly64, data: &[u8]) {
     match data.len() {
         ..WIDE => poly.update(data),
-        _ => poly::update(&mut poly, data),
+        _ => poly::update(poly, data),
     }
-    poly.finish()
 }
