@@ -39,8 +39,8 @@ impl Entries {
     }
 
     /// Copies each entry behind `front`.
-    fn gather<B: AsRef<[u8]>>(
-        front: &[u8],
+    fn gather<const N: usize, B: AsRef<[u8]>>(
+        front: &[u8; N],
         entries: impl IntoIterator<Item = (u64, B)>,
         mut check: impl FnMut(u64, &[u8]) -> Result<()>,
     ) -> Result<Self> {
@@ -72,12 +72,15 @@ impl Entries {
         for (index, span) in &self.spans {
             let (entry, more) = rest.split_at_mut_checked(span.len()).ok_or_else(Misuse::buffer)?;
             let (front, sealed) = entry.split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
-            if *front != shared && !run.is_empty() {
-                each(&shared, &mut run)?;
-                run.clear();
+            if *front != shared {
+                if !run.is_empty() {
+                    each(&shared, &mut run)?;
+                    run.clear();
+                }
+                shared = *front;
             }
             run.push(Message { suffix: index.to_le_bytes(), sealed, right: false });
-            (shared, rest) = (*front, more);
+            rest = more;
         }
         if run.is_empty() { Ok(()) } else { each(&shared, &mut run) }
     }
