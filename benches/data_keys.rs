@@ -11,7 +11,7 @@ use std::time::Duration;
 use aes_gcm::Aes256Gcm;
 use chacha20poly1305::aead::{Nonce, Tag};
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
 use nodeseal::fs::SimFs;
 use nodeseal::keyring::Location;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
@@ -146,7 +146,7 @@ fn tenants(c: &mut Criterion) {
         .collect();
     let load = |(row, stored): (_, &Vec<u8>)| keys.tenant("tenants", row, stored).expect("loaded");
     let mut group = c.benchmark_group("tenants");
-    group.throughput(Throughput::Elements(TENANTS)).sample_size(10);
+    group.throughput(Throughput::Elements(TENANTS)).sampling_mode(SamplingMode::Flat);
     group.bench_function(format!("load-{TENANTS}"), |b| {
         b.iter(|| rows().zip(&stored).map(load).collect::<Vec<_>>());
     });
