@@ -26,12 +26,20 @@ pub(crate) const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
 
 /// Seals `message[OVERHEAD..]` in place and puts nonce and tag before it.
 pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Result<()> {
+    seal_with(key, random::array()?, aad, message)
+}
+
+fn seal_with(
+    key: &[u8; KEY_LEN],
+    nonce: [u8; NONCE_LEN],
+    aad: &[u8],
+    message: &mut [u8],
+) -> Result<()> {
     let (head, body) = split(message)?;
     let actual = length(body);
     if actual > LIMIT {
         return Err(Misuse::TooLarge { what: "a message", actual, limit: LIMIT }.into());
     }
-    let nonce = random::array()?;
     #[cfg(test)]
     note(key, Use::XChaCha20(nonce));
     let tag = wiped::<SHALLOW, _>(|| encrypt(key, &nonce, aad, body));
@@ -47,11 +55,30 @@ pub(crate) fn seal_to(
     head: &[u8],
     plaintext: &[u8],
 ) -> Result<Vec<u8>> {
+    seal_copy(key, random::array()?, [aad, head, plaintext])
+}
+
+/// Like [`seal_to`] for each AAD, head and plaintext, with one draw of randomness: a draw costs more than a short seal.
+pub(crate) fn seal_all(key: &[u8; KEY_LEN], messages: &[[&[u8]; 3]]) -> Result<Vec<Vec<u8>>> {
+    let mut nonces = vec![[0; NONCE_LEN]; messages.len()];
+    random::fill(nonces.as_flattened_mut())?;
+    nonces
+        .into_iter()
+        .zip(messages)
+        .map(|(nonce, message)| seal_copy(key, nonce, *message))
+        .collect()
+}
+
+fn seal_copy(
+    key: &[u8; KEY_LEN],
+    nonce: [u8; NONCE_LEN],
+    [aad, head, plaintext]: [&[u8]; 3],
+) -> Result<Vec<u8>> {
     let mut sealed = SecretBytes::with_capacity(head.len() + OVERHEAD + plaintext.len());
     sealed.extend_from_slice(head);
     sealed.extend_from_slice(&[0; OVERHEAD]);
     sealed.extend_from_slice(plaintext);
-    seal(key, aad, &mut sealed.expose_mut()[head.len()..])?;
+    seal_with(key, nonce, aad, &mut sealed.expose_mut()[head.len()..])?;
     Ok(sealed.into_vec())
 }
 

@@ -9,6 +9,8 @@ use crate::secret::SecretBytes;
 
 /// The number of unreadable rows that are listed.
 const LISTED: usize = 1000;
+/// The number of rows that are open at a time.
+const GROUP: usize = 64;
 
 /// Gets a row's name and its unsealed bytes, and returns its value.
 type Migration<'a> = Box<dyn FnMut(&[u8], &[u8]) -> Option<SecretBytes> + Send + 'a>;
@@ -100,13 +102,38 @@ impl<'a> Resealer<'a> {
         stored: &[u8],
         swap: impl FnOnce(&[u8], &[u8]) -> Result<bool, E>,
     ) -> Result<(), E> {
-        let (table, row) = (self.name, row.as_ref());
-        keys.names.get(table)?;
-        let seal = |value: Option<&[u8]>| match value {
-            Some(value) => keys.seal(table, row, value),
-            None => keys.rebind((table, row), (table, row), stored),
-        };
-        self.row(keys, row, stored, seal, swap)
+        let mut swap = Some(swap);
+        self.values(keys, &[(row, stored)], |_, old, new| {
+            swap.take().map_or(Ok(false), |swap| swap(old, new))
+        })
+    }
+
+    /// Like [`Resealer::value`], and faster, for a page of rows with their stored bytes. `swap` also gets the row.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Resealer::value`].
+    pub fn values<R: AsRef<[u8]>, E: From<Error>>(
+        &mut self,
+        keys: &DataKeys,
+        page: &[(R, impl AsRef<[u8]>)],
+        mut swap: impl FnMut(&R, &[u8], &[u8]) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        let label = keys.names.get(self.name)?;
+        for group in page.chunks(GROUP) {
+            let mut due = Vec::with_capacity(group.len());
+            for (row, stored) in group {
+                let (name, stored) = (row.as_ref(), stored.as_ref());
+                let value = self.read(keys, name, stored, || keys.open_any(label, name, stored))?;
+                due.extend(value.map(|value| (row, stored, value)));
+            }
+            let rows: Vec<_> =
+                due.iter().map(|(row, old, value)| [row.as_ref(), old, value.expose()]).collect();
+            for ((row, old, _), new) in due.iter().zip(keys.seal_rows(label, &rows)?) {
+                self.count(swap(row, old, &new)?);
+            }
+        }
+        Ok(())
     }
 
     /// Like [`Resealer::value`], for the entry at `index`.
@@ -123,51 +150,51 @@ impl<'a> Resealer<'a> {
     ) -> Result<(), E> {
         let log = self.name;
         keys.names.placed(log)?;
-        let seal = |entry: Option<&[u8]>| match entry {
-            Some(entry) => keys.seal_entry(log, index, entry),
-            None => keys.seal_entry(log, index, keys.open_entry(log, index, stored)?.expose()),
-        };
-        self.row(keys, index.to_string().as_bytes(), stored, seal, swap)
+        let open = || keys.open_entry(log, index, stored);
+        if let Some(entry) = self.read(keys, index.to_string().as_bytes(), stored, open)? {
+            self.count(swap(stored, &keys.seal_entry(log, index, entry.expose())?)?);
+        }
+        Ok(())
     }
 
-    /// `seal` seals the migrated value that it is given, or else the stored one again.
-    fn row<E: From<Error>>(
+    const fn count(&mut self, swapped: bool) {
+        *(if swapped { &mut self.replaced } else { &mut self.raced }) += 1;
+    }
+
+    /// Returns the plaintext of a row that needs new bytes, and counts any other.
+    fn read(
         &mut self,
         keys: &DataKeys,
         row: &[u8],
         stored: &[u8],
-        seal: impl FnOnce(Option<&[u8]>) -> Result<Vec<u8>>,
-        swap: impl FnOnce(&[u8], &[u8]) -> Result<bool, E>,
-    ) -> Result<(), E> {
+        open: impl FnOnce() -> Result<SecretBytes>,
+    ) -> Result<Option<SecretBytes>> {
         let is_current = |head: Head| {
             head.kind == Kind::Keys
                 || head.of_tenant != keys.is_tenant()
                 || head.dek == keys.set.active().id()
         };
-        let sealed = if Head::parse(stored).is_ok_and(is_current) {
+        let opened = if Head::parse(stored).is_ok_and(is_current) {
             self.current += 1;
-            return Ok(());
+            return Ok(None);
         } else if head::is_marked(stored) {
-            seal(None)
+            open()
         } else if let Some(migration) = &mut self.migration {
-            let value = migration(row, stored).ok_or(Error::Unauthentic);
-            value.and_then(|value| seal(Some(value.expose())))
+            migration(row, stored).ok_or(Error::Unauthentic)
         } else {
             self.unsealed += 1;
-            return Ok(());
+            return Ok(None);
         };
-        match sealed {
-            Ok(new) if swap(stored, &new)? => self.replaced += 1,
-            Ok(_) => self.raced += 1,
+        match opened {
             Err(error) if is_of_the_row(&error) => {
                 self.unreadable += 1;
                 if self.listed.len() < LISTED {
                     self.listed.push((row.to_vec(), error));
                 }
+                Ok(None)
             }
-            Err(error) => return Err(error.into()),
+            opened => opened.map(Some),
         }
-        Ok(())
     }
 }
 

@@ -7,7 +7,7 @@ use super::names::Label;
 use crate::crypto::{hkdf, xchacha};
 use crate::error::{DataKeysError, Error, Misuse, Result};
 use crate::seal::MAX_PLAINTEXT;
-use crate::secret::SecretBytes;
+use crate::secret::{KEY_LEN, SecretBytes};
 
 /// The length of the longest row name, in bytes.
 const MAX_ROW: usize = 64 << 10;
@@ -110,12 +110,50 @@ impl DataKeys {
         sealed: &[u8],
     ) -> Result<Vec<u8>> {
         let (from, to) = ((self.names.get(from.0)?, from.1), (self.names.get(to.0)?, to.1));
-        if let (Some(stamp), (Kind::Tenant, _)) = (sealed.first_chunk(), head::kind(sealed)?) {
-            let set = self.open_as(Kind::Tenant, from.0, from.1.as_ref(), sealed)?;
-            return self.seal_stamped(stamp, to.0, to.1.as_ref(), set.expose());
+        let value = self.open_any(from.0, from.1.as_ref(), sealed)?;
+        self.seal_behind(&self.head_after(sealed)?, to.0, to.1.as_ref(), value.expose())
+    }
+
+    /// Opens a value or a tenant's set, to seal it again.
+    pub(super) fn open_any(
+        &self,
+        label: Label<'_>,
+        row: &[u8],
+        sealed: &[u8],
+    ) -> Result<SecretBytes> {
+        let kind = if is_tenant_row(sealed) { Kind::Tenant } else { Kind::Value };
+        self.open_as(kind, label, row, sealed)
+    }
+
+    /// Returns the head of what replaces `old`. A tenant keeps its stamp.
+    fn head_after(&self, old: &[u8]) -> Result<Vec<u8>> {
+        match old.first_chunk().filter(|_| is_tenant_row(old)) {
+            Some(stamp) => self.tenant_head(stamp),
+            None => Ok(self.sealer(Kind::Value)?.1.to_vec()),
         }
-        let value = self.open_as(Kind::Value, from.0, from.1.as_ref(), sealed)?;
-        self.seal_as(Kind::Value, to.0, to.1.as_ref(), value.expose())
+    }
+
+    fn tenant_head(&self, stamp: &[u8; STAMP_LEN]) -> Result<Vec<u8>> {
+        if self.is_tenant() {
+            return Err(Misuse::State("a tenant has no tenants").into());
+        }
+        Ok([&stamp[..], &self.set.active().id().to_bytes()].concat())
+    }
+
+    /// Seals the replacement of each row, given its name, its old bytes and its value.
+    pub(super) fn seal_rows(&self, label: Label<'_>, rows: &[[&[u8]; 3]]) -> Result<Vec<Vec<u8>>> {
+        let bind = |[row, old, value]: &[&[u8]; 3]| {
+            let head = self.head_after(old)?;
+            fits(value).and_then(|()| Ok((aad(&head, label, row)?, head)))
+        };
+        let bound = rows.iter().map(bind).collect::<Result<Vec<_>>>()?;
+        let messages =
+            bound.iter().zip(rows).map(|((aad, head), [.., value])| [&aad[..], head, value]);
+        xchacha::seal_all(self.sealing_key()?, &messages.collect::<Vec<_>>())
+    }
+
+    fn sealing_key(&self) -> Result<&[u8; KEY_LEN]> {
+        self.set.active().value_key(&self.set.stamp.set)
     }
 
     /// Returns the active DEK, and the head of what it seals.
@@ -148,8 +186,7 @@ impl DataKeys {
         row: &[u8],
         value: &[u8],
     ) -> Result<Vec<u8>> {
-        let (dek, head) = self.sealer(kind)?;
-        self.seal_under(dek, &head, label, row, value)
+        self.seal_behind(&self.sealer(kind)?.1, label, row, value)
     }
 
     /// Seals a tenant's set behind its stamp.
@@ -160,25 +197,18 @@ impl DataKeys {
         row: &[u8],
         set: &[u8],
     ) -> Result<Vec<u8>> {
-        if self.is_tenant() {
-            return Err(Misuse::State("a tenant has no tenants").into());
-        }
-        let dek = self.set.active();
-        self.seal_under(dek, &[&stamp[..], &dek.id().to_bytes()].concat(), label, row, set)
+        self.seal_behind(&self.tenant_head(stamp)?, label, row, set)
     }
 
-    fn seal_under(
+    fn seal_behind(
         &self,
-        dek: &Dek,
         head: &[u8],
         label: Label<'_>,
         row: &[u8],
         value: &[u8],
     ) -> Result<Vec<u8>> {
-        if value.len() > MAX_PLAINTEXT {
-            return Err(Error::too_large("a value", value.len(), MAX_PLAINTEXT));
-        }
-        xchacha::seal_to(dek.value_key(&self.set.stamp.set)?, &aad(head, label, row)?, head, value)
+        fits(value)?;
+        xchacha::seal_to(self.sealing_key()?, &aad(head, label, row)?, head, value)
     }
 
     pub(super) fn open_as(
@@ -195,6 +225,17 @@ impl DataKeys {
             .ok_or_else(|| Error::corrupted("longer than a value can be"))?;
         xchacha::open_from(dek.value_key(&self.set.stamp.set)?, &aad(head, label, row)?, message)
     }
+}
+
+fn is_tenant_row(bytes: &[u8]) -> bool {
+    matches!(head::kind(bytes), Ok((Kind::Tenant, _)))
+}
+
+fn fits(value: &[u8]) -> Result<()> {
+    if value.len() > MAX_PLAINTEXT {
+        return Err(Error::too_large("a value", value.len(), MAX_PLAINTEXT));
+    }
+    Ok(())
 }
 
 fn aad(head: &[u8], label: Label<'_>, row: &[u8]) -> Result<Vec<u8>> {

@@ -12,12 +12,12 @@ fn copy(plain: &[u8]) -> Result<SecretBytes, Error> {
 
 /// Runs a pass over rows that are named by their positions.
 fn pass<'a>(mut resealer: Resealer<'a>, keys: &DataKeys, rows: &mut [Vec<u8>]) -> Resealer<'a> {
-    for (name, row) in (0_u16..).zip(rows) {
-        let read = row.clone();
-        let swap =
-            |old: &[u8], new: &[u8]| Ok::<_, Error>(std::mem::replace(row, new.into()) == old);
-        resealer.value(keys, name.to_be_bytes(), &read, swap).unwrap();
-    }
+    let page: Vec<_> = (0..).map(u16::to_be_bytes).zip(rows.to_vec()).collect();
+    let swap = |name: &[u8; 2], old: &[u8], new: &[u8]| {
+        let row = &mut rows[usize::from(u16::from_be_bytes(*name))];
+        Ok::<_, Error>(std::mem::replace(row, new.into()) == old)
+    };
+    resealer.values(keys, &page, swap).unwrap();
     resealer
 }
 
@@ -65,6 +65,17 @@ fn a_pass_replaces_what_it_can_lists_the_rest_and_resumes() {
             assert_eq!(dek_of(row), dek_of(&before[3]));
             assert_eq!(node.keys.open("t", [0, at], row).unwrap().expose(), [at]);
         }
+    }
+}
+
+#[test]
+fn each_row_of_a_page_gets_a_nonce_of_its_own() {
+    let (keys, mut rows) = (Node::new(&["t"]).keys, vec![b"same".to_vec(); 150]);
+    pass(Resealer::new("t").migrate(|_, plain| Some(plain.into())), &keys, &mut rows);
+    let nonces: std::collections::BTreeSet<_> = rows.iter().map(|row| &row[16..40]).collect();
+    assert_eq!(nonces.len(), 150);
+    for (name, row) in (0..).map(u16::to_be_bytes).zip(&rows) {
+        assert_eq!(keys.open("t", name, row).unwrap().expose(), b"same");
     }
 }
 
