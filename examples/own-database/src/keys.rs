@@ -1,6 +1,6 @@
 //! All of the key handling. It is the same for every database.
 
-use nodeseal::data_keys::{KeyChange, Resealer};
+use nodeseal::data_keys::{DekState, KeyChange, Resealer};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{DataKeys, DekId, UnlockKey};
 
@@ -11,7 +11,6 @@ pub const CLUSTER: &str = "prod";
 /// The permanent label of the table, to which its values are bound.
 pub const TABLE: &str = "secrets";
 
-// ANCHOR: keys
 /// The keys of one node.
 #[derive(Debug)]
 pub struct Keys {
@@ -59,6 +58,11 @@ impl Keys {
 
     /// Brings every row under the active DEK, a page at a time, and returns the counts and the rows that it left.
     pub fn reseal(&mut self, db: &impl Database) -> Result<Resealer<'static>> {
+        // A crash during `destroy` leaves DEKs disabled.
+        let disabled = db.read(|tx| Ok(self.reload(&tx.keys()?)?.deks(DekState::Disabled)))?;
+        if !disabled.is_empty() {
+            db.write(|tx| self.change(tx, KeyChange::Enable(&disabled)))?;
+        }
         let mut resealer = Resealer::new(TABLE);
         if self.migrating {
             resealer = resealer.migrate(|_, plain| Some(plain.into()));
@@ -67,9 +71,7 @@ impl Keys {
         while let Some((last, _)) = page.last() {
             db.write(|tx| {
                 let keys = self.handle.follow(&tx.keys()?, &self.unlock_key)?;
-                page.iter().try_for_each(|(id, row)| {
-                    resealer.value(keys, id, row, |old, new| tx.swap(id, old, new))
-                })
+                resealer.values(keys, &page, |id, old, new| tx.swap(id, old, new))
             })?;
             page = db.read(|tx| tx.page(Some(last)))?;
         }
@@ -89,4 +91,3 @@ impl Keys {
         .or_else(|refusal| db.write(|tx| self.change(tx, KeyChange::Enable(old))).and(Err(refusal)))
     }
 }
-// ANCHOR_END: keys

@@ -1,7 +1,7 @@
 //! Kills of a process that defers redb's syncs.
 
 use fastrand::Rng;
-use nodeseal::data_keys::{DekState, KeyChange};
+use nodeseal::data_keys::DekState;
 use own_database::{Database, Keys, Redb};
 
 use crate::child::{Child, Role, say, wait};
@@ -107,7 +107,7 @@ fn a_destruction_after_unsynced_resealing_loses_no_row() {
     destroy_after_unsynced(reseal, 0);
 }
 
-/// Only the disabling lasts, so the rows are back under a DEK that can be enabled.
+/// Only the disabling lasts, so the rows are back under a DEK that the next re-sealing enables.
 #[test]
 fn unsynced_overwrites_between_a_sync_and_the_census_lose_no_row() {
     if let Some(role) = Role::get() {
@@ -132,7 +132,7 @@ fn unsynced_overwrites_between_a_sync_and_the_census_lose_no_row() {
     let db = Redb::open(&site.path()).unwrap();
     assert_eq!(site.handle(&db).deks(DekState::Disabled), first);
     let mut keys = site.node(&db);
-    db.write(|tx| keys.change(tx, KeyChange::Enable(&first))).unwrap();
+    assert_eq!(keys.reseal(&db).unwrap().replaced, ROWS as u64);
     assert_eq!(oracle.verify(&db, keys), ROWS);
 }
 
