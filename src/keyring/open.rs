@@ -188,7 +188,7 @@ impl LockedKeyring {
     /// Unlocks the file with an unlock key, a recovery key or a passphrase. [`LockedKeyring::unlock_any`] tries several
     /// credentials and providers.
     ///
-    /// A passphrase takes one key derivation for each passphrase slot of the file. Slots whose costs exceed the
+    /// A passphrase takes one key derivation for each of its forms and each slot. Slots whose costs exceed the
     /// [ceiling](LockedKeyring::ceiling) are skipped. If the matching slot was exposed, the passphrase is enrolled
     /// again with a new `auth`, which takes one more derivation and a write of the file. On a full disk, or if the file
     /// is open read-only, that is deferred to the next unlock.

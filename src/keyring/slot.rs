@@ -173,7 +173,9 @@ impl WrappedSlot {
                 self.open(identity, key.secret())
             }
             (With::Secret(CredentialRef::Passphrase(passphrase)), Opener::Passphrase(costs)) => {
-                self.open(identity, &passphrase.stretch(&self.head.id, *costs)?)
+                let mut secrets = passphrase.stretch_each(&self.head.id, *costs);
+                let open = |secret: Result<SecretKey>| self.open(identity, &secret?);
+                secrets.find_map(|secret| open(secret).transpose()).transpose()
             }
             (With::Provided(slot, secret), Opener::Provider(_)) if slot == self.head.id => {
                 self.open(identity, secret)
