@@ -5,6 +5,7 @@
 
 mod advice;
 mod data_keys;
+mod saved;
 mod text;
 
 use core::fmt;
@@ -12,6 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use self::data_keys::DataKeysError;
+pub use self::saved::SavedFault;
 use crate::length::wide;
 
 /// The result type of this crate's fallible calls.
@@ -153,6 +155,8 @@ pub enum Error {
     Misuse(Misuse),
     /// Keys that live in the caller's database refuse the call.
     DataKeys(DataKeysError),
+    /// A file as people save it does not hold the key, share or card that is asked for.
+    Saved(SavedFault),
 }
 
 /// The location of corruption. Unknown parts are `None`.
@@ -329,6 +333,7 @@ impl Error {
             | Self::UnknownKeyspace(_)
             | Self::KeyRequired
             | Self::KeyText(_)
+            | Self::Saved(_)
             | Self::Recovery(_) => ErrorKind::Key,
             Self::Unauthentic
             | Self::Corrupted { .. }

@@ -10,6 +10,7 @@ mod lock;
 pub mod lock_record;
 mod passphrase;
 mod recovery;
+mod saved;
 #[cfg(test)]
 pub(crate) mod testing;
 mod unlock;
@@ -32,6 +33,9 @@ pub use lock::LockRecord;
 pub(crate) use lock::{Holder, LockSetting, MAX_VERSION};
 pub use passphrase::Passphrase;
 pub use recovery::{RecoveryCard, RecoveryKey, RecoveryShare};
+pub use saved::MAX_SAVED;
+#[cfg(feature = "swarm")]
+pub(crate) use saved::plain;
 pub use unlock::UnlockKey;
 
 pub use crate::crypto::argon2id::Costs;

@@ -111,7 +111,9 @@ mod wal;
 mod wire;
 
 pub use data_keys::DataKeys;
-pub use error::{Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result};
+pub use error::{
+    Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result, SavedFault,
+};
 pub use key::{
     Costs, DekId, Identity, LockRecord, Passphrase, Protection, Reason, RecoveryKey, Rekey,
     UnlockKey,

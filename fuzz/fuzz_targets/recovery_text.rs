@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use nodeseal::Error;
-use nodeseal::key::{RecoveryKey, RecoveryShare};
+use nodeseal::key::{MAX_SAVED, RecoveryCard, RecoveryKey, RecoveryShare};
 use nodeseal::secret::SecretKey;
 use nodeseal_fuzz::take;
 
@@ -23,6 +23,22 @@ fuzz_target!(|data: &[u8]| {
         if let Err(error) = RecoveryKey::combine(&shares) {
             assert!(matches!(error, Error::Recovery(_)));
         }
+    }
+    // The lenient reader takes whatever the strict parser takes.
+    let strict = str::from_utf8(data).ok().and_then(|text| RecoveryKey::from_text(text).ok());
+    match RecoveryKey::from_saved(data) {
+        Ok(key) => assert!(strict.is_none_or(|strict| strict.to_text() == key.to_text())),
+        Err(error) => {
+            assert!(strict.is_none() || data.len() > MAX_SAVED);
+            assert!(matches!(error, Error::Recovery(_) | Error::Saved(_)));
+        }
+    }
+    match RecoveryShare::all_from_saved(data) {
+        Ok(shares) => assert!((1..=255).contains(&shares.len())),
+        Err(error) => assert!(matches!(error, Error::Recovery(_) | Error::Saved(_))),
+    }
+    if let Ok(card) = RecoveryCard::from_saved(data) {
+        RecoveryCard::from_bytes(card.to_bytes().expose()).expect("what was read is a card");
     }
     let mut rest = data;
     let key = RecoveryKey::from_key(SecretKey::init(|bytes| *bytes = take(&mut rest)));

@@ -16,6 +16,20 @@ fuzz_target!(|data: &[u8]| {
             Err(error) => assert!(matches!(error, Error::KeyText(_))),
         }
     }
+    // The lenient reader agrees with the strict parser, and invents no digit.
+    let strict = str::from_utf8(data).ok().and_then(|text| UnlockKey::from_text(text).ok());
+    match UnlockKey::from_saved(data) {
+        Ok(key) => {
+            assert!(strict.is_none_or(|strict| strict.ct_eq(&key)));
+            let mut bytes = data.iter();
+            let is_in_order =
+                key.to_text().bytes().skip(9).all(|digit| bytes.any(|it| *it == digit));
+            assert!(is_in_order || !data.is_ascii());
+        }
+        Err(error) => {
+            assert!(strict.is_none() && matches!(error, Error::KeyText(_) | Error::Saved(_)));
+        }
+    }
     let mut rest = data;
     let key = UnlockKey::from_key(SecretKey::init(|bytes| *bytes = take(&mut rest)));
     let again = UnlockKey::from_text(&key.to_text()).expect("what was printed parses");

@@ -34,6 +34,7 @@ impl Error {
             }
             Self::KeyRequired => "pass the unlock key",
             Self::KeyText(_) => "copy the key again",
+            Self::Saved(_) => "check which file you passed",
             Self::Recovery(fault) => return fault.advice(),
             Self::Unauthentic | Self::Corrupted { .. } => {
                 "keep a copy of the data, then repair it or use an intact backup"

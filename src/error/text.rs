@@ -19,6 +19,7 @@ impl fmt::Display for Error {
             Self::KeyRequired => f.write_str("a key is needed and none was given"),
             Self::KeyText(fault) => write!(f, "not an unlock key: {fault}"),
             Self::Recovery(fault) => fault.fmt(f),
+            Self::Saved(fault) => fault.fmt(f),
             Self::Unauthentic => f.write_str("the data does not authenticate"),
             Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
             Self::RolledBack { what, found, expected } => {

@@ -20,6 +20,7 @@ mod keyspaces;
 mod own_storage;
 mod put_back_keys;
 mod release;
+mod saved_keys;
 mod seal_properties;
 mod swarm;
 mod thief;

@@ -47,6 +47,36 @@ impl Manifest {
         }
     }
 
+    /// Reads a manifest from a file as people save it: in another encoding, or with other line endings, indentation,
+    /// empty lines or lines that begin with `#`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Manifest::parse`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// let manifest = nodeseal::swarm::Manifest::from_saved(&std::fs::read("mailed.txt")?)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn from_saved(bytes: &[u8]) -> Result<Self> {
+        let strict = Self::parse(bytes);
+        // Another kind of file is refused without a copy of it.
+        let start = crate::key::plain(bytes.get(..4096).unwrap_or(bytes));
+        let has_head = start.expose().windows(8).any(|word| word == b"nodeseal");
+        if strict.is_ok() || bytes.len() > LIMIT || !has_head {
+            return strict;
+        }
+        let (plain, mut text) = (crate::key::plain(bytes), Vec::new());
+        for line in plain.expose().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii) {
+            if !matches!(line, [] | [b'#', ..]) {
+                text.extend(line.iter().chain(b"\n"));
+            }
+        }
+        Self::parse(&text)
+    }
+
     /// Returns the manifest as text.
     #[must_use]
     pub fn to_text(&self) -> String {

@@ -1,0 +1,208 @@
+//! The lenient reader for keys, shares and cards in files as people save them. It finds the text, and leaves the
+//! verdict to the strict parsers.
+
+use base64ct::{Base64Unpadded, Encoding};
+use subtle::ConstantTimeEq;
+
+use super::{RecoveryCard, RecoveryKey, RecoveryShare, UnlockKey};
+use crate::crypto::stack::{SHALLOW, wiped};
+use crate::crypto::verdict;
+use crate::error::{Error, KeyTextFault, RecoveryFault, Result, SavedFault};
+use crate::secret::SecretBytes;
+
+mod find;
+mod plain;
+
+use find::{Form, RECOVERY, Rank, SHARE, UNLOCK};
+pub(crate) use plain::plain;
+
+/// The longest input of [`UnlockKey::from_saved`] and its counterparts, in bytes.
+pub const MAX_SAVED: usize = 64 << 10;
+/// The length of a card's bytes.
+const CARD_LEN: usize = 1280;
+
+impl UnlockKey {
+    /// Reads the key from a file as people save it.
+    ///
+    /// The file may be in UTF-8, UTF-16, UTF-32 or an 8-bit encoding. The key may be quoted, wrapped, repeated, or
+    /// surrounded by other text, such as the output of `docker swarm unlock-key`. A key in a line that begins with `#`,
+    /// `;` or `//` is ignored.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Saved`], or with [`Error::KeyText`] if the key is missing or malformed. No error reveals any
+    /// of the text.
+    ///
+    /// # Security
+    ///
+    /// Every copy is wiped, but `bytes` is not. Unlike [`UnlockKey::from_text`], the search does not take constant
+    /// time. An unlock key has no checksum, so a mistyped one is noticed only when it opens nothing.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::UnlockKey;
+    ///
+    /// let key = UnlockKey::generate()?;
+    /// let file = format!("# production\r\nKEY=\"{}\"\r\n", *key.to_text());
+    /// assert!(UnlockKey::from_saved(file.as_bytes())?.ct_eq(&key));
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    pub fn from_saved(bytes: &[u8]) -> Result<Self> {
+        only(read(bytes, &UNLOCK, Self::from_text)?)
+    }
+}
+
+impl RecoveryKey {
+    /// Reads the key from a file as people save it, like [`UnlockKey::from_saved`].
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Saved`], or with [`Error::Recovery`] if the key is missing or malformed.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::RecoveryKey;
+    ///
+    /// let text = RecoveryKey::generate()?.to_text();
+    /// let file = format!("From the safe:\n  {}\n  {}\n", &text[..50], &text[50..]);
+    /// assert_eq!(RecoveryKey::from_saved(file.as_bytes())?.to_text(), text);
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    pub fn from_saved(bytes: &[u8]) -> Result<Self> {
+        only(read(bytes, &RECOVERY, Self::from_text)?)
+    }
+}
+
+impl RecoveryShare {
+    /// Reads one or more shares from a file as people save it, like [`UnlockKey::from_saved`].
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Saved`], or with [`Error::Recovery`] if there is no share or one is malformed.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::key::{RecoveryKey, RecoveryShare};
+    ///
+    /// let key = RecoveryKey::generate()?;
+    /// let shares = key.split(2, 2)?;
+    /// let file = format!("Mine: {}\nYours: {}\n", *shares[0].to_text(), *shares[1].to_text());
+    /// let shares = RecoveryShare::all_from_saved(file.as_bytes())?;
+    /// assert_eq!(RecoveryKey::combine(&shares)?.to_text(), key.to_text());
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    pub fn all_from_saved(bytes: &[u8]) -> Result<Vec<Self>> {
+        read(bytes, &SHARE, Self::from_text)
+    }
+}
+
+impl RecoveryCard {
+    /// Reads the card from a file as people save it: its bytes, or their base64 or hexadecimal text. The text may have
+    /// the encodings, quotes, comment lines and wrapping that [`UnlockKey::from_saved`] accepts.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Saved`], or with [`Error::Corrupted`] if there is no intact card.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::key::{RecoveryCard, RecoveryKey};
+    ///
+    /// let mut file = RecoveryKey::generate()?.card().to_bytes();
+    /// file.extend_from_slice(b"\r\n");
+    /// RecoveryCard::from_saved(file.expose())?;
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    pub fn from_saved(bytes: &[u8]) -> Result<Self> {
+        let text = text(bytes)?;
+        for bytes in [Some(bytes), bytes.strip_prefix("\u{feff}".as_bytes())].into_iter().flatten()
+        {
+            if let Some((card, rest)) = bytes.split_at_checked(CARD_LEN)
+                && rest.trim_ascii().is_empty()
+                && let Ok(card) = Self::from_bytes(card)
+            {
+                return Ok(card);
+            }
+        }
+        let mut digits = SecretBytes::with_capacity(text.len());
+        let lines = text.expose().split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+        // A line of base64 may begin with slashes.
+        for line in lines.filter(|line| !matches!(line, [b'#' | b';' | b'-', ..])) {
+            for piece in line.split(|byte| b" \"'`=>".contains(byte)) {
+                digits.extend_from_slice(piece);
+            }
+        }
+        let mut card = SecretBytes::new();
+        card.resize(CARD_LEN);
+        let is_decoded = wiped::<SHALLOW, _>(|| {
+            base16ct::mixed::decode(digits.expose(), card.expose_mut()).is_ok()
+                || Base64Unpadded::decode(digits.expose(), card.expose_mut()).is_ok()
+        });
+        match other_kind(text.expose()) {
+            Some(fault) if !is_decoded => Err(Error::Saved(fault)),
+            _ => Self::from_bytes(card.expose()),
+        }
+    }
+}
+
+/// Returns the plain text of a file that is neither too long nor empty.
+fn text(bytes: &[u8]) -> Result<SecretBytes> {
+    if bytes.len() > MAX_SAVED {
+        return Err(Error::Saved(SavedFault::TooLong));
+    }
+    let text = plain(bytes);
+    if text.expose().trim_ascii().is_empty() {
+        return Err(Error::Saved(SavedFault::Empty));
+    }
+    Ok(text)
+}
+
+/// Returns the distinct keys of one form, at least one.
+fn read<T>(bytes: &[u8], form: &Form, parse: fn(&str) -> Result<T>) -> Result<Vec<T>> {
+    /// A set has no more shares.
+    const MOST: usize = 255;
+    let text = text(bytes)?;
+    let mut found: Vec<_> = form.all(text.expose()).collect();
+    // A title that names the prefix, or a key that is commented out, yields to a real key.
+    let best = found.iter().map(|one| one.rank).max();
+    found.retain(|one| Some(one.rank) == best);
+    // With a checksum, a share or a recovery key is unmistakable even there.
+    if best == Some(Rank::Commented) && !form.is_hex {
+        return Err(Error::Saved(SavedFault::Commented));
+    }
+    if found.len() > MOST {
+        return Err(Error::Saved(SavedFault::Several));
+    }
+    let mut keys = Vec::new();
+    for (at, one) in found.iter().enumerate() {
+        let own = one.text.expose();
+        let mut earlier = found.iter().take(at).map(|other| other.text.expose());
+        if !earlier.any(|other| verdict::public(other.ct_eq(own).into())) {
+            // The plain text is ASCII.
+            keys.push(parse(str::from_utf8(own).unwrap_or_default())?);
+        }
+    }
+    if !keys.is_empty() {
+        return Ok(keys);
+    }
+    let is_binary = text.expose().iter().any(|byte| byte.is_ascii_control() && *byte != b'\n');
+    Err(match other_kind(text.expose()) {
+        Some(fault) => Error::Saved(fault),
+        None if is_binary => Error::Saved(SavedFault::NotText),
+        None if form.is_hex => Error::Recovery(RecoveryFault::Name),
+        None => Error::KeyText(KeyTextFault::Prefix),
+    })
+}
+
+fn other_kind(text: &[u8]) -> Option<SavedFault> {
+    let form = [UNLOCK, RECOVERY, SHARE].into_iter().find(|form| form.all(text).next().is_some());
+    form.map(|form| SavedFault::OtherKind(form.name))
+}
+
+fn only<T>(mut keys: Vec<T>) -> Result<T> {
+    keys.pop().filter(|_| keys.is_empty()).ok_or(Error::Saved(SavedFault::Several))
+}
