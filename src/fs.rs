@@ -19,6 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 mod at;
+mod litter;
 #[cfg(feature = "cluster")]
 mod position;
 mod real;
@@ -27,6 +28,7 @@ mod sim;
 mod tests;
 mod whole_file;
 
+pub use litter::is_litter;
 #[cfg(feature = "cluster")]
 pub(crate) use position::Positioned;
 pub use real::RealFs;

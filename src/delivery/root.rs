@@ -16,7 +16,7 @@ use super::set::Set;
 use super::tree::{self, Item};
 use super::{DeliveryError, DeliveryOptions, mount};
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{self as files, File, Fs, Lock, RealFs};
+use crate::fs::{self as files, File, Fs, Lock, RealFs, is_litter};
 use crate::key::{Identity, valid_name};
 use crate::length::wide;
 use crate::process::Process;
@@ -72,7 +72,9 @@ impl Root {
             .into());
         }
         let names = tree::names(&base).map_err(failed("list", &path))?;
-        if !names.is_empty() && !names.iter().any(|name| name.to_bytes() == LOCK.as_bytes()) {
+        if !names.iter().all(|name| name.to_str().is_ok_and(is_litter))
+            && !names.iter().any(|name| name.to_bytes() == LOCK.as_bytes())
+        {
             return Err(Misuse::State(
                 "the delivery directory contains unrelated files: use an empty directory",
             )
@@ -221,7 +223,8 @@ impl Root {
         let mut found = Vec::new();
         for name in tree::names(&self.base).map_err(failed("list", &self.path))? {
             // Do not skip an unmarked mount: it may hold secrets.
-            if may_be_dir(&name) && (marks.remove(&name) || is_mount(&name)) {
+            let is_foreign = name.to_str().is_ok_and(is_litter);
+            if may_be_dir(&name) && (marks.remove(&name) || !is_foreign && is_mount(&name)) {
                 found.extend(name.into_string());
             }
         }

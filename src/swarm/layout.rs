@@ -137,7 +137,7 @@ impl Layout {
             {
                 let text = "a key file that a crash left behind; Swarm never removes it";
                 findings.warn(FindingKind::StaleKeyFile, at(&path, None, None), text);
-            } else if name.starts_with('.') {
+            } else if name.starts_with('.') && !fs::is_litter(&*name) {
                 let text = "a certificate that a crash left behind";
                 findings.note(FindingKind::Leftover, at(&path, None, None), text);
             }
@@ -166,6 +166,9 @@ pub(crate) fn report_others(others: &[PathBuf], findings: &mut Findings) {
     for path in others {
         let place = at(path, None, None);
         let name = path.file_name().map(|name| name.to_string_lossy()).unwrap_or_default();
+        if fs::is_litter(&*name) {
+            continue;
+        }
         if name.ends_with(".broken") {
             let text = "a corrupted file that was set aside with all its contents; Swarm never \
                         removes it";

@@ -177,6 +177,8 @@ pub(crate) fn scan(
                 }
                 scan.whole.push(point);
             }
+            // macOS copies a file's attributes to `._NAME`. Swarm would load a real snapshot of such a name.
+            Err(Error::Corrupted { .. }) if fs::is_litter(&facts.name) => continue,
             Err(Error::Corrupted { what, .. }) => {
                 if let Some(keys) = keys.filter(|_| scan.loaded.is_none())
                     && let Some((content, point)) = rescue(fs, &path, &facts.name, keys)?

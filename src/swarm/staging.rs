@@ -175,7 +175,9 @@ impl<'a> Staging<'a> {
             let dir = self.temp.join(dir);
             self.fs.at(&dir).sync_dir()?;
         }
-        check_free(self.fs, &self.to)?;
+        for name in litter_in_free(self.fs, &self.to)? {
+            fs::remove_if_there(self.fs, &self.to.join(name))?;
+        }
         self.fs.rename(&self.temp, &self.to).map_err(|e| match e.kind() {
             io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::NotADirectory => {
                 Error::Exists(self.to.clone())
@@ -208,16 +210,23 @@ impl Drop for Staging<'_> {
 ///
 /// Fails with [`Error::Exists`], or an I/O error.
 pub(crate) fn check_free(fs: &dyn Fs, to: &Path) -> Result<()> {
-    let taken = match fs.list(to) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => false,
-        Err(e) if e.kind() == io::ErrorKind::NotADirectory => true,
-        Err(e) => return Err(Error::io("list", to, e)),
-        Ok(names) => {
-            let mut dirs = MANAGER.iter().filter(|name| !name.is_empty());
-            !names.is_empty() || dirs.any(|name| fs.list(&to.join(name)).is_ok())
+    litter_in_free(fs, to).map(drop)
+}
+
+/// Like [`check_free`]. Returns the files that a desktop left there, which would make the rename fail.
+fn litter_in_free(fs: &dyn Fs, to: &Path) -> Result<Vec<OsString>> {
+    let mut dirs = MANAGER.iter().filter(|name| !name.is_empty());
+    match fs.list(to) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(e) if e.kind() != io::ErrorKind::NotADirectory => Err(Error::io("list", to, e)),
+        Ok(names)
+            if names.iter().all(fs::is_litter)
+                && !dirs.any(|name| fs.list(&to.join(name)).is_ok()) =>
+        {
+            Ok(names)
         }
-    };
-    if taken { Err(Error::Exists(to.to_owned())) } else { Ok(()) }
+        _ => Err(Error::Exists(to.to_owned())),
+    }
 }
 
 /// Checks that no other user owns `temp`. That user could replace its contents with links while it is being removed.
