@@ -14,6 +14,7 @@ mod keys;
 mod ledger;
 mod list;
 mod node;
+mod owner;
 mod plan;
 mod secret;
 mod service;
@@ -25,6 +26,7 @@ mod view;
 mod wait;
 mod words;
 
+use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -46,8 +48,8 @@ pub(crate) fn init(init: &Init) -> Result<ExitCode> {
 pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
     match command {
         Secret::Create { name, file, labels, policy, data } => {
-            let payload = payload(&file, &data)?;
-            in_session(&data, |session| secret::create(session, &name, &labels, &policy, &payload))
+            let (session, payload) = with_payload(&file, &data)?;
+            within(session, |session| secret::create(session, &name, &labels, &policy, &payload))
         }
         Secret::Update { secret, labels, policy, any_service, any_node, data } => {
             in_withdrawal(&data, |session| {
@@ -64,9 +66,9 @@ pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
             in_withdrawal(&data, |session| each(&secrets, |word| secret::remove(session, word)))
         }
         Secret::Rotate { secret, file, refresh, data } => {
-            let payload = payload(&file, &data)?;
+            let (session, payload) = with_payload(&file, &data)?;
             let refresh = refresh.refresh;
-            in_session(&data, |session| version::rotate(session, &secret, &payload, refresh))
+            within(session, |session| version::rotate(session, &secret, &payload, refresh))
         }
         Secret::Versions { secret, list, data } => {
             in_view(&data, |view| version::list(&view.cluster, &secret, &list))
@@ -158,7 +160,7 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
             in_key_change(&data, change, |session, _| keys::rotate(session, &to, leaked))
         }
         Key::Confirm { new_key_file, data } => {
-            let new = stdio::unlock_key(&new_key_file)?;
+            let new = stdio::new_unlock_key(&new_key_file)?;
             let change = KeyChange::Confirmed(&new);
             in_key_change(&data, change, |session, _| keys::confirm(session, &new))
         }
@@ -235,14 +237,28 @@ pub(crate) fn audit(command: &Audit) -> Result<ExitCode> {
     }
 }
 
-fn payload(file: &Path, data: &args::Data) -> Result<SecretBytes> {
-    let stdin = Some(Path::new("-"));
-    if Some(file) == stdin && data.unlock_key_file.as_deref() == stdin {
+/// Reads a payload and opens the store. Neither the payload nor the key is taken for the other.
+fn with_payload(file: &Path, data: &args::Data) -> Result<(Session, SecretBytes)> {
+    let (key_file, at_terminal) = (data.unlock_key_file.as_deref(), io::stdin().is_terminal());
+    if stdio::is_stdin(file) && key_file.is_some_and(stdio::is_stdin) && !at_terminal {
         let why = "the payload and the unlock key cannot both come from standard input: pass one of \
-             them as a file";
+             them as a file, or omit --unlock-key-file to type the key";
         return Err(Failure::Usage(why.to_owned()));
     }
-    stdio::payload(file)
+    let payload = stdio::payload(file)?;
+    let key = data.unlock_key()?;
+    if key.as_ref().is_some_and(|key| key.is_in(payload.expose())) {
+        // With a prompt for either, it was meant as the key. A script may store it on purpose.
+        let is_typed = key_file.is_none_or(|file| file == Path::new("/dev/tty"));
+        if stdio::is_stdin(file) && (at_terminal || is_typed) {
+            let why = "the payload is the key of this store: to store that, pass it as a file";
+            return Err(Failure::Usage(why.to_owned()));
+        }
+        tell!(
+            "the payload holds the key of this store: every task that gets it can open the store"
+        );
+    }
+    Ok((Session::open_with(data, key.as_ref(), KeyChange::Waits)?, payload))
 }
 
 /// Runs a command on the store. Its changes are recorded even if it fails.

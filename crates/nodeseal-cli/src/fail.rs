@@ -62,7 +62,10 @@ impl Failure {
 
     /// Returns the failure for an object that the store does not have.
     pub(crate) fn not_found(kind: ObjectKind, word: &str) -> Self {
-        Refusal::NotFound { kind, id: word.to_owned() }.into()
+        // Other tools take a payload as `NAME=VALUE`.
+        let id =
+            word.split_once('=').map_or_else(|| word.to_owned(), |(name, _)| format!("{name}=…"));
+        Refusal::NotFound { kind, id }.into()
     }
 
     /// Returns `true` if a concurrent writer could have caused this failure in a reader.

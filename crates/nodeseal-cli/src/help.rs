@@ -28,6 +28,9 @@ fn without_stray_dashes(command: Command) -> Command {
         _ => Ok(path),
     };
     let checked = command.mut_args(|arg| {
+        // A variable may hold a key by mistake.
+        let is_variable = arg.get_env().is_some();
+        let arg = arg.hide_env_values(is_variable);
         let is_path = arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
         let names = arg.get_value_names().unwrap_or_default();
         if is_path && !names.iter().any(|name| name.ends_with("|-")) {

@@ -1,7 +1,6 @@
 //! The `keys` command, and opening a key file with an operator's key.
 
 use core::fmt::Write as _;
-use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -50,6 +49,16 @@ impl Key {
             Self::Recovery(key) => key,
         }
     }
+
+    /// Returns `true` if `bytes` could be read as this key.
+    pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
+        match self {
+            Self::Unlock(key) => UnlockKey::from_saved(bytes).is_ok_and(|it| it.ct_eq(key)),
+            Self::Recovery(key) => {
+                RecoveryKey::from_saved(bytes).is_ok_and(|it| it.to_text() == key.to_text())
+            }
+        }
+    }
 }
 
 /// Reads the public part of the key file in `dir`.
@@ -61,7 +70,7 @@ pub(crate) fn inspect(dir: &Path) -> nodeseal::Result<KeyFileInspection> {
 /// locked.
 pub(crate) fn key(file: Option<&Path>, dir: &Path) -> Result<Option<Key>> {
     let is_locked = || inspect(dir).is_ok_and(|found| found.is_locked());
-    let typed = || (io::stdin().is_terminal() && is_locked()).then_some(Path::new("-"));
+    let typed = || stdio::terminal().filter(|_| is_locked());
     file.or_else(typed).map(stdio::key).transpose()
 }
 

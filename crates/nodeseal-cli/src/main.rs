@@ -12,6 +12,7 @@ mod cluster;
 mod fail;
 mod help;
 mod keys;
+mod misplaced;
 mod prompt;
 mod recovery;
 #[cfg(test)]
@@ -41,16 +42,24 @@ fn main() -> ExitCode {
         tell!("core dumps cannot be turned off, and could contain secrets: {error}");
     }
     // Check before parsing, because a usage error would echo the key.
-    if std::env::args_os().any(|arg| stdio::is_secret(&arg.to_string_lossy())) {
+    if std::env::args_os().any(|arg| misplaced::is_secret(&arg.to_string_lossy())) {
         tell!(
             "a key was passed as an argument, where other users can see it: pass it in a file \
              instead, and rotate it"
         );
         return ExitCode::from(fail::USAGE);
     }
-    let args = match help::command().try_get_matches().and_then(|it| Args::from_arg_matches(&it)) {
+    let matches = help::command().try_get_matches();
+    if matches.as_ref().is_ok_and(misplaced::is_in_variable) {
+        tell!(
+            "a variable holds a key instead of a path: put the key in a file, and name that in \
+             NODESEAL_UNLOCK_KEY_FILE"
+        );
+        return ExitCode::from(fail::USAGE);
+    }
+    let args = match matches.and_then(|it| Args::from_arg_matches(&it)) {
         Ok(args) => args,
-        Err(error) if error.use_stderr() => return shown::usage(&error),
+        Err(error) if error.use_stderr() => return shown::usage(error),
         // Help, or the version.
         Err(error) => error.exit(),
     };

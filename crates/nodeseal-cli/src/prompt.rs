@@ -1,4 +1,4 @@
-//! Reading a line from a terminal without echo.
+//! Reading from a terminal without echo.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -11,39 +11,37 @@ use rustix::termios::{
 /// The longest line that a terminal passes on, in bytes. It drops the rest.
 const MAX_LINE: usize = 4095;
 
-/// Prompts for `what` and returns the line without its newline.
-pub(crate) fn hidden_line(mut terminal: File, what: &str) -> io::Result<SecretBytes> {
+/// Prompts for `what`. Reads lines until the input `is_whole` or ends, and then the rest of a paste. Keeps at most
+/// `limit + 1` bytes.
+pub(crate) fn hidden(
+    mut terminal: File,
+    what: &str,
+    limit: usize,
+    is_whole: &dyn Fn(&[u8]) -> bool,
+) -> io::Result<SecretBytes> {
     let quiet = Quiet::new(terminal.try_clone()?)?;
     tell!("enter the {what}; input is not shown:");
-    let mut line = SecretBytes::new();
-    line.resize(MAX_LINE + 1);
-    let mut len = 0;
-    while let Some(rest) = line.expose_mut().get_mut(len..).filter(|rest| !rest.is_empty()) {
-        let read = match terminal.read(rest) {
+    let (mut typed, mut buffer) = (SecretBytes::new(), SecretBytes::new());
+    buffer.resize(MAX_LINE + 1);
+    while typed.len() <= limit {
+        let len = match terminal.read(buffer.expose_mut()) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             read => read?,
         };
-        len += read;
-        let last = len.checked_sub(1).and_then(|last| line.expose().get(last).copied());
-        if last == Some(quiet.interrupt) {
+        let line = buffer.expose().get(..len).unwrap_or_default();
+        if line.last() == Some(&quiet.interrupt) {
             return Err(io::Error::other("interrupted"));
         }
-        if last == Some(b'\n') {
-            len -= 1;
+        if line.strip_suffix(b"\n").unwrap_or(line).len() >= MAX_LINE {
+            return Err(io::Error::other("the line is too long for a terminal: use a file"));
+        }
+        typed.extend_from_slice(line);
+        if line.is_empty() || line.ends_with(b"\n") && is_whole(typed.expose()) {
             break;
         }
-        if read == 0 {
-            break;
-        }
     }
-    if len >= MAX_LINE {
-        return Err(io::Error::other("the line is too long for a terminal: use a file"));
-    }
-    if quiet.drain()? {
-        return Err(io::Error::other("more than one line was entered: use a file or a pipe"));
-    }
-    line.resize(len);
-    Ok(line)
+    quiet.drain(&mut typed, limit)?;
+    Ok(typed)
 }
 
 /// A guard that disables terminal echo until it is dropped.
@@ -67,20 +65,21 @@ impl Quiet {
         Ok(Self { terminal, before, interrupt })
     }
 
-    /// Discards the rest of a paste, which the shell would read next. Returns `true` if it was more than white space.
-    fn drain(&self) -> io::Result<bool> {
+    /// Appends the rest of a paste, which the shell would read next, to `typed`. Keeps at most `limit + 1` bytes.
+    fn drain(&self, typed: &mut SecretBytes, limit: usize) -> io::Result<()> {
         let mut brief = tcgetattr(&self.terminal)?;
         brief.local_modes.remove(LocalModes::ICANON);
         // A read returns nothing after a tenth of a second.
         brief.special_codes[SpecialCodeIndex::VMIN] = 0;
         brief.special_codes[SpecialCodeIndex::VTIME] = 1;
         tcsetattr(&self.terminal, OptionalActions::Now, &brief)?;
-        let (mut rest, mut more) = (SecretBytes::new(), false);
+        let mut rest = SecretBytes::new();
         rest.resize(MAX_LINE);
         loop {
+            typed.resize(typed.len().min(limit + 1));
             match (&self.terminal).read(rest.expose_mut()) {
-                Ok(0) => return Ok(more),
-                Ok(len) => more |= !rest.expose().iter().take(len).all(u8::is_ascii_whitespace),
+                Ok(0) => return Ok(()),
+                Ok(len) => typed.extend_from_slice(rest.expose().get(..len).unwrap_or_default()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }

@@ -1,22 +1,20 @@
 //! The `recovery` commands. A recovery key is generated offline and kept on paper.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use nodeseal::ErrorKind;
 use nodeseal::fs::{Fs, RealFs};
-use nodeseal::key::{RecoveryCard, RecoveryKey, RecoveryShare};
+use nodeseal::key::{RecoveryKey, RecoveryShare};
 use nodeseal::secret::SecretBytes;
 
 use crate::cluster::{self, args::Data};
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
-/// The prefix of a share's text.
-const SHARE: &str = "NSSHARE";
 /// Digits of a share on a printed line, with their hyphens: eight groups.
 const LINE: usize = 40;
 
@@ -52,7 +50,7 @@ pub(crate) enum Recovery {
     },
     /// Combines shares into the recovery key. White space, hyphens and case do not matter.
     Combine {
-        /// Files with one share each, `-` for standard input.
+        /// Files with shares, `-` for standard input.
         #[arg(required = true, value_name = "FILE|-")]
         shares: Vec<PathBuf>,
         /// The file for the key (0600), which must not exist; `-` for standard output.
@@ -82,7 +80,7 @@ pub(crate) struct KeyFile {
 
 impl KeyFile {
     fn read(&self) -> Result<RecoveryKey> {
-        stdio::secret(&self.recovery_key_file, "recovery key", RecoveryKey::from_text)
+        stdio::secret(&self.recovery_key_file, "recovery key", RecoveryKey::from_saved)
     }
 }
 
@@ -106,20 +104,11 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
             }
         }
         Recovery::Combine { shares, to } => {
-            let shares = shares.iter().map(|file| read_share(file)).collect::<Result<Vec<_>>>()?;
+            let shares = read_shares(&shares)?;
             stdio::write_new_key(&to, &RecoveryKey::combine(&shares)?.to_text())?;
         }
         Recovery::Enroll { card, data } => {
-            let bytes = SecretBytes::from_vec(fs::read(&card).map_err(Failure::io(&card))?);
-            let card =
-                RecoveryCard::from_bytes(bytes.expose()).map_err(|error| match error.kind() {
-                    ErrorKind::Corrupted => Failure::Refused(format!(
-                        "{} is not a recovery key's card: create one with `recovery card`",
-                        card.display()
-                    )),
-                    _ => error.into(),
-                })?;
-            return cluster::recovery(&data, Some(&card));
+            return cluster::recovery(&data, Some(&stdio::card(&card)?));
         }
         Recovery::Drop { data } => return cluster::recovery(&data, None),
     }
@@ -150,14 +139,17 @@ fn page(share: &RecoveryShare, count: u8) -> SecretBytes {
     page
 }
 
-/// Reads a share from a page, or as it was typed.
-fn read_share(file: &Path) -> Result<RecoveryShare> {
-    stdio::secret(file, "share", |text| {
-        let begins = stdio::find(text, SHARE).unwrap_or_default();
-        let share = text.get(begins..).unwrap_or_default();
-        // Up to an empty line.
-        let lines = share.split_inclusive('\n').take_while(|line| !line.trim().is_empty());
-        let len = lines.map(str::len).sum();
-        RecoveryShare::from_text(share.get(..len).unwrap_or_default())
-    })
+/// Reads shares from pages, or as they were typed. A file's further shares count only if they are new to the set.
+fn read_shares(files: &[PathBuf]) -> Result<Vec<RecoveryShare>> {
+    let (mut shares, mut further) = (Vec::new(), BTreeMap::new());
+    for file in files {
+        let mut found = stdio::secret(file, "share", RecoveryShare::all_from_saved)?.into_iter();
+        shares.extend(found.next());
+        let set = shares.first().map(RecoveryShare::fingerprint);
+        let found = found.filter(|share| Some(share.fingerprint()) == set);
+        further.extend(found.map(|share| (share.number(), share)));
+    }
+    further.retain(|number, _| shares.iter().all(|share| share.number() != *number));
+    shares.extend(further.into_values());
+    Ok(shares)
 }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::fail::{Result, USAGE};
-use crate::stdio;
+use crate::{misplaced, stdio};
 
 /// Shows a text with its control characters escaped.
 pub(crate) struct Shown<T>(pub(crate) T);
@@ -63,7 +63,7 @@ const MAX_MESSAGE: usize = 2000;
 
 /// Escapes and truncates a message.
 fn short(message: impl Display) -> String {
-    let text = Shown(message).to_string();
+    let text = Shown(misplaced::hide(message.to_string())).to_string();
     match text.char_indices().nth(MAX_MESSAGE) {
         Some((at, _)) => format!("{} …", text.get(..at).unwrap_or_default()),
         None => text,
@@ -76,7 +76,8 @@ pub(crate) fn tell(message: impl Display) {
 }
 
 /// Writes a usage error to standard error, escaping the arguments that it echoes.
-pub(crate) fn usage(error: &clap::Error) -> ExitCode {
+pub(crate) fn usage(mut error: clap::Error) -> ExitCode {
+    misplaced::unquote(&mut error);
     let mut text = error.render().to_string();
     if let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg)
         && error.kind() == ErrorKind::MissingRequiredArgument

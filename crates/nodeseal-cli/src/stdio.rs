@@ -1,116 +1,20 @@
 //! Unbuffered standard input and output, so that no buffer keeps a copy of a secret.
 
+mod input;
+
 use std::fs::{self, File};
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use nodeseal::cluster::MAX_PAYLOAD;
 use nodeseal::secret::SecretBytes;
-use nodeseal::{RecoveryKey, UnlockKey};
 
 use crate::fail::{Failure, Result};
-use crate::keys::Key;
-use crate::prompt;
 use crate::shown::in_json;
-
-/// Longest file with a key, or with a printed share of one, in bytes.
-const MAX_KEY_FILE: usize = 1024;
-/// The prefix of a recovery key's text.
-const RECOVERY: &str = "NSRECOVERY";
-
-/// Returns `true` if the text contains a key or a key share.
-pub(crate) fn is_secret(text: &str) -> bool {
-    text.contains("SWMKEY-")
-        || ["NSRECOVERY-1-", "NSSHARE-1-"].iter().any(|name| find(text, name).is_some())
-}
-
-/// Finds `name` in `text`, ignoring case, without copying what may be a secret.
-pub(crate) fn find(text: &str, name: &str) -> Option<usize> {
-    text.as_bytes().windows(name.len()).position(|at| at.eq_ignore_ascii_case(name.as_bytes()))
-}
-
-/// Reads an unlock key from a file, or from standard input for `-`. White space around it and a byte order
-/// mark are ignored.
-pub(crate) fn unlock_key(path: &Path) -> Result<UnlockKey> {
-    secret(path, "unlock key", UnlockKey::from_text)
-}
-
-/// Like [`unlock_key`], and also reads a recovery key.
-pub(crate) fn key(path: &Path) -> Result<Key> {
-    secret(path, "unlock key", |text| match find(text, RECOVERY) {
-        Some(0) => RecoveryKey::from_text(text).map(Key::Recovery),
-        _ => UnlockKey::from_text(text).map(Key::Unlock),
-    })
-}
-
-/// Reads a secret that people keep as text.
-pub(crate) fn secret<T>(
-    path: &Path,
-    what: &str,
-    from_text: impl FnOnce(&str) -> nodeseal::Result<T>,
-) -> Result<T> {
-    if is_secret(&path.to_string_lossy()) {
-        // The message must not reveal the key.
-        let why = format!(
-            "the {what} itself was given instead of a file name: put it in a file and pass \
-             the path"
-        );
-        return Err(Failure::Usage(why));
-    }
-    let refused = |why: &dyn core::fmt::Display| Failure::UnlockKey(path.into(), why.to_string());
-    let bytes = read(path, MAX_KEY_FILE, what).map_err(|error| refused(&error))?;
-    if bytes.len() > MAX_KEY_FILE {
-        return Err(refused(&format_args!("not a valid {what}: the file is too long")));
-    }
-    let text = core::str::from_utf8(bytes.expose());
-    let text =
-        text.map_err(|_| refused(&format_args!("not a valid {what}: the file is not text")))?;
-    let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
-    let key = from_text(text).map_err(|error| refused(&error))?;
-    let open_to_others = |found: fs::Metadata| found.is_file() && found.mode() & 0o077 != 0;
-    if path != Path::new("-") && fs::metadata(path).is_ok_and(open_to_others) {
-        tell!("{} is accessible to other users: run `chmod 600` on it", path.display());
-    }
-    Ok(key)
-}
-
-/// Reads a raw payload from a file, or from standard input for `-`. Stops one byte past the size limit.
-pub(crate) fn payload(path: &Path) -> Result<SecretBytes> {
-    read(path, MAX_PAYLOAD, "payload (one line)").map_err(|error| match error.kind() {
-        // The argument may be the payload itself, so the message does not repeat it.
-        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory | io::ErrorKind::InvalidFilename => {
-            Failure::Refused(
-                "the payload's file does not exist: pass the path of a file, or `-` for standard \
-             input, but never the payload itself"
-                    .to_owned(),
-            )
-        }
-        _ => Failure::io(path)(error),
-    })
-}
-
-/// Reads at most `limit + 1` bytes. On a terminal, prompts for `what`.
-fn read(path: &Path, limit: usize, what: &str) -> io::Result<SecretBytes> {
-    let mut file = open(path)?;
-    if path == Path::new("-") && file.is_terminal() {
-        return prompt::hidden_line(file, what);
-    }
-    let mut bytes = SecretBytes::new();
-    bytes.resize(limit + 1);
-    let mut len = 0;
-    while let Some(rest) = bytes.expose_mut().get_mut(len..).filter(|rest| !rest.is_empty()) {
-        match file.read(rest) {
-            Ok(0) => break,
-            Ok(read) => len += read,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    bytes.resize(len);
-    Ok(bytes)
-}
+pub(crate) use input::{
+    bounded, card, is_stdin, key, new_unlock_key, payload, secret, terminal, unlock_key,
+};
 
 /// Writes a new key, as its text, to a file that must not exist (0600), durably; `-` is standard output.
 pub(crate) fn write_new_key(path: &Path, key: &str) -> Result<()> {
@@ -150,14 +54,6 @@ fn key_line(text: &str) -> SecretBytes {
     line.extend_from_slice(text.as_bytes());
     line.extend_from_slice(b"\n");
     line
-}
-
-fn open(path: &Path) -> io::Result<File> {
-    if path == Path::new("-") {
-        io::stdin().as_fd().try_clone_to_owned().map(File::from)
-    } else {
-        File::open(path)
-    }
 }
 
 /// Writes to standard output.

@@ -161,7 +161,7 @@ fn find(marks: &Path, mark: Mark) -> Result<Option<PathBuf>> {
 }
 
 fn read(path: &Path) -> Result<(Option<Mark>, NodeProgress)> {
-    let bytes = match fs::read(path) {
+    let bytes = match crate::stdio::bounded(path, 4096) {
         Err(error) if error.kind() == NotFound => return Ok(Default::default()),
         read => read.map_err(Failure::io(path))?,
     };

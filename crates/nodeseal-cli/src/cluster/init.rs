@@ -6,13 +6,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use nodeseal::fs::{Fs, Lock, RealFs};
+use nodeseal::fs::{Fs, Lock, RealFs, is_litter};
 use nodeseal::id::SecretId;
 use nodeseal::{Error, Identity, UnlockKey};
 
 use super::args::Init;
 use super::files::Files;
-use super::session;
+use super::{owner, session};
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
@@ -20,6 +20,8 @@ use crate::stdio;
 const LOCK: &str = "init.lock";
 /// The marker of an unfinished `restore`. `init` refuses such a directory rather than create an empty store in it.
 const RESTORE: &[u8] = b"restore";
+/// The longest marker file, in bytes. Each interrupted attempt adds at most 32.
+const MAX_MARKER: u64 = 1 << 20;
 
 pub(super) fn run(init: &Init) -> Result<ExitCode> {
     // Two stores with the same name would mistake each other's deliveries for their own.
@@ -159,6 +161,14 @@ impl Begun {
     }
 
     fn end(self) -> Result<()> {
+        let dir = &self.files.dir;
+        let is_made =
+            |name: &str| ["keys", "log", LOCK].contains(&name) || name.starts_with("audit.log");
+        if let Some(user) = owner::hand_over(dir, is_made).map_err(Failure::io(dir))? {
+            tell!(
+                "the store belongs to user {user}, like its directory: run commands as that user"
+            );
+        }
         let path = &self.files.unfinished;
         let ended =
             fs::remove_file(path).and_then(|()| RealFs::default().sync_dir(&self.files.dir));
@@ -168,7 +178,7 @@ impl Begun {
 
 /// Returns what an earlier `init` noted. A directory with anything else in it is refused.
 fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
-    match fs::read(&files.unfinished) {
+    match stdio::bounded(&files.unfinished, MAX_MARKER) {
         Ok(noted) => return Ok(Some(noted)),
         Err(e) if e.kind() != ErrorKind::NotFound => return Err(Failure::io(&files.unfinished)(e)),
         Err(_) => {}
@@ -178,7 +188,7 @@ fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
         entries => entries.map_err(Failure::io(&files.dir))?,
     };
-    if entries.iter().any(|entry| entry.file_name() != LOCK) {
+    if entries.iter().any(|entry| entry.file_name() != LOCK && !is_litter(entry.file_name())) {
         let why = match files.keys.exists() {
             true => "already has a store: use it, or choose another --data-dir",
             false => "is not empty: choose a new or empty --data-dir",
@@ -190,7 +200,8 @@ fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
 
 /// Returns an error that names the interrupted command.
 pub(super) fn unfinished(files: &Files) -> Failure {
-    let restore = fs::read(&files.unfinished).is_ok_and(|noted| noted.ends_with(RESTORE));
+    let restore =
+        stdio::bounded(&files.unfinished, MAX_MARKER).is_ok_and(|noted| noted.ends_with(RESTORE));
     Failure::Unfinished(files.dir.clone(), if restore { "restore" } else { "init" })
 }
 

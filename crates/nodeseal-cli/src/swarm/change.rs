@@ -48,7 +48,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     let old = super::unlock_key(&of.state)?;
     let given = to.and_then(|to| to.to_unlock_key_file.as_deref());
     let new = match given {
-        Some(path) => stdio::unlock_key(path)?,
+        Some(path) => stdio::new_unlock_key(path)?,
         None => UnlockKey::generate()?,
     };
     let work = Work::new(&of.state);

@@ -17,6 +17,7 @@ use crate::stdio;
 
 /// Refuses a destination inside the source directory.
 fn apart(dir: &Path, to: &Path) -> Result<()> {
+    no_volume(to)?;
     let above = to.parent().filter(|above| !above.as_os_str().is_empty());
     let above = above.unwrap_or(Path::new(".")).canonicalize();
     if above.ok().zip(dir.canonicalize().ok()).is_some_and(|(above, dir)| above.starts_with(dir)) {
@@ -24,6 +25,18 @@ fn apart(dir: &Path, to: &Path) -> Result<()> {
             "{} is inside {}: choose a destination outside it",
             to.display(),
             dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses the top of a volume. The new directory is renamed into place, which cannot replace a mount point.
+fn no_volume(to: &Path) -> Result<()> {
+    if to.join("lost+found").is_dir() {
+        return Err(Failure::Refused(format!(
+            "{} has a lost+found, like the top of a volume: choose a new directory in it, such as {}",
+            to.display(),
+            to.join("swarm").display()
         )));
     }
     Ok(())
@@ -139,6 +152,7 @@ pub(crate) fn import(from: &Path, state: &State, dry_run: bool) -> Result<ExitCo
     let key = super::unlock_key(state)?;
     let (work, to) = (Work::new(state), &state.state_dir);
     work.phase(if dry_run { "reading the store" } else { "writing the manager's directory" });
+    no_volume(to)?;
     let plan = Directory::import(work.at(from), to, key.as_ref())?;
     let done = if dry_run { plan.report().clone() } else { plan.apply()? };
     work.end();

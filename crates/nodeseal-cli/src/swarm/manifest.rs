@@ -1,7 +1,5 @@
 //! The `swarm manifest` and `swarm verify` commands.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -29,10 +27,15 @@ pub(crate) fn create(state: &State, to: &Path) -> Result<ExitCode> {
 }
 
 pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Result<ExitCode> {
-    let mut text = Vec::new();
-    let file = File::open(from).map_err(Failure::io(from))?;
-    file.take(MAX + 1).read_to_end(&mut text).map_err(Failure::io(from))?;
-    let manifest = Manifest::parse(&text)?;
+    let text = match stdio::bounded(from, MAX) {
+        Err(error) if error.kind() == std::io::ErrorKind::InvalidData => {
+            tell!("{} is not a manifest: {error}", from.display());
+            return Ok(ExitCode::from(CORRUPTED));
+        }
+        text => text.map_err(Failure::io(from))?,
+    };
+    let manifest = Manifest::from_saved(&text)
+        .inspect_err(|_| tell!("{} cannot be read as a manifest", from.display()))?;
     let key = super::unlock_key(state)?;
     let work = Work::new(state);
     let found = work.open(state, key.as_ref())?.verify(&manifest);

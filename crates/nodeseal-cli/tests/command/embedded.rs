@@ -6,6 +6,7 @@ mod deliver;
 #[cfg(target_os = "linux")]
 mod full_disk;
 mod init;
+mod inputs;
 mod keys;
 mod leak;
 mod lockout;

@@ -67,7 +67,7 @@ fn paths_come_from_the_environment_too() {
     assert!(run(&data.key_file()).status.success());
     // An invalid key is refused with the file's name.
     let file = data.dir.path().join("utf-16");
-    let text = data.key.as_ref().unwrap().encode_utf16();
+    let text = data.key.as_ref().unwrap()[..40].encode_utf16();
     write(&file, &text.flat_map(u16::to_le_bytes).collect::<Vec<_>>());
     for (file, why) in [(&file, "not an unlock key"), (&data.dir.path().join("none"), "No such")] {
         let output = run(file);

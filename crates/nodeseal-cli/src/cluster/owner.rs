@@ -1,0 +1,50 @@
+//! Hands a store that root has made to the owner of its directory.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
+
+use rustix::fs::{Dir, Mode, OFlags};
+
+/// Gives the entries of `dir` that `is_made` selects to its owner, durably. Returns that user, or `None` unless root
+/// runs the command in another user's directory.
+pub(super) fn hand_over(dir: &Path, is_made: fn(&str) -> bool) -> io::Result<Option<u32>> {
+    let dir = File::open(dir)?;
+    let found = dir.metadata()?;
+    if found.uid() == 0 || !rustix::process::geteuid().is_root() {
+        return Ok(None);
+    }
+    give_entries(&dir, is_made, (found.uid(), found.gid()))?;
+    Ok(Some(found.uid()))
+}
+
+fn give_entries(dir: &File, is_made: fn(&str) -> bool, owner: (u32, u32)) -> io::Result<()> {
+    for entry in Dir::read_from(dir)? {
+        if let Ok(name) = entry?.file_name().to_str()
+            && is_made(name)
+        {
+            give(dir, name, owner)?;
+        }
+    }
+    Ok(())
+}
+
+/// The owner of `dir` can replace its entries at any time, so no link is followed and no name is looked up twice.
+fn give(dir: &File, name: &str, (user, group): (u32, u32)) -> io::Result<()> {
+    let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let entry = File::from(rustix::fs::openat(dir, name, flags, Mode::empty())?);
+    let found = entry.metadata()?;
+    if found.uid() == user {
+        return Ok(());
+    }
+    if found.uid() != 0 || !(found.is_dir() || found.is_file() && found.nlink() == 1) {
+        return Err(io::Error::other("a file was replaced while the store was made"));
+    }
+    if found.is_dir() {
+        // First, while the directory is still closed to that user.
+        give_entries(&entry, |name| name != "." && name != "..", (user, group))?;
+    }
+    fchown(&entry, Some(user), Some(group))?;
+    entry.sync_all()
+}
