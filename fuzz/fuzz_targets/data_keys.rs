@@ -1,4 +1,4 @@
-//! What `DataKeys` wrote opens only unmodified, and keys with forged contents are refused or work.
+//! The output of `DataKeys` opens only unmodified, and keys with forged contents are refused or work.
 //!
 //! The input is a mode and an edit of valid bytes: an offset (2 bytes), a length to remove, and bytes to insert.
 #![no_main]

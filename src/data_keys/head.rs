@@ -68,7 +68,7 @@ fn damaged() -> Error {
     Error::corrupted("the sealed bytes are truncated, or do not begin with their marker")
 }
 
-/// What sealed data says about itself.
+/// The plain fields of sealed data.
 #[derive(Clone, Copy)]
 pub(super) struct Head {
     pub(super) kind: Kind,

@@ -32,7 +32,7 @@ pub enum DekState {
     Disabled,
 }
 
-/// What a change needs from outside.
+/// The randomness and the time that a change needs.
 pub(super) struct Fresh {
     key: SecretKey,
     id: [u8; 4],

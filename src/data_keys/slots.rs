@@ -101,7 +101,7 @@ impl Slots {
         Ok(self.drop_if(|slot| slot.head.kind == Opener::Unlock && !slot.card.same(&kept)))
     }
 
-    /// Whoever had the leaked key knows every card in the old bytes, and with a card can forge bytes that its secret
+    /// The leaked key's holder knows every card in the old bytes, and with a card can forge bytes that its secret
     /// opens. So a pending unlock key goes too, and the other slots are flagged.
     pub(super) fn leak(&mut self, key: &UnlockKey) -> Result<()> {
         let new = unlock_slot(key)?;

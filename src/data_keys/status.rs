@@ -35,7 +35,7 @@ pub struct DataKeysStatus {
 pub struct DekReport {
     /// The id that its data names.
     pub id: DekId,
-    /// What it may do.
+    /// Its state.
     pub state: DekState,
     /// The time since it was made, in whole seconds.
     pub age: Duration,

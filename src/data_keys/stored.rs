@@ -14,7 +14,7 @@ use crate::keyring::{KeyFile, MAX_FILE, With};
 use crate::secret::{KEY_LEN, SecretBytes};
 use crate::wire::{self, Wire};
 
-/// Where a node's key set has its version, so that neither passes for the other.
+/// It differs from the version of a node's key set, so that neither passes for the other.
 const VERSION: u8 = 0x81;
 
 /// Stored keys that are still locked.

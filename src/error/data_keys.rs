@@ -27,7 +27,7 @@ pub enum DataKeysError {
     Reload,
     /// The stored keys are older than the handle. A replica that lags catches up: try again. Inside a write
     /// transaction, the database was restored or the change was rolled back: use
-    /// [`DataKeys::follow`](crate::DataKeys::follow), or load a tenant anew.
+    /// [`DataKeys::follow`](crate::DataKeys::follow), or load the tenant again.
     Older,
     /// The stored keys and the handle went separate ways, or are too many changes apart to tell. The database was
     /// restored or a change was rolled back: proceed as for [`DataKeysError::Older`] in a write transaction.

@@ -1,4 +1,4 @@
-//! What a destruction demands of its census.
+//! The census that a destruction demands.
 
 use nodeseal::Error;
 use nodeseal::data_keys::{DekState, KeyChange};

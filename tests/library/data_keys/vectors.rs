@@ -21,7 +21,7 @@ struct Vectors {
     cluster: String,
     unlock_key: String,
     stored: String,
-    /// What the unlock key's slot holds, for readers without X-Wing.
+    /// The key in the unlock key's slot, for readers without X-Wing.
     file_key: String,
     names: Vec<String>,
     /// The row `acme` of `tenants`.
