@@ -12,7 +12,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from read import Refused, canonical_base64, framed, hkdf, hsalsa, secretbox_open, xchacha_open
+from read import (
+    Refused,
+    canonical_base64,
+    framed,
+    hkdf,
+    hsalsa,
+    secretbox_open,
+    xchacha_open,
+)
 
 VECTORS = Path(__file__).resolve().parent.parent / "data/seal/data-keys.json"
 MARKER = bytes.fromhex("c16e736561ff")
