@@ -108,7 +108,7 @@ impl DataKeys {
 
 impl Census {
     /// Counts a table of the database that holds the keys. `rows` shows every row to the tally. Unless it succeeds, the
-    /// table is not scanned. If one label spans several tables, show them all in one call: a second replaces the first.
+    /// census is unchanged. Further calls add to the counts, so after re-sealing more rows, take a new census.
     ///
     /// # Errors
     ///
@@ -141,13 +141,27 @@ impl Census {
         sync: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
         self.names.get(name)?;
-        self.tallies.remove(name);
         let mut tally = self.empty.clone();
         items(&mut tally)?;
         sync()?;
         tally.under.retain(|_, count| *count != 0);
-        self.tallies.insert(name.to_owned(), tally);
+        self.add(name.to_owned(), tally);
         Ok(())
+    }
+
+    /// Counts only grow: an empty page, or another node's empty table, must not hide rows.
+    fn add(&mut self, name: String, mut tally: Tally) {
+        if let Some(earlier) = self.tallies.remove(&name) {
+            tally.stamp =
+                core::cmp::min_by_key(earlier.stamp, tally.stamp, |stamp| stamp.generation);
+            tally.plaintext = tally.plaintext.saturating_add(earlier.plaintext);
+            tally.unknown = tally.unknown.saturating_add(earlier.unknown);
+            for (dek, count) in earlier.under {
+                let sum = tally.under.entry(dek).or_default();
+                *sum = sum.saturating_add(count);
+            }
+        }
+        self.tallies.insert(name, tally);
     }
 
     /// Returns the counts of a name that was scanned.
@@ -169,7 +183,7 @@ impl Census {
         [bytes.expose(), &Sha256::digest(bytes.expose())].concat()
     }
 
-    /// Adds the counts of another node. They replace those of the same names.
+    /// Adds the counts of another node to these.
     ///
     /// # Errors
     ///
@@ -185,7 +199,7 @@ impl Census {
         if tallies.values().any(|tally| tally.stamp.set != self.empty.stamp.set) {
             return Err(DataKeysError::Foreign.into());
         }
-        self.tallies.extend(tallies);
+        tallies.into_iter().for_each(|(name, tally)| self.add(name, tally));
         Ok(())
     }
 

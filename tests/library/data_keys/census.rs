@@ -25,6 +25,18 @@ fn every_name_must_be_scanned_and_found_free() {
 }
 
 #[test]
+fn a_later_page_or_another_nodes_empty_table_hides_no_row() {
+    let mut node = Node::new(&["t"]);
+    let row = node.keys.seal("t", "r", b"v").unwrap();
+    let old = node.disable_all();
+    let mut census = node.census(&[("t", &[&row, b"plain"]), ("t", &[&row]), ("t", &[])]);
+    census.merge(&node.census(&[("t", &[])]).to_bytes()).unwrap();
+    assert_eq!(census.tally("t").unwrap().plaintext(), 1);
+    refused!(node.try_change(KeyChange::Destroy(&old, &census)), DataKeys(InUse { count: 2, .. }));
+    refused!(node.try_change(KeyChange::Destroy(&[], &census)), Misuse(State(_)));
+}
+
+#[test]
 fn a_census_counts_only_since_the_dek_was_last_disabled() {
     let mut node = Node::new(&["t"]);
     node.change(KeyChange::Rotate);
@@ -74,7 +86,8 @@ fn bytes_that_may_hide_sealed_data_hold_off_a_destruction() {
     let mut census = node.census(&[("t", &[&row, b"plain"])]);
     census.ignore_strays();
     refused!(node.try_change(KeyChange::Destroy(&old, &census)), DataKeys(InUse { .. }));
-    scan(&mut census, "t", &rows);
+    let mut census = node.census(&[("t", &rows)]);
+    census.ignore_strays();
     let tally = census.tally("t").unwrap();
     assert_eq!((tally.under(dek_of(&row)), tally.unknown(), tally.plaintext()), (0, 3, 2));
     node.change(KeyChange::Destroy(&old, &census));
@@ -83,7 +96,7 @@ fn bytes_that_may_hide_sealed_data_hold_off_a_destruction() {
 #[test]
 fn a_scan_or_a_sync_that_fails_leaves_the_name_unscanned() {
     let node = Node::new(&["t", "log@a"]);
-    let mut census = node.census(&[("t", &[]), ("log@a", &[])]);
+    let mut census = node.census(&[]);
     refused!(census.scan("t", |_| Err(Error::Poisoned)), Poisoned);
     let scanned = std::cell::Cell::new(false);
     let sync = || Err(if scanned.get() { Error::Poisoned } else { Error::Random });
@@ -104,8 +117,8 @@ fn each_place_reports_its_own_copy() {
     let mut snapshot = Vec::new();
     node.keys.seal_stream("state@b", &mut snapshot, |_| Ok(())).unwrap();
     let old = node.disable_all();
-    let mut census = node.census(&[("log@a", &[])]);
     let mut destroy_after = |log: &[&[u8]], snapshots: &[&[u8]]| {
+        let mut census = node.census(&[("log@a", &[])]);
         let mut of_b = unlock(&node.stored).census(&node.stored).unwrap();
         scan(&mut of_b, "log@b", log);
         scan(&mut of_b, "state@b", snapshots);

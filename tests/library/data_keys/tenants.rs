@@ -79,7 +79,8 @@ fn a_tenant_with_one_dek_stays_within_200_bytes() {
         scan(&mut census, "tenants", &[&acme.row]);
         scan(&mut census, "t", &[&sealed]);
         refused!(acme.change(KeyChange::Destroy(&old, &census)), DataKeys(InUse { .. }));
-        scan(&mut census, "t", &[&of_parent]);
+        let mut census = acme.keys.census(&acme.row).unwrap();
+        ["tenants", "t"].iter().for_each(|name| scan(&mut census, name, &[&of_parent]));
         acme.change(KeyChange::Destroy(&old, &census)).unwrap();
     }
 }
