@@ -90,7 +90,7 @@ impl Keyspace {
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::OutOfBounds`] if the count would overflow, [`Misuse::State`] if the key file is open
+    /// Fails with [`Misuse::OutOfBounds`] for more than 2³² uses, [`Misuse::State`] if the key file is open
     /// read-only, [`Error::Poisoned`] after an earlier failure, or [`Error::Io`].
     ///
     /// # Examples
@@ -109,6 +109,10 @@ impl Keyspace {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn reserve(&self, uses: u64) -> Result<()> {
+        // Reserved uses are lost at the next start, so a huge request would use up the DEK.
+        if uses > 1 << 32 {
+            return Err(Misuse::OutOfBounds("at most 2^32 uses can be reserved at a time").into());
+        }
         self.open.seals_write.store(false, Ordering::Relaxed);
         self.shared().intact()?;
         self.shared().reserve(self.shared().reserved().0, uses)

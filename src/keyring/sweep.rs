@@ -178,7 +178,7 @@ impl Sweep {
     /// - [`Misuse::InFlight`] if one of those guards is still held.
     /// - [`Misuse::Orphans`] if the sweep saw a DEK that the keyring does not hold.
     /// - [`Misuse::NotShown`] if a keyspace that was registered when the sweep began was neither shown nor forgotten.
-    /// - [`Error::Unsynced`] if `sync` fails, and [`Error::Poisoned`] from then on.
+    /// - [`Error::Unsynced`] if `sync` fails, and [`Error::Poisoned`] from then on for this sweep.
     /// - [`Misuse::State`] if the sweep is already finished.
     ///
     /// It also fails with any error of [`Keyring::rotate_dek`](super::Keyring::rotate_dek). Until it has succeeded, the

@@ -68,6 +68,7 @@ fn no_seal_touches_the_disk_after_a_reservation() {
     keyspace.reserve(100).unwrap();
     assert_eq!(disk.operations(), before, "enough were left");
     assert!(keyspace.reserved() >= 100);
+    assert!(matches!(keyspace.reserve(u64::MAX), Err(Error::Misuse(Misuse::OutOfBounds(_)))));
 }
 
 #[test]
