@@ -190,11 +190,7 @@ impl DataKeys {
                 let other = Self::unlock(stored, self.slots()?.identity.cluster(), credential)?;
                 let (found, expected) = (other.set.leaks, self.set.leaks);
                 if found < expected {
-                    return Err(Error::RolledBack {
-                        what: "stored keys' count of leaks",
-                        found,
-                        expected,
-                    });
+                    return Err(Error::RolledBack { what: "count of leaks", found, expected });
                 }
                 self.replace(other);
             }

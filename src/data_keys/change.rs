@@ -38,7 +38,7 @@ pub enum KeyChange<'a> {
     Disable(&'a [DekId]),
     /// Makes disabled DEKs open again.
     Enable(&'a [DekId]),
-    /// Destroys disabled DEKs, if the census shows that nothing needs them.
+    /// Destroys one or more disabled DEKs, if the census shows that nothing needs them.
     Destroy(&'a [DekId], &'a Census),
     /// Destroys disabled DEKs without a census. Whatever is still sealed under them is lost.
     DestroyUnchecked(&'a [DekId]),
@@ -66,6 +66,10 @@ impl KeyChange<'_> {
             Self::Activate(id) => set.activate(id),
             Self::Disable(ids) => ids.iter().try_for_each(|id| set.set_disabled(*id, true)),
             Self::Enable(ids) => ids.iter().try_for_each(|id| set.set_disabled(*id, false)),
+            Self::Destroy([], _) | Self::DestroyUnchecked([]) => {
+                Err(Misuse::State("no DEK was named: DataKeys::deks lists the disabled ones")
+                    .into())
+            }
             Self::Destroy(ids, census) => {
                 ids.iter().try_for_each(|id| census.clears(*id, set, names))?;
                 set.destroy(ids)
@@ -109,7 +113,6 @@ impl DataKeys {
     /// - Any error of [`DataKeys::check`], so that a stale handle never overwrites another node's DEK.
     /// - [`Error::Misuse`](crate::Error::Misuse) if the change does not fit the state or exceeds a limit.
     /// - [`Error::UnknownDek`](crate::Error::UnknownDek) for a DEK that was destroyed.
-    /// - [`Error::WrongKey`](crate::Error::WrongKey) if the unlock key to keep is not valid.
     /// - [`NotScanned`](super::DataKeysError::NotScanned), [`InUse`](super::DataKeysError::InUse) or
     ///   [`Strays`](super::DataKeysError::Strays) if the census does not allow a destruction.
     pub fn change(&self, stored: &[u8], change: KeyChange<'_>) -> Result<Vec<u8>> {

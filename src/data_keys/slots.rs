@@ -96,7 +96,10 @@ impl Slots {
     pub(super) fn keep_unlock_key(&mut self, key: &UnlockKey) -> Result<bool> {
         let kept = unlock_slot(key)?.card;
         if !self.unlock_keys().any(|slot| slot.card.same(&kept)) {
-            return Err(Error::WrongKey);
+            return Err(Misuse::State(
+                "this unlock key has no slot: use KeyChange::AddUnlockKey first",
+            )
+            .into());
         }
         Ok(self.drop_if(|slot| slot.head.kind == Opener::Unlock && !slot.card.same(&kept)))
     }

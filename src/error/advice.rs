@@ -38,6 +38,9 @@ impl Error {
             Self::Unauthentic | Self::Corrupted { .. } => {
                 "keep a copy of the data, then repair it or use an intact backup"
             }
+            Self::RolledBack { what: "count of leaks", .. } => {
+                "if you restored a backup, unlock its keys again and repeat KeyChange::Leaked"
+            }
             Self::RolledBack { .. } => "check whether a file was replaced with an older copy",
             Self::Exposed(_) => "restore a backup, unless nobody else could write to the disk",
             Self::Unsupported { what: "tmpfs" | "SELinux context", .. } => {

@@ -82,7 +82,8 @@ impl fmt::Display for DataKeysError {
         const ANEW: &str = "the database was restored or a key change was rolled back";
         match self {
             Self::Reload => {
-                f.write_str("the keys have changed since they were loaded: reload them")
+                f.write_str("the loaded keys are out of date: reload them; if they are current, the data needs other \
+                 keys, such as those from before a restore")
             }
             Self::Older => write!(
                 f,
@@ -121,8 +122,8 @@ impl fmt::Display for DataKeysError {
             Self::Strays { name, count } => write!(
                 f,
                 "no DEK was destroyed: {count} of the items in {name} are not sealed, are damaged or \
-                 name an unknown DEK; show the census exactly what seal returned, finish the \
-                 migration, or call Census::ignore_strays"
+                 name an unknown DEK; show the census exactly what seal returned and no other \
+                 tenant's rows, finish the migration, or call Census::ignore_strays"
             ),
         }
     }

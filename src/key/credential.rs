@@ -1,6 +1,7 @@
 //! The trait for secrets that unlock a key file.
 
 use core::fmt;
+use std::sync::Arc;
 
 use super::{Passphrase, RecoveryKey, UnlockKey};
 
@@ -46,6 +47,12 @@ impl sealed::Sealed for Passphrase {
 }
 
 impl<T: sealed::Sealed + ?Sized> sealed::Sealed for &T {
+    fn secret(&self) -> CredentialRef<'_> {
+        (**self).secret()
+    }
+}
+
+impl<T: sealed::Sealed + ?Sized> sealed::Sealed for Arc<T> {
     fn secret(&self) -> CredentialRef<'_> {
         (**self).secret()
     }

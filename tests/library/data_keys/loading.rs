@@ -180,7 +180,8 @@ fn names_are_declared_and_labels_are_permanent() {
 
 #[test]
 fn threads_share_a_handle() {
-    let keys = Node::new(&["t"]).keys;
+    let keys =
+        DataKeys::unlock(&Node::new(&["t"]).stored, "prod", &std::sync::Arc::new(key(1))).unwrap();
     let sealed = std::thread::scope(|scope| scope.spawn(|| keys.seal("t", "r", b"v")).join());
     let opened = std::thread::spawn(move || keys.open("t", "r", &sealed.unwrap().unwrap())).join();
     assert_eq!(opened.unwrap().unwrap().expose(), b"v");

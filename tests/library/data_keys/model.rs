@@ -34,7 +34,9 @@ fn history(seed: u64) -> [usize; 2] {
             }
             (2 | 3, ..) => KeyChange::Disable(&retired),
             (4, ..) => KeyChange::Enable(&disabled),
-            (5 | 6, _, Some(census)) => KeyChange::Destroy(&disabled, census),
+            (5 | 6, _, Some(census)) if !disabled.is_empty() => {
+                KeyChange::Destroy(&disabled, census)
+            }
             (7 | 8, Ok(keys), _) => {
                 let rows: Vec<&[u8]> = db.rows.values().map(|(row, _)| &row[..]).collect();
                 scan(census.insert(keys.census(&db.keys).unwrap()), "t", &rows);

@@ -55,7 +55,7 @@ fn both_unlock_keys_are_valid_until_one_is_kept() {
     let mut node = Node::new(&["t"]);
     let old = node.keys.seal("t", "r", b"v").unwrap();
     refused!(node.try_change(KeyChange::AddUnlockKey(&key(1))), Misuse(State(_)));
-    refused!(node.try_change(KeyChange::KeepUnlockKey(&key(2))), WrongKey);
+    refused!(node.try_change(KeyChange::KeepUnlockKey(&key(2))), Misuse(State(_)));
     node.change(KeyChange::AddUnlockKey(&key(2)));
     node.change(KeyChange::AddUnlockKey(&key(2)));
     refused!(node.try_change(KeyChange::AddUnlockKey(&key(3))), Misuse(State(_)));
