@@ -379,9 +379,12 @@ pub(crate) struct NewKey {
     /// Writes the new unlock key into this file (0600), which must not exist.
     #[arg(long, value_name = "FILE")]
     pub(crate) new_unlock_key_file: Option<PathBuf>,
-    /// Writes the new unlock key to standard output.
+    /// Writes the new unlock key to standard output. Prefer --new-unlock-key-command to a pipe.
     #[arg(long)]
     pub(crate) new_unlock_key_stdout: bool,
+    /// Runs this shell command with the new unlock key on its standard input, and continues only if it succeeds.
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) new_unlock_key_command: Option<String>,
     /// Uses the unlock key in this file instead of generating one, `-` for standard input.
     #[arg(long, value_name = "FILE|-")]
     pub(crate) to_unlock_key_file: Option<PathBuf>,

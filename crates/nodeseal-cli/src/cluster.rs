@@ -155,7 +155,7 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
     match command {
         Key::Rotate { to, leaked, data } => {
             let change = if leaked { KeyChange::Replaced } else { KeyChange::Waits };
-            in_key_change(&data, change, |session, _| keys::rotate(session, &to, leaked))
+            in_key_change(&data, change, |session, _| keys::rotate(session, to.target(), leaked))
         }
         Key::Confirm { new_key_file, data } => {
             let new = stdio::unlock_key(&new_key_file)?;
@@ -168,7 +168,7 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
 
 pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
     in_key_change(&command.data, KeyChange::Replaced, |session, was_open| {
-        keys::lock(session, was_open, &command.to)
+        keys::lock(session, was_open, command.to.target())
     })
 }
 

@@ -12,6 +12,7 @@ mod cluster;
 mod fail;
 mod help;
 mod keys;
+mod new_key;
 mod prompt;
 mod recovery;
 #[cfg(test)]

@@ -13,6 +13,7 @@ use nodeseal::secret::SecretBytes;
 
 use crate::cluster::{self, args::Data};
 use crate::fail::{Failure, Result};
+use crate::new_key::{Destination, Home, Target};
 use crate::stdio;
 
 /// The prefix of a share's text.
@@ -24,9 +25,8 @@ const LINE: usize = 40;
 pub(crate) enum Recovery {
     /// Generates a recovery key.
     New {
-        /// The file for the key (0600), which must not exist; `-` for standard output.
-        #[arg(long, value_name = "FILE|-")]
-        to: PathBuf,
+        #[command(flatten)]
+        to: Destination,
     },
     /// Writes a recovery key's card, which is all that a store needs to enroll the key. The card opens nothing.
     Card {
@@ -55,9 +55,8 @@ pub(crate) enum Recovery {
         /// Files with one share each, `-` for standard input.
         #[arg(required = true, value_name = "FILE|-")]
         shares: Vec<PathBuf>,
-        /// The file for the key (0600), which must not exist; `-` for standard output.
-        #[arg(long, value_name = "FILE|-")]
-        to: PathBuf,
+        #[command(flatten)]
+        to: Destination,
     },
     /// Lets a recovery key open an embedded store and its later backups, in addition to the unlock key.
     Enroll {
@@ -88,13 +87,16 @@ impl KeyFile {
 
 pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
     match command {
-        Recovery::New { to } => stdio::write_new_key(&to, &RecoveryKey::generate()?.to_text())?,
+        Recovery::New { to } => {
+            to.target().save(&RecoveryKey::generate()?.to_text(), Home::AnyStore)?
+        }
         Recovery::Card { key, to } => {
             stdio::write_new(&to, &[key.read()?.card().to_bytes().expose()])?;
         }
         Recovery::Split { key, threshold, shares, to } => {
             let split = key.read()?.split(threshold, shares)?;
             RealFs::default().create_dir_all(&to).map_err(Failure::io(&to))?;
+            Home::AnyStore.check(Target::File(&to.join("share-1.txt")))?;
             let mut written = Vec::new();
             for share in split {
                 let file = to.join(format!("share-{}.txt", share.number()));
@@ -107,7 +109,7 @@ pub(crate) fn run(command: Recovery) -> Result<ExitCode> {
         }
         Recovery::Combine { shares, to } => {
             let shares = shares.iter().map(|file| read_share(file)).collect::<Result<Vec<_>>>()?;
-            stdio::write_new_key(&to, &RecoveryKey::combine(&shares)?.to_text())?;
+            to.target().save(&RecoveryKey::combine(&shares)?.to_text(), Home::AnyStore)?;
         }
         Recovery::Enroll { card, data } => {
             let bytes = SecretBytes::from_vec(fs::read(&card).map_err(Failure::io(&card))?);

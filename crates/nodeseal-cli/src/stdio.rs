@@ -112,44 +112,11 @@ fn read(path: &Path, limit: usize, what: &str) -> io::Result<SecretBytes> {
     Ok(bytes)
 }
 
-/// Writes a new key, as its text, to a file that must not exist (0600), durably; `-` is standard output.
-pub(crate) fn write_new_key(path: &Path, key: &str) -> Result<()> {
-    if path == Path::new("-") {
-        return write_key(key);
-    }
-    // In one write, so that a killed process leaves the whole key or nothing.
-    write_new(path, &[key_line(key).expose()])
-}
-
 fn parent_dir(path: &Path) -> &Path {
     match path.parent() {
         Some(dir) if !dir.as_os_str().is_empty() => dir,
         _ => Path::new("."),
     }
-}
-
-/// Writes a key to standard output, durably if that is a file.
-pub(crate) fn write_key(key: &str) -> Result<()> {
-    let path = Path::new("standard output");
-    let out =
-        io::stdout().as_fd().try_clone_to_owned().map(File::from).map_err(Failure::io(path))?;
-    // A closed standard output is reopened as /dev/null at startup.
-    let null = fs::metadata("/dev/null").map(|null| null.rdev()).ok();
-    let found = out.metadata().map_err(Failure::io(path))?;
-    if Some(found.rdev()) == null {
-        let why = "standard output is closed or redirected to /dev/null, so the key would be lost: \
-             write it to a file";
-        return Err(Failure::Refused(why.to_owned()));
-    }
-    write_out(key_line(key).expose())?;
-    if found.is_file() { out.sync_all().map_err(Failure::io(path)) } else { Ok(()) }
-}
-
-fn key_line(text: &str) -> SecretBytes {
-    let mut line = SecretBytes::with_capacity(text.len() + 1);
-    line.extend_from_slice(text.as_bytes());
-    line.extend_from_slice(b"\n");
-    line
 }
 
 fn open(path: &Path) -> io::Result<File> {

@@ -68,6 +68,10 @@ pub(crate) struct Init {
     /// standard output.
     #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
     pub(crate) unlock_key_file: Option<PathBuf>,
+    /// Locks the key file, and runs this shell command with the unlock key on its standard input. Creates the store
+    /// only if the command succeeds. NODESEAL_UNLOCK_KEY_FILE does not apply then.
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) to_command: Option<String>,
 }
 
 #[derive(clap::Args)]

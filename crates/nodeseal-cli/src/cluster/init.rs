@@ -14,6 +14,7 @@ use super::args::Init;
 use super::files::Files;
 use super::session;
 use crate::fail::{Failure, Result};
+use crate::new_key::{Home, Target};
 use crate::stdio;
 
 /// A file whose lock is held while a store is made.
@@ -25,30 +26,30 @@ pub(super) fn run(init: &Init) -> Result<ExitCode> {
     // Two stores with the same name would mistake each other's deliveries for their own.
     let cluster = init.cluster.clone().map_or_else(random_name, Ok)?;
     let me = Identity::new(&cluster, &init.node)?;
+    let target = target(init)?;
     let begun = Begun::at(&init.data_dir)?;
     if begun.earlier.as_ref().is_some_and(|noted| noted.ends_with(RESTORE)) {
         return Err(unfinished(&begun.files));
     }
-    let file = init.unlock_key_file.as_deref();
-    let key = match file.filter(|file| *file != Path::new("-")) {
-        Some(file) => Some(begun.key_in(file)?),
-        None => {
+    target.map_or(Ok(()), |target| Home::NewStore(&init.data_dir).check(target))?;
+    let key = match target {
+        Some(Target::File(file)) => Some(begun.key_in(file)?),
+        _ => {
             begun.note(&[])?;
-            let locked = init.autolock || file.is_some();
-            locked.then(key_on_standard_output).transpose()?
+            target.map(key_for).transpose()?
         }
     };
     begun.clear()?;
     session::create(&begun.files, &me, key.as_ref())?;
     begun.end()?;
-    match file {
-        _ if key.is_none() => {
+    match target {
+        None => {
             tell!(
                 "the key file is NOT locked, so anyone who can read it has every key: run \
                  `lock --to FILE` to lock it"
             );
         }
-        Some(file) if file != Path::new("-") => {
+        Some(Target::File(file)) => {
             tell!(
                 "created the store; only the unlock key in {} opens it: keep a copy in a safe place",
                 file.display()
@@ -72,12 +73,25 @@ fn random_name() -> Result<String> {
     Ok(SecretId::random()?.to_string())
 }
 
-fn key_on_standard_output() -> Result<UnlockKey> {
+/// Returns the receiver of the unlock key, or `None` for a store that is not locked.
+fn target(init: &Init) -> Result<Option<Target<'_>>> {
+    let file = init.unlock_key_file.as_deref();
+    // For clap, the variable would conflict, too.
+    let variable = std::env::var_os("NODESEAL_UNLOCK_KEY_FILE");
+    if init.to_command.is_some() && file.map(Path::as_os_str) != variable.as_deref() {
+        return Err(Failure::Usage("pass either --unlock-key-file or --to-command".to_owned()));
+    }
+    Ok(Target::of(file, init.to_command.as_deref()).or(init.autolock.then_some(Target::Output)))
+}
+
+fn key_for(target: Target<'_>) -> Result<UnlockKey> {
     let key = UnlockKey::generate()?;
-    tell!(
-        "save this unlock key; it is shown only once, and the store cannot be opened without it:"
-    );
-    stdio::write_key(&key.to_text())?;
+    if matches!(target, Target::Output) {
+        tell!(
+            "save this unlock key; it is shown only once, and the store cannot be opened without it:"
+        );
+    }
+    target.write(&key.to_text())?;
     Ok(key)
 }
 
@@ -127,7 +141,7 @@ impl Begun {
         }
         let key = UnlockKey::generate()?;
         self.note(&digest_of(&key))?;
-        stdio::write_new_key(file, &key.to_text())?;
+        Target::File(file).write(&key.to_text())?;
         Ok(key)
     }
 

@@ -15,10 +15,11 @@ use super::files::Files;
 use super::session::{Opener, Session};
 use super::view::View;
 use crate::fail::{Failure, Result};
+use crate::new_key::{Home, Target};
 use crate::stdio;
 
 /// Locks a store that is not locked.
-pub(super) fn lock(session: &mut Session, was_open: bool, to: &Path) -> Result<ExitCode> {
+pub(super) fn lock(session: &mut Session, was_open: bool, to: Target<'_>) -> Result<ExitCode> {
     let record = record(&session.cluster);
     // A store that opened without a key but has a locked record is left over from an interrupted `lock`.
     if !was_open && record.as_ref().is_some_and(|record| record.is_locked()) {
@@ -27,7 +28,7 @@ pub(super) fn lock(session: &mut Session, was_open: bool, to: &Path) -> Result<E
         ));
     }
     let version = record.map_or(1, |record| record.version() + 1);
-    let key = new_key(to)?;
+    let key = new_key(session, to)?;
     change_to(session, to, Request::set_lock(LockRecord::locked(version, &key)))
         .inspect(|_| tell!("locked the store: pass the new unlock key from now on"))
 }
@@ -71,14 +72,14 @@ pub(super) fn after_failed_unlock(files: &Files) {
     }
 }
 
-pub(super) fn rotate(session: &mut Session, to: &Path, leaked: bool) -> Result<ExitCode> {
+pub(super) fn rotate(session: &mut Session, to: Target<'_>, leaked: bool) -> Result<ExitCode> {
     let old = locked(&session.cluster)?;
     if old.has_pending() && !leaked {
         let why = "a new unlock key is already pending: run `unlock-key confirm` or `unlock-key \
              withdraw` first";
         return Err(Failure::Refused(why.to_owned()));
     }
-    let key = new_key(to)?;
+    let key = new_key(session, to)?;
     if leaked {
         let record = old.with_key(&key)?.with_leak();
         return change_to(session, to, Request::replace_unlock_key(record));
@@ -102,9 +103,9 @@ pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode
     })
 }
 
-/// Switches to the unlock key in `file` immediately. If this is interrupted, no other command finishes the change until
-/// the operator has presented the key.
-fn change_to(session: &mut Session, file: &Path, request: Request) -> Result<ExitCode> {
+/// Switches to the unlock key that went to `to` immediately. If this is interrupted, no other command finishes the
+/// change until the operator has presented the key.
+fn change_to(session: &mut Session, to: Target<'_>, request: Request) -> Result<ExitCode> {
     session.begin_key_change()?;
     let before = session.cluster.lock_record().map(|record| record.version());
     let done = finish(session, request);
@@ -114,7 +115,7 @@ fn change_to(session: &mut Session, file: &Path, request: Request) -> Result<Exi
     } else if done.is_err() && before != after && session.follows_lock_record() {
         tell!("the store is locked with the new unlock key: pass that one from now on");
     } else if done.is_err() {
-        let file = file.display();
+        let file = if let Target::File(file) = to { file } else { Path::new("FILE") }.display();
         tell!(
             "keep the new unlock key: `unlock-key confirm --new-key-file {file}` finishes the change"
         );
@@ -199,9 +200,9 @@ fn locked(cluster: &Cluster) -> Result<Arc<LockRecord>> {
 }
 
 /// Stores a new key before anything is locked with it.
-fn new_key(to: &Path) -> Result<UnlockKey> {
+fn new_key(session: &Session, to: Target<'_>) -> Result<UnlockKey> {
     let key = UnlockKey::generate()?;
-    stdio::write_new_key(to, &key.to_text())?;
+    to.save(&key.to_text(), Home::Store(session.dir()))?;
     Ok(key)
 }
 

@@ -18,6 +18,7 @@ use super::session::KeyChange;
 use super::view::View;
 use super::{in_key_change, keys};
 use crate::fail::{CORRUPTED, Failure, Result};
+use crate::new_key::{Home, Target};
 use crate::stdio;
 
 const CONFIRM: &str = "nodeseal unlock-key confirm --new-key-file FILE";
@@ -47,7 +48,8 @@ struct Plan {
 }
 
 pub(super) fn run(command: &Command) -> Result<ExitCode> {
-    let Command::Leak { what, at, node, act, to, json, data } = command;
+    let Command::Leak { what, at, node, act, to, to_command, json, data } = command;
+    let to = Target::of(to.as_deref(), to_command.as_deref());
     if *act && data.unlock_key_file.as_deref() == Some(Path::new("-")) {
         let why = "--do reads the unlock key several times, so it cannot use standard input: pass \
              --unlock-key-file FILE";
@@ -67,8 +69,11 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
         }
         if plan.steps.iter().any(|step| matches!(step, Step::Lock | Step::ReplaceUnlockKey)) {
             // Fail before an earlier step changes anything.
-            let to = key_file(to.as_deref())?;
-            if to != Path::new("-") && to.symlink_metadata().is_ok() {
+            let to = required(to)?;
+            Home::Store(&data.data_dir).around(to)?;
+            if let Target::File(to) = to
+                && to.symlink_metadata().is_ok()
+            {
                 return Err(refused(&format!(
                     "{} already exists: choose another --to",
                     to.display()
@@ -76,7 +81,7 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
             }
         }
         for step in plan.steps.clone() {
-            let code = step.take(data, to.as_deref())?;
+            let code = step.take(data, to)?;
             if code != ExitCode::SUCCESS {
                 return Ok(code);
             }
@@ -365,18 +370,18 @@ impl Step {
     }
 
     /// Performs the step. An interrupted unlock key change must first be finished with the key that it wrote.
-    fn take(self, data: &Data, to: Option<&Path>) -> Result<ExitCode> {
+    fn take(self, data: &Data, to: Option<Target<'_>>) -> Result<ExitCode> {
         in_key_change(data, KeyChange::Waits, |session, was_open| match self {
-            Self::Lock => keys::lock(session, was_open, key_file(to)?),
-            Self::ReplaceUnlockKey => keys::rotate(session, key_file(to)?, true),
+            Self::Lock => keys::lock(session, was_open, required(to)?),
+            Self::ReplaceUnlockKey => keys::rotate(session, required(to)?, true),
             Self::DropRecoveryKey => keys::drop_recovery(session),
             Self::ReplacePayloadKey => keys::rotate_payload_key(session, true),
         })
     }
 }
 
-fn key_file(to: Option<&Path>) -> Result<&Path> {
-    let why = "--do needs a file for the new unlock key: add --to FILE";
+fn required(to: Option<Target<'_>>) -> Result<Target<'_>> {
+    let why = "--do needs a place for the new unlock key: add --to FILE or --to-command COMMAND";
     to.ok_or_else(|| Failure::Usage(why.to_owned()))
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nodeseal::audit::{Action, Event};
@@ -160,8 +160,13 @@ impl Session {
     /// Records that the store is about to get an unlock key that the operator has not presented.
     pub(super) fn begin_key_change(&self) -> Result<()> {
         let made = fs::File::create(&self.key_change).and_then(|file| file.sync_all());
-        let dir = self.key_change.parent().unwrap_or(&self.key_change);
-        made.and_then(|()| RealFs::default().sync_dir(dir)).map_err(Failure::io(&self.key_change))
+        made.and_then(|()| RealFs::default().sync_dir(self.dir()))
+            .map_err(Failure::io(&self.key_change))
+    }
+
+    /// Returns the data directory.
+    pub(super) fn dir(&self) -> &Path {
+        self.key_change.parent().unwrap_or(&self.key_change)
     }
 
     /// Applies a change durably. Returns an error if it is refused.

@@ -14,6 +14,7 @@ use nodeseal::{Error, Protection, Rekey, UnlockKey};
 use super::progress::Work;
 use crate::args::{Changing, NewKey};
 use crate::fail::{CORRUPTED, Result};
+use crate::new_key::{Home, Target};
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -55,6 +56,11 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     let plan = work.open(&of.state, old.as_ref())?.change(what.with(&new))?;
     let made = to.filter(|_| given.is_none());
     let file = made.and_then(|to| to.new_unlock_key_file.as_deref());
+    let target = made
+        .map(|to| Target::of(file, to.new_unlock_key_command.as_deref()).unwrap_or(Target::Output));
+    if let Some(kept) = target.or(given.filter(|it| *it != Path::new("-")).map(Target::File)) {
+        Home::Manager(&of.state.state_dir).check(kept)?;
+    }
     if of.dry_run {
         work.end();
         if let Some(file) = file.filter(|file| file.symlink_metadata().is_ok()) {
@@ -65,11 +71,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
         return Ok(ExitCode::SUCCESS);
     }
     // Hand over the new key before anything changes.
-    match (made, file) {
-        (Some(_), Some(file)) => stdio::write_new_key(file, &new.to_text())?,
-        (Some(_), None) => stdio::write_key(&new.to_text())?,
-        (None, _) => {}
-    }
+    target.map_or(Ok(()), |target| target.write(&new.to_text()))?;
     let done = plan.apply_with(&mut |progress| tell(&work, progress));
     work.end();
     if done.is_err() {
@@ -78,7 +80,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
     let report = done?;
     let text = text(&report, false);
     // The change has been applied even if a write fails. An error would suggest discarding the new key.
-    let has_key = made.is_some() && file.is_none();
+    let has_key = matches!(target, Some(Target::Output));
     if has_key || stdio::write_out(text.as_bytes()).is_err() {
         let _ = std::io::stderr().write_all(text.as_bytes());
     }

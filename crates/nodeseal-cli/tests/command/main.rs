@@ -8,6 +8,7 @@ mod forged;
 mod full_disk;
 mod on_capture;
 mod release;
+mod slips;
 mod support;
 mod swarm;
 

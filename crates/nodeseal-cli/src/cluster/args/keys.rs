@@ -7,14 +7,14 @@ use nodeseal::time::Time;
 
 use super::Data;
 use crate::fail::Failure;
+use crate::new_key::Destination;
 
 #[derive(Subcommand)]
 pub(crate) enum UnlockKey {
     /// Generates a new unlock key. Both the old and the new key open the store until you confirm the new one.
     Rotate {
-        /// The file for the new key (0600), which must not exist; `-` for standard output.
-        #[arg(long, value_name = "FILE|-")]
-        to: PathBuf,
+        #[command(flatten)]
+        to: Destination,
         /// Declares the old key leaked. It is revoked without waiting for `confirm`, and data written under the old
         /// keys is no longer trusted as authentic.
         #[arg(long)]
@@ -39,9 +39,8 @@ pub(crate) enum UnlockKey {
 
 #[derive(clap::Args)]
 pub(crate) struct Lock {
-    /// The file for the unlock key (0600), which must not exist; `-` for standard output.
-    #[arg(long, value_name = "FILE|-")]
-    pub(crate) to: PathBuf,
+    #[command(flatten)]
+    pub(crate) to: Destination,
     #[command(flatten)]
     pub(crate) data: Data,
 }
@@ -138,6 +137,9 @@ pub(crate) enum Plan {
         /// The file for the new unlock key (0600), which must not exist; `-` for standard output.
         #[arg(long, value_name = "FILE|-", requires = "act")]
         to: Option<PathBuf>,
+        /// Runs this shell command with the new unlock key on its standard input, and continues only if it succeeds.
+        #[arg(long, value_name = "COMMAND", requires = "act", conflicts_with = "to")]
+        to_command: Option<String>,
         /// Prints JSON.
         #[arg(long)]
         json: bool,

@@ -1,0 +1,164 @@
+//! A new key is used only once it has been handed over, and is kept apart from what it protects.
+
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
+
+use nodeseal::time::Time;
+use nodeseal_testkit::capture::Capture;
+
+use super::*;
+use crate::on_capture::key_text;
+
+const ROTATE: &str = "swarm rotate-unlock-key --state-dir swarm --unlock-key-file swarm.key";
+
+impl Place {
+    /// Links an autolocked manager to `swarm`, and writes its key to `swarm.key`.
+    fn manager(&self) -> Capture {
+        let capture = crate::renewed(Capture::unpack("1-autolocked"));
+        symlink(capture.dir(), self.path("swarm")).unwrap();
+        self.write("swarm.key", key_text(&capture).as_bytes());
+        capture
+    }
+
+    /// Returns the exit code of a command whose reader leaves after `taken` bytes.
+    fn abandoned(
+        &self,
+        line: &str,
+        (mut reader, writer): (impl Read, impl Into<Stdio>),
+        taken: usize,
+    ) -> i32 {
+        let child = self.command(line).stdout(writer).stderr(Stdio::piped()).spawn().unwrap();
+        // Once a byte has arrived, the write has succeeded.
+        reader.read_exact(&mut vec![0; taken]).unwrap();
+        drop(reader);
+        code(&child.wait_with_output().unwrap())
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn no_key_changes_if_the_reader_leaves_the_key_in_the_pipe() {
+    let place = Place::locked();
+    place.ok("init --data-dir open");
+    let _manager = place.manager();
+    let files = ["swarm/certificates/swarm-node.key", "data/audit.log", "open/audit.log"];
+    let before = files.map(|name| place.read(name));
+    let now = Time::now();
+    for line in [
+        "unlock-key rotate --leaked --to - --unlock-key-file key",
+        "unlock-key rotate --to - --unlock-key-file key",
+        &format!("plan leak --what unlock-key --at {now} --do --to - --unlock-key-file key"),
+        "lock --to - --data-dir open",
+        "init --autolock --data-dir new",
+        "recovery new --to -",
+        &format!("{ROTATE} --new-unlock-key-stdout"),
+    ] {
+        assert_eq!(place.abandoned(line, std::io::pipe().unwrap(), 1), 1, "{line}");
+    }
+    assert_eq!(files.map(|name| place.read(name)), before);
+    assert!(!place.path("new/keys").exists());
+    place.ok("secret ls --unlock-key-file key");
+    place.ok("secret ls --data-dir open");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_socket_counts_as_a_pipe() {
+    let place = Place::open();
+    for (taken, locking, listing) in [(1, 1, 0), (53, 0, 3)] {
+        let (reader, writer) = UnixStream::pair().unwrap();
+        assert_eq!(place.abandoned("lock --to -", (reader, OwnedFd::from(writer)), taken), locking);
+        assert_eq!(place.code("secret ls"), listing);
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_caller_that_reads_after_the_end_gets_its_key_and_a_warning() {
+    let place = Place::open();
+    let usual = place.messages("init --autolock --data-dir usual");
+    let mut command = place.command("init --autolock --data-dir late");
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    assert!(child.wait().unwrap().success());
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(text(&output.stderr).lines().count(), usual + 1);
+    place.write("key", &output.stdout);
+    place.ok("secret ls --data-dir late --unlock-key-file key");
+}
+
+#[test]
+fn a_receiving_command_must_read_the_key_and_succeed() {
+    let place = Place::open();
+    let _manager = place.manager();
+    // Each step starts from the key of the one before.
+    let step = |line: &str, file: &str, opens: &str| {
+        for failing in ["'cat >/dev/null; exit 7'", "true"] {
+            assert_eq!(place.code(&format!("{line} {failing}")), 1, "{line} {failing}");
+        }
+        assert_eq!(place.ok(&format!("{line} 'cat >{file}'")).matches("SWMKEY").count(), 0);
+        place.ok(&format!("{opens} {file}"));
+    };
+    let list = "secret ls --unlock-key-file";
+    step("lock --to-command", "a", list);
+    step("unlock-key rotate --leaked --unlock-key-file a --to-command", "b", list);
+    let plan = format!("plan leak --what unlock-key --at {} --do", Time::now());
+    step(&format!("{plan} --unlock-key-file b --to-command"), "c", list);
+    step("init --data-dir new --to-command", "d", "secret ls --data-dir new --unlock-key-file");
+    step("recovery new --to-command", "e", "recovery card --to card --recovery-key-file");
+    let secrets = "swarm secrets --state-dir swarm --unlock-key-file";
+    step(&format!("{ROTATE} --new-unlock-key-command"), "f", secrets);
+    for line in ["lock --to x", "init --data-dir x --unlock-key-file x"] {
+        assert_eq!(place.code(&format!("{line} --to-command cat")), 2, "{line}");
+    }
+}
+
+#[test]
+fn no_key_takes_the_place_of_an_own_file() {
+    let place = Place::locked();
+    let _manager = place.manager();
+    symlink("data/keys", place.path("link")).unwrap();
+    let rotate = "unlock-key rotate --unlock-key-file key --to";
+    for (line, file) in [
+        ("init --data-dir a --unlock-key-file", "a/audit.log"),
+        ("init --data-dir b --unlock-key-file", "b/audit.log.end"),
+        (rotate, "data/unlock-key.unfinished"),
+        (rotate, "data/log/../audit.log.1"),
+        (rotate, "link/node.keys.tmp"),
+        ("recovery new --to", "data/unlock-failures"),
+        (&format!("{ROTATE} --new-unlock-key-file"), "swarm/raft/wal-v3-encrypted/new.key"),
+        (&format!("{ROTATE} --new-unlock-key-file"), "swarm/certificates/swarm-node.key.tmp"),
+    ] {
+        assert_eq!(place.code(&format!("{line} {file}")), 1, "{file}");
+        assert!(!place.path(file).exists(), "{file}");
+    }
+    #[cfg(target_os = "linux")]
+    assert_eq!(place.code(&format!("{rotate} - >>data/audit.log")), 1);
+    place.ok("audit verify --unlock-key-file key");
+}
+
+#[test]
+fn a_key_elsewhere_inside_the_directory_gets_a_warning() {
+    let place = Place::locked();
+    let _manager = place.manager();
+    let rotate = "unlock-key rotate --unlock-key-file key --to";
+    let dry = format!("{ROTATE} --dry-run --new-unlock-key-file");
+    for (outside, inside) in [
+        (
+            "init --data-dir a --unlock-key-file a.key",
+            "init --data-dir b --unlock-key-file b/b.key",
+        ),
+        ("recovery new --to data.key", "recovery new --to data/recovery.key"),
+        (&format!("{dry} new.key"), &format!("{dry} swarm/new.key")),
+    ] {
+        assert_eq!(place.messages(inside), place.messages(outside) + 1, "{inside}");
+    }
+    let usual = place.messages(&format!("{rotate} new.key"));
+    place.ok("unlock-key withdraw --unlock-key-file key");
+    assert_eq!(place.messages(&format!("{rotate} data/keys/new.key")), usual + 1);
+    assert_eq!(
+        place.json("status --json --unlock-key-file data/keys/new.key")["keys"]["protection"],
+        "Locked"
+    );
+}
