@@ -13,6 +13,7 @@ mod init;
 mod keys;
 mod ledger;
 mod list;
+mod lookup;
 mod node;
 mod plan;
 mod secret;

@@ -13,7 +13,7 @@ use nodeseal::time::Time;
 use super::args::{LabelChange, List, Policy};
 use super::list::{self, Field, column, hidden};
 use super::session::Session;
-use super::{inspected, print_line, table, words};
+use super::{inspected, lookup, print_line, table, words};
 use crate::fail::{Failure, Result};
 
 pub(super) fn create(
@@ -41,7 +41,7 @@ pub(super) fn update(
     any_service: bool,
     any_node: bool,
 ) -> Result<ExitCode> {
-    let secret = words::secret(&session.cluster, word)?;
+    let secret = lookup::secret(&session.cluster, word)?;
     let mut selector = secret.selector.clone();
     selector.services = selected(selector.services, &policy.services, any_service)?;
     selector.nodes = selected(selector.nodes, &policy.nodes, any_node)?;
@@ -126,7 +126,7 @@ pub(super) fn inspect(cluster: &Cluster, wanted: &[String]) -> Result<ExitCode> 
 }
 
 pub(super) fn remove(session: &mut Session, word: &str) -> Result<()> {
-    let secret = words::secret(&session.cluster, word)?.id;
+    let secret = lookup::secret(&session.cluster, word)?.id;
     match session.propose(Request::remove_secret(secret.clone())) {
         Err(Failure::Refused(why)) => {
             Err(Failure::Refused(why + &way_out(&session.cluster, &secret)))

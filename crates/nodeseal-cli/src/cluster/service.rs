@@ -10,7 +10,7 @@ use super::args::{LabelChange, List};
 use super::list::{self, Field, column, hidden};
 use super::session::Session;
 use super::words::{self, Filters};
-use super::{inspected, print_line, table, task};
+use super::{inspected, lookup, print_line, table, task};
 use crate::fail::Result;
 
 pub(super) fn create(
@@ -33,7 +33,7 @@ pub(super) fn update(
     (remove, add): (&[String], &[String]),
     refresh: bool,
 ) -> Result<ExitCode> {
-    let service = words::service(&session.cluster, word)?;
+    let service = lookup::service(&session.cluster, word)?;
     let add = words::references(&session.cluster, add)?;
     let nothing_asked = remove.is_empty() && add.is_empty() && labels.is_empty() && !refresh;
     let mut names = Vec::new();
@@ -58,7 +58,8 @@ fn referenced<'a>(cluster: &Cluster, service: &'a ServiceInfo, word: &str) -> Re
     let id = match (named, cluster.find_secret(word)) {
         (Some(named), _) => Some(named.secret.clone()),
         (None, Found::None) => None,
-        (None, _) => Some(words::secret(cluster, word)?.id),
+        (None, Found::One(it)) if service.references.iter().all(|one| one.secret != it.id) => None,
+        (None, _) => Some(lookup::secret(cluster, word)?.id),
     };
     let found = service.references.iter().filter(|it| Some(&it.secret) == id.as_ref());
     let names: Vec<&str> = found.map(|it| it.name.as_str()).collect();
@@ -70,7 +71,7 @@ fn referenced<'a>(cluster: &Cluster, service: &'a ServiceInfo, word: &str) -> Re
 }
 
 pub(super) fn roll_back(session: &mut Session, word: &str, refresh: bool) -> Result<ExitCode> {
-    let service = words::service(&session.cluster, word)?;
+    let service = lookup::service(&session.cluster, word)?;
     let (id, version) = (service.id.clone(), service.index);
     session.propose(Request::rollback_service(id, version))?;
     task::after_change(session, &[service], refresh, word)
@@ -111,7 +112,7 @@ pub(super) fn inspect(cluster: &Cluster, wanted: &[String]) -> Result<ExitCode> 
 
 /// Removes a service and its tasks, as Docker does.
 pub(super) fn remove(session: &mut Session, word: &str) -> Result<()> {
-    let service = words::service(&session.cluster, word)?.id;
+    let service = lookup::service(&session.cluster, word)?.id;
     for task in session.cluster.tasks_of(&service) {
         session.propose(Request::remove_task(task.id))?;
     }

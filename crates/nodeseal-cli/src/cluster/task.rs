@@ -12,12 +12,12 @@ use nodeseal::time::Time;
 use super::args::List;
 use super::list::{self, Field, column};
 use super::session::Session;
-use super::words::{self, Filters};
-use super::{all, each, print_line};
+use super::words::Filters;
+use super::{all, each, lookup, print_line};
 use crate::fail::{Failure, Result};
 
 pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<ExitCode> {
-    let service = words::service(&session.cluster, service)?.id;
+    let service = lookup::service(&session.cluster, service)?.id;
     let node = NodeId::new(node)?;
     let task = TaskId::random()?;
     let add = || Request::put_node(node.clone(), Labels::new(), None);
@@ -53,7 +53,7 @@ pub(super) fn refresh(
 ) -> Result<ExitCode> {
     let mut words = tasks.to_vec();
     let found = all(services, |word| {
-        let behind = session.cluster.tasks_behind(&words::service(&session.cluster, word)?.id);
+        let behind = session.cluster.tasks_behind(&lookup::service(&session.cluster, word)?.id);
         words.extend(behind.iter().map(ToString::to_string));
         Ok(())
     });

@@ -12,7 +12,7 @@ use nodeseal::time::Time;
 use super::args::List;
 use super::list::{self, Field, column};
 use super::session::Session;
-use super::{secret, table, task, words};
+use super::{lookup, secret, table, task, words};
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
@@ -24,7 +24,7 @@ pub(super) fn rotate(
     payload: &SecretBytes,
     refresh: bool,
 ) -> Result<ExitCode> {
-    let secret = words::secret(&session.cluster, word)?;
+    let secret = lookup::secret(&session.cluster, word)?;
     let key = secret::payload_key(session, payload)?;
     let mut number = secret.current;
     let (now, audit) = (Time::now(), session.audit());
@@ -43,7 +43,7 @@ pub(super) fn roll_back(
     to: Option<u64>,
     refresh: bool,
 ) -> Result<ExitCode> {
-    let secret = words::secret(&session.cluster, word)?;
+    let secret = lookup::secret(&session.cluster, word)?;
     let earlier = || {
         let numbers = secret.versions.iter().map(|version| version.number);
         numbers.filter(|number| *number < secret.current).max()
@@ -107,7 +107,7 @@ pub(super) fn list(cluster: &Cluster, word: &str, list: &List) -> Result<ExitCod
 
 /// Removes unused versions, except the newest `keep`. Prints `NAME VERSION` for each.
 pub(super) fn prune(session: &mut Session, word: &str, keep: usize) -> Result<()> {
-    let SecretInfo { id, name, current, versions, .. } = words::secret(&session.cluster, word)?;
+    let SecretInfo { id, name, current, versions, .. } = lookup::secret(&session.cluster, word)?;
     let users = users(&session.cluster, &id);
     let numbers = versions.iter().map(|version| version.number);
     let unused = numbers.filter(|number| *number != current && !users.contains_key(number));

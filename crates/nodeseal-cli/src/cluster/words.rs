@@ -133,7 +133,7 @@ pub(super) fn service(cluster: &Cluster, word: &str) -> Result<ServiceInfo> {
     one(cluster.find_service(word), ObjectKind::Service, word)
 }
 
-fn one<T>(found: Found<T>, kind: ObjectKind, word: &str) -> Result<T> {
+pub(super) fn one<T>(found: Found<T>, kind: ObjectKind, word: &str) -> Result<T> {
     match found {
         Found::One(found) => Ok(found),
         Found::None => Err(Failure::not_found(kind, word)),

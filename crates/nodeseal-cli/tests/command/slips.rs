@@ -1,6 +1,7 @@
 //! An operator's slip costs no data, and changes nothing that was not meant.
 
 mod new_key;
+mod prefix;
 
 use std::fs;
 use std::path::PathBuf;
