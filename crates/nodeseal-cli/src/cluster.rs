@@ -17,6 +17,7 @@ mod lookup;
 mod node;
 mod plan;
 mod secret;
+mod selector;
 mod service;
 mod session;
 mod table;

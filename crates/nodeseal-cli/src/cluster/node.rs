@@ -9,7 +9,7 @@ use super::args::{LabelChange, List};
 use super::list::{self, Field, column};
 use super::session::Session;
 use super::words::{self, Filters};
-use super::{inspected, print_line};
+use super::{inspected, print_line, selector};
 use crate::fail::{Failure, Result};
 
 pub(super) fn add(session: &mut Session, word: &str, labels: &[String]) -> Result<ExitCode> {
@@ -27,8 +27,8 @@ pub(super) fn add(session: &mut Session, word: &str, labels: &[String]) -> Resul
 const FIELDS: [Field; 3] =
     [column("ID", "ID"), column("Tasks", "TASKS"), column("Labels", "LABELS")];
 
-pub(super) fn list(cluster: &Cluster, list: &List, filters: &[String]) -> Result<ExitCode> {
-    let filters = Filters::new(filters, &["id", "name", "label"])?;
+pub(super) fn list(cluster: &Cluster, list: &List, texts: &[String]) -> Result<ExitCode> {
+    let filters = Filters::new(texts, &["id", "name", "label"])?;
     let mut nodes = cluster.nodes();
     nodes.retain(|node| {
         // A node's name is its id.
@@ -37,6 +37,9 @@ pub(super) fn list(cluster: &Cluster, list: &List, filters: &[String]) -> Result
             && filters.fits("name", begins)
             && filters.fit_labels(&node.labels)
     });
+    if nodes.is_empty() {
+        selector::explain_empty(texts);
+    }
     let row =
         |node: NodeInfo| [node.id.to_string(), node.tasks.to_string(), words::listed(&node.labels)];
     list::print(list, &FIELDS, &nodes.into_iter().map(row).collect::<Vec<_>>())

@@ -13,7 +13,7 @@ use nodeseal::time::Time;
 use super::args::{LabelChange, List, Policy};
 use super::list::{self, Field, column, hidden};
 use super::session::Session;
-use super::{inspected, lookup, print_line, table, words};
+use super::{inspected, lookup, print_line, selector, table, words};
 use crate::fail::{Failure, Result};
 
 pub(super) fn create(
@@ -26,8 +26,8 @@ pub(super) fn create(
     let secret = SecretId::random()?;
     let mut new = NewSecret::new(secret.clone(), name);
     new.labels = words::labels(labels);
-    new.selector.services = words::required(&policy.services)?;
-    new.selector.nodes = words::required(&policy.nodes)?;
+    new.selector.services = selector::services(&session.cluster, &policy.services)?;
+    new.selector.nodes = selector::nodes(&session.cluster, &policy.nodes)?;
     let request = payload_key(session, payload)?.create_secret(new, payload.expose())?;
     session.propose(request)?;
     print_line(secret.as_str())
@@ -42,9 +42,11 @@ pub(super) fn update(
     any_node: bool,
 ) -> Result<ExitCode> {
     let secret = lookup::secret(&session.cluster, word)?;
+    let services = selector::services(&session.cluster, &policy.services)?;
+    let nodes = selector::nodes(&session.cluster, &policy.nodes)?;
     let mut selector = secret.selector.clone();
-    selector.services = selected(selector.services, &policy.services, any_service)?;
-    selector.nodes = selected(selector.nodes, &policy.nodes, any_node)?;
+    selector.services = selected(selector.services, services, any_service);
+    selector.nodes = selected(selector.nodes, nodes, any_node);
     let labels = words::changed(&secret.labels, labels);
     let mut version = secret.index;
     let mut changes = Vec::new();
@@ -62,19 +64,18 @@ pub(super) fn update(
 }
 
 /// Returns the labels required after an update. Given selectors replace the previous ones.
-fn selected(before: Required, given: &[String], any: bool) -> Result<Required> {
+fn selected(before: Required, given: Required, any: bool) -> Required {
     if any {
-        Ok(Required::new())
+        Required::new()
     } else if given.is_empty() {
-        Ok(before)
+        before
     } else {
-        let required = words::required(given)?;
-        for key in before.keys().filter(|key| !required.contains_key(*key)) {
+        for key in before.keys().filter(|key| !given.contains_key(*key)) {
             tell!(
                 "label {key} is no longer required: to keep it, repeat it with the new selectors"
             );
         }
-        Ok(required)
+        given
     }
 }
 
@@ -107,6 +108,9 @@ const FIELDS: [Field; 6] = [
 
 pub(super) fn list(cluster: &Cluster, list: &List, filters: &[String]) -> Result<ExitCode> {
     let mut secrets = cluster.secrets(&words::filter(filters)?);
+    if secrets.is_empty() {
+        selector::explain_empty(filters);
+    }
     secrets.sort_by(|a, b| table::natural(&a.name, &b.name));
     let now = Time::now();
     let rows: Vec<_> = secrets

@@ -10,7 +10,7 @@ use super::args::{LabelChange, List};
 use super::list::{self, Field, column, hidden};
 use super::session::Session;
 use super::words::{self, Filters};
-use super::{inspected, lookup, print_line, table, task};
+use super::{inspected, lookup, print_line, selector, table, task};
 use crate::fail::Result;
 
 pub(super) fn create(
@@ -87,14 +87,17 @@ const FIELDS: [Field; 6] = [
 ];
 
 /// Lists the services. A task is behind if a new one would get other secrets or versions.
-pub(super) fn list(cluster: &Cluster, list: &List, filters: &[String]) -> Result<ExitCode> {
-    let filters = Filters::new(filters, &["id", "name", "label"])?;
+pub(super) fn list(cluster: &Cluster, list: &List, texts: &[String]) -> Result<ExitCode> {
+    let filters = Filters::new(texts, &["id", "name", "label"])?;
     let mut services = cluster.services();
     services.retain(|service| {
         filters.fits("id", |id| service.id.as_str().starts_with(id))
             && filters.fits("name", |name| service.name.starts_with(name))
             && filters.fit_labels(&service.labels)
     });
+    if services.is_empty() {
+        selector::explain_empty(texts);
+    }
     services.sort_by(|a, b| table::natural(&a.name, &b.name));
     let row = |service: ServiceInfo| {
         let behind = cluster.tasks_behind(&service.id).len().to_string();

@@ -58,7 +58,7 @@ pub(super) fn required(texts: &[String]) -> Result<Required> {
 }
 
 /// Parses one selector. As in Docker, an empty value matches any value.
-fn required_label(text: &str) -> (&str, Option<String>) {
+pub(super) fn required_label(text: &str) -> (&str, Option<String>) {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     (key, (!value.is_empty()).then(|| value.to_owned()))
 }

@@ -2,6 +2,7 @@
 
 mod new_key;
 mod prefix;
+mod selector;
 
 use std::fs;
 use std::path::PathBuf;

@@ -120,10 +120,12 @@ pub(crate) enum Secret {
 /// The operator's policy for a secret.
 #[derive(clap::Args)]
 pub(crate) struct Policy {
-    /// Restricts the secret to services with this label. In an update, replaces the previous service selectors.
+    /// Restricts the secret to services with this label. Repeat it to require several. In an update, replaces the
+    /// previous service selectors.
     #[arg(long = "service-selector", value_name = "KEY[=VALUE]")]
     pub(crate) services: Vec<String>,
-    /// Restricts the secret to nodes with this label. In an update, replaces the previous node selectors.
+    /// Restricts the secret to nodes with this label. Repeat it to require several. In an update, replaces the
+    /// previous node selectors.
     #[arg(long = "node-selector", value_name = "KEY[=VALUE]")]
     pub(crate) nodes: Vec<String>,
 }

@@ -1,0 +1,42 @@
+//! A selector in another tool's syntax withdraws no secret.
+
+use serde_json::json;
+
+use super::*;
+
+#[test]
+fn another_syntax_is_refused_unless_a_label_has_it() {
+    let place = Place::open();
+    place.write("one", b"one");
+    place.ok("node add w1 -l zone=pci -l env=prod -l dn=cn=a,ou=b");
+    place.ok("secret create db one --node-selector zone=pci");
+    let selector = || place.json("secret inspect db")[0]["Selector"]["nodes"].clone();
+    for wrong in [
+        "zone==pci",
+        "zone!=dmz",
+        "zone=pci,env=prod",
+        "zone,env",
+        "zone = pci",
+        "zone in (pci)",
+        "!zone",
+        "node.labels.zone=pci",
+    ] {
+        assert_eq!(
+            place.code(&format!("secret update db --node-selector '{wrong}'")),
+            2,
+            "{wrong}"
+        );
+    }
+    // Only a node has the last one.
+    for wrong in ["--node-selector zone==pci", "--service-selector dn=cn=a,ou=b"] {
+        assert_eq!(place.code(&format!("secret create other one {wrong}")), 2, "{wrong}");
+    }
+    assert_eq!(selector(), json!({"zone": "pci"}));
+    place.ok("secret update db --node-selector dn=cn=a,ou=b --node-selector later=YQ==");
+    assert_eq!(selector(), json!({"dn": "cn=a,ou=b", "later": "YQ=="}));
+
+    for kind in ["secret", "service", "node"] {
+        assert_eq!(place.messages(&format!("{kind} ls -f label=zone==pci")), 1, "{kind}");
+    }
+    assert_eq!(place.messages("node ls -f label=dn=cn=a,ou=b"), 0);
+}
