@@ -53,8 +53,12 @@ pub(crate) enum Command {
     UnlockKey(cluster::UnlockKey),
     /// Locks an embedded store with a new unlock key.
     Lock(cluster::Lock),
-    /// Removes the lock from an embedded store, so that it opens without a key.
-    Unlock(cluster::Data),
+    /// Removes the lock from an embedded store permanently, so that it opens without a key.
+    ///
+    /// Unlike `docker swarm unlock`, this is not needed to use a locked store. Asks first if the key is typed at the
+    /// prompt.
+    #[command(visible_alias = "unlock")]
+    RemoveLock(cluster::Data),
     /// Rotates the key that seals the payloads in an embedded store.
     #[command(subcommand)]
     PayloadKey(cluster::PayloadKey),

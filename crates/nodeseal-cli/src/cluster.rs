@@ -34,6 +34,7 @@ use nodeseal::key::RecoveryCard;
 use nodeseal::secret::SecretBytes;
 use serde::Serialize;
 
+use crate::confirm;
 use crate::fail::{Failure, Result};
 use crate::stdio;
 use args::{Audit, Deliver, Init, Node, Refresh, Secret, Service, Task};
@@ -176,6 +177,12 @@ pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
 
 pub(crate) fn unlock(data: &args::Data) -> Result<ExitCode> {
     let key = data.unlock_key()?;
+    if key.is_some() && confirm::was_typed(data.unlock_key_file.as_deref()) {
+        confirm::ask(
+            "this removes the lock permanently, and is not needed to use the store: anyone who \
+             can read its files will have every secret. Remove the lock?",
+        )?;
+    }
     let mut session = Session::open_with(data, key.as_ref(), KeyChange::Replaced)?;
     let done = keys::unlock(&mut session, key.is_none());
     // No other command may change the key file before it is read.

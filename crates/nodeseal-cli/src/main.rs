@@ -9,6 +9,7 @@ mod shown;
 
 mod args;
 mod cluster;
+mod confirm;
 mod fail;
 mod help;
 mod keys;
@@ -67,7 +68,7 @@ fn main() -> ExitCode {
         Command::Audit(command) => cluster::audit(&command),
         Command::UnlockKey(command) => cluster::unlock_key(command),
         Command::Lock(command) => cluster::lock(&command),
-        Command::Unlock(data) => cluster::unlock(&data),
+        Command::RemoveLock(data) => cluster::unlock(&data),
         Command::PayloadKey(command) => cluster::payload_key(&command),
         Command::Recovery(command) => recovery::run(command),
         Command::Status(command) => cluster::status(&command),

@@ -60,7 +60,7 @@ pub(super) fn after_failed_unlock(files: &Files) {
     match crate::keys::inspect(&files.keys).map(|found| found.is_locked()) {
         Ok(true) => tell!(
             "the store is still locked, and the keys that opened it still do, but the next change \
-             may remove the lock: repeat `unlock`, or run `lock --to FILE` to stay locked"
+             may remove the lock: repeat `remove-lock`, or run `lock --to FILE` to stay locked"
         ),
         Ok(false) => tell!(
             "the store is no longer locked, and has no recovery key: omit the unlock key from now \

@@ -58,7 +58,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("unlock-key confirm --new-key-file @/pending", ""),
     ("unlock-key withdraw", ""),
     ("lock --to @/new-key", ""),
-    ("unlock", ""),
+    ("remove-lock", ""),
     ("payload-key rotate", ""),
     ("recovery new --to @/new", ""),
     ("recovery card --recovery-key-file @/recovery --to @/new", ""),

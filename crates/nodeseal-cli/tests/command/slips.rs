@@ -2,6 +2,7 @@
 
 mod new_key;
 mod prefix;
+mod remove_lock;
 mod selector;
 
 use std::fs;

@@ -1,0 +1,48 @@
+//! An operator who takes `unlock` for Docker's keeps the lock.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+
+use super::*;
+
+/// Runs a command at a terminal, types one line after each of its first messages, and returns its exit code.
+fn typed(place: &Place, line: &str, answers: [&[u8]; 2]) -> i32 {
+    let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+    grantpt(&terminal).unwrap();
+    unlockpt(&terminal).unwrap();
+    let name = ptsname(&terminal, Vec::new()).unwrap().into_string().unwrap();
+    let stdin = File::options().read(true).write(true).open(name).unwrap();
+    let mut child = place.command(line).stdin(stdin).stderr(Stdio::piped()).spawn().unwrap();
+    let (mut terminal, mut said) =
+        (File::from(terminal), BufReader::new(child.stderr.take().unwrap()));
+    for answer in answers {
+        said.read_line(&mut String::new()).unwrap();
+        terminal.write_all(answer).unwrap();
+    }
+    child.wait().unwrap().code().unwrap()
+}
+
+#[test]
+fn a_typed_key_removes_the_lock_only_after_a_yes() {
+    let place = Place::locked();
+    let key = place.read("key");
+    for (line, answer) in
+        [("unlock", "\n"), ("unlock --unlock-key-file -", "no\n"), ("remove-lock", "\u{4}")]
+    {
+        assert_eq!(typed(&place, line, [&key, answer.as_bytes()]), 1, "{line}");
+        assert_eq!(place.code("secret ls"), 3, "{line}");
+    }
+    assert_eq!(typed(&place, "unlock", [&key, b"yes\n"]), 0);
+    place.ok("secret ls");
+}
+
+#[test]
+fn a_script_is_not_asked() {
+    for line in ["remove-lock --unlock-key-file key", "unlock --unlock-key-file - <key"] {
+        let place = Place::locked();
+        place.ok(line);
+        place.ok("secret ls");
+    }
+}
