@@ -22,6 +22,7 @@ mod service;
 mod session;
 mod table;
 mod task;
+mod unfinished;
 mod version;
 mod view;
 mod wait;

@@ -13,12 +13,13 @@ use nodeseal::key::Protection;
 use nodeseal::keyring::{Exposed, SlotKind};
 use nodeseal::store::Options;
 use nodeseal::time::Time;
-use nodeseal::{Error, Identity, Keyring, Protector, Store, UnlockKey};
+use nodeseal::{Error, Identity, Keyring, Protector, Status, Store, UnlockKey};
 
 use super::args::Data;
 use super::attempts::Attempts;
 use super::files::{Files, LOG, exists};
 use super::ledger::LAGGED;
+use super::unfinished::Unfinished;
 use super::wait::Turn;
 use crate::fail::{Failure, Result};
 use crate::keys::{Access, Key};
@@ -66,6 +67,8 @@ pub(super) struct Session {
     pub(super) had_recovery: bool,
     /// The version of the key file's keys before the store was opened, if they were behind the log.
     lagged: Option<u64>,
+    /// The key change that an earlier command left half done.
+    unfinished: Option<Unfinished>,
     /// The key that opened the store.
     pub(super) opener: Opener,
     /// A request failed, but may be in the log.
@@ -92,30 +95,32 @@ impl Session {
     /// Like [`Session::open`], with an unlock key that was read before.
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
-        let ((replica, confirmed, (version, had_recovery)), turn) =
-            data.wait.in_turn(&data.data_dir, || {
-                let store = open_store(&files, key)?;
-                let confirmed = is_confirmed(&files, &store, key, change)?;
-                let keys = store.keyring().status();
-                let has_recovery = keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey);
-                let held = (keys.kek_version, has_recovery);
-                let open = match (change, confirmed) {
-                    (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
-                    _ => Replica::open,
-                };
-                let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
-                Ok((accept(data, store, open)?, confirmed == Some(true), held))
-            })?;
-        let lags = replica.view().lock_record().is_some_and(|it| it.version() > version);
-        let lagged = lags.then_some(version);
-        Ok(Self { confirmed, had_recovery, lagged, ..Self::begin(&files, replica, key, turn) })
+        let ((replica, confirmed, keys), turn) = data.wait.in_turn(&data.data_dir, || {
+            let store = open_store(&files, key)?;
+            let confirmed = is_confirmed(&files, &store, key, change)?;
+            let keys = store.keyring().status();
+            let open = match (change, confirmed) {
+                (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
+                _ => Replica::open,
+            };
+            let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
+            Ok((accept(data, store, open)?, confirmed == Some(true), keys))
+        })?;
+        let had_recovery = keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey);
+        let lags = replica.view().lock_record().is_some_and(|it| it.version() > keys.kek_version);
+        let lagged = lags.then_some(keys.kek_version);
+        let mut session = Self::begin(&files, replica, &keys, key, turn);
+        // This command sets other keys instead.
+        let is_replaced = matches!(change, KeyChange::Replaced);
+        session.unfinished.take_if(|it| is_replaced && matches!(it, Unfinished::Slots(_)));
+        Ok(Self { confirmed, had_recovery, lagged, ..session })
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
     pub(super) fn restart_audit(data: &Data) -> Result<(Self, Option<PathBuf>)> {
         let key = data.unlock_key()?;
         let files = Files::of(&data.data_dir);
-        let ((replica, aside), turn) = data.wait.in_turn(&data.data_dir, || {
+        let (((replica, aside), keys), turn) = data.wait.in_turn(&data.data_dir, || {
             let store = open_store(&files, key.as_ref())?;
             is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
             // The new file will not know what the log has lost.
@@ -124,14 +129,21 @@ impl Session {
                 Ok(lost) => super::backup::warn(&lost, &Replica::read(&store)?),
                 Err(error) => tell!("cannot check whether the log has lost changes: {error}"),
             }
-            accept(data, store, |store| {
-                Ok(Replica::restart_audit(store, &files.audit, &current_user())?)
-            })
+            let keys = store.keyring().status();
+            let restart = |store| Ok(Replica::restart_audit(store, &files.audit, &current_user())?);
+            Ok((accept(data, store, restart)?, keys))
         })?;
-        Ok((Self::begin(&files, replica, key.as_ref(), turn), aside))
+        Ok((Self::begin(&files, replica, &keys, key.as_ref(), turn), aside))
     }
 
-    fn begin(files: &Files, replica: Replica, key: Option<&Key>, turn: Turn) -> Self {
+    /// `keys` is the status from before the replica was opened.
+    fn begin(
+        files: &Files,
+        replica: Replica,
+        keys: &Status,
+        key: Option<&Key>,
+        turn: Turn,
+    ) -> Self {
         let cluster = replica.view();
         let (by, key_change) = (current_user(), files.key_change.clone());
         let (maintained, confirmed) = (false, false);
@@ -142,6 +154,7 @@ impl Session {
             _ => Opener::Current,
         };
         Self {
+            unfinished: Unfinished::find(keys, &cluster),
             cluster,
             replica,
             by,
@@ -239,6 +252,9 @@ impl Session {
             && let Err(failure) = self.maintain()
         {
             tell!("an earlier key change is still unfinished: {failure}");
+        }
+        if let Some(change) = self.unfinished {
+            change.report(&self.replica.keyring().status(), &self.cluster);
         }
         if self.lagged.is_some() {
             let mut event = Event::new(Action::Unlocked, Time::now());

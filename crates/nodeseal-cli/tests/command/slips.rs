@@ -4,6 +4,7 @@ mod new_key;
 mod prefix;
 mod remove_lock;
 mod selector;
+mod unfinished;
 
 use std::fs;
 use std::path::PathBuf;
