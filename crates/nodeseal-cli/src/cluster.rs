@@ -16,6 +16,7 @@ mod list;
 mod lookup;
 mod node;
 mod plan;
+pub(crate) mod recovery_use;
 mod secret;
 mod selector;
 mod service;

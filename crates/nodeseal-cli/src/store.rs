@@ -73,7 +73,13 @@ pub(crate) struct StoreArgs {
 impl StoreArgs {
     fn keyring(&self, access: Access) -> Result<Keyring> {
         let key = keys::key(self.unlock_key_file.as_deref(), &self.keys)?;
-        keys::open(&self.keys, key.as_ref(), access, None)
+        let keyring = keys::open(&self.keys, key.as_ref(), access, None)?;
+        // Only an embedded store has its audit file in a known place.
+        let data = self.keys.join("..");
+        if matches!(key, Some(keys::Key::Recovery(_))) && data.join("init.lock").exists() {
+            crate::cluster::recovery_use::note(&data);
+        }
+        Ok(keyring)
     }
 
     /// Opens the store read-only and verifies its contents.

@@ -1,5 +1,6 @@
 //! Failed unlock attempts. The audit key is unavailable while the key file is locked, so attempts are kept in a
-//! separate file until the next command that changes the store moves them to the audit file.
+//! separate file until the next command that changes the store moves them to the audit file. So are uses of the
+//! recovery key by commands that do not open the audit file.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
@@ -11,6 +12,7 @@ use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::time::Time;
 use rustix::fs::{AtFlags, Mode, OFlags, fstat, openat, statat};
 
+use super::recovery_use;
 use super::session::current_user;
 use crate::fail::{Failure, Result};
 
@@ -19,7 +21,7 @@ const FILE: &str = "unlock-failures";
 const MAX: u64 = 64 << 10;
 
 /// The file: for each attempt, `length 2 (little-endian) · encoded event`. Nothing protects it but
-/// its mode, so nothing but failed unlocks is taken from it.
+/// its mode, so nothing but these two kinds of event is taken from it.
 pub(super) struct Attempts(PathBuf);
 
 impl Attempts {
@@ -27,8 +29,8 @@ impl Attempts {
         Self(data_dir.join(FILE))
     }
 
-    /// Records a failed attempt durably.
-    fn note(&self, event: &Event) -> Result<()> {
+    /// Records an attempt durably.
+    pub(super) fn note(&self, event: &Event) -> Result<()> {
         let mut event = event.clone();
         event.by = current_user();
         let event = event.encode();
@@ -84,9 +86,10 @@ impl Attempts {
         Ok(events)
     }
 
-    /// Returns the number of recorded attempts.
+    /// Returns the number of recorded attempts that failed.
     pub(super) fn count(&self) -> Result<usize> {
-        self.read().map(|events| events.len())
+        self.read()
+            .map(|events| events.iter().filter(|it| it.action == Action::UnlockFailed).count())
     }
 
     /// Passes the attempts to `record`, and then forgets them.
@@ -177,8 +180,9 @@ fn next(rest: &mut &[u8]) -> Option<Event> {
     let (len, behind) = rest.split_first_chunk()?;
     let (bytes, behind) = behind.split_at_checked(u16::from_le_bytes(*len).into())?;
     *rest = behind;
-    let noted = Event::decode(bytes).ok().filter(|event| event.action == Action::UnlockFailed)?;
-    let mut event = Event::new(Action::UnlockFailed, noted.time);
+    let is_known = |event: &Event| event.action == Action::UnlockFailed || recovery_use::is(event);
+    let noted = Event::decode(bytes).ok().filter(is_known)?;
+    let mut event = Event::new(noted.action, noted.time);
     event.by = noted.by;
     event.node = noted.node;
     event.detail = noted.detail.map(|detail| format!("{detail} (noted while locked)"));

@@ -153,6 +153,8 @@ pub(super) fn warn(untrusted: &Untrusted, cluster: &Cluster) {
     }
 }
 
+const RECOVERY_KEY: &str = "the recovery key";
+
 pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
     let backup = Backup::open(&command.file)?;
     let info = backup.info().clone();
@@ -169,7 +171,7 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
             let opens_with = match &key {
                 Key::Unlock(key) if pending(key) => "the pending unlock key",
                 Key::Unlock(_) => "the unlock key",
-                Key::Recovery(_) => "the recovery key",
+                Key::Recovery(_) => RECOVERY_KEY,
             };
             (state, opens_with)
         }
@@ -184,7 +186,11 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
             let protector = protector.unwrap_or_else(Protector::none);
             let keyring = Keyring::create(&files.keys, &me, protector, &[])?;
             let store = Store::create(&files.log, &keyring, Options::new(LOG))?;
-            Ok(Replica::restore(store, &files.audit, &state)?.close()?)
+            let replica = Replica::restore(store, &files.audit, &state)?;
+            if opens_with == RECOVERY_KEY {
+                super::recovery_use::record(&**replica.audit());
+            }
+            Ok(replica.close()?)
         })?;
         tell!("restored to {}: pass it as --data-dir", dir.display());
         tell!(

@@ -73,7 +73,11 @@ impl Files {
         if access == Access::Write {
             self.is_for_root()?;
         }
-        keys::open(&self.keys, key, access, Some(Arc::new(self.attempts())))
+        let keyring = keys::open(&self.keys, key, access, Some(Arc::new(self.attempts())))?;
+        if access == Access::Read && matches!(key, Some(Key::Recovery(_))) {
+            super::recovery_use::note(&self.dir);
+        }
+        Ok(keyring)
     }
 
     /// Fails if the directory has no part of a store. One that has lost only some files must not be created again.

@@ -19,6 +19,7 @@ use super::args::Data;
 use super::attempts::Attempts;
 use super::files::{Files, LOG, exists};
 use super::ledger::LAGGED;
+use super::recovery_use;
 use super::unfinished::Unfinished;
 use super::wait::Turn;
 use crate::fail::{Failure, Result};
@@ -153,6 +154,9 @@ impl Session {
             Some(Key::Unlock(key)) if is_pending(key) => Opener::Pending,
             _ => Opener::Current,
         };
+        if opener == Opener::Recovery {
+            recovery_use::record(&**replica.audit());
+        }
         Self {
             unfinished: Unfinished::find(keys, &cluster),
             cluster,

@@ -2,6 +2,7 @@
 
 mod new_key;
 mod prefix;
+mod recovery_use;
 mod remove_lock;
 mod selector;
 mod unfinished;
