@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     }
     let args = match help::command().try_get_matches().and_then(|it| Args::from_arg_matches(&it)) {
         Ok(args) => args,
-        Err(error) if error.use_stderr() => return shown::usage(&error),
+        Err(error) if error.use_stderr() => return shown::usage(&shown::escaped(error)),
         // Help, or the version.
         Err(error) => error.exit(),
     };

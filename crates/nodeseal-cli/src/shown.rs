@@ -92,6 +92,23 @@ pub(crate) fn usage(error: &clap::Error) -> ExitCode {
     ExitCode::from(USAGE)
 }
 
+/// Escapes the arguments that a usage error echoes. Once it is rendered, their line breaks look like its own.
+pub(crate) fn escaped(mut error: clap::Error) -> clap::Error {
+    let shown = |text: &dyn Display| Shown(text).to_string();
+    let echoed = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, ContextValue::String(shown(text)))),
+        ContextValue::StyledStrs(tips) => Some((
+            kind,
+            ContextValue::StyledStrs(tips.iter().map(|tip| shown(tip).into()).collect()),
+        )),
+        _ => None,
+    });
+    for (kind, value) in echoed.collect::<Vec<_>>() {
+        error.insert(kind, value);
+    }
+    error
+}
+
 /// Like `eprintln!`, for a message that may hold names, labels or paths.
 macro_rules! tell {
     ($($message:tt)*) => { $crate::shown::tell(format_args!($($message)*)) };

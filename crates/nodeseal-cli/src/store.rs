@@ -3,6 +3,7 @@
 mod repair;
 
 use core::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -123,10 +124,10 @@ fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
             (None, failure.code())
         }
     };
-    let mut lines: Vec<(PathBuf, String)> = Vec::new();
+    let mut lines = BTreeMap::<PathBuf, String>::new();
     let found = Native::inspect(&args.dir, keyring.as_ref(), &args.options(), |frame| {
         if frames || is_wrong(&frame.condition) {
-            lines.push((frame.path.to_owned(), line(frame)));
+            lines.entry(frame.path.to_owned()).or_default().push_str(&line(frame));
         }
     })?;
     let mut text = String::new();
@@ -141,7 +142,7 @@ fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
         if *frames > 0 {
             let _ = writeln!(text, "             frames: {frames}");
         }
-        lines.iter().filter(|(of, _)| of == path).for_each(|(_, line)| text += line);
+        text.extend(lines.remove(path));
     }
     stdio::write_out(text.as_bytes())?;
     if let Some(refusal) = &found.refusal {

@@ -23,6 +23,7 @@ use super::session::Session;
 use super::view::View;
 use crate::fail::{Failure, Result};
 use crate::keys::Key;
+use crate::shown::Shown;
 use crate::stdio;
 
 /// An empty file in the delivery directory, present if the last run succeeded. Any other may have left files that are
@@ -119,7 +120,8 @@ impl Report {
     fn add(&mut self, task: &TaskId, delivered: core::result::Result<&Delivery, DeliveryError>) {
         match delivered {
             Ok(delivery) => {
-                self.lines.insert(task.clone(), format!("{task} {}\n", delivery.path().display()));
+                self.lines
+                    .insert(task.clone(), format!("{task} {}\n", Shown(delivery.path().display())));
                 for one in delivery.report().missing() {
                     if !self.missing.contains(one) {
                         self.missing.push(one.clone());

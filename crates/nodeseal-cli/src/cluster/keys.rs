@@ -311,8 +311,9 @@ pub(super) fn status(view: &View, json: bool) -> Result<ExitCode> {
             age(made.seconds())
         );
     }
-    shown.exposed.iter().for_each(|what| text += &format!("exposed      {what}\n"));
-    shown.due.iter().for_each(|what| text += &format!("due          {what}\n"));
+    for (name, lines) in [("exposed", &shown.exposed), ("due", &shown.due)] {
+        text.extend(lines.iter().map(|what| format!("{name:<12} {}\n", crate::shown::Shown(what))));
+    }
     stdio::write_out(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use super::args::List;
 use super::table;
 use crate::fail::{Failure, Result};
-use crate::shown::Shown;
+use crate::shown::{Shown, in_json};
 use crate::stdio;
 
 /// A field of a list: its name in JSON and in templates, and its heading.
@@ -162,7 +162,7 @@ fn filled<const N: usize>(
 fn json<const N: usize>(fields: &[Field; N], row: &[String; N]) -> Result<String> {
     let cells = fields.iter().zip(row).map(|(field, cell)| (field.name, cell));
     let object: std::collections::BTreeMap<_, _> = cells.collect();
-    serde_json::to_string(&object).map_err(stdio::not_json)
+    serde_json::to_string(&object).map(|text| in_json(&text)).map_err(stdio::not_json)
 }
 
 #[cfg(test)]

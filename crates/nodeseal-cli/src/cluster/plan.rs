@@ -19,6 +19,7 @@ use super::view::View;
 use super::{in_key_change, keys};
 use crate::fail::{CORRUPTED, Failure, Result};
 use crate::new_key::{Home, Target};
+use crate::shown::Shown;
 use crate::stdio;
 
 const CONFIRM: &str = "nodeseal unlock-key confirm --new-key-file FILE";
@@ -341,13 +342,13 @@ impl Plan {
     }
 
     fn text(&self) -> String {
-        let mut text = format!("opens   {}\n", self.opens);
+        let mut text = format!("opens   {}\n", Shown(&self.opens));
         for (name, versions) in &self.secrets {
             let versions: Vec<_> = versions.iter().map(u64::to_string).collect();
-            text += &format!("secret  {name}, version {}\n", versions.join(", "));
+            text += &format!("secret  {}, version {}\n", Shown(name), versions.join(", "));
         }
-        self.commands.iter().for_each(|command| text += &format!("do      {command}\n"));
-        self.unseen.iter().for_each(|what| text += &format!("unseen  {what}\n"));
+        self.commands.iter().for_each(|command| text += &format!("do      {}\n", Shown(command)));
+        self.unseen.iter().for_each(|what| text += &format!("unseen  {}\n", Shown(what)));
         text
     }
 }

@@ -1,27 +1,35 @@
 //! Tables, relative times and sort order, matching the Docker CLI.
 
 use core::cmp::Ordering;
-use core::fmt::Write as _;
+use core::iter::repeat_n;
 
 use nodeseal::time::Time;
 
 /// The minimum column width and the gap between columns, in characters.
 const MIN: usize = 10;
 const PADDING: usize = 3;
+/// A longer cell does not widen its column, because every row would pay for it.
+const MAX_ALIGNED: usize = 256;
 
 /// Aligns rows in columns. The last column is not padded.
 pub(super) fn table(rows: &[Vec<String>]) -> String {
-    let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        let widest = cells.map(|cell| cell.chars().count()).max().unwrap_or(0);
-        (widest + PADDING).max(MIN)
-    };
+    let mut widths = vec![MIN; rows.iter().map(Vec::len).max().unwrap_or(0)];
+    for row in rows {
+        for (cell, width) in row.iter().zip(&mut widths) {
+            let len = cell.chars().count();
+            if len <= MAX_ALIGNED {
+                *width = (len + PADDING).max(*width);
+            }
+        }
+    }
     let mut text = String::new();
     for row in rows {
-        for (column, cell) in row.iter().enumerate() {
-            let width = if column + 1 == row.len() { 0 } else { width(column) };
-            // Writing to a string does not fail.
-            let _ = write!(text, "{cell:<width$}");
+        if let Some((last, cells)) = row.split_last() {
+            for (cell, width) in cells.iter().zip(&widths) {
+                text += cell;
+                text.extend(repeat_n(' ', width.saturating_sub(cell.chars().count()).max(PADDING)));
+            }
+            text += last;
         }
         text.push('\n');
     }

@@ -10,6 +10,8 @@ use crate::fail::CORRUPTED;
 pub(super) fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<String> {
     let (mut first, mut more): (Vec<&Finding>, Vec<Vec<&Finding>>) = (Vec::new(), Vec::new());
     let (mut lost, mut misfits) = (false, 0);
+    // The positions in `first`, by text and file.
+    let mut alike = std::collections::BTreeMap::<_, Vec<usize>>::new();
     for finding in findings {
         lost |= finding.loss.is_some();
         // Changes to a lost object are bound to conflict.
@@ -22,9 +24,11 @@ pub(super) fn lines<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<
         if follows && first.iter().any(|before| covers(before.loss, finding.loss)) {
             continue;
         }
-        match first.iter().position(|before| repeats(finding, before)) {
+        let alike = alike.entry((&finding.text, &finding.location.file)).or_default();
+        match alike.iter().copied().find(|at| repeats(finding, first[*at])) {
             Some(at) => more[at].push(finding),
             None => {
+                alike.push(first.len());
                 first.push(finding);
                 more.push(Vec::new());
             }
@@ -55,8 +59,6 @@ fn covers(loss: Option<DataLoss>, less: Option<DataLoss>) -> bool {
 fn repeats(finding: &Finding, before: &Finding) -> bool {
     let of = |one: &Finding| (one.severity, one.kind, one.loss.is_some());
     of(finding) == of(before)
-        && finding.text == before.text
-        && finding.location.file == before.location.file
 }
 
 fn line(finding: &Finding, more: &[&Finding]) -> String {

@@ -1,6 +1,7 @@
 //! An operator's slip costs no data, and changes nothing that was not meant.
 
 mod new_key;
+mod output;
 mod prefix;
 mod recovery_use;
 mod remove_lock;
