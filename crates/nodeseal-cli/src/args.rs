@@ -53,8 +53,12 @@ pub(crate) enum Command {
     UnlockKey(cluster::UnlockKey),
     /// Locks an embedded store with a new unlock key.
     Lock(cluster::Lock),
-    /// Removes the lock from an embedded store, so that it opens without a key.
-    Unlock(cluster::Data),
+    /// Removes the lock from an embedded store permanently, so that it opens without a key.
+    ///
+    /// Unlike `docker swarm unlock`, this is not needed to use a locked store. Asks first if the key is typed at the
+    /// prompt.
+    #[command(visible_alias = "unlock")]
+    RemoveLock(cluster::Data),
     /// Rotates the key that seals the payloads in an embedded store.
     #[command(subcommand)]
     PayloadKey(cluster::PayloadKey),
@@ -379,9 +383,12 @@ pub(crate) struct NewKey {
     /// Writes the new unlock key into this file (0600), which must not exist.
     #[arg(long, value_name = "FILE")]
     pub(crate) new_unlock_key_file: Option<PathBuf>,
-    /// Writes the new unlock key to standard output.
+    /// Writes the new unlock key to standard output. Prefer --new-unlock-key-command to a pipe.
     #[arg(long)]
     pub(crate) new_unlock_key_stdout: bool,
+    /// Runs this shell command with the new unlock key on its standard input, and continues only if it succeeds.
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) new_unlock_key_command: Option<String>,
     /// Uses the unlock key in this file instead of generating one, `-` for standard input.
     #[arg(long, value_name = "FILE|-")]
     pub(crate) to_unlock_key_file: Option<PathBuf>,

@@ -9,9 +9,11 @@ mod shown;
 
 mod args;
 mod cluster;
+mod confirm;
 mod fail;
 mod help;
 mod keys;
+mod new_key;
 mod prompt;
 mod recovery;
 #[cfg(test)]
@@ -50,7 +52,7 @@ fn main() -> ExitCode {
     }
     let args = match help::command().try_get_matches().and_then(|it| Args::from_arg_matches(&it)) {
         Ok(args) => args,
-        Err(error) if error.use_stderr() => return shown::usage(&error),
+        Err(error) if error.use_stderr() => return shown::usage(&shown::escaped(error)),
         // Help, or the version.
         Err(error) => error.exit(),
     };
@@ -66,7 +68,7 @@ fn main() -> ExitCode {
         Command::Audit(command) => cluster::audit(&command),
         Command::UnlockKey(command) => cluster::unlock_key(command),
         Command::Lock(command) => cluster::lock(&command),
-        Command::Unlock(data) => cluster::unlock(&data),
+        Command::RemoveLock(data) => cluster::unlock(&data),
         Command::PayloadKey(command) => cluster::payload_key(&command),
         Command::Recovery(command) => recovery::run(command),
         Command::Status(command) => cluster::status(&command),

@@ -3,6 +3,7 @@
 mod repair;
 
 use core::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -73,7 +74,13 @@ pub(crate) struct StoreArgs {
 impl StoreArgs {
     fn keyring(&self, access: Access) -> Result<Keyring> {
         let key = keys::key(self.unlock_key_file.as_deref(), &self.keys)?;
-        keys::open(&self.keys, key.as_ref(), access, None)
+        let keyring = keys::open(&self.keys, key.as_ref(), access, None)?;
+        // Only an embedded store has its audit file in a known place.
+        let data = self.keys.join("..");
+        if matches!(key, Some(keys::Key::Recovery(_))) && data.join("init.lock").exists() {
+            crate::cluster::recovery_use::note(&data);
+        }
+        Ok(keyring)
     }
 
     /// Opens the store read-only and verifies its contents.
@@ -117,10 +124,10 @@ fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
             (None, failure.code())
         }
     };
-    let mut lines: Vec<(PathBuf, String)> = Vec::new();
+    let mut lines = BTreeMap::<PathBuf, String>::new();
     let found = Native::inspect(&args.dir, keyring.as_ref(), &args.options(), |frame| {
         if frames || is_wrong(&frame.condition) {
-            lines.push((frame.path.to_owned(), line(frame)));
+            lines.entry(frame.path.to_owned()).or_default().push_str(&line(frame));
         }
     })?;
     let mut text = String::new();
@@ -135,7 +142,7 @@ fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
         if *frames > 0 {
             let _ = writeln!(text, "             frames: {frames}");
         }
-        lines.iter().filter(|(of, _)| of == path).for_each(|(_, line)| text += line);
+        text.extend(lines.remove(path));
     }
     stdio::write_out(text.as_bytes())?;
     if let Some(refusal) = &found.refusal {
