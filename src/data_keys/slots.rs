@@ -96,12 +96,15 @@ impl Slots {
     pub(super) fn keep_unlock_key(&mut self, key: &UnlockKey) -> Result<bool> {
         let kept = unlock_slot(key)?.card;
         if !self.unlock_keys().any(|slot| slot.card.same(&kept)) {
-            return Err(Error::WrongKey);
+            return Err(Misuse::State(
+                "this unlock key has no slot: use KeyChange::AddUnlockKey first",
+            )
+            .into());
         }
         Ok(self.drop_if(|slot| slot.head.kind == Opener::Unlock && !slot.card.same(&kept)))
     }
 
-    /// Whoever had the leaked key knows every card in the old bytes, and with a card can forge bytes that its secret
+    /// The leaked key's holder knows every card in the old bytes, and with a card can forge bytes that its secret
     /// opens. So a pending unlock key goes too, and the other slots are flagged.
     pub(super) fn leak(&mut self, key: &UnlockKey) -> Result<()> {
         let new = unlock_slot(key)?;

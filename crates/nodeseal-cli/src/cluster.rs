@@ -13,14 +13,18 @@ mod init;
 mod keys;
 mod ledger;
 mod list;
+mod lookup;
 mod node;
 mod owner;
 mod plan;
+pub(crate) mod recovery_use;
 mod secret;
+mod selector;
 mod service;
 mod session;
 mod table;
 mod task;
+mod unfinished;
 mod version;
 mod view;
 mod wait;
@@ -34,6 +38,7 @@ use nodeseal::key::RecoveryCard;
 use nodeseal::secret::SecretBytes;
 use serde::Serialize;
 
+use crate::confirm;
 use crate::fail::{Failure, Result};
 use crate::stdio;
 use args::{Audit, Deliver, Init, Node, Refresh, Secret, Service, Task};
@@ -157,7 +162,7 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
     match command {
         Key::Rotate { to, leaked, data } => {
             let change = if leaked { KeyChange::Replaced } else { KeyChange::Waits };
-            in_key_change(&data, change, |session, _| keys::rotate(session, &to, leaked))
+            in_key_change(&data, change, |session, _| keys::rotate(session, to.target(), leaked))
         }
         Key::Confirm { new_key_file, data } => {
             let new = stdio::new_unlock_key(&new_key_file)?;
@@ -170,12 +175,18 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
 
 pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
     in_key_change(&command.data, KeyChange::Replaced, |session, was_open| {
-        keys::lock(session, was_open, &command.to)
+        keys::lock(session, was_open, command.to.target())
     })
 }
 
 pub(crate) fn unlock(data: &args::Data) -> Result<ExitCode> {
     let key = data.unlock_key()?;
+    if key.is_some() && confirm::was_typed(data.unlock_key_file.as_deref()) {
+        confirm::ask(
+            "this removes the lock permanently, and is not needed to use the store: anyone who \
+             can read its files will have every secret. Remove the lock?",
+        )?;
+    }
     let mut session = Session::open_with(data, key.as_ref(), KeyChange::Replaced)?;
     let done = keys::unlock(&mut session, key.is_none());
     // No other command may change the key file before it is read.

@@ -9,10 +9,12 @@ mod shown;
 
 mod args;
 mod cluster;
+mod confirm;
 mod fail;
 mod help;
 mod keys;
 mod misplaced;
+mod new_key;
 mod prompt;
 mod recovery;
 #[cfg(test)]
@@ -59,7 +61,9 @@ fn main() -> ExitCode {
     }
     let args = match matches.and_then(|it| Args::from_arg_matches(&it)) {
         Ok(args) => args,
-        Err(error) if error.use_stderr() => return shown::usage(error),
+        Err(error) if error.use_stderr() => {
+            return shown::usage(&shown::escaped(misplaced::unquoted(error)));
+        }
         // Help, or the version.
         Err(error) => error.exit(),
     };
@@ -75,7 +79,7 @@ fn main() -> ExitCode {
         Command::Audit(command) => cluster::audit(&command),
         Command::UnlockKey(command) => cluster::unlock_key(command),
         Command::Lock(command) => cluster::lock(&command),
-        Command::Unlock(data) => cluster::unlock(&data),
+        Command::RemoveLock(data) => cluster::unlock(&data),
         Command::PayloadKey(command) => cluster::payload_key(&command),
         Command::Recovery(command) => recovery::run(command),
         Command::Status(command) => cluster::status(&command),

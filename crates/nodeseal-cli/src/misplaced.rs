@@ -57,23 +57,24 @@ pub(crate) fn hide(mut message: String) -> String {
 }
 
 /// Replaces the argument that a usage error quotes with its position: a stray word may be a part of a payload.
-pub(crate) fn unquote(error: &mut clap::Error) {
+pub(crate) fn unquoted(mut error: clap::Error) -> clap::Error {
     let kind = match error.kind() {
         ErrorKind::UnknownArgument => ContextKind::InvalidArg,
         ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
         _ => ContextKind::InvalidValue,
     };
-    let Some(ContextValue::String(word)) = error.get(kind) else { return };
+    let Some(ContextValue::String(word)) = error.get(kind) else { return error };
     let is_option = word.strip_prefix('-').is_some_and(|name| {
         name.len() == 1
             || name.starts_with('-') && name.bytes().all(|it| it.is_ascii_lowercase() || it == b'-')
     });
     if word.is_empty() || is_option {
-        return;
+        return error;
     }
     let position = env::args_os().enumerate().rfind(|(_, arg)| *arg == **word);
     let shown = position.map_or_else(|| "…".to_owned(), |(at, _)| format!("<argument {at}>"));
     error.insert(kind, ContextValue::String(shown));
     // These tips repeat it.
     error.remove(ContextKind::Suggested);
+    error
 }

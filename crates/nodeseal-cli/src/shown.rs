@@ -76,8 +76,7 @@ pub(crate) fn tell(message: impl Display) {
 }
 
 /// Writes a usage error to standard error, escaping the arguments that it echoes.
-pub(crate) fn usage(mut error: clap::Error) -> ExitCode {
-    misplaced::unquote(&mut error);
+pub(crate) fn usage(error: &clap::Error) -> ExitCode {
     let mut text = error.render().to_string();
     if let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg)
         && error.kind() == ErrorKind::MissingRequiredArgument
@@ -91,6 +90,23 @@ pub(crate) fn usage(mut error: clap::Error) -> ExitCode {
         let _ = writeln!(std::io::stderr(), "{}", short(line));
     }
     ExitCode::from(USAGE)
+}
+
+/// Escapes the arguments that a usage error echoes. Once it is rendered, their line breaks look like its own.
+pub(crate) fn escaped(mut error: clap::Error) -> clap::Error {
+    let shown = |text: &dyn Display| Shown(text).to_string();
+    let echoed = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, ContextValue::String(shown(text)))),
+        ContextValue::StyledStrs(tips) => Some((
+            kind,
+            ContextValue::StyledStrs(tips.iter().map(|tip| shown(tip).into()).collect()),
+        )),
+        _ => None,
+    });
+    for (kind, value) in echoed.collect::<Vec<_>>() {
+        error.insert(kind, value);
+    }
+    error
 }
 
 /// Like `eprintln!`, for a message that may hold names, labels or paths.

@@ -58,7 +58,7 @@ pub(super) fn required(texts: &[String]) -> Result<Required> {
 }
 
 /// Parses one selector. As in Docker, an empty value matches any value.
-fn required_label(text: &str) -> (&str, Option<String>) {
+pub(super) fn required_label(text: &str) -> (&str, Option<String>) {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     (key, (!value.is_empty()).then(|| value.to_owned()))
 }
@@ -133,7 +133,7 @@ pub(super) fn service(cluster: &Cluster, word: &str) -> Result<ServiceInfo> {
     one(cluster.find_service(word), ObjectKind::Service, word)
 }
 
-fn one<T>(found: Found<T>, kind: ObjectKind, word: &str) -> Result<T> {
+pub(super) fn one<T>(found: Found<T>, kind: ObjectKind, word: &str) -> Result<T> {
     match found {
         Found::One(found) => Ok(found),
         Found::None => Err(Failure::not_found(kind, word)),
