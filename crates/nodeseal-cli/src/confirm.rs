@@ -11,7 +11,9 @@ use crate::fail::{Failure, Result};
 
 /// Returns `true` if a key that was read from `file`, or without one, came from the prompt.
 pub(crate) fn was_typed(file: Option<&Path>) -> bool {
-    file.is_none_or(|file| file == Path::new("-") && io::stdin().is_terminal())
+    file.is_none_or(|file| {
+        file == Path::new("/dev/tty") || file == Path::new("-") && io::stdin().is_terminal()
+    })
 }
 
 /// Fails unless the operator answers yes.
