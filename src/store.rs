@@ -21,7 +21,7 @@
 //!
 //! Calls block; none is `async`. [`Store::state`], [`Store::meta`], [`Store::anchor`] and similar
 //! accessors return without waiting for the disk. [`Store::queue`] returns immediately and reports
-//! when a change is durable.
+//! when a change is durable. [`Store::room`] holds writers back while the disk is behind.
 //!
 //! At most eight threads serve all stores that are open with one [`Keyring`]. They prepare segment
 //! files ([`Options::prepare_ahead`]), write and sync queued changes, and run the jobs passed to
@@ -129,7 +129,7 @@ pub use change::Change;
 pub use cursor::Cursor;
 pub use inspect::{Condition, FileReport, FrameReport, StoreFileKind, StoreInspection};
 pub use options::{Options, VerifyProgress};
-pub use queue::{Queued, Written};
+pub use queue::{Queued, Room, Written};
 pub use replay::Corruption;
 pub use rotation::{Rotation, RotationStep};
 pub use snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
@@ -263,10 +263,11 @@ impl Store {
         &self.inner.corruptions
     }
 
-    /// Returns activity counters since the store was opened.
+    /// Returns activity counters since the store was opened, and the depth of its queue.
     #[must_use]
     pub fn stats(&self) -> StoreStats {
-        self.inner.stats.add().clone()
+        let (queued_changes, queued_bytes) = self.inner.queue.depth.get();
+        StoreStats { queued_changes, queued_bytes, ..self.inner.stats.add().clone() }
     }
 }
 
@@ -296,6 +297,7 @@ impl Inner {
     fn or_poison<T>(&self, written: Result<T>) -> Result<T> {
         written.map_err(|error| {
             self.poisoned.store(true, Ordering::Release);
+            self.queue.depth.wake();
             match error {
                 Error::Io { op, path, source } if is_full(&source) => {
                     Error::Io { op, path, source: io::Error::other(source) }

@@ -183,6 +183,14 @@ impl Change {
         self.buffer.len()
     }
 
+    /// Returns the size of the entries, the vote and the metadata in bytes.
+    pub(super) fn size(&self) -> usize {
+        let meta = self.meta.iter();
+        let meta =
+            meta.map(|(name, value)| name.len() + value.as_ref().map_or(0, SecretBytes::len));
+        self.len() + self.vote.as_ref().map_or(0, Vec::len) + meta.sum::<usize>()
+    }
+
     /// Removes the entries from `index` on. The store refuses the change if any of them is known to
     /// be committed, or if the log would end at a [lost](super::Accept::Corruption) entry.
     pub const fn truncate(&mut self, index: u64) -> &mut Self {

@@ -11,12 +11,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::change::Change;
 use super::{Pending, Store};
 use crate::error::{Misuse, Result};
+use crate::length::wide;
 use crate::threads::Pools;
 
 use completion::{Completion, Ticket};
 pub use completion::{Queued, Written};
+use room::Depth;
+pub use room::Room;
 
 mod completion;
+mod room;
 
 /// The maximum number of entry bytes in one write, unless a single change is larger.
 const GROUP: usize = 1 << 20;
@@ -27,6 +31,7 @@ const GROUP: usize = 1 << 20;
 pub(super) struct Queue {
     changes: Lane<(Store, Made, Ticket)>,
     written: Lane<(Pending, Ticket)>,
+    pub(super) depth: Arc<Depth>,
     pools: Arc<Pools>,
 }
 
@@ -82,7 +87,9 @@ impl Store {
     /// dropped, the change is still applied, and becomes durable with the next change that a caller
     /// waits for.
     ///
-    /// Everything that is queued stays in memory until it is written.
+    /// Everything that is queued stays in memory until it is written, and this call accepts a change
+    /// even if the queue is full. Wait for [`Store::room`] first, or a stalled disk lets the queue grow
+    /// without limit. [`Store::stats`] shows its depth.
     ///
     /// A change that fails does not stop later ones. After queuing a truncation, wait until it is
     /// [written](Queued::written) before you queue entries: if it fails on a full disk, they could
@@ -105,6 +112,7 @@ impl Store {
     /// for index in 1..=3 {
     ///     let mut change = Change::new();
     ///     change.push(LogId::new(index, Era::term(1)), |out| out.extend_from_slice(b"an entry"))?;
+    ///     store.room().wait()?;
     ///     queued.push(store.queue(change));
     /// }
     /// // Each is a future too, for any runtime.
@@ -121,7 +129,8 @@ impl Store {
     /// once all previously queued changes are readable.
     ///
     /// An error or panic in `make` fails only this change, and later changes are still applied.
-    /// `make` must not wait for another queued change.
+    /// `make` must not wait for another queued change. Its size is unknown, so it counts toward
+    /// [`Store::room`] as a change of no bytes.
     #[must_use = "the change is not known to be durable until this completes"]
     pub fn queue_with(
         &self,
@@ -143,11 +152,18 @@ impl Store {
 
     fn add(&self, made: Made) -> Queued {
         let progress = Arc::new(Completion::new(self.inner.process));
-        let (queued, ticket) = (Queued(Arc::clone(&progress)), Ticket(progress));
+        let queued = Queued(Arc::clone(&progress));
         if let Err(error) = self.inner.writable() {
             // A forked child has no worker threads.
-            ticket.end(Err(error));
-        } else if self.inner.queue.changes.add((self.clone(), made, ticket)) {
+            progress.end(Err(error));
+            return queued;
+        }
+        let bytes = match &made {
+            Made::Already(change) => change.size(),
+            Made::Then(_) => 0,
+        };
+        let ticket = Ticket(progress, Some(self.inner.queue.depth.count(wide(bytes))));
+        if self.inner.queue.changes.add((self.clone(), made, ticket)) {
             let queue = Arc::clone(&self.inner.queue);
             self.inner.queue.pools.log.run(Box::new(move || queue.write()));
         }
@@ -156,8 +172,8 @@ impl Store {
 }
 
 impl Queue {
-    pub(super) const fn new(pools: Arc<Pools>) -> Self {
-        Self { changes: Lane::new(), written: Lane::new(), pools }
+    pub(super) fn new(pools: Arc<Pools>) -> Self {
+        Self { changes: Lane::new(), written: Lane::new(), depth: Arc::default(), pools }
     }
 
     /// Writes the changes queued so far. Later ones wait until other stores have had a turn.

@@ -30,6 +30,10 @@ pub struct StoreStats {
     pub bytes_to_reseal: u64,
     /// Failed calls by kind.
     pub failures: BTreeMap<ErrorKind, u64>,
+    /// The depth of the [queue](super::Store::queue): the number of changes that are waiting for their write or sync.
+    pub queued_changes: u64,
+    /// The size of those changes in bytes, except for those from [`Store::queue_with`](super::Store::queue_with).
+    pub queued_bytes: u64,
 }
 
 /// The counters for one DEK, including the work of rotations. Sizes are those of the sealed

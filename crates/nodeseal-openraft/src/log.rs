@@ -6,6 +6,7 @@ use std::ops::RangeBounds;
 use std::path::PathBuf;
 
 use nodeseal::Store;
+use nodeseal::store::StoreStats;
 use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::{Log, Settings};
 use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
@@ -53,6 +54,13 @@ impl<C: RaftTypeConfig> LogStore<C> {
     /// Fails like [`LogStore::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
         Ok(Self { reader: LogReader { log: Log::with(store, settings)? } })
+    }
+
+    /// Returns the store's counters and the depth of its queue, without waiting for the disk. Changes wait for
+    /// [room](Store::room) while that queue is full.
+    #[must_use]
+    pub fn stats(&self) -> StoreStats {
+        self.reader.log.stats()
     }
 
     /// Returns the state machine's snapshots, in this log's store.

@@ -5,6 +5,7 @@ use std::io;
 use std::ops::RangeBounds;
 
 use nodeseal::Store;
+use nodeseal::store::StoreStats;
 use nodeseal_raft::{Log, Settings};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::alias::LogIdOf;
@@ -59,6 +60,13 @@ impl<C: Types> LogStore<C> {
     /// Fails like [`LogStore::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
         Ok(Self { reader: LogReader { log: Log::with(store, settings)? } })
+    }
+
+    /// Returns the store's counters and the depth of its queue, without waiting for the disk. Changes wait for
+    /// [room](Store::room) while that queue is full.
+    #[must_use]
+    pub fn stats(&self) -> StoreStats {
+        self.reader.log.stats()
     }
 
     /// Returns the state machine's snapshots, in this log's store.

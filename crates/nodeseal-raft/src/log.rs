@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nodeseal::Store;
+use nodeseal::store::StoreStats;
 
 use crate::format::{Entry, LogId};
 use crate::threads::Threads;
@@ -114,6 +115,13 @@ impl<N: NodeId> Log<N> {
     #[must_use]
     pub fn reader(&self) -> Self {
         Self { reads_since: Some(self.truncations.load(Ordering::SeqCst)), ..self.clone() }
+    }
+
+    /// Returns the store's counters and the depth of its queue, without waiting for the disk. Changes wait for
+    /// [room](Store::room) while that queue is full.
+    #[must_use]
+    pub fn stats(&self) -> StoreStats {
+        self.threads.store().stats()
     }
 
     /// Returns the state machine's snapshots, in this log's store.

@@ -7,7 +7,7 @@ use nodeseal::Store;
 use nodeseal::store::Change;
 
 use crate::format::{FormatError, HardState, LogId, Vote};
-use crate::threads::{Job, Make};
+use crate::threads::{Job, Made, Make};
 use crate::{Log, NodeId};
 
 pub(crate) fn of<N: NodeId>(store: &Store) -> Result<HardState<N>, FormatError> {
@@ -69,7 +69,7 @@ impl<N: NodeId> Log<N> {
                 change.committed(id);
             }
         });
-        self.threads.write(Job { make, extends: false, done: None }).await
+        self.threads.write(Job { made: Made::Then(make), extends: false, done: None }).await
     }
 
     /// Returns what [`Log::save_committed`] saved last.

@@ -22,9 +22,15 @@ pub(crate) use writer::{Coming, Done};
 /// Makes a change out of what the store holds when its turn comes.
 pub(crate) type Make = Box<dyn FnOnce(&Store) -> Result<Change, Error> + Send>;
 
+/// A change, or the way to make it. The store knows the size only of the former.
+pub(crate) enum Made {
+    Already(Change),
+    Then(Make),
+}
+
 /// A change to write.
 pub(crate) struct Job {
-    pub(crate) make: Make,
+    pub(crate) made: Made,
     /// It appends or truncates, and so comes after a purge that waits.
     pub(crate) extends: bool,
     /// Without it, the change is durable with the next one that has it.
@@ -103,7 +109,7 @@ impl Threads {
     /// Writes a change and waits until it is durable.
     pub(crate) async fn write_durably(&self, make: Make, extends: bool) -> io::Result<()> {
         let (done, durable) = writer::report();
-        self.write(Job { make, extends, done: Some(done) }).await?;
+        self.write(Job { made: Made::Then(make), extends, done: Some(done) }).await?;
         writer::told(durable).await
     }
 
@@ -111,7 +117,7 @@ impl Threads {
     /// snapshot is still to come.
     pub(crate) async fn purge(&self, to: LogId, make: Make) -> io::Result<()> {
         let (done, durable) = writer::report();
-        self.shared.writer.purge(to, Job { make, extends: false, done: Some(done) }).await?;
+        self.shared.writer.purge(to, make, done).await?;
         writer::told(durable).await
     }
 

@@ -7,6 +7,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use super::room::Counted;
 use crate::error::{Error, Result};
 use crate::process::Process;
 
@@ -16,7 +17,7 @@ use crate::process::Process;
 pub struct Queued(pub(super) Arc<Completion>);
 
 /// The writer's end of a [`Queued`].
-pub(super) struct Ticket(pub(super) Arc<Completion>);
+pub(super) struct Ticket(pub(super) Arc<Completion>, pub(super) Option<Counted>);
 
 pub(super) struct Completion {
     told: Mutex<Told>,
@@ -202,7 +203,9 @@ impl Completion {
 }
 
 impl Ticket {
-    pub(super) fn end(self, result: Result<()>) {
+    pub(super) fn end(mut self, result: Result<()>) {
+        // First, so that a caller who has the result does not find the change in the depth.
+        self.1 = None;
         self.0.end(result);
     }
 }

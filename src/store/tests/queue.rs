@@ -12,6 +12,8 @@ use super::gate::{Door, Gate, returns};
 use super::*;
 use crate::fs::Loss;
 
+mod room;
+
 struct Unpark(thread::Thread);
 
 impl Wake for Unpark {
@@ -46,7 +48,7 @@ fn at_the_door(end: fn() -> io::Result<()>) -> (Arc<Door>, SimFs, Store, Queued)
         })
     };
     let keyring = new_keyring(&disk);
-    let options = options().segment_size(1 << 20);
+    let options = options().segment_size(8 << 20);
     let store = Store::create(gate.place(), &keyring, options).unwrap();
     shut.store(true, Ordering::SeqCst);
     let first = store.queue(entries(1..=1, 1));

@@ -11,12 +11,15 @@ use nodeseal::store::Change;
 
 use super::Log;
 use crate::format::{Entry, FormatError, LogId};
-use crate::threads::{Done, Job, Make};
+use crate::threads::{Done, Job, Made};
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
     /// Appends entries, which are readable when this returns. Calls `durable` with the result after
     /// an fsync, which concurrent appends share.
+    ///
+    /// Like every change, this first waits for [room](Store::room) in the store's queue. If the future
+    /// is dropped during that wait, nothing is appended and `durable` is not called.
     ///
     /// # Errors
     ///
@@ -28,10 +31,9 @@ impl<N: NodeId> Log<N> {
         entries: impl IntoIterator<Item = Entry<N, M, D>>,
         durable: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
-        let change = appended(entries)?;
+        let made = Made::Already(appended(entries)?);
         let done: Done = Box::new(durable);
-        let make: Make = Box::new(|_| Ok(change));
-        self.threads.write(Job { make, extends: true, done: Some(done) }).await
+        self.threads.write(Job { made, extends: true, done: Some(done) }).await
     }
 
     /// Removes the entries from `from` on and returns once that is durable.

@@ -19,7 +19,7 @@ use nodeseal::{Error, Misuse};
 
 use super::dispatch::Asking;
 use super::{ClusterCommand, ClusterOutcome};
-use crate::threads::{Job, Make, Threads, Turns, panicked};
+use crate::threads::{Job, Made, Make, Threads, Turns, panicked};
 use crate::{Log, NodeId, io_error};
 use nodeseal::id;
 
@@ -243,7 +243,7 @@ impl AsyncReplica {
     ///
     /// Returns an error if the store fails.
     pub async fn note_audit(&self) -> io::Result<()> {
-        let job = Job { make: self.audit_note().await?, extends: false, done: None };
+        let job = Job { made: Made::Then(self.audit_note().await?), extends: false, done: None };
         self.threads.write(job).await
     }
 

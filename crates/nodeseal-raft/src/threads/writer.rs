@@ -13,7 +13,7 @@ use nodeseal::seal::LogId;
 use nodeseal::store::Written;
 use nodeseal::{Error, Store};
 
-use super::{Job, Make};
+use super::{Job, Made, Make};
 use crate::io_error;
 
 /// Called once a change is durable, or was not written.
@@ -25,6 +25,8 @@ type Queued = oneshot::Sender<io::Result<Written>>;
 pub(super) struct Writer {
     store: Store,
     hold: Arc<Mutex<Hold>>,
+    /// Completes when the latest caller has queued its change, or has given up.
+    last: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
 /// An incoming snapshot, which may still cover a deferred purge.
@@ -47,13 +49,26 @@ struct Hold {
 
 impl Writer {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, hold: Arc::default() }
+        Self { store, hold: Arc::default(), last: Mutex::default() }
+    }
+
+    /// Waits for room in the store's queue. The next caller waits until the result is dropped, which keeps their order.
+    async fn room(&self) -> oneshot::Sender<()> {
+        let (turn, over) = oneshot::channel();
+        let before = self.last.lock().unwrap_or_else(PoisonError::into_inner).replace(over);
+        if let Some(before) = before {
+            let _ = before.await;
+        }
+        // The change fails with the same error, which then also reaches its callback.
+        let _ = self.store.room().await;
+        turn
     }
 
     /// Writes a change; it can be read when this returns.
     pub(super) async fn write(&self, job: Job) -> io::Result<()> {
         let (queued, told) = oneshot::channel();
         {
+            let _turn = self.room().await;
             let mut hold = lock(&self.hold);
             if hold.must_wait(&self.store, &job) {
                 hold.held.push_back((job, queued));
@@ -66,19 +81,19 @@ impl Writer {
     }
 
     /// Purges up to `to` if a snapshot covers it, or notes the purge for later.
-    pub(super) async fn purge(&self, to: LogId, job: Job) -> io::Result<()> {
+    pub(super) async fn purge(&self, to: LogId, make: Make, done: Done) -> io::Result<()> {
         let (queued, told) = oneshot::channel();
         {
+            let _turn = self.room().await;
             let mut hold = lock(&self.hold);
             if !covered(&self.store, to) {
-                (hold.purge, hold.lost) = (Some((to, job.make)), None);
+                (hold.purge, hold.lost) = (Some((to, make)), None);
                 drop(hold);
-                if let Some(done) = job.done {
-                    done(Ok(()));
-                }
+                done(Ok(()));
                 return Ok(());
             }
             hold.purge = None;
+            let job = Job { made: Made::Then(make), extends: false, done: Some(done) };
             queue(&self.store, job, queued);
         }
         written(told).await
@@ -123,7 +138,8 @@ impl Hold {
         if let Some((_, make)) = self.purge.take_if(|(to, _)| covered(store, *to)) {
             // Nobody waits for it. If it fails, what it was to make room for fails too.
             let (queued, _) = oneshot::channel();
-            queue(store, Job { make, extends: false, done: Some(Box::new(drop)) }, queued);
+            let job = Job { made: Made::Then(make), extends: false, done: Some(Box::new(drop)) };
+            queue(store, job, queued);
         }
         let Some((to, _)) = &self.purge else {
             self.held.drain(..).for_each(|(job, queued)| queue(store, job, queued));
@@ -150,8 +166,11 @@ fn lock(hold: &Mutex<Hold>) -> MutexGuard<'_, Hold> {
     hold.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn queue(store: &Store, Job { make, done, .. }: Job, told: Queued) {
-    let queued = store.queue_with(make);
+fn queue(store: &Store, Job { made, done, .. }: Job, told: Queued) {
+    let queued = match made {
+        Made::Already(change) => store.queue(change),
+        Made::Then(make) => store.queue_with(make),
+    };
     // A caller may have given up.
     let _ = told.send(Ok(queued.written()));
     match done {

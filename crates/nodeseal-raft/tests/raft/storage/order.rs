@@ -1,7 +1,9 @@
 //! When entries can be read, and when they are acknowledged as durable.
 
 use std::io;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Condvar, Mutex};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use nodeseal::keyring::Location;
@@ -87,6 +89,36 @@ async fn appends_can_be_read_at_once_and_share_the_fsync_that_they_wait_for() {
     }
     // The one that the first waited for, and one for all others.
     assert_eq!(store.stats().fsyncs - before, 2);
+}
+
+fn waits(future: Pin<&mut impl Future>) -> bool {
+    future.poll(&mut Context::from_waker(Waker::noop())).is_pending()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn appends_wait_for_room_on_a_stalled_disk_and_keep_their_order() {
+    let fs = Gated::new();
+    let store = new(&fs);
+    let log = Log::<u64>::new(store.clone()).unwrap();
+    fs.set(true);
+    // A caller that gives up on each append, as after a timeout.
+    for index in 0..5000 {
+        waits(pin!(log.append([entry(index)], drop)));
+    }
+    let stats = log.stats();
+    assert_eq!(stats.queued_changes, 4096);
+    assert!(stats.queued_bytes >= 4096);
+
+    let mut first = pin!(append(&log, [entry(4096)]));
+    let mut second = pin!(append(&log, [entry(4097)]));
+    assert!(waits(first.as_mut()) && waits(second.as_mut()));
+    fs.set(false);
+    store.queue(nodeseal::store::Change::new()).await.unwrap();
+    // There is room now, but the second does not overtake the first.
+    assert!(waits(second.as_mut()));
+    first.await.unwrap();
+    second.await.unwrap();
+    assert_eq!((store.state().last.index, log.stats().queued_changes), (4097, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
