@@ -6,17 +6,19 @@
 //! So commands are measured in three ways: on objects `anywhere` in the state, one after the other;
 //! on the objects of the `same-1000` nodes and no others; and `cold`, with other memory in the
 //! caches before each round, as when a manager does something else between two commands.
+//!
+//! With the argument `growth`, it counts the bytes that a replica writes for 5,000 and 50,000 secrets
+//! instead. That syncs 100,000 times, so point `TMPDIR` at a RAM disk.
 #![allow(clippy::expect_used, missing_docs, reason = "a bench that fails may panic")]
 #![allow(unreachable_pub, reason = "a program of several files")]
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use criterion::{
-    BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group, criterion_main,
-};
+use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group};
 use nodeseal::cluster::Cluster;
 
+mod growth;
 mod mirror;
 mod wake;
 mod world;
@@ -146,4 +148,11 @@ fn cluster(c: &mut Criterion) {
 }
 
 criterion_group!(benches, wakes, cluster);
-criterion_main!(benches);
+
+fn main() {
+    if std::env::args().any(|argument| argument == "growth") {
+        return growth::print();
+    }
+    benches();
+    Criterion::default().configure_from_args().final_summary();
+}

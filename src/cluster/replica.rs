@@ -48,6 +48,13 @@ pub use untrusted::Untrusted;
 /// `docs/book/src/life` shows what to do at a first start, when a manager joins, when the unlock key changes,
 /// after a leak, and to restore a backup.
 ///
+/// # Snapshots
+///
+/// A replica that owns its log replaces it with a snapshot after 1,000 commands, or one for each 512 bytes of the last
+/// snapshot if that is more. It also does so at 4 MiB of entries, or twice the last snapshot if that is more. The log
+/// and the time to replay it therefore stay proportional to the state. A removed secret remains on disk, sealed, at
+/// least until the next snapshot.
+///
 /// # Failures
 ///
 /// If the events of a durable command cannot be written to the audit file, every state change fails with

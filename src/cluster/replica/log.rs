@@ -15,8 +15,11 @@ use crate::store::{Change, Store};
 
 /// Key of the audit anchor in the store's metadata.
 const ANCHOR: &str = "audit-anchor";
-/// Entries after which a snapshot replaces the log.
+/// The fewest entries after which their number triggers a snapshot.
 const ENTRIES: u64 = 1000;
+/// Bytes of the last snapshot for each entry before the next. At a fixed interval, the bytes written would grow with
+/// the square of the state.
+const PER_ENTRY: u64 = 512;
 /// Log size that triggers a snapshot, if it is also twice the last snapshot's size. Rotated and removed payloads occupy
 /// space until then.
 const BYTES: u64 = 4 << 20;
@@ -114,7 +117,7 @@ impl Replica {
         let state = self.log.state();
         let entries = state.last.index - state.purged.index;
         let (log, snapshot) = self.log.sizes()?;
-        if entries < ENTRIES && log < BYTES.max(2 * snapshot) {
+        if entries < ENTRIES.max(snapshot / PER_ENTRY) && log < BYTES.max(2 * snapshot) {
             return Ok(());
         }
         match self.compact(state.last) {

@@ -21,6 +21,7 @@ use crate::time::Time;
 mod catching_up;
 mod engine;
 mod faults;
+mod growth;
 mod keys;
 mod untrusted;
 mod withdrawal;
