@@ -1,4 +1,4 @@
-//! The top-level command line, and the arguments of `swarm` and `keys`.
+//! The top-level command line, and the arguments of `swarm`.
 
 use core::net::{AddrParseError, IpAddr, SocketAddr};
 use nodeseal::swarm::objects::SwarmObjectKind;
@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::cluster::args as cluster;
+use crate::keys::Keys;
 use crate::recovery::Recovery;
 use crate::store::Store;
 
@@ -126,7 +127,7 @@ pub(crate) enum Swarm {
     /// With --json, environment variables, arguments and driver options are shown, and may hold credentials.
     Objects {
         /// node, service, task, network, cluster, secret, resource, extension, config or volume.
-        #[arg(value_parser = crate::swarm::kind)]
+        #[arg(value_parser = kind)]
         kind: SwarmObjectKind,
         /// Shows only the object with this name or ID.
         object: Option<String>,
@@ -394,14 +395,25 @@ pub(crate) struct NewKey {
     pub(crate) to_unlock_key_file: Option<PathBuf>,
 }
 
-#[derive(Subcommand)]
-pub(crate) enum Keys {
-    /// Shows the metadata of a key file. Needs no key.
-    Inspect {
-        /// The key file.
-        file: PathBuf,
-        /// Prints JSON.
-        #[arg(long)]
-        json: bool,
-    },
+const KINDS: [SwarmObjectKind; 10] = [
+    SwarmObjectKind::Node,
+    SwarmObjectKind::Service,
+    SwarmObjectKind::Task,
+    SwarmObjectKind::Network,
+    SwarmObjectKind::Cluster,
+    SwarmObjectKind::Secret,
+    SwarmObjectKind::Resource,
+    SwarmObjectKind::Extension,
+    SwarmObjectKind::Config,
+    SwarmObjectKind::Volume,
+];
+
+/// Reads a kind, in the singular or the plural.
+fn kind(text: &str) -> Result<SwarmObjectKind, String> {
+    let found = KINDS.into_iter().find(|kind| {
+        let name = kind.to_string();
+        text == name || text.strip_suffix('s') == Some(&*name)
+    });
+    let names = KINDS.map(|kind| kind.to_string());
+    found.ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }

@@ -9,15 +9,18 @@ mod deliver;
 mod files;
 #[cfg(target_os = "linux")]
 mod followed;
+mod format;
 mod init;
 mod keys;
 mod ledger;
 mod list;
 mod lookup;
 mod node;
+mod output;
 mod owner;
 mod plan;
 pub(crate) mod recovery_use;
+mod salvage;
 mod secret;
 mod selector;
 mod service;
@@ -25,6 +28,7 @@ mod session;
 mod table;
 mod task;
 mod unfinished;
+mod user;
 mod version;
 mod view;
 mod wait;
@@ -36,15 +40,14 @@ use std::process::ExitCode;
 
 use nodeseal::key::RecoveryCard;
 use nodeseal::secret::SecretBytes;
-use serde::Serialize;
 
 use crate::confirm;
 use crate::fail::{Failure, Result};
 use crate::stdio;
 use args::{Audit, Deliver, Init, Node, Refresh, Secret, Service, Task};
-use session::{KeyChange, Session};
+use output::{all, each};
+use session::{KeyChange, Session, in_key_change, within};
 use view::View;
-pub(crate) use wait::Wait;
 
 pub(crate) fn init(init: &Init) -> Result<ExitCode> {
     init::run(init)
@@ -289,71 +292,7 @@ fn in_withdrawal(
     in_key_change(data, KeyChange::Stays, |session, _| command(session))
 }
 
-/// Like [`in_session`], but can handle an interrupted unlock key change. The command's second argument is `true` if the
-/// store opened without a key.
-fn in_key_change(
-    data: &args::Data,
-    change: KeyChange<'_>,
-    command: impl FnOnce(&mut Session, bool) -> Result<ExitCode>,
-) -> Result<ExitCode> {
-    let key = data.unlock_key()?;
-    let session = Session::open_with(data, key.as_ref(), change)?;
-    within(session, |session| command(session, key.is_none()))
-}
-
-fn within(
-    mut session: Session,
-    command: impl FnOnce(&mut Session) -> Result<ExitCode>,
-) -> Result<ExitCode> {
-    let done = command(&mut session);
-    session.close();
-    done
-}
-
 /// Runs a read-only command.
 fn in_view(data: &args::Data, command: impl FnOnce(&View) -> Result<ExitCode>) -> Result<ExitCode> {
     command(&View::of(data)?)
-}
-
-/// Calls `act` for each word. Continues after an error, and returns the exit code of the last one.
-fn all(words: &[String], mut act: impl FnMut(&str) -> Result<()>) -> ExitCode {
-    let mut code = ExitCode::SUCCESS;
-    for word in words {
-        if let Err(failure) = act(word) {
-            tell!("{failure}");
-            code = failure.code();
-        }
-    }
-    code
-}
-
-/// Like [`all`], and prints each word for which `act` succeeded.
-fn each(words: &[String], mut act: impl FnMut(&str) -> Result<()>) -> Result<ExitCode> {
-    Ok(all(words, |word| {
-        act(word)?;
-        stdio::write_out(format!("{word}\n").as_bytes())
-    }))
-}
-
-/// Prints the objects that exist, then fails if any does not.
-fn inspected<T: Serialize>(
-    words: &[String],
-    mut find: impl FnMut(&str) -> Result<T>,
-) -> Result<ExitCode> {
-    let mut found = Vec::new();
-    let code = all(words, |word| {
-        found.push(find(word)?);
-        Ok(())
-    });
-    stdio::write_json_as_docker(&found)?;
-    Ok(code)
-}
-
-/// Prints the result of a change.
-fn print_line(line: &str) -> Result<ExitCode> {
-    let written = stdio::write_out(format!("{line}\n").as_bytes());
-    written.inspect_err(|_| {
-        tell!("the change was applied, but its result could not be printed: do not repeat it")
-    })?;
-    Ok(ExitCode::SUCCESS)
 }

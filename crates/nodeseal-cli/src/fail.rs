@@ -3,6 +3,7 @@
 mod advice;
 
 use core::fmt;
+use core::time::Duration;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,8 +12,6 @@ use nodeseal::cluster::{ObjectKind, Refusal};
 #[cfg(target_os = "linux")]
 use nodeseal::delivery::DeliveryError;
 use nodeseal::{Error, ErrorKind, Misuse};
-
-use crate::cluster::Wait;
 
 pub(crate) const USAGE: u8 = 2;
 pub(crate) const KEY: u8 = 3;
@@ -51,7 +50,7 @@ pub(crate) enum Failure {
     /// Other commands held the store until the timeout.
     InUse {
         path: PathBuf,
-        waited: Wait,
+        waited: Duration,
     },
 }
 
@@ -201,7 +200,7 @@ impl fmt::Display for Failure {
             }
             Self::InUse { path, waited } => write!(
                 f,
-                "{} was in use by other commands for {waited}: try again, or increase --wait",
+                "{} was in use by other commands for {waited:?}: try again, or increase --wait",
                 path.display()
             ),
             Self::NoSuchSecret(name) => {

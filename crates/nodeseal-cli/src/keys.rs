@@ -1,19 +1,31 @@
 //! The `keys` command, and opening a key file with an operator's key.
 
 use core::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use clap::Subcommand;
 use nodeseal::audit::Sink;
-use nodeseal::key::Credential;
 use nodeseal::keyring::{KeyFileInspection, SlotInfo};
-use nodeseal::{Keyring, LockPolicy, Opened, RecoveryKey, UnlockKey};
+use nodeseal::{Keyring, LockPolicy, Opened};
 
-use crate::args::Keys;
 use crate::fail::Result;
+use crate::key::Key;
 use crate::shown::Shown;
 use crate::stdio;
+
+#[derive(Subcommand)]
+pub(crate) enum Keys {
+    /// Shows the metadata of a key file. Needs no key.
+    Inspect {
+        /// The key file.
+        file: PathBuf,
+        /// Prints JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
 
 pub(crate) fn run(command: &Keys) -> Result<ExitCode> {
     let Keys::Inspect { file, json } = command;
@@ -34,31 +46,6 @@ pub(crate) fn run(command: &Keys) -> Result<ExitCode> {
 pub(crate) enum Access {
     Write,
     Read,
-}
-
-/// The key that an operator has for a store.
-pub(crate) enum Key {
-    Unlock(UnlockKey),
-    Recovery(RecoveryKey),
-}
-
-impl Key {
-    pub(crate) fn credential(&self) -> &dyn Credential {
-        match self {
-            Self::Unlock(key) => key,
-            Self::Recovery(key) => key,
-        }
-    }
-
-    /// Returns `true` if `bytes` could be read as this key.
-    pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
-        match self {
-            Self::Unlock(key) => UnlockKey::from_saved(bytes).is_ok_and(|it| it.ct_eq(key)),
-            Self::Recovery(key) => {
-                RecoveryKey::from_saved(bytes).is_ok_and(|it| it.to_text() == key.to_text())
-            }
-        }
-    }
 }
 
 /// Reads the public part of the key file in `dir`.

@@ -6,12 +6,15 @@
 
 #[macro_use]
 mod shown;
+#[macro_use]
+mod stdio;
 
 mod args;
 mod cluster;
 mod confirm;
 mod fail;
 mod help;
+mod key;
 mod keys;
 mod misplaced;
 mod new_key;
@@ -19,7 +22,6 @@ mod prompt;
 mod recovery;
 #[cfg(test)]
 mod released;
-mod stdio;
 mod store;
 mod swarm;
 

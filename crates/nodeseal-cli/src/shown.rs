@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::fail::{Result, USAGE};
-use crate::{misplaced, stdio};
+use crate::fail::USAGE;
+use crate::misplaced;
 
 /// Shows a text with its control characters escaped.
 pub(crate) struct Shown<T>(pub(crate) T);
@@ -112,16 +112,6 @@ pub(crate) fn escaped(mut error: clap::Error) -> clap::Error {
 /// Like `eprintln!`, for a message that may hold names, labels or paths.
 macro_rules! tell {
     ($($message:tt)*) => { $crate::shown::tell(format_args!($($message)*)) };
-}
-
-/// Writes a line to standard output.
-pub(crate) fn say(line: impl Display) -> Result<()> {
-    stdio::write_out(format!("{}\n", Shown(line)).as_bytes())
-}
-
-/// Like `println!`, for a line that may hold names, labels or paths.
-macro_rules! say {
-    ($($line:tt)*) => { $crate::shown::say(format_args!($($line)*)) };
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod input;
 
+use core::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::fd::AsFd;
@@ -9,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use crate::fail::{Failure, Result};
-use crate::shown::in_json;
+use crate::shown::{Shown, in_json};
 pub(crate) use input::{
     bounded, card, is_stdin, key, new_unlock_key, payload, secret, terminal, unlock_key,
 };
@@ -70,4 +71,14 @@ pub(crate) fn write_json_as_docker(value: &impl serde::Serialize) -> Result<()> 
 
 pub(crate) fn not_json(error: serde_json::Error) -> Failure {
     Failure::Io(Path::new("standard output").to_owned(), error.into())
+}
+
+/// Writes a line to standard output.
+pub(crate) fn say(line: impl Display) -> Result<()> {
+    write_out(format!("{}\n", Shown(line)).as_bytes())
+}
+
+/// Like `println!`, for a line that may hold names, labels or paths.
+macro_rules! say {
+    ($($line:tt)*) => { $crate::stdio::say(format_args!($($line)*)) };
 }

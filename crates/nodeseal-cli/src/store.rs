@@ -77,7 +77,7 @@ impl StoreArgs {
         let keyring = keys::open(&self.keys, key.as_ref(), access, None)?;
         // Only an embedded store has its audit file in a known place.
         let data = self.keys.join("..");
-        if matches!(key, Some(keys::Key::Recovery(_))) && data.join("init.lock").exists() {
+        if matches!(key, Some(crate::key::Key::Recovery(_))) && data.join("init.lock").exists() {
             crate::cluster::recovery_use::note(&data);
         }
         Ok(keyring)

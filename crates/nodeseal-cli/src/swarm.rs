@@ -8,19 +8,19 @@ mod findings;
 mod inspect;
 mod manifest;
 mod objects;
+mod open;
 mod progress;
 
 use core::fmt::Write as _;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::process::ExitCode;
 
 use change::What;
 use nodeseal::swarm::objects::{Secret, Timestamp};
-use nodeseal::swarm::{self, Directory, Finding, FindingKind, Severity};
+use nodeseal::swarm::{Finding, FindingKind, Severity};
 use nodeseal::time::Time;
-use nodeseal::{Error, Rekey, UnlockKey};
-pub(crate) use objects::kind;
+use nodeseal::{Error, Rekey};
+use open::{read, unlock_key};
 use progress::Work;
 use serde::Serialize;
 
@@ -104,29 +104,6 @@ fn renew_certificate(Changing { state, dry_run }: &Changing) -> Result<ExitCode>
         say!("the certificate is valid until {}", plan.apply()?)?;
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Opens the directory with the first matching key, or else the last one, and returns that key's index.
-fn open_with(dir: &Path, keys: &[&UnlockKey]) -> nodeseal::Result<(Directory, usize)> {
-    let last = keys.len().saturating_sub(1);
-    for (number, key) in keys.iter().enumerate().take(last) {
-        let directory = Directory::open(dir, Some(key))?;
-        if !matches!(directory.inspect(), Ok(found) if matches!(found.key_error, Some(Error::WrongKey)))
-        {
-            return Ok((directory, number));
-        }
-    }
-    Ok((Directory::open(dir, keys.last().copied())?, last))
-}
-
-fn unlock_key(state: &State) -> Result<Option<UnlockKey>> {
-    state.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()
-}
-
-fn read(state: &State) -> Result<swarm::ManagerState> {
-    let key = unlock_key(state)?;
-    let work = Work::new(state);
-    Ok(work.open(state, key.as_ref())?.state()?)
 }
 
 /// A secret as `swarm secrets` lists it.

@@ -17,10 +17,10 @@ pub(crate) use service::Service;
 pub(crate) use task::Task;
 
 use super::files::Files;
-use super::list::Format;
+use super::format::Format;
 use super::wait::Wait;
 use crate::fail::Result;
-use crate::keys::Key;
+use crate::key::Key;
 
 /// The location of the store and the options for opening it.
 #[derive(clap::Args)]

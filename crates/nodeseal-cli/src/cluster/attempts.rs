@@ -12,11 +12,12 @@ use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::time::Time;
 use rustix::fs::{AtFlags, Mode, OFlags, fstat, openat, statat};
 
-use super::recovery_use;
-use super::session::current_user;
+use super::user::current_user;
 use crate::fail::{Failure, Result};
 
 const FILE: &str = "unlock-failures";
+/// The detail of an `unlock` event with the recovery key.
+pub(super) const RECOVERY_KEY: &str = "recovery key";
 /// The size limit in bytes (a few hundred attempts), so that a caller without a key cannot fill the disk.
 const MAX: u64 = 64 << 10;
 
@@ -180,7 +181,10 @@ fn next(rest: &mut &[u8]) -> Option<Event> {
     let (len, behind) = rest.split_first_chunk()?;
     let (bytes, behind) = behind.split_at_checked(u16::from_le_bytes(*len).into())?;
     *rest = behind;
-    let is_known = |event: &Event| event.action == Action::UnlockFailed || recovery_use::is(event);
+    let is_known = |event: &Event| match event.action {
+        Action::Unlocked => event.detail.as_deref() == Some(RECOVERY_KEY),
+        other => other == Action::UnlockFailed,
+    };
     let noted = Event::decode(bytes).ok().filter(is_known)?;
     let mut event = Event::new(noted.action, noted.time);
     event.by = noted.by;

@@ -22,7 +22,7 @@ use super::followed::Followed;
 use super::session::Session;
 use super::view::View;
 use crate::fail::{Failure, Result};
-use crate::keys::Key;
+use crate::key::Key;
 use crate::shown::Shown;
 use crate::stdio;
 

@@ -9,12 +9,18 @@ use nodeseal::store::Options;
 use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, Store};
 
 use super::attempts::Attempts;
-use super::init;
 use crate::fail::{Failure, Result};
-use crate::keys::{self, Access, Key};
+use crate::key::Key;
+use crate::keys::{self, Access};
+use crate::stdio;
 
 /// The store's name in the keyring.
 pub(super) const LOG: &str = "cluster";
+
+/// The marker of an unfinished `restore`. `init` refuses such a directory rather than create an empty store in it.
+pub(super) const RESTORE: &[u8] = b"restore";
+/// The longest marker file, in bytes. Each interrupted attempt adds at most 32.
+pub(super) const MAX_MARKER: u64 = 1 << 20;
 
 pub(super) struct Files {
     pub(super) keys: PathBuf,
@@ -67,7 +73,7 @@ impl Files {
 
     pub(super) fn keyring(&self, key: Option<&Key>, access: Access) -> Result<Keyring> {
         if exists(&self.unfinished)? {
-            return Err(init::unfinished(self));
+            return Err(unfinished(self));
         }
         self.check_exists()?;
         if access == Access::Write {
@@ -136,4 +142,11 @@ pub(super) fn exists(marker: &Path) -> Result<bool> {
 pub(super) fn lost(error: Error, failure: impl FnOnce(Error) -> Failure) -> Failure {
     let lost = matches!(error.kind(), ErrorKind::Corrupted | ErrorKind::Missing);
     if lost { failure(error) } else { error.into() }
+}
+
+/// Returns an error that names the interrupted command.
+pub(super) fn unfinished(files: &Files) -> Failure {
+    let restore =
+        stdio::bounded(&files.unfinished, MAX_MARKER).is_ok_and(|noted| noted.ends_with(RESTORE));
+    Failure::Unfinished(files.dir.clone(), if restore { "restore" } else { "init" })
 }

@@ -11,7 +11,7 @@ use nodeseal::id::SecretId;
 use nodeseal::{Error, Identity, UnlockKey};
 
 use super::args::Init;
-use super::files::Files;
+use super::files::{Files, MAX_MARKER, RESTORE, unfinished};
 use super::{owner, session};
 use crate::fail::{Failure, Result};
 use crate::new_key::{Home, Target};
@@ -19,10 +19,6 @@ use crate::stdio;
 
 /// A file whose lock is held while a store is made.
 const LOCK: &str = "init.lock";
-/// The marker of an unfinished `restore`. `init` refuses such a directory rather than create an empty store in it.
-const RESTORE: &[u8] = b"restore";
-/// The longest marker file, in bytes. Each interrupted attempt adds at most 32.
-const MAX_MARKER: u64 = 1 << 20;
 
 pub(super) fn run(init: &Init) -> Result<ExitCode> {
     // Two stores with the same name would mistake each other's deliveries for their own.
@@ -210,13 +206,6 @@ fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
         return Err(Failure::Refused(format!("{} {why}", files.dir.display())));
     }
     Ok(None)
-}
-
-/// Returns an error that names the interrupted command.
-pub(super) fn unfinished(files: &Files) -> Failure {
-    let restore =
-        stdio::bounded(&files.unfinished, MAX_MARKER).is_ok_and(|noted| noted.ends_with(RESTORE));
-    Failure::Unfinished(files.dir.clone(), if restore { "restore" } else { "init" })
 }
 
 fn digest_of(key: &UnlockKey) -> [u8; 32] {

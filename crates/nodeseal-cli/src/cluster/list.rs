@@ -1,9 +1,9 @@
 //! Lists as Docker's command prints them: tables, JSON and templates.
 
-use core::str::FromStr;
 use std::process::ExitCode;
 
 use super::args::List;
+use super::format::{Format, Part};
 use super::table;
 use crate::fail::{Failure, Result};
 use crate::shown::{Shown, in_json};
@@ -24,66 +24,6 @@ pub(super) const fn column(name: &'static str, heading: &'static str) -> Field {
 /// A field that is in JSON and in templates only.
 pub(super) const fn hidden(name: &'static str, heading: &'static str) -> Field {
     Field { name, heading, in_table: false }
-}
-
-/// The output format of a list.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Format {
-    Table,
-    /// One object per line.
-    Json,
-    /// A line for each row; with a heading, and in columns, for `table …`.
-    Template {
-        table: bool,
-        parts: Vec<Part>,
-    },
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Part {
-    Text(String),
-    Field(String),
-    /// `{{json .}}`
-    Row,
-}
-
-impl FromStr for Format {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> core::result::Result<Self, Self::Err> {
-        const EXPECTED: &str = "expected table, json, or a template with {{.FIELD}} or {{json .}}";
-        match text.trim() {
-            "table" => return Ok(Self::Table),
-            "json" => return Ok(Self::Json),
-            _ => {}
-        }
-        let (table, mut rest) = match text.strip_prefix("table ") {
-            Some(rest) => (true, rest),
-            None => (false, text),
-        };
-        let mut parts = Vec::new();
-        while let Some((before, behind)) = rest.split_once("{{") {
-            let (inside, behind) = behind.split_once("}}").ok_or(EXPECTED)?;
-            let inside = inside.trim();
-            parts.push(plain(before));
-            parts.push(match (inside.strip_prefix('.'), inside.strip_prefix("json")) {
-                (Some(name), _) if !name.is_empty() => Part::Field(name.to_owned()),
-                (_, Some(of)) if of.trim() == "." => Part::Row,
-                _ => return Err(EXPECTED),
-            });
-            rest = behind;
-        }
-        if parts.is_empty() {
-            return Err(EXPECTED);
-        }
-        parts.push(plain(rest));
-        Ok(Self::Template { table, parts })
-    }
-}
-
-/// Shells pass `\t` and `\n` on as they are typed.
-fn plain(text: &str) -> Part {
-    Part::Text(text.replace(r"\t", "\t").replace(r"\n", "\n"))
 }
 
 /// Prints a list. The first field identifies each row.
@@ -163,26 +103,4 @@ fn json<const N: usize>(fields: &[Field; N], row: &[String; N]) -> Result<String
     let cells = fields.iter().zip(row).map(|(field, cell)| (field.name, cell));
     let object: std::collections::BTreeMap<_, _> = cells.collect();
     serde_json::to_string(&object).map(|text| in_json(&text)).map_err(stdio::not_json)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn templates_are_read_as_docker_reads_them() {
-        let field = |name: &str| Part::Field(name.to_owned());
-        let text = |text: &str| Part::Text(text.to_owned());
-        let parts = |of: &str| match of.parse() {
-            Ok(Format::Template { table, parts }) => (table, parts),
-            other => unreachable!("{other:?}"),
-        };
-        let two = vec![text(""), field("ID"), text("\t"), field("Name"), text("")];
-        assert_eq!(parts(r"table {{.ID}}\t{{ .Name }}"), (true, two.clone()));
-        assert_eq!(parts("{{.ID}}\t{{.Name}}"), (false, two));
-        assert_eq!(parts("x{{json .}}"), (false, vec![text("x"), Part::Row, text("")]));
-        for wrong in ["", "jsn", "{{.ID", "{{.}}", "{{ID}}", "{{range .}}", "{{json .ID}}"] {
-            assert!(wrong.parse::<Format>().is_err(), "{wrong}");
-        }
-    }
 }

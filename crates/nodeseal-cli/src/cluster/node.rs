@@ -7,9 +7,10 @@ use nodeseal::id::NodeId;
 
 use super::args::{LabelChange, List};
 use super::list::{self, Field, column};
+use super::output::{inspected, print_line};
+use super::selector;
 use super::session::Session;
 use super::words::{self, Filters};
-use super::{inspected, print_line, selector};
 use crate::fail::{Failure, Result};
 
 pub(super) fn add(session: &mut Session, word: &str, labels: &[String]) -> Result<ExitCode> {

@@ -13,10 +13,10 @@ use nodeseal::time::Time;
 use serde::Serialize;
 
 use super::args::{Data, Leaked, Plan as Command};
+use super::keys;
 use super::ledger::{Ledger, Period};
-use super::session::KeyChange;
+use super::session::{KeyChange, in_key_change};
 use super::view::View;
-use super::{in_key_change, keys};
 use crate::fail::{CORRUPTED, Failure, Result};
 use crate::new_key::{Home, Target};
 use crate::shown::Shown;
@@ -101,7 +101,8 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
 
 impl Plan {
     fn of(view: &View, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
-        let mut ledger = view.ledger()?;
+        let mut ledger =
+            view.history().and_then(|(verified, lines)| Ledger::of(&lines, verified.deleted))?;
         let begun = ledger.begun.ok_or_else(|| {
             refused(
                 "the audit file is empty, so there is no history to plan from: check --data-dir",

@@ -6,22 +6,14 @@ use std::sync::Once;
 use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::time::Time;
 
-use super::files::Files;
-use super::session::current_user;
+use super::attempts::{Attempts, RECOVERY_KEY};
+use super::user::current_user;
 use crate::fail::Failure;
-
-/// The detail of an `unlock` event with the recovery key.
-const DETAIL: &str = "recovery key";
 
 fn event() -> Event {
     let mut event = Event::new(Action::Unlocked, Time::now());
-    (event.by, event.detail) = (current_user(), Some(DETAIL.to_owned()));
+    (event.by, event.detail) = (current_user(), Some(RECOVERY_KEY.to_owned()));
     event
-}
-
-/// Returns `true` if `event` records a use of the recovery key.
-pub(super) fn is(event: &Event) -> bool {
-    event.action == Action::Unlocked && event.detail.as_deref() == Some(DETAIL)
 }
 
 /// Records the use in the audit file.
@@ -33,7 +25,7 @@ pub(super) fn record(audit: &dyn Sink) {
 pub(crate) fn note(dir: &Path) {
     // A reader may open the key file many times while it waits for a writer.
     static NOTED: Once = Once::new();
-    NOTED.call_once(|| warn(Files::of(dir).attempts().note(&event())));
+    NOTED.call_once(|| warn(Attempts::of(dir).note(&event())));
 }
 
 /// A full or read-only disk must not keep the last key from opening the store.

@@ -12,8 +12,9 @@ use nodeseal::time::Time;
 
 use super::args::{LabelChange, List, Policy};
 use super::list::{self, Field, column, hidden};
+use super::output::{inspected, print_line};
 use super::session::Session;
-use super::{inspected, lookup, print_line, selector, table, words};
+use super::{lookup, selector, table, words};
 use crate::fail::{Failure, Result};
 
 pub(super) fn create(

@@ -8,9 +8,10 @@ use nodeseal::id::ServiceId;
 
 use super::args::{LabelChange, List};
 use super::list::{self, Field, column, hidden};
+use super::output::{inspected, print_line};
 use super::session::Session;
 use super::words::{self, Filters};
-use super::{inspected, lookup, print_line, selector, table, task};
+use super::{lookup, selector, table, task};
 use crate::fail::Result;
 
 pub(super) fn create(

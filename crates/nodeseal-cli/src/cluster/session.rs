@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::sync::Arc;
 
 use nodeseal::audit::{Action, Event};
@@ -21,9 +22,11 @@ use super::files::{Files, LOG, exists};
 use super::ledger::LAGGED;
 use super::recovery_use;
 use super::unfinished::Unfinished;
+use super::user::current_user;
 use super::wait::Turn;
 use crate::fail::{Failure, Result};
-use crate::keys::{Access, Key};
+use crate::key::Key;
+use crate::keys::Access;
 
 /// The way a command handles an interrupted unlock key change. Until the change is finished, the store opens with the
 /// old key (or without one). Afterward only the new key opens it, and the operator may not have kept that key.
@@ -127,7 +130,7 @@ impl Session {
             // The new file will not know what the log has lost.
             match Replica::untrusted(&store, &files.audit) {
                 Ok(lost) if lost == Untrusted::default() => {}
-                Ok(lost) => super::backup::warn(&lost, &Replica::read(&store)?),
+                Ok(lost) => super::salvage::warn(&lost, &Replica::read(&store)?),
                 Err(error) => tell!("cannot check whether the log has lost changes: {error}"),
             }
             let keys = store.keyring().status();
@@ -343,7 +346,23 @@ fn is_confirmed(
     }
 }
 
-/// Identifies the user who runs the command, for the audit file.
-pub(super) fn current_user() -> String {
-    format!("uid {}", rustix::process::geteuid().as_raw())
+/// Runs a command that can handle an interrupted unlock key change. The command's second argument is `true` if the
+/// store opened without a key.
+pub(super) fn in_key_change(
+    data: &Data,
+    change: KeyChange<'_>,
+    command: impl FnOnce(&mut Session, bool) -> Result<ExitCode>,
+) -> Result<ExitCode> {
+    let key = data.unlock_key()?;
+    let session = Session::open_with(data, key.as_ref(), change)?;
+    within(session, |session| command(session, key.is_none()))
+}
+
+pub(super) fn within(
+    mut session: Session,
+    command: impl FnOnce(&mut Session) -> Result<ExitCode>,
+) -> Result<ExitCode> {
+    let done = command(&mut session);
+    session.close();
+    done
 }

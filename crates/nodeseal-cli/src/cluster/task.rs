@@ -11,9 +11,10 @@ use nodeseal::time::Time;
 
 use super::args::List;
 use super::list::{self, Field, column};
+use super::lookup;
+use super::output::{all, each, print_line};
 use super::session::Session;
 use super::words::Filters;
-use super::{all, each, lookup, print_line};
 use crate::fail::{Failure, Result};
 
 pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<ExitCode> {

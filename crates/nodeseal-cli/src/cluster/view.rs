@@ -10,9 +10,9 @@ use nodeseal::{Identity, LockRecord, Status};
 
 use super::args::Data;
 use super::files::{Files, LOG, exists, lost};
-use super::ledger::Ledger;
 use crate::fail::{Failure, Result};
-use crate::keys::{Access, Key};
+use crate::key::Key;
+use crate::keys::Access;
 
 /// The number of attempts to read the files, because a concurrent writer can cause transient errors.
 const ATTEMPTS: usize = 3;
@@ -132,12 +132,10 @@ impl View {
             .map_err(|error| self.unverified(error))
     }
 
-    /// Like [`View::verify_audit`], and reads the history from the verified lines.
-    pub(super) fn ledger(&self) -> Result<Ledger> {
-        let read =
-            FileSink::history(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref());
-        let (verified, lines) = read.map_err(|error| self.unverified(error))?;
-        Ledger::of(&lines, verified.deleted)
+    /// Like [`View::verify_audit`], and returns the verified lines.
+    pub(super) fn history(&self) -> Result<(Verified, Vec<String>)> {
+        FileSink::history(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref())
+            .map_err(|error| self.unverified(error))
     }
 
     fn unverified(&self, error: nodeseal::Error) -> Failure {

@@ -1,6 +1,5 @@
 //! Waiting for other commands that use the same store.
 
-use core::fmt;
 use core::str::FromStr;
 use core::time::Duration;
 use std::fs::{File, TryLockError};
@@ -33,7 +32,7 @@ impl Wait {
         let turn = self.turn(dir);
         let rest = Self(self.0.saturating_sub(begun.elapsed()));
         rest.until_free(attempt).map(|done| (done, turn)).map_err(|failure| match failure {
-            Failure::InUse { path, .. } => Failure::InUse { path, waited: self },
+            Failure::InUse { path, .. } => Failure::InUse { path, waited: self.0 },
             other => other,
         })
     }
@@ -62,7 +61,7 @@ impl Wait {
             match attempt() {
                 Err(Failure::Library(nodeseal::Error::Busy(path))) => {
                     if begun.elapsed() >= self.0 {
-                        return Err(Failure::InUse { path, waited: self });
+                        return Err(Failure::InUse { path, waited: self.0 });
                     }
                     thread::sleep(PAUSE);
                 }
@@ -91,12 +90,6 @@ impl FromStr for Wait {
     }
 }
 
-impl fmt::Display for Wait {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,6 +102,5 @@ mod tests {
         for text in ["", "10", "s", "-1s", "1h", "1 s", "99999999999s"] {
             assert!(text.parse::<Wait>().is_err(), "{text}");
         }
-        assert_eq!(Wait(Duration::from_secs(10)).to_string(), "10s");
     }
 }

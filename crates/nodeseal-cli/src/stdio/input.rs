@@ -13,7 +13,7 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, KeyTextFault, RecoveryFault, RecoveryKey, SavedFault, UnlockKey};
 
 use crate::fail::{Failure, Result};
-use crate::keys::Key;
+use crate::key::Key;
 use crate::prompt;
 
 /// Standard input is a pipe or a file, and was read to its end.

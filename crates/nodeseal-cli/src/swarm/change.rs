@@ -46,7 +46,7 @@ impl What {
 
 /// Makes a change; `to` says where its new unlock key goes or comes from, if it has one.
 pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<ExitCode> {
-    let old = super::unlock_key(&of.state)?;
+    let old = super::open::unlock_key(&of.state)?;
     let given = to.and_then(|to| to.to_unlock_key_file.as_deref());
     let new = match given {
         Some(path) => stdio::new_unlock_key(path)?,

@@ -65,7 +65,7 @@ pub(super) fn run(dirs: &[PathBuf], key_files: &[PathBuf]) -> Result<ExitCode> {
     let keys: Vec<_> = keys.iter().collect();
     let (mut managers, mut code) = (Vec::new(), ExitCode::SUCCESS);
     for dir in dirs {
-        let opened = super::open_with(dir, &keys);
+        let opened = super::open::open_with(dir, &keys);
         match opened.and_then(|(directory, key)| Ok((directory.state()?, directory, key))) {
             Ok((state, directory, key)) => {
                 let key_file = key_files.get(key).map(PathBuf::as_path);

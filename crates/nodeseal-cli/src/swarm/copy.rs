@@ -60,14 +60,14 @@ pub(crate) fn salvage(
     (with, their_keys): (&[PathBuf], &[PathBuf]),
     dry_run: bool,
 ) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let theirs =
         their_keys.iter().map(|file| stdio::unlock_key(file)).collect::<Result<Vec<_>>>()?;
     let keys: Vec<_> = theirs.iter().chain(&key).collect();
     let mut others = Vec::new();
     for dir in with {
         apart(dir, to)?;
-        match super::open_with(dir, &keys) {
+        match super::open::open_with(dir, &keys) {
             Ok((other, _)) => others.push(other),
             // The remaining directories are still useful.
             Err(error) => tell!("skipping {}: {error}", dir.display()),
@@ -109,7 +109,7 @@ pub(crate) fn salvage(
 }
 
 pub(crate) fn redact(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
     work.phase("copying without payloads and keys");
     apart(&state.state_dir, to)?;
@@ -130,7 +130,7 @@ pub(crate) fn redact(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
 }
 
 pub(crate) fn export(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
     work.phase("reading log and snapshots");
     apart(&state.state_dir, to)?;
@@ -149,7 +149,7 @@ pub(crate) fn export(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
 }
 
 pub(crate) fn import(from: &Path, state: &State, dry_run: bool) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let (work, to) = (Work::new(state), &state.state_dir);
     work.phase(if dry_run { "reading the store" } else { "writing the manager's directory" });
     no_volume(to)?;

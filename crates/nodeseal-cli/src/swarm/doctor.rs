@@ -16,7 +16,7 @@ use crate::shown::Shown;
 use crate::stdio;
 
 pub(crate) fn doctor(state: &State, records: bool, json: bool) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
     let found = work.open(state, key.as_ref())?.diagnose()?;
     work.end();
@@ -110,7 +110,7 @@ fn status(status: Health) -> &'static str {
 }
 
 pub(crate) fn clean(state: &State, remove: bool) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
     let directory = work.open(state, key.as_ref())?;
     let plan = directory.clean()?;

@@ -14,7 +14,7 @@ use crate::shown::Shown;
 use crate::stdio;
 
 pub(crate) fn run(state: &State, json: bool) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
     let found = work.open(state, key.as_ref())?.inspect()?;
     work.end();

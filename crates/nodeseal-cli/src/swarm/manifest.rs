@@ -14,7 +14,7 @@ use crate::stdio;
 const MAX: u64 = 64 << 20;
 
 pub(crate) fn create(state: &State, to: &Path) -> Result<ExitCode> {
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
     let manifest = work.open(state, key.as_ref())?.manifest()?;
     work.end();
@@ -36,7 +36,7 @@ pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Res
     };
     let manifest = Manifest::from_saved(&text)
         .inspect_err(|_| tell!("{} cannot be read as a manifest", from.display()))?;
-    let key = super::unlock_key(state)?;
+    let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
     let found = work.open(state, key.as_ref())?.verify(&manifest);
     work.end();

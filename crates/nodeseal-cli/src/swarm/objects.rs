@@ -14,36 +14,13 @@ use crate::fail::{CORRUPTED, Failure, Result};
 use crate::shown::Shown;
 use crate::stdio;
 
-const KINDS: [SwarmObjectKind; 10] = [
-    SwarmObjectKind::Node,
-    SwarmObjectKind::Service,
-    SwarmObjectKind::Task,
-    SwarmObjectKind::Network,
-    SwarmObjectKind::Cluster,
-    SwarmObjectKind::Secret,
-    SwarmObjectKind::Resource,
-    SwarmObjectKind::Extension,
-    SwarmObjectKind::Config,
-    SwarmObjectKind::Volume,
-];
-
-/// Reads a kind, in the singular or the plural.
-pub(crate) fn kind(text: &str) -> core::result::Result<SwarmObjectKind, String> {
-    let found = KINDS.into_iter().find(|kind| {
-        let name = kind.to_string();
-        text == name || text.strip_suffix('s') == Some(&*name)
-    });
-    let names = KINDS.map(|kind| kind.to_string());
-    found.ok_or_else(|| format!("expected one of {}", names.join(", ")))
-}
-
 pub(super) fn objects(
     kind: SwarmObjectKind,
     wanted: Option<&str>,
     state: &State,
     json: bool,
 ) -> Result<ExitCode> {
-    let (key, work) = (super::unlock_key(state)?, Work::new(state));
+    let (key, work) = (super::open::unlock_key(state)?, Work::new(state));
     let mut table = work.open(state, key.as_ref())?.table(kind)?;
     work.end();
     if let Some(wanted) = wanted {
@@ -72,7 +49,7 @@ pub(super) fn objects(
 }
 
 pub(super) fn config(name: &str, state: &State) -> Result<ExitCode> {
-    let (key, work) = (super::unlock_key(state)?, Work::new(state));
+    let (key, work) = (super::open::unlock_key(state)?, Work::new(state));
     let (payload, findings) = work.open(state, key.as_ref())?.config(name)?;
     work.end();
     // The config may be in the lost data.
@@ -97,7 +74,7 @@ pub(super) fn log(
     redact: bool,
     json: bool,
 ) -> Result<ExitCode> {
-    let (key, work) = (super::unlock_key(state)?, Work::new(state));
+    let (key, work) = (super::open::unlock_key(state)?, Work::new(state));
     let Listing { mut entries, findings, .. } = work.open(state, key.as_ref())?.log(from..=to)?;
     work.end();
     if redact {
@@ -128,7 +105,7 @@ pub(super) fn log(
 }
 
 pub(super) fn ca(state: &State) -> Result<ExitCode> {
-    let state = super::read(state)?;
+    let state = super::open::read(state)?;
     let code = findings::losses(&state.findings);
     let Some(cluster) = state.objects.clusters.values().next().map(|one| &one.facts) else {
         tell!("the store has no cluster object: run `swarm doctor` to look for corruption");
