@@ -1,5 +1,6 @@
 //! The raft log and vote, backed by a store.
 
+mod vote;
 mod write;
 
 use core::fmt;

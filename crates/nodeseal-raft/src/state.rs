@@ -1,14 +1,11 @@
 //! The hard state, which is saved as the store's vote.
 
-use std::io;
-use std::sync::atomic::Ordering;
-
 use nodeseal::Store;
 use nodeseal::store::Change;
 
-use crate::format::{FormatError, HardState, LogId, Vote};
-use crate::threads::{Job, Made, Make};
-use crate::{Log, NodeId};
+use crate::NodeId;
+use crate::format::{FormatError, HardState};
+use crate::threads::Make;
 
 pub(crate) fn of<N: NodeId>(store: &Store) -> Result<HardState<N>, FormatError> {
     HardState::decode(&store.state().vote)
@@ -25,59 +22,4 @@ pub(crate) fn edit<N: NodeId>(
         change.vote(&state.encode()?);
         Ok(change)
     })
-}
-
-impl<N: NodeId> Log<N> {
-    /// Saves the vote and returns once that is durable.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the store fails.
-    pub async fn save_vote(&self, vote: Vote<N>) -> io::Result<()> {
-        let make = edit(|state, _, _| state.vote = Some(vote));
-        self.voted.store(true, Ordering::Release);
-        self.threads.write_durably(make, false).await
-    }
-
-    /// Returns the vote.
-    ///
-    /// A vote from before a restart is returned as not yet granted by a quorum. Otherwise an engine
-    /// would let a former leader resume its term without an election, and serve reads from its last
-    /// saved commit index, although later entries may have been acknowledged.
-    ///
-    /// # Errors
-    ///
-    /// Fails with `InvalidData` for a vote of another format.
-    pub fn vote(&self) -> io::Result<Option<Vote<N>>> {
-        let voted = self.voted.load(Ordering::Acquire);
-        let vote = of(self.threads.store())?.vote;
-        Ok(vote.map(|vote| Vote { committed: vote.committed && voted, ..vote }))
-    }
-
-    /// Saves the last entry that is known to be committed. It is written in its order, and durable with the
-    /// next fsync that something else needs: an engine tolerates losing the latest values.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the store fails.
-    pub async fn save_committed(&self, committed: Option<LogId<N>>) -> io::Result<()> {
-        let sealed = committed.as_ref().map(LogId::sealed).transpose()?;
-        let make = edit(move |state, change, store| {
-            state.committed = committed;
-            // An engine may save it again after it was purged, when the store knows already.
-            if let Some(id) = sealed.filter(|id| store.id_at(id.index) == Some(*id)) {
-                change.committed(id);
-            }
-        });
-        self.threads.write(Job { made: Made::Then(make), extends: false, done: None }).await
-    }
-
-    /// Returns what [`Log::save_committed`] saved last.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Log::vote`].
-    pub fn committed(&self) -> io::Result<Option<LogId<N>>> {
-        Ok(of(self.threads.store())?.committed)
-    }
 }
