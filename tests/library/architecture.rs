@@ -17,10 +17,10 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Returns the text of each file in `src`, by module path.
-fn sources() -> BTreeMap<String, String> {
+/// Returns the text of each file in a package's `src`, by module path.
+fn sources(package: &Path) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
-    let mut dirs = vec![(root().join("src"), String::new())];
+    let mut dirs = vec![(package.join("src"), String::new())];
     while let Some((dir, prefix)) = dirs.pop() {
         for entry in fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
@@ -36,9 +36,9 @@ fn sources() -> BTreeMap<String, String> {
 }
 
 /// Returns the sources without tests, comments and the crate root.
-fn code() -> BTreeMap<String, String> {
-    let mut code = sources();
-    code.retain(|module, _| module != "lib" && !module.contains("::test"));
+fn code(package: &Path) -> BTreeMap<String, String> {
+    let mut code = sources(package);
+    code.retain(|module, _| !matches!(&**module, "lib" | "main") && !module.contains("::test"));
     for text in code.values_mut() {
         let lines = text.lines().take_while(|line| *line != "mod tests {");
         *text = lines.flat_map(|line| [line.split("//").next().unwrap(), "\n"]).collect();
@@ -79,8 +79,15 @@ fn paths<'a>(module: &'a str, text: &'a str) -> Vec<Vec<&'a str>> {
 }
 
 /// Returns, for each module, the siblings that it or its descendants import.
-fn imports() -> BTreeMap<String, Names> {
-    let code = code();
+fn imports(package: &Path) -> BTreeMap<String, Names> {
+    let code = code(package);
+    let lib = sources(package).remove("lib").unwrap_or_default();
+    // The library names each module that it uses, which keeps its table exact. The other crates use their re-exports.
+    let exporter = |name: &str| {
+        let mut exports = lib.split("\npub use ").skip(1).filter_map(|it| it.split(';').next());
+        let found = exports.find(|it| it.split(|c| !is_word(c)).any(|word| word == name));
+        found?.split("::").next().filter(|it| package != root() && code.contains_key(*it))
+    };
     let mut graph: BTreeMap<_, _> = code.keys().map(|name| (name.clone(), Names::new())).collect();
     for (module, text) in &code {
         let own: Vec<_> = module.split("::").collect();
@@ -89,8 +96,11 @@ fn imports() -> BTreeMap<String, Names> {
             let used = path[..=fork].join("::");
             if code.contains_key(&used) {
                 graph.entry(own[..=fork].join("::")).or_default().insert(used);
+            } else if let Some(from) = exporter(&used).filter(|from| *from != own[0]) {
+                graph.entry(own[0].to_owned()).or_default().insert(from.to_owned());
             } else {
-                assert!(fork > 0, "{module} imports {used} through the crate root");
+                let is_named = fork > 0 || package != root();
+                assert!(is_named, "{module} imports {used} through the crate root");
             }
         }
     }
@@ -111,7 +121,7 @@ fn names(cell: &str) -> Names {
 #[test]
 fn the_module_table_matches_the_imports() {
     let design = fs::read_to_string(root().join("docs/design.md")).unwrap();
-    let (imports, mut earlier) = (imports(), Names::new());
+    let (imports, mut earlier) = (imports(root()), Names::new());
     for row in table(&design, "| module | purpose | uses |") {
         let (module, uses) = (names(row[0]).pop_first().unwrap(), names(row[2]));
         assert_eq!(imports.get(&module), Some(&uses), "the imports of {module}");
@@ -123,12 +133,18 @@ fn the_module_table_matches_the_imports() {
 
 #[test]
 fn sibling_modules_form_no_cycles() {
-    let imports = imports();
+    assert_no_cycles(root());
+    let crates = fs::read_dir(root().join("crates")).unwrap();
+    crates.for_each(|package| assert_no_cycles(&package.unwrap().path()));
+}
+
+fn assert_no_cycles(package: &Path) {
+    let imports = imports(package);
     for start in imports.keys() {
         let (mut seen, mut routes) = (BTreeSet::new(), vec![(start, start.clone())]);
         while let Some((module, route)) = routes.pop() {
             for next in imports[module].iter().filter(|next| *next != INHERENT_CYCLE) {
-                assert_ne!(next, start, "cycle: {route} -> {next}");
+                assert_ne!(next, start, "cycle in {package:?}: {route} -> {next}");
                 if seen.insert(next) {
                     routes.push((next, format!("{route} -> {next}")));
                 }
@@ -139,14 +155,14 @@ fn sibling_modules_form_no_cycles() {
 
 #[test]
 fn every_file_has_a_module_doc() {
-    for (module, text) in sources() {
+    for (module, text) in sources(root()) {
         assert!(text.lines().any(|line| line.starts_with("//!")), "{module} has no module doc");
     }
 }
 
 #[test]
 fn the_inventory_of_unsafe_code_is_exact() {
-    let mut sources = sources();
+    let mut sources = sources(root());
     let rows = table(&sources["lib"], "| Module | Use | Reason |");
     let listed: Names = rows.iter().flat_map(|row| names(row[0])).collect();
     sources.retain(|_, text| text.contains("unsafe_code"));
@@ -156,7 +172,7 @@ fn the_inventory_of_unsafe_code_is_exact() {
 #[test]
 fn public_type_names_are_unique() {
     let mut seen = BTreeMap::new();
-    for (module, text) in code() {
+    for (module, text) in code(root()) {
         for line in text.lines() {
             let words: Vec<_> = line.trim_start().split(|c| !is_word(c)).collect();
             // The name is empty where a macro supplies it.
