@@ -38,7 +38,8 @@ pub use sim::{Fault, Loss, SimFs};
 #[cfg(feature = "swarm")]
 pub(crate) use whole_file::create_in_dir;
 pub(crate) use whole_file::{
-    Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace,
+    Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace, try_replace_after,
+    try_replace_as,
 };
 
 /// A file system.
@@ -397,7 +398,7 @@ pub trait File: fmt::Debug + Send + Sync {
 /// A guard that holds a lock until it is dropped.
 pub trait Lock: fmt::Debug + Send + Sync {}
 
-fn not_plain() -> io::Error {
+pub(crate) fn not_plain() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, "not a plain file (a symbolic link?)")
 }
 

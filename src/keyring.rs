@@ -3,7 +3,8 @@
 //! A node has one key file, `node.keys` in a directory of the caller's choice. It holds the node's DEKs and a few
 //! attachments (the node's TLS key, for example), sealed under a file key that is fresh at every write; the file key is
 //! wrapped in [slots](crate::glossary#slot), for the cluster's unlock key, a recovery key, passphrases and
-//! [providers](Provider). `docs/formats.md` specifies the format.
+//! [providers](Provider). `docs/formats.md` specifies the format. A damaged key file is [healed](Keyring::healed) from
+//! its spare, `node.keys.spare`.
 //!
 //! All calls block on the disk; none is `async`. Under an async runtime, call them where blocking
 //! is allowed (`spawn_blocking`).
@@ -39,6 +40,7 @@ mod registry;
 mod set;
 mod shared;
 mod slot;
+mod spare;
 mod status;
 mod striped;
 mod sweep;
@@ -341,7 +343,7 @@ impl Keyring {
         Sweep::begin(Arc::clone(&self.shared))
     }
 
-    /// Overwrites and removes the key file. Everything that was sealed under its DEKs is lost.
+    /// Overwrites and removes the key file and its spare. Everything that was sealed under its DEKs is lost.
     /// Every other handle refuses to seal after that.
     ///
     /// # Errors

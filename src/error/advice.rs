@@ -42,6 +42,10 @@ impl Error {
             Self::RolledBack { what: "count of leaks", .. } => {
                 "if you restored a backup, unlock its keys again and repeat KeyChange::Leaked"
             }
+            Self::RolledBack { what: "key file", .. } => {
+                "if it is, move node.keys away and call Keyring::restore_spare; otherwise read the \
+                 data with Accept::OlderKeyFile, and restore it under new keys"
+            }
             Self::RolledBack { .. } => "check whether a file was replaced with an older copy",
             Self::Exposed(_) => "restore a backup, unless nobody else could write to the disk",
             Self::Unsupported { what: "tmpfs" | "SELinux context", .. } => {
@@ -52,6 +56,14 @@ impl Error {
                 "unless the lock was removed on purpose, treat the file as forged"
             }
             Self::OtherIdentity { .. } => "check the paths and names that you passed",
+            Self::Missing(path) if path.ends_with("node.keys") => {
+                "check the path, and that its volume is mounted; if node.keys.spare is there, \
+                 Keyring::restore_spare restores the key file"
+            }
+            Self::Exists(path) if path.ends_with("node.keys.spare") => {
+                "it may be the last copy of this node's keys: call Keyring::restore_spare, or \
+                 remove it if their data is gone"
+            }
             Self::Missing(_) => "check the path, and that its volume is mounted",
             Self::Exists(_) => "choose a path that does not exist",
             Self::Busy(_) => "stop that process or wait for it, then try again",

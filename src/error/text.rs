@@ -22,6 +22,11 @@ impl fmt::Display for Error {
             Self::Saved(fault) => fault.fmt(f),
             Self::Unauthentic => f.write_str("the data does not authenticate"),
             Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
+            Self::RolledBack { what: "key file", found, expected } => write!(
+                f,
+                "rolled back: the key file is at {found}, it was at {expected}; its spare, \
+                 node.keys.spare, may be newer"
+            ),
             Self::RolledBack { what, found, expected } => {
                 write!(f, "rolled back: the {what} is at {found}, it was at {expected}")
             }

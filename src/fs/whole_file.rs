@@ -53,8 +53,7 @@ pub(crate) fn read(fs: &dyn Fs, path: &Path, limit: usize) -> Result<Vec<u8>> {
 /// Fails with [`Error::Missing`] or [`Error::Io`]. Which of the two files is there is then unknown,
 /// whatever a reader sees now; a later call that succeeds settles it.
 pub(crate) fn replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<()> {
-    try_replace(fs, path, bytes)
-        .map_err(|(Unreplaced::Kept(error) | Unreplaced::Unknown(error))| error)
+    try_replace(fs, path, bytes).map_err(Unreplaced::into_error)
 }
 
 /// The reason a file was not replaced.
@@ -66,8 +65,45 @@ pub(crate) enum Unreplaced {
     Unknown(Error),
 }
 
+impl Unreplaced {
+    pub(crate) fn into_error(self) -> Error {
+        let (Self::Kept(error) | Self::Unknown(error)) = self;
+        error
+    }
+}
+
 /// Like [`replace`], but reports whether the old file is known to be unchanged.
 pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), Unreplaced> {
+    try_replace_after(fs, path, bytes, || Ok(()))
+}
+
+/// Like [`try_replace`], and calls `before` once the new contents are durable, before they get the name.
+pub(crate) fn try_replace_after(
+    fs: &dyn Fs,
+    path: &Path,
+    bytes: &[u8],
+    before: impl FnOnce() -> Result<()>,
+) -> Result<(), Unreplaced> {
+    write_over(fs, path, path, bytes, before)
+}
+
+/// Like [`try_replace`], and gives the file the owner of `like`.
+pub(crate) fn try_replace_as(
+    fs: &dyn Fs,
+    path: &Path,
+    like: &Path,
+    bytes: &[u8],
+) -> Result<(), Unreplaced> {
+    write_over(fs, path, like, bytes, || Ok(()))
+}
+
+fn write_over(
+    fs: &dyn Fs,
+    path: &Path,
+    like: &Path,
+    bytes: &[u8],
+    before: impl FnOnce() -> Result<()>,
+) -> Result<(), Unreplaced> {
     // The link's target would keep the old contents, and the new ones would be on another device.
     if matches!(fs.is_symlink(path), Ok(true)) {
         return Err(Unreplaced::Kept(Error::io("replace", path, not_plain())));
@@ -75,7 +111,7 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
     let temp = temp_name(path);
     remove_stale(fs, path).map_err(Unreplaced::Unknown)?;
     let written = fs.create_new(&temp).map_err(|e| ("create", e)).and_then(|file| {
-        match file.copy_owner_from(path) {
+        match file.copy_owner_from(like) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => file.copy_owner_from(parent_dir(path)),
             taken => taken,
         }
@@ -85,11 +121,11 @@ pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), 
     });
     let kept = matches!(&written, Err((op, e)) if is_full(e) || *op == "chown"
         || (*op == "create" && is_exhausted(e)));
-    let renamed = written.and_then(|()| fs.rename(&temp, path).map_err(|e| ("rename", e)));
-    if let Err((op, e)) = renamed {
+    let ready = written.map_err(|(op, e)| Error::io(op, &temp, e)).and_then(|()| before());
+    let rename = |()| fs.rename(&temp, path).map_err(|e| Error::io("rename", &temp, e));
+    if let Err(error) = ready.and_then(rename) {
         // Free the space in case the disk is full. If this fails too, the next call removes it.
         let _ = fs.remove(&temp);
-        let error = Error::io(op, &temp, e);
         return Err(if kept { Unreplaced::Kept(error) } else { Unreplaced::Unknown(error) });
     }
     let dir = parent_dir(path);

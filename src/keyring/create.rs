@@ -2,7 +2,6 @@
 
 use core::fmt;
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use super::set::KeySet;
@@ -12,7 +11,7 @@ use super::sweep::dek_of;
 use super::transition::first_reserve;
 use super::{Keyring, Location, check_attachment};
 use crate::error::{Error, Misuse, Result};
-use crate::fs;
+use crate::fs::Unreplaced;
 use crate::key::{
     Card, Dek, Identity, Lifecycle, LockRecord, LockSetting, MAX_VERSION, Mode, Offer, UnlockKey,
 };
@@ -86,7 +85,7 @@ impl Keyring {
     ///
     /// Fails with:
     ///
-    /// - [`Error::Exists`] if there is already a key file.
+    /// - [`Error::Exists`] if there is already a key file, or the spare of one ([`Keyring::restore_spare`]).
     /// - [`Error::Busy`] if another handle holds the lock.
     /// - [`Misuse::Name`] or [`Misuse::TooLarge`] for attachments, like [`Keyring::attach`].
     /// - [`Misuse::State`] if two attachments have the same name.
@@ -101,15 +100,10 @@ impl Keyring {
         let set = first_set(protector, attachments)?;
         location.fs.at(&location.dir).create_dir_all()?;
         let lock = location.lock()?;
-        let path = location.file();
-        match location.fs.open_read(&path) {
-            Ok(_) => return Err(Error::Exists(path)),
-            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            Err(e) => return Err(Error::io("open", &path, e)),
-        }
+        location.check_vacant()?;
         let epoch = 1;
         let file = encode(identity, epoch, &set)?;
-        fs::replace(&*location.fs, &path, file.expose())?;
+        location.replace(&file).map_err(Unreplaced::into_error)?;
         for stored in &set.deks {
             stored.live.allow(stored.reserved);
         }

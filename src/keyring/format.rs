@@ -33,6 +33,8 @@ pub(crate) struct KeyFile {
     pub(crate) header: Header,
     /// The sealed key set.
     pub(super) sealed: Vec<u8>,
+    /// It was read from the spare, because the key file is damaged.
+    pub(super) is_spare: bool,
 }
 
 /// The lines above `sealed`.
@@ -148,11 +150,7 @@ impl KeyFile {
         }
         let text = core::str::from_utf8(bytes.expose()).map_err(|_| malformed())?;
         // The checksum comes first: it distinguishes accidental corruption from everything else.
-        let above = text.trim_end_matches(|c| c != '\n').trim_end_matches('\n');
-        let above = above.rfind('\n').map_or("", |end| &text[..=end]);
-        if text[above.len()..] != format!("check {}\n", check(above.as_bytes())) {
-            return Err(Error::corrupted("the key file's checksum is wrong"));
-        }
+        let above = checked(text).ok_or(Error::corrupted("the key file's checksum is wrong"))?;
         let mut lines = Lines(above.split('\n'));
         let version: u32 = number(lines.fact(MAGIC)?)?;
         if version != VERSION {
@@ -167,8 +165,20 @@ impl KeyFile {
         if Self::encode(&encoded, &sealed).expose() != bytes.expose() {
             return Err(Error::corrupted("the key file is not in its canonical form"));
         }
-        Ok(Self { header, sealed })
+        Ok(Self { header, sealed, is_spare: false })
     }
+}
+
+/// Returns the lines above the checksum, if that is right.
+fn checked(text: &str) -> Option<&str> {
+    let above = text.trim_end_matches(|c| c != '\n').trim_end_matches('\n');
+    let above = above.rfind('\n').map_or("", |end| &text[..=end]);
+    (text[above.len()..] == format!("check {}\n", check(above.as_bytes()))).then_some(above)
+}
+
+/// Returns `true` if `bytes` are as some program wrote them, whether or not this version can parse them.
+pub(super) fn has_checksum(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok_and(|text| checked(text).is_some())
 }
 
 fn too_many(slots: &[SlotLine]) -> bool {

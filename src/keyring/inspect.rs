@@ -106,14 +106,14 @@ fn slot_info(slot: &SlotLine) -> SlotInfo {
 }
 
 impl Keyring {
-    /// Inspects a key file without a key, even while another handle has it open.
+    /// Inspects a key file without a key, even while another handle has it open. If it is damaged, its spare is read.
     ///
     /// # Errors
     ///
     /// Fails like [`KeyFileInspection::read`].
     pub fn inspect(at: impl Into<Location>) -> Result<KeyFileInspection> {
         let location = at.into();
-        let (file, bytes) = read(&*location.fs, &location.file())?;
+        let (file, bytes) = location.read()?;
         Ok(KeyFileInspection::of(&file, bytes.len()))
     }
 }

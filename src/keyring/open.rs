@@ -4,7 +4,7 @@ use core::fmt;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use super::format::{Header, KeyFile, Slots, read};
+use super::format::{Header, KeyFile, Slots};
 use super::inspect::KeyFileInspection;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, READ_ONLY, Shared, destroy, encode, live};
@@ -92,15 +92,16 @@ pub struct UnlockError {
 
 impl Keyring {
     /// Opens the key file of `identity`. The file is rewritten unchanged: an interrupted writer may have left a version
-    /// that is not yet durable.
+    /// that is not yet durable. Once it is unlocked, a damaged key file or spare is [healed](Keyring::healed).
     ///
     /// # Errors
     ///
     /// Fails with:
     ///
-    /// - [`Error::Missing`] if there is no key file (it is never created here).
+    /// - [`Error::Missing`] if there is no key file (it is never created here, but see
+    ///   [`Keyring::restore_spare`]).
     /// - [`Error::Busy`] if another handle has it open.
-    /// - [`Error::Corrupted`].
+    /// - [`Error::Corrupted`] if the spare is no help either.
     /// - [`Error::Unsupported`] for a later version.
     /// - [`Error::OtherIdentity`].
     /// - [`Error::ExpectedLocked`] if it is not locked and `policy` does not allow that.
@@ -116,12 +117,14 @@ impl Keyring {
         // Before the lock file is created in a directory that may not even be ours.
         location.fs.at(&path).open_read()?;
         let lock = location.lock()?;
-        let (file, bytes) = read(&*location.fs, &path)?;
+        let (file, bytes) = location.read()?;
         expect_identity(identity, &file.header.identity)?;
         if policy == LockPolicy::Locked && matches!(file.header.slots, Slots::Clear(_)) {
             return Err(Error::ExpectedLocked);
         }
-        settle(&location, &bytes)?;
+        if !file.is_spare {
+            settle(&location, &bytes)?;
+        }
         LockedFile::opened(location, Access::Write(lock), file, bytes.len())
     }
 
@@ -159,7 +162,7 @@ impl Keyring {
     ) -> Result<Opened> {
         let location = at.into();
         let lock = location.shared_lock()?;
-        let (file, bytes) = read(&*location.fs, &location.file())?;
+        let (file, bytes) = location.read()?;
         expect_identity(identity, &file.header.identity)?;
         if policy == LockPolicy::Locked && matches!(file.header.slots, Slots::Clear(_)) {
             return Err(Error::ExpectedLocked);
@@ -286,14 +289,22 @@ impl LockedFile {
             if found < expected {
                 return Err(Error::RolledBack { what: "key file", found, expected });
             }
-            let (set, epoch) = self.enroll_again(set, with)?;
-            Ok((live(&set, epoch)?, set))
+            // Only now: a file that does not unlock must not replace the spare.
+            let copies = match &self.access {
+                Access::Write(held) if held.is_of_this_process() => {
+                    self.location.mend(&self.file)?
+                }
+                _ => self.location.copies(&self.file),
+            };
+            let (set, epoch) = self.enroll_again(set, with, copies.is_spare_kept)?;
+            Ok((live(&set, epoch)?, set, copies))
         }) {
             Err(error) => Err((error, self)),
-            Ok((live, set)) => {
+            Ok((live, set, copies)) => {
                 let later = self.file.is_later();
                 let Self { location, access, file, .. } = *self;
-                let writer = KeyFileWriter::new(set, later, access);
+                let mut writer = KeyFileWriter::new(set, later, access);
+                writer.copies = copies;
                 Ok(Keyring::new(Shared::new(file.header.identity, location, live, writer)))
             }
         }
@@ -305,6 +316,7 @@ impl LockedFile {
         &self,
         mut set: KeySet,
         with: Option<(SlotId, With<'_>)>,
+        is_spare_kept: bool,
     ) -> Result<(KeySet, u64)> {
         let Header { identity, epoch, .. } = &self.file.header;
         set.proven.extend(with.map(|(id, _)| id));
@@ -313,9 +325,13 @@ impl LockedFile {
         };
         let at = set.slots.iter().position(|slot| slot.head.id == id);
         let exposed = set.lifecycle.slots.get(&id) == Some(&true);
-        let (true, false, Access::Write(_), Some(at), Some(next)) =
-            (exposed, self.file.is_later(), &self.access, at, epoch.checked_add(1))
-        else {
+        let (true, false, Access::Write(_), Some(at), Some(next)) = (
+            exposed,
+            self.file.is_later() || is_spare_kept,
+            &self.access,
+            at,
+            epoch.checked_add(1),
+        ) else {
             return Ok((set, *epoch));
         };
         let old = set.slots.get(at).and_then(|slot| match slot.head.kind {
@@ -331,7 +347,7 @@ impl LockedFile {
         set.renewals = set.renewals.saturating_add(1);
         set.slots.splice(at..=at, [Arc::new(slot)]);
         let file = encode(identity, next, &set)?;
-        match fs::try_replace(&*self.location.fs, &self.location.file(), file.expose()) {
+        match self.location.replace(&file) {
             Ok(()) => Ok((set, next)),
             // The open still succeeds, with the old slot.
             Err(Unreplaced::Kept(_)) => Ok((before, *epoch)),

@@ -8,10 +8,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::Location;
 use super::follow::{Followers, Following, Opening};
-use super::format::{KeyFile, MAX_FILE, read};
+use super::format::KeyFile;
 use super::live::{DekHandle, Live, OVERDRAFT, Pin, Pins, Poison};
 use super::registry::Names;
 use super::set::KeySet;
+use super::spare::Copies;
 use super::striped::Striped;
 use super::transition::RESERVE;
 use crate::error::{Error, Misuse, Result};
@@ -45,6 +46,7 @@ pub(super) struct KeyFileWriter {
     pub(super) unfenced: BTreeSet<String>,
     /// `true` while unlocking renews slots, before the caller has the keyring.
     pub(super) renews: bool,
+    pub(super) copies: Copies,
     /// The file has slots that this version does not know, and so cannot write.
     later: bool,
     access: Access,
@@ -66,11 +68,25 @@ pub(super) struct Held {
     _lock: Box<dyn Lock>,
 }
 
+impl Held {
+    pub(super) fn is_of_this_process(&self) -> bool {
+        self.process.is_current()
+    }
+}
+
 pub(super) const READ_ONLY: &str = "the key file is open read-only";
 
 impl KeyFileWriter {
     pub(super) fn new(set: KeySet, later: bool, access: Access) -> Self {
-        Self { set, unfenced: BTreeSet::new(), renews: false, later, access, pins: Pins::default() }
+        Self {
+            set,
+            unfenced: BTreeSet::new(),
+            renews: false,
+            copies: Copies::default(),
+            later,
+            access,
+            pins: Pins::default(),
+        }
     }
 }
 
@@ -301,14 +317,14 @@ impl Shared {
     }
 
     /// Returns `true` if the key file can be written.
-    pub(super) fn is_writable(&self) -> bool {
+    pub(crate) fn is_writable(&self) -> bool {
         let writer = self.writer();
         matches!(writer.access, Access::Write(_)) && !writer.later
     }
 
     /// Reads the key file as it is on the disk.
     pub(super) fn read_file(&self) -> Result<KeyFile> {
-        read(&*self.location.fs, &self.location.file()).map(|(file, _)| file)
+        self.location.read().map(|(file, _)| file)
     }
 
     /// Replaces the key file by one that holds `set`, and only then lets it take effect.
@@ -333,8 +349,8 @@ impl Shared {
             .ok_or(Misuse::OutOfBounds("the key file has used up its epochs"))?;
         let next = live(&set, epoch)?;
         let file = encode(&self.identity, epoch, &set)?;
-        match fs::try_replace(&*self.location.fs, &self.location.file(), file.expose()) {
-            Ok(()) => {}
+        match self.location.replace(&file) {
+            Ok(()) => writer.copies.is_spare_kept = false,
             // The file is unchanged, so the keyring remains usable.
             Err(Unreplaced::Kept(error)) => return Err(error),
             Err(Unreplaced::Unknown(error)) => {
@@ -382,19 +398,10 @@ pub(super) fn idle_retiring(writer: &KeyFileWriter) -> Result<Vec<DekId>> {
     }
 }
 
-/// Overwrites a key file with zeros and removes it.
+/// Overwrites a key file and its spare with zeros and removes them.
 pub(super) fn destroy(location: &Location, lock: Held) -> Result<()> {
     lock.process.check()?;
-    let path = location.file();
-    let file = location.fs.at(&path).open_write()?;
-    let len = file.at(&path).len()?;
-    let zeros = vec![0; usize::try_from(len).unwrap_or(MAX_FILE).min(MAX_FILE)];
-    file.at(&path).write_all_at(&zeros, 0)?;
-    file.at(&path).sync()?;
-    drop(file);
-    fs::remove_stale(&*location.fs, &path)?;
-    location.fs.remove(&path).map_err(|e| Error::io("remove", &path, e))?;
-    location.fs.at(&location.dir).sync_dir()?;
+    location.wipe()?;
     drop(lock);
     Ok(())
 }

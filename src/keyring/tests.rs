@@ -28,6 +28,7 @@ mod model;
 mod passphrases;
 mod providers;
 mod rotation;
+mod spare;
 mod stores;
 mod texts;
 mod threads;
@@ -35,6 +36,7 @@ mod traits;
 mod ways;
 
 const FILE: &str = "/keys/node.keys";
+const SPARE: &str = "/keys/node.keys.spare";
 const PEM: &[u8] = b"-----BEGIN PRIVATE KEY-----";
 const TERM: Era = Era::term(3);
 
@@ -122,8 +124,10 @@ fn bytes(disk: &SimFs) -> Vec<u8> {
     disk.read_file(Path::new(FILE)).unwrap()
 }
 
+/// Replaces the key file and its spare.
 fn put(disk: &SimFs, bytes: &[u8]) {
     disk.write_file(Path::new(FILE), bytes).unwrap();
+    disk.write_file(Path::new(SPARE), bytes).unwrap();
 }
 
 /// Returns a key file's lines above the check.

@@ -49,7 +49,7 @@ fn only_its_owner_reads_it_and_nothing_lies_about() {
     let above = tempfile::tempdir().unwrap();
     let dir = &above.path().join("a/b");
     let key = UnlockKey::generate().unwrap();
-    let expected = ["node.keys", "node.keys.lock"];
+    let expected = ["node.keys", "node.keys.lock", "node.keys.spare"];
     let keyring = Keyring::create(dir, &me(), Protector::none(), &[]).unwrap();
     assert_eq!(fs::metadata(dir).unwrap().permissions().mode() & 0o777, 0o700);
     assert_eq!(files(dir), expected);
@@ -101,7 +101,7 @@ fn a_link_in_place_of_the_temporary_file_is_not_written_through() {
     symlink(elsewhere.path(), dir.join("node.keys.tmp")).unwrap();
     let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     assert_eq!(fs::read(elsewhere.path()).unwrap(), b"");
-    assert_eq!(files(dir), ["node.keys", "node.keys.lock"]);
+    assert_eq!(files(dir), ["node.keys", "node.keys.lock", "node.keys.spare"]);
 }
 
 #[test]

@@ -3,14 +3,15 @@
 use core::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use clap::Subcommand;
 use nodeseal::audit::Sink;
-use nodeseal::keyring::{KeyFileInspection, SlotInfo};
-use nodeseal::{Keyring, LockPolicy, Opened};
+use nodeseal::fs::RealFs;
+use nodeseal::keyring::{KeyFileInspection, Location, SlotInfo};
+use nodeseal::{Error, Keyring, LockPolicy, Opened};
 
-use crate::fail::Result;
+use crate::fail::{Failure, Result};
 use crate::key::Key;
 use crate::shown::Shown;
 use crate::stdio;
@@ -25,12 +26,47 @@ pub(crate) enum Keys {
         #[arg(long)]
         json: bool,
     },
+    /// Restores a missing key file from its spare, node.keys.spare. Needs no key.
+    ///
+    /// A damaged key file is healed without this command. To replace one that is an older copy, move it away first.
+    Restore {
+        /// The directory of the key file: `keys` in a data directory.
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
+    },
 }
 
 pub(crate) fn run(command: &Keys) -> Result<ExitCode> {
-    let Keys::Inspect { file, json } = command;
+    match command {
+        Keys::Inspect { file, json } => show(file, *json),
+        Keys::Restore { dir } => restore(dir),
+    }
+}
+
+fn restore(dir: &Path) -> Result<ExitCode> {
+    if dir.join("keys").is_dir() && Keyring::newer_spare(dir).is_none() {
+        let why = format!("this is a data directory: pass --dir {}", dir.join("keys").display());
+        return Err(Failure::Usage(why));
+    }
+    Keyring::restore_spare(at(dir)).map_err(|error| match error {
+        Error::Exists(file) => Failure::Refused(format!(
+            "{} exists: to replace it with its spare, move it away first",
+            file.display()
+        )),
+        other => other.into(),
+    })?;
+    say!("restored {}", dir.join("node.keys").display())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Keeps the path as it was typed, for messages.
+fn at(dir: &Path) -> Location {
+    Location::on(Arc::new(RealFs::default()), dir)
+}
+
+fn show(file: &Path, json: bool) -> Result<ExitCode> {
     let found = KeyFileInspection::read(file)?;
-    if *json {
+    if json {
         stdio::write_json(&found)?;
     } else {
         stdio::write_out(text(&found).as_bytes())?;
@@ -50,7 +86,7 @@ pub(crate) enum Access {
 
 /// Reads the public part of the key file in `dir`.
 pub(crate) fn inspect(dir: &Path) -> nodeseal::Result<KeyFileInspection> {
-    KeyFileInspection::read(dir.join("node.keys"))
+    Keyring::inspect(at(dir))
 }
 
 /// Reads the unlock key or recovery key from `file`. Without a file, prompts on a terminal if the key file in `dir` is
@@ -68,6 +104,36 @@ pub(crate) fn open(
     access: Access,
     sink: Option<Arc<dyn Sink>>,
 ) -> Result<Keyring> {
+    // A command may open the key file many times while it waits for another.
+    static SPARE: Once = Once::new();
+    static HEALED: Once = Once::new();
+    if let Some(spare) = Keyring::newer_spare(at(dir)) {
+        SPARE.call_once(|| {
+            tell!(
+                "node.keys is missing or older than {}: unless that is on purpose, move any \
+                 node.keys away and run `keys restore --dir {}`",
+                spare.display(),
+                dir.display()
+            );
+        });
+    }
+    let keyring = unlock(dir, key, access, sink)?;
+    if let Some(file) = keyring.healed() {
+        let done = match access {
+            Access::Write => "was healed from its copy",
+            Access::Read => "the next change heals it from its spare, which was read instead",
+        };
+        HEALED.call_once(|| tell!("{} was damaged, and {done}: check the disk", file.display()));
+    }
+    Ok(keyring)
+}
+
+fn unlock(
+    dir: &Path,
+    key: Option<&Key>,
+    access: Access,
+    sink: Option<Arc<dyn Sink>>,
+) -> Result<Keyring> {
     let identity = inspect(dir)?.identity;
     // An operator who has an unlock key expects a locked file.
     let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
@@ -78,7 +144,7 @@ pub(crate) fn open(
     match opened {
         Opened::Unlocked(keyring) => Ok(keyring),
         Opened::Locked(locked) => {
-            let key = key.ok_or(nodeseal::Error::KeyRequired)?;
+            let key = key.ok_or(Error::KeyRequired)?;
             let locked = match sink {
                 Some(sink) => locked.audited(sink),
                 None => locked,

@@ -16,8 +16,9 @@ mod cases;
 use cases::{CASES, Case, PHRASE, Start};
 
 const SEEDS: u64 = 6;
-/// The operations of one write: remove a leftover, create, write and sync the new file, rename it, sync the directory.
-const WRITE: u64 = 6;
+/// The operations of one write: remove a leftover, create, write and sync the new file, rename it, sync the directory;
+/// the same for the spare; and before the first rename, remove the old spare and its leftover, and sync the directory.
+const WRITE: u64 = 15;
 
 /// Returns the disks that a power cut or a kill may leave.
 fn outcomes(disk: &SimFs) -> Vec<(String, SimFs)> {
@@ -30,6 +31,11 @@ fn is_shortage(n: u64, fault: Fault) -> bool {
         (n, fault),
         (1..=3, Fault::Full | Fault::Quota | Fault::ShortWrite) | (1, Fault::NoDescriptors)
     )
+}
+
+/// Like [`is_shortage`], for the spare. The write succeeds without one.
+fn lacks_spare(n: u64, fault: Fault) -> bool {
+    n.checked_sub(9).is_some_and(|n| is_shortage(n, fault))
 }
 
 fn assert_refuses_to_write(keyring: &Keyring) {
@@ -55,7 +61,7 @@ fn check(case: &Case) {
     let mut facts = |up: &SimFs| seen.entry(bytes(up)).or_insert_with(|| start.facts(up)).clone();
     assert_eq!(facts(&start.disk), case.before, "{}", case.name);
     let (mut faults, mut disks) = (0, 0);
-    let mut sample = Sample::one_in(8);
+    let mut sample = Sample::one_in(19);
     for (n, fault) in
         Fault::at_each(0..WRITE).filter(|_| sample.takes()).chain([(WRITE, Fault::Crash)])
     {
@@ -64,7 +70,10 @@ fn check(case: &Case) {
         disk.inject(n, fault);
         let called = (case.call)(&keyring);
         let what = format!("{}: {fault:?} at {n}, {called:?}", case.name);
-        assert!(is_shortage(n, fault) || called.is_ok() == (n == WRITE), "{what}");
+        assert!(
+            is_shortage(n, fault) || called.is_ok() == (n == WRITE || lacks_spare(n, fault)),
+            "{what}"
+        );
         for (loss, up) in outcomes(&disk) {
             let found = facts(&up);
             let allowed = found == case.after || called.is_err() && found == case.before;
@@ -119,8 +128,8 @@ fn a_full_disk_keeps_nobody_from_opening() {
     drop(keyring);
     let before = disk.operations();
     drop(unlock(&disk, &key(1)).unwrap());
-    // The file is read, written again, and its directory synced.
-    let operations = disk.operations() - before;
+    // The file is read, written again, and its directory synced. The last three operations read the spare.
+    let operations = disk.operations() - before - 3;
     for n in 5..operations {
         disk.fail_at(n, io::ErrorKind::StorageFull);
         let opened = unlock(&disk, &key(1));

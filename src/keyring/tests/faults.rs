@@ -28,9 +28,12 @@ fn opening_needs_no_space_but_a_directory_that_syncs() {
     let open = |disk: &SimFs| Keyring::open(place(disk), &me(), LockPolicy::Any);
     assert!(!tolerated(Other, open).contains(&true));
     for full in [StorageFull, QuotaExceeded] {
-        // The last operations write, sync and rename a copy, and sync the directory.
+        // The last operations write, sync and rename a copy, sync the directory, and read the spare.
         let tolerated = tolerated(full, open);
-        assert!(tolerated.ends_with(&[true, true, true, false]), "{full}: {tolerated:?}");
+        assert!(
+            tolerated.ends_with(&[true, true, true, false, false, false, false]),
+            "{full}: {tolerated:?}"
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use crate::crypto::random;
 use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
-use crate::keyring::{self, Keyring, Location, LockPolicy, Opened};
+use crate::keyring::{KeyFileInspection, Keyring, Location, LockPolicy, Opened};
 use crate::seal::LogId;
 use crate::secret::{SecretBytes, SecretKey};
 use crate::store::{Options, Store};
@@ -51,7 +51,7 @@ pub(crate) fn plan_import(
 /// An opened export.
 struct Native<'a> {
     from: &'a Path,
-    facts: keyring::KeyFileInspection,
+    facts: KeyFileInspection,
     keyring: Keyring,
     store: Store,
     member: RaftMember,
@@ -62,7 +62,7 @@ struct Native<'a> {
 impl<'a> Native<'a> {
     fn open(fs: Arc<dyn Fs>, from: &'a Path, key: Option<&UnlockKey>) -> Result<Self> {
         let at = |dir: &Path| Location::on(Arc::clone(&fs), dir);
-        let facts = keyring::KeyFileInspection::read_in(&*fs, &at(from).file())?;
+        let facts = Keyring::inspect(at(from))?;
         // Anyone can make an export that is not locked.
         let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
         let keyring = match Keyring::open_read_only(at(from), &facts.identity, policy)? {

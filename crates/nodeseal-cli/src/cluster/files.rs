@@ -129,7 +129,11 @@ impl Files {
 
     /// Adds repair advice to an error if the log is corrupted or missing.
     pub(super) fn lost(&self, error: Error) -> Failure {
-        lost(error, |error| Failure::Log(error, self.dir.clone()))
+        match error {
+            // The log is not at fault.
+            Error::RolledBack { what: "key file", .. } => error.into(),
+            _ => lost(error, |error| Failure::Log(error, self.dir.clone())),
+        }
     }
 }
 

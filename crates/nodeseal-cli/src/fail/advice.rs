@@ -40,6 +40,17 @@ pub(super) fn after_error(error: &Error) -> String {
         Error::Unsupported { what: "SELinux context", .. } => {
             "; check --selinux-context, or omit it if SELinux is off"
         }
+        Error::RolledBack { what: "key file", .. } => {
+            "; if it is, move node.keys away and run `keys restore`; otherwise run `backup \
+             --salvage --accept-older-key-file FILE`, and `restore` that"
+        }
+        Error::Missing(path) if path.ends_with("node.keys") => {
+            "; check the path, and that its volume is mounted; if node.keys.spare is there, run \
+             `keys restore`"
+        }
+        Error::Exists(path) if path.ends_with("node.keys.spare") => {
+            "; it may be the last copy of a store's keys: run `keys restore`"
+        }
         Error::Compacted { .. } => "; if another process was writing, try again",
         Error::Io { op: "mount a tmpfs for", .. } => {
             "; run the command as root, or use --in-place with a directory on a tmpfs"

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use nodeseal::store::{Accept, Options};
-use nodeseal::{ErrorKind, Keyring, Store};
+use nodeseal::{Error, ErrorKind, Keyring, Store};
 
 use super::{StoreArgs, UNSUPPORTED, is_damage};
 use crate::fail::{CORRUPTED, Failure, Result};
@@ -21,7 +21,8 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     };
     // If a newer version wrote it, the log must stay as it is.
     let is_unsupported = error.kind() == ErrorKind::Unsupported;
-    if !is_unsupported && !is_damage(&error, &args.dir) {
+    let is_older = matches!(error, Error::RolledBack { what: "key file", .. });
+    if is_older || !is_unsupported && !is_damage(&error, &args.dir) {
         return Err(error.into());
     }
     say!("refused: {error}")?;

@@ -1,0 +1,272 @@
+//! The spare of the key file: a second copy of its bytes, from which a damaged one is healed.
+//!
+//! The spare is removed before the key file is replaced, and written again afterward. So no crash leaves one that is
+//! older than the key file, with a dropped DEK or slot. One that is newer means that the key file was put back.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::format::{KeyFile, MAX_FILE, has_checksum};
+use super::{Keyring, Location, are_same};
+use crate::error::{Error, Result};
+use crate::fs::{self, Unreplaced};
+use crate::secret::SecretBytes;
+
+/// The state in which opening found the two files.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// The one that was damaged.
+    pub(super) damaged: Option<PathBuf>,
+    /// The spare is newer, or another node's. It may be the last copy of keys that the data needs.
+    pub(super) is_spare_kept: bool,
+}
+
+/// One of the two files.
+enum Stored {
+    Intact(SecretBytes),
+    /// What could be read of it, and the error for a reader without another copy.
+    Damaged(SecretBytes, Error),
+}
+
+impl Location {
+    fn spare(&self) -> PathBuf {
+        self.dir.join("node.keys.spare")
+    }
+
+    fn stored(&self, path: &Path) -> Result<Stored> {
+        let bytes = match fs::read(&*self.fs, path, MAX_FILE) {
+            Ok(bytes) => SecretBytes::from_vec(bytes),
+            Err(error) if is_damage(&error) => {
+                return Ok(Stored::Damaged(SecretBytes::new(), error));
+            }
+            Err(error) => return Err(error),
+        };
+        if has_checksum(bytes.expose()) {
+            return Ok(Stored::Intact(bytes));
+        }
+        let error = KeyFile::parse(&bytes).err().unwrap_or(Error::Unauthentic);
+        Ok(Stored::Damaged(bytes, error.in_file(path)))
+    }
+
+    /// Reads the key file, or its spare if it is damaged. Also returns the bytes.
+    pub(super) fn read(&self) -> Result<(KeyFile, SecretBytes)> {
+        let path = self.file();
+        let (remains, error) = match self.stored(&path)? {
+            Stored::Intact(bytes) => {
+                return Ok((KeyFile::parse(&bytes).map_err(|error| error.in_file(&path))?, bytes));
+            }
+            Stored::Damaged(remains, error) => (remains, error),
+        };
+        match super::format::read(&*self.fs, &self.spare()) {
+            Ok((file, bytes)) if !is_after(&remains, &bytes, file.header.epoch) => {
+                Ok((KeyFile { is_spare: true, ..file }, bytes))
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Replaces the key file, and then its spare.
+    pub(super) fn replace(&self, bytes: &SecretBytes) -> Result<(), Unreplaced> {
+        fs::try_replace_after(&*self.fs, &self.file(), bytes.expose(), || {
+            fs::remove_if_there(&*self.fs, &self.spare())?;
+            fs::remove_stale(&*self.fs, &self.spare())?;
+            self.fs.at(&self.dir).sync_dir()
+        })?;
+        self.write_spare(bytes).map_err(Unreplaced::Unknown)
+    }
+
+    /// A full disk must not block a change of keys. The next write or opening makes up for the spare.
+    fn write_spare(&self, bytes: &SecretBytes) -> Result<()> {
+        match fs::try_replace_as(&*self.fs, &self.spare(), &self.file(), bytes.expose()) {
+            Ok(()) | Err(Unreplaced::Kept(_)) => Ok(()),
+            Err(Unreplaced::Unknown(error)) => Err(error),
+        }
+    }
+
+    /// Makes the spare the key file. This needs no space.
+    fn promote(&self) -> Result<()> {
+        let path = self.file();
+        // The link's target would keep the old keys.
+        if matches!(self.fs.is_symlink(&path), Ok(true)) {
+            return Err(Error::io("replace", &path, fs::not_plain()));
+        }
+        self.fs.rename(&self.spare(), &path).map_err(|e| Error::io("rename", &self.spare(), e))?;
+        self.fs.at(&self.dir).sync_dir()
+    }
+
+    /// Returns the state of the files for a reader, who repairs nothing.
+    pub(super) fn copies(&self, file: &KeyFile) -> Copies {
+        Copies { damaged: file.is_spare.then(|| self.file()), is_spare_kept: false }
+    }
+
+    /// Makes both files hold `file`, which has been authenticated, unless the spare is to be kept.
+    pub(super) fn mend(&self, file: &KeyFile) -> Result<Copies> {
+        let bytes = KeyFile::encode(&file.header.encode(), &file.sealed);
+        let mut copies = self.copies(file);
+        if file.is_spare {
+            self.promote()?;
+        }
+        match self.stored(&self.spare()) {
+            Ok(Stored::Intact(spare)) if are_same(Some(spare.expose()), Some(bytes.expose())) => {
+                return Ok(copies);
+            }
+            Ok(Stored::Intact(spare)) if !is_superseded(&spare, file) => {
+                return Ok(Copies { is_spare_kept: true, ..copies });
+            }
+            // A release that keeps no spare has written the key file since.
+            Ok(Stored::Intact(_)) => {}
+            Ok(Stored::Damaged(..)) => copies.damaged = Some(self.spare()),
+            Err(Error::Missing(_)) => return self.write_spare(&bytes).map(|()| copies),
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
+                return Ok(Copies { is_spare_kept: true, ..copies });
+            }
+            Err(error) => return Err(error),
+        }
+        // It must go even if there is no space for a new one.
+        fs::remove_if_there(&*self.fs, &self.spare())?;
+        self.fs.at(&self.dir).sync_dir()?;
+        self.write_spare(&bytes).map(|()| copies)
+    }
+
+    /// Fails if either file exists.
+    pub(super) fn check_vacant(&self) -> Result<()> {
+        [self.file(), self.spare()].into_iter().try_for_each(|path| self.check_absent(path))
+    }
+
+    fn check_absent(&self, path: PathBuf) -> Result<()> {
+        match self.fs.open_read(&path) {
+            Ok(_) => Err(Error::Exists(path)),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+            Err(e) => Err(Error::io("open", &path, e)),
+        }
+    }
+
+    /// Overwrites both files with zeros and removes them. The spare is first: it would heal a zeroed key file.
+    pub(super) fn wipe(&self) -> Result<()> {
+        match self.wipe_file(&self.spare()) {
+            Err(Error::Missing(_)) => fs::remove_stale(&*self.fs, &self.spare())?,
+            wiped => wiped?,
+        }
+        self.wipe_file(&self.file())
+    }
+
+    fn wipe_file(&self, path: &Path) -> Result<()> {
+        let file = self.fs.at(path).open_write()?;
+        let len = file.at(path).len()?;
+        let zeros = vec![0; usize::try_from(len).unwrap_or(MAX_FILE).min(MAX_FILE)];
+        file.at(path).write_all_at(&zeros, 0)?;
+        file.at(path).sync()?;
+        drop(file);
+        fs::remove_stale(&*self.fs, path)?;
+        self.fs.remove(path).map_err(|e| Error::io("remove", path, e))?;
+        self.fs.at(&self.dir).sync_dir()
+    }
+}
+
+/// Returns `true` for a file that is too large, or that the device or the file system reports as bad.
+pub(super) fn is_damage(error: &Error) -> bool {
+    /// `EIO`, and Linux's `EBADMSG` and `EUCLEAN`.
+    const BAD: &[i32] = if cfg!(target_os = "linux") { &[5, 74, 117] } else { &[5] };
+    match error {
+        Error::Io { op: "read", source, .. } => {
+            source.raw_os_error().is_some_and(|code| BAD.contains(&code))
+        }
+        other => matches!(other, Error::Corrupted { .. }),
+    }
+}
+
+/// Returns `true` if `spare` is an earlier version of `file`.
+fn is_superseded(spare: &SecretBytes, file: &KeyFile) -> bool {
+    KeyFile::parse(spare).is_ok_and(|KeyFile { header, .. }| {
+        header.identity == file.header.identity && header.epoch < file.header.epoch
+    })
+}
+
+/// Returns `true` if the remains of a damaged file show that it was written after `spare`, whose epoch is `epoch`. Two
+/// lines must agree on that, because either may be the damaged one.
+fn is_after(remains: &SecretBytes, spare: &SecretBytes, epoch: u64) -> bool {
+    fn line<'a>(file: &'a SecretBytes, name: &[u8]) -> Option<&'a [u8]> {
+        file.expose().split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(name))
+    }
+    let number = |text| str::from_utf8(text).ok()?.parse::<u64>().ok();
+    let differs = |name: &[u8]| line(remains, name).is_some_and(|it| Some(it) != line(spare, name));
+    line(remains, b"epoch ").and_then(number).is_some_and(|found| found > epoch)
+        && (differs(b"commit ") || differs(b"check "))
+}
+
+impl Keyring {
+    /// Returns the file that was found damaged when this keyring was opened: `node.keys` or its spare. Tell the
+    /// operator, because the disk may be failing.
+    ///
+    /// The other file was used, and the damaged one replaced. A read-only keyring replaces nothing, and does not check
+    /// a spare that it does not need.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (dir, me, key) = (dir.path(), Identity::new("prod", "m1")?, UnlockKey::generate()?);
+    /// # Keyring::create(dir, &me, Protector::unlock_key(&key), &[])?;
+    /// std::fs::write(dir.join("node.keys"), [0; 4096])?;
+    /// assert_eq!(Keyring::unlock(dir, &me, &key)?.healed(), Some(dir.join("node.keys")));
+    /// assert_eq!(Keyring::unlock(dir, &me, &key)?.healed(), None);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn healed(&self) -> Option<PathBuf> {
+        self.shared().writer().copies.damaged.clone()
+    }
+
+    /// Returns the path of the spare if it is intact, and the key file is missing or an older copy. To use the spare,
+    /// move that copy away and call [`Keyring::restore_spare`]. The next write of the key file replaces the spare.
+    ///
+    /// # Examples
+    ///
+    /// [`Keyring::restore_spare`] has one.
+    #[must_use]
+    pub fn newer_spare(at: impl Into<Location>) -> Option<PathBuf> {
+        let location = at.into();
+        let epoch = |path| super::format::read(&*location.fs, path).map(|it| it.0.header.epoch);
+        let (spare, file) = (location.spare(), location.file());
+        // In this order, so that a concurrent write cannot make the spare look newer.
+        let is_newer = match (epoch(&spare).ok()?, epoch(&file)) {
+            (spare, Ok(file)) => spare > file,
+            (_, Err(error)) => matches!(error, Error::Missing(_)),
+        };
+        is_newer.then_some(spare)
+    }
+
+    /// Restores a missing key file from its spare, `node.keys.spare`. Opening never does that, because the key file may
+    /// have been removed on purpose.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Exists`] if there is a key file, [`Error::Missing`] or [`Error::Corrupted`] for the spare,
+    /// [`Error::Busy`] or [`Error::Io`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (dir, me, key) = (dir.path(), Identity::new("prod", "m1")?, UnlockKey::generate()?);
+    /// # Keyring::create(dir, &me, Protector::unlock_key(&key), &[])?;
+    /// std::fs::remove_file(dir.join("node.keys"))?;
+    /// assert!(Keyring::newer_spare(dir).is_some());
+    /// Keyring::restore_spare(dir)?;
+    /// Keyring::unlock(dir, &me, &key)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn restore_spare(at: impl Into<Location>) -> Result<()> {
+        let location = at.into();
+        // Before the lock file is created in a directory that may not even be ours.
+        location.check_absent(location.file())?;
+        location.fs.at(&location.spare()).open_read()?;
+        let _lock = location.lock()?;
+        location.check_absent(location.file())?;
+        let (_, bytes) = super::format::read(&*location.fs, &location.spare())?;
+        location.promote()?;
+        location.write_spare(&bytes)
+    }
+}
