@@ -5,7 +5,7 @@ use core::fmt;
 use super::cell::{Cells, SealedCell};
 use super::log_id::{Era, LogId};
 use super::stream::StreamId;
-use crate::error::{Error, Result};
+use crate::error::{Error, Misuse, Result};
 use crate::secret::SecretBytes;
 
 const TABLE: &str = "nodeseal/state";
@@ -48,7 +48,7 @@ impl Cells {
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::TooLarge`](crate::Misuse::TooLarge) for a vote over 4096 bytes, or with any error of
+    /// Fails with [`Misuse::TooLarge`] for a vote over 4096 bytes, or with any error of
     /// [`Cells::seal`].
     pub fn seal_state(&self, state: &LogState) -> Result<SealedCell> {
         self.seal_state_with(state, &[])
@@ -89,15 +89,39 @@ impl Cells {
     /// ([`Error::UnknownDek`] if it is so old that it does not hold the cell's DEK), or with any error of
     /// [`Cells::open`].
     pub fn open_state(&self, sealed: &[u8]) -> Result<LogState> {
-        self.open_state_at(sealed).map(|(state, _)| state)
+        self.open_state_at(sealed, false).map(|(state, _)| state)
     }
 
-    /// Like [`Cells::open_state`], with the epoch of the key file when the cell was sealed.
-    pub(crate) fn open_state_at(&self, sealed: &[u8]) -> Result<(LogState, u64)> {
+    /// Like [`Cells::open_state`], but accepts an older key file, so that an operator can restore the log under new
+    /// keys. The key file must be [open read-only](crate::Keyring::open_read_only): a write under it would revive
+    /// leaked DEKs and removed slots.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::State`] if the key file can be written, or with any error of [`Cells::open`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # fn rescue(read_only: &nodeseal::Keyring, sealed: &[u8]) -> nodeseal::Result<()> {
+    /// let state = read_only.keyspace("raft")?.cells().salvage_state(sealed)?;
+    /// println!("restoring the entries up to {}", state.last.index);
+    /// # Ok(()) }
+    /// ```
+    pub fn salvage_state(&self, sealed: &[u8]) -> Result<LogState> {
+        if self.shared().is_writable() {
+            return Err(Misuse::State("an older key file is accepted only for reading").into());
+        }
+        self.open_state_at(sealed, true).map(|(state, _)| state)
+    }
+
+    /// Like [`Cells::open_state`], with the epoch of the key file when the cell was sealed. `older` accepts an
+    /// older key file.
+    pub(crate) fn open_state_at(&self, sealed: &[u8], older: bool) -> Result<(LogState, u64)> {
         let plain = self.open_any(TABLE, &[], sealed)?;
         let (state, epoch) = decode(plain.expose())?;
         let found = self.shared().epoch();
-        if found < epoch {
+        if found < epoch && !older {
             return Err(Error::RolledBack { what: "key file", found, expected: epoch });
         }
         Ok((state, epoch))

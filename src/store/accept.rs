@@ -33,11 +33,23 @@ pub enum Accept {
     /// time ([`Keyring::allow_unfenced`](crate::Keyring::allow_unfenced)). Accidental corruption
     /// can cause the same mismatch.
     Fence,
+    /// The key file is an older copy than the log was written with. This needs
+    /// [`Options::read_only`](super::Options::read_only): a write under it would revive leaked DEKs
+    /// and removed slots. Continue by restoring a backup of the store under new keys.
+    ///
+    /// The copy must hold the log's DEKs. It does not know of later leaks, so the log may be forged.
+    OlderKeyFile,
 }
 
 impl Accept {
-    const ALL: [Self; 5] =
-        [Self::HighWater, Self::Snapshot, Self::Corruption, Self::Floor, Self::Fence];
+    const ALL: [Self; 6] = [
+        Self::HighWater,
+        Self::Snapshot,
+        Self::Corruption,
+        Self::Floor,
+        Self::Fence,
+        Self::OlderKeyFile,
+    ];
 
     const fn bit(self) -> u8 {
         match self {
@@ -46,6 +58,7 @@ impl Accept {
             Self::Corruption => 4,
             Self::Floor => 8,
             Self::Fence => 16,
+            Self::OlderKeyFile => 32,
         }
     }
 }
@@ -58,6 +71,8 @@ impl Accepted {
     /// Returns `None` if unknown bits are set.
     pub(super) fn from_bits(bits: u8) -> Option<Self> {
         let known = Accept::ALL.iter().fold(0, |all, one| all | one.bit());
+        // No store is written with this one.
+        let known = known & !Accept::OlderKeyFile.bit();
         (bits & !known == 0).then_some(Self(bits))
     }
 

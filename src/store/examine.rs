@@ -91,8 +91,11 @@ pub(super) fn look(
         }
         read => read?,
     };
-    let committed = |sealed: &[u8]| match cells.open_state(sealed) {
-        Ok(state) if state.committed != LogId::START => state.committed.index.saturating_add(1),
+    let older = options.accept.has(Accept::OlderKeyFile);
+    let committed = |sealed: &[u8]| match cells.open_state_at(sealed, older) {
+        Ok((state, _)) if state.committed != LogId::START => {
+            state.committed.index.saturating_add(1)
+        }
         _ => 0,
     };
     let known = [(reached, Accept::HighWater), (keyspace.floor(), Accept::Floor)];
@@ -116,12 +119,15 @@ pub(super) fn look(
     if found.index.segments.is_empty() {
         return Err(Error::Missing(dir.to_owned()));
     }
-    let (mut state, mut extra, sealed_at) = found.state(&cells)?;
+    let (mut state, mut extra, sealed_at) = found.state(&cells, older)?;
     found.hold_to(&state, options, known, &mut needed)?;
     let epoch = options.not_before.unwrap_or_default().epoch;
     let key_file = keyspace.shared().epoch();
     if key_file < epoch {
         return Err(Error::RolledBack { what: "key file", found: key_file, expected: epoch });
+    }
+    if key_file < sealed_at {
+        needed.add(Accept::OlderKeyFile);
     }
     found.hold_to_chain(&extra);
     let meta = found.metadata(&cells, options, &mut extra)?;
@@ -176,15 +182,15 @@ fn first(corruptions: &[Corruption]) -> Error {
 
 impl Found {
     /// Opens the state cell of the last change: the state, and the epoch of the key file that it was
-    /// sealed with.
-    pub(super) fn state(&mut self, cells: &Cells) -> Result<(LogState, Extra, u64)> {
+    /// sealed with. `older` accepts an older key file.
+    pub(super) fn state(&mut self, cells: &Cells, older: bool) -> Result<(LogState, Extra, u64)> {
         if self.state.is_empty() {
             return Err(match self.torn.take() {
                 Some(damage) => Error::Corrupted { what: damage.what, location: damage.location },
                 None => Error::corrupted("a log without a state cell"),
             });
         }
-        let (state, epoch) = cells.open_state_at(&self.state)?;
+        let (state, epoch) = cells.open_state_at(&self.state, older)?;
         let (state, extra) = format::without_extra(state)?;
         if state.sequence != self.sequence {
             return Err(Error::corrupted("the state cell has the wrong sequence number"));

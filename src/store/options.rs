@@ -147,6 +147,9 @@ impl<'a> Options<'a> {
 
     pub(super) fn check(&self) -> Result<()> {
         valid_name("store", &self.name)?;
+        if self.accept.has(Accept::OlderKeyFile) && !self.read_only {
+            return Err(Misuse::State("an older key file is accepted only for reading").into());
+        }
         if !SEGMENTS.contains(&self.segment_size) {
             return Err(
                 Misuse::OutOfBounds("a segment's size must be from 512 bytes to 1 GiB").into()

@@ -35,6 +35,7 @@ mod limits;
 mod merging;
 mod mixed;
 mod model;
+mod older_keys;
 mod open_files;
 mod opening;
 mod queue;
