@@ -110,10 +110,11 @@ pub struct FileSink {
     /// The size at which the file is rotated, in bytes.
     size: u64,
     age: Option<Duration>,
-    inner: Mutex<Inner>,
+    /// `None` if the file did not open.
+    inner: Option<Mutex<Inner>>,
     /// The process that may write.
     process: Process,
-    _lock: Box<dyn Lock>,
+    _lock: Option<Box<dyn Lock>>,
 }
 
 struct Inner {
@@ -300,7 +301,27 @@ impl FileSink {
     ) -> Result<Self> {
         let inner = Mutex::new(Inner { file, key: key.for_lines()?, end, tail, poisoned: false });
         let process = Process::current();
-        Ok(Self { fs, path, size: rotate::SIZE, age: None, inner, process, _lock: lock })
+        Ok(Self {
+            fs,
+            path,
+            size: rotate::SIZE,
+            age: None,
+            inner: Some(inner),
+            process,
+            _lock: Some(lock),
+        })
+    }
+
+    /// Returns a sink for a file that did not open. It refuses every event.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn closed(fs: Arc<dyn Fs>, path: PathBuf) -> Self {
+        let process = Process::current();
+        Self { fs, path, size: rotate::SIZE, age: None, inner: None, process, _lock: None }
+    }
+
+    #[cfg(feature = "cluster")]
+    pub(crate) const fn is_open(&self) -> bool {
+        self.inner.is_some()
     }
 
     /// Returns the path of the end mark.
@@ -309,28 +330,27 @@ impl FileSink {
         end_mark::path(path)
     }
 
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inner(&self) -> Option<MutexGuard<'_, Inner>> {
+        self.inner.as_ref().map(|inner| inner.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Locks the writer. Fails in a forked process or after an earlier failure.
     fn writer(&self) -> Result<MutexGuard<'_, Inner>> {
         self.process.check()?;
-        let inner = self.inner();
-        if inner.poisoned { Err(Error::Poisoned) } else { Ok(inner) }
+        self.inner().filter(|inner| !inner.poisoned).ok_or(Error::Poisoned)
     }
 
     /// Returns the current end of the file. Pass it to [`FileSink::open`] to refuse an older file.
     #[must_use]
     pub fn anchor(&self) -> AuditAnchor {
-        self.inner().tail.at.clone()
+        self.inner().map_or(AuditAnchor::START, |inner| inner.tail.at.clone())
     }
 
     /// Returns the highest recorded [`Event::index`]. Events are recorded after their command is durable, so a log that
     /// ends before this index is an older copy.
     #[must_use]
     pub fn last_index(&self) -> Option<u64> {
-        self.inner().tail.applied.last_index()
+        self.inner()?.tail.applied.last_index()
     }
 }
 

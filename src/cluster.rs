@@ -81,6 +81,7 @@ mod limits;
 mod maintenance;
 mod map;
 mod node;
+mod notes;
 mod object;
 mod outcome;
 mod payload;
@@ -106,12 +107,13 @@ pub use maintenance::{Lag, UnlockKeyTask};
 use map::Map;
 pub use node::KeyReport;
 use node::Node;
+use notes::Notes;
 pub use object::{Referrer, RotationSchedule, TaskState};
 use object::{Secret, Service, Task};
 pub use outcome::{ObjectKind, Outcome, Refusal, User};
 pub use payload::{MAX_PAYLOAD, PayloadKey, Resealed, SealedPayload, Unopened};
 pub use policy::{Labels, Required, Selector};
-pub use replica::{Engine, Replica, Untrusted};
+pub use replica::{Duty, Engine, Replica, Untrusted};
 pub use request::{NewSecret, Request, SecretChange};
 pub use stats::ClusterStats;
 use stats::Counters;
@@ -155,6 +157,8 @@ pub struct Cluster {
     secret_names: Map<Folded, SecretId>,
     service_names: Map<Folded, ServiceId>,
     counters: Counters,
+    /// This node's own, and no part of the replicated state.
+    notes: Arc<Notes>,
 }
 
 impl Cluster {

@@ -34,6 +34,8 @@ mod format;
 mod inspect;
 mod keyspace;
 mod live;
+#[cfg(feature = "cluster")]
+mod mark;
 mod open;
 mod registry;
 mod set;

@@ -141,6 +141,9 @@ pub(crate) enum KeyEvent<'a> {
     SlotReplaced { old: SlotId, new: SlotId, rekey: bool },
     /// Slots were removed that do not follow the lock record.
     SlotsRemoved(SlotIds),
+    /// These slots were exposed before the file was created.
+    #[cfg(feature = "cluster")]
+    SlotsExposed(SlotIds),
     /// Another DEK is wanted.
     Rotate(Reason),
     /// No stored or in-flight data references these DEKs.
@@ -296,6 +299,11 @@ impl Lifecycle {
             KeyEvent::SlotsRemoved(ids) => {
                 turn.drop_slots(ids);
                 turn.rotate(Reason::UnlockKeyChanged)?;
+                Reconciled::Applied
+            }
+            #[cfg(feature = "cluster")]
+            KeyEvent::SlotsExposed(ids) => {
+                turn.next.slots.extend(ids.iter().map(|id| (id, true)));
                 Reconciled::Applied
             }
             KeyEvent::Rotate(reason) => {

@@ -138,16 +138,16 @@ impl Replica {
 }
 
 impl<L> Replica<L> {
-    /// Adds the audit file's anchor to `change`, unless `store` already has it. Returns `true` if it was added.
-    /// [`Replica::audit_anchor`] reads it back.
+    /// Adds the audit file's anchor to `change`, and what this node knows of leaks and losses, unless `store` already has
+    /// them. Returns `true` if anything was added. [`Replica::audit_anchor`] reads the anchor back.
     pub fn note_audit(&self, store: &Store, change: &mut Change) -> bool {
         let anchor = self.audit.anchor().to_bytes();
         let noted = store.meta(ANCHOR);
-        let new = noted.is_none_or(|noted| noted.expose() != anchor);
+        let new = self.audit.is_open() && noted.is_none_or(|noted| noted.expose() != anchor);
         if new {
             change.put_meta(ANCHOR, &anchor);
         }
-        new
+        self.save_notes(store, change) || new
     }
 }
 
@@ -159,16 +159,20 @@ pub(super) fn replay(store: &Store) -> Result<(Cluster, Vec<Event>)> {
 }
 
 fn snapshot(store: &Store) -> Result<Cluster> {
-    let Some(mut snapshot) = store.snapshot()? else { return Ok(Cluster::new()) };
-    let mut bytes = SecretBytes::new();
-    snapshot.copy_to(&mut bytes, NonZeroUsize::MIN)?;
-    Cluster::decode(bytes.expose())
+    let mut cluster = Cluster::new();
+    if let Some(mut snapshot) = store.snapshot()? {
+        let mut bytes = SecretBytes::new();
+        snapshot.copy_to(&mut bytes, NonZeroUsize::MIN)?;
+        cluster = Cluster::decode(bytes.expose())?;
+    }
+    cluster.recall(store);
+    Ok(cluster)
 }
 
 /// Applies the entries after the snapshot. On error, the preceding entries stay applied.
 fn follow(store: &Store, cluster: &mut Cluster, events: &mut Vec<Event>) -> Result<()> {
     store.read(cluster.applied() + 1.., |id, entry| {
-        events.extend(cluster.apply(id.index, Command::decode(entry)?).events);
+        events.extend(cluster.apply_noting(id.index, Command::decode(entry)?).events);
         Ok(())
     })
 }

@@ -19,10 +19,12 @@ use crate::store::{Options, Store};
 use crate::time::Time;
 
 mod catching_up;
+mod duties;
 mod engine;
 mod faults;
 mod growth;
 mod keys;
+mod unaudited;
 mod untrusted;
 mod withdrawal;
 
