@@ -2,12 +2,13 @@
 
 use core::fmt;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::{Backup, BackupInfo, Cluster, Command, NotDispatched, Outcome, Unopened};
 use crate::audit::Sink;
 use crate::audit_file::FileSink;
-use crate::error::{Error, Misuse, Result};
+use crate::error::{Error, Result};
 use crate::grant::{Assignment, NodeProgress};
 use crate::id::NodeId;
 use crate::keyring::{Keyring, Protector};
@@ -17,23 +18,26 @@ use crate::time::Time;
 
 mod audit;
 mod due;
+mod duties;
 mod engine;
 mod log;
 mod single;
 #[cfg(test)]
 mod tests;
 mod untrusted;
+mod upkeep;
 
+pub use duties::Duty;
 pub use engine::Engine;
 pub use untrusted::Untrusted;
 
 /// A node's copy of the cluster: [`Cluster`] with the log that its commands come from, the node's keys, and
 /// an audit file.
 ///
-/// | the log belongs to | begin with | change with |
-/// |---|---|---|
-/// | the replica, on a single node | [`Replica::open`] | [`Replica::propose`] |
-/// | a raft engine | [`Replica::with_engine`] | [`Replica::apply`], for each entry that is committed |
+/// | the log belongs to | begin with | change with | maintain with |
+/// |---|---|---|---|
+/// | the replica, on a single node | [`Replica::open`] | [`Replica::propose`] | [`Replica::maintain`] |
+/// | a raft engine | [`Replica::for_store`] | [`Replica::apply_committed`] | [`Replica::maintain_with`] |
 ///
 /// In both cases:
 ///
@@ -41,6 +45,7 @@ pub use untrusted::Untrusted;
 ///   Each event is recorded exactly once, even if the process is killed in between. Commands that reach this node only
 ///   in a peer's snapshot are in the audit files of the nodes that applied them.
 /// - The key file follows the cluster's [lock record](crate::glossary#lock-record) ([`Replica::follow_lock`]).
+/// - [`Replica::duties`] lists what is left for the operator.
 /// - [`Replica::view`] reads without waiting for the disk.
 ///
 /// Methods block and take `&self`. State changes from different threads are serialized.
@@ -53,12 +58,13 @@ pub use untrusted::Untrusted;
 /// A replica that owns its log replaces it with a snapshot after 1,000 commands, or one for each 512 bytes of the last
 /// snapshot if that is more. It also does so at 4 MiB of entries, or twice the last snapshot if that is more. The log
 /// and the time to replay it therefore stay proportional to the state. A removed secret remains on disk, sealed, at
-/// least until the next snapshot.
+/// least until the next snapshot. [`Replica::maintain`] takes one after the unlock key or the payload key was replaced.
 ///
 /// # Failures
 ///
-/// If the events of a durable command cannot be written to the audit file, every state change fails with
-/// [`Error::Poisoned`] until the replica is reopened. Reopening records the missing events.
+/// If the events of a durable command cannot be written to the audit file, state changes fail with [`Error::Poisoned`]
+/// until the replica is reopened. Reopening records the missing events. A replica that owns its log still takes
+/// [revocations and leaks](Replica::open_to_withdraw).
 ///
 /// # Examples
 ///
@@ -90,6 +96,8 @@ pub struct Replica<L = Store> {
     /// Held while a command is written, applied and recorded, so that all three happen in the same order.
     order: Mutex<Order>,
     cluster: RwLock<Cluster>,
+    /// The audit file was restarted, and [`Replica::note_audit`] has yet to note a loss.
+    restarted: AtomicBool,
 }
 
 /// Locked by [`Replica::changing`].
@@ -111,8 +119,15 @@ struct Order {
 
 impl<L> Replica<L> {
     fn new(log: L, keyring: Keyring, audit: FileSink, cluster: Cluster) -> Self {
-        let order = Mutex::default();
-        Self { log, keyring, audit: Arc::new(audit), order, cluster: RwLock::new(cluster) }
+        let (order, restarted) = (Mutex::default(), AtomicBool::new(false));
+        Self {
+            log,
+            keyring,
+            audit: Arc::new(audit),
+            order,
+            cluster: RwLock::new(cluster),
+            restarted,
+        }
     }
 
     /// Returns a cheap point-in-time view of the state. Later changes to the replica do not affect it.
@@ -184,39 +199,13 @@ impl<L> Replica<L> {
         Backup::write(path, &cluster, self.keyring.identity(), protector)
     }
 
-    /// Reconciles the key file with the cluster's lock record if necessary, and replaces the audit key if it was
-    /// exposed.
-    ///
-    /// [`Replica::propose`] does this after each command. With an engine, call it after [`Replica::apply`]. It is safe
-    /// to repeat, and reopening the replica repeats it. The engine can continue after an error, unless the repetition
-    /// fails with [`Error::Poisoned`]: a write of the key file or the audit file has failed, so reopen the replica.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Keyring::reconcile`]. The most common error is [`Misuse::Unfenced`](crate::Misuse::Unfenced): one
-    /// of the keyring's stores is not open.
-    pub fn follow_lock(&self) -> Result<()> {
-        let mut order = self.order();
-        let cluster = self.view();
-        let Some(record) = cluster.lock_record() else { return Ok(()) };
-        // Read first, so that the next call sees any concurrent exposure.
-        let now = (record.version(), self.keyring.shared().exposures());
-        if order.followed != Some(now) && order.skipped != Some(now.0) {
-            // A record is stale while the log is replayed, or if the key file is ahead of a restored state.
-            let _ = self.keyring.reconcile(record).inspect_err(|error| {
-                if let Error::Misuse(Misuse::ConflictingLockRecord { version }) = error {
-                    order.conflicting = Some(*version);
-                }
-            })?;
-            audit::renew_exposed(&self.keyring, &self.audit)?;
-            order.followed = Some(now);
-        }
-        Ok(())
-    }
-
     /// Applies a command that is durable in the log, and records its events.
     fn take(&self, order: &mut Order, index: u64, command: Command) -> Result<Outcome> {
-        let outcome = self.cluster_mut().apply(index, command);
+        let outcome = self.cluster_mut().apply_noting(index, command);
+        if order.poisoned {
+            // Reopening records them, after those that are missing.
+            return Ok(outcome);
+        }
         order.poisoned = true;
         audit::with_room(&self.keyring, || self.audit.record_applied(&outcome.events))?;
         order.poisoned = false;

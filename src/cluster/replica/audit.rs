@@ -12,7 +12,7 @@ use crate::keyring::Keyring;
 use crate::time::Time;
 
 /// The attachment that holds the key.
-const KEY: &str = "audit-key";
+pub(super) const KEY: &str = "audit-key";
 
 /// Opens the audit file, or creates it and its key if the keyring has none. Replaces an exposed key.
 pub(super) fn open(

@@ -14,9 +14,8 @@ impl<L> Replica<L> {
     /// Also returns the payloads that could not be opened for re-sealing. `leads` is `true` if this node is the raft
     /// leader.
     ///
-    /// With a raft engine, propose the request, wait until this replica has applied it, and call this again. A refusal
-    /// means that another manager's request came first. [`Replica::open`] and [`Replica::maintain`] propose the same
-    /// requests:
+    /// Propose the request, wait until this replica has applied it, and call this again. A refusal means that another
+    /// manager's request came first. [`Replica::maintain`] and [`Replica::maintain_with`] do that. The requests are:
     ///
     /// 1. This node joins the cluster. A removed node rejoins after a restart, so remove it from the raft group first.
     /// 2. The cluster adopts the key file's lock record if that is newer, and gets its first payload key.

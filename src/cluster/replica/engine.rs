@@ -1,11 +1,14 @@
 //! A replica whose log belongs to a raft engine.
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use super::{Cluster, Command, Outcome, Replica, audit};
 use crate::audit_file::AuditAnchor;
+use crate::cluster::notes::last_index;
 use crate::error::{Misuse, Result};
 use crate::keyring::Keyring;
+use crate::store::Store;
 
 /// A marker for a [`Replica`] whose log belongs to a raft engine.
 #[derive(Debug)]
@@ -13,11 +16,27 @@ use crate::keyring::Keyring;
 pub struct Engine;
 
 impl Replica<Engine> {
-    /// Creates an empty replica, to which an engine supplies a snapshot ([`Replica::install`]) and the entries after it
-    /// ([`Replica::apply`]).
+    /// Creates an empty replica for the engine whose log is `store`. The engine supplies a snapshot
+    /// ([`Replica::install`]) and the entries after it ([`Replica::apply_committed`]), and adds [`Replica::note_audit`]
+    /// to each snapshot that it takes. [`Replica::maintain_with`] has an example.
     ///
     /// `audit` is the path of the audit file, on the keyring's file system. The file is created on first start, and its
-    /// key is attached to the keyring. `anchor` is the last value of
+    /// key is attached to the keyring.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Replica::audit_anchor`] and [`Replica::with_engine`].
+    pub fn for_store(store: &Store, audit: impl Into<PathBuf>) -> Result<Self> {
+        let anchor = Replica::audit_anchor(store)?;
+        let replica =
+            Self::with_engine(store.keyring(), audit, anchor.as_ref(), last_index(store))?;
+        replica.cluster_mut().recall(store);
+        Ok(replica)
+    }
+
+    /// Like [`Replica::for_store`], for a log that need not be a [`Store`].
+    ///
+    /// `anchor` is the last value of
     /// [`FileSink::anchor`](crate::audit_file::FileSink::anchor), and causes an older audit file to be refused.
     /// [`Replica::note_audit`] saves it in the metadata of the engine's [`Store`](crate::Store), and
     /// [`Replica::audit_anchor`] returns it.
@@ -46,7 +65,8 @@ impl Replica<Engine> {
     ///
     /// Also returns the path where the old file is kept, if there was one. `by` names the requester in the first line.
     ///
-    /// Record the new file in the store ([`Replica::note_audit`]) before reopening the replica.
+    /// Record the new file in the store ([`Replica::note_audit`]) before reopening the replica. That also
+    /// [notes a loss](Replica::note_loss), because nothing shows any more that the log is complete.
     ///
     /// # Errors
     ///
@@ -58,11 +78,45 @@ impl Replica<Engine> {
     ) -> Result<(Self, Option<PathBuf>)> {
         let fs = keyring.shared().fs();
         let (audit, aside) = audit::restart(fs, keyring, audit.into(), by)?;
-        Ok((Self::new(Engine, keyring.clone(), audit, Cluster::new()), aside))
+        let replica = Self::new(Engine, keyring.clone(), audit, Cluster::new());
+        replica.restarted.store(true, Ordering::Release);
+        Ok((replica, aside))
+    }
+
+    /// Applies committed entries in order, like [`Replica::apply`], and passes each outcome to `each`. Empty entries are
+    /// skipped. The key file then follows the lock record. If it cannot, [`Replica::upkeep`] tries again and reports why.
+    ///
+    /// After an error it also follows the entries that were not applied, so that a leaked key stops working even if the
+    /// audit file cannot be written.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Replica::apply`]. The engine must then stop.
+    pub fn apply_committed<'a>(
+        &self,
+        entries: impl IntoIterator<Item = (u64, &'a [u8])>,
+        mut each: impl FnMut(Outcome),
+    ) -> Result<()> {
+        let entries: Vec<_> = entries.into_iter().filter(|(_, bytes)| !bytes.is_empty()).collect();
+        let applied =
+            entries.iter().try_for_each(|&(index, bytes)| self.apply(index, bytes).map(&mut each));
+        let _ = self.follow_lock();
+        if applied.is_err() {
+            let mut state = self.view();
+            for (index, bytes) in entries {
+                // After a command that this version does not know, the state is unknown.
+                let Ok(command) = Command::decode(bytes) else { break };
+                state.apply(index, command);
+            }
+            if let Some(record) = state.lock_record() {
+                let _ = self.reconcile(&state, record);
+            }
+        }
+        applied
     }
 
     /// Applies a committed log entry, as encoded by [`Command::encode`]. An entry that was already applied changes
-    /// nothing.
+    /// nothing. Prefer [`Replica::apply_committed`], after which the key file has followed.
     ///
     /// The entry must be durable on this node. After a power cut, an audit file that is ahead of the log is treated as
     /// evidence that the log was rolled back.
@@ -77,21 +131,23 @@ impl Replica<Engine> {
         self.take(&mut order, index, Command::decode(command)?)
     }
 
-    /// Replaces the state with a snapshot, produced by calling [`Cluster::encode`] on a [`Replica::view`]. Call
-    /// [`Replica::follow_lock`] afterwards.
+    /// Replaces the state with a snapshot, produced by calling [`Cluster::encode`] on a [`Replica::view`]. The key file
+    /// then follows, as after [`Replica::apply_committed`].
     ///
     /// # Errors
     ///
     /// Fails with [`Misuse::NotIncreasing`] if the snapshot is older than the current state, and like
     /// [`Cluster::decode`]. The state is then unchanged.
     pub fn install(&self, state: &[u8]) -> Result<()> {
-        let _order = self.changing()?;
+        let order = self.changing()?;
         let state = Cluster::decode(state)?;
         let (index, after) = (state.applied(), self.cluster().applied());
         if index < after {
             return Err(Misuse::NotIncreasing { index, after }.into());
         }
-        *self.cluster_mut() = state;
+        self.cluster_mut().skip_to(state);
+        drop(order);
+        let _ = self.follow_lock();
         Ok(())
     }
 }

@@ -1,6 +1,5 @@
 //! A replica that owns its log, for a cluster with a single manager.
 
-use core::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -8,9 +7,10 @@ use super::log::replay;
 use super::{Command, Outcome, Replica, audit};
 use crate::audit::{Action, Event, Sink};
 use crate::audit_file::FileSink;
+use crate::cluster::notes::Notes;
 use crate::cluster::{Refusal, Request, Unopened};
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{Fs, RealFs};
+use crate::fs::{self, Fs, RealFs};
 use crate::seal::{Era, LogId};
 use crate::store::{Change, Store};
 use crate::time::Time;
@@ -39,31 +39,63 @@ impl Replica {
     ///
     /// Fails like [`Replica::open`].
     pub fn open_to_replace_lock(store: Store, audit: impl Into<PathBuf>) -> Result<Self> {
-        let replica = Self::load(Arc::new(RealFs), store, audit.into())?;
-        let newest = replica.cluster().lock_record().map_or(0, |record| record.version());
-        if newest <= replica.keyring.lock_record().version() {
-            return replica.begin();
-        }
-        replica.order().skipped = Some(newest);
-        Ok(replica)
+        Self::load(Arc::new(RealFs), store, audit.into())?.begin_to_replace_lock()
     }
 
-    pub(crate) fn open_on(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<Self> {
-        Self::load(fs, store, path)?.begin()
+    /// Like [`Replica::open`], or [`Replica::open_to_replace_lock`] if `replace_lock` is `true`, but an audit file that
+    /// does not open or cannot be written does not keep the replica from opening. Its error is returned too.
+    ///
+    /// The replica then takes the requests that can revoke a secret or replace a key, and the key file follows them. Those
+    /// that only create something or turn the lock off fail with [`Error::Poisoned`]. It takes no snapshot, so the next
+    /// [`Replica::open`] or [`Replica::restart_audit`] records all their events.
+    ///
+    /// # Errors
+    ///
+    /// Otherwise fails like [`Replica::open`]. A log that is older than a readable audit file is still refused.
+    pub fn open_to_withdraw(
+        store: Store,
+        audit: impl Into<PathBuf>,
+        replace_lock: bool,
+    ) -> Result<(Self, Option<Error>)> {
+        let (replica, failed) = Self::load_anyway(Arc::new(RealFs), store, audit.into())?;
+        let replica = if replace_lock { replica.begin_to_replace_lock() } else { replica.begin() };
+        Ok((replica?, failed))
+    }
+
+    /// Like [`Replica::open`], with the audit file on `fs`, such as a [simulated disk](crate::fs::SimFs).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Replica::open`].
+    pub fn open_on(fs: Arc<dyn Fs>, store: Store, audit: PathBuf) -> Result<Self> {
+        Self::load(fs, store, audit)?.begin()
     }
 
     fn load(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<Self> {
         let audit = audit::open(fs, store.keyring(), path, Self::audit_anchor(&store)?.as_ref())?;
-        audit::check_log(&audit, store.state().last.index)?;
-        Self::replay(store, audit)
+        let (replica, recorded) = Self::replay(store, audit)?;
+        recorded.map(|()| replica)
+    }
+
+    /// Like [`Replica::load`], but returns the audit file's error beside a replica that records nothing.
+    fn load_anyway(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<(Self, Option<Error>)> {
+        let anchor = Self::audit_anchor(&store)?;
+        let opened = audit::open(Arc::clone(&fs), store.keyring(), path.clone(), anchor.as_ref());
+        let (audit, failed) = match opened {
+            Ok(audit) => (audit, None),
+            Err(error @ Error::Busy(_)) => return Err(error),
+            Err(error) => (FileSink::closed(fs, path), Some(error)),
+        };
+        let (replica, recorded) = Self::replay(store, audit)?;
+        Ok((replica, failed.or(recorded.err())))
     }
 
     /// Opens the replica and replaces its corrupted or missing audit file with a new one.
     ///
     /// Also returns the path where the old file is kept, if there was one. `by` names the requester in the first line.
     ///
-    /// An older log, which [`Replica::open`] refuses, is accepted as it is. Repeat the revocations that it lacks, then
-    /// propose [`Cluster::next_incarnation`](super::Cluster::next_incarnation), or nodes will miss changes.
+    /// An older log, which [`Replica::open`] refuses, is accepted as it is, so this [notes a
+    /// loss](Replica::note_loss).
     ///
     /// # Errors
     ///
@@ -76,24 +108,49 @@ impl Replica {
     ) -> Result<(Self, Option<PathBuf>)> {
         let fs = store.keyring().shared().fs();
         let (audit, aside) = audit::restart(fs, store.keyring(), audit.into(), by)?;
-        let replica = Self::replay(store, audit)?;
+        let (replica, recorded) = Self::replay(store, audit)?;
+        recorded?;
         // Until this is saved, the previous anchor refuses the new file.
         let mut change = Change::new();
         replica.note_audit(&replica.log, change.urgent());
+        Self::note_loss(&replica.log, &mut change);
         replica.log.apply(change)?;
+        replica.cluster_mut().recall(&replica.log);
         Ok((replica.begin()?, aside))
     }
 
-    fn replay(store: Store, audit: FileSink) -> Result<Self> {
+    /// Adds a note to `change` that the log in `store`, which may be an engine's, has lost entries or may have. Call it
+    /// before the replica is opened.
+    ///
+    /// Nodes that saw those entries would miss later changes, so [`Replica::duties`] asks for the next incarnation
+    /// until one has begun.
+    pub fn note_loss(store: &Store, change: &mut Change) {
+        Notes::save_loss(store, change);
+    }
+
+    /// Also returns whether the audit file has all events.
+    fn replay(store: Store, audit: FileSink) -> Result<(Self, Result<()>)> {
+        audit::check_log(&audit, store.state().last.index)?;
         let (cluster, events) = replay(&store)?;
         // A process that was killed may not have recorded all of them.
-        audit::with_room(store.keyring(), || audit.record_applied(&events))?;
+        let recorded = audit::with_room(store.keyring(), || audit.record_applied(&events));
         let keyring = store.keyring().clone();
-        Ok(Self::new(store, keyring, audit, cluster))
+        let replica = Self::new(store, keyring, audit, cluster);
+        replica.order().poisoned = recorded.is_err();
+        Ok((replica, recorded))
+    }
+
+    fn begin_to_replace_lock(self) -> Result<Self> {
+        let newest = self.cluster().lock_record().map_or(0, |record| record.version());
+        if newest <= self.keyring.lock_record().version() {
+            return self.begin();
+        }
+        self.order().skipped = Some(newest);
+        Ok(self)
     }
 
     fn begin(self) -> Result<Self> {
-        self.follow_with_room()?;
+        self.follow_with_room(&self.log)?;
         while let Some(request) = self.to_join(&self.view())? {
             self.insist(request)?;
         }
@@ -108,16 +165,20 @@ impl Replica {
     /// # Errors
     ///
     /// - The errors of [`Store::apply`]. A full disk changes nothing.
-    /// - [`Error::Poisoned`] after an earlier failure.
+    /// - [`Error::Poisoned`] after an earlier failure. That of the audit file does not block [revocations and
+    ///   leaks](Replica::open_to_withdraw).
     /// - The errors of the audit file and of [`Replica::follow_lock`]. The request has then been logged and applied.
     ///   The key file follows a new lock record even if the audit file fails.
     pub fn propose(&self, by: &str, request: Request) -> Result<Outcome> {
-        let mut order = self.changing()?;
+        let mut order = if waits_for_audit(&request) { self.changing()? } else { self.order() };
         let command = Command { at: Time::now(), by: by.to_owned(), request };
         if let Err(refusal) = command.check() {
             return self.refuse(command, refusal);
         }
-        self.compact_if_due(&order)?;
+        // Only the log has the events that the audit file lacks.
+        if !order.poisoned {
+            self.compact_if_due(&order)?;
+        }
         let state = self.log.state();
         // An index can repeat after an accepted data loss, but the sequence cannot.
         let term = *order.term.get_or_insert(Era::term(state.sequence + 1));
@@ -130,20 +191,8 @@ impl Replica {
         let outcome = self.take(&mut order, id.index, command);
         drop(order);
         // A leaked key must stop working even if the audit file cannot be written.
-        let followed = self.follow_with_room();
+        let followed = self.follow_with_room(&self.log);
         outcome.and_then(|outcome| followed.map(|()| outcome))
-    }
-
-    /// Like [`Replica::follow_lock`], but first drops old DEKs if the key file has no room for a new one. Each
-    /// interrupted unlock key change leaves one behind.
-    fn follow_with_room(&self) -> Result<()> {
-        match self.follow_lock() {
-            Err(Error::Misuse(Misuse::FullOfDeks { .. })) => {
-                self.log.rotation().run(|_| ControlFlow::Continue(()))?;
-                self.follow_lock()
-            }
-            followed => followed,
-        }
     }
 
     /// Proposes an internal request, treating a refusal as an error.
@@ -155,35 +204,26 @@ impl Replica {
     /// Performs the maintenance that is due after a change of the node's keys or the payload key. It is safe to call at
     /// any time.
     ///
-    /// - Re-seals the log under the active DEK and drops the old DEKs.
-    /// - Replaces the audit key if it is exposed.
+    /// - Runs [`Replica::upkeep`], which re-seals the log and replaces an exposed audit key.
     /// - Reports this node's keys to the cluster ([`Cluster::unlock_key_task`](super::Cluster::unlock_key_task)).
     /// - Replaces an exposed payload key once the cluster is locked.
     /// - Re-seals all payloads under the current payload key, and returns those that fail to open.
+    /// - Replaces the log with a snapshot if it [has retired keys](Replica::wants_snapshot) and there is space.
     ///
     /// # Errors
     ///
-    /// Fails like [`Replica::follow_lock`], [`Rotation::run`](crate::store::Rotation::run), [`FileSink::rekey`] and
-    /// [`Replica::propose`]. Completed steps are not undone.
+    /// Fails like [`Replica::maintain_with`], [`Replica::propose`] and [`Store::install`]. Completed steps are not
+    /// undone.
     pub fn maintain(&self) -> Result<Vec<Unopened>> {
-        let followed = self.follow_with_room();
-        let followed = followed.and_then(|()| audit::renew_exposed(&self.keyring, &self.audit));
-        // A leaked DEK is dropped even if the audit key cannot be replaced.
-        let rotated = self.log.rotation().run(|_| ControlFlow::Continue(()));
-        followed?;
-        // Re-seal the payloads even if the rotation is waiting for another store.
-        let resealed = self.propose_due();
-        // Return the first error: the second may only be its consequence.
-        rotated.and(resealed)
-    }
-
-    fn propose_due(&self) -> Result<Vec<Unopened>> {
-        loop {
-            match self.due(true)? {
-                (Some(request), _) => self.insist(request)?,
-                (None, unopened) => return Ok(unopened),
+        let unopened = self.maintain_with(&self.log, true, |request| self.propose("", request))?;
+        let order = self.order();
+        if !order.poisoned && self.wants_snapshot(&self.log) {
+            match self.compact(self.log.state().last) {
+                Err(Error::Io { source, .. } | Error::Stream(source)) if fs::is_full(&source) => {}
+                done => done?,
             }
         }
+        Ok(unopened)
     }
 
     /// Refuses a command without logging it. Its event therefore has no index.
@@ -216,5 +256,19 @@ impl Replica {
         self.compact_if_due(&order)?;
         let mut change = Change::new();
         if self.note_audit(&self.log, &mut change) { self.log.apply(change) } else { Ok(()) }
+    }
+}
+
+/// Returns `true` if a request can neither take a secret away nor help to replace a key.
+fn waits_for_audit(request: &Request) -> bool {
+    match request {
+        Request::CreateSecret { .. }
+        | Request::AddVersion { .. }
+        | Request::CreateService { .. }
+        | Request::CreateTask { .. }
+        | Request::CreateNode { .. }
+        | Request::PutReferrer { .. } => true,
+        Request::SetLock { record, .. } => !record.is_locked(),
+        _ => false,
     }
 }

@@ -1,0 +1,179 @@
+//! What an operator still has to do.
+
+use core::fmt;
+use std::sync::atomic::Ordering;
+
+use super::{Cluster, Replica, audit};
+use crate::cluster::notes::{Notes, unlock_cards};
+use crate::cluster::{KeyReport, UnlockKeyTask};
+use crate::id::NodeId;
+use crate::key::Protection;
+use crate::keyring::{Exposed, Keyring, Status};
+use crate::store::{Change, Store};
+
+/// A step that an operator has to take after a lock, a leak or a loss. [`Replica::duties`] lists them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
+#[non_exhaustive]
+pub enum Duty {
+    /// The audit file lacks events. Reopen the replica, or [restart the file](Replica::restart_audit) if that fails.
+    RepairAudit,
+    /// Entries may have been lost. Repeat the revocations among them, then propose [`Cluster::next_incarnation`].
+    BeginIncarnation,
+    /// An unlock key that has leaked is in use again. Declare a leak, with a new key.
+    DeclareLeak,
+    /// Confirm the pending unlock key. Until then, the previous one opens every manager too.
+    ConfirmUnlockKey,
+    /// Replace or remove the cluster's recovery key, which is exposed and opens every manager.
+    ReplaceRecoveryKey,
+    /// Run the maintenance of this manager.
+    Maintain,
+    /// These other managers have outdated or exposed keys. Start them and see to their duties, or remove them. After a
+    /// leak, new secrets are sealed under the leaked payload key until then.
+    AwaitManagers(Vec<NodeId>),
+    /// Change the unlock key. Those who could read a manager's log or key file can forge key files for this one.
+    ChangeUnlockKey,
+    /// Replace an attachment or a slot of this manager's own.
+    Replace(Exposed),
+    /// Give these nodes new node keys. Their cards have leaked, with which a relay can forge assignments.
+    ReplaceNodeKeys(Vec<NodeId>),
+}
+
+impl fmt::Display for Duty {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (text, nodes): (_, &[NodeId]) = match self {
+            Self::RepairAudit => ("reopen the node, or start a new audit file if that fails", &[]),
+            Self::BeginIncarnation => (
+                "entries may have been lost: repeat their revocations, then begin the next incarnation",
+                &[],
+            ),
+            Self::DeclareLeak => {
+                ("a leaked unlock key is in use: declare a leak with a new key", &[])
+            }
+            Self::ConfirmUnlockKey => ("confirm the pending unlock key", &[]),
+            Self::ReplaceRecoveryKey => ("replace the recovery key, which is exposed", &[]),
+            Self::Maintain => ("run this manager's maintenance", &[]),
+            Self::AwaitManagers(nodes) => ("start or remove the managers whose keys lag:", nodes),
+            Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
+            Self::Replace(exposed) => return write!(f, "{exposed}"),
+            Self::ReplaceNodeKeys(nodes) => ("replace the node keys whose cards leaked:", nodes),
+        };
+        f.write_str(text)?;
+        nodes.iter().try_for_each(|node| write!(f, " {node}"))
+    }
+}
+
+impl<L> Replica<L> {
+    /// Returns what the operator still has to do, as far as this manager knows. `store` holds the log.
+    ///
+    /// Do the first, let the managers run their maintenance, and ask again: one duty can bring another. The work is done
+    /// when the list is empty on every manager. A manager that joined from a snapshot after a leak does not know which
+    /// node cards and unlock keys have leaked.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::cluster::{Duty, Replica, Request};
+    /// # use nodeseal::{Identity, Keyring, LockRecord, Protector, Store, UnlockKey, store::Options};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, Protector::none(), &[])?;
+    /// # let store = Store::create(dir.path().join("log"), &keyring, Options::new("cluster"))?;
+    /// # let replica = Replica::open(store, dir.path().join("audit.log"))?;
+    /// # let first_lock = Request::set_lock(LockRecord::locked(1, &UnlockKey::generate()?));
+    ///
+    /// replica.propose("alice", first_lock)?.result?;
+    /// assert_eq!(replica.duties(replica.store()), [Duty::Maintain]);
+    /// replica.maintain()?;
+    /// assert_eq!(replica.duties(replica.store()), [Duty::ChangeUnlockKey]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn duties(&self, store: &Store) -> Vec<Duty> {
+        let repair = self.order().poisoned.then_some(Duty::RepairAudit);
+        repair.into_iter().chain(self.view_with(store).duties(&self.keyring)).collect()
+    }
+
+    /// Returns a view that has the notes in `store`.
+    pub(in crate::cluster) fn view_with(&self, store: &Store) -> Cluster {
+        let mut cluster = self.cluster_mut();
+        cluster.recall(store);
+        cluster.clone()
+    }
+
+    /// Adds the notes that `store` lacks to `change`, and returns `true` if there are any.
+    pub(super) fn save_notes(&self, store: &Store, change: &mut Change) -> bool {
+        let new = self.view_with(store).notes.save(store, change);
+        let is_lost = self.restarted.swap(false, Ordering::AcqRel);
+        if is_lost {
+            Notes::save_loss(store, change);
+        }
+        new || is_lost
+    }
+}
+
+impl Cluster {
+    /// Like [`Replica::duties`], for a state from [`Replica::read`] and the keys of its manager.
+    #[must_use]
+    pub fn duties(&self, keyring: &Keyring) -> Vec<Duty> {
+        let (keys, me) = (keyring.status(), keyring.identity().node_id());
+        let lock = self.keys.lock.as_deref();
+        let is_locked = lock.is_some_and(|lock| lock.is_locked());
+        // Without a lock everything is exposed, and so would any replacement be.
+        let exposed = if is_locked { keys.exposed() } else { Vec::new() };
+        let task = self.unlock_key_task();
+        let is_pending = task == Some(UnlockKeyTask::Confirm);
+        let newest = lock.and_then(|lock| unlock_cards(lock).pop());
+
+        // The key file has followed a lost record with the version of this one.
+        let held = keyring.lock_record();
+        let conflicts = lock.is_some_and(|lock| {
+            is_locked && lock.version() == held.version() && !lock.same_current(&held)
+        });
+        let is_followed = lock.is_none_or(|lock| lock.version() <= held.version());
+        let is_exposed = is_followed && exposed.contains(&Exposed::UnlockKey);
+        let change =
+            task == Some(UnlockKeyTask::Change) || !is_pending && (is_exposed || conflicts);
+
+        let lagging = self.awaited(me, is_locked);
+        let first = [
+            (self.needs_next_incarnation(), Duty::BeginIncarnation),
+            (newest.is_some_and(|card| self.has_leaked(card)), Duty::DeclareLeak),
+            (is_pending, Duty::ConfirmUnlockKey),
+            (self.keys.recovery_exposed, Duty::ReplaceRecoveryKey),
+            (!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain),
+            (!lagging.is_empty(), Duty::AwaitManagers(lagging)),
+            (change, Duty::ChangeUnlockKey),
+        ];
+        let own = exposed.into_iter().filter(|exposed| match exposed {
+            Exposed::Dek(_) | Exposed::UnlockKey => false,
+            Exposed::Attachment(name) => name != audit::KEY,
+            Exposed::RecoveryKey => is_followed && !self.keys.recovery_exposed,
+            Exposed::Passphrases(_) | Exposed::Provider(_) => true,
+        });
+        let cards = Some(self.leaked_cards()).filter(|nodes| !nodes.is_empty());
+        let first = first.into_iter().filter_map(|(is_due, duty)| is_due.then_some(duty));
+        first.chain(own.map(Duty::Replace)).chain(cards.map(Duty::ReplaceNodeKeys)).collect()
+    }
+
+    /// Returns the other managers that lag for another reason than the cluster's recovery key.
+    fn awaited(&self, me: &NodeId, is_locked: bool) -> Vec<NodeId> {
+        let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());
+        let lags = |keys: KeyReport| {
+            let exposed = !keys.locked || keys.exposed && !self.keys.recovery_exposed;
+            keys.kek_version < wanted || is_locked && exposed
+        };
+        let others = self.nodes.values().filter(|node| node.id != *me);
+        others.filter(|node| node.keys.is_some_and(lags)).map(|node| node.id.clone()).collect()
+    }
+
+    fn needs_maintenance(&self, me: &NodeId, keys: &Status) -> bool {
+        let report = KeyReport::from(keys);
+        let is_reported = |known| KeyReport { epoch: report.epoch, ..known } == report;
+        let audit_key = Exposed::Attachment(audit::KEY.to_owned());
+        keys.deks.len() > 1
+            || keys.protection != Protection::Clear && keys.exposed().contains(&audit_key)
+            || self.nodes.get(me).is_some_and(|me| !me.keys.is_some_and(is_reported))
+            || self.payload_key_is_due()
+            || self.keys.payload.len() != 1
+    }
+}
