@@ -28,13 +28,13 @@ pub enum Duty {
     ReplaceRecoveryKey,
     /// Run the maintenance of this manager.
     Maintain,
+    /// Replace an attachment or a slot of this manager's own.
+    Replace(Exposed),
+    /// Change the unlock key. Those who could read a manager's log or key file can forge key files for this one.
+    ChangeUnlockKey,
     /// These other managers have outdated or exposed keys. Start them and see to their duties, or remove them. After a
     /// leak, new secrets are sealed under the leaked payload key until then.
     AwaitManagers(Vec<NodeId>),
-    /// Change the unlock key. Those who could read a manager's log or key file can forge key files for this one.
-    ChangeUnlockKey,
-    /// Replace an attachment or a slot of this manager's own.
-    Replace(Exposed),
     /// Give these nodes new node keys. Their cards have leaked, with which a relay can forge assignments.
     ReplaceNodeKeys(Vec<NodeId>),
 }
@@ -141,8 +141,13 @@ impl Cluster {
             (is_pending, Duty::ConfirmUnlockKey),
             (self.keys.recovery_exposed, Duty::ReplaceRecoveryKey),
             (!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain),
-            (!lagging.is_empty(), Duty::AwaitManagers(lagging)),
+        ];
+        // After this manager's own, or two managers would wait for each other.
+        let cards = self.leaked_cards();
+        let last = [
             (change, Duty::ChangeUnlockKey),
+            (!lagging.is_empty(), Duty::AwaitManagers(lagging)),
+            (!cards.is_empty(), Duty::ReplaceNodeKeys(cards)),
         ];
         let own = exposed.into_iter().filter(|exposed| match exposed {
             Exposed::Dek(_) | Exposed::UnlockKey => false,
@@ -150,9 +155,8 @@ impl Cluster {
             Exposed::RecoveryKey => is_followed && !self.keys.recovery_exposed,
             Exposed::Passphrases(_) | Exposed::Provider(_) => true,
         });
-        let cards = Some(self.leaked_cards()).filter(|nodes| !nodes.is_empty());
-        let first = first.into_iter().filter_map(|(is_due, duty)| is_due.then_some(duty));
-        first.chain(own.map(Duty::Replace)).chain(cards.map(Duty::ReplaceNodeKeys)).collect()
+        let all = first.into_iter().chain(own.map(|own| (true, Duty::Replace(own)))).chain(last);
+        all.filter_map(|(is_due, duty)| is_due.then_some(duty)).collect()
     }
 
     /// Returns the other managers that lag for another reason than the cluster's recovery key.
