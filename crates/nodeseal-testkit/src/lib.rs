@@ -11,6 +11,8 @@
 )]
 
 pub mod capture;
+#[cfg(feature = "cluster")]
+pub mod incident;
 pub mod model;
 pub mod namespace;
 pub mod needs;
