@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use nodeseal::cluster::{Cluster, Labels, NewSecret, Request, TaskState};
+use nodeseal::cluster::{Cluster, KeyIntent, Labels, NewSecret, Request, TaskState};
 use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
 use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
 use nodeseal::time::Time;
@@ -29,15 +29,14 @@ fn main() -> Result<()> {
     let root = tempfile::tempdir()?;
     let dir = |id: u64| root.path().join(format!("node-{id}"));
     let key = UnlockKey::generate()?;
-    let lock = Arc::new(LockRecord::locked(1, &key));
+    let lock = LockRecord::locked(1, &key);
 
     let mut cluster = Nodes::default();
     for id in VOTERS {
         cluster.start(id, &dir(id), home::create(&dir(id), id, &lock)?)?;
     }
-    cluster.propose(|_| Ok(Request::set_lock(Arc::clone(&lock))))?;
-    let (leader, _) = cluster.propose(|state| Ok(state.new_payload_key(false)?))?;
-    println!("three nodes run, and node {leader} leads");
+    cluster.await_maintenance()?;
+    println!("three nodes run, and have given the cluster its first keys");
 
     let (secret, worker) = (SecretId::random()?, NodeId::new("w1")?);
     let (leader, _) = cluster.propose(|state| {
@@ -67,6 +66,12 @@ fn main() -> Result<()> {
         let given = |change: &AssignmentChange| matches!(change, AssignmentChange::Secret { payload, .. } if payload.expose() == PAYLOAD);
         check(assignment.changes.iter().any(given), "a node gives the secret's payload")?;
         println!("node {id} gives the task the secret's payload");
+    }
+
+    let new_key = UnlockKey::generate()?; // the operator saves it first
+    cluster.nodes[&next].keys().change("alice", &KeyIntent::rotate(&new_key))?;
+    for duty in cluster.nodes[&next].keys().duties() {
+        println!("after a change of the unlock key, node {next} says: {duty}");
     }
 
     for (_, node) in std::mem::take(&mut cluster.nodes) {
@@ -99,6 +104,16 @@ impl Nodes {
         network.insert(id, node.handle());
         drop(network);
         self.nodes.insert(id, node);
+        Ok(())
+    }
+
+    /// Waits until every node has joined and reported its keys.
+    fn await_maintenance(&self) -> Result<()> {
+        let end = Instant::now() + Duration::from_secs(10);
+        while !self.nodes.values().all(|node| node.keys().maintain().is_ok()) {
+            check(Instant::now() < end, "a node leads")?;
+            std::thread::sleep(Duration::from_millis(20));
+        }
         Ok(())
     }
 

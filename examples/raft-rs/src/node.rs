@@ -1,16 +1,18 @@
 //! A node that runs raft, the sealed store and the cluster's state machine on its own thread.
 
+mod keys;
+
 use std::collections::HashMap;
 use std::error::Error as StdError;
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nodeseal::Store;
-use nodeseal::audit_file::AuditAnchor;
 use nodeseal::cluster::{Cluster, Command, Engine, Outcome, Refusal, Replica, Request};
 use nodeseal::store::Change;
 use nodeseal::time::Time;
@@ -20,6 +22,7 @@ use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 use slog::Logger;
 
 use crate::storage::SealedStorage;
+pub use keys::Keys;
 
 /// raft's tick interval. A follower that hears nothing for 10 to 20 ticks starts an election.
 const TICK: Duration = Duration::from_millis(20);
@@ -27,8 +30,6 @@ const TICK: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(2);
 /// The number of entries between snapshots. Use a larger value in production.
 const COMPACT_AFTER: u64 = 100;
-/// The metadata key of the audit file's position, which detects a rollback of that file.
-const AUDIT: &str = "audit-anchor";
 
 /// The error that stopped a node.
 pub type Failed = Box<dyn StdError + Send + Sync>;
@@ -37,7 +38,7 @@ pub type Failed = Box<dyn StdError + Send + Sync>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unanswered {
-    /// Nothing was proposed: the request is beyond the bounds of [`Command::check`].
+    /// Nothing was proposed: the request fails [`Command::check`] or [`Replica::check_request`].
     Refused(Refusal),
     /// Nothing was proposed: this node is not the leader. Contains the leader, if known.
     NotLeader(Option<u64>),
@@ -48,9 +49,10 @@ pub enum Unanswered {
 /// A running node. Dropping it stops the node and releases its store.
 #[derive(Debug)]
 pub struct Node {
-    handle: Handle,
-    replica: Arc<Replica<Engine>>,
+    keys: Arc<Keys>,
     thread: Option<JoinHandle<Result<(), Failed>>>,
+    /// The thread that maintains the keys, and the sender whose drop ends it.
+    keeper: Option<(JoinHandle<()>, Sender<()>)>,
 }
 
 /// A handle to a node, which may outlive it. Clones refer to the same node.
@@ -60,7 +62,7 @@ pub struct Handle(Sender<Input>);
 #[derive(Debug)]
 enum Input {
     Message(Message),
-    Propose(Command, Sender<Proposed>),
+    Propose { command: Command, forwards: bool, answer: Sender<Proposed> },
     Read(Sender<Cluster>),
     Stop,
 }
@@ -85,12 +87,9 @@ impl Node {
         logger: &Logger,
         send: impl FnMut(Message) + Send + 'static,
     ) -> Result<Self, Failed> {
-        let anchor = store.meta(AUDIT).map(|bytes| AuditAnchor::from_bytes(bytes.expose()));
-        let last = store.state().last.index;
-        let anchor = anchor.transpose()?;
-        let replica = Replica::with_engine(store.keyring(), audit, anchor.as_ref(), last)?;
-        let replica = Arc::new(replica);
-        let storage = SealedStorage::new(store, voters)?;
+        let replica = Arc::new(Replica::for_store(&store, audit)?);
+        let storage = SealedStorage::new(store.clone(), voters)?;
+        let leads = Arc::new(AtomicBool::new(false));
         let mut applied = 0;
         if let Some((at, state)) = storage.load()? {
             replica.install(state.expose())?;
@@ -110,7 +109,9 @@ impl Node {
             members: storage.members()?,
             raft: RawNode::new(&config, storage.clone(), logger)?,
             storage,
+            store: store.clone(),
             replica: Arc::clone(&replica),
+            leads: Arc::clone(&leads),
             applied,
             compacted: applied,
             members_changed: false,
@@ -122,24 +123,35 @@ impl Node {
         };
         let (input, inbox) = channel();
         let thread = std::thread::Builder::new().name(format!("raft {id}"));
-        let logger = logger.clone();
+        let log = logger.clone();
         let thread = thread.spawn(move || {
             let ended = running.run(&inbox);
-            ended.inspect_err(|error| slog::crit!(logger, "the node stopped"; "error" => %error))
+            ended.inspect_err(|error| slog::crit!(log, "the node stopped"; "error" => %error))
         })?;
-        Ok(Self { handle: Handle(input), replica, thread: Some(thread) })
+        let keys = Keys { replica, store, handle: Handle(input), leads, turn: Mutex::new(()) };
+        let mut node = Self { keys: Arc::new(keys), thread: Some(thread), keeper: None };
+        let (keys, log, (stop, stopped)) = (Arc::clone(&node.keys), logger.clone(), channel());
+        let keeper = std::thread::Builder::new().name(format!("keys {id}"));
+        node.keeper = Some((keeper.spawn(move || keys.keep(&stopped, &log))?, stop));
+        Ok(node)
+    }
+
+    /// Returns the node's keys, to change them and to ask what the operator has to do.
+    #[must_use]
+    pub fn keys(&self) -> &Keys {
+        &self.keys
     }
 
     /// Returns a handle for other threads.
     #[must_use]
     pub fn handle(&self) -> Handle {
-        self.handle.clone()
+        self.keys.handle.clone()
     }
 
     /// Returns the node's copy of the cluster, which may be stale. Use [`Handle::read`] for the current state.
     #[must_use]
     pub fn replica(&self) -> &Replica<Engine> {
-        &self.replica
+        &self.keys.replica
     }
 
     /// Stops the node.
@@ -152,7 +164,11 @@ impl Node {
     }
 
     fn end(&mut self) -> Result<(), Failed> {
-        let _ = self.handle.0.send(Input::Stop);
+        let _ = self.keys.handle.0.send(Input::Stop);
+        if let Some((keeper, stop)) = self.keeper.take() {
+            drop(stop);
+            keeper.join().map_err(|_| "the maintenance panicked")?;
+        }
         match self.thread.take().map(JoinHandle::join) {
             None => Ok(()),
             Some(ended) => {
@@ -182,9 +198,14 @@ impl Handle {
     ///
     /// [`Unanswered`]. A request that the cluster refuses is not an error ([`Outcome::result`]).
     pub fn propose(&self, by: &str, request: Request) -> Proposed {
+        self.submit(by, request, false)
+    }
+
+    /// If `forwards` is `true`, a follower sends the request to the leader. The network may repeat that.
+    fn submit(&self, by: &str, request: Request, forwards: bool) -> Proposed {
         let command = Command::new(Time::now(), by, request);
         command.check().map_err(Unanswered::Refused)?;
-        self.ask(|answer| Input::Propose(command, answer))?
+        self.ask(|answer| Input::Propose { command, forwards, answer })?
     }
 
     /// Returns a state with everything that any node had acknowledged before this call. Followers can answer too: the
@@ -205,9 +226,8 @@ impl Handle {
     }
 }
 
-/// A proposal that is in the log.
+/// A proposal that awaits its entry.
 struct Proposal {
-    term: u64,
     answer: Sender<Proposed>,
     until: Instant,
 }
@@ -225,7 +245,9 @@ struct Question {
 struct Running {
     raft: RawNode<SealedStorage>,
     storage: SealedStorage,
+    store: Store,
     replica: Arc<Replica<Engine>>,
+    leads: Arc<AtomicBool>,
     /// The members as of the last applied entry.
     members: ConfState,
     applied: u64,
@@ -233,8 +255,8 @@ struct Running {
     compacted: u64,
     /// `true` if the snapshot's membership is outdated, in which case a new member cannot use it.
     members_changed: bool,
-    /// The pending proposals, by index.
-    proposals: HashMap<u64, Proposal>,
+    /// The pending proposals, by the random context of their entries.
+    proposals: HashMap<Vec<u8>, Proposal>,
     /// The reads that are not part of a leadership check yet.
     reads: Vec<Sender<Cluster>>,
     questions: Vec<Question>,
@@ -255,7 +277,9 @@ impl Running {
             for input in first.into_iter().chain(inbox.try_iter()) {
                 match input {
                     Input::Message(message) => self.step(message),
-                    Input::Propose(command, answer) => self.propose(&command, answer),
+                    Input::Propose { command, forwards, answer } => {
+                        self.propose(&command, forwards, answer)?
+                    }
                     Input::Read(answer) => self.reads.push(answer),
                     Input::Stop => return Ok(()),
                 }
@@ -270,6 +294,7 @@ impl Running {
             while self.raft.has_ready() {
                 self.advance()?;
             }
+            self.leads.store(self.raft.raft.state == StateRole::Leader, Ordering::Relaxed);
             self.compact_if_due()?;
         }
     }
@@ -286,17 +311,25 @@ impl Running {
         }
     }
 
-    fn propose(&mut self, command: &Command, answer: Sender<Proposed>) {
+    fn propose(
+        &mut self,
+        command: &Command,
+        forwards: bool,
+        answer: Sender<Proposed>,
+    ) -> Result<(), Failed> {
         let raft = &self.raft.raft;
         let leader = Some(raft.leader_id).filter(|id| *id != raft::INVALID_ID);
-        let bytes = command.encode().expose().to_vec();
-        // A follower would forward it, and the network may repeat that.
-        if raft.state != StateRole::Leader || self.raft.propose(Vec::new(), bytes).is_err() {
+        let may_propose = forwards || raft.state == StateRole::Leader;
+        let (context, bytes) = (rand::random::<[u8; 16]>().to_vec(), command.encode());
+        if let Err(refusal) = self.replica.check_request(&self.store, &command.request)? {
+            let _ = answer.send(Err(Unanswered::Refused(refusal.into())));
+        } else if may_propose && self.raft.propose(context.clone(), bytes.expose().to_vec()).is_ok()
+        {
+            self.proposals.insert(context, Proposal { answer, until: Instant::now() + PATIENCE });
+        } else {
             let _ = answer.send(Err(Unanswered::NotLeader(leader)));
-            return;
         }
-        let (index, term) = (self.raft.raft.raft_log.last_index(), self.raft.raft.term);
-        self.proposals.insert(index, Proposal { term, answer, until: Instant::now() + PATIENCE });
+        Ok(())
     }
 
     fn ask_majority(&mut self) {
@@ -369,26 +402,22 @@ impl Running {
         self.members = meta.get_conf_state().clone();
         (self.applied, self.compacted) = (meta.index, meta.index);
         self.members_changed = false;
-        // The outcome of proposals that the snapshot covers is unknown.
-        self.proposals.retain(|index, _| *index > meta.index);
-        self.follow();
+        // The snapshot may cover any of them.
+        self.proposals.clear();
         Ok(())
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), Failed> {
-        let any = !entries.is_empty();
+        let normal = || entries.iter().filter(|it| it.get_entry_type() == EntryType::EntryNormal);
+        self.replica.apply_committed(normal().map(|it| (it.index, &*it.data)), |outcome| {
+            let entry = normal().find(|entry| entry.index == outcome.index);
+            if let Some(proposal) = entry.and_then(|entry| self.proposals.remove(&*entry.context)) {
+                let _ = proposal.answer.send(Ok((outcome, self.replica.view())));
+            }
+        })?;
         for entry in entries {
             match entry.get_entry_type() {
-                // A new leader's first entry.
-                EntryType::EntryNormal if entry.data.is_empty() => {}
-                EntryType::EntryNormal => {
-                    let outcome = self.replica.apply(entry.index, &entry.data)?;
-                    // An entry with a different term came from another leader.
-                    let proposal = self.proposals.remove(&entry.index);
-                    if let Some(proposal) = proposal.filter(|own| own.term == entry.term) {
-                        let _ = proposal.answer.send(Ok((outcome, self.replica.view())));
-                    }
-                }
+                EntryType::EntryNormal => {}
                 EntryType::EntryConfChange => {
                     let change = ConfChange::parse_from_bytes(&entry.data)?;
                     self.members = self.raft.apply_conf_change(&change)?;
@@ -401,9 +430,6 @@ impl Running {
             self.members_changed |= entry.get_entry_type() != EntryType::EntryNormal;
             self.applied = entry.index;
         }
-        if any {
-            self.follow();
-        }
         let applied = self.applied;
         let can_tell = |question: &mut Question| question.index.is_some_and(|at| at <= applied);
         for read in self.questions.extract_if(.., can_tell).flat_map(|question| question.reads) {
@@ -412,28 +438,28 @@ impl Running {
         Ok(())
     }
 
-    /// Brings the node's key file in line with the cluster's lock record.
-    fn follow(&self) {
-        if let Err(error) = self.replica.follow_lock() {
-            slog::error!(self.logger, "the key file does not follow the cluster"; "error" => %error);
-        }
-    }
-
     /// Replaces old entries with a snapshot. The node does nothing else meanwhile: write a large state on another
     /// thread.
     fn compact_if_due(&mut self) -> Result<(), Failed> {
-        if self.members_changed || self.applied - self.compacted >= COMPACT_AFTER {
+        let has_old_keys = self.replica.wants_snapshot(&self.store);
+        let after = if has_old_keys || self.members_changed { 1 } else { COMPACT_AFTER };
+        if self.applied - self.compacted >= after {
             let mut change = Change::new();
-            change.put_meta(AUDIT, &self.replica.audit().anchor().to_bytes());
+            self.replica.note_audit(&self.store, &mut change);
             let state = self.replica.view().encode();
             self.storage.compact(self.applied, state.expose(), &self.members, change)?;
             (self.compacted, self.members_changed) = (self.applied, false);
+        }
+        if let Some(covered) = self.store.snapshot_at().filter(|_| has_old_keys) {
+            let mut change = Change::new();
+            change.purge(covered);
+            self.store.apply(change)?;
         }
         Ok(())
     }
 }
 
-/// Returns `true` if [`Replica::apply`] accepts an entry that another node proposes.
+/// Returns `true` if [`Replica::apply_committed`] accepts an entry that another node proposes.
 fn can_apply(entry: &Entry) -> bool {
     let command = || Command::decode(&entry.data).is_ok_and(|command| command.check().is_ok());
     entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() || command()

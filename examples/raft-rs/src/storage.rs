@@ -4,6 +4,7 @@ use std::error::Error as StdError;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
 
+use nodeseal::cluster::{Cluster, Replica};
 use nodeseal::seal::{Era, LogId};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
@@ -56,6 +57,21 @@ impl SealedStorage {
             store.apply(change)?;
         }
         Ok(Self { store })
+    }
+
+    /// Fills an empty store with the state in a backup. The node `id` then starts as the only member of a new cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Replica::restore_into`].
+    pub fn restore(store: &Store, id: u64, state: &Cluster) -> Result<()> {
+        Replica::restore_into(store, state, |index, snapshot, _| {
+            let members = ConfState { voters: vec![id], ..ConfState::default() };
+            let mut change = Change::new();
+            change.put_meta(MEMBERS, &members.write_to_bytes().map_err(stream)?);
+            change.vote(&vote(&HardState { term: 1, ..HardState::default() }));
+            Ok((snapshot.finish(LogId::new(index, Era::term(1)), &[])?, change))
+        })
     }
 
     // ANCHOR: save

@@ -12,6 +12,7 @@
 
 mod cluster {
     pub mod client;
+    pub mod incident;
     pub mod network;
 }
 
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use cluster::client::{Client, names, write};
 use cluster::network::{Faults, Network};
-use nodeseal::cluster::{Cluster, PayloadKey, Request};
+use nodeseal::cluster::{Cluster, PayloadKey};
 use nodeseal::{LockRecord, Store, UnlockKey};
 use nodeseal_example_raft_rs::home;
 use nodeseal_example_raft_rs::node::{Node, Unanswered};
@@ -54,9 +55,9 @@ impl Nodes {
             let store = home::create(&nodes.dir(id), id, &lock).unwrap();
             nodes.start(id, store);
         }
-        nodes.insist(&Request::set_lock(lock));
-        let first = nodes.nodes[&1].replica().view().new_payload_key(false).unwrap();
-        nodes.insist(&first);
+        for node in nodes.nodes.values() {
+            until("the first maintenance", || node.keys().maintain().ok());
+        }
         let key = nodes.nodes[&1].handle().read().unwrap().payload_key().unwrap();
         (nodes, key)
     }
@@ -90,16 +91,6 @@ impl Nodes {
         self.start(id, store);
     }
 
-    /// Proposes a request until a node has applied it.
-    fn insist(&self, request: &Request) -> u64 {
-        until("a leader", || {
-            let mut nodes = self.nodes.iter();
-            nodes.find(|(_, node)| node.handle().propose("test", request.clone()).is_ok())
-        })
-        .0
-        .to_owned()
-    }
-
     /// Writes a value through whichever node leads, apart from `without`. Returns the leader.
     fn write(&self, without: u64, name: &str, history: &History<String>, key: &PayloadKey) -> u64 {
         let others = || self.nodes.iter().filter(|(id, _)| **id != without);
@@ -110,24 +101,6 @@ impl Nodes {
                 write(&self.nodes[id].handle(), history, key, &format!("{name}-{attempt}")).is_ok()
             })
         })
-    }
-
-    /// Adds or removes a member: the leader takes it as a proposal of its own, other nodes send it there.
-    fn change(&self, kind: ConfChangeType, id: u64) {
-        let mut single = ConfChangeSingle { node_id: id, ..ConfChangeSingle::default() };
-        single.set_change_type(kind);
-        let change = ConfChangeV2 { changes: vec![single].into(), ..ConfChangeV2::default() };
-        let data = change.write_to_bytes().unwrap().into();
-        let mut entry = Entry { data, ..Entry::default() };
-        entry.set_entry_type(EntryType::EntryConfChangeV2);
-        self.deliver(2, entry);
-    }
-
-    /// Has a node propose an entry.
-    fn deliver(&self, to: u64, entry: Entry) {
-        let mut message = Message { from: 2, entries: vec![entry].into(), ..Message::default() };
-        message.set_msg_type(MessageType::MsgPropose);
-        self.nodes[&to].handle().deliver(message);
     }
 
     /// Reads the state through a node. If it does not answer, the test fails with why it stopped.
@@ -156,6 +129,24 @@ impl Nodes {
         assert!(bytes.iter().all(|state| state.expose() == bytes[0].expose()));
         names(&states[0])
     }
+}
+
+/// Adds or removes a member through node 2: the leader takes it as a proposal of its own, other nodes send it there.
+fn change(through: &Node, kind: ConfChangeType, id: u64) {
+    let mut single = ConfChangeSingle { node_id: id, ..ConfChangeSingle::default() };
+    single.set_change_type(kind);
+    let change = ConfChangeV2 { changes: vec![single].into(), ..ConfChangeV2::default() };
+    let data = change.write_to_bytes().unwrap().into();
+    let mut entry = Entry { data, ..Entry::default() };
+    entry.set_entry_type(EntryType::EntryConfChangeV2);
+    deliver(through, entry);
+}
+
+/// Has a node propose an entry.
+fn deliver(to: &Node, entry: Entry) {
+    let mut message = Message { from: 2, entries: vec![entry].into(), ..Message::default() };
+    message.set_msg_type(MessageType::MsgPropose);
+    to.handle().deliver(message);
 }
 
 fn until<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
@@ -216,7 +207,7 @@ fn a_command_that_no_node_can_decode_is_not_proposed() {
     let history = History::default();
     nodes.write(0, "before", &history, &key);
     for id in VOTERS {
-        nodes.deliver(id, Entry { data: b"later".as_slice().into(), ..Entry::default() });
+        deliver(&nodes.nodes[&id], Entry { data: b"later".as_slice().into(), ..Entry::default() });
     }
     nodes.write(0, "after", &history, &key);
     history.check(&nodes.order()).unwrap();
@@ -233,7 +224,7 @@ fn members_come_and_go() {
     let lock = nodes.nodes[&1].replica().view().lock_record().unwrap().clone();
     let store = home::create(&nodes.dir(4), 4, &lock).unwrap();
     nodes.start(4, store);
-    nodes.change(ConfChangeType::AddNode, 4);
+    change(&nodes.nodes[&2], ConfChangeType::AddNode, 4);
     until("the new member", || nodes.nodes[&4].handle().read().ok());
     assert!(nodes.network.snapshots(4) > 0);
 
@@ -242,7 +233,7 @@ fn members_come_and_go() {
     until("a majority without node 1", || {
         nodes.network.side(1, 0);
         nodes.network.side(2, 0);
-        nodes.change(ConfChangeType::RemoveNode, 1);
+        change(&nodes.nodes[&2], ConfChangeType::RemoveNode, 1);
         thread::sleep(Duration::from_millis(200));
         nodes.network.side(1, 1);
         nodes.network.side(2, 1);
