@@ -33,6 +33,13 @@ impl PayloadKey {
         self.key.check()
     }
 
+    /// Returns a number by which replicas recognize the key, and that reveals nothing about it.
+    pub(super) fn fingerprint(&self) -> u64 {
+        let mut bytes = [0; 8];
+        hkdf::expand(self.key.expose(), "nodeseal/v1/lineage", &[], &mut bytes);
+        u64::from_le_bytes(bytes)
+    }
+
     /// Returns the key's version. Versions start at 1.
     #[must_use]
     pub const fn version(&self) -> u64 {

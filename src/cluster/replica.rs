@@ -1,24 +1,25 @@
 //! One node's copy of the cluster: the state machine with the node's log, keys and audit file.
 
 use core::fmt;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use super::{Backup, BackupInfo, Cluster, Command, NotDispatched, Outcome, Unopened};
+use super::{Cluster, Command, NotDispatched, Outcome, Unopened};
 use crate::audit::Sink;
 use crate::audit_file::FileSink;
 use crate::error::{Error, Misuse, Result};
 use crate::grant::{Assignment, NodeProgress};
 use crate::id::NodeId;
-use crate::keyring::{Keyring, Protector};
+use crate::keyring::Keyring;
 use crate::seal::Era;
 use crate::store::Store;
 use crate::time::Time;
 
 mod audit;
+mod backup;
 mod due;
 mod engine;
 mod log;
+mod restore;
 mod single;
 #[cfg(test)]
 mod tests;
@@ -165,23 +166,6 @@ impl<L> Replica<L> {
         let events: Vec<_> = found.iter().flatten().flat_map(|one| one.events(now, me)).collect();
         let mut recorded = self.audit.record_each(&events).into_iter();
         found.into_iter().map(|one| Ok(one?.open_recorded(&mut recorded))).collect()
-    }
-
-    /// Writes a [`Backup`] of the current state while the replica stays in use.
-    ///
-    /// It opens with the unlock keys and the recovery key of the cluster's lock record ([`Backup::lock_record`]). If
-    /// the cluster is not locked, anyone can open the backup. After a leak, first confirm a pending unlock key and
-    /// replace the recovery key: until then the record has the leaked ones, and the backup keeps them for good.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Backup::write`].
-    pub fn backup(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
-        self.keyring.shared().check_process()?;
-        // In this order, so that a leak declared meanwhile counts.
-        let cluster = self.view();
-        let protector = Protector::lock_record(&Backup::lock_record(&cluster, &self.keyring));
-        Backup::write(path, &cluster, self.keyring.identity(), protector)
     }
 
     /// Reconciles the key file with the cluster's lock record if necessary, and replaces the audit key if it was

@@ -1,15 +1,14 @@
-//! A replica's own log: snapshots, read-only access, and restoring from a backup.
+//! A replica's own log: snapshots and read-only access.
 
 use core::num::NonZeroUsize;
 use std::io::Write;
-use std::path::PathBuf;
 
 use super::{Cluster, Command, Order, Replica, audit};
-use crate::audit::{Action, Event, Sink};
+use crate::audit::Event;
 use crate::audit_file::{AuditAnchor, AuditKey};
-use crate::error::{Error, ErrorKind, Misuse, Result};
+use crate::error::{Error, ErrorKind, Result};
 use crate::fs;
-use crate::seal::{Era, LogId};
+use crate::seal::LogId;
 use crate::secret::SecretBytes;
 use crate::store::{Change, Store};
 
@@ -63,7 +62,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::State`] if `store` is not a replica's.
+    /// Fails with [`Misuse::State`](crate::Misuse::State) if `store` is not a replica's.
     pub fn audit_key(store: &Store) -> Result<(AuditKey, Option<AuditAnchor>)> {
         Ok((audit::key(store.keyring())?, Self::audit_anchor(store)?))
     }
@@ -75,41 +74,6 @@ impl Replica {
     /// Fails with [`Error::Corrupted`] if the saved anchor is malformed.
     pub fn audit_anchor(store: &Store) -> Result<Option<AuditAnchor>> {
         store.meta(ANCHOR).map(|bytes| AuditAnchor::from_bytes(bytes.expose())).transpose()
-    }
-
-    /// Starts a cluster from the state in a [backup](super::super::Backup).
-    ///
-    /// `store` must be empty and its keyring new. To keep the same unlock key, create the keyring with
-    /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record.
-    ///
-    /// The log continues after the state's last index, in the [next incarnation](Cluster::next_incarnation), so nodes
-    /// treat its assignments as newer than any of the backup's incarnation.
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`Misuse::State`] if the store is not empty, and like [`Store::install`] and [`Replica::open`]. After
-    /// a crash, either the store is still empty or [`Replica::open`] opens it.
-    pub fn restore(store: Store, audit: impl Into<PathBuf>, state: &Cluster) -> Result<Self> {
-        let replica = Self::open(Self::take_up(store, state)?, audit)?;
-        let mut event = audit::event(&replica.keyring, Action::Restored);
-        event.detail = Some(format!("entry {}", state.applied()));
-        replica.audit.record(&event)?;
-        Ok(replica)
-    }
-
-    /// Fills an empty store with `state` in the next incarnation, in one write.
-    pub(super) fn take_up(store: Store, state: &Cluster) -> Result<Store> {
-        if store.state().last != LogId::START {
-            return Err(Misuse::State("restoring a backup requires an empty store").into());
-        }
-        let state = state.restored()?;
-        let at = LogId::new(state.applied(), Era::term(1));
-        let mut snapshot = store.write_snapshot()?;
-        snapshot.write_all(state.encode().expose()).map_err(Error::Stream)?;
-        let mut change = Change::new();
-        change.purge(at);
-        store.install(snapshot.finish(at, b"")?, change)?;
-        Ok(store)
     }
 
     /// Compacts a long log into a snapshot. If there is no space for the snapshot, the log keeps growing.

@@ -49,7 +49,8 @@ impl Replica {
     }
 
     pub(crate) fn open_on(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<Self> {
-        Self::load(fs, store, path)?.begin()
+        let replica = Self::load(fs, store, path)?.begin()?;
+        replica.record_restore(&replica.log).map(|()| replica)
     }
 
     fn load(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<Self> {

@@ -18,6 +18,7 @@ use crate::secret::SecretKey;
 use crate::store::{Options, Store};
 use crate::time::Time;
 
+mod backup;
 mod catching_up;
 mod engine;
 mod faults;

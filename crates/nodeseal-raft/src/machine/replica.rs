@@ -60,7 +60,8 @@ impl AsyncReplica {
             let anchor = Replica::audit_anchor(store)?;
             let last = store.state().last.index;
             let last = store.snapshot_at().map_or(last, |at| at.index.max(last));
-            Replica::with_engine(store.keyring(), audit, anchor.as_ref(), last)
+            let replica = Replica::with_engine(store.keyring(), audit, anchor.as_ref(), last)?;
+            replica.record_restore(store).map(|()| replica)
         });
         let replica = Arc::new(opened.await?.map_err(io_error)?);
         Ok(Self { threads, replica, turns: Turns::default(), asking: Asking::default() })

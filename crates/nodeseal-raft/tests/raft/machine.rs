@@ -201,9 +201,12 @@ async fn an_empty_store_takes_up_a_backup_whole_or_not_at_all() {
             let again = restore(&open(&disk), leader(), members(), &state);
             assert!(matches!(again, Ok(()) | Err(Error::Misuse(_))), "cut {cut}: {again:?}");
         }
-        let mut new = Node::start(&disk.after_kill()).await;
+        let started = disk.after_kill();
+        let mut new = Node::start(&started).await;
         assert_eq!(new.names(), ["a"]);
         assert_eq!(new.machine.covers().membership, members());
+        let audit = String::from_utf8(started.read_file(Path::new(AUDIT)).unwrap()).unwrap();
+        assert_eq!(audit.matches(r#""action":"restore""#).count(), 1);
         let view = new.machine.replica().view();
         assert_eq!(view.incarnation().number(), state.incarnation().number() + 1);
         new.maintain().await.unwrap();
