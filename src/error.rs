@@ -4,6 +4,7 @@
 //! that it failed.
 
 mod advice;
+mod backup;
 mod data_keys;
 mod saved;
 mod text;
@@ -12,6 +13,7 @@ use core::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use self::backup::BackupRefusal;
 pub use self::data_keys::DataKeysError;
 pub use self::saved::SavedFault;
 use crate::length::wide;
@@ -157,6 +159,13 @@ pub enum Error {
     DataKeys(DataKeysError),
     /// A file as people save it does not hold the key, share or card that is asked for.
     Saved(SavedFault),
+    /// No backup was written, and the file at its path is unchanged.
+    BackupRefused {
+        /// The path of the backup.
+        path: PathBuf,
+        /// The reason.
+        why: BackupRefusal,
+    },
 }
 
 /// The location of corruption. Unknown parts are `None`.
@@ -344,6 +353,7 @@ impl Error {
             | Self::TooCostly { .. }
             | Self::OtherIdentity { .. }
             | Self::Exists(_)
+            | Self::BackupRefused { .. }
             | Self::OutOfOrder { .. }
             | Self::Compacted { .. }
             | Self::Truncated { .. } => ErrorKind::Expectation,

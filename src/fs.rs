@@ -20,7 +20,6 @@ use std::path::{Path, PathBuf};
 
 mod at;
 mod litter;
-#[cfg(feature = "cluster")]
 mod position;
 mod real;
 mod sim;
@@ -29,7 +28,6 @@ mod tests;
 mod whole_file;
 
 pub use litter::is_litter;
-#[cfg(feature = "cluster")]
 pub(crate) use position::Positioned;
 pub use real::RealFs;
 #[cfg(feature = "swarm")]

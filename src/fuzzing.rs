@@ -114,3 +114,12 @@ pub fn compact_replica(replica: &Replica) -> Result<()> {
     let state = replica.store().state();
     if state.last == state.purged { Ok(()) } else { replica.compact(state.last) }
 }
+
+/// Fills an empty store from the plaintext of a store's backup.
+///
+/// # Errors
+///
+/// Fails if the plaintext is malformed, or describes no valid log.
+pub fn fill_store(store: &Store, plaintext: &[u8]) -> Result<()> {
+    store.fill(plaintext)
+}

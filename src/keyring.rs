@@ -23,9 +23,9 @@ use crate::key::{
 
 mod anchor;
 mod attachment;
+mod backup;
 mod contents;
 mod create;
-#[cfg(feature = "cluster")]
 mod detached;
 mod enroll;
 mod expose;

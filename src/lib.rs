@@ -112,7 +112,8 @@ mod wire;
 
 pub use data_keys::DataKeys;
 pub use error::{
-    Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result, SavedFault,
+    BackupRefusal, Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result,
+    SavedFault,
 };
 pub use key::{
     Costs, DekId, Identity, LockRecord, Passphrase, Protection, Reason, RecoveryKey, Rekey,

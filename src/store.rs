@@ -19,6 +19,8 @@
 //!
 //! Other files in the directory are left alone. `docs/formats.md` specifies the format.
 //!
+//! A copy of the files of an open store may never open. Use [`Store::backup`].
+//!
 //! Calls block; none is `async`. [`Store::state`], [`Store::meta`], [`Store::anchor`] and similar
 //! accessors return without waiting for the disk. [`Store::queue`] returns immediately and reports
 //! when a change is durable. [`Store::room`] holds writers back while the disk is behind.
@@ -86,6 +88,7 @@ use crate::secret::SecretBytes;
 
 mod accept;
 mod anchor;
+pub(crate) mod backup;
 mod buffer_pool;
 mod chain;
 mod change;
@@ -125,6 +128,7 @@ mod write;
 
 pub use accept::Accept;
 pub use anchor::StoreAnchor;
+pub use backup::{StoreBackup, StoreBackupInfo, VerifiedBackup};
 pub use change::Change;
 pub use cursor::Cursor;
 pub use inspect::{Condition, FileReport, FrameReport, StoreFileKind, StoreInspection};

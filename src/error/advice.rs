@@ -54,6 +54,7 @@ impl Error {
             Self::OtherIdentity { .. } => "check the paths and names that you passed",
             Self::Missing(_) => "check the path, and that its volume is mounted",
             Self::Exists(_) => "choose a path that does not exist",
+            Self::BackupRefused { why, .. } => why.advice(),
             Self::Busy(_) => "stop that process or wait for it, then try again",
             Self::Unprotected(_) => {
                 "raise the limit on locked memory, or allow mlock and madvise in the sandbox"

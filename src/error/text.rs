@@ -45,6 +45,7 @@ impl fmt::Display for Error {
             }
             Self::Missing(path) => write!(f, "{} is missing", path.display()),
             Self::Exists(path) => write!(f, "{} already exists", path.display()),
+            Self::BackupRefused { path, why } => write!(f, "{} {why}", path.display()),
             Self::Busy(path) => {
                 write!(f, "{} is locked by another process or handle", path.display())
             }

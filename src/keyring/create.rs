@@ -66,6 +66,11 @@ impl Protector {
     pub const fn none() -> Self {
         Self { kek_version: 0, leak: 0, cards: Vec::new(), has_key: false }
     }
+
+    pub(crate) fn duplicate(&self) -> Self {
+        let cards = self.cards.iter().map(|(kind, card)| (kind.clone(), card.duplicate()));
+        Self { cards: cards.collect(), ..*self }
+    }
 }
 
 impl fmt::Debug for Protector {

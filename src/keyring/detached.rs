@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+#[cfg(feature = "cluster")]
 use super::create::{Protector, first_set};
 use super::format::KeyFile;
 use super::inspect::KeyFileInspection;
 use super::open::{LockedFile, Opened};
 use super::registry::{KeyspaceId, Owner, Registered};
+use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, Shared, encode, live};
 use super::{Keyring, Location};
 use crate::crypto::random;
@@ -18,12 +20,21 @@ use crate::secret::SecretBytes;
 impl Keyring {
     /// Generates keys with one keyspace, and returns them with the bytes of their key file. They cannot change, and
     /// seal only as often as those bytes reserve.
+    #[cfg(feature = "cluster")]
     pub(crate) fn create_detached(
         identity: &Identity,
         protector: Protector,
         keyspace: &str,
     ) -> Result<(Self, SecretBytes)> {
-        let mut set = first_set(protector, &[])?;
+        Self::detached(identity, first_set(protector, &[])?, keyspace)
+    }
+
+    /// Adds the keyspace to a new `set`, and returns the keys with the bytes of their key file.
+    pub(super) fn detached(
+        identity: &Identity,
+        mut set: KeySet,
+        keyspace: &str,
+    ) -> Result<(Self, SecretBytes)> {
         let registered = Registered::new(KeyspaceId(random::array()?), Owner::Caller);
         set.keyspaces.insert(keyspace.to_owned(), registered);
         // As in a file that was created and then got its keyspace.
