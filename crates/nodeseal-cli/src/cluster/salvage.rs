@@ -5,14 +5,14 @@ use std::sync::Arc;
 use nodeseal::cluster::{Backup, Cluster, Replica, Untrusted};
 use nodeseal::id::SecretId;
 use nodeseal::store::{Accept, Options};
-use nodeseal::{Identity, LockRecord};
+use nodeseal::{Identity, LockRecord, Status};
 
 use super::args::Data;
 use super::files::{Files, LOG};
 use crate::fail::{Failure, Result};
 use crate::keys::Access;
 
-type Saved = (Cluster, Arc<LockRecord>, Identity);
+type Saved = (Cluster, Arc<LockRecord>, Identity, Status);
 
 /// Reads what is left of a store and reports the losses. The flag is `true` if there are none. A log that may be forged
 /// is still refused.
@@ -57,7 +57,7 @@ pub(super) fn read(data: &Data) -> Result<(Saved, bool)> {
         );
     }
     let lock_record = Backup::lock_record(&cluster, &keyring);
-    Ok(((cluster, lock_record, keyring.identity().clone()), whole))
+    Ok(((cluster, lock_record, keyring.identity().clone(), keyring.status()), whole))
 }
 
 /// Lists what the lost entries changed, by name where the salvaged state has one.

@@ -1,5 +1,6 @@
 //! An operator's slip costs no data, and changes nothing that was not meant.
 
+mod backup;
 mod new_key;
 mod output;
 mod prefix;

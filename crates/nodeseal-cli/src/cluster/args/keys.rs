@@ -68,7 +68,7 @@ pub(crate) struct Status {
 
 #[derive(clap::Args)]
 pub(crate) struct Backup {
-    /// The file to write. An earlier backup of the same cluster is replaced.
+    /// The file to write. An earlier backup of the same store is replaced.
     pub(crate) file: PathBuf,
     /// Backs up a store that does not open, up to its first missing or corrupted entry. Never replaces a file.
     #[arg(long)]
@@ -87,8 +87,11 @@ pub(crate) struct Restore {
     /// Checks and describes the whole backup without restoring it.
     #[arg(long, conflicts_with = "data_dir")]
     pub(crate) verify: bool,
+    /// Shows when the backup was made and which key it needs. It takes no key, and checks nothing.
+    #[arg(long, conflicts_with_all = ["data_dir", "verify"])]
+    pub(crate) info: bool,
     /// The directory to create. If it exists, it must be empty. NODESEAL_DATA_DIR does not apply here.
-    #[arg(long, value_name = "DIR", required_unless_present = "verify")]
+    #[arg(long, value_name = "DIR", required_unless_present_any = ["verify", "info"])]
     pub(crate) data_dir: Option<PathBuf>,
     /// The name of the new cluster. Defaults to the name in the backup.
     #[arg(long)]
