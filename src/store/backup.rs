@@ -1,0 +1,276 @@
+//! Backups of a store that is in use: one file with everything that it held at one moment, under keys of its own.
+
+use core::fmt;
+use std::path::{Path, PathBuf};
+
+use super::Store;
+use crate::error::{BackupRefusal, Error, Result};
+use crate::fs::{Fs, RealFs};
+use crate::key::{Credential, Identity, valid_name};
+use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, Protector};
+use crate::time::Time;
+
+mod contents;
+pub(crate) mod file;
+mod restore;
+#[cfg(test)]
+mod tests;
+
+use contents::Moment;
+use file::LockedStream;
+pub use restore::VerifiedBackup;
+
+const MAGIC: &str = "nodeseal-store-backup";
+const VERSION: u32 = 1;
+/// The number of attempts that let changes continue.
+const POLITE: usize = 2;
+
+/// The metadata of a [`StoreBackup`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreBackupInfo {
+    /// The cluster and the node.
+    pub identity: Identity,
+    /// The store's name.
+    pub name: String,
+    /// The id of the store's keyspace. It survives key changes, and no other store has it, not even a restored one.
+    pub store: KeyspaceId,
+    /// The sequence number of the last change that was durable.
+    pub sequence: u64,
+    /// The index of the last entry.
+    pub index: u64,
+    /// The creation time.
+    pub time: Time,
+}
+
+impl Store {
+    /// Writes a [`StoreBackup`] while the store stays in use. It is durable when this returns.
+    ///
+    /// The backup has the entries, the vote, the metadata and the snapshot of one moment during the call, and the
+    /// keyring's attachments. It has a DEK of its own, and opens with what opens the key file now, except for peers and
+    /// [exposed](crate::glossary#exposed) slots. If the key file is not locked, anyone can open it.
+    ///
+    /// Memory is needed for one entry. Changes and rotations continue meanwhile. If a purge or a truncation overtakes
+    /// the copy twice, changes wait while the entries are copied a third time. The store may be read-only.
+    ///
+    /// `path` is on the store's file system. It may hold an empty file, or an earlier backup of this store. A killed
+    /// process leaves `<path>.<8 digits>.tmp` behind for you to delete.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::BackupRefused`] if anything else is at `path`, or if the unlock key is exposed. [`Store::backup_with`]
+    ///   works then.
+    /// - Any error of [`Store::read`] or [`Store::snapshot`]: a backup is whole, or is not written.
+    ///
+    /// # Examples
+    ///
+    /// See [`StoreBackup`].
+    pub fn backup(&self, path: impl AsRef<Path>) -> Result<StoreBackupInfo> {
+        self.back_up(path.as_ref(), None)
+    }
+
+    /// Like [`Store::backup`], but only `protector` opens the backup. Use it if the key file's slots cannot be trusted.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Store::backup`], but not for an exposed unlock key.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
+    /// # use nodeseal::store::{Options, StoreBackup};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (me, path) = (Identity::new("prod", "m1")?, dir.path().join("backup"));
+    /// # let keyring = Keyring::create(dir.path().join("keys"), &me, Protector::none(), &[])?;
+    /// # let store = Store::create(dir.path().join("raft"), &keyring, Options::new("raft"))?;
+    /// let key = UnlockKey::generate()?;
+    /// store.backup_with(&path, Protector::unlock_key(&key))?;
+    /// StoreBackup::open(&path)?.unlock(&key)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn backup_with(
+        &self,
+        path: impl AsRef<Path>,
+        protector: Protector,
+    ) -> Result<StoreBackupInfo> {
+        self.back_up(path.as_ref(), Some(&protector))
+    }
+
+    fn back_up(&self, path: &Path, protector: Option<&Protector>) -> Result<StoreBackupInfo> {
+        self.inner.process.check()?;
+        for _ in 0..POLITE {
+            self.guard(path, None)?;
+            match self.write_backup(path, protector, false) {
+                // Overtaken by a change, or by another thread's backup.
+                Err(
+                    Error::Compacted { .. }
+                    | Error::Truncated { .. }
+                    | Error::BackupRefused { why: BackupRefusal::Newer, .. },
+                ) => {}
+                done => return done,
+            }
+        }
+        self.write_backup(path, protector, true)
+    }
+
+    fn write_backup(
+        &self,
+        path: &Path,
+        protector: Option<&Protector>,
+        pauses: bool,
+    ) -> Result<StoreBackupInfo> {
+        let inner = &*self.inner;
+        let moment = Moment::of(self, pauses)?;
+        // In this order, so that nothing from after a leak goes under the leaked key.
+        let keys = inner.keyring.for_backup(protector.map(Protector::duplicate), file::KEYSPACE)?;
+        let why = BackupRefusal::ExposedKey;
+        let keys = keys.ok_or_else(|| Error::BackupRefused { path: path.to_owned(), why })?;
+        let (name, store, time) = (inner.name.clone(), inner.keyspace.id(), Time::now());
+        let (sequence, index) = (moment.durable, moment.seen.state.last.index);
+        let facts = format!(
+            "{MAGIC} {VERSION}\nname {name}\nstore {store}\nsequence {sequence}\nindex {index}\ntime {}\n",
+            time.nanos(),
+        );
+        let guard = || self.guard(path, Some(sequence));
+        file::write((&*inner.fs, path), &facts, keys, |out| moment.write(out), guard)?;
+        let identity = inner.keyring.identity().clone();
+        Ok(StoreBackupInfo { identity, name, store, sequence, index, time })
+    }
+
+    /// Checks that a backup at `sequence`, or of the present, may replace what is at `path`.
+    fn guard(&self, path: &Path, sequence: Option<u64>) -> Result<()> {
+        let inner = &*self.inner;
+        file::guard((&*inner.fs, path), || {
+            let earlier = StoreBackup::open_in(&*inner.fs, path)?.info;
+            if earlier.store != inner.keyspace.id() {
+                return Ok(Some(BackupRefusal::OtherStore));
+            }
+            let sequence = sequence.unwrap_or_else(|| inner.view.durable());
+            Ok((earlier.sequence > sequence).then_some(BackupRefusal::Newer))
+        })
+    }
+}
+
+/// A backup of a [`Store`] that was opened for reading, and is still locked.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::seal::{Era, LogId};
+/// use nodeseal::store::{Change, Options, StoreBackup};
+/// use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
+///
+/// # let dir = tempfile::tempdir()?;
+/// # let dir = dir.path();
+/// # let (me, key) = (Identity::new("prod", "m1")?, UnlockKey::generate()?);
+/// # let keyring = Keyring::create(dir.join("old-keys"), &me, Protector::unlock_key(&key), &[])?;
+/// # let store = Store::create(dir.join("old-log"), &keyring, Options::new("raft"))?;
+/// let mut change = Change::new();
+/// change.push(LogId::new(1, Era::term(1)), |out| out.extend_from_slice(b"hello"))?;
+/// store.apply(change)?;
+/// store.backup(dir.join("raft.backup"))?;
+///
+/// let backup = StoreBackup::open(dir.join("raft.backup"))?;
+/// println!("made {}, for key version {}", backup.info().time, backup.keys().kek_version);
+/// let verified = backup.unlock(&key)?;
+///
+/// let keyring = Keyring::create(dir.join("keys"), &me, Protector::unlock_key(&key), &[])?;
+/// let restored = verified.restore(dir.join("log"), &keyring, Options::new("raft"))?;
+/// assert_eq!(restored.state().last, store.state().last);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub struct StoreBackup {
+    info: StoreBackupInfo,
+    path: PathBuf,
+    stream: LockedStream,
+}
+
+impl StoreBackup {
+    /// Opens a backup read-only, without a key. Its metadata is not authenticated until [`StoreBackup::unlock`].
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::Corrupted`] if the file is not a store's backup, [`Error::Unsupported`] for a newer version,
+    /// [`Error::Missing`] or [`Error::Io`].
+    pub fn open(path: impl AsRef<Path>) -> Result<Self> {
+        Self::open_in(&RealFs, path.as_ref())
+    }
+
+    /// Like [`StoreBackup::open`], on the given file system.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`StoreBackup::open`].
+    pub fn open_in(fs: &dyn Fs, path: &Path) -> Result<Self> {
+        let (facts, stream) = LockedStream::open((fs, path), |facts| {
+            let version: u32 = facts.next(MAGIC)?;
+            if version != VERSION {
+                return Err(Error::unsupported("backup version", version));
+            }
+            let name: String = facts.next("name")?;
+            valid_name("store", &name).map_err(|_| file::malformed())?;
+            let (store, sequence) = (facts.store()?, facts.next("sequence")?);
+            Ok((name, store, sequence, facts.next("index")?, Time::from_nanos(facts.next("time")?)))
+        })?;
+        let (name, store, sequence, index, time) = facts;
+        let identity = stream.inspection.identity.clone();
+        let info = StoreBackupInfo { identity, name, store, sequence, index, time };
+        Ok(Self { info, path: path.to_owned(), stream })
+    }
+
+    /// Returns the file's unauthenticated metadata.
+    #[must_use]
+    pub const fn info(&self) -> &StoreBackupInfo {
+        &self.info
+    }
+
+    /// Returns a description of the backup's key file: the version of its unlock key, and what else opens it.
+    #[must_use]
+    pub const fn keys(&self) -> &KeyFileInspection {
+        &self.stream.inspection
+    }
+
+    /// Unlocks the backup with an unlock key, a recovery key or a passphrase, and verifies every byte of it.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::ExpectedLocked`] if the backup is not locked, because anyone could have written it.
+    /// - [`Error::WrongKey`] if the key does not open it.
+    /// - [`Error::Unauthentic`] or [`Error::Corrupted`] if the key is correct but the file was altered or truncated.
+    pub fn unlock(self, key: &(impl Credential + ?Sized)) -> Result<VerifiedBackup> {
+        self.unlock_with(|locked| Ok(locked.unlock(key)?))
+    }
+
+    /// Like [`StoreBackup::unlock`], but `unlock` opens the backup's key file, for example with a provider
+    /// ([`LockedKeyring::unlock_any`]).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`StoreBackup::unlock`], or with the error from `unlock`.
+    pub fn unlock_with<E: From<Error>>(
+        self,
+        unlock: impl FnOnce(LockedKeyring) -> Result<Keyring, E>,
+    ) -> Result<VerifiedBackup, E> {
+        Ok(VerifiedBackup::of(self.path, self.stream.unlock(unlock)?)?)
+    }
+
+    /// Opens and verifies a backup that is not locked.
+    ///
+    /// # Security
+    ///
+    /// Anyone with write access to the backup's location could have written it.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::KeyRequired`] if the backup is locked, and otherwise like [`StoreBackup::unlock`].
+    pub fn read_unlocked(self) -> Result<VerifiedBackup> {
+        VerifiedBackup::of(self.path, self.stream.read_unlocked()?)
+    }
+}
+
+impl fmt::Debug for StoreBackup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoreBackup").field("info", &self.info).finish_non_exhaustive()
+    }
+}

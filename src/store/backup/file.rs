@@ -1,0 +1,203 @@
+//! The file that every kind of backup is: lines of facts, a key file of its own, and one stream under those keys.
+//!
+//! The stream's metadata is the SHA-256 of all preceding bytes. Its header is written last, so a file without one is
+//! recognizably unfinished.
+
+use core::str::FromStr;
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::{Path, PathBuf};
+
+use crate::crypto::{random, sha256};
+use crate::error::{BackupRefusal, Error, Result};
+use crate::fs::{self, Fs, Positioned, with_suffix};
+use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, MAX_FILE, Opened};
+use crate::seal::{LogId, StreamReader, StreamWriter};
+use crate::secret::SecretBytes;
+
+/// The keyspace and the stream.
+pub(crate) const KEYSPACE: &str = "backup";
+const STREAM: &str = "state";
+/// Maximum length of a line of facts, in bytes.
+const MAX_LINE: usize = 256;
+
+/// Writes a backup durably under a temporary name, and renames it to `path` if `may_replace` still agrees by then.
+/// [`Error::Stream`] from `contents` is taken for a failed write.
+pub(crate) fn write(
+    (fs, path): (&dyn Fs, &Path),
+    facts: &str,
+    (keyring, keys): (Keyring, SecretBytes),
+    contents: impl FnOnce(&mut StreamWriter<Positioned>) -> Result<LogId>,
+    may_replace: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let streams = keyring.existing_keyspace(KEYSPACE)?.streams();
+    let head = format!("{facts}keys {}\n", keys.len());
+    // Concurrent backups must not share it.
+    let temp = with_suffix(path, &format!(".{:08x}.tmp", u32::from_le_bytes(random::array()?)));
+    let write = || -> Result<()> {
+        let file = fs.create_new(&temp).map_err(|e| Error::io("create", path, e))?;
+        let mut file = Positioned::new(file);
+        file.write_all(head.as_bytes()).map_err(Error::Stream)?;
+        file.write_all(keys.expose()).map_err(Error::Stream)?;
+        let mut stream = streams.create(STREAM, file)?;
+        let at = contents(&mut stream)?;
+        let (file, sealed) =
+            stream.finish(at, &sha256::digest(&[head.as_bytes(), keys.expose()]))?;
+        file.sync().map_err(|e| Error::io("sync", &temp, e))?;
+        may_replace()?;
+        fs.at(&temp).rename(path)?;
+        fs.at(fs::parent_dir(path)).sync_dir()?;
+        sealed.durable();
+        Ok(())
+    };
+    write().map_err(|error| {
+        // Return the original error.
+        let _ = fs.remove(&temp);
+        named("write", &temp, error)
+    })
+}
+
+/// Checks that a new backup loses nothing at `path`. `objection` opens the file, and compares it with the new backup.
+pub(crate) fn guard(
+    (fs, path): (&dyn Fs, &Path),
+    objection: impl FnOnce() -> Result<Option<BackupRefusal>>,
+) -> Result<()> {
+    let len = fs.is_symlink(path).and_then(|is_link| match is_link {
+        true => Err(ErrorKind::InvalidInput.into()),
+        false => fs.open_read(path)?.len(),
+    });
+    let why = match len {
+        Err(e) if e.kind() == ErrorKind::NotFound => None,
+        Err(e) if matches!(e.kind(), ErrorKind::InvalidInput | ErrorKind::IsADirectory) => {
+            Some(BackupRefusal::NotAFile)
+        }
+        Err(e) => return Err(Error::io("open", path, e)),
+        // Scripts reserve a name this way. A lock file is empty too, and would no longer keep anyone out.
+        Ok(0) if path.extension().is_none_or(|extension| extension != "lock") => None,
+        Ok(_) => match objection() {
+            Err(error) if error.kind() == crate::error::ErrorKind::Io => return Err(error),
+            found => found.unwrap_or(Some(BackupRefusal::NotABackup)),
+        },
+    };
+    why.map_or(Ok(()), |why| Err(Error::BackupRefused { path: path.to_owned(), why }))
+}
+
+/// The lines at the start of a backup that is being opened.
+pub(crate) struct Facts {
+    file: Positioned,
+    read: String,
+}
+
+impl Facts {
+    /// Reads the line `name value`, and returns the value.
+    pub(crate) fn next<T: FromStr>(&mut self, name: &str) -> Result<T> {
+        let start = self.read.len();
+        let mut byte = [0];
+        while byte != *b"\n" {
+            self.file.read_exact(&mut byte).map_err(cut_short)?;
+            if !byte.is_ascii() || self.read.len() - start == MAX_LINE {
+                return Err(malformed());
+            }
+            self.read.push(char::from(byte[0]));
+        }
+        let line = self.read.get(start..).and_then(|line| line.strip_prefix(name));
+        let value = line.and_then(|line| line.strip_prefix(' ')?.strip_suffix('\n'));
+        value.and_then(|value| value.parse().ok()).ok_or_else(malformed)
+    }
+
+    /// Reads the line with the store's id.
+    pub(crate) fn store(&mut self) -> Result<KeyspaceId> {
+        let (text, mut id) = (self.next::<String>("store")?, [0; 16]);
+        let len = base16ct::lower::decode(text, &mut id).map_err(|_| malformed())?.len();
+        if len == id.len() { Ok(KeyspaceId::from_bytes(id)) } else { Err(malformed()) }
+    }
+}
+
+/// A backup's key file and stream, still locked.
+pub(crate) struct LockedStream {
+    pub(crate) inspection: KeyFileInspection,
+    path: PathBuf,
+    /// SHA-256 of everything before the stream.
+    hash: [u8; 32],
+    keys: Opened,
+    /// At the stream's first byte.
+    file: Positioned,
+}
+
+impl LockedStream {
+    /// Opens a backup. `parse` reads the lines before `keys`.
+    pub(crate) fn open<T>(
+        (fs, path): (&dyn Fs, &Path),
+        parse: impl FnOnce(&mut Facts) -> Result<T>,
+    ) -> Result<(T, Self)> {
+        let file = Positioned::new(fs.at(path).open_read()?);
+        let read = || {
+            let mut facts = Facts { file, read: String::new() };
+            let parsed = parse(&mut facts)?;
+            let len: usize = facts.next("keys")?;
+            if len > MAX_FILE {
+                return Err(malformed());
+            }
+            let Facts { mut file, read } = facts;
+            let mut bytes = SecretBytes::from_vec(vec![0; len]);
+            file.read_exact(bytes.expose_mut()).map_err(cut_short)?;
+            let (keys, inspection) = Keyring::open_detached(&bytes)?;
+            let hash = sha256::digest(&[read.as_bytes(), bytes.expose()]);
+            Ok((parsed, Self { inspection, path: path.to_owned(), hash, keys, file }))
+        };
+        read().map_err(|error| named("read", path, error).in_file(path))
+    }
+
+    /// Opens a locked backup, and authenticates its facts.
+    pub(crate) fn unlock<E: From<Error>>(
+        self,
+        unlock: impl FnOnce(LockedKeyring) -> Result<Keyring, E>,
+    ) -> Result<(Keyring, StreamReader<Positioned>), E> {
+        self.open_stream(|keys| match keys {
+            Opened::Locked(locked) => unlock(locked),
+            Opened::Unlocked(_) => Err(Error::ExpectedLocked.into()),
+        })
+    }
+
+    /// Opens a backup that is not locked.
+    pub(crate) fn read_unlocked(self) -> Result<(Keyring, StreamReader<Positioned>)> {
+        self.open_stream(|keys| match keys {
+            Opened::Locked(_) => Err(Error::KeyRequired),
+            Opened::Unlocked(keyring) => Ok(keyring),
+        })
+    }
+
+    fn open_stream<E: From<Error>>(
+        self,
+        unlock: impl FnOnce(Opened) -> Result<Keyring, E>,
+    ) -> Result<(Keyring, StreamReader<Positioned>), E> {
+        let Self { path, hash, keys, file, .. } = self;
+        let keyring = unlock(keys)?;
+        let stream = keyring.existing_keyspace(KEYSPACE)?.streams().open(STREAM, file);
+        let stream = stream.map_err(|error| named("read", &path, error).in_file(&path))?;
+        if stream.info().meta != hash {
+            return Err(Error::corrupted("the backup's metadata was altered")
+                .in_file(&path)
+                .into());
+        }
+        Ok((keyring, stream))
+    }
+}
+
+/// Names the file whose reader or writer failed.
+pub(crate) fn named(op: &'static str, path: &Path, error: Error) -> Error {
+    match error {
+        Error::Stream(source) => Error::io(op, path, source),
+        other => other,
+    }
+}
+
+pub(crate) fn malformed() -> Error {
+    Error::corrupted("not a valid backup")
+}
+
+pub(crate) fn cut_short(error: io::Error) -> Error {
+    match error.kind() {
+        ErrorKind::UnexpectedEof => Error::corrupted("the backup is truncated"),
+        _ => error.downcast().unwrap_or_else(Error::Stream),
+    }
+}
