@@ -1,50 +1,30 @@
 //! Backups: the whole state in one file, which opens with the cluster's unlock key.
 //!
-//! ```text
-//! nodeseal-backup 1
-//! cluster <id>
-//! incarnation <number>-<16 bytes in hexadecimal>
-//! index <u64>               of the last command
-//! time <u64>                nanoseconds since 1970
-//! keys <u64>                length of what follows, in bytes
-//! nodeseal-keys 1           a key file: cluster, node, slots, …
-//! …
-//! check <SHA-256>
-//! <stream>                  `state`, in the keyspace `backup` of these keys
-//! ```
-//!
-//! The stream's plaintext is [`Cluster::encode`], and its metadata is the SHA-256 of all preceding bytes. Its header is
-//! written last, so a file without one is recognizably unfinished.
+//! `docs/formats.md` specifies the format. Version 2 adds the lines that name the store.
 
 use core::fmt;
 use core::num::NonZeroUsize;
-use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::Cluster;
-use crate::crypto::{random, sha256};
 use crate::error::{Error, Result};
-use crate::fs::{self, Fs, Positioned, RealFs, with_suffix};
+use crate::fs::{Fs, Positioned, RealFs};
 use crate::grant::Incarnation;
 use crate::key::{Credential, Identity, LockRecord};
-use crate::keyring::{
-    KeyFileInspection, Keyring, LockedKeyring, MAX_FILE, Opened, Protector, UnlockError,
-};
-use crate::seal::{Era, LogId};
+use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, Protector};
+use crate::seal::{Era, LogId, StreamReader, StreamWriter};
 use crate::secret::SecretBytes;
+use crate::store::backup::file::{self, LockedStream, cut_short, malformed};
 use crate::time::Time;
 
+mod guard;
 #[cfg(test)]
 mod tests;
 
+pub(super) use guard::store_id;
+
 const MAGIC: &str = "nodeseal-backup";
-const VERSION: &str = "1";
-/// The keyspace and the stream.
-const KEYSPACE: &str = "backup";
-const STREAM: &str = "state";
-/// Maximum length of a header line, in bytes.
-const MAX_LINE: usize = 256;
 
 /// A backup's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,13 +38,41 @@ pub struct BackupInfo {
     pub index: u64,
     /// The creation time.
     pub time: Time,
+    /// The id of the store that was backed up. It survives key changes, and no other store has it, not even a restored
+    /// one. It is `None` for a backup that [`Backup::write`] or an earlier release wrote.
+    pub store: Option<KeyspaceId>,
+    /// `true` if a key that opens the backup was known to be [exposed](crate::glossary#exposed) when it was written, as
+    /// after a leak. It is never set without [`BackupInfo::store`].
+    pub exposed: bool,
+}
+
+/// The facts that version 2 adds.
+#[derive(Clone, Copy)]
+struct Origin {
+    store: KeyspaceId,
+    /// The fingerprint of the current payload key, or 0 if there is none.
+    lineage: u64,
+    exposed: bool,
 }
 
 impl BackupInfo {
-    fn encode(&self, keys: usize) -> String {
-        let Self { identity, incarnation, index, time } = self;
+    fn new(
+        identity: Identity,
+        (incarnation, index, time): (Incarnation, u64, Time),
+        origin: Option<Origin>,
+    ) -> Self {
+        let (store, exposed) = (origin.map(|it| it.store), origin.is_some_and(|it| it.exposed));
+        Self { identity, incarnation, index, time, store, exposed }
+    }
+
+    fn encode(&self, origin: Option<Origin>) -> String {
+        let Self { identity, incarnation, index, time, .. } = self;
+        let (version, more) = origin.map_or((1, String::new()), |origin| {
+            let Origin { store, lineage, exposed } = origin;
+            (2, format!("store {store}\nlineage {lineage}\nexposed {exposed}\n"))
+        });
         format!(
-            "{MAGIC} {VERSION}\ncluster {}\nincarnation {incarnation}\nindex {index}\ntime {}\nkeys {keys}\n",
+            "{MAGIC} {version}\ncluster {}\nincarnation {incarnation}\nindex {index}\ntime {}\n{more}",
             identity.cluster(),
             time.nanos(),
         )
@@ -92,17 +100,16 @@ impl BackupInfo {
 /// ```
 pub struct Backup {
     info: BackupInfo,
-    /// SHA-256 of everything before the stream.
-    hash: [u8; 32],
-    keys: Opened,
-    inspection: KeyFileInspection,
-    /// At the stream's first byte.
-    file: Positioned,
+    origin: Option<Origin>,
+    stream: LockedStream,
 }
 
 impl Backup {
     /// Writes a backup of `cluster` to `path`, replacing any existing file. The backup is durable when this returns.
     /// `identity` identifies the writing node.
+    ///
+    /// Prefer [`Replica::backup`](super::Replica::backup) or [`Backup::replace`], which name the store and check what
+    /// they replace.
     ///
     /// The data is first written to `<path>.<8 digits>.tmp`. A killed process leaves that file behind for you to
     /// delete.
@@ -139,44 +146,26 @@ impl Backup {
         identity: &Identity,
         protector: Protector,
     ) -> Result<BackupInfo> {
+        Self::write_file((fs, path), cluster, identity, protector, None, || Ok(()))
+    }
+
+    fn write_file(
+        to: (&dyn Fs, &Path),
+        cluster: &Cluster,
+        identity: &Identity,
+        protector: Protector,
+        origin: Option<Origin>,
+        may_replace: impl FnOnce() -> Result<()>,
+    ) -> Result<BackupInfo> {
         cluster.payload_key().map(|key| key.check()).transpose()?;
         // The backup gets its own key file, so the same slots and credentials work for it.
-        let (keyring, keys) = Keyring::create_detached(identity, protector, KEYSPACE)?;
-        let streams = keyring.existing_keyspace(KEYSPACE)?.streams();
-        let info = BackupInfo {
-            identity: identity.clone(),
-            incarnation: cluster.incarnation(),
-            index: cluster.applied(),
-            time: Time::now(),
+        let keys = Keyring::create_detached(identity, protector, file::KEYSPACE)?;
+        let facts = (cluster.incarnation(), cluster.applied(), Time::now());
+        let info = BackupInfo::new(identity.clone(), facts, origin);
+        let state = |out: &mut StreamWriter<Positioned>| {
+            out.put(cluster.encode().expose()).map(|()| LogId::new(info.index, Era::NONE))
         };
-        let head = info.encode(keys.len());
-
-        let temp = own_temp_name(path)?;
-        let write = || -> Result<()> {
-            let file = fs.create_new(&temp).map_err(|e| Error::io("create", path, e))?;
-            let in_file = |error| match error {
-                Error::Stream(source) => Error::io("write", &temp, source),
-                other => other,
-            };
-            let mut file = Positioned::new(file);
-            file.write_all(head.as_bytes()).map_err(|e| Error::io("write", &temp, e))?;
-            file.write_all(keys.expose()).map_err(|e| Error::io("write", &temp, e))?;
-            let mut stream = streams.create(STREAM, file).map_err(in_file)?;
-            stream.put(cluster.encode().expose()).map_err(in_file)?;
-            let hash = sha256::digest(&[head.as_bytes(), keys.expose()]);
-            let at = LogId::new(cluster.applied(), Era::NONE);
-            let (file, sealed) = stream.finish(at, &hash).map_err(in_file)?;
-            file.sync().map_err(|e| Error::io("sync", &temp, e))?;
-            fs.at(&temp).rename(path)?;
-            let dir = fs::parent_dir(path);
-            fs.at(dir).sync_dir()?;
-            sealed.durable();
-            Ok(())
-        };
-        write().inspect_err(|_| {
-            // Return the original error.
-            let _ = fs.remove(&temp);
-        })?;
+        file::write(to, &info.encode(origin), keys, state, may_replace)?;
         Ok(info)
     }
 
@@ -191,36 +180,25 @@ impl Backup {
     }
 
     pub(crate) fn open_on(fs: &dyn Fs, path: &Path) -> Result<Self> {
-        let file = fs.at(path).open_read()?;
-        Self::read(Positioned::new(file)).map_err(|error| match error {
-            Error::Stream(source) => Error::io("read", path, source),
-            other => other.in_file(path),
-        })
-    }
-
-    fn read(mut file: Positioned) -> Result<Self> {
-        let mut head = String::new();
-        let mut fact = |name| fact(&mut file, &mut head, name);
-        let version = fact(MAGIC)?;
-        if version != VERSION {
-            return Err(Error::unsupported("backup version", version));
-        }
-        let cluster = fact("cluster")?;
-        let incarnation = fact("incarnation")?.parse().map_err(|()| malformed())?;
-        let (index, time) = (number(&fact("index")?)?, Time::from_nanos(number(&fact("time")?)?));
-        let len = usize::try_from(number(&fact("keys")?)?).ok();
-        let len = len.filter(|len| *len <= MAX_FILE).ok_or_else(malformed)?;
-        let mut bytes = SecretBytes::from_vec(vec![0; len]);
-        file.read_exact(bytes.expose_mut()).map_err(cut_short)?;
-
-        let (keys, inspection) = Keyring::open_detached(&bytes)?;
-        let identity = inspection.identity.clone();
+        let ((cluster, facts, origin), stream) = LockedStream::open((fs, path), |facts| {
+            let version: String = facts.next(MAGIC)?;
+            if version != "1" && version != "2" {
+                return Err(Error::unsupported("backup version", version));
+            }
+            let cluster: String = facts.next("cluster")?;
+            let (incarnation, index) = (facts.next("incarnation")?, facts.next("index")?);
+            let (time, mut origin) = (Time::from_nanos(facts.next("time")?), None);
+            if version == "2" {
+                let (store, lineage) = (facts.store()?, facts.next("lineage")?);
+                origin = Some(Origin { store, lineage, exposed: facts.next("exposed")? });
+            }
+            Ok((cluster, (incarnation, index, time), origin))
+        })?;
+        let identity = stream.inspection.identity.clone();
         if identity.cluster() != cluster {
-            return Err(malformed());
+            return Err(malformed().in_file(path));
         }
-        let hash = sha256::digest(&[head.as_bytes(), bytes.expose()]);
-        let info = BackupInfo { identity, incarnation, index, time };
-        Ok(Self { info, hash, keys, inspection, file })
+        Ok(Self { info: BackupInfo::new(identity, facts, origin), origin, stream })
     }
 
     /// Returns the file's unauthenticated metadata.
@@ -229,10 +207,10 @@ impl Backup {
         &self.info
     }
 
-    /// Returns a description of the backup's key file, whose slots show which credentials open it.
+    /// Returns a description of the backup's key file, with the version of its unlock key and what else opens it.
     #[must_use]
     pub const fn keys(&self) -> &KeyFileInspection {
-        &self.inspection
+        &self.stream.inspection
     }
 
     /// Decrypts the whole backup with the cluster's unlock key or recovery key, and returns the state. This also
@@ -247,10 +225,10 @@ impl Backup {
     /// - [`Error::WrongKey`] if the key does not open it.
     /// - [`Error::Unauthentic`] or [`Error::Corrupted`] if the key is correct but the file was altered or truncated.
     pub fn unlock(self, key: &(impl Credential + ?Sized)) -> Result<Cluster> {
-        if matches!(self.keys, Opened::Unlocked(_)) {
-            return Err(Error::ExpectedLocked);
-        }
-        self.unlock_with(|locked| locked.unlock(key))
+        Self::state(
+            &self.info,
+            self.stream.unlock(|locked| locked.unlock(key).map_err(Error::from))?,
+        )
     }
 
     /// Opens a backup that is not locked.
@@ -263,23 +241,13 @@ impl Backup {
     ///
     /// Fails with [`Error::KeyRequired`] if the backup is locked, and otherwise like [`Backup::unlock`].
     pub fn read_unlocked(self) -> Result<Cluster> {
-        self.unlock_with(|locked| Err(UnlockError { error: Error::KeyRequired, locked }))
+        Self::state(&self.info, self.stream.read_unlocked()?)
     }
 
-    fn unlock_with(
-        self,
-        unlock: impl FnOnce(LockedKeyring) -> Result<Keyring, UnlockError>,
+    fn state(
+        info: &BackupInfo,
+        (keyring, mut stream): (Keyring, StreamReader<Positioned>),
     ) -> Result<Cluster> {
-        let Self { info, hash, keys, file, .. } = self;
-        let keyring = match keys {
-            Opened::Unlocked(keyring) => keyring,
-            Opened::Locked(locked) => unlock(locked)?,
-        };
-        let streams = keyring.keyspace(KEYSPACE)?.streams();
-        let mut stream = streams.open(STREAM, file)?;
-        if stream.info().meta != hash {
-            return Err(Error::corrupted("the backup's metadata was altered"));
-        }
         let mut state = SecretBytes::new();
         stream.copy_to(&mut state, NonZeroUsize::MIN).map_err(|error| match error {
             Error::Stream(source) => cut_short(source),
@@ -295,42 +263,6 @@ impl Backup {
             cluster.catch_up_with(&keyring)?;
         }
         Ok(cluster)
-    }
-}
-
-/// Returns a temporary name next to `path` that concurrent backups do not share.
-fn own_temp_name(path: &Path) -> Result<PathBuf> {
-    Ok(with_suffix(path, &format!(".{:08x}.tmp", u32::from_le_bytes(random::array()?))))
-}
-
-/// Reads the line `name value`, adds it to `head`, and returns the value.
-fn fact(file: &mut Positioned, head: &mut String, name: &str) -> Result<String> {
-    let start = head.len();
-    let mut byte = [0];
-    while byte != *b"\n" {
-        file.read_exact(&mut byte).map_err(cut_short)?;
-        if !byte.is_ascii() || head.len() - start == MAX_LINE {
-            return Err(malformed());
-        }
-        head.push(char::from(byte[0]));
-    }
-    let line = head.get(start..).and_then(|line| line.strip_prefix(name));
-    let value = line.and_then(|line| line.strip_prefix(' ')?.strip_suffix('\n'));
-    value.map(str::to_owned).ok_or_else(malformed)
-}
-
-fn number(text: &str) -> Result<u64> {
-    text.parse().map_err(|_| malformed())
-}
-
-fn malformed() -> Error {
-    Error::corrupted("not a valid backup")
-}
-
-fn cut_short(error: io::Error) -> Error {
-    match error.kind() {
-        io::ErrorKind::UnexpectedEof => Error::corrupted("the backup is truncated"),
-        _ => Error::Stream(error),
     }
 }
 

@@ -1,11 +1,8 @@
 //! Restoring a backup into an empty store.
 
-use std::io::Write;
-
-use nodeseal::cluster::Cluster;
-use nodeseal::seal::LogId as SealedId;
+use nodeseal::cluster::{Cluster, Replica};
 use nodeseal::store::Change;
-use nodeseal::{Error, Misuse, Store};
+use nodeseal::{Error, Store};
 
 use crate::format::{HardState, LeaderId, LogId, Membership, SnapshotMeta, Vote};
 use crate::{Data, NodeId, snapshot, stream};
@@ -17,35 +14,28 @@ use crate::{Data, NodeId, snapshot, stream};
 ///
 /// The log continues after the last command of the backup, as if `leader` had written the next one. The state begins
 /// its [next incarnation](Cluster::next_incarnation): workers accept its assignments even if they have seen later ones.
-/// The call waits for the disk.
+/// The audit file gets a `restore` event at the first start. The call waits for the disk.
 ///
 /// Create the keyring with [`Protector::lock_record`](nodeseal::Protector::lock_record) of the state's lock record, so
 /// that it opens with the cluster's unlock key.
 ///
 /// # Errors
 ///
-/// Fails with [`Misuse::State`] if the store is not empty. Otherwise fails like [`Store::install`]:
-/// the store is then either empty or fully restored.
+/// Fails like [`Replica::restore_into`].
 pub fn restore<N: NodeId, M: Data>(
     store: &Store,
     leader: LeaderId<N>,
     membership: Membership<N, M>,
     state: &Cluster,
 ) -> Result<(), Error> {
-    if store.state().last != SealedId::START || store.snapshot_at().is_some() {
-        return Err(Misuse::State("a backup can be restored only to an empty store").into());
-    }
-    let state = state.restored()?;
-    let last = LogId { leader: leader.clone(), index: state.applied() };
-    let (at, vote) = (last.sealed().map_err(stream)?, Some(Vote { leader, committed: false }));
-    let hard = HardState { vote, committed: Some(last.clone()), purged: Some(last.clone()) };
-    let membership_at = Some(last.clone());
-    let meta = SnapshotMeta { last: Some(last), membership_at, membership, id: String::new() };
-    let mut writer = store.write_snapshot()?;
-    let bytes = state.encode();
-    writer.write_all(bytes.expose()).map_err(Error::Stream)?;
-    let snapshot = snapshot::finish(at, &meta.encode()?, (writer, bytes.len() as u64))?;
-    let mut change = Change::new();
-    change.purge(at).vote(&hard.encode()?);
-    store.install(snapshot, change)
+    Replica::restore_into(store, state, |index, writer, len| {
+        let last = LogId { leader: leader.clone(), index };
+        let (at, vote) = (last.sealed().map_err(stream)?, Some(Vote { leader, committed: false }));
+        let hard = HardState { vote, committed: Some(last.clone()), purged: Some(last.clone()) };
+        let membership_at = Some(last.clone());
+        let meta = SnapshotMeta { last: Some(last), membership_at, membership, id: String::new() };
+        let mut change = Change::new();
+        change.vote(&hard.encode()?);
+        Ok((snapshot::finish(at, &meta.encode()?, (writer, len))?, change))
+    })
 }

@@ -1,0 +1,113 @@
+//! Backups that name their store, and replace only its earlier ones.
+
+use std::path::Path;
+
+use super::{Backup, BackupInfo, Origin};
+use crate::cluster::Cluster;
+use crate::error::{BackupRefusal, Result};
+use crate::fs::RealFs;
+use crate::key::{Identity, LockRecord};
+use crate::keyring::{KeyspaceId, Protector, SlotKind, Status};
+use crate::store::backup::file;
+
+impl Backup {
+    /// Like [`Replica::backup`](crate::cluster::Replica::backup), for a state that was
+    /// [read](crate::cluster::Replica::read) without opening the replica.
+    ///
+    /// `record` is the result of [`Backup::lock_record`]. `identity` and `keys` are those of the store's keyring.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::BackupRefused`](crate::Error::BackupRefused) if the file at `path` may hold something that
+    /// the new backup lacks, and like [`Backup::write`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector, Store, store::Options};
+    /// use nodeseal::cluster::{Backup, Replica};
+    ///
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (me, path) = (Identity::new("prod", "m1")?, dir.path().join("backup"));
+    /// # let keyring = Keyring::create(dir.path().join("keys"), &me, Protector::none(), &[])?;
+    /// # let store = Store::create(dir.path().join("log"), &keyring, Options::new("cluster"))?;
+    /// let state = Replica::read(&store)?;
+    /// let record = Backup::lock_record(&state, &keyring);
+    /// let info = Backup::replace(&path, &state, keyring.identity(), &record, &keyring.status())?;
+    /// assert!(info.store.is_some() && !info.exposed);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn replace(
+        path: impl AsRef<Path>,
+        cluster: &Cluster,
+        identity: &Identity,
+        record: &LockRecord,
+        keys: &Status,
+    ) -> Result<BackupInfo> {
+        let store = store_id(keys).unwrap_or(KeyspaceId::from_bytes([0; 16]));
+        Self::replace_as(store, path.as_ref(), cluster, identity, record, keys)
+    }
+
+    pub(in crate::cluster) fn replace_as(
+        store: KeyspaceId,
+        path: &Path,
+        cluster: &Cluster,
+        identity: &Identity,
+        record: &LockRecord,
+        keys: &Status,
+    ) -> Result<BackupInfo> {
+        cluster.payload_key().map(|key| key.check()).transpose()?;
+        let lineage = cluster.payload_key().map_or(0, |key| key.fingerprint());
+        let origin = Origin { store, lineage, exposed: is_exposed(cluster, record, keys) };
+        let objection = || Ok(Self::open(path)?.objection(store, cluster, identity));
+        let guard = || file::guard((&RealFs, path), objection);
+        guard()?;
+        let protector = Protector::lock_record(record);
+        Self::write_file((&RealFs, path), cluster, identity, protector, Some(origin), guard)
+    }
+
+    /// Returns the reason why a backup of `cluster` must not replace this one.
+    fn objection(
+        &self,
+        store: KeyspaceId,
+        cluster: &Cluster,
+        identity: &Identity,
+    ) -> Option<BackupRefusal> {
+        let (earlier, incarnation) = (&self.info, cluster.incarnation());
+        // The managers of one cluster have a store each, and share the payload keys.
+        let is_held =
+            |lineage| cluster.keys.payload.iter().any(|it| it.key.fingerprint() == lineage);
+        let is_own = self.origin.is_none_or(|origin| {
+            earlier.incarnation == incarnation && (origin.store == store || is_held(origin.lineage))
+        });
+        if earlier.identity.cluster() != identity.cluster() {
+            Some(BackupRefusal::OtherCluster)
+        } else if earlier.incarnation.number() != incarnation.number() {
+            Some(BackupRefusal::OtherIncarnation)
+        } else if earlier.index > cluster.applied() {
+            Some(BackupRefusal::Newer)
+        } else {
+            (!is_own).then_some(BackupRefusal::OtherStore)
+        }
+    }
+}
+
+/// Returns the id of the keyring's store. An engine does not say which of several has its log, so all are combined.
+pub(in crate::cluster) fn store_id(keys: &Status) -> Option<KeyspaceId> {
+    let stores = keys.keyspaces.iter().filter(|keyspace| keyspace.store);
+    let ids = stores.map(|keyspace| u128::from_le_bytes(keyspace.id.to_bytes()));
+    ids.reduce(|all, id| all ^ id).map(|all| KeyspaceId::from_bytes(all.to_le_bytes()))
+}
+
+/// Returns `true` if one of the keys in `record` is exposed.
+fn is_exposed(cluster: &Cluster, record: &LockRecord, keys: &Status) -> bool {
+    use SlotKind::{PendingUnlockKey, RecoveryKey, UnlockKey};
+    let unlock = if keys.kek_version < record.version() {
+        // The key file lags, and knows nothing about these keys.
+        cluster.keys.lock_exposed
+    } else {
+        let mut exposed = keys.slots.iter().filter(|slot| slot.exposed);
+        exposed.any(|slot| matches!(slot.kind, UnlockKey | PendingUnlockKey | RecoveryKey))
+    };
+    record.is_locked() && (unlock || record.has_recovery() && cluster.recovery_is_exposed())
+}

@@ -1,0 +1,58 @@
+//! Backing up a replica that is in use.
+
+use std::path::Path;
+
+use super::Replica;
+use crate::cluster::backup::{Backup, BackupInfo, store_id};
+use crate::crypto::random;
+use crate::error::{BackupRefusal, Error, Result};
+use crate::keyring::KeyspaceId;
+
+/// The public attachment that names an engine's storage if it is not a store.
+const STORAGE_ID: &str = "storage-id";
+/// The number of times that another thread's backup may overtake this one.
+const RETRIES: usize = 8;
+
+impl<L> Replica<L> {
+    /// Writes a [`Backup`] of the current state while the replica stays in use. Behind an engine, first wait until this
+    /// node has applied what is committed.
+    ///
+    /// It opens with the unlock keys and the recovery key of the cluster's lock record ([`Backup::lock_record`]). If
+    /// the cluster is not locked, anyone can open the backup. [`BackupInfo::exposed`] is set if one of those keys is
+    /// exposed, as after a leak: replace it, and back up again.
+    ///
+    /// `path` may hold an empty file, or a backup of the same incarnation and no later index. That must be this store's,
+    /// or another manager's whose payload key the cluster still holds. A backup that names no store needs only the same
+    /// cluster name.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Error::BackupRefused`] if anything else is at `path`, and like [`Backup::write`].
+    pub fn backup(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
+        self.keyring.shared().check_process()?;
+        let mut retries = 0..RETRIES;
+        loop {
+            // In this order, so that a leak declared meanwhile counts.
+            let cluster = self.view();
+            let record = Backup::lock_record(&cluster, &self.keyring);
+            let (me, keys) = (self.keyring.identity(), self.keyring.status());
+            let store = store_id(&keys).map_or_else(|| self.storage_id(), Ok)?;
+            match Backup::replace_as(store, path.as_ref(), &cluster, me, &record, &keys) {
+                Err(Error::BackupRefused { why: BackupRefusal::Newer, .. })
+                    if self.cluster().applied() > cluster.applied() && retries.next().is_some() => {
+                }
+                done => return done,
+            }
+        }
+    }
+
+    fn storage_id(&self) -> Result<KeyspaceId> {
+        let held = self.keyring.attachment(STORAGE_ID);
+        if let Some(id) = held.and_then(|bytes| bytes.expose().try_into().ok()) {
+            return Ok(KeyspaceId::from_bytes(id));
+        }
+        let id: [u8; 16] = random::array()?;
+        self.keyring.attach_public(STORAGE_ID, &id)?;
+        Ok(KeyspaceId::from_bytes(id))
+    }
+}

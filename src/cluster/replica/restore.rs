@@ -1,0 +1,106 @@
+//! Starting a cluster from the state in a backup, with or without an engine.
+
+use std::io::Write;
+use std::path::PathBuf;
+
+use super::{Cluster, Replica, audit};
+use crate::audit::{Action, Sink};
+use crate::error::{Error, Misuse, Result};
+use crate::length::wide;
+use crate::seal::{Era, LogId};
+use crate::store::{Change, Snapshot, SnapshotWriter, Store};
+
+/// Key of the detail of a `restore` event in the store's metadata, until the audit file has the event.
+const UNRECORDED: &str = "restored";
+
+impl Replica {
+    /// Starts a cluster from the state in a [backup](super::super::Backup).
+    ///
+    /// `store` must be empty and its keyring new. To keep the same unlock key, create the keyring with
+    /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record.
+    ///
+    /// The log continues after the state's last index, in the [next incarnation](Cluster::next_incarnation), so nodes
+    /// treat its assignments as newer than any of the backup's incarnation.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::State`] if the store is not empty, and like [`Store::install`] and [`Replica::open`]. After
+    /// a crash, either the store is still empty or [`Replica::open`] opens it.
+    pub fn restore(store: Store, audit: impl Into<PathBuf>, state: &Cluster) -> Result<Self> {
+        Self::open(Self::take_up(store, state)?, audit)
+    }
+
+    /// Fills an empty store with `state`, as the log of a single replica.
+    pub(super) fn take_up(store: Store, state: &Cluster) -> Result<Store> {
+        Self::restore_into(&store, state, |index, snapshot, _| {
+            Ok((snapshot.finish(LogId::new(index, Era::term(1)), b"")?, Change::new()))
+        })?;
+        Ok(store)
+    }
+
+    /// Like [`Replica::restore`], for an engine: fills its empty store with a snapshot of `state` in the next
+    /// incarnation, in one write. Open the replica afterward, and call [`Replica::record_restore`].
+    ///
+    /// `finish` gets the index of the snapshot's last entry, and a writer with the encoded state and its length. It
+    /// returns the snapshot in the engine's format, and a change with what else the engine needs, such as its vote.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::State`] if the store is not empty, with the error from `finish`, and like
+    /// [`Store::install`]. The store is then either empty or fully restored.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{Identity, Keyring, Protector, Store};
+    /// use nodeseal::cluster::{Cluster, Replica};
+    /// use nodeseal::seal::{Era, LogId};
+    /// use nodeseal::store::{Change, Options};
+    ///
+    /// # let dir = tempfile::tempdir()?;
+    /// # let (me, state) = (Identity::new("prod", "m1")?, Cluster::new());
+    /// # let keyring = Keyring::create(dir.path().join("keys"), &me, Protector::none(), &[])?;
+    /// let store = Store::create(dir.path().join("raft"), &keyring, Options::new("raft"))?;
+    /// Replica::restore_into(&store, &state, |index, snapshot, _len| {
+    ///     Ok((snapshot.finish(LogId::new(index, Era::term(1)), b"members")?, Change::new()))
+    /// })?;
+    /// let last = store.state().last.index;
+    /// let replica = Replica::with_engine(&keyring, dir.path().join("audit.log"), None, last)?;
+    /// replica.record_restore(&store)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn restore_into(
+        store: &Store,
+        state: &Cluster,
+        finish: impl FnOnce(u64, SnapshotWriter, u64) -> Result<(Snapshot, Change)>,
+    ) -> Result<()> {
+        if store.state().last != LogId::START || store.snapshot_at().is_some() {
+            return Err(Misuse::State("restoring a backup requires an empty store").into());
+        }
+        let restored = state.restored()?;
+        let (bytes, mut writer) = (restored.encode(), store.write_snapshot()?);
+        writer.write_all(bytes.expose()).map_err(Error::Stream)?;
+        let (snapshot, mut change) = finish(restored.applied(), writer, wide(bytes.len()))?;
+        let detail = format!("entry {}", state.applied());
+        change.purge(snapshot.info().at).put_meta(UNRECORDED, detail.as_bytes());
+        store.install(snapshot, change)
+    }
+}
+
+impl<L> Replica<L> {
+    /// Records the `restore` event if [`Replica::restore_into`] has filled `store` since the last call. With an engine,
+    /// call it at every start. A crash during the call can repeat the event, but not lose it.
+    ///
+    /// # Errors
+    ///
+    /// Fails with an error of the audit file, or like [`Store::apply`].
+    pub fn record_restore(&self, store: &Store) -> Result<()> {
+        let Some(detail) = store.meta(UNRECORDED) else { return Ok(()) };
+        let mut event = audit::event(&self.keyring, Action::Restored);
+        event.detail = Some(String::from_utf8_lossy(detail.expose()).into_owned());
+        self.audit.record(&event)?;
+        let mut change = Change::new();
+        change.remove_meta(UNRECORDED).urgent();
+        store.apply(change)
+    }
+}
