@@ -1,12 +1,13 @@
 //! The `backup` and `restore` commands.
 
 use std::fs;
-use std::io::{self, IsTerminal, stdin};
+use std::io::{IsTerminal, stdin};
 use std::path::Path;
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Backup, BackupInfo, Replica};
-use nodeseal::store::Options;
+use nodeseal::keyring::{KeyFileInspection, SlotInfo};
+use nodeseal::store::{Options, StoreBackup, StoreBackupInfo};
 use nodeseal::{Error, ErrorKind, Identity, Keyring, Protector, Store};
 
 use super::args;
@@ -24,73 +25,57 @@ const NOT_LOCKED: &str =
 pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
     // No other backup may come between the checks and the write. Writers lock the data directory, and do not wait.
     let _turn = command.data.wait.turn(&Files::of(&command.data.data_dir).log);
-    // The backup replaces an existing file, so check what would be lost.
-    let refused = |why| {
-        Err(Failure::Refused(format!(
+    // A doubtful backup takes the place of no other.
+    let keep_earlier = |why| match fs::symlink_metadata(&command.file) {
+        Ok(found) if found.len() > 0 => Err(Failure::Refused(format!(
             "{} already exists and {why}: choose another path",
             command.file.display()
-        )))
+        ))),
+        _ => Ok(()),
     };
-    let earlier = match fs::symlink_metadata(&command.file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(Failure::Io(command.file.clone(), error)),
-        Ok(_) if command.salvage => return refused("may hold more than can be salvaged"),
-        Ok(found) if !found.is_file() => return refused("is not a regular file"),
-        Ok(found) if found.len() == 0 => None,
-        Ok(_) => match Backup::open(&command.file) {
-            Ok(backup) => Some(backup.info().clone()),
-            Err(error) if error.kind() == ErrorKind::Io => return Err(error.into()),
-            Err(_) => return refused("is not a backup"),
-        },
-    };
-    let ((cluster, lock_record, identity), whole) = if command.salvage {
+    let ((cluster, lock_record, identity, keys), whole) = if command.salvage {
+        keep_earlier("may hold more than can be salvaged")?;
         salvage::read(&command.data)?
     } else {
         let view = View::of(&command.data)?;
-        if view.awaits_new_key && earlier.is_some() {
-            return refused("the new backup would need an unlock key that is not confirmed");
+        if view.awaits_new_key {
+            keep_earlier("the new backup would need an unlock key that is not confirmed")?;
         }
-        ((view.cluster, view.lock_record, view.identity), true)
+        ((view.cluster, view.lock_record, view.identity, view.keys), true)
     };
-    // After a lost volume and a new `init`, the nightly backup would replace the only copy with an empty store.
-    if let Some(earlier) = earlier {
-        if earlier.identity.cluster() != identity.cluster() {
-            return refused("is the backup of another cluster");
-        }
-        // A restored store may lack changes that the backup has, however far its own index has come.
-        if earlier.incarnation.number() != cluster.incarnation().number() {
-            return refused(
-                "is from before or after a restore, and may hold what this store lacks",
-            );
-        }
-        if earlier.index > cluster.applied() {
-            return refused("has later changes than this store");
-        }
-    }
-    let protector = Protector::lock_record(&lock_record);
+    let info = Backup::replace(&command.file, &cluster, &identity, &lock_record, &keys)?;
     if !lock_record.is_locked() {
         tell!(
             "the backup is NOT locked, so anyone who can read it has every secret: `lock` the \
              store to get locked backups"
         );
     }
-    let written = print(&Backup::write(&command.file, &cluster, &identity, protector)?)?;
+    let written = print(&info)?;
     Ok(if whole { written } else { ExitCode::from(CORRUPTED) })
 }
 
 const RECOVERY_KEY: &str = "the recovery key";
 
 pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
+    if command.info {
+        return describe(&command.file);
+    }
     let backup = Backup::open(&command.file)?;
-    let info = backup.info().clone();
+    let (info, needs) = (backup.info().clone(), needs(backup.keys()));
+    let unopened = |error| match error {
+        Error::ExpectedLocked => Failure::Refused(NOT_LOCKED.to_owned()),
+        Error::WrongKey | Error::KeyRequired => {
+            let (cluster, time) = (info.identity.cluster(), info.time);
+            tell!("this backup of {cluster} was made at {time}, and needs {needs}");
+            error.into()
+        }
+        other => other.into(),
+    };
     let typed = || (stdin().is_terminal() && backup.keys().is_locked()).then_some(Path::new("-"));
     let (state, opens_with) = match command.unlock_key_file.as_deref().or_else(typed) {
         Some(file) => {
             let key = stdio::key(file)?;
-            let state = backup.unlock(key.credential()).map_err(|error| match error {
-                Error::ExpectedLocked => Failure::Refused(NOT_LOCKED.to_owned()),
-                other => other.into(),
-            })?;
+            let state = backup.unlock(key.credential()).map_err(unopened)?;
             let pending =
                 |key| state.lock_record().is_some_and(|record| record.is_pending_for(key));
             let opens_with = match &key {
@@ -100,7 +85,7 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
             };
             (state, opens_with)
         }
-        None => (backup.read_unlocked()?, "no key"),
+        None => (backup.read_unlocked().map_err(unopened)?, "no key"),
     };
     if let Some(dir) = &command.data_dir {
         let old = &info.identity;
@@ -127,11 +112,52 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints what either kind of backup shows without a key.
+fn describe(file: &Path) -> Result<ExitCode> {
+    let needs = match Backup::open(file) {
+        Ok(backup) => print(backup.info()).map(|_| needs(backup.keys()))?,
+        Err(error) if error.kind() == ErrorKind::Corrupted => {
+            let backup = StoreBackup::open(file).map_err(|_| error)?;
+            let StoreBackupInfo { identity, name, store, index, time, .. } = backup.info();
+            let (cluster, node) = (identity.cluster(), identity.node());
+            let text = format!(
+                "cluster      {cluster}\nnode         {node}\nname         {name}\nindex        {index}\n\
+                 time         {time}\nstore        {store}\n"
+            );
+            stdio::write_out(text.as_bytes())?;
+            needs(backup.keys())
+        }
+        Err(error) => return Err(error.into()),
+    };
+    stdio::write_out(format!("needs        {needs}\n").as_bytes())?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Names the keys that open a backup. The version is the one that `status` showed when it was made.
+fn needs(keys: &KeyFileInspection) -> String {
+    let name = |(at, slot): (usize, &SlotInfo)| match slot {
+        SlotInfo::None => "no key".to_owned(),
+        SlotInfo::Unlock if at == 0 => format!("the unlock key of version {}", keys.kek_version),
+        SlotInfo::Unlock => "the key that was pending".to_owned(),
+        SlotInfo::Recovery => "the recovery key of that time".to_owned(),
+        SlotInfo::Passphrase(_) => "a passphrase".to_owned(),
+        SlotInfo::Provider(name) => format!("the provider {name}"),
+        _ => "a key that only a later version knows".to_owned(),
+    };
+    keys.slots.iter().enumerate().map(name).collect::<Vec<_>>().join(", or ")
+}
+
 fn print(info: &BackupInfo) -> Result<ExitCode> {
-    let BackupInfo { identity, incarnation, index, time, .. } = info;
+    let BackupInfo { identity, incarnation, index, time, store, exposed, .. } = info;
+    if *exposed {
+        tell!(
+            "an exposed key opens this backup: replace it as `status` advises, then back up again"
+        );
+    }
     let (cluster, node) = (identity.cluster(), identity.node());
+    let store = store.map(|store| format!("store        {store}\n")).unwrap_or_default();
     let text = format!(
-        "cluster      {cluster}\nnode         {node}\nincarnation  {}\nindex        {index}\ntime         {time}\n",
+        "cluster      {cluster}\nnode         {node}\nincarnation  {}\nindex        {index}\ntime         {time}\n{store}",
         incarnation.number(),
     );
     stdio::write_out(text.as_bytes())?;

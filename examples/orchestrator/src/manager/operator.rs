@@ -1,11 +1,11 @@
 //! A manager's work for operators.
 
+use nodeseal::Reason;
 use nodeseal::cluster::{
-    Backup, Cluster, Filter, Found, NewSecret, Request, SecretInfo, ServiceInfo, TaskState,
+    Cluster, Filter, Found, NewSecret, Request, SecretInfo, ServiceInfo, TaskState,
 };
 use nodeseal::grant::Reference;
 use nodeseal::id::{SecretId, ServiceId};
-use nodeseal::{Keyring, Protector, Reason};
 use sha2::{Digest, Sha256};
 
 use super::Running;
@@ -117,17 +117,25 @@ impl Running {
                 let state = hex(&Sha256::digest(view.encode().expose()));
                 return Ok(Reply::Text(format!("{} {state}", view.applied())));
             }
-            Call::Backup { to } => {
-                let (to, view) = (to.to_owned(), self.manager.view());
-                let write = move |keyring: &Keyring| {
-                    let record = Backup::lock_record(&view, keyring);
-                    Backup::write(to, &view, keyring.identity(), Protector::lock_record(&record))
-                };
-                return Ok(Reply::Text(self.keyring(write).await??.index.to_string()));
-            }
+            Call::Backup { to } => return self.backup(to.to_owned()).await,
             Call::Metrics => return Ok(Reply::Text(self.metrics().await?)),
         }
         Ok(Reply::Done)
+    }
+
+    /// Replies with the backup's index, and a line for each warning.
+    async fn backup(&self, to: String) -> Result<Reply> {
+        // A cluster that has lost its majority needs a backup most.
+        let is_current = self.current().await.is_ok();
+        let info = self.manager.run(move |replica| replica.backup(to)).await??;
+        let mut text = info.index.to_string();
+        if !is_current {
+            text += "\nno leader answered, so the backup may lack the latest changes";
+        }
+        if info.exposed {
+            text += "\nan exposed key opens the backup: replace that key, then back up again";
+        }
+        Ok(Reply::Text(text))
     }
 
     async fn update(
