@@ -167,6 +167,8 @@ impl Inner {
         (after, mut state): (LogId, LogState),
         parts: Option<&[Part]>,
     ) -> Result<u64> {
+        // After a failed roll, the next segment may exist, with the chain that this one has now.
+        self.intact()?;
         state.sequence = writer
             .state
             .sequence

@@ -11,7 +11,7 @@ use crate::length::wide;
 use crate::seal::{InFlight, Log, LogId};
 use crate::secret::SecretBytes;
 use crate::store::chain::Heads;
-use crate::store::format::{Chain, MAGIC, RECORD, record_head};
+use crate::store::format::{MAGIC, RECORD, record_head};
 use crate::store::frames::put;
 use crate::store::index::{FrameRef, SegmentVersion};
 use crate::store::names;
@@ -232,7 +232,7 @@ impl Reseal {
         // Another rotation may have announced a copy of its own meanwhile.
         let chain = self.heads.chain();
         entry.chains.retain(|other| *other != chain);
-        let chains = entry.chains.clone();
+        let chains = entry.chains.len();
         entry.chains.insert(0, chain);
         let place = SegmentVersion { segment, version: entry.version };
         inner.files.forget(segment);
@@ -252,17 +252,17 @@ impl Reseal {
 /// A copy that took a segment's place.
 struct Replaced {
     place: SegmentVersion,
-    /// The chains of the files that it may have replaced.
-    chains: Vec<Chain>,
+    /// The number of chains after its own that belong to files that it may have replaced.
+    chains: usize,
 }
 
 /// Writes to the table that the files before do not count anymore. Another rotation may have
-/// announced a copy of the one that is there now.
+/// announced a copy of the one that is there now, even with the same chain as one of those.
 fn withdraw_old(inner: &Inner, Replaced { place, chains }: &Replaced) -> Result<()> {
     let mut writer = inner.writer();
     let part = match inner.index_mut().segments.get_mut(&place.segment) {
         Some(entry) if entry.version == place.version && entry.listed => {
-            entry.chains.retain(|chain| !chains.contains(chain));
+            entry.chains.drain(1..entry.chains.len().min(chains + 1));
             entry.part()
         }
         _ => return Ok(()),
@@ -294,5 +294,7 @@ fn len(bytes: &[u8]) -> u64 {
     wide(bytes.len())
 }
 
+#[cfg(test)]
+mod late;
 #[cfg(test)]
 mod tests;
