@@ -20,7 +20,6 @@ use std::path::{Path, PathBuf};
 
 mod at;
 mod litter;
-#[cfg(feature = "cluster")]
 mod position;
 mod real;
 mod sim;
@@ -29,7 +28,6 @@ mod tests;
 mod whole_file;
 
 pub use litter::is_litter;
-#[cfg(feature = "cluster")]
 pub(crate) use position::Positioned;
 pub use real::RealFs;
 #[cfg(feature = "swarm")]
@@ -38,7 +36,8 @@ pub use sim::{Fault, Loss, SimFs};
 #[cfg(feature = "swarm")]
 pub(crate) use whole_file::create_in_dir;
 pub(crate) use whole_file::{
-    Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace,
+    Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace, try_replace_after,
+    try_replace_as,
 };
 
 /// A file system.
@@ -397,7 +396,7 @@ pub trait File: fmt::Debug + Send + Sync {
 /// A guard that holds a lock until it is dropped.
 pub trait Lock: fmt::Debug + Send + Sync {}
 
-fn not_plain() -> io::Error {
+pub(crate) fn not_plain() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, "not a plain file (a symbolic link?)")
 }
 

@@ -22,6 +22,11 @@ impl fmt::Display for Error {
             Self::Saved(fault) => fault.fmt(f),
             Self::Unauthentic => f.write_str("the data does not authenticate"),
             Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
+            Self::RolledBack { what: "key file", found, expected } => write!(
+                f,
+                "rolled back: the key file is at {found}, it was at {expected}; its spare, \
+                 node.keys.spare, may be newer"
+            ),
             Self::RolledBack { what, found, expected } => {
                 write!(f, "rolled back: the {what} is at {found}, it was at {expected}")
             }
@@ -45,6 +50,7 @@ impl fmt::Display for Error {
             }
             Self::Missing(path) => write!(f, "{} is missing", path.display()),
             Self::Exists(path) => write!(f, "{} already exists", path.display()),
+            Self::BackupRefused { path, why } => write!(f, "{} {why}", path.display()),
             Self::Busy(path) => {
                 write!(f, "{} is locked by another process or handle", path.display())
             }

@@ -25,13 +25,13 @@ impl Replica<Engine> {
     ///
     /// # Errors
     ///
-    /// Fails like [`Replica::audit_anchor`] and [`Replica::with_engine`].
+    /// Fails like [`Replica::audit_anchor`], [`Replica::with_engine`] and [`Replica::record_restore`].
     pub fn for_store(store: &Store, audit: impl Into<PathBuf>) -> Result<Self> {
         let anchor = Replica::audit_anchor(store)?;
         let replica =
             Self::with_engine(store.keyring(), audit, anchor.as_ref(), last_index(store))?;
         replica.cluster_mut().recall(store);
-        Ok(replica)
+        replica.record_restore(store).map(|()| replica)
     }
 
     /// Like [`Replica::for_store`], for a log that need not be a [`Store`].

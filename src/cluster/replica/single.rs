@@ -68,7 +68,8 @@ impl Replica {
     ///
     /// Fails like [`Replica::open`].
     pub fn open_on(fs: Arc<dyn Fs>, store: Store, audit: PathBuf) -> Result<Self> {
-        Self::load(fs, store, audit)?.begin()
+        let replica = Self::load(fs, store, audit)?.begin()?;
+        replica.record_restore(&replica.log).map(|()| replica)
     }
 
     fn load(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<Self> {
