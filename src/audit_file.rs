@@ -14,6 +14,8 @@ use crate::secret::SecretKey;
 mod anchor;
 mod earlier;
 mod end_mark;
+#[cfg(feature = "cluster")]
+mod events;
 mod key;
 mod line;
 mod read;
@@ -27,6 +29,8 @@ mod tests;
 
 pub use anchor::AuditAnchor;
 use end_mark::End;
+#[cfg(feature = "cluster")]
+pub(crate) use events::History;
 pub use key::AuditKey;
 pub(crate) use line::Line;
 use settle::settle;

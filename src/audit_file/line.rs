@@ -119,6 +119,7 @@ fn escape(text: &str, out: &mut String) -> fmt::Result {
 pub(crate) struct Line<'a> {
     pub(super) n: u64,
     pub(super) time: &'a str,
+    pub(super) action: &'a str,
     pub(crate) index: Option<u64>,
     pub(super) before: Option<Before>,
     pub(super) chain: [u8; 32],
@@ -133,7 +134,6 @@ impl Line<'_> {
 
     /// Returns the value of a field that is a name, an id or a number. No text can imitate one: its quotation marks are
     /// escaped.
-    #[cfg(feature = "cluster")]
     pub(crate) fn field<T: core::str::FromStr>(&self, name: &str) -> Option<T> {
         let text = core::str::from_utf8(self.body).ok()?;
         let (_, value) = text.split_once(&format!(",\"{name}\":"))?;
@@ -154,15 +154,15 @@ pub(super) fn read(line: &[u8]) -> Option<Line<'_>> {
     // A restart's line 1 would vouch for a line 0 before it.
     let n = count(text.strip_prefix("{\"n\":")?).filter(|n| *n > 0)?;
     let (_, time) = text.split_once("\"time\":\"")?;
-    let (time, action) = time.split_once("\",\"action\":\"")?;
-    let (_, fields) = action.split_once('"')?;
+    let (time, rest) = time.split_once("\",\"action\":\"")?;
+    let (action, fields) = rest.split_once('"')?;
     let index = fields.strip_prefix(",\"index\":").and_then(number);
     // Strings cannot imitate this field, because their quotation marks are escaped.
     let before = match body.strip_suffix(b"\"").and_then(|body| split_hex(body, SHA256)) {
         Some((body, sha256)) => Some(before(body, sha256)?),
         None => None,
     };
-    Some(Line { n, time, index, before, chain, body })
+    Some(Line { n, time, action, index, before, chain, body })
 }
 
 fn before(body: &[u8], sha256: [u8; 32]) -> Option<Before> {

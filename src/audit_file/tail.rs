@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 
 use super::AuditAnchor;
 use super::line::{self, Applied, Before, Line};
-use crate::audit::Event;
+use crate::audit::{Action, Event};
 use crate::secret::SecretKey;
 
 #[derive(Clone)]
@@ -13,6 +13,8 @@ pub(super) struct Tail {
     /// The file's length, in bytes.
     pub(super) len: u64,
     pub(super) applied: Applied,
+    /// The version of the last `lock.behind`, unless a `lock.follow` came after it.
+    pub(super) lock_behind: Option<u64>,
     /// The first line's time.
     pub(super) since: String,
     /// Hash of the bytes read and written, regardless of later changes on disk. Before the first line, it covers the
@@ -27,6 +29,7 @@ impl Tail {
             at: AuditAnchor::START,
             len: 0,
             applied: Applied::default(),
+            lock_behind: None,
             since: String::new(),
             digest: Sha256::new(),
         }
@@ -62,6 +65,7 @@ impl Tail {
             self.since = event.time.to_string();
         }
         let at = AuditAnchor { file: self.at.file, lines, chain };
+        self.track_lock(event.action.name(), || event.version);
         self.add(at, event.index, out.get(start..).unwrap_or_default());
     }
 
@@ -87,7 +91,16 @@ impl Tail {
             self.applied = before.applied;
             line.time.clone_into(&mut self.since);
         }
+        self.track_lock(line.action, || line.field("version"));
         self.add(at, line.index, text);
+    }
+
+    fn track_lock(&mut self, action: &str, version: impl FnOnce() -> Option<u64>) {
+        self.lock_behind = match action {
+            _ if action == Action::LockBehind.name() => version(),
+            _ if action == Action::LockFollowed.name() => None,
+            _ => self.lock_behind,
+        };
     }
 
     fn add(&mut self, at: AuditAnchor, index: Option<u64>, text: &[u8]) {

@@ -1,0 +1,70 @@
+//! Reads verified lines back as events.
+
+use std::path::Path;
+
+use super::{AuditAnchor, AuditKey, FileSink, Line};
+use crate::audit::{Action, Event};
+use crate::error::{Error, Result};
+use crate::fs::Fs;
+use crate::time::Time;
+
+/// Selected events of an audit file and its predecessors.
+pub(crate) struct History {
+    /// The time of the first line, whatever its action.
+    pub(crate) begun: Option<Time>,
+    /// Oldest first.
+    pub(crate) events: Vec<Event>,
+    /// The number of oldest files that were deleted.
+    pub(crate) deleted: u64,
+}
+
+impl FileSink {
+    /// Like [`FileSink::history`], for the events with one of `actions`. They have no requester, service or task, and
+    /// their detail must be a name.
+    pub(crate) fn events_on(
+        fs: &dyn Fs,
+        path: &Path,
+        key: &AuditKey,
+        anchor: Option<&AuditAnchor>,
+        actions: &[Action],
+    ) -> Result<History> {
+        let mut lines = Vec::new();
+        let mut each = |line: &Line<'_>| {
+            let time = line.time.parse::<Time>().ok();
+            let action = actions.iter().find(|action| action.name() == line.action);
+            let event = action.zip(time).map(|(action, time)| Box::new(event(line, *action, time)));
+            lines.push((line.n, time, event));
+        };
+        let verified = Self::read_on(fs, path, key, anchor, &mut each)?;
+        // The files since the last restart come first.
+        lines.truncate(usize::try_from(verified.lines).unwrap_or(usize::MAX));
+        lines.sort_unstable_by_key(|(n, ..)| *n);
+        if lines.iter().any(|(_, time, _)| time.is_none()) {
+            return Err(Error::corrupted("an audit line has a malformed time").in_file(path));
+        }
+        let begun = lines.first().and_then(|(_, time, _)| *time);
+        let events = lines.into_iter().filter_map(|(.., event)| Some(*event?)).collect();
+        Ok(History { begun, events, deleted: verified.deleted })
+    }
+
+    /// Returns the version of the current file's last [`Action::LockBehind`], unless an [`Action::LockFollowed`] came
+    /// after it.
+    pub(crate) fn lock_behind(&self) -> Option<u64> {
+        self.inner().tail.lock_behind
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+fn event(line: &Line<'_>, action: Action, time: Time) -> Event {
+    Event {
+        index: line.index,
+        secret: line.field("secret"),
+        version: line.field("version"),
+        node: line.field("node"),
+        detail: line.field("detail"),
+        ..Event::new(action, time)
+    }
+}
