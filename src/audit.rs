@@ -143,6 +143,8 @@ actions! {
     19 AuditRestarted "audit.restart" "A new audit file replaced a corrupted or missing one.";
     20 Restored "restore" "The cluster was restored from a backup.";
     21 ShareGiven "share.give" "A manager sent a peer a share for opening the peer's key file.";
+    22 LockBehind "lock.behind" "A node's key file has yet to follow a lock record, which may declare a leak.";
+    23 LockFollowed "lock.follow" "A node's key file has followed a lock record.";
 }
 
 /// The value of one of an [`Event`]'s fields.

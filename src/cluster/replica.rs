@@ -18,6 +18,7 @@ use crate::time::Time;
 mod audit;
 mod due;
 mod engine;
+mod leak;
 mod log;
 mod single;
 #[cfg(test)]
@@ -202,6 +203,7 @@ impl<L> Replica<L> {
         // Read first, so that the next call sees any concurrent exposure.
         let now = (record.version(), self.keyring.shared().exposures());
         if order.followed != Some(now) && order.skipped != Some(now.0) {
+            self.note_lag(record);
             // A record is stale while the log is replayed, or if the key file is ahead of a restored state.
             let _ = self.keyring.reconcile(record).inspect_err(|error| {
                 if let Error::Misuse(Misuse::ConflictingLockRecord { version }) = error {
@@ -211,14 +213,14 @@ impl<L> Replica<L> {
             audit::renew_exposed(&self.keyring, &self.audit)?;
             order.followed = Some(now);
         }
-        Ok(())
+        self.note_followed(record)
     }
 
     /// Applies a command that is durable in the log, and records its events.
     fn take(&self, order: &mut Order, index: u64, command: Command) -> Result<Outcome> {
         let outcome = self.cluster_mut().apply(index, command);
         order.poisoned = true;
-        audit::with_room(&self.keyring, || self.audit.record_applied(&outcome.events))?;
+        leak::record_applied(&self.keyring, &self.audit, &self.cluster(), &outcome.events)?;
         order.poisoned = false;
         Ok(outcome)
     }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::log::replay;
-use super::{Command, Outcome, Replica, audit};
+use super::{Command, Outcome, Replica, audit, leak};
 use crate::audit::{Action, Event, Sink};
 use crate::audit_file::FileSink;
 use crate::cluster::{Refusal, Request, Unopened};
@@ -87,7 +87,7 @@ impl Replica {
     fn replay(store: Store, audit: FileSink) -> Result<Self> {
         let (cluster, events) = replay(&store)?;
         // A process that was killed may not have recorded all of them.
-        audit::with_room(store.keyring(), || audit.record_applied(&events))?;
+        leak::record_applied(store.keyring(), &audit, &cluster, &events)?;
         let keyring = store.keyring().clone();
         Ok(Self::new(store, keyring, audit, cluster))
     }
