@@ -12,7 +12,6 @@ mod followed;
 mod format;
 mod init;
 mod keys;
-mod ledger;
 mod list;
 mod lookup;
 mod node;

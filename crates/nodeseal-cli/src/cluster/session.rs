@@ -6,20 +6,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use nodeseal::audit::{Action, Event};
 use nodeseal::audit_file::FileSink;
 use nodeseal::cluster::{Cluster, Outcome, Replica, Request, Unopened, Untrusted};
 use nodeseal::fs::{Fs, RealFs};
 use nodeseal::key::Protection;
 use nodeseal::keyring::{Exposed, SlotKind};
 use nodeseal::store::Options;
-use nodeseal::time::Time;
 use nodeseal::{Error, Identity, Keyring, Protector, Status, Store, UnlockKey};
 
 use super::args::Data;
 use super::attempts::Attempts;
 use super::files::{Files, LOG, exists};
-use super::ledger::LAGGED;
 use super::recovery_use;
 use super::unfinished::Unfinished;
 use super::user::current_user;
@@ -69,8 +66,6 @@ pub(super) struct Session {
     pub(super) confirmed: bool,
     /// The key file had a recovery key before the store was opened.
     pub(super) had_recovery: bool,
-    /// The version of the key file's keys before the store was opened, if they were behind the log.
-    lagged: Option<u64>,
     /// The key change that an earlier command left half done.
     unfinished: Option<Unfinished>,
     /// The key that opened the store.
@@ -111,13 +106,11 @@ impl Session {
             Ok((accept(data, store, open)?, confirmed == Some(true), keys))
         })?;
         let had_recovery = keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey);
-        let lags = replica.view().lock_record().is_some_and(|it| it.version() > keys.kek_version);
-        let lagged = lags.then_some(keys.kek_version);
         let mut session = Self::begin(&files, replica, &keys, key, turn);
         // This command sets other keys instead.
         let is_replaced = matches!(change, KeyChange::Replaced);
         session.unfinished.take_if(|it| is_replaced && matches!(it, Unfinished::Slots(_)));
-        Ok(Self { confirmed, had_recovery, lagged, ..session })
+        Ok(Self { confirmed, had_recovery, ..session })
     }
 
     /// Like [`Session::open`], but starts a new audit file. Returns the new path of the previous one, if any.
@@ -168,7 +161,6 @@ impl Session {
             maintained,
             confirmed,
             had_recovery: false,
-            lagged: None,
             opener,
             is_unsure: false,
             key_change,
@@ -262,15 +254,6 @@ impl Session {
         }
         if let Some(change) = self.unfinished {
             change.report(&self.replica.keyring().status(), &self.cluster);
-        }
-        if self.lagged.is_some() {
-            let mut event = Event::new(Action::Unlocked, Time::now());
-            (event.version, event.detail) = (self.lagged, Some(LAGGED.to_owned()));
-            if let Err(error) = self.replica.audit().record_all(&[event]) {
-                tell!(
-                    "could not record that the previous keys opened the store until now: {error}"
-                );
-            }
         }
         // Last, because anyone can add to them, and on a full disk they would take the space of a revocation.
         if let Err(failure) = self.attempts.take(|events| self.replica.audit().record_all(events)) {

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use nodeseal::audit_file::{AuditAnchor, AuditKey, FileSink, Verified};
-use nodeseal::cluster::{Backup, Cluster, Replica};
-use nodeseal::keyring::SlotKind;
+use nodeseal::cluster::{Backup, Cluster, Leak, LeakFinding, Replica};
 use nodeseal::store::Options;
-use nodeseal::{Identity, LockRecord, Status};
+use nodeseal::time::Time;
+use nodeseal::{Identity, LockRecord, Status, Store};
 
 use super::args::Data;
 use super::files::{Files, LOG, exists, lost};
@@ -27,6 +27,7 @@ pub(super) struct View {
     /// An interrupted change waits for the operator to present the new unlock key.
     pub(super) awaits_new_key: bool,
     files: Files,
+    store: Store,
     audit_key: AuditKey,
     audit_anchor: Option<AuditAnchor>,
 }
@@ -86,6 +87,7 @@ impl View {
             identity,
             awaits_new_key,
             files,
+            store,
             audit_key,
             audit_anchor,
         };
@@ -98,12 +100,6 @@ impl View {
     /// Returns `true` if the log has a key change that the key file has not followed.
     pub(super) fn key_file_lags(&self) -> bool {
         lags(&self.keys, &self.cluster)
-    }
-
-    /// Returns `true` if the store has a recovery key, be it only in a key file that lags.
-    pub(super) fn has_recovery(&self) -> bool {
-        self.lock_record.has_recovery()
-            || self.keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey)
     }
 
     /// Returns the advice for an interrupted key change, if there is one.
@@ -132,9 +128,9 @@ impl View {
             .map_err(|error| self.unverified(error))
     }
 
-    /// Like [`View::verify_audit`], and returns the verified lines.
-    pub(super) fn history(&self) -> Result<(Verified, Vec<String>)> {
-        FileSink::history(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref())
+    /// Assesses a leak from the verified audit files.
+    pub(super) fn assess_leak(&self, leak: &Leak, at: Time) -> Result<Vec<LeakFinding>> {
+        Replica::assess_leak_in(&self.store, &self.cluster, &self.files.audit, leak, at)
             .map_err(|error| self.unverified(error))
     }
 
