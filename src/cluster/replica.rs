@@ -20,6 +20,7 @@ mod backup;
 mod due;
 mod duties;
 mod engine;
+mod leak;
 mod log;
 mod restore;
 mod single;
@@ -191,7 +192,7 @@ impl<L> Replica<L> {
             return Ok(outcome);
         }
         order.poisoned = true;
-        audit::with_room(&self.keyring, || self.audit.record_applied(&outcome.events))?;
+        leak::record_applied(&self.keyring, &self.audit, &self.cluster(), &outcome.events)?;
         order.poisoned = false;
         Ok(outcome)
     }

@@ -25,6 +25,7 @@ mod engine;
 mod faults;
 mod growth;
 mod keys;
+mod leak;
 mod unaudited;
 mod untrusted;
 mod withdrawal;
