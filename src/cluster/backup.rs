@@ -159,7 +159,9 @@ impl Backup {
     ) -> Result<BackupInfo> {
         cluster.payload_key().map(|key| key.check()).transpose()?;
         // The backup gets its own key file, so the same slots and credentials work for it.
-        let keys = Keyring::create_detached(identity, protector, file::KEYSPACE)?;
+        let leaks = cluster.notes.leaks();
+        let leaks: Vec<_> = leaks.iter().map(|(name, bytes)| (*name, &**bytes)).collect();
+        let keys = Keyring::create_detached(identity, protector, file::KEYSPACE, &leaks)?;
         let facts = (cluster.incarnation(), cluster.applied(), Time::now());
         let info = BackupInfo::new(identity.clone(), facts, origin);
         let state = |out: &mut StreamWriter<Positioned>| {
@@ -258,6 +260,8 @@ impl Backup {
         if !fits {
             return Err(malformed());
         }
+        let attached = |name: &str| keyring.attachment(name).map(|bytes| bytes.expose().to_vec());
+        Arc::make_mut(&mut cluster.notes).read_leaks(attached);
         // Version 0 is a key for this backup alone.
         if keyring.lock_record().version() > 0 {
             cluster.catch_up_with(&keyring)?;

@@ -25,8 +25,9 @@ impl Keyring {
         identity: &Identity,
         protector: Protector,
         keyspace: &str,
+        attachments: &[(&str, &[u8])],
     ) -> Result<(Self, SecretBytes)> {
-        Self::detached(identity, first_set(protector, &[])?, keyspace)
+        Self::detached(identity, first_set(protector, attachments)?, keyspace)
     }
 
     /// Adds the keyspace to a new `set`, and returns the keys with the bytes of their key file.

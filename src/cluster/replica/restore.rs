@@ -83,6 +83,7 @@ impl Replica {
         let (snapshot, mut change) = finish(restored.applied(), writer, wide(bytes.len()))?;
         let detail = format!("entry {}", state.applied());
         change.purge(snapshot.info().at).put_meta(UNRECORDED, detail.as_bytes());
+        restored.notes.save(store, &mut change);
         store.install(snapshot, change)
     }
 }
