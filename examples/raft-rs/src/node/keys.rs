@@ -31,7 +31,6 @@ pub struct Keys {
 }
 
 impl Keys {
-    // ANCHOR: maintain
     /// Runs the node's maintenance, which the node also does by itself. Returns the payloads that do not open.
     ///
     /// # Errors
@@ -45,7 +44,6 @@ impl Keys {
         let leads = self.leads.load(Ordering::Relaxed);
         self.replica.maintain_with(&self.store, leads, |request| self.commit("", request))
     }
-    // ANCHOR_END: maintain
 
     /// Changes the cluster's keys through any node. Returns the managers that the change waits for: call it again once
     /// they have caught up.
