@@ -28,6 +28,16 @@ impl PayloadKey {
         Ok(Self { version, key: Arc::new(random::key()?) })
     }
 
+    /// Returns the same key under another version.
+    pub(super) fn as_version(&self, version: u64) -> Self {
+        Self { version, key: Arc::clone(&self.key) }
+    }
+
+    /// Returns `true` if both are the same key, whatever their versions.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.key.ct_eq(&other.key)
+    }
+
     /// Fails in a forked process, which does not have the key.
     pub(super) fn check(&self) -> Result<()> {
         self.key.check()

@@ -21,6 +21,7 @@ mod due;
 mod duties;
 mod engine;
 mod log;
+mod procedure;
 mod single;
 #[cfg(test)]
 mod tests;

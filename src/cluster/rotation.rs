@@ -61,11 +61,14 @@ impl Cluster {
     ///
     /// Fails with [`Error::Random`] if the system's random number generator fails.
     pub fn new_payload_key(&self, exposed: bool) -> Result<Request> {
+        let key = PayloadKey::generate(self.next_payload_version()?)?;
+        Ok(Request::AddPayloadKey { key, exposed })
+    }
+
+    pub(super) fn next_payload_version(&self) -> Result<u64> {
         let last = self.keys.current().map_or(0, |held| held.key.version());
-        let next = last
-            .checked_add(1)
-            .ok_or(Misuse::OutOfBounds("the payload key has used up its version numbers"))?;
-        Ok(Request::AddPayloadKey { key: PayloadKey::generate(next)?, exposed })
+        let next = last.checked_add(1);
+        Ok(next.ok_or(Misuse::OutOfBounds("the payload key has used up its version numbers"))?)
     }
 
     /// Returns the request that re-seals the next batch of payloads under the current payload key, or `None` if no more

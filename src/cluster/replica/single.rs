@@ -160,7 +160,7 @@ impl Replica {
     /// Writes a request to the log, applies it, and records its events. `by` names the requester in the audit file.
     ///
     /// A refused request is not an error: [`Outcome::result`] holds the reason. A request that fails [`Command::check`]
-    /// is refused without reaching the log.
+    /// or [`Replica::check_request`] is refused without reaching the log.
     ///
     /// # Errors
     ///
@@ -174,6 +174,9 @@ impl Replica {
         let command = Command { at: Time::now(), by: by.to_owned(), request };
         if let Err(refusal) = command.check() {
             return self.refuse(command, refusal);
+        }
+        if let Err(refusal) = self.check_request(&self.log, &command.request)? {
+            return self.refuse(command, refusal.into());
         }
         // Only the log has the events that the audit file lacks.
         if !order.poisoned {
