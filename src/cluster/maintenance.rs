@@ -8,7 +8,7 @@ use super::{Cluster, Command};
 use crate::error::{Error, Misuse, Result};
 use crate::id::{NodeId, SecretId};
 use crate::key::{LockRecord, RecoveryCard, UnlockKey};
-use crate::keyring::Keyring;
+use crate::keyring::{Keyring, Status};
 use crate::time::Time;
 
 /// A manager whose keys are outdated or exposed.
@@ -105,13 +105,13 @@ impl Cluster {
     ///
     /// The recovery key opens every node's key file and all later backups. After a leak it must be replaced
     /// ([`Cluster::recovery_is_exposed`]). The payload key and the unlock key are then due again, because the old key
-    /// could read them. For the same reason, remove the old key before you set the new one.
+    /// could read them. [`KeyIntent::enroll_recovery`](super::KeyIntent::enroll_recovery) replaces it in the safe order.
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::State`] if the cluster is not locked, if `card` is that of the exposed key or of one of the
-    /// last 64 that were removed, or if it would be in the log of a node that still has exposed DEKs
-    /// ([`Cluster::lagging_nodes`]).
+    /// Fails with [`Misuse::State`] if the cluster is not locked, if an exposed recovery key has not been removed yet,
+    /// if `card` is that of one of the last 64 that were removed, or if it would be in the log of a node that still has
+    /// exposed DEKs ([`Cluster::lagging_nodes`]).
     pub fn set_recovery(&self, card: Option<&RecoveryCard>) -> Result<Request> {
         let lock = self.keys.lock.as_ref().filter(|lock| lock.is_locked());
         let lock = lock.ok_or(Misuse::State("the cluster is not locked"))?;
@@ -125,6 +125,9 @@ impl Cluster {
         };
         if self.keys.recovery_exposed && record.same_recovery(lock) {
             return Err(Misuse::State("this recovery key is exposed: make a new one").into());
+        }
+        if self.keys.recovery_exposed && record.has_recovery() {
+            return Err(Misuse::State("the old recovery key is exposed: remove it first").into());
         }
         self.keys.check_recovery(&record).map_err(Misuse::State)?;
         Ok(Request::set_lock(record))
@@ -148,9 +151,21 @@ impl Cluster {
     /// Returns `true` if every reporting node is locked under the current lock record with nothing exposed, so that a
     /// command reaches only sealed logs.
     pub(super) fn all_locked(&self) -> bool {
+        self.nodes.values().any(|node| node.keys.is_some()) && self.not_locked().next().is_none()
+    }
+
+    /// Returns the reporting nodes that may still write under an exposed DEK, or have not followed the lock record.
+    pub(super) fn not_locked(&self) -> impl Iterator<Item = &NodeId> {
         let wanted = self.keys.lock.as_ref().map_or(0, |lock| lock.version());
-        let mut reports = self.nodes.values().filter_map(|node| node.keys).peekable();
-        reports.peek().is_some() && reports.all(|keys| keys.locked && keys.kek_version >= wanted)
+        let lags = move |keys: KeyReport| !keys.locked || keys.kek_version < wanted;
+        self.nodes.values().filter(move |node| node.keys.is_some_and(lags)).map(|node| &node.id)
+    }
+
+    /// Returns `true` if the key file with this status has not followed the lock record, so that the previous keys
+    /// still open it.
+    #[must_use]
+    pub fn key_file_lags(&self, keys: &Status) -> bool {
+        self.keys.lock.as_ref().is_some_and(|lock| lock.version() > keys.kek_version)
     }
 
     /// Returns `true` if the cluster is locked, but a reporting node may still write under an exposed DEK.
