@@ -22,6 +22,7 @@ mod duties;
 mod engine;
 mod leak;
 mod log;
+mod procedure;
 mod restore;
 mod single;
 #[cfg(test)]
