@@ -24,12 +24,13 @@ pub enum Duty {
     DeclareLeak,
     /// Confirm the pending unlock key. Until then, the previous one opens every manager too.
     ConfirmUnlockKey,
-    /// Replace or remove the cluster's recovery key, which is exposed and opens every manager.
-    ReplaceRecoveryKey,
     /// Run the maintenance of this manager.
     Maintain,
     /// Replace an attachment or a slot of this manager's own.
     Replace(Exposed),
+    /// Replace the cluster's recovery key, which is exposed and opens every manager. A new one waits for managers that
+    /// lag, so remove the old one meanwhile.
+    ReplaceRecoveryKey,
     /// Change the unlock key. Those who could read a manager's log or key file can forge key files for this one.
     ChangeUnlockKey,
     /// These other managers have outdated or exposed keys. Start them and see to their duties, or remove them. After a
@@ -131,21 +132,21 @@ impl Cluster {
         });
         let is_followed = lock.is_none_or(|lock| lock.version() <= held.version());
         let is_exposed = is_followed && exposed.contains(&Exposed::UnlockKey);
-        let change =
-            task == Some(UnlockKeyTask::Change) || !is_pending && (is_exposed || conflicts);
+        let is_stuck = !is_pending && (is_exposed || conflicts);
 
         let lagging = self.awaited(me, is_locked);
         let first = [
             (self.needs_next_incarnation(), Duty::BeginIncarnation),
             (newest.is_some_and(|card| self.has_leaked(card)), Duty::DeclareLeak),
             (is_pending, Duty::ConfirmUnlockKey),
-            (self.keys.recovery_exposed, Duty::ReplaceRecoveryKey),
             (!is_followed || !conflicts && self.needs_maintenance(me, &keys), Duty::Maintain),
         ];
-        // After this manager's own, or two managers would wait for each other.
         let cards = self.leaked_cards();
         let last = [
-            (change, Duty::ChangeUnlockKey),
+            (is_stuck, Duty::ChangeUnlockKey),
+            // From here on the duties wait until this manager, like every other, is clean.
+            (self.keys.recovery_exposed, Duty::ReplaceRecoveryKey),
+            (!is_stuck && task == Some(UnlockKeyTask::Change), Duty::ChangeUnlockKey),
             (!lagging.is_empty(), Duty::AwaitManagers(lagging)),
             (!cards.is_empty(), Duty::ReplaceNodeKeys(cards)),
         ];
