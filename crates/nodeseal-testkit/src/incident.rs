@@ -103,7 +103,7 @@ const SECRETS: [&str; 3] = ["unlocked", "stolen", "amid"];
 const ROUNDS: usize = 16;
 
 impl<D: Driver> Scenario<D> {
-    const fn new(driver: D, fault: Option<(u64, Fault)>) -> Self {
+    fn new(driver: D, fault: Option<(u64, Fault)>) -> Self {
         let (disks, running) = (BTreeMap::new(), BTreeSet::new());
         let (keys, recovery) = (Vec::new(), Vec::new());
         Self {
