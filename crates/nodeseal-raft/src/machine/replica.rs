@@ -23,6 +23,8 @@ use crate::threads::{Job, Made, Make, Threads, Turns, panicked};
 use crate::{Log, NodeId, io_error};
 use nodeseal::id;
 
+/// Number of the embedder's jobs that run at once. The store has four threads for them and for the engine.
+const AT_ONCE: usize = 2;
 /// The time after which re-sealing lets others use its thread.
 const TURN: Duration = Duration::from_millis(200);
 
@@ -63,7 +65,7 @@ impl AsyncReplica {
             Replica::with_engine(store.keyring(), audit, anchor.as_ref(), last)
         });
         let replica = Arc::new(opened.await?.map_err(io_error)?);
-        Ok(Self { threads, replica, turns: Turns::default(), asking: Asking::default() })
+        Ok(Self { threads, replica, turns: Turns::new(AT_ONCE), asking: Asking::default() })
     }
 
     /// Returns this node's current cluster state without waiting.

@@ -1,4 +1,4 @@
-//! The embedder's jobs take turns: log reads, applied entries and snapshots need the same threads.
+//! A queue in which callers take turns. One that gives up leaves the order of the others as it was.
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,16 +8,13 @@ use futures_channel::oneshot;
 
 use super::panicked;
 
-/// Number of the embedder's jobs that run at once. The store has four threads for them and for the engine.
-const AT_ONCE: usize = 2;
-
 /// Lets a few jobs run at once, in the order in which they came. Clones share their queue.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Turns(Arc<Mutex<Queue>>);
 
-#[derive(Default)]
 struct Queue {
-    running: usize,
+    /// Number of further jobs that may run now.
+    free: usize,
     waiting: VecDeque<oneshot::Sender<Turn>>,
 }
 
@@ -25,12 +22,16 @@ struct Queue {
 pub(crate) struct Turn(Turns);
 
 impl Turns {
+    pub(crate) fn new(at_once: usize) -> Self {
+        Self(Arc::new(Mutex::new(Queue { free: at_once, waiting: VecDeque::new() })))
+    }
+
     /// Waits until another job may run.
     pub(crate) async fn next(&self) -> io::Result<Turn> {
         let turn = {
             let mut queue = self.queue();
-            if queue.running < AT_ONCE {
-                queue.running += 1;
+            if queue.free > 0 {
+                queue.free -= 1;
                 return Ok(Turn(self.clone()));
             }
             let (sender, turn) = oneshot::channel();
@@ -56,7 +57,7 @@ impl Drop for Turn {
                 }
             };
             if next.is_none() {
-                queue.running -= 1;
+                queue.free += 1;
             }
             next
         };

@@ -13,6 +13,7 @@ use nodeseal::seal::LogId;
 use nodeseal::store::Written;
 use nodeseal::{Error, Store};
 
+use super::turns::{Turn, Turns};
 use super::{Job, Made, Make};
 use crate::io_error;
 
@@ -25,8 +26,8 @@ type Queued = oneshot::Sender<io::Result<Written>>;
 pub(super) struct Writer {
     store: Store,
     hold: Arc<Mutex<Hold>>,
-    /// Completes when the latest caller has queued its change, or has given up.
-    last: Mutex<Option<oneshot::Receiver<()>>>,
+    /// One caller at a time waits for room.
+    turns: Turns,
 }
 
 /// An incoming snapshot, which may still cover a deferred purge.
@@ -49,26 +50,22 @@ struct Hold {
 
 impl Writer {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, hold: Arc::default(), last: Mutex::default() }
+        Self { store, hold: Arc::default(), turns: Turns::new(1) }
     }
 
     /// Waits for room in the store's queue. The next caller waits until the result is dropped, which keeps their order.
-    async fn room(&self) -> oneshot::Sender<()> {
-        let (turn, over) = oneshot::channel();
-        let before = self.last.lock().unwrap_or_else(PoisonError::into_inner).replace(over);
-        if let Some(before) = before {
-            let _ = before.await;
-        }
+    async fn room(&self) -> io::Result<Turn> {
+        let turn = self.turns.next().await?;
         // The change fails with the same error, which then also reaches its callback.
         let _ = self.store.room().await;
-        turn
+        Ok(turn)
     }
 
     /// Writes a change; it can be read when this returns.
     pub(super) async fn write(&self, job: Job) -> io::Result<()> {
         let (queued, told) = oneshot::channel();
         {
-            let _turn = self.room().await;
+            let _turn = self.room().await?;
             let mut hold = lock(&self.hold);
             if hold.must_wait(&self.store, &job) {
                 hold.held.push_back((job, queued));
@@ -84,7 +81,7 @@ impl Writer {
     pub(super) async fn purge(&self, to: LogId, make: Make, done: Done) -> io::Result<()> {
         let (queued, told) = oneshot::channel();
         {
-            let _turn = self.room().await;
+            let _turn = self.room().await?;
             let mut hold = lock(&self.hold);
             if !covered(&self.store, to) {
                 (hold.purge, hold.lost) = (Some((to, make)), None);

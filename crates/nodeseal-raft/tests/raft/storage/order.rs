@@ -111,10 +111,12 @@ async fn appends_wait_for_room_on_a_stalled_disk_and_keep_their_order() {
 
     let mut first = pin!(append(&log, [entry(4096)]));
     let mut second = pin!(append(&log, [entry(4097)]));
-    assert!(waits(first.as_mut()) && waits(second.as_mut()));
+    let mut gives_up = Box::pin(append(&log, [entry(4097)]));
+    assert!(waits(first.as_mut()) && waits(gives_up.as_mut()) && waits(second.as_mut()));
+    drop(gives_up);
     fs.set(false);
     store.queue(nodeseal::store::Change::new()).await.unwrap();
-    // There is room now, but the second does not overtake the first.
+    // There is room now, but the second does not overtake the first, although the one between them has left.
     assert!(waits(second.as_mut()));
     first.await.unwrap();
     second.await.unwrap();
