@@ -21,6 +21,7 @@
 //! that id.
 
 mod convert;
+mod diverged;
 mod entry;
 mod log;
 mod machine;
@@ -29,12 +30,14 @@ mod rejoin;
 mod restore;
 mod snapshot;
 
+pub use diverged::check_leader;
 pub use entry::EntryData;
 pub use log::{LogReader, LogStore};
 pub use machine::{SnapshotBuilder, StateMachine};
-pub use manager::{ClusterTypes, Forward, Manager, ManagerError, write_as_leader};
+pub use manager::{ClusterTypes, Forward, Manager, write_as_leader};
 pub use nodeseal_raft::format::MAX_SNAPSHOT_META;
 pub use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome, restart_audit};
+pub use nodeseal_raft::manager::ManagerError;
 pub use nodeseal_raft::{Settings, SnapshotReader, accept_loss};
 pub use rejoin::Rejoin;
 pub use restore::restore;

@@ -90,6 +90,9 @@ where
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().map(stored::<C>).collect();
+        self.machine
+            .check_leaders(&entries)
+            .map_err(|e| StorageIOError::write_state_machine(&e))?;
         let applied = self.machine.apply(entries).await;
         Ok(applied.map_err(|e| StorageIOError::write_state_machine(&e))?)
     }

@@ -3,15 +3,17 @@
 //!
 //! [`Log`] is the log and the vote, [`Snapshots`] keeps the snapshot of the application's state machine,
 //! and [`Rejoin`] readmits a node that may have forgotten votes and entries. [`machine`] is a
-//! state machine: the secrets of a cluster. An adapter converts its engine's types to those of
-//! [`format`](mod@format), and implements the engine's traits.
+//! state machine: the secrets of a cluster, and [`manager`] proposes changes to them. An adapter converts its
+//! engine's types to those of [`format`](mod@format), and implements the engine's traits.
 //!
 //! Nothing here waits for the disk on the caller's thread: the store's threads do. The futures need
 //! no particular async runtime.
 
+mod diverged;
 pub mod format;
 mod log;
 pub mod machine;
+pub mod manager;
 mod read;
 mod rejoin;
 mod settings;

@@ -23,6 +23,7 @@ pub use command::{ClusterCommand, ClusterOutcome};
 pub use replica::AsyncReplica;
 pub use restore::restore;
 
+use crate::diverged::diverged;
 use crate::format::{Entry, Membership, Payload, SnapshotMeta};
 use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Snapshots, Transfer};
 
@@ -140,6 +141,26 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         &self.covers
     }
 
+    /// Checks that each leader's entries begin with a blank one, for an engine whose leaders always write that. Call it
+    /// before [`Machine::apply`].
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidData` if one does not. The engine has then taken an entry that this node had committed for the
+    /// leader's replacement of it, after [`accept_loss`](crate::accept_loss), and must stop.
+    pub fn check_leaders(&self, entries: &[Entry<N, M, ClusterCommand>]) -> io::Result<()> {
+        let mut last = self.covers.last.as_ref();
+        for Entry { id, payload } in entries {
+            if let Some(last) = last.replace(id)
+                && last.leader != id.leader
+                && !matches!(payload, Payload::Blank)
+            {
+                return Err(diverged(last.index));
+            }
+        }
+        Ok(())
+    }
+
     /// Applies committed entries in order. See [`AsyncReplica::apply`].
     ///
     /// # Errors
@@ -186,8 +207,12 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     ///
     /// # Errors
     ///
-    /// Fails like [`Snapshots::install`] and [`AsyncReplica::install`].
+    /// Fails like [`Snapshots::install`], [`AsyncReplica::install`], and
+    /// [`LogId::check_kept`](crate::format::LogId::check_kept) of the entry that was applied last.
     pub async fn install(&mut self, meta: &SnapshotMeta<N, M>, data: Transfer) -> io::Result<()> {
+        if let Some((applied, last)) = self.covers.last.as_ref().zip(meta.last.as_ref()) {
+            applied.check_kept(last)?;
+        }
         let decodes = |reader: &mut SnapshotReader| {
             Cluster::decode(read_state(reader).map_err(Error::Stream)?.expose()).map(drop)
         };

@@ -12,6 +12,7 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use nodeseal::Store;
+use nodeseal::cluster::Replica;
 use nodeseal::store::Change;
 
 use crate::format::{HardState, LogId, SnapshotMeta, Vote};
@@ -125,19 +126,19 @@ impl Rejoin {
 /// Restart the other nodes first: one of them may still lead with a vote that this node has forgotten. The
 /// call waits for the disk.
 ///
-/// A node that has committed entries that the new leader lacks takes their replacements for its own, and diverges
-/// without an error. So remove every node that is not running, or whose log reaches further than the new leader's, and let
-/// it join again with an empty store and a new id.
+/// A node that has committed entries that the new leader lacks stops with an error when it notices: see
+/// [`LogId::check_kept`]. Remove it, and let it join again with an empty store and a new id.
 ///
 /// Once the cluster runs again, repeat the revocations that were lost, then propose
-/// `Cluster::next_incarnation`. Otherwise workers that saw the lost entries miss later changes.
+/// `Cluster::next_incarnation`. Otherwise workers that saw the lost entries miss later changes. Until then,
+/// [`Replica::duties`] lists that on this node.
 ///
 /// # Errors
 ///
 /// Fails like [`Store::apply`].
 pub fn accept_loss(store: &Store) -> Result<(), nodeseal::Error> {
     let mut change = Change::new();
-    change.clear_accepted();
+    Replica::note_loss(store, change.clear_accepted());
     store.apply(change)
 }
 

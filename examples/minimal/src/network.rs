@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use nodeseal_openraft::{ClusterCommand, ClusterOutcome, Forward, SnapshotData, write_as_leader};
+use nodeseal_openraft::{
+    ClusterCommand, ClusterOutcome, Forward, SnapshotData, check_leader, write_as_leader,
+};
 use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
 use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
@@ -85,7 +87,9 @@ impl RaftNetwork<Types> for Link {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        self.node()?.append_entries(request).await.map_err(|e| self.failed(e))
+        let raft = self.node()?;
+        check_leader(&raft, &request).await.map_err(|e| self.failed(e.into()))?;
+        raft.append_entries(request).await.map_err(|e| self.failed(e))
     }
 
     async fn install_snapshot(

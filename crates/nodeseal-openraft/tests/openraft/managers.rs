@@ -1,7 +1,12 @@
 //! Three managers with secrets, of which one finds a corrupted record in its log.
 
+mod calls;
+mod diverged;
+mod incident;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -46,6 +51,10 @@ impl Network {
     }
 
     async fn start(&self, id: u64, store: Store) -> Manager<Types, Self> {
+        self.start_with(id, store, AUDIT.into()).await
+    }
+
+    async fn start_with(&self, id: u64, store: Store, audit: PathBuf) -> Manager<Types, Self> {
         let config = Config {
             heartbeat_interval: 150,
             election_timeout_min: 600,
@@ -56,7 +65,7 @@ impl Network {
             ..Config::default()
         };
         let config = Arc::new(config.validate().unwrap());
-        let manager = Manager::start(id, config, self.clone(), store, AUDIT).await.unwrap();
+        let manager = Manager::start(id, config, self.clone(), store, audit).await.unwrap();
         self.0.lock().unwrap().insert(id, Server::Member(manager.raft().clone()));
         manager
     }

@@ -15,7 +15,7 @@ use crate::io_error;
 /// A command of the cluster, for the engine's type of application data. Clones share their memory.
 ///
 /// `serde` writes the bytes of [`Command::encode`] verbatim, so a node can store and send commands
-/// that only a later version understands. `Debug` shows only the length.
+/// that only a later version understands. `Debug` and `Display` show only the length.
 ///
 /// The default has no bytes and changes nothing. An engine that has applied it has applied everything that was
 /// acknowledged before it was proposed.
@@ -61,6 +61,12 @@ impl ClusterCommand {
 impl fmt::Debug for ClusterCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ClusterCommand({} bytes)", self.0.len())
+    }
+}
+
+impl fmt::Display for ClusterCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
     }
 }
 

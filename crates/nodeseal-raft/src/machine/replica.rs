@@ -11,16 +11,16 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use nodeseal::cluster::{Cluster, Command, Engine, NotDispatched, Replica, Request, Unopened};
+use nodeseal::Store;
+use nodeseal::cluster::{Cluster, Engine, NotDispatched, Replica, Request, Unopened};
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
-use nodeseal::{Error, Misuse};
 
 use super::dispatch::Asking;
 use super::{ClusterCommand, ClusterOutcome};
 use crate::threads::{Job, Made, Make, Threads, Turns, panicked};
-use crate::{Log, NodeId, io_error};
+use crate::{Log, NodeId, Snapshots, io_error};
 use nodeseal::id;
 
 /// Number of the embedder's jobs that run at once. The store has four threads for them and for the engine.
@@ -40,7 +40,8 @@ const TURN: Duration = Duration::from_millis(200);
 /// 2. It passes each command to [`AsyncReplica::apply`], in the order and with the indices of the log.
 /// 3. It writes the bytes of [`Cluster::encode`], of a [view](AsyncReplica::view) taken between two calls of `apply`,
 ///    into its own snapshot, and calls [`AsyncReplica::note_audit`].
-/// 4. It proposes what [`AsyncReplica::due`] returns, and calls [`AsyncReplica::maintain`].
+/// 4. It proposes what [`AsyncReplica::due`] returns, and calls [`AsyncReplica::maintain`]. A
+///    [`Manager`](crate::manager::Manager) does both.
 #[derive(Clone)]
 pub struct AsyncReplica {
     threads: Threads,
@@ -55,15 +56,10 @@ impl AsyncReplica {
     ///
     /// # Errors
     ///
-    /// Fails like [`Replica::with_engine`].
+    /// Fails like [`Replica::for_store`].
     pub async fn open<N: NodeId>(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         let (threads, audit) = (log.threads.clone(), audit.into());
-        let opened = threads.run(move |store| {
-            let anchor = Replica::audit_anchor(store)?;
-            let last = store.state().last.index;
-            let last = store.snapshot_at().map_or(last, |at| at.index.max(last));
-            Replica::with_engine(store.keyring(), audit, anchor.as_ref(), last)
-        });
+        let opened = threads.run(move |store| Replica::for_store(store, audit));
         let replica = Arc::new(opened.await?.map_err(io_error)?);
         Ok(Self { threads, replica, turns: Turns::new(AT_ONCE), asking: Asking::default() })
     }
@@ -72,6 +68,12 @@ impl AsyncReplica {
     #[must_use]
     pub fn view(&self) -> Cluster {
         self.replica.view()
+    }
+
+    /// Returns the snapshots in the log's store.
+    #[must_use]
+    pub fn snapshots(&self) -> Snapshots {
+        Snapshots::new(self.threads.clone())
     }
 
     /// Runs `job` with the replica on a thread where it may block: [`Replica::dispatch`] and [`Replica::backup`] do.
@@ -133,6 +135,15 @@ impl AsyncReplica {
         self.threads.run(move |_| job(&replica)).await
     }
 
+    /// Like [`AsyncReplica::run_now`], for a job that needs the log's store.
+    pub(crate) async fn on_store<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Replica<Engine>, &Store) -> nodeseal::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let replica = Arc::clone(&self.replica);
+        self.threads.run(move |store| job(&replica, store)).await?.map_err(io_error)
+    }
+
     /// Applies committed entries, each with its index, and records their events in the audit file. An entry without a
     /// command has the default one. The key file then follows the cluster's lock record; if it cannot,
     /// [`AsyncReplica::maintain`] returns the reason.
@@ -142,21 +153,21 @@ impl AsyncReplica {
     ///
     /// # Errors
     ///
-    /// Fails like [`Replica::apply`]. The engine must then stop.
+    /// Fails like [`Replica::apply_committed`]. The engine must then stop.
     pub async fn apply(
         &self,
         entries: Vec<(u64, ClusterCommand)>,
     ) -> io::Result<Vec<ClusterOutcome>> {
         let applied = self.run_now(move |replica| {
-            let apply = |(index, command): &(u64, ClusterCommand)| {
-                let command = Some(command.encoded()).filter(|bytes| !bytes.is_empty());
-                let outcome = command.map(|bytes| replica.apply(*index, bytes)).transpose()?;
-                Ok(ClusterOutcome { index: *index, outcome })
-            };
-            let outcomes: nodeseal::Result<_> = entries.iter().map(apply).collect();
-            // A key file that is behind is no reason to stop: `maintain` tries again.
-            let _ = replica.follow_lock();
-            outcomes.inspect_err(|_| drop(follow_unapplied(replica, &entries)))
+            let mut applied = Vec::new();
+            let commands = entries.iter().map(|(index, command)| (*index, command.encoded()));
+            replica.apply_committed(commands, |outcome| applied.push(outcome))?;
+            let mut applied = applied.into_iter();
+            let outcomes = entries.iter().map(|(index, command)| ClusterOutcome {
+                index: *index,
+                outcome: if command.encoded().is_empty() { None } else { applied.next() },
+            });
+            Ok(outcomes.collect())
         });
         applied.await?.map_err(io_error)
     }
@@ -167,12 +178,7 @@ impl AsyncReplica {
     ///
     /// Fails like [`Replica::install`].
     pub async fn install(&self, state: SecretBytes) -> io::Result<()> {
-        let installed = self.run_now(move |replica| {
-            let installed = replica.install(state.expose());
-            let _ = replica.follow_lock(); // as above
-            installed
-        });
-        installed.await?.map_err(io_error)
+        self.run_now(move |replica| replica.install(state.expose())).await?.map_err(io_error)
     }
 
     /// Returns the next request that this manager has to propose by itself. See [`Replica::due`].
@@ -200,40 +206,21 @@ impl AsyncReplica {
     ///
     /// # Errors
     ///
-    /// Fails like [`Replica::follow_lock`] and [`Rotation::run`](nodeseal::store::Rotation::run).
-    /// Completed steps are not undone.
+    /// Fails like [`Replica::upkeep`]. Completed steps are not undone.
     pub async fn maintain(&self) -> io::Result<()> {
-        let followed = match self.run_now(Replica::follow_lock).await? {
-            // There is space once the old ones are dropped.
-            Err(Error::Misuse(Misuse::FullOfDeks { .. })) => {
-                self.reseal().await?;
-                self.run_now(Replica::follow_lock).await?
-            }
-            followed => followed,
-        };
-        // A leaked DEK is dropped even if the audit key cannot be replaced.
-        followed.map_err(io_error).and(self.reseal().await)?;
-        let note = self.audit_note().await?;
-        self.threads.write_durably(note, false).await
-    }
-
-    /// Seals the log again under the active DEK, and drops the old ones.
-    async fn reseal(&self) -> io::Result<()> {
         let mut rotation = self.threads.store().rotation();
         loop {
-            let turn = self.threads.run(move |_| {
+            let turn = self.on_store(move |replica, store| {
                 let begun = Instant::now();
-                let over = || begun.elapsed() > TURN;
-                let done = rotation.run(|_| match over() {
-                    true => ControlFlow::Break(()),
-                    false => ControlFlow::Continue(()),
-                });
-                (rotation, done)
+                let done = replica.upkeep_with(store, &mut rotation, |_| {
+                    match begun.elapsed() > TURN {
+                        true => ControlFlow::Break(()),
+                        false => ControlFlow::Continue(()),
+                    }
+                })?;
+                Ok((!done).then_some(rotation))
             });
-            let (again, done) = turn.await?;
-            if done.map_err(io_error)? {
-                return Ok(());
-            }
+            let Some(again) = turn.await? else { return Ok(()) };
             rotation = again;
         }
     }
@@ -269,21 +256,6 @@ impl AsyncReplica {
         let change = noted.await?;
         Ok(Box::new(|_| Ok(change)))
     }
-}
-
-/// Makes the key file follow the lock record in committed entries that the replica could not apply. A leaked key must
-/// stop working even if the audit file cannot be written.
-fn follow_unapplied(
-    replica: &Replica<Engine>,
-    entries: &[(u64, ClusterCommand)],
-) -> nodeseal::Result<()> {
-    let mut state = replica.view();
-    for (index, command) in entries.iter().filter(|(_, command)| !command.encoded().is_empty()) {
-        // After a command that this version does not know, the state is unknown.
-        let Ok(command) = Command::decode(command.encoded()) else { break };
-        state.apply(*index, command);
-    }
-    state.lock_record().map_or(Ok(()), |record| replica.keyring().reconcile(record).map(drop))
 }
 
 impl fmt::Debug for AsyncReplica {

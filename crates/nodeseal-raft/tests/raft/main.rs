@@ -9,5 +9,6 @@
 
 mod format;
 mod machine;
+mod manager;
 mod release;
 mod storage;

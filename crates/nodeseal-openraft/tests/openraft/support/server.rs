@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nodeseal_openraft::{Rejoin, SnapshotData};
+use nodeseal_openraft::{Rejoin, SnapshotData, check_leader};
 use openraft::error::{Fatal, InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
@@ -22,7 +22,10 @@ impl<C: RaftTypeConfig<NodeId = u64, SnapshotData = SnapshotData>> Server<C> {
         request: AppendEntriesRequest<C>,
     ) -> Result<AppendEntriesResponse<u64>, RaftError<u64>> {
         match self {
-            Self::Member(raft) => raft.append_entries(request).await,
+            Self::Member(raft) => {
+                check_leader(raft, &request).await?;
+                raft.append_entries(request).await
+            }
             Self::Rejoining(rejoin) => rejoin.append_entries(request).await,
         }
     }

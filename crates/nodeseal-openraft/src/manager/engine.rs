@@ -1,0 +1,128 @@
+//! Writing commands through openraft, on this node or on the leader.
+
+use core::future::Future;
+use std::io;
+use std::time::Duration;
+
+use nodeseal_raft::format::{LeaderId, Vote};
+use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
+use nodeseal_raft::manager::{Consensus, Written};
+use openraft::error::{ClientWriteError, RaftError};
+use openraft::{AsyncRuntime, Raft, RaftTypeConfig};
+
+use super::ClusterTypes;
+use crate::convert;
+
+/// A transport that forwards commands to the leader, which openraft's network traits do not cover.
+///
+/// Commands contain payload keys. Send them, like openraft's messages, over mutually authenticated, encrypted
+/// connections, and accept calls from current managers only.
+pub trait Forward<C: RaftTypeConfig>: Send + Sync {
+    /// Sends `command` to the node `leader`, whose server passes it to [`write_as_leader`], and returns the reply.
+    ///
+    /// Return `None` only if the command was definitely not written, for example because the node
+    /// is unreachable. It is then sent again.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the command may have been written, as when the connection ends before the reply.
+    fn forward(
+        &self,
+        leader: C::NodeId,
+        node: C::Node,
+        command: ClusterCommand,
+    ) -> impl Future<Output = io::Result<Option<ClusterOutcome>>> + Send;
+}
+
+/// A node's openraft, with its way to the leader.
+#[derive(Clone)]
+pub(super) struct Openraft<C: RaftTypeConfig, F> {
+    pub(super) raft: Raft<C>,
+    pub(super) network: F,
+}
+
+impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
+    async fn write(&self, command: ClusterCommand) -> io::Result<Written> {
+        match write(&self.raft, command.clone()).await? {
+            (Written::Not, Some((leader, node))) => {
+                let reply = self.network.forward(leader, node, command).await?;
+                Ok(reply.map_or(Written::Not, Written::Applied))
+            }
+            (written, _) => Ok(written),
+        }
+    }
+
+    async fn applied(&self, index: u64) -> io::Result<()> {
+        let here = self.raft.wait(None);
+        let applied = here.applied_index_at_least(Some(index), "it is applied here").await;
+        applied.map(drop).map_err(io::Error::other)
+    }
+
+    async fn leads(&self) -> io::Result<bool> {
+        Ok(led(&self.raft).await?.1)
+    }
+
+    async fn compact(&self, index: u64) -> io::Result<()> {
+        let covered = self.raft.metrics().borrow().snapshot.as_ref().map(|last| last.index);
+        let begun = match covered {
+            Some(last) if last >= index => self.raft.trigger().purge_log(last).await,
+            _ => self.raft.trigger().snapshot().await,
+        };
+        begun.map_err(io::Error::other)
+    }
+
+    async fn sleep(&self, time: Duration) {
+        C::AsyncRuntime::sleep(time).await;
+    }
+}
+
+/// Writes a command that a manager [forwarded](Forward::forward). Returns `None` if this node is
+/// not the leader.
+///
+/// Accept only commands from current managers, received over a mutually authenticated, encrypted
+/// connection.
+///
+/// # Errors
+///
+/// Returns an error if this version of nodeseal cannot apply the command, which is then not
+/// written. Also returns one if openraft has stopped, or lost leadership before the command was
+/// committed: it may have been written.
+pub async fn write_as_leader<C: ClusterTypes>(
+    raft: &Raft<C>,
+    command: ClusterCommand,
+) -> io::Result<Option<ClusterOutcome>> {
+    command.check()?;
+    write(raft, command).await?.0.reply()
+}
+
+/// Also returns the leader, if it is another node and is known.
+async fn write<C: ClusterTypes>(
+    raft: &Raft<C>,
+    command: ClusterCommand,
+) -> io::Result<(Written, Option<(C::NodeId, C::Node)>)> {
+    let before = led(raft).await?;
+    match C::client_write(raft, command.into()).await {
+        Ok(written) => {
+            let outcome = written.data.into();
+            let outcome = outcome.ok_or_else(|| io::Error::other("the reply has no outcome"))?;
+            Ok((Written::Applied(outcome), None))
+        }
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
+            // openraft also returns this for an entry that it wrote as the leader and removed
+            // later. Another node may still have that entry.
+            let never_led = !before.1 && led(raft).await? == before;
+            let written = if never_led { Written::Not } else { Written::Unknown };
+            Ok((written, to.leader_id.zip(to.leader_node)))
+        }
+        Err(error) => Err(io::Error::other(error)),
+    }
+}
+
+/// Returns for whom this node voted last, and whether it leads itself. openraft's metrics lag after
+/// that.
+async fn led<C: RaftTypeConfig>(raft: &Raft<C>) -> io::Result<(LeaderId<C::NodeId>, bool)> {
+    let vote = raft.with_raft_state(|state| convert::vote(state.vote_ref())).await;
+    let Vote { leader, committed } = vote.map_err(io::Error::other)?;
+    let leads = committed && leader.node.as_ref() == Some(&raft.metrics().borrow().id);
+    Ok((leader, leads))
+}

@@ -1,0 +1,281 @@
+//! A cluster manager on any raft engine: proposals, maintenance and key changes.
+//!
+//! An adapter implements [`Consensus`], and offers a [`Manager`] on it under its engine's types.
+
+mod consensus;
+mod error;
+mod keys;
+
+use core::future::Future;
+use core::pin::pin;
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use nodeseal::cluster::{Outcome, Request, Unopened};
+
+pub use consensus::{Consensus, Written};
+pub use error::ManagerError;
+
+use crate::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
+
+/// The default of [`Manager::with_deadline`]: many elections, or a large snapshot.
+const DEADLINE: Duration = Duration::from_secs(60);
+/// The retry interval while no leader is known.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Requests that are proposed at a time when payloads are re-sealed.
+const AT_ONCE: usize = 4;
+/// The number of pauses for which the maintenance waits for a snapshot and its purge.
+const COMPACTION_PAUSES: usize = 100;
+/// The number of consecutive refusals that races with other managers can explain.
+const OVERTAKEN: usize = 8;
+
+/// A manager of a cluster: the replica of a node, and the engine that feeds it.
+///
+/// Every call can be made on every manager. Changes have been applied on this node when the call returns.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::cluster::KeyIntent;
+/// # use nodeseal_raft::machine::AsyncReplica;
+/// use nodeseal_raft::manager::{Consensus, Manager, ManagerError};
+///
+/// # async fn start(engine: impl Consensus, replica: AsyncReplica, key: nodeseal::UnlockKey) -> Result<(), ManagerError> {
+/// let manager = Manager::new(engine, replica);
+/// manager.maintain().await?;
+/// manager.change_keys("alice", &KeyIntent::lock(&key)).await?;
+/// for duty in manager.duties().await? {
+///     println!("{duty}");
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Manager<E> {
+    engine: E,
+    replica: AsyncReplica,
+    deadline: Duration,
+}
+
+/// The policy for retrying a write.
+#[derive(Clone, Copy, PartialEq)]
+enum Again {
+    Never,
+    /// Even if it may have been written.
+    IfUnknown,
+}
+
+impl<E> Manager<E> {
+    /// Creates a manager from a running engine, and the replica that its state machine applies entries to.
+    #[must_use]
+    pub const fn new(engine: E, replica: AsyncReplica) -> Self {
+        Self { engine, replica, deadline: DEADLINE }
+    }
+
+    /// Sets how long a call waits for a command before it fails with [`ManagerError::OutcomeUnknown`]. The default is a
+    /// minute.
+    ///
+    /// The outcome never arrives on a node that was removed from the cluster, or if a snapshot replaced the entry.
+    /// [`Manager::sync`] and [`Manager::maintain`] do not count the time without a leader, because a node may start
+    /// long before the others are unlocked.
+    #[must_use]
+    pub const fn with_deadline(mut self, deadline: Duration) -> Self {
+        self.deadline = deadline;
+        self
+    }
+
+    /// Returns the engine.
+    #[must_use]
+    pub const fn engine(&self) -> &E {
+        &self.engine
+    }
+
+    /// Returns the cluster's replica.
+    #[must_use]
+    pub const fn replica(&self) -> &AsyncReplica {
+        &self.replica
+    }
+
+    /// Records the audit file's position, once the engine has stopped.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the store fails.
+    pub async fn close(self) -> io::Result<()> {
+        let noted = self.replica.note_audit().await;
+        // On a full disk there is no room for the note, but what was written can still be synced.
+        self.replica.sync_log().await.and(noted)
+    }
+}
+
+impl<E: Consensus> Manager<E> {
+    /// Proposes a change to the cluster. `by` names the requester, for the audit files.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ManagerError::Refused`] if the cluster or
+    /// [`Replica::check_request`](nodeseal::cluster::Replica::check_request) refuses it, which changes nothing. After any
+    /// other error, such as [`ManagerError::OutcomeUnknown`] at the [deadline](Manager::with_deadline), the change may
+    /// have been applied, or be applied later.
+    pub async fn propose(&self, by: &str, request: Request) -> Result<Outcome, ManagerError> {
+        self.in_time(async {
+            if matches!(request, Request::SetLock { .. } | Request::WithdrawUnlockKey { .. }) {
+                // A node that is behind does not know of the latest leak.
+                self.sync().await?;
+                let request = request.clone();
+                let checked = self
+                    .replica
+                    .on_store(move |replica, store| replica.check_request(store, &request));
+                checked.await?.map_err(|refusal| ManagerError::Refused(refusal.into()))?;
+            }
+            self.ask(by, request, Again::Never).await
+        })
+        .await
+    }
+
+    async fn ask(&self, by: &str, request: Request, again: Again) -> Result<Outcome, ManagerError> {
+        let outcome = self.write(ClusterCommand::new(by, request)?, again).await?;
+        let outcome = outcome.ok_or_else(|| io::Error::other("the command has no outcome"))?;
+        match outcome.result {
+            Ok(()) => Ok(outcome),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    /// Waits until this node has applied everything that was acknowledged before the call, by any manager.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`ManagerError::Failed`] if the engine has stopped or the leader is lost meanwhile, and with
+    /// [`ManagerError::OutcomeUnknown`] at the [deadline](Manager::with_deadline).
+    pub async fn sync(&self) -> Result<(), ManagerError> {
+        self.write(ClusterCommand::default(), Again::IfUnknown).await.map(drop)
+    }
+
+    /// Runs the routine maintenance of the cluster and of this node. Call it on every manager: after its start, after a
+    /// change of the keys, and periodically, for example every minute. It may be repeated and interrupted.
+    ///
+    /// - The node joins the cluster, and reports its keys.
+    /// - A new cluster gets its first payload key, and the lock record of the key file.
+    /// - The key file follows the cluster's lock record. The log is re-sealed under the active DEK,
+    ///   and the old ones are dropped.
+    /// - The leader replaces an exposed payload key once all managers are locked.
+    /// - The leader seals all payloads again under the current payload key. Those that do not open are returned.
+    /// - Entries that hold replaced keys are purged, after a snapshot.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`AsyncReplica::maintain`] and [`Manager::sync`]. Completed steps are not undone.
+    pub async fn maintain(&self) -> Result<Vec<Unopened>, ManagerError> {
+        // This works without a leader. Failures are retried below.
+        let _ = self.replica.maintain().await;
+        // A node that is behind does not know that it has joined, nor the newest lock record.
+        self.sync().await?;
+        self.maintain_synced().await
+    }
+
+    async fn maintain_synced(&self) -> Result<Vec<Unopened>, ManagerError> {
+        let maintained = self.replica.maintain().await;
+        // The payloads do not wait for another store that has to be shown to the rotation.
+        let resealed = self.propose_due().await;
+        let compacted = self.compact().await;
+        maintained?;
+        resealed.and_then(|unopened| compacted.map(|()| unopened))
+    }
+
+    /// Removes the entries that hold replaced keys. The engine may put that off, for a follower or on a full disk: the
+    /// next maintenance then continues.
+    async fn compact(&self) -> Result<(), ManagerError> {
+        let index = self.replica.view().applied();
+        for _ in 0..COMPACTION_PAUSES {
+            if !self.replica.on_store(|replica, store| Ok(replica.wants_snapshot(store))).await? {
+                break;
+            }
+            self.engine.compact(index).await?;
+            self.engine.sleep(PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn propose_due(&self) -> Result<Vec<Unopened>, ManagerError> {
+        let mut overtaken = 0;
+        loop {
+            let leads = self.engine.leads().await?;
+            let (request, unopened) = self.replica.due(leads).await?;
+            let Some(request) = request else { return Ok(unopened) };
+            match self.propose_with_following(request).await {
+                Ok(()) => overtaken = 0,
+                // Another manager did the same.
+                Err(ManagerError::Refused(_)) if overtaken < OVERTAKEN => overtaken += 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Proposes a request that is due, and those that follow it while it is being committed.
+    async fn propose_with_following(&self, first: Request) -> Result<(), ManagerError> {
+        let (mut next, mut committing, mut doing) = (Some(first), 0, FuturesUnordered::new());
+        loop {
+            if committing < AT_ONCE
+                && let Some(request) = next.take()
+            {
+                let last = request.clone();
+                let following = async move { Ok(Some(self.replica.due_after(&last).await?)) };
+                // Each of these may come twice: the second one is refused, or changes nothing.
+                let committed =
+                    async move { self.ask("", request, Again::IfUnknown).await.map(|_| None) };
+                doing.push(Either::Left(following));
+                doing.push(Either::Right(committed));
+                committing += 1;
+            }
+            match doing.next().await {
+                Some(Ok(Some(following))) => next = following,
+                Some(Ok(None)) => committing -= 1,
+                Some(Err(error)) => return Err(error),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Writes a command on the leader, and waits until this node has applied it.
+    async fn write(
+        &self,
+        command: ClusterCommand,
+        again: Again,
+    ) -> Result<Option<Outcome>, ManagerError> {
+        loop {
+            match self.in_time(self.attempt(command.clone(), again)).await? {
+                Some(written) => return Ok(written.outcome),
+                None => self.engine.sleep(PAUSE).await,
+            }
+        }
+    }
+
+    /// Returns `None` if the command is to be sent again.
+    async fn attempt(
+        &self,
+        command: ClusterCommand,
+        again: Again,
+    ) -> Result<Option<ClusterOutcome>, ManagerError> {
+        let written = match self.engine.write(command).await? {
+            Written::Unknown if again == Again::IfUnknown => None,
+            written => written.reply()?,
+        };
+        if let Some(written) = &written {
+            self.engine.applied(written.index).await?;
+        }
+        Ok(written)
+    }
+
+    async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, ManagerError>>,
+    ) -> Result<T, ManagerError> {
+        match select(pin!(work), pin!(self.engine.sleep(self.deadline))).await {
+            Either::Left((done, _)) => done,
+            Either::Right(_) => Err(ManagerError::OutcomeUnknown),
+        }
+    }
+}

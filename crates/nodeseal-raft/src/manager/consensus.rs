@@ -1,0 +1,71 @@
+//! What a manager needs from a raft engine.
+
+use core::future::Future;
+use std::io;
+use std::time::Duration;
+
+use crate::machine::{ClusterCommand, ClusterOutcome};
+
+/// A running raft engine with its network, as a [`Manager`](super::Manager) uses it. An adapter implements it.
+pub trait Consensus: Sync {
+    /// Makes one attempt to write `command`: on this node if it leads, or else by sending it to the leader.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the engine has stopped or the network failed. The command may have been written.
+    fn write(&self, command: ClusterCommand) -> impl Future<Output = io::Result<Written>> + Send;
+
+    /// Waits until this node has applied the entry at `index`.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the engine has stopped.
+    fn applied(&self, index: u64) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Returns `true` if this node is the leader.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the engine has stopped.
+    fn leads(&self) -> impl Future<Output = io::Result<bool>> + Send;
+
+    /// Starts the next step toward a log without the entries up to `index`: a snapshot that covers them, or else their
+    /// purge. It does not wait for that step, and is called repeatedly.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the engine has stopped.
+    fn compact(&self, index: u64) -> impl Future<Output = io::Result<()>> + Send;
+
+    /// Waits on the timer of the engine's runtime.
+    fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send;
+}
+
+/// The result of one attempt to write a command.
+#[derive(Debug)]
+pub enum Written {
+    /// The leader has applied it.
+    Applied(ClusterOutcome),
+    /// It was certainly not written, so it can be sent again.
+    Not,
+    /// The leader changed during the write. Another node may still commit the entry.
+    Unknown,
+}
+
+impl Written {
+    /// Returns the leader's reply to a manager that forwarded the command: `None` if it was not written.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error for [`Written::Unknown`].
+    pub fn reply(self) -> io::Result<Option<ClusterOutcome>> {
+        match self {
+            Self::Applied(outcome) => Ok(Some(outcome)),
+            Self::Not => Ok(None),
+            Self::Unknown => Err(io::Error::other(
+                "the leader changed during the write, so the command may still take effect: read the \
+                 state before you retry",
+            )),
+        }
+    }
+}
