@@ -3,12 +3,21 @@
 
 use std::io;
 
-use nodeseal_raft::format;
-use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, SnapshotMetaOf};
+use nodeseal_raft::{Transfer, format};
+use openraft::entry::RaftEntry;
+use openraft::storage::Snapshot;
+use openraft::type_config::alias::{CommittedLeaderIdOf, LogIdOf, SnapshotMetaOf, SnapshotOf};
 use openraft::vote::{RaftLeaderId, RaftTerm, RaftVote};
-use openraft::{LogId, Membership, Node, NodeId, StoredMembership};
+use openraft::{LogId, Membership, Node, NodeId, RaftTypeConfig, StoredMembership};
 
-use crate::{LeaderParts, Types};
+use crate::{EntryData, LeaderParts, Types};
+
+/// An entry as nodeseal-raft stores it.
+pub(crate) type Stored<C> = format::Entry<
+    <C as RaftTypeConfig>::NodeId,
+    <C as RaftTypeConfig>::Node,
+    <C as RaftTypeConfig>::D,
+>;
 
 fn number(term: impl RaftTerm) -> io::Result<u64> {
     term.as_u64().ok_or_else(|| invalid("a term that does not fit a u64 cannot be stored"))
@@ -50,14 +59,12 @@ pub(crate) fn to_vote<C: Types>(stored: format::Vote<C::NodeId>) -> io::Result<C
     Ok(C::Vote::from_leader_id(C::LeaderId::new(term, node), stored.committed))
 }
 
-pub(crate) fn membership<N: NodeId, M: Node>(
-    members: &Membership<N, M>,
-) -> format::Membership<N, M> {
+fn membership<N: NodeId, M: Node>(members: &Membership<N, M>) -> format::Membership<N, M> {
     let nodes = members.nodes().map(|(id, node)| (id.clone(), node.clone())).collect();
     format::Membership { configs: members.get_joint_config().clone(), nodes }
 }
 
-pub(crate) fn to_membership<N: NodeId, M: Node>(
+fn to_membership<N: NodeId, M: Node>(
     members: format::Membership<N, M>,
 ) -> io::Result<Membership<N, M>> {
     // The error shows ids alone.
@@ -72,7 +79,7 @@ pub(crate) fn meta<C: Types>(
     Ok(format::SnapshotMeta {
         last: meta.last_log_id.as_ref().map(log_id::<C>).transpose()?,
         membership_at: members.log_id().as_ref().map(log_id::<C>).transpose()?,
-        membership: membership(members.membership()),
+        membership: membership(C::plain(members.membership())),
         // openraft 0.10 has no names for snapshots.
         id: String::new(),
     })
@@ -83,8 +90,35 @@ pub(crate) fn to_meta<C: Types>(
 ) -> io::Result<SnapshotMetaOf<C>> {
     let last_log_id = meta.last.map(to_log_id::<C>).transpose()?;
     let membership_at = meta.membership_at.map(to_log_id::<C>).transpose()?;
-    let last_membership = StoredMembership::new(membership_at, to_membership(meta.membership)?);
+    let members = C::configured(to_membership(meta.membership)?);
+    let last_membership = StoredMembership::new(membership_at, members);
     Ok(SnapshotMetaOf::<C> { last_log_id, last_membership })
+}
+
+pub(crate) fn to_snapshot<C: Types>(
+    found: nodeseal_raft::Snapshot<C::NodeId, C::Node>,
+) -> io::Result<SnapshotOf<C, Transfer>> {
+    Ok(Snapshot { meta: to_meta::<C>(found.meta)?, snapshot: found.data })
+}
+
+pub(crate) fn stored<C: Types>(entry: C::Entry) -> io::Result<Stored<C>> {
+    let id = log_id::<C>(&entry.log_id())?;
+    let payload = match entry.get_membership() {
+        Some(members) => format::Payload::Membership(membership(C::plain(&members))),
+        None => entry.into_data().map_or(format::Payload::Blank, format::Payload::Normal),
+    };
+    Ok(format::Entry { id, payload })
+}
+
+pub(crate) fn loaded<C: Types>(stored: Stored<C>) -> io::Result<C::Entry> {
+    let id = to_log_id::<C>(stored.id)?;
+    Ok(match stored.payload {
+        format::Payload::Blank => C::Entry::new_blank(id),
+        format::Payload::Normal(data) => C::Entry::new_normal(id, data),
+        format::Payload::Membership(members) => {
+            C::Entry::new_membership(id, C::configured(to_membership(members)?))
+        }
+    })
 }
 
 fn other_leaders() -> io::Error {

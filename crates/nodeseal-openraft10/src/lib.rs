@@ -1,4 +1,7 @@
-//! openraft 0.10's storage on nodeseal's [`Store`](nodeseal::Store).
+//! The secrets of a cluster on openraft 0.10, and openraft's storage on nodeseal's [`Store`](nodeseal::Store).
+//!
+//! [`Manager`] provides everything except the network. Applications that replicate more than secrets can use its
+//! parts: [`LogStore`], [`StateMachine`], and [`AsyncReplica`] for a custom state machine ([`LogStore::replica`]).
 //!
 //! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
 //! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the
@@ -14,21 +17,33 @@
 //! 0.9 opens here, and the other way round.
 
 mod convert;
+mod diverged;
 mod entry;
 mod leader;
 mod log;
+mod machine;
+mod manager;
 mod rejoin;
+mod restore;
 mod snapshot;
 mod types;
+mod version;
 
+pub use diverged::check_leader;
 pub use entry::EntryData;
 pub use leader::LeaderParts;
 pub use log::{LogReader, LogStore};
+pub use machine::{SnapshotBuilder, StateMachine};
+pub use manager::{ClusterTypes, Forward, Manager, write_as_leader};
 pub use nodeseal_raft::format::MAX_SNAPSHOT_META;
+pub use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome, restart_audit};
+pub use nodeseal_raft::manager::ManagerError;
 pub use nodeseal_raft::{Settings, SnapshotReader, Transfer, accept_loss};
 pub use rejoin::Rejoin;
+pub use restore::restore;
 pub use snapshot::Snapshots;
 pub use types::Types;
+pub use version::AppendReply;
 
 use std::io;
 

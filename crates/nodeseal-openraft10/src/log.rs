@@ -1,18 +1,20 @@
 //! The raft log and vote, backed by a store.
 
+use core::any::TypeId;
 use core::fmt::{self, Debug};
 use std::io;
 use std::ops::RangeBounds;
+use std::path::PathBuf;
 
 use nodeseal::Store;
 use nodeseal::store::StoreStats;
+use nodeseal_raft::machine::AsyncReplica;
 use nodeseal_raft::{Log, Settings};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
-use openraft::type_config::alias::LogIdOf;
+use openraft::type_config::alias::{DefaultEntryOf, EntryPayloadOf, LogIdOf};
 use openraft::{OptionalSend, RaftLogReader, RaftTypeConfig};
 
-use crate::convert::{log_id, to_log_id, to_vote, vote};
-use crate::entry::{Stored, loaded, stored};
+use crate::convert::{Stored, loaded, log_id, stored, to_log_id, to_vote, vote};
 use crate::{Snapshots, Types};
 
 /// openraft's log and vote in a [`Store`]. Clones are handles to the same instance.
@@ -48,7 +50,8 @@ impl<C: Types> LogStore<C> {
     /// # Errors
     ///
     /// Returns an error if the store holds another engine's vote or if [`Store::accepted`] is not
-    /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log.
+    /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log. Fails with
+    /// `InvalidInput` for openraft's `Entry` with a custom payload: see [`EntryData`](crate::EntryData).
     pub fn new(store: Store) -> io::Result<Self> {
         Self::with(store, Settings::new())
     }
@@ -59,6 +62,12 @@ impl<C: Types> LogStore<C> {
     ///
     /// Fails like [`LogStore::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
+        if TypeId::of::<C::Entry>() == TypeId::of::<DefaultEntryOf<C>>()
+            && TypeId::of::<C::Payload>() != TypeId::of::<EntryPayloadOf<C>>()
+        {
+            let text = "a custom payload needs a custom entry type that implements `EntryData`";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+        }
         Ok(Self { reader: LogReader { log: Log::with(store, settings)? } })
     }
 
@@ -73,6 +82,23 @@ impl<C: Types> LogStore<C> {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots<C> {
         Snapshots::new(self.reader.log.snapshots())
+    }
+
+    /// Opens the cluster's replica for a state machine that also holds application state. `audit` is the path of the
+    /// node's audit file. [`StateMachine`](crate::StateMachine) is for the cluster alone.
+    ///
+    /// [`AsyncReplica`] lists what the state machine has to do. openraft 0.10 applies entries before they are durable on
+    /// this node, so await [`AsyncReplica::sync_log`] before each [`AsyncReplica::apply`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`AsyncReplica::open`].
+    pub async fn replica(&self, audit: impl Into<PathBuf>) -> io::Result<AsyncReplica> {
+        AsyncReplica::open(&self.reader.log, audit).await
+    }
+
+    pub(crate) const fn shared(&self) -> &Log<C::NodeId> {
+        &self.reader.log
     }
 }
 

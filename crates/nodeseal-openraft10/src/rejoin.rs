@@ -8,12 +8,13 @@ use nodeseal::Store;
 use nodeseal_raft::Transfer;
 use openraft::async_runtime::watch::{WatchReceiver, WatchSender};
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, StreamAppendError};
 use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::{SnapshotOf, WatchSenderOf};
 use openraft::vote::{RaftLeaderId, RaftTerm, RaftVote};
 use openraft::{ErrorSubject, ErrorVerb, RaftTypeConfig, StorageError};
 
+use crate::version::{AppendReply, Reply};
 use crate::{Types, convert};
 
 /// The delay before returning an error to a leader, which retries immediately.
@@ -81,16 +82,16 @@ impl<C: Types> Rejoin<C> {
     pub async fn append_entries(
         &self,
         request: AppendEntriesRequest<C>,
-    ) -> Result<AppendEntriesResponse<C>, Fatal<C>> {
+    ) -> Result<AppendReply<C>, Fatal<C>> {
         if let Some(higher) = self.higher(&request.vote)? {
-            return Ok(AppendEntriesResponse::HigherVote(higher));
+            return Ok(Reply::<C>::of(Err(StreamAppendError::HigherVote(higher))));
         }
         match request.prev_log_id {
             _ if self.is_done() => Err(stopped::<C>().await),
             // The leader looks further back, and sends a snapshot where it has purged its log. Success would
             // say that the node has this entry.
-            Some(_) => Ok(AppendEntriesResponse::Conflict),
-            None if request.entries.is_empty() => Ok(AppendEntriesResponse::Success),
+            Some(prev) => Ok(Reply::<C>::of(Err(StreamAppendError::Conflict(prev)))),
+            None if request.entries.is_empty() => Ok(Reply::<C>::of(Ok(None))),
             None => Err(stopped::<C>().await),
         }
     }

@@ -5,10 +5,10 @@ use core::marker::PhantomData;
 use std::io::{self, Write};
 
 use nodeseal_raft::Transfer;
-use openraft::storage::Snapshot;
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 
-use crate::{Types, convert};
+use crate::Types;
+use crate::convert::{self, to_snapshot};
 
 /// Storage for a state machine's snapshot in the log's store. Created by
 /// [`LogStore::snapshots`](crate::LogStore::snapshots).
@@ -63,7 +63,7 @@ impl<C: Types> Snapshots<C> {
         meta: &SnapshotMetaOf<C>,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> io::Result<SnapshotOf<C, Transfer>> {
-        snapshot::<C>(self.stored.build(&convert::meta::<C>(meta)?, write).await?)
+        to_snapshot::<C>(self.stored.build(&convert::meta::<C>(meta)?, write).await?)
     }
 
     /// Installs a received snapshot and returns once that is durable. Returns the snapshot that the
@@ -78,7 +78,7 @@ impl<C: Types> Snapshots<C> {
         meta: &SnapshotMetaOf<C>,
         data: Transfer,
     ) -> io::Result<SnapshotOf<C, Transfer>> {
-        snapshot::<C>(self.stored.install(&convert::meta::<C>(meta)?, data).await?)
+        to_snapshot::<C>(self.stored.install(&convert::meta::<C>(meta)?, data).await?)
     }
 
     /// Returns the installed snapshot, for `get_current_snapshot`.
@@ -87,14 +87,8 @@ impl<C: Types> Snapshots<C> {
     ///
     /// Returns an error if the store fails.
     pub async fn current(&self) -> io::Result<Option<SnapshotOf<C, Transfer>>> {
-        self.stored.current().await?.map(snapshot::<C>).transpose()
+        self.stored.current().await?.map(to_snapshot::<C>).transpose()
     }
-}
-
-fn snapshot<C: Types>(
-    found: nodeseal_raft::Snapshot<C::NodeId, C::Node>,
-) -> io::Result<SnapshotOf<C, Transfer>> {
-    Ok(Snapshot { meta: convert::to_meta::<C>(found.meta)?, snapshot: found.data })
 }
 
 impl<C> Clone for Snapshots<C> {

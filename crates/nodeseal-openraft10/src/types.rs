@@ -3,13 +3,15 @@
 use nodeseal_raft::{Data, NodeId};
 use openraft::RaftTypeConfig;
 
+use crate::version::PlainMembership;
 use crate::{EntryData, LeaderParts};
 
 /// The bounds on an application's types. Every `RaftTypeConfig` that meets the bounds implements
 /// it.
 ///
 /// Node ids, node data and the application's data are stored as their `serde` implementation writes
-/// them. For a directory that openraft 0.9 wrote, these must stay unchanged.
+/// them. For a directory that openraft 0.9 wrote, these must stay unchanged. `Membership` must be openraft's own, as
+/// it is by default.
 pub trait Types:
     RaftTypeConfig<
         NodeId: NodeId,
@@ -18,7 +20,7 @@ pub trait Types:
         Term: TryFrom<u64>,
         LeaderId: LeaderParts,
         Entry: EntryData,
-    >
+    > + PlainMembership
 {
 }
 
@@ -30,6 +32,6 @@ impl<C> Types for C where
             Term: TryFrom<u64>,
             LeaderId: LeaderParts,
             Entry: EntryData,
-        >
+        > + PlainMembership
 {
 }

@@ -9,6 +9,7 @@
 #![allow(unreachable_pub, reason = "a program of several files")]
 
 mod cluster;
+mod managers;
 mod release;
 mod suite;
 mod support;

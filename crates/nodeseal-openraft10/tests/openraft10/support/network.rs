@@ -5,14 +5,14 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use nodeseal_openraft10::{Rejoin, Transfer};
+use nodeseal_openraft10::{Rejoin, Transfer, check_leader};
 use nodeseal_testkit::Random;
 use openraft::errors::{
     Fatal, NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
@@ -129,9 +129,12 @@ impl Server {
     async fn append_entries(
         self,
         request: AppendEntriesRequest<Several>,
-    ) -> Option<AppendEntriesResponse<Several>> {
+    ) -> Option<AppendResult<Several>> {
         match self {
-            Self::Member(raft, _) => raft.append_entries(request).await.ok(),
+            Self::Member(raft, _) => {
+                check_leader(&raft, &request).await.ok()?;
+                raft.append_entries(request).await.ok()
+            }
             Self::Rejoining(rejoin) => rejoin.append_entries(request).await.ok(),
         }
     }
@@ -237,7 +240,7 @@ impl RaftNetworkV2<Several> for Link {
         &mut self,
         request: AppendEntriesRequest<Several>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Several>, RPCError<Several>> {
+    ) -> Result<AppendResult<Several>, RPCError<Several>> {
         self.send(|peer| peer.append_entries(request.clone())).await
     }
 

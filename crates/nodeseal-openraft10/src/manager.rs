@@ -1,0 +1,234 @@
+//! A cluster manager on openraft: proposals, forwarding and maintenance.
+
+use core::fmt;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodeseal::Store;
+use nodeseal::cluster::{
+    BackupInfo, Cluster, Duty, Engine, KeyIntent, NotDispatched, Outcome, Replica, Request,
+    Unopened,
+};
+use nodeseal::grant::{Assignment, NodeProgress};
+use nodeseal::id::NodeId;
+use nodeseal_raft::Transfer;
+use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
+use nodeseal_raft::manager::{Manager as Shared, ManagerError};
+use openraft::network::{NetSnapshot, RaftNetworkFactory};
+use openraft::storage::RaftStateMachine;
+use openraft::{Config, Raft, RaftTypeConfig};
+
+use crate::{LogStore, Snapshots, StateMachine, Types};
+
+mod engine;
+
+use engine::Openraft;
+pub use engine::{ClusterTypes, Forward, write_as_leader};
+
+/// A manager of a cluster: openraft on a node's store, with the cluster's secrets as its state
+/// machine. Clones are handles to the same instance.
+///
+/// Every call can be made on every manager. Changes are forwarded to the leader, and have been
+/// applied on this node when the call returns.
+///
+/// A call whose command has no outcome within [a minute](Manager::with_deadline) fails with
+/// [`ManagerError::OutcomeUnknown`]. [`Manager::sync`] and [`Manager::maintain`] wait for a leader as long as it takes.
+///
+/// # Examples
+///
+/// ```
+/// # use std::sync::Arc;
+/// # use nodeseal::cluster::{Labels, Request};
+/// # use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, Forward, Manager, Transfer, Types};
+/// # use openraft::{Config, RaftNetworkFactory, network::NetSnapshot};
+/// # async fn start<C, F>(config: Arc<Config>, network: F, store: nodeseal::Store) -> Result<(), Box<dyn std::error::Error>>
+/// # where C: Types<D = ClusterCommand, R = ClusterOutcome, NodeId = u64>,
+/// # F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone {
+/// let manager = Manager::<C, _>::start(1, config, network, store, "/var/lib/prod/audit.log").await?;
+/// // Give `manager.raft()` and `manager.snapshots()` to the server here, and initialize the cluster if it is new.
+///
+/// let request = Request::put_node(nodeseal::id::NodeId::new("w1")?, Labels::new(), None);
+/// let outcome = manager.propose("alice", request).await?;
+/// println!("applied at {}", outcome.index);
+/// # Ok(())
+/// # }
+/// ```
+pub struct Manager<C: RaftTypeConfig, F, S: RaftStateMachine<C> = StateMachine<C>> {
+    shared: Shared<Openraft<C, F, S>>,
+}
+
+impl<C, F> Manager<C, F>
+where
+    C: Types<D = ClusterCommand, R = ClusterOutcome>,
+    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
+{
+    /// Starts the node `id` on its store. `audit` is the path of its audit file, which is created
+    /// on first start.
+    ///
+    /// Only openraft may use the store. If [`Store::accepted`] is not empty, run
+    /// [`Rejoin`](crate::Rejoin) first.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`LogStore::new`], [`StateMachine::start`] and [`Raft::new`].
+    pub async fn start(
+        id: C::NodeId,
+        config: Arc<Config>,
+        network: F,
+        store: Store,
+        audit: impl Into<PathBuf>,
+    ) -> io::Result<Self> {
+        let log = LogStore::new(store)?;
+        let machine = StateMachine::start(&log, audit).await?;
+        let replica = machine.replica().clone();
+        let raft = Raft::new(id, config, network.clone(), log, machine).await;
+        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))
+    }
+}
+
+impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
+    /// Creates a manager from an openraft instance with a custom state machine, and that state
+    /// machine's replica from [`LogStore::replica`].
+    #[must_use]
+    pub const fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
+        Self { shared: Shared::new(Openraft { raft, network }, replica) }
+    }
+
+    /// Sets how long a call waits for the outcome of a command. See [`Shared::with_deadline`].
+    #[must_use]
+    pub fn with_deadline(self, deadline: Duration) -> Self {
+        Self { shared: self.shared.with_deadline(deadline) }
+    }
+
+    /// Returns openraft's handle, for the node's server and to change the members.
+    #[must_use]
+    pub const fn raft(&self) -> &Raft<C, S> {
+        &self.shared.engine().raft
+    }
+
+    /// Returns the store's snapshots, for the node's server: it receives one with [`Snapshots::begin`].
+    #[must_use]
+    pub fn snapshots(&self) -> Snapshots<C> {
+        Snapshots::new(self.shared.replica().snapshots())
+    }
+
+    /// Returns this node's current cluster state without waiting. It may lack recently acknowledged
+    /// changes: see [`Manager::sync`].
+    #[must_use]
+    pub fn view(&self) -> Cluster {
+        self.shared.replica().view()
+    }
+
+    /// Returns the assignment to send to a node that reports `progress`. See [`Replica::dispatch`].
+    /// Many nodes can ask concurrently.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`AsyncReplica::dispatch`].
+    pub async fn dispatch(
+        &self,
+        node: NodeId,
+        progress: NodeProgress,
+    ) -> io::Result<Result<(Assignment, Vec<Unopened>), NotDispatched>> {
+        self.shared.replica().dispatch(node, progress).await
+    }
+
+    /// Runs `job` with the cluster's replica on a thread where it may block.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if `job` panics.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&Replica<Engine>) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.shared.replica().run(job).await
+    }
+
+    /// Proposes a change to the cluster. `by` names the requester, for the audit files. After any error but
+    /// [`ManagerError::Refused`], the change may have been applied.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Shared::propose`].
+    pub async fn propose(&self, by: &str, request: Request) -> Result<Outcome, ManagerError> {
+        self.shared.propose(by, request).await
+    }
+
+    /// Waits until this node has applied everything that was acknowledged before the call, by any manager.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Shared::sync`].
+    pub async fn sync(&self) -> Result<(), ManagerError> {
+        self.shared.sync().await
+    }
+
+    /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that do
+    /// not open. Call it on every manager: after its start, after a change of the keys, and periodically, for example
+    /// every minute. It may be repeated and interrupted.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Shared::maintain`].
+    pub async fn maintain(&self) -> Result<Vec<Unopened>, ManagerError> {
+        self.shared.maintain().await
+    }
+
+    /// Locks, unlocks, rotates, declares a leak, changes the recovery key or evicts a manager, in the safe order. After an
+    /// error, call it again to resume. [`Manager::duties`] then lists what is left.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Shared::change_keys`].
+    pub async fn change_keys(
+        &self,
+        by: &str,
+        intent: &KeyIntent,
+    ) -> Result<Vec<Unopened>, ManagerError> {
+        self.shared.change_keys(by, intent).await
+    }
+
+    /// Returns what the operator still has to do, as far as this node knows.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Shared::duties`].
+    pub async fn duties(&self) -> Result<Vec<Duty>, ManagerError> {
+        self.shared.duties().await
+    }
+
+    /// Writes a backup of everything that was acknowledged before the call. It replaces only an older backup.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Shared::backup`].
+    pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<BackupInfo, ManagerError> {
+        self.shared.backup(path).await
+    }
+
+    /// Stops openraft, and records the audit file's position. The locks of the store, the key file
+    /// and the audit file are released soon after the last handle is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the store fails, or if openraft's shutdown does.
+    pub async fn stop(self) -> io::Result<()> {
+        self.raft().shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
+        self.shared.close().await
+    }
+}
+
+impl<C: RaftTypeConfig, F: Clone, S: RaftStateMachine<C>> Clone for Manager<C, F, S> {
+    fn clone(&self) -> Self {
+        Self { shared: self.shared.clone() }
+    }
+}
+
+impl<C: RaftTypeConfig, F, S: RaftStateMachine<C>> fmt::Debug for Manager<C, F, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Manager").field("replica", self.shared.replica()).finish_non_exhaustive()
+    }
+}

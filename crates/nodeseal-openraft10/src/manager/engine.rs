@@ -1,0 +1,133 @@
+//! Writing commands through openraft, on this node or on the leader.
+
+use core::future::Future;
+use std::io;
+use std::time::Duration;
+
+use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome};
+use nodeseal_raft::manager::{Consensus, Written};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::storage::RaftStateMachine;
+use openraft::type_config::TypeConfigExt;
+use openraft::{Raft, RaftTypeConfig};
+
+use crate::Types;
+
+/// An openraft type configuration that works with a [`Manager`](crate::Manager).
+///
+/// It is implemented for all [`Types`] whose `D` can be built from a [`ClusterCommand`], and whose `R` can hold a
+/// [`ClusterOutcome`]. They are exactly these types unless the application replicates more.
+pub trait ClusterTypes: Types<D: From<ClusterCommand>, R: Into<Option<ClusterOutcome>>> {}
+
+impl<C: Types<D: From<ClusterCommand>, R: Into<Option<ClusterOutcome>>>> ClusterTypes for C {}
+
+/// A transport that forwards commands to the leader, which openraft's network traits do not cover.
+///
+/// Commands contain payload keys. Send them, like openraft's messages, over mutually authenticated, encrypted
+/// connections, and accept calls from current managers only.
+pub trait Forward<C: RaftTypeConfig>: Send + Sync {
+    /// Sends `command` to the node `leader`, whose server passes it to [`write_as_leader`], and returns the reply.
+    ///
+    /// Return `None` only if the command was definitely not written, for example because the node
+    /// is unreachable. It is then sent again.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the command may have been written, as when the connection ends before the reply.
+    fn forward(
+        &self,
+        leader: C::NodeId,
+        node: C::Node,
+        command: ClusterCommand,
+    ) -> impl Future<Output = io::Result<Option<ClusterOutcome>>> + Send;
+}
+
+/// A node's openraft, with its way to the leader.
+pub(super) struct Openraft<C: RaftTypeConfig, F, S: RaftStateMachine<C>> {
+    pub(super) raft: Raft<C, S>,
+    pub(super) network: F,
+}
+
+impl<C: RaftTypeConfig, F: Clone, S: RaftStateMachine<C>> Clone for Openraft<C, F, S> {
+    fn clone(&self) -> Self {
+        Self { raft: self.raft.clone(), network: self.network.clone() }
+    }
+}
+
+impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Consensus for Openraft<C, F, S> {
+    async fn write(&self, command: ClusterCommand) -> io::Result<Written> {
+        match write(&self.raft, command.clone()).await? {
+            (Written::Not, Some((leader, node))) => {
+                let reply = self.network.forward(leader, node, command).await?;
+                Ok(reply.map_or(Written::Not, Written::Applied))
+            }
+            (written, _) => Ok(written),
+        }
+    }
+
+    async fn applied(&self, index: u64) -> io::Result<()> {
+        let here = self.raft.wait(None);
+        let applied = here.applied_index_at_least(Some(index), "it is applied here").await;
+        applied.map(drop).map_err(io::Error::other)
+    }
+
+    async fn leads(&self) -> io::Result<bool> {
+        // openraft's metrics lag after an election.
+        let state = self.raft.with_raft_state(|state| state.server_state).await;
+        Ok(state.map_err(io::Error::other)?.is_leader())
+    }
+
+    async fn compact(&self, index: u64) -> io::Result<()> {
+        let covered = self.raft.metrics().borrow_watched().snapshot.as_ref().map(|last| last.index);
+        let begun = match covered {
+            Some(last) if last >= index => self.raft.trigger().purge_log(last).await,
+            _ => self.raft.trigger().snapshot().await,
+        };
+        begun.map_err(io::Error::other)
+    }
+
+    async fn sleep(&self, time: Duration) {
+        C::sleep(time).await;
+    }
+}
+
+/// Writes a command that a manager [forwarded](Forward::forward). Returns `None` if this node is
+/// not the leader.
+///
+/// Accept only commands from current managers, received over a mutually authenticated, encrypted
+/// connection.
+///
+/// # Errors
+///
+/// Returns an error if this version of nodeseal cannot apply the command, which is then not
+/// written. Also returns one if openraft has stopped, or lost leadership before the command was
+/// committed: it may have been written.
+pub async fn write_as_leader<C: ClusterTypes, S: RaftStateMachine<C>>(
+    raft: &Raft<C, S>,
+    command: ClusterCommand,
+) -> io::Result<Option<ClusterOutcome>> {
+    command.check()?;
+    write(raft, command).await?.0.reply()
+}
+
+/// Also returns the leader, if it is another node and is known.
+async fn write<C: ClusterTypes, S: RaftStateMachine<C>>(
+    raft: &Raft<C, S>,
+    command: ClusterCommand,
+) -> io::Result<(Written, Option<(C::NodeId, C::Node)>)> {
+    match raft.client_write(command.into()).await {
+        Ok(written) => {
+            let outcome = written.data.into();
+            let outcome = outcome.ok_or_else(|| io::Error::other("the reply has no outcome"))?;
+            Ok((Written::Applied(outcome), None))
+        }
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
+            Ok((Written::Not, to.leader_id.zip(to.leader_node)))
+        }
+        Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
+            Ok((Written::Unknown, None))
+        }
+        Err(error) => Err(io::Error::other(error)),
+    }
+}

@@ -1,0 +1,43 @@
+//! A program that depends on `openraft = "0.10"`. `.ci/openraft10` builds it.
+
+use std::sync::Arc;
+
+use nodeseal::Store;
+use nodeseal::cluster::{Cluster, KeyIntent};
+use nodeseal_openraft10::{
+    ClusterCommand, ClusterOutcome, Forward, Manager, Rejoin, Transfer, restore,
+};
+use openraft::errors::Fatal;
+use openraft::raft::{AppendEntriesRequest, AppendResult};
+use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
+
+openraft::declare_raft_types!(pub Config: D = ClusterCommand, R = ClusterOutcome, Node = EmptyNode);
+
+/// The future can be spawned.
+pub fn restore_and_change_keys<F>(
+    network: F,
+    store: Store,
+    state: Cluster,
+    intent: KeyIntent,
+) -> impl Future<Output = Result<(), Box<dyn std::error::Error + Send + Sync>>> + Send
+where
+    F: RaftNetworkFactory<Config, Network: RaftNetworkV2<Config, SnapshotData = Transfer>>,
+    F: Forward<Config> + Clone,
+{
+    async move {
+        restore::<Config>(&store, 1, EmptyNode {}, &state)?;
+        let manager =
+            Manager::<Config, F>::start(1, Arc::default(), network, store, "audit.log").await?;
+        manager.maintain().await?;
+        manager.change_keys("alice", &intent).await?;
+        manager.backup("backup").await?;
+        Ok(manager.stop().await?)
+    }
+}
+
+pub async fn serve(
+    rejoin: &Rejoin<Config>,
+    request: AppendEntriesRequest<Config>,
+) -> Result<AppendResult<Config>, Fatal<Config>> {
+    rejoin.append_entries(request).await
+}
