@@ -67,9 +67,12 @@ def main() -> None:
     matches = (definition.match(fact) for facts in releases.values() for fact in facts)
     now = present(arguments.json, {match[1] for match in matches if match})
 
+    respelled = read(Path(__file__).with_name("respelled.txt"))
     breaks = []
     for release, facts in releases.items():
         for fact, needs in facts.items():
+            if fact in respelled:
+                continue
             if fact not in now:
                 breaks.append(f"gone since {release}: {fact}")
             elif added := now[fact] - needs:
