@@ -79,6 +79,7 @@ impl Running {
         match (caller.role, ask) {
             (Role::Worker, Ask::Renew) => connection.send(&self.renew(&caller)).await?,
             (Role::Manager, Ask::Append(request)) => {
+                nodeseal_openraft::check_leader(raft, &request).await?;
                 connection.send(&raft.append_entries(request).await).await?;
             }
             (Role::Manager, Ask::Vote(request)) => {
