@@ -77,10 +77,12 @@ mod command;
 mod dispatch;
 mod info;
 mod keys;
+mod leak;
 mod limits;
 mod maintenance;
 mod map;
 mod node;
+mod notes;
 mod object;
 mod outcome;
 mod payload;
@@ -102,16 +104,18 @@ pub use dispatch::{Dispatch, NotDispatched};
 pub use info::{Filter, Found, NodeInfo, SecretInfo, ServiceInfo, TaskInfo, VersionInfo};
 use keys::Keys;
 pub use keys::PayloadKeyInfo;
+pub use leak::{Leak, LeakFinding};
 pub use maintenance::{Lag, UnlockKeyTask};
 use map::Map;
 pub use node::KeyReport;
 use node::Node;
+use notes::Notes;
 pub use object::{Referrer, RotationSchedule, TaskState};
 use object::{Secret, Service, Task};
 pub use outcome::{ObjectKind, Outcome, Refusal, User};
 pub use payload::{MAX_PAYLOAD, PayloadKey, Resealed, SealedPayload, Unopened};
 pub use policy::{Labels, Required, Selector};
-pub use replica::{Engine, Replica, Untrusted};
+pub use replica::{Duty, Engine, Replica, Untrusted};
 pub use request::{NewSecret, Request, SecretChange};
 pub use stats::ClusterStats;
 use stats::Counters;
@@ -155,6 +159,8 @@ pub struct Cluster {
     secret_names: Map<Folded, SecretId>,
     service_names: Map<Folded, ServiceId>,
     counters: Counters,
+    /// This node's own, and no part of the replicated state.
+    notes: Arc<Notes>,
 }
 
 impl Cluster {
