@@ -30,7 +30,10 @@ pub fn restore<N: NodeId, M: Data>(
 ) -> Result<(), Error> {
     Replica::restore_into(store, state, |index, writer, len| {
         let last = LogId { leader: leader.clone(), index };
-        let (at, vote) = (last.sealed().map_err(stream)?, Some(Vote { leader, committed: false }));
+        // A vote names a node, even where the ids of entries do not.
+        let node = leader.node.or_else(|| membership.nodes.keys().next().cloned());
+        let vote = Some(Vote { leader: LeaderId { term: leader.term, node }, committed: false });
+        let at = last.sealed().map_err(stream)?;
         let hard = HardState { vote, committed: Some(last.clone()), purged: Some(last.clone()) };
         let membership_at = Some(last.clone());
         let meta = SnapshotMeta { last: Some(last), membership_at, membership, id: String::new() };
