@@ -75,7 +75,9 @@ impl Driver for Managers {
 
     fn stop(&mut self, id: u64) {
         self.network.0.lock().unwrap().remove(&id);
-        self.runtime.block_on(self.up.remove(&id).unwrap().stop()).unwrap();
+        if let Some(manager) = self.up.remove(&id) {
+            self.runtime.block_on(manager.stop()).unwrap();
+        }
     }
 
     fn maintain(&mut self, id: u64) -> Result<(), Failed> {
