@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::log::replay;
-use super::{Command, Outcome, Replica, audit};
+use super::{Command, Outcome, Replica, audit, leak};
 use crate::audit::{Action, Event, Sink};
 use crate::audit_file::FileSink;
 use crate::cluster::notes::Notes;
@@ -68,7 +68,8 @@ impl Replica {
     ///
     /// Fails like [`Replica::open`].
     pub fn open_on(fs: Arc<dyn Fs>, store: Store, audit: PathBuf) -> Result<Self> {
-        Self::load(fs, store, audit)?.begin()
+        let replica = Self::load(fs, store, audit)?.begin()?;
+        replica.record_restore(&replica.log).map(|()| replica)
     }
 
     fn load(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<Self> {
@@ -133,7 +134,7 @@ impl Replica {
         audit::check_log(&audit, store.state().last.index)?;
         let (cluster, events) = replay(&store)?;
         // A process that was killed may not have recorded all of them.
-        let recorded = audit::with_room(store.keyring(), || audit.record_applied(&events));
+        let recorded = leak::record_applied(store.keyring(), &audit, &cluster, &events);
         let keyring = store.keyring().clone();
         let replica = Self::new(store, keyring, audit, cluster);
         replica.order().poisoned = recorded.is_err();

@@ -148,6 +148,7 @@ impl<L> Replica<L> {
         // Read first, so that the next call sees any concurrent exposure.
         let now = (record.version(), self.keyring.shared().exposures());
         if order.followed != Some(now) && order.skipped != Some(now.0) {
+            self.note_lag(record);
             self.reconcile(&cluster, record).inspect_err(|error| {
                 if let Error::Misuse(Misuse::ConflictingLockRecord { version }) = error {
                     order.conflicting = Some(*version);
@@ -159,7 +160,7 @@ impl<L> Replica<L> {
             }
             order.followed = Some(now);
         }
-        Ok(())
+        self.note_followed(record)
     }
 
     /// Like [`Replica::follow_lock`], but first drops old DEKs if the key file has no room for a new one. Each
