@@ -9,10 +9,13 @@ use super::apply::needed;
 use super::node::{Node, Touched};
 use super::payload::{PayloadKey, SealedPayload, Unopened};
 use crate::audit::{Action, Event, Sink};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::grant::{Assignment, AssignmentChange, Grant, NodeCard, NodeProgress, Position, Scope};
 use crate::id::{NodeId, SecretId, TaskId};
 use crate::time::Time;
+
+/// The default limit on the payloads in one assignment, in bytes.
+const MAX_PAYLOADS: usize = 32 << 20;
 
 /// An assignment whose payloads are still sealed. It does not borrow the state, so no lock on the state is needed while
 /// payloads are opened.
@@ -32,6 +35,8 @@ pub struct Dispatch {
     tasks: Vec<(TaskId, Vec<Grant>)>,
     tasks_removed: Vec<TaskId>,
     secrets_removed: Vec<(SecretId, u64)>,
+    /// The limit on the payloads, in bytes.
+    limit: usize,
 }
 
 #[derive(Debug)]
@@ -100,13 +105,14 @@ impl Cluster {
             tasks: Vec::new(),
             tasks_removed: Vec::new(),
             secrets_removed: Vec::new(),
+            limit: MAX_PAYLOADS,
         };
+        let mut missing: BTreeSet<_> = progress.missing.iter().cloned().collect();
         if let Some((since, touched)) =
             same.and_then(|since| Some((since, found.journal.after(since)?)))
         {
             dispatch.scope = Scope::Since(since);
             let held = found.held.as_ref();
-            let mut missing: BTreeSet<_> = progress.missing.iter().cloned().collect();
             for touched in touched.collect::<BTreeSet<_>>() {
                 match touched {
                     Touched::Secret(secret, version) => {
@@ -131,6 +137,9 @@ impl Cluster {
         } else {
             dispatch.tasks = self.grants_on(node, found);
             dispatch.secrets = self.payloads(&dispatch.tasks);
+            // If not all fit, those that the node lacks come first.
+            let is_missing = |one: &Payload| missing.contains(&(one.secret.clone(), one.version));
+            dispatch.secrets.sort_by_cached_key(|one| !is_missing(one));
         }
         Ok(dispatch)
     }
@@ -218,17 +227,36 @@ impl Dispatch {
         self.missing.retain(|payload| needed(&payload.secret, payload.version));
     }
 
+    /// Limits the payloads to `bytes` in all, instead of 32 MiB. The first one is always included.
+    ///
+    /// The limit keeps an assignment within a transport's largest message, so that its revocations arrive. The node
+    /// asks for the other payloads with its next requests.
+    pub const fn limit_payloads(&mut self, bytes: usize) {
+        self.limit = bytes;
+    }
+
     /// Returns the secret versions whose payloads are included.
     pub fn secrets(&self) -> impl Iterator<Item = (&SecretId, u64)> {
         let all = self.secrets.iter().chain(&self.missing);
-        all.map(|payload| (&payload.secret, payload.version))
+        all.take(self.fitting().0).map(|payload| (&payload.secret, payload.version))
+    }
+
+    /// Returns the number of payloads that fit the limit, and the length of all.
+    fn fitting(&self) -> (usize, usize) {
+        let (mut count, mut bytes) = (0, 0_usize);
+        for payload in self.secrets.iter().chain(&self.missing) {
+            bytes = bytes.saturating_add(payload.sealed.payload_len());
+            count += usize::from(count == 0 || bytes <= self.limit);
+        }
+        (count, bytes)
     }
 
     /// Opens the payloads for sending. Each opening is first reported to `sink`, with requester `by` and time `at`.
     ///
-    /// A payload that fails to open, or whose event the sink refuses, is withheld and listed in the second return
-    /// value. Everything else is sent, so a revocation never waits for a payload. The node detects missing payloads and
-    /// lists them in its next request ([`NodeProgress::missing`]).
+    /// A payload that fails to open, whose event the sink refuses, or that exceeds the
+    /// [limit](Dispatch::limit_payloads), is withheld and listed in the second return value. Everything else is sent,
+    /// so a revocation never waits for a payload. The node detects missing payloads and lists them in its next request
+    /// ([`NodeProgress::missing`]).
     pub fn open(self, at: Time, by: &str, sink: &dyn Sink) -> (Assignment, Vec<Unopened>) {
         let events: Vec<_> = self.events(at, by).collect();
         self.open_recorded(&mut sink.record_each(&events).into_iter())
@@ -253,12 +281,18 @@ impl Dispatch {
     ) -> (Assignment, Vec<Unopened>) {
         let mut changes = Vec::with_capacity(self.secrets.len() + self.tasks.len());
         let mut unopened = Vec::new();
-        let payloads = self.secrets.into_iter().chain(self.missing);
-        for (Payload { secret, version, sealed, key }, recorded) in payloads.zip(recorded) {
+        let (count, bytes) = self.fitting();
+        let mut payloads = self.secrets.into_iter().chain(self.missing);
+        let fitting = payloads.by_ref().take(count);
+        for (Payload { secret, version, sealed, key }, recorded) in fitting.zip(recorded) {
             match recorded.and_then(|()| key.open(&secret, version, &sealed)) {
                 Ok(payload) => changes.push(AssignmentChange::Secret { secret, version, payload }),
                 Err(error) => unopened.push(Unopened { secret, version, error }),
             }
+        }
+        for Payload { secret, version, .. } in payloads {
+            let error = Error::too_large("the payloads of one assignment", bytes, self.limit);
+            unopened.push(Unopened { secret, version, error });
         }
         let tasks = self.tasks.into_iter();
         changes.extend(tasks.map(|(task, grants)| AssignmentChange::Task { task, grants }));
