@@ -1,5 +1,7 @@
 //! Node-side delivery: keeps secrets in memory, provides them to tasks as files, and removes them again. Linux only.
 //!
+//! A worker needs one call, [`Reconciler::reconcile`], which drives the other types in the safe order.
+//!
 //! [`Assigned`] holds the node's [assignment](crate::glossary#assignment) and shows each task only what it was granted.
 //! [`Deliveries`] manages a directory in which every task has its own tmpfs, with one file per grant, each with its own
 //! owner and mode. The tmpfs is size-limited and mounted `ro`, `nodev`, `nosuid` and `noexec`. It is never swapped if
@@ -115,6 +117,7 @@ mod mountinfo;
 #[cfg(feature = "oci")]
 mod oci;
 mod options;
+mod reconcile;
 mod recover;
 mod report;
 mod root;
@@ -127,6 +130,7 @@ pub use error::DeliveryError;
 #[cfg(nodeseal_fuzzing)]
 pub(crate) use mountinfo::Mounts;
 pub use options::DeliveryOptions;
+pub use reconcile::{Reconciled, Reconciler};
 pub use recover::Recovered;
 pub use report::{DeliveryReport, Missing};
 pub use task::{Delivery, Withdrawn};

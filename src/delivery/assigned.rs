@@ -40,6 +40,8 @@ pub struct Assigned {
     seen: Option<Position>,
     /// `true` if that assignment is in memory.
     holds: bool,
+    /// A delivered file counts as outdated unless it equals its payload, because its version number may be reused.
+    in_doubt: bool,
     payloads: BTreeMap<(SecretId, u64), Arc<GuardedBytes>>,
     tasks: BTreeMap<TaskId, Vec<Grant>>,
 }
@@ -59,7 +61,14 @@ impl Assigned {
     /// Creates the empty state of a new node.
     #[must_use]
     pub const fn new(node: NodeId) -> Self {
-        Self { node, seen: None, holds: false, payloads: BTreeMap::new(), tasks: BTreeMap::new() }
+        Self {
+            node,
+            seen: None,
+            holds: false,
+            in_doubt: false,
+            payloads: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+        }
     }
 
     /// Creates the empty state of a restarted node, which rejects assignments older than the saved `progress`.
@@ -71,7 +80,20 @@ impl Assigned {
     /// Returns the sequence of the assignment that the node holds, if any.
     #[must_use]
     pub fn sequence(&self) -> Option<u64> {
-        self.seen.filter(|_| self.holds).map(|seen| seen.sequence)
+        self.position().map(|seen| seen.sequence)
+    }
+
+    pub(super) fn position(&self) -> Option<Position> {
+        self.seen.filter(|_| self.holds)
+    }
+
+    /// From now on, trusts no delivered file without its payload.
+    pub(super) const fn doubt(&mut self) {
+        self.in_doubt = true;
+    }
+
+    pub(super) const fn is_in_doubt(&self) -> bool {
+        self.in_doubt
     }
 
     /// Returns the progress to send with the next request to a manager. It is not secret. Persist it for
@@ -83,9 +105,9 @@ impl Assigned {
 
     /// Returns the granted secret versions whose payloads have not arrived, in sorted order.
     ///
-    /// A manager withholds a payload that it could not audit or open, and delivery for the affected tasks fails with
-    /// [`DeliveryError::NotAssigned`]. Keep polling as usual: each answer includes the payloads that can be opened by then, and
-    /// [`Changed::tasks`] lists the tasks that received one.
+    /// A manager withholds a payload that it could not audit, open or fit into the message, and delivery for the
+    /// affected tasks fails with [`DeliveryError::NotAssigned`]. Keep polling as usual: each answer includes the payloads
+    /// that can be sent by then, and [`Changed::tasks`] lists the tasks that received one.
     #[must_use]
     pub fn missing(&self) -> Vec<(SecretId, u64)> {
         let wanted =
@@ -96,6 +118,9 @@ impl Assigned {
 
     /// Applies an assignment atomically. Rejects one that is older than a previously accepted one, so that revoked
     /// secrets never return.
+    ///
+    /// A new incarnation can reuse version numbers, so every delivered file then counts as outdated until its payload
+    /// has arrived.
     ///
     /// # Errors
     ///
@@ -140,6 +165,7 @@ impl Assigned {
                 self.make(changes, &mut changed);
             }
         }
+        self.in_doubt |= !same && self.seen.is_some();
         self.seen = Some(position);
         self.holds = true;
         self.note_arrivals(&lacked, &mut changed);
@@ -209,7 +235,8 @@ impl Assigned {
     #[must_use]
     pub fn task(&self, task: &TaskId) -> Option<TaskSecrets<'_>> {
         let (task, grants) = self.tasks.get_key_value(task)?;
-        Some(TaskSecrets { node: &self.node, task, grants, payloads: &self.payloads })
+        let (payloads, in_doubt) = (&self.payloads, self.is_in_doubt());
+        Some(TaskSecrets { node: &self.node, task, grants, payloads, in_doubt })
     }
 
     /// Forgets everything, including the last position. The next assignment is accepted regardless of its age.
@@ -217,7 +244,7 @@ impl Assigned {
     /// This is for the node's operator, when the node leaves the cluster or moves to another one. Never call it in
     /// response to network input.
     pub fn clear(&mut self) {
-        *self = Self::new(self.node.clone());
+        *self = Self { in_doubt: true, ..Self::new(self.node.clone()) };
     }
 }
 
@@ -243,9 +270,14 @@ pub struct TaskSecrets<'a> {
     task: &'a TaskId,
     grants: &'a [Grant],
     payloads: &'a BTreeMap<(SecretId, u64), Arc<GuardedBytes>>,
+    in_doubt: bool,
 }
 
 impl<'a> TaskSecrets<'a> {
+    pub(super) const fn is_in_doubt(&self) -> bool {
+        self.in_doubt
+    }
+
     /// Returns the node that the task runs on.
     #[must_use]
     pub const fn node(&self) -> &'a NodeId {

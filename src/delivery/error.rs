@@ -3,6 +3,8 @@
 use core::fmt;
 use std::path::PathBuf;
 
+#[cfg(feature = "cluster")]
+use crate::cluster::NotDispatched;
 use crate::error::{Error, ErrorKind, Misuse};
 
 /// An error from applying an assignment or delivering its secrets.
@@ -43,6 +45,11 @@ pub enum DeliveryError {
     /// An error that is not specific to delivery, such as failed I/O. Every [`Error`] that a function with this error
     /// type documents is wrapped in this variant.
     Other(Error),
+    /// Another copy of the store delivered to the directory last, or the store's log was put back.
+    OtherCopy,
+    /// The store has nothing to send to the node.
+    #[cfg(feature = "cluster")]
+    NotDispatched(NotDispatched),
 }
 
 impl DeliveryError {
@@ -53,7 +60,10 @@ impl DeliveryError {
             Self::NotGranted { .. }
             | Self::Gap { .. }
             | Self::Stale { .. }
+            | Self::OtherCopy
             | Self::NotInMemory(_) => ErrorKind::Expectation,
+            #[cfg(feature = "cluster")]
+            Self::NotDispatched(_) => ErrorKind::Expectation,
             Self::NotAssigned { .. } => ErrorKind::Missing,
             Self::Other(error) => error.kind(),
         }
@@ -98,6 +108,11 @@ impl fmt::Display for DeliveryError {
                 write!(f, "{} is not memory-backed: use a directory on a tmpfs", path.display())
             }
             Self::Other(error) => error.fmt(f),
+            Self::OtherCopy => f.write_str(
+                "another copy of this store delivered here last, or its log was put back",
+            ),
+            #[cfg(feature = "cluster")]
+            Self::NotDispatched(reason) => reason.fmt(f),
         }
     }
 }

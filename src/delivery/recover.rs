@@ -58,6 +58,16 @@ impl Deliveries {
     pub fn recover_each(
         &self,
         still_running: impl IntoIterator<Item = TaskId>,
+        keep: impl FnMut(Delivery),
+    ) -> Result<Recovered> {
+        self.recover_except(|_| false, still_running, keep)
+    }
+
+    /// Like [`Deliveries::recover_each`], but leaves alone the deliveries that this process holds.
+    pub(super) fn recover_except(
+        &self,
+        is_held: impl Fn(&str) -> bool,
+        still_running: impl IntoIterator<Item = TaskId>,
         mut keep: impl FnMut(Delivery),
     ) -> Result<Recovered> {
         self.inner.root.own()?;
@@ -66,7 +76,8 @@ impl Deliveries {
         let mounts = Mounts::read()
             .map_err(|e| Error::io("read the mounts for", self.inner.root.path(), e))?;
         let runs = |name: &String| TaskId::new(name).is_ok_and(|task| running.remove(&task));
-        let (live, ended): (Vec<_>, Vec<_>) = self.inner.root.names()?.into_iter().partition(runs);
+        let names = self.inner.root.names()?.into_iter().filter(|name| !is_held(name));
+        let (live, ended): (Vec<_>, Vec<_>) = names.partition(runs);
         for (names, runs) in [(ended, false), (live, true)] {
             for name in names {
                 if let Err(error) = self.judge(&name, &mounts, runs, &mut found) {

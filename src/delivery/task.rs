@@ -91,7 +91,7 @@ impl Delivery {
     }
 
     /// Returns `true` if the grant's file is present, as far as can be checked without its payload.
-    /// [`Delivery::update`] then does not need the payload either.
+    /// [`Delivery::update`] then does not need the payload either, unless the cluster has begun a new incarnation.
     #[must_use]
     pub fn has(&self, grant: &Grant) -> bool {
         let Some(place) = &self.place else { return false };
@@ -137,8 +137,17 @@ impl Delivery {
     /// Fails with [`Misuse::State`] for another task's secrets, [`Error::OtherIdentity`] for another node's, or
     /// [`Misuse::Forked`]. Nothing is removed in these cases. All other errors are reported in [`Withdrawn`].
     pub fn withdraw(&mut self, secrets: &TaskSecrets<'_>) -> Result<Withdrawn> {
+        self.withdraw_but(secrets, Stays::SameSecret)
+    }
+
+    /// Like [`Delivery::withdraw`], but leaves every file that [`Delivery::update`] is about to replace.
+    pub(super) fn withdraw_unreplaced(&self, secrets: &TaskSecrets<'_>) -> Result<Withdrawn> {
+        self.withdraw_but(secrets, Stays::Replaced)
+    }
+
+    fn withdraw_but(&self, secrets: &TaskSecrets<'_>, stays: Stays) -> Result<Withdrawn> {
         self.check(secrets)?;
-        let take_away = |place| self.take_away(place, secrets.grants(), Stays::SameSecret);
+        let take_away = |place| self.take_away(place, secrets.grants(), stays);
         Ok(self.place.as_ref().map_or_else(Withdrawn::default, take_away))
     }
 
@@ -241,7 +250,8 @@ impl Delivery {
         let held = place.set.grants()?;
         let held: BTreeSet<&Grant> = held.iter().collect();
         let wanted: BTreeSet<&Grant> = secrets.grants().iter().collect();
-        place.set.compare(&mut items, &held)?;
+        let nothing = BTreeSet::new();
+        place.set.compare(&mut items, if secrets.is_in_doubt() { &nothing } else { &held })?;
         complete(secrets, &items)?;
         if held == wanted && items.iter().all(|item| item.is_there) {
             place.set.finish_pending()?;

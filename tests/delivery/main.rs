@@ -15,6 +15,8 @@ mod hostile;
 mod life;
 mod protections;
 mod races;
+#[cfg(feature = "cluster")]
+mod reconcile;
 #[cfg(feature = "oci")]
 mod runtimes;
 mod sets;
