@@ -7,8 +7,6 @@ mod backup;
 #[cfg(target_os = "linux")]
 mod deliver;
 mod files;
-#[cfg(target_os = "linux")]
-mod followed;
 mod format;
 mod init;
 mod keys;

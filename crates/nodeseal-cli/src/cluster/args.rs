@@ -138,6 +138,11 @@ pub(crate) struct Deliver {
     /// `system_u:object_r:container_file_t:s0`.
     #[arg(long, value_name = "CONTEXT", conflicts_with = "in_place")]
     pub(crate) selinux_context: Option<String>,
+    /// Makes this copy of the store the one that every delivery directory follows, then delivers.
+    ///
+    /// Use it once, after the log went back, and never in a script: revocations that this copy lacks are undone.
+    #[arg(long)]
+    pub(crate) new_incarnation: bool,
     #[command(flatten)]
     pub(crate) data: Data,
 }

@@ -302,7 +302,9 @@ fn accept<T>(data: &Data, store: Store, open: impl FnOnce(Store) -> Result<T>) -
     let last = store.state().last.index;
     let opened = open(store)?;
     #[cfg(target_os = "linux")]
-    super::followed::forget_after(&data.data_dir, last)?;
+    if let Some(error) = nodeseal::delivery::Reconciler::forget_after(&data.data_dir, last)? {
+        tell!("{error}: a log that was put back might deliver old secrets");
+    }
     #[cfg(not(target_os = "linux"))]
     let _ = (data, last);
     Ok(opened)

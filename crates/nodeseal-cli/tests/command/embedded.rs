@@ -5,6 +5,8 @@ mod audit;
 mod deliver;
 #[cfg(target_os = "linux")]
 mod full_disk;
+#[cfg(target_os = "linux")]
+mod incarnation;
 mod init;
 mod inputs;
 mod keys;

@@ -198,7 +198,7 @@ fn a_removed_node_without_its_progress_is_emptied_as_advised() {
     assert!(said.contains("still readable") && task.exists(), "{said}");
     data.ok(&["node", "add", "w1"]);
     let said = err(&shell(&data, dir.path(), DELIVER));
-    assert!(said.contains("remove that file") && !task.exists(), "{said}");
+    assert!(said.contains("--new-incarnation") && !task.exists(), "{said}");
     fs::remove_file(dir.path().join("w1/nodeseal.progress")).unwrap();
     assert!(shell(&data, dir.path(), DELIVER).status.success());
 }
