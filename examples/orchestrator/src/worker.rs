@@ -1,13 +1,13 @@
 //! A worker: it runs the tasks that the cluster gives it, each with the secrets that it was granted.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions};
+use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciled, Reconciler};
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::TaskId;
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector};
@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The number of times that it tries to join.
 const TRIES: usize = 20;
-/// The attachment that records what it was last assigned.
+/// The attachment in which earlier releases recorded what it was last assigned.
 const PROGRESS: &str = "progress";
 /// The directory of deliveries.
 const SECRETS: &str = "secrets";
@@ -50,16 +50,17 @@ pub(crate) struct Settings {
     token_file: Option<PathBuf>,
 }
 
+type Tasks = BTreeMap<TaskId, Vec<String>>;
+
 struct Worker {
     dir: PathBuf,
     keyring: Keyring,
     tls: Arc<Tls>,
-    assigned: Assigned,
-    deliveries: Deliveries,
-    /// The tasks that it has, including those that have ended.
+    reconciler: Reconciler,
+    /// The tasks that it has, with their commands, including those that have ended or wait for their secrets.
+    tasks: Tasks,
+    /// Those that were started.
     processes: BTreeMap<TaskId, Process>,
-    /// Tasks that may not have the secrets that they were granted last.
-    behind: BTreeSet<TaskId>,
     notes: Notes,
 }
 
@@ -75,7 +76,8 @@ enum Next {
 pub(crate) async fn run(settings: Settings) -> Result<()> {
     let dir = &settings.dir;
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    if !dir.join("keys/node.keys").exists() {
+    let is_new = !dir.join("keys/node.keys").exists();
+    if is_new {
         join(&settings).await?;
     }
     // Anyone who reads it could join, too. A process that was killed while it joined has left it.
@@ -91,8 +93,13 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
     let progress = keyring.attachment(PROGRESS).map(|bytes| NodeProgress::decode(bytes.expose()));
     let progress = progress.transpose()?.unwrap_or_default();
     let deliveries = Deliveries::open(dir.join(SECRETS), &me, DeliveryOptions::new())?;
+    let mut reconciler = Reconciler::new(deliveries).not_before(&progress);
+    if is_new {
+        // Its operator has had it join again, perhaps another cluster of the same name.
+        reconciler.take_over();
+    }
     // Its tasks ended with the previous process.
-    if let Some((task, error)) = deliveries.recover([])?.failed.into_iter().next() {
+    if let Some((task, error)) = reconciler.reconcile(None, [])?.failed.into_iter().next() {
         return Err(format!("the secrets of {task} are still there: {error}").into());
     }
     let tls = Arc::new(Tls::load(&keyring)?);
@@ -102,10 +109,9 @@ pub(crate) async fn run(settings: Settings) -> Result<()> {
         dir: dir.clone(),
         keyring,
         tls,
-        assigned: Assigned::resume(me.node_id().clone(), &progress),
-        deliveries,
+        reconciler,
+        tasks: Tasks::new(),
         processes: BTreeMap::new(),
-        behind: BTreeSet::new(),
         notes,
     };
     worker.work(settings.managers).await
@@ -161,7 +167,7 @@ impl Worker {
                 Ok(Next::Removed) => return Err("the worker was removed from the cluster".into()),
                 Err(_) => {
                     // A withdrawal that failed does not wait for a manager.
-                    block_in_place(|| self.bring());
+                    block_in_place(|| self.retry())?;
                     managers.rotate_left(1);
                     sleep(PAUSE).await;
                 }
@@ -173,23 +179,26 @@ impl Worker {
     async fn follow(&mut self, address: &str) -> Result<Next> {
         let mut connection = self.tls.connect(address, None).await?;
         loop {
-            let progress = self.assigned.progress().encode();
-            let tasks = self.processes.keys().map(TaskId::as_str).collect();
+            let progress = self.reconciler.progress().encode();
+            let tasks = self.tasks.keys().map(TaskId::as_str).collect();
             let ask = Ask::Work { progress: &progress, tasks };
             let answer = timeout(PATIENCE, connection.ask_secret(&ask)).await??;
             let renew = match wire::decode(answer.expose())? {
                 Work::Elsewhere(leader) => return Ok(Next::Manager(leader.ok_or("no leader")?)),
                 Work::Removed => {
-                    std::mem::take(&mut self.processes).into_values().for_each(Process::end);
+                    block_in_place(|| self.take(None, Tasks::new()))?;
                     return Ok(Next::Removed);
                 }
                 Work::Assigned { assignment, tasks } => {
                     let assignment = Assignment::decode(assignment)?;
-                    block_in_place(|| self.take(assignment, tasks))?;
+                    let tasks =
+                        tasks.into_iter().map(|(task, command)| Ok((task.parse()?, command)));
+                    let tasks = tasks.collect::<Result<_>>()?;
+                    block_in_place(|| self.take(Some(assignment), tasks))?;
                     false
                 }
                 Work::Nothing => {
-                    block_in_place(|| self.bring());
+                    block_in_place(|| self.retry())?;
                     self.tls.is_stale()
                 }
                 Work::Renew => true,
@@ -202,60 +211,45 @@ impl Worker {
         }
     }
 
-    /// Applies what a manager sent: first takes away what is no longer granted, then adds what is new.
-    fn take(&mut self, assignment: Assignment, tasks: Vec<(String, Vec<String>)>) -> Result<()> {
-        let tasks = tasks.into_iter().map(|(task, command)| Ok((task.parse()?, command)));
-        let tasks: BTreeMap<TaskId, Vec<String>> = tasks.collect::<Result<_>>()?;
-        let changed = self.assigned.take(assignment)?;
-        let gone = self.processes.keys().filter(|task| !tasks.contains_key(task));
-        for task in gone.cloned().collect::<Vec<_>>() {
-            self.processes.remove(&task).into_iter().for_each(Process::end);
+    /// Applies what a manager sent: gives the tasks their secrets, then ends and starts processes.
+    fn take(&mut self, assignment: Option<Assignment>, tasks: Tasks) -> Result<()> {
+        let done = self.reconciler.reconcile(assignment, tasks.keys().cloned())?;
+        for error in done.unread.iter().chain(&done.unrecorded) {
+            crate::say(&format!("the progress: {error}"));
         }
-        self.behind.extend(changed.gone.into_iter().chain(changed.tasks));
-        self.bring();
-        for (task, command) in &tasks {
-            if !self.processes.contains_key(task)
-                && let Err(error) = self.start(task, command)
-            {
-                crate::say(&format!("task {task}: {error}"));
+        done.failed.iter().for_each(|(task, error)| crate::say(&format!("task {task}: {error}")));
+        // A process that has no directory for its first secret is started again.
+        self.processes.retain(|task, process| {
+            tasks.contains_key(task) && (process.has_secrets || !done.ready.contains_key(task))
+        });
+        self.tasks.clear();
+        for (task, command) in tasks {
+            if self.processes.contains_key(&task) || self.start(&task, &command, &done) {
+                self.tasks.insert(task, command);
+            } else {
                 // The cluster starts another one instead.
-                let _ = self.notes.send((task.clone(), Noted::Failed));
+                let _ = self.notes.send((task, Noted::Failed));
             }
-        }
-        Ok(self.keyring.attach_public(PROGRESS, &self.assigned.progress().encode())?)
-    }
-
-    /// Gives tasks the secrets that they were granted. A task that fails does not affect the others, and is tried
-    /// again.
-    fn bring(&mut self) {
-        for task in std::mem::take(&mut self.behind) {
-            if let Err(error) = self.update(&task) {
-                crate::say(&format!("task {task}: {error}"));
-                self.behind.insert(task);
-            }
-        }
-    }
-
-    fn update(&mut self, task: &TaskId) -> Result<()> {
-        let Some(process) = self.processes.get_mut(task) else { return Ok(()) };
-        match (&mut process.delivery, self.assigned.task(task)) {
-            (Some(delivery), Some(secrets)) => drop(delivery.update(&secrets)?),
-            // Its directory stays mounted, for a secret that it may get again.
-            (Some(delivery), None) => delivery.withdraw_all()?.check()?,
-            // It has no directory for its first secret: it is started again.
-            (None, Some(_)) => drop(self.processes.remove(task)),
-            (None, None) => {}
         }
         Ok(())
     }
 
-    fn start(&mut self, task: &TaskId, command: &[String]) -> Result<()> {
-        let secrets = self.assigned.task(task);
-        let delivery = secrets.map(|secrets| self.deliveries.deliver(&secrets)).transpose()?;
-        let hidden = self.dir.join(SECRETS);
-        let process = Process::start(task, command, &hidden, delivery, self.notes.clone())?;
-        self.processes.insert(task.clone(), process);
-        Ok(())
+    /// Tries again whatever has failed.
+    fn retry(&mut self) -> Result<()> {
+        self.take(None, self.tasks.clone())
+    }
+
+    /// Starts a task, unless it has to wait for its secrets. Returns `false` if it has failed.
+    fn start(&mut self, task: &TaskId, command: &[String], done: &Reconciled) -> bool {
+        if done.pending.contains(task) {
+            let mut errors = done.failed.iter().filter(|(name, _)| name == task.as_str());
+            return errors.all(|(_, error)| matches!(error, DeliveryError::NotAssigned { .. }));
+        }
+        let (hidden, secrets) = (self.dir.join(SECRETS), self.reconciler.delivery(task));
+        Process::start(task, command, &hidden, secrets, self.notes.clone())
+            .map(|process| self.processes.insert(task.clone(), process))
+            .inspect_err(|error| crate::say(&format!("task {task}: {error}")))
+            .is_ok()
     }
 }
 

@@ -17,8 +17,8 @@ pub(super) type Notes = UnboundedSender<(TaskId, Noted)>;
 
 /// A task. It is killed when this is dropped.
 pub(super) struct Process {
-    /// Its secrets, if it has any.
-    pub(super) delivery: Option<Delivery>,
+    /// `true` if it was started with a directory of secrets.
+    pub(super) has_secrets: bool,
     _alive: oneshot::Sender<()>,
 }
 
@@ -28,12 +28,12 @@ impl Process {
         task: &TaskId,
         command: &[String],
         hidden: &Path,
-        delivery: Option<Delivery>,
+        delivery: Option<&Delivery>,
         notes: Notes,
     ) -> Result<Self> {
         let mut process = Command::new(PROGRAM);
         process.arg("task").arg("--hide").arg(hidden);
-        if let Some(delivery) = &delivery {
+        if let Some(delivery) = delivery {
             process.arg("--secrets").arg(delivery.path());
         }
         process.arg("--worker").arg(std::process::id().to_string()).arg("--").args(command);
@@ -41,21 +41,7 @@ impl Process {
             process.env_clear().env("PATH", "/usr/bin:/bin").env("TASK", task.as_str()).spawn()?;
         let (alive, killed) = oneshot::channel();
         tokio::spawn(watch(task.clone(), child, killed, notes));
-        Ok(Self { delivery, _alive: alive })
-    }
-
-    /// Kills it and takes its secrets away.
-    pub(super) fn end(self) {
-        let Self { delivery, _alive } = self;
-        delivery.into_iter().for_each(release);
-    }
-}
-
-/// Takes a task's secrets away. If that fails, the worker ends: its successor clears what is left before anything else.
-pub(super) fn release(delivery: Delivery) {
-    if let Err(error) = delivery.release() {
-        crate::say(&error.to_string());
-        std::process::exit(1);
+        Ok(Self { has_secrets: delivery.is_some(), _alive: alive })
     }
 }
 
