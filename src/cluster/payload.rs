@@ -185,7 +185,8 @@ pub struct Unopened {
     pub secret: SecretId,
     /// The version of the secret.
     pub version: u64,
-    /// The cause: [`Error::Unauthentic`] if the payload was altered, or the audit sink's error.
+    /// The cause: [`Error::Unauthentic`] if the payload was altered, the audit sink's error, or
+    /// [`Misuse::TooLarge`](crate::Misuse::TooLarge) if it has to wait for the next assignment.
     pub error: Error,
 }
 
