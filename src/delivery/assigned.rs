@@ -106,8 +106,8 @@ impl Assigned {
     /// Returns the granted secret versions whose payloads have not arrived, in sorted order.
     ///
     /// A manager withholds a payload that it could not audit, open or fit into the message, and delivery for the
-    /// affected tasks fails with [`DeliveryError::NotAssigned`]. Keep polling as usual: each answer includes the payloads
-    /// that can be sent by then, and [`Changed::tasks`] lists the tasks that received one.
+    /// affected tasks fails with [`DeliveryError::NotAssigned`]. Keep polling as usual: each answer includes the
+    /// payloads that can be sent by then, and [`Changed::tasks`] lists the tasks that received one.
     #[must_use]
     pub fn missing(&self) -> Vec<(SecretId, u64)> {
         let wanted =

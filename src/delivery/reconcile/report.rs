@@ -9,7 +9,7 @@ use crate::delivery::{Delivery, DeliveryError, Missing, Withdrawn};
 use crate::error::{Error, Result};
 use crate::id::TaskId;
 
-/// What a [`Reconciler`](super::Reconciler) did, and what is left.
+/// The result of one run of a [`Reconciler`](super::Reconciler).
 ///
 /// # Examples
 ///
