@@ -1,0 +1,293 @@
+//! The procedure that changes a cluster's keys. The oracle tries keys on a copy of the key file.
+#![cfg(feature = "cluster")]
+
+use std::fs;
+use std::path::PathBuf;
+
+use nodeseal::cluster::{
+    Command, KeyIntent, KeyRefusal, KeyStep, Labels, Replica, Request, TaskState,
+};
+use nodeseal::id::{NodeId, ServiceId, TaskId};
+use nodeseal::key::{Credential, DekId};
+use nodeseal::keyring::SlotKind;
+use nodeseal::seal::LogId;
+use nodeseal::store::{Change, Options};
+use nodeseal::time::Time;
+use nodeseal::{
+    Identity, Keyring, LockPolicy, LockRecord, Opened, Protector, RecoveryKey, Store, UnlockKey,
+};
+
+struct Node {
+    replica: Replica,
+    dir: tempfile::TempDir,
+}
+
+fn me() -> Identity {
+    Identity::new("prod", "m1").unwrap()
+}
+
+fn keys<const N: usize>() -> [UnlockKey; N] {
+    [(); N].map(|()| UnlockKey::generate().unwrap())
+}
+
+/// Opens the key file in `dir`, which is not locked if there is no key.
+fn unlock(dir: PathBuf, key: Option<&dyn Credential>) -> Option<Keyring> {
+    match (Keyring::open(dir, &me(), LockPolicy::Any).unwrap(), key) {
+        (Opened::Unlocked(keyring), None) => Some(keyring),
+        (Opened::Locked(locked), Some(key)) => locked.unlock(key).ok(),
+        _ => None,
+    }
+}
+
+impl Node {
+    fn new(key: Option<&UnlockKey>) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let protector = key.map_or_else(Protector::none, Protector::unlock_key);
+        let keyring = Keyring::create(dir.path().join("keys"), &me(), protector, &[]).unwrap();
+        let store = Store::create(dir.path().join("log"), &keyring, Options::new("log")).unwrap();
+        Self { replica: Replica::open(store, dir.path().join("audit")).unwrap(), dir }
+    }
+
+    /// Drops the replica as a kill would, and opens it again with `open`.
+    fn restart(
+        self,
+        key: Option<&dyn Credential>,
+        open: impl FnOnce(Store, PathBuf) -> nodeseal::Result<Replica>,
+    ) -> Self {
+        let Self { replica, dir } = self;
+        drop(replica);
+        let keyring = unlock(dir.path().join("keys"), key).unwrap();
+        let store = Store::open(dir.path().join("log"), &keyring, Options::new("log")).unwrap();
+        Self { replica: open(store, dir.path().join("audit")).unwrap(), dir }
+    }
+
+    /// Returns the DEKs that a thief with the key file and `key` gets.
+    fn stolen(&self, key: Option<&dyn Credential>) -> Vec<DekId> {
+        let copy = tempfile::tempdir().unwrap();
+        fs::copy(self.dir.path().join("keys/node.keys"), copy.path().join("node.keys")).unwrap();
+        let deks = unlock(copy.path().to_owned(), key).map(|keyring| keyring.status().deks);
+        deks.into_iter().flatten().map(|dek| dek.id).collect()
+    }
+
+    fn opens<const N: usize>(&self, keys: [&dyn Credential; N]) -> [bool; N] {
+        keys.map(|key| !self.stolen(Some(key)).is_empty())
+    }
+
+    /// Makes a change, and checks that repeating it adds nothing to the log.
+    fn change(&self, intent: &KeyIntent) {
+        assert!(self.replica.change_keys("alice", intent).unwrap().unwrap().is_empty());
+        let applied = self.replica.view().applied();
+        self.replica.change_keys("alice", intent).unwrap().unwrap();
+        assert_eq!(self.replica.view().applied(), applied, "{intent:?}");
+    }
+
+    fn refused(&self, intent: &KeyIntent) -> KeyRefusal {
+        let applied = self.replica.view().applied();
+        let refusal = self.replica.change_keys("alice", intent).unwrap().unwrap_err();
+        assert_eq!(self.replica.view().applied(), applied, "{intent:?}");
+        refusal
+    }
+
+    fn step(&self, intent: &KeyIntent) -> KeyStep {
+        self.replica.next_step(self.replica.store(), intent).unwrap().unwrap()
+    }
+
+    fn propose(&self, request: Request) {
+        self.replica.propose("alice", request).unwrap().result.unwrap();
+    }
+
+    /// Returns why a request that was built by hand does not reach the log. An old log with it still replays.
+    fn guarded(&self, request: &Request) -> KeyRefusal {
+        let mut before = self.replica.view();
+        assert!(self.replica.propose("alice", request.clone()).unwrap().result.is_err());
+        assert_eq!(self.replica.view().applied(), before.applied());
+        let command = Command::new(Time::now(), "", request.clone());
+        before.apply(before.applied() + 1, command).result.unwrap();
+        self.replica.check_request(self.replica.store(), request).unwrap().unwrap_err()
+    }
+
+    fn record(&self) -> LockRecord {
+        self.replica.keyring().lock_record()
+    }
+
+    /// Lets another manager join with the current lock record. It is down from then on.
+    fn add_manager(&self, name: &str) -> NodeId {
+        let (dir, identity) = (self.dir.path().join(name), Identity::new("prod", name).unwrap());
+        let protector = Protector::lock_record(&self.record());
+        let keyring = Keyring::create(&dir, &identity, protector, &[]).unwrap();
+        let other = Replica::with_engine(&keyring, dir.join("audit"), None, 0).unwrap();
+        loop {
+            other.install(self.replica.view().encode().expose()).unwrap();
+            let Some(request) = other.due(false).unwrap().0 else { break };
+            self.propose(request);
+        }
+        identity.node_id().clone()
+    }
+}
+
+#[test]
+fn the_unlock_key_changes_only_to_one_that_the_operator_has() {
+    let (node, [first, second, third]) = (Node::new(None), keys());
+    assert_eq!(node.refused(&KeyIntent::rotate(&first)), KeyRefusal::NotLocked);
+    node.change(&KeyIntent::lock(&first));
+    assert!(node.stolen(None).is_empty());
+    assert_eq!(node.refused(&KeyIntent::lock(&second)), KeyRefusal::AlreadyLocked);
+    assert_eq!(node.refused(&KeyIntent::leak(&first)), KeyRefusal::KeyInUse);
+    assert_eq!(node.refused(&KeyIntent::confirm(&second)), KeyRefusal::NonePending);
+
+    node.change(&KeyIntent::rotate(&second));
+    assert_eq!(node.refused(&KeyIntent::rotate(&third)), KeyRefusal::Pending);
+    assert_eq!(node.refused(&KeyIntent::confirm(&first)), KeyRefusal::WrongKey);
+    assert_eq!(node.refused(&KeyIntent::withdraw(&second)), KeyRefusal::Strands);
+    assert_eq!(node.refused(&KeyIntent::withdraw(&third)), KeyRefusal::WrongKey);
+    node.change(&KeyIntent::withdraw(&first));
+    assert_eq!(node.opens([&first, &second]), [true, false]);
+
+    node.change(&KeyIntent::rotate(&second));
+    node.change(&KeyIntent::replace_pending(&third));
+    assert_eq!(node.opens([&first, &second, &third]), [true, false, true]);
+    node.change(&KeyIntent::confirm(&third));
+    assert_eq!(node.opens([&first, &third]), [false, true]);
+    node.change(&KeyIntent::unlock());
+    assert_eq!(node.stolen(None).len(), 1);
+}
+
+#[test]
+fn an_exposed_recovery_key_never_reads_the_card_of_its_successor() {
+    let [first, second] = keys();
+    let [old, new] = [(); 2].map(|()| RecoveryKey::generate().unwrap());
+    let mut node = Node::new(Some(&first));
+    node.change(&KeyIntent::enroll_recovery(&old.card(), &first));
+    node.change(&KeyIntent::leak(&second));
+    assert_eq!(node.refused(&KeyIntent::drop_recovery(&old)), KeyRefusal::Strands);
+    let again = KeyIntent::enroll_recovery(&old.card(), &second);
+    assert_eq!(node.refused(&again), KeyRefusal::RecoveryKeyUsed);
+    node.replica.view().set_recovery(Some(&new.card())).unwrap_err();
+    let at_once = Request::set_lock(node.record().with_recovery(&new.card()).unwrap());
+    assert_eq!(node.guarded(&at_once), KeyRefusal::RecoveryExposed);
+
+    // The process is killed after every step.
+    let mut known = node.stolen(Some(&old));
+    assert!(!known.is_empty());
+    loop {
+        match node.step(&KeyIntent::enroll_recovery(&new.card(), &second)) {
+            KeyStep::Propose(request) => {
+                let sealing = node.stolen(Some(&second))[0];
+                node.propose(request);
+                assert!(!(node.record().is_recovered_with(&new) && known.contains(&sealing)));
+            }
+            KeyStep::Upkeep => drop(node.replica.maintain().unwrap()),
+            KeyStep::Done => break,
+            step => panic!("{step:?}"),
+        }
+        known.extend(node.stolen(Some(&old)));
+        node = node.restart(Some(&second), Replica::open);
+    }
+    assert_eq!(node.opens([&first, &second, &old, &new]), [false, true, false, true]);
+    assert_eq!(node.refused(&again), KeyRefusal::RecoveryKeyUsed);
+}
+
+#[test]
+fn the_pending_key_of_a_leak_is_replaced_but_not_withdrawn() {
+    let [leaked, second, third] = keys();
+    let node = Node::new(Some(&leaked));
+    node.propose(Request::set_lock(node.record().with_pending(&second).unwrap().with_leak()));
+    for _ in 0..2 {
+        assert_eq!(node.refused(&KeyIntent::withdraw(&leaked)), KeyRefusal::KeepsLeakedKey);
+        let record = node.record();
+        let by_record = Request::set_lock(record.withdraw().unwrap());
+        for request in [Request::withdraw_unlock_key(record.version()), by_record] {
+            assert_eq!(node.guarded(&request), KeyRefusal::KeepsLeakedKey);
+        }
+        node.change(&KeyIntent::replace_pending(&third));
+    }
+    node.change(&KeyIntent::confirm(&third));
+    assert_eq!(node.opens([&leaked, &second, &third]), [false, false, true]);
+}
+
+#[test]
+fn a_leaked_unlock_key_does_not_come_back() {
+    let [leaked, second] = keys();
+    let node = Node::new(Some(&leaked));
+    node.change(&KeyIntent::leak(&second));
+    let node = node.restart(Some(&second), Replica::open);
+    for intent in [KeyIntent::rotate(&leaked), KeyIntent::leak(&leaked)] {
+        assert_eq!(node.refused(&intent), KeyRefusal::LeakedKey);
+    }
+    let by_hand = Request::set_lock(node.record().with_key(&leaked).unwrap());
+    assert_eq!(node.guarded(&by_hand), KeyRefusal::LeakedKey);
+    node.change(&KeyIntent::unlock());
+    assert_eq!(node.refused(&KeyIntent::lock(&leaked)), KeyRefusal::LeakedKey);
+}
+
+#[test]
+fn a_leaked_slot_is_gone_before_the_new_keys_arrive() {
+    let ([first, second], own) = (keys(), RecoveryKey::generate().unwrap());
+    let node = Node::new(Some(&first));
+    node.replica.keyring().add_recovery(&own.card()).unwrap();
+    let intent = |new| KeyIntent::slot_leak(new, |slot| slot.kind == SlotKind::OwnRecoveryKey);
+    assert_eq!(node.refused(&intent(&first)), KeyRefusal::KeyInUse);
+    assert_eq!(node.opens([&own]), [true]);
+    assert!(matches!(node.step(&intent(&second)), KeyStep::Propose(_)));
+    assert_eq!(node.opens([&own, &first]), [false, true]);
+    node.change(&intent(&second));
+    assert_eq!(node.opens([&first, &second]), [false, true]);
+}
+
+#[test]
+fn an_eviction_replaces_what_the_manager_knew() {
+    for is_locked in [true, false] {
+        let [first, second, third] = keys();
+        let node = Node::new(is_locked.then_some(&first));
+        let (stolen, down) = (node.add_manager("m2"), node.add_manager("m3"));
+        let (service, task) = (ServiceId::new("s").unwrap(), TaskId::new("t").unwrap());
+        node.propose(Request::create_service(service.clone(), "web", Labels::new(), Vec::new()));
+        node.propose(Request::create_task(task, service, Some(stolen.clone()), TaskState::Running));
+        let evict = |id, new, group: &[NodeId]| KeyIntent::evict(id, new, group).unwrap();
+        let (new, group) = (is_locked.then_some(&second), [stolen.clone(), down.clone()]);
+        let refused = node.refused(&evict(&stolen, new, &group));
+        assert_eq!(refused, KeyRefusal::StillMember(stolen.clone()));
+        let unknown = NodeId::new("m9").unwrap();
+        assert!(matches!(node.refused(&evict(&unknown, new, &[])), KeyRefusal::Cluster(_)));
+        let refused = node.refused(&evict(&stolen, (!is_locked).then_some(&second), &[]));
+        let why = if is_locked { KeyRefusal::NewKeyNeeded } else { KeyRefusal::NotLocked };
+        assert_eq!(refused, why);
+
+        let known = node.replica.view().payload_key().unwrap().version();
+        node.change(&evict(&stolen, new, &group[1..]));
+        let view = node.replica.view();
+        assert!(view.node(&stolen).is_none() && view.node(&down).is_some());
+        assert!(view.payload_keys().iter().all(|key| key.version > known));
+        if is_locked {
+            assert_eq!(node.opens([&first, &second]), [false, true]);
+            let enroll =
+                KeyIntent::enroll_recovery(&RecoveryKey::generate().unwrap().card(), &second);
+            assert_eq!(node.refused(&enroll), KeyRefusal::Lagging(vec![down.clone()]));
+            // This one knows the card of the second key.
+            let late = node.add_manager("m4");
+            assert_eq!(node.refused(&evict(&late, new, &[])), KeyRefusal::KeyInUse);
+            node.change(&evict(&late, Some(&third), &[]));
+        }
+    }
+}
+
+#[test]
+fn a_first_lock_whose_key_may_be_lost_is_confirmed_or_replaced() {
+    for is_lost in [false, true] {
+        let [first, second] = keys();
+        let node = Node::new(None).restart(None, |store, audit| {
+            let lock = Request::set_lock(LockRecord::locked(1, &first));
+            let (last, mut change) = (store.state().last, Change::new());
+            let (id, entry) =
+                (LogId::new(last.index + 1, last.era), Command::new(Time::now(), "", lock));
+            change.push(id, |out| out.extend_from_slice(entry.encode().expose()))?;
+            change.committed(id);
+            store.apply(change)?;
+            Replica::open_to_replace_lock(store, audit)
+        });
+        assert_eq!(node.refused(&KeyIntent::rotate(&second)), KeyRefusal::Unfinished);
+        assert!(!node.replica.maintenance_is_due(true) && !node.stolen(None).is_empty());
+        node.change(&if is_lost { KeyIntent::lock(&second) } else { KeyIntent::confirm(&first) });
+        assert_eq!(node.opens([&first, &second]), [!is_lost, is_lost]);
+    }
+}
