@@ -7,10 +7,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use nodeseal::audit_file::FileSink;
-use nodeseal::cluster::{Cluster, Outcome, Replica, Request, Unopened, Untrusted};
+use nodeseal::cluster::{
+    Cluster, Duty, KeyIntent, KeyRefusal, Outcome, Replica, Request, Unopened, Untrusted,
+};
 use nodeseal::fs::{Fs, RealFs};
-use nodeseal::key::Protection;
-use nodeseal::keyring::{Exposed, SlotKind};
+use nodeseal::key::Credential;
+use nodeseal::keyring::SlotKind;
 use nodeseal::store::Options;
 use nodeseal::{Error, Identity, Keyring, Protector, Status, Store, UnlockKey};
 
@@ -36,7 +38,7 @@ pub(super) enum KeyChange<'a> {
     /// The command finishes the change if this is the new key.
     Confirmed(&'a UnlockKey),
     /// The command sets another key, or none. The old key opens the store until that is durable.
-    Replaced,
+    Replaced { leaked: bool },
 }
 
 const WAITS: &str = "an unlock key change was interrupted, and only the new key will open the store once it \
@@ -46,14 +48,8 @@ const WAITS: &str = "an unlock key change was interrupted, and only the new key 
 const REMOVES: &str = "an interrupted change removes this recovery key, and only the unlock key can finish it: pass \
      the unlock key or, if that is lost, replace it with `unlock-key rotate --leaked --to FILE`";
 
-/// The kind of key that the operator has shown to have. A command must not leave the store without a slot for it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Opener {
-    /// The current unlock key, or none for a store that is not locked.
-    Current,
-    Pending,
-    Recovery,
-}
+pub(super) const UNFINISHED: &str = "the key change is in the log, but not finished: the next command that changes the store \
+     finishes it";
 
 pub(super) struct Session {
     /// The state after the last change.
@@ -68,8 +64,8 @@ pub(super) struct Session {
     pub(super) had_recovery: bool,
     /// The key change that an earlier command left half done.
     unfinished: Option<Unfinished>,
-    /// The key that opened the store.
-    pub(super) opener: Opener,
+    /// The key that opened the store, for the commands that may need it.
+    key: Option<Key>,
     /// A request failed, but may be in the log.
     pub(super) is_unsure: bool,
     key_change: PathBuf,
@@ -88,27 +84,30 @@ pub(super) fn create(files: &Files, me: &Identity, key: Option<&UnlockKey>) -> R
 impl Session {
     /// Opens a data directory, once no other command uses it.
     pub(super) fn open(data: &Data) -> Result<Self> {
-        Self::open_with(data, data.unlock_key()?.as_ref(), KeyChange::Waits)
+        Self::open_for(data, KeyChange::Waits)
+    }
+
+    fn open_for(data: &Data, change: KeyChange<'_>) -> Result<Self> {
+        let key = data.unlock_key()?;
+        let session = Self::open_with(data, key.as_ref(), change)?;
+        Ok(Self { key, ..session })
     }
 
     /// Like [`Session::open`], with an unlock key that was read before.
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
+        let is_replaced = matches!(change, KeyChange::Replaced { .. });
         let ((replica, confirmed, keys), turn) = data.wait.in_turn(&data.data_dir, || {
             let store = open_store(&files, key)?;
             let confirmed = is_confirmed(&files, &store, key, change)?;
             let keys = store.keyring().status();
-            let open = match (change, confirmed) {
-                (KeyChange::Replaced, _) | (_, Some(false)) => Replica::open_to_replace_lock,
-                _ => Replica::open,
-            };
-            let open = |store| open(store, &files.audit).map_err(|error| files.explain(error));
+            let holds_back = is_replaced || confirmed == Some(false);
+            let open = |store| open_replica(&files, store, change, holds_back);
             Ok((accept(data, store, open)?, confirmed == Some(true), keys))
         })?;
         let had_recovery = keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey);
         let mut session = Self::begin(&files, replica, &keys, key, turn);
         // This command sets other keys instead.
-        let is_replaced = matches!(change, KeyChange::Replaced);
         session.unfinished.take_if(|it| is_replaced && matches!(it, Unfinished::Slots(_)));
         Ok(Self { confirmed, had_recovery, ..session })
     }
@@ -144,13 +143,7 @@ impl Session {
         let cluster = replica.view();
         let (by, key_change) = (current_user(), files.key_change.clone());
         let (maintained, confirmed) = (false, false);
-        let is_pending = |key| cluster.lock_record().is_some_and(|it| it.is_pending_for(key));
-        let opener = match key {
-            Some(Key::Recovery(_)) => Opener::Recovery,
-            Some(Key::Unlock(key)) if is_pending(key) => Opener::Pending,
-            _ => Opener::Current,
-        };
-        if opener == Opener::Recovery {
+        if matches!(key, Some(Key::Recovery(_))) {
             recovery_use::record(&**replica.audit());
         }
         Self {
@@ -161,7 +154,7 @@ impl Session {
             maintained,
             confirmed,
             had_recovery: false,
-            opener,
+            key: None,
             is_unsure: false,
             key_change,
             attempts: files.attempts(),
@@ -186,8 +179,18 @@ impl Session {
         let before = self.cluster.applied();
         let outcome = self.replica.propose(&self.by, request);
         self.cluster = self.replica.view();
-        let outcome = outcome.inspect_err(|error| match error {
-            _ if self.cluster.applied() > before => {
+        let is_applied = self.cluster.applied() > before;
+        let outcome = outcome.inspect_err(|error| self.report(error, is_applied))?;
+        match outcome.result {
+            Ok(()) => Ok(outcome),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    /// Says what became of a request that failed.
+    fn report(&mut self, error: &Error, is_applied: bool) {
+        match error {
+            _ if is_applied => {
                 tell!("the request is durable and was applied, but a later step failed");
             }
             // A full disk leaves the store unchanged.
@@ -200,11 +203,36 @@ impl Session {
                 );
             }
             _ => {}
-        })?;
-        match outcome.result {
-            Ok(()) => Ok(outcome),
-            Err(refusal) => Err(refusal.into()),
         }
+    }
+
+    /// Returns the key that the operator presented.
+    pub(super) fn credential(&self) -> Result<&dyn Credential> {
+        Ok(self.key.as_ref().ok_or(KeyRefusal::NotLocked)?.credential())
+    }
+
+    /// Returns an error if a change of the keys would be refused.
+    pub(super) fn check(&self, intent: &KeyIntent) -> Result<()> {
+        Ok(self.replica.next_step(self.replica.store(), intent)?.map(drop)?)
+    }
+
+    /// Changes the keys. Returns the payloads that do not open.
+    pub(super) fn change_keys(&mut self, intent: &KeyIntent) -> Result<Vec<Unopened>> {
+        let before = self.lock_version();
+        let changed = self.replica.change_keys(&self.by, intent);
+        self.cluster = self.replica.view();
+        // Closing must not finish a change that the operator saw fail.
+        self.maintained |= !matches!(changed, Ok(Err(_)));
+        let is_applied = self.lock_version() != before;
+        let unopened = changed.inspect_err(|error| {
+            if is_applied && !self.key_file_lags() {
+                tell!("{UNFINISHED}");
+            } else {
+                self.report(error, is_applied);
+            }
+        })??;
+        self.end_key_change();
+        Ok(unopened)
     }
 
     /// Runs the maintenance that is due after a key change. Returns the payloads that do not open.
@@ -213,22 +241,27 @@ impl Session {
         let unopened = self.replica.maintain();
         self.cluster = self.replica.view();
         let unopened = unopened?;
-        if self.follows_lock_record() {
-            // If the marker cannot be removed, the next command checks it again.
-            let _ = fs::remove_file(&self.key_change);
-        }
+        self.end_key_change();
         Ok(unopened)
     }
 
-    /// Returns `true` if the key file has the keys of the cluster's lock record.
-    pub(super) fn follows_lock_record(&self) -> bool {
-        let followed = self.replica.keyring().status().applied_version;
-        self.cluster.lock_record().is_none_or(|record| record.version() <= followed)
+    fn end_key_change(&self) {
+        if !self.key_file_lags() {
+            // If the marker cannot be removed, the next command checks it again.
+            let _ = fs::remove_file(&self.key_change);
+        }
     }
 
-    pub(super) fn recovery_is_exposed(&self) -> bool {
-        self.cluster.recovery_is_exposed()
-            || self.replica.keyring().status().exposed().contains(&Exposed::RecoveryKey)
+    pub(super) fn lock_version(&self) -> Option<u64> {
+        self.cluster.lock_record().map(|record| record.version())
+    }
+
+    pub(super) fn key_file_lags(&self) -> bool {
+        self.cluster.key_file_lags(&self.replica.keyring().status())
+    }
+
+    pub(super) fn duties(&self) -> Vec<Duty> {
+        self.replica.duties(self.replica.store())
     }
 
     pub(super) fn cluster_name(&self) -> &str {
@@ -247,7 +280,7 @@ impl Session {
     /// already done, so errors here are only warnings. Other commands wait until the result is dropped.
     pub(super) fn close(mut self) -> Turn {
         if !self.maintained
-            && self.is_changing_keys()
+            && self.replica.maintenance_is_due(true)
             && let Err(failure) = self.maintain()
         {
             tell!("an earlier key change is still unfinished: {failure}");
@@ -264,20 +297,35 @@ impl Session {
         }
         self.turn
     }
-
-    fn is_changing_keys(&self) -> bool {
-        let keys = self.replica.keyring().status();
-        matches!(keys.protection, Protection::Locking | Protection::Unlocking)
-            || keys.deks.len() > 1
-            || self.replica.due(false).is_ok_and(|(report, _)| report.is_some())
-            || self.cluster.payload_key_is_due()
-            || self.cluster.payload_keys().len() > 1
-    }
 }
 
 fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
     let keyring = files.keyring(key, Access::Write)?;
     files.store(&keyring, Options::new(LOG))
+}
+
+/// Opens the replica. A revocation or a leak does not wait for a corrupted or missing audit file.
+fn open_replica(
+    files: &Files,
+    store: Store,
+    change: KeyChange<'_>,
+    holds_back: bool,
+) -> Result<Replica> {
+    let explain = |error| files.explain(error);
+    if !matches!(change, KeyChange::Stays | KeyChange::Replaced { leaked: true }) {
+        let open = if holds_back { Replica::open_to_replace_lock } else { Replica::open };
+        return open(store, &files.audit).map_err(explain);
+    }
+    let opened = Replica::open_to_withdraw(store, &files.audit, holds_back);
+    let (replica, failed) = opened.map_err(explain)?;
+    match failed.map(explain) {
+        None => {}
+        Some(failure @ Failure::Audit(_)) => {
+            tell!("warning: {failure}, which also records this change");
+        }
+        Some(failure) => return Err(failure),
+    }
+    Ok(replica)
 }
 
 /// Opens the replica. If that accepts a log that was put back, the store forgets the deliveries that are ahead of it.
@@ -306,8 +354,8 @@ fn is_confirmed(
         return Ok(None);
     }
     let cluster = Replica::read(store)?;
-    let followed = store.keyring().status().kek_version;
-    let waits = cluster.lock_record().filter(|it| it.is_locked() && it.version() > followed);
+    let lags = cluster.key_file_lags(&store.keyring().status());
+    let waits = cluster.lock_record().filter(|it| it.is_locked() && lags);
     let Some(record) = waits else {
         // If the marker cannot be removed, the next command checks it again.
         let _ = fs::remove_file(&files.key_change);
@@ -319,7 +367,7 @@ fn is_confirmed(
         _ => return Ok(None),
     };
     match change {
-        KeyChange::Replaced => Ok(Some(false)),
+        KeyChange::Replaced { .. } => Ok(Some(false)),
         KeyChange::Confirmed(new) if record.is_for(new) => Ok(Some(true)),
         // The recovery key does not prove that the operator has the new unlock key.
         _ if matches!(key, Some(Key::Unlock(key)) if record.is_for(key)) => Ok(Some(true)),
@@ -331,16 +379,13 @@ fn is_confirmed(
     }
 }
 
-/// Runs a command that can handle an interrupted unlock key change. The command's second argument is `true` if the
-/// store opened without a key.
+/// Runs a command that can handle an interrupted unlock key change.
 pub(super) fn in_key_change(
     data: &Data,
     change: KeyChange<'_>,
-    command: impl FnOnce(&mut Session, bool) -> Result<ExitCode>,
+    command: impl FnOnce(&mut Session) -> Result<ExitCode>,
 ) -> Result<ExitCode> {
-    let key = data.unlock_key()?;
-    let session = Session::open_with(data, key.as_ref(), change)?;
-    within(session, |session| command(session, key.is_none()))
+    within(Session::open_for(data, change)?, command)
 }
 
 pub(super) fn within(

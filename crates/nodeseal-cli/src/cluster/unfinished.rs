@@ -21,7 +21,7 @@ impl Unfinished {
             Some(record) if !record.is_locked() && keys.protection != Protection::Clear => {
                 Some(Self::LockRemoval)
             }
-            Some(record) if record.is_locked() && record.version() > keys.kek_version => {
+            Some(record) if record.is_locked() && cluster.key_file_lags(keys) => {
                 Some(Self::Slots(record.version()))
             }
             _ => is_resealing(keys, cluster).then_some(Self::Resealing),

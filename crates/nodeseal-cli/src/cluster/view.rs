@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nodeseal::audit_file::{AuditAnchor, AuditKey, FileSink, Verified};
-use nodeseal::cluster::{Backup, Cluster, Leak, LeakFinding, Replica};
+use nodeseal::cluster::{Backup, Cluster, Duty, Leak, LeakFinding, Replica};
 use nodeseal::store::Options;
 use nodeseal::time::Time;
 use nodeseal::{Identity, LockRecord, Status, Store};
@@ -21,6 +21,7 @@ const ATTEMPTS: usize = 3;
 pub(super) struct View {
     pub(super) cluster: Cluster,
     pub(super) keys: Status,
+    pub(super) duties: Vec<Duty>,
     /// For a backup.
     pub(super) lock_record: Arc<LockRecord>,
     pub(super) identity: Identity,
@@ -79,8 +80,9 @@ impl View {
         }
         let (keys, lock_record) = (keyring.status(), Backup::lock_record(&cluster, &keyring));
         let identity = keyring.identity().clone();
-        let awaits_new_key = lags(&keys, &cluster) && exists(&files.key_change)?;
+        let awaits_new_key = cluster.key_file_lags(&keys) && exists(&files.key_change)?;
         let view = Self {
+            duties: cluster.duties(&keyring),
             cluster,
             keys,
             lock_record,
@@ -99,7 +101,7 @@ impl View {
 
     /// Returns `true` if the log has a key change that the key file has not followed.
     pub(super) fn key_file_lags(&self) -> bool {
-        lags(&self.keys, &self.cluster)
+        self.cluster.key_file_lags(&self.keys)
     }
 
     /// Returns the advice for an interrupted key change, if there is one.
@@ -144,8 +146,4 @@ impl View {
     pub(super) fn failed_unlocks(&self) -> Result<usize> {
         self.files.attempts().count()
     }
-}
-
-fn lags(keys: &Status, cluster: &Cluster) -> bool {
-    cluster.lock_record().is_some_and(|record| record.version() > keys.kek_version)
 }

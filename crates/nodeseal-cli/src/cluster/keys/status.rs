@@ -1,0 +1,109 @@
+//! The `status` command.
+
+use std::process::ExitCode;
+
+use nodeseal::Status;
+use nodeseal::cluster::{Duty, PayloadKeyInfo, SecretInfo, UnlockKeyTask};
+use nodeseal::keyring::Exposed;
+use nodeseal::secret::{self, ProtectionReport};
+use nodeseal::time::Time;
+use serde::Serialize;
+
+use super::advice;
+use crate::cluster::view::View;
+use crate::fail::Result;
+use crate::stdio;
+
+/// The output of `status`.
+#[derive(Serialize)]
+struct Shown<'a> {
+    keys: &'a Status,
+    payload_keys: Vec<PayloadKeyInfo>,
+    /// Exposed keys and data that are still in use.
+    exposed: Vec<String>,
+    /// Actions that are due.
+    due: Vec<String>,
+    /// The things left for the operator to do about the keys, in order.
+    duties: &'a [Duty],
+    memory: Memory,
+}
+
+/// The protection of this process's keys, in bytes.
+#[derive(Serialize)]
+struct Memory {
+    locked: usize,
+    swappable: usize,
+    ordinary: usize,
+    /// The protections that the system refused.
+    refused: Vec<String>,
+}
+
+impl Memory {
+    fn of(report: &ProtectionReport) -> Self {
+        let refused = report.refused.iter().map(|(guard, _)| format!("{guard:?}").to_lowercase());
+        let ProtectionReport { locked, swappable, ordinary, .. } = *report;
+        Self { locked, swappable, ordinary, refused: refused.collect() }
+    }
+}
+
+pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
+    let (cluster, keys, now) = (&view.cluster, &view.keys, Time::now());
+    let task = cluster.unlock_key_task().map(|task| match task {
+        UnlockKeyTask::Confirm => Duty::ConfirmUnlockKey,
+        _ => Duty::ChangeUnlockKey,
+    });
+    let mut due: Vec<String> = task.iter().map(advice::duty).collect();
+    due.extend(view.interrupted().map(Into::into));
+    let named = |what: &str, secrets: Vec<SecretInfo>| -> Vec<String> {
+        secrets.iter().map(|secret| format!("secret {} {what}", secret.name)).collect()
+    };
+    due.extend(named("is to be rotated", cluster.due_for_rotation(now)));
+    due.extend(named("has expired", cluster.expired(now)));
+    let mut exposed = keys.exposed();
+    if cluster.recovery_is_exposed() && !exposed.contains(&Exposed::RecoveryKey) {
+        exposed.push(Exposed::RecoveryKey);
+    }
+    let mut exposed: Vec<String> = exposed.iter().map(advice::exposed).collect();
+    match cluster.under_exposed_key().len() {
+        0 => {}
+        count => exposed.push(format!(
+            "versions of secrets under a payload key that leaked, {count}: the next change ends that"
+        )),
+    }
+    let (report, payload_keys) = (secret::protection(), cluster.payload_keys());
+    let (duties, memory) = (&*view.duties, Memory::of(&report));
+    let shown = Shown { keys, payload_keys, exposed, due, duties, memory };
+    if json {
+        stdio::write_json(&shown)?;
+    } else {
+        stdio::write_out(shown.text(&report, now).as_bytes())?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Shown<'_> {
+    fn text(&self, report: &ProtectionReport, now: Time) -> String {
+        let age = |made: u64| (now.seconds().saturating_sub(made)) / 86_400;
+        let mut text = format!("protection   {:?}\n", self.keys.protection).to_lowercase();
+        text += &format!("unlock key   version {}\n", self.keys.kek_version);
+        for dek in &self.keys.deks {
+            let state = if dek.active { "active" } else { "retiring" };
+            text += &format!("DEK          {} {state}, {} days old\n", dek.id, age(dek.made_at));
+        }
+        for PayloadKeyInfo { version, made, payloads, .. } in &self.payload_keys {
+            text += &format!(
+                "payload key  version {version}, {} days old, {payloads} payloads\n",
+                age(made.seconds())
+            );
+        }
+        let memory = report.to_string().lines().map(str::to_owned).collect();
+        let duties: Vec<String> = self.duties.iter().map(advice::duty).collect();
+        let others = self.due.iter().filter(|line| !duties.contains(line));
+        let due = duties.iter().chain(others).cloned().collect();
+        for (name, lines) in [("memory", &memory), ("exposed", &self.exposed), ("due", &due)] {
+            let line = |what| format!("{name:<12} {}\n", crate::shown::Shown(what));
+            text.extend(lines.iter().map(String::as_str).map(line));
+        }
+        text
+    }
+}
