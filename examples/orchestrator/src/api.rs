@@ -89,6 +89,8 @@ pub enum Call<'a> {
     Backup { to: &'a str },
     /// Returns the metrics.
     Metrics,
+    /// Returns what is left for the operator to do about the keys, a line each.
+    Duties,
 }
 
 /// The answer to a call.

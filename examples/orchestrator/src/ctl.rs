@@ -95,6 +95,8 @@ enum Swarm {
     },
     /// Change the unlock key.
     UnlockKey { what: KeyChange },
+    /// List what is left to do after a change of the keys.
+    Duties,
     /// Print the authority's certificate.
     Ca {
         /// Replace the authority first.
@@ -252,7 +254,8 @@ impl Ctl {
             }
             What::Node(Node::Rm { node, new_unlock_key: true }) => {
                 let key = self.new_key(Call::ExpectRemovable { node }).await?;
-                ask(Call::RemoveNode { node, unlock_key: Some(&key) }).await.map_err(keep_keys)
+                ask(Call::RemoveNode { node, unlock_key: Some(&key) }).await.map_err(keep_keys)?;
+                self.remind().await
             }
             What::PayloadKey => ask(Call::NewPayloadKey).await,
             What::Dek => ask(Call::NewDek).await,
@@ -289,21 +292,25 @@ impl Ctl {
             }
             Swarm::Update { autolock: Switch::On } => {
                 let key = self.new_key(Call::ExpectAutolock(false)).await?;
-                ask(Call::Autolock { unlock_key: Some(&key) }).await.map_err(keep_keys)
+                ask(Call::Autolock { unlock_key: Some(&key) }).await.map_err(keep_keys)?;
+                self.remind().await
             }
+            Swarm::Duties => ask(Call::Duties).await,
             Swarm::UnlockKey { what: KeyChange::Confirm } => {
-                ask(Call::ConfirmUnlockKey { unlock_key: text(&read_text()?)? }).await
+                ask(Call::ConfirmUnlockKey { unlock_key: text(&read_text()?)? }).await?;
+                self.remind().await
             }
             Swarm::UnlockKey { what } => {
                 let key = self.new_key(Call::ExpectAutolock(true)).await?;
                 let leaked = matches!(what, KeyChange::Leaked);
                 ask(Call::NewUnlockKey { unlock_key: &key, leaked }).await.map_err(keep_keys)?;
-                if !leaked {
-                    crate::say(
-                        "keep the current key until you have passed this one to `swarm unlock-key \
-                         confirm`; a key from an earlier, unconfirmed `rotate` no longer counts",
-                    );
+                if leaked {
+                    return self.remind().await;
                 }
+                crate::say(
+                    "keep the current key until you have passed this one to `swarm unlock-key \
+                     confirm`; a key from an earlier, unconfirmed `rotate` no longer counts",
+                );
                 Ok(())
             }
             Swarm::Ca { rotate } => ask(Call::Authority { rotate: *rotate }).await,
@@ -314,6 +321,18 @@ impl Ctl {
                 ask(Call::Restore { node, backup, unlock_key }).await
             }
         }
+    }
+
+    /// Says what is left to do after a change of the keys. Standard output may have the new key.
+    async fn remind(&self) -> Result<()> {
+        match call(&self.dir, &Call::Duties).await {
+            Ok(Reply::Done) => return Ok(()),
+            Ok(Reply::Text(duties)) => duties.lines().for_each(crate::say),
+            // The change itself succeeded.
+            _ => {}
+        }
+        crate::say("repeat `swarm duties` until it lists nothing");
+        Ok(())
     }
 
     /// Generates an unlock key, and saves or prints it before anything is locked with it. There is none if `expected`

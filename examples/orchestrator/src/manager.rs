@@ -71,6 +71,9 @@ pub(crate) struct Settings {
     /// Wait for the unlock key after a restart, instead of asking the other managers.
     #[arg(long)]
     pub(crate) operator_only: bool,
+    /// Refuse to start from a key file that is not locked, which anyone who can write to the disk could plant.
+    #[arg(long)]
+    pub(crate) require_lock: bool,
 }
 
 struct Daemon {
@@ -197,8 +200,9 @@ impl Daemon {
             return Err(format!("this manager's address is {joined}: pass it as --listen").into());
         }
         let me = Keyring::inspect(self.keys())?.identity;
+        let policy = if self.settings.require_lock { LockPolicy::Locked } else { LockPolicy::Any };
         let mut phase = self.phase.lock().await;
-        *phase = match Keyring::open(self.keys(), &me, LockPolicy::Any)? {
+        *phase = match Keyring::open(self.keys(), &me, policy)? {
             Opened::Locked(locked) => Phase::Locked(Some(locked)),
             Opened::Unlocked(keyring) => Phase::Running(self.open(keyring).await?),
         };

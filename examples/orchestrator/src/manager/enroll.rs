@@ -46,20 +46,9 @@ pub(super) struct Enrolled {
 
 #[derive(Default)]
 struct Last {
-    maintained: Option<(Due, Instant)>,
+    maintained: Option<Instant>,
     maintaining: Option<JoinHandle<Result<()>>>,
     shares: Shares,
-}
-
-/// The facts about the keys: when one of them changes, maintenance is due.
-#[derive(PartialEq)]
-struct Due {
-    lock_record: Option<u64>,
-    lagging_nodes: usize,
-    payload_keys: usize,
-    payload_key: bool,
-    leads: bool,
-    deks: usize,
 }
 
 impl Running {
@@ -143,17 +132,7 @@ impl Running {
     /// Lets the key file follow the cluster's lock record, and the log the DEKs: beside everything else, for that can
     /// take long.
     async fn look_after_keys(&self, last: &mut Last) {
-        let deks = self.keyring(|keyring| keyring.status().deks.len()).await.unwrap_or_default();
-        let view = self.manager.view();
-        let now = Due {
-            lock_record: view.lock_record().map(|record| record.version()),
-            lagging_nodes: view.lagging_nodes().len(),
-            payload_keys: view.payload_keys().len(),
-            payload_key: view.payload_key_is_due(),
-            leads: self.network.leads(),
-            deks,
-        };
-        let since = last.maintained.as_ref().map_or(Duration::MAX, |(_, at)| at.elapsed());
+        let since = last.maintained.map_or(Duration::MAX, |at| at.elapsed());
         if let Some(running) = last.maintaining.take_if(|running| running.is_finished()) {
             let failed = running.await.map_err(crate::Error::from).flatten().err();
             *write(&self.enrolled.blocked) = failed.map(|error| error.to_string());
@@ -165,17 +144,25 @@ impl Running {
             }
             return;
         }
-        let changed = last.maintained.as_ref().is_none_or(|(then, _)| *then != now);
-        if changed || since > ROUTINE || (self.blocked().is_some() && since > AGAIN) {
+        let leads = self.network.leads();
+        let is_due = match self.blocked() {
+            _ if since > ROUTINE => true,
+            Some(_) => since > AGAIN,
+            None => {
+                let asked = self.manager.run(move |replica| replica.maintenance_is_due(leads));
+                asked.await.unwrap_or(true)
+            }
+        };
+        if is_due {
             let manager = self.manager.clone();
             let maintain = async move {
                 let maintained = timeout(STUCK, manager.maintain()).await;
-                Ok(maintained
-                    .map_err(|_| "the maintenance of the keys did not finish in time")?
-                    .map(drop)?)
+                let unopened = maintained
+                    .map_err(|_| "the maintenance of the keys did not finish in time")??;
+                unopened.first().map_or(Ok(()), |payload| Err(payload.to_string().into()))
             };
             (last.maintaining, last.maintained) =
-                (Some(tokio::spawn(maintain)), Some((now, Instant::now())));
+                (Some(tokio::spawn(maintain)), Some(Instant::now()));
         }
     }
 

@@ -1,64 +1,67 @@
 //! The cluster's keys, and those of each manager.
 
-use nodeseal::UnlockKey;
-use nodeseal::cluster::{Cluster, NodeInfo, Replica, Request};
+use nodeseal::cluster::{Duty, KeyIntent, KeyRefusal, KeyStep, NodeInfo, Replica, Request};
 use nodeseal::id::NodeId;
-use nodeseal::{LockRecord, Protection};
+use nodeseal::{Protection, UnlockKey};
+use nodeseal_openraft::ManagerError;
 use tokio::time::{sleep, timeout};
 
 use super::{PATIENCE, PAUSE, Running};
-use crate::Result;
+use crate::api::Reply;
 use crate::labels::Place;
 use crate::messages::{Ask, Keys, Member};
+use crate::{Error, Result};
 
-const NOT_LOCKED: &str = "the cluster is not locked: `swarm update --autolock on` locks it";
-
-/// Fails unless autolock is on, or off.
-pub(super) fn expect_autolock(view: &Cluster, on: bool) -> Result<()> {
-    match (view.lock_record().is_some_and(|record| record.is_locked()), on) {
-        (true, false) => {
-            Err("the cluster is already locked: `swarm unlock-key rotate` changes its key".into())
+/// Adds the command that helps to a refusal.
+fn refused(refusal: &KeyRefusal) -> Error {
+    let advice = match refusal {
+        KeyRefusal::NotLocked => ": `swarm update --autolock on` locks it",
+        KeyRefusal::AlreadyLocked => ": `swarm unlock-key rotate` changes its key",
+        KeyRefusal::WrongKey | KeyRefusal::NonePending => {
+            "; pass the key from the latest `swarm unlock-key rotate`"
         }
-        (false, true) => Err(NOT_LOCKED.into()),
-        _ => Ok(()),
-    }
+        _ => "",
+    };
+    format!("{refusal}{advice}").into()
 }
 
 impl Running {
-    /// Locks the cluster, or turns autolock off if there is no unlock key.
-    pub(super) async fn autolock(&self, by: &str, unlock_key: Option<&str>) -> Result<()> {
-        let view = self.current().await?;
-        let record = view.lock_record();
-        let record = if let Some(key) = unlock_key {
-            expect_autolock(&view, false)?;
-            let version = record.map_or(1, |record| record.version() + 1);
-            LockRecord::locked(version, &UnlockKey::from_text(key)?)
-        } else {
-            record.ok_or(NOT_LOCKED)?.turned_off()?
-        };
-        self.propose(by, Request::set_lock(record)).await?;
-        self.follow_lock().await
-    }
-
-    /// Fails if this manager's key file has not followed a change of the lock, so that the previous key still opens it.
-    pub(super) async fn follow_lock(&self) -> Result<()> {
+    /// Changes the cluster's keys, and returns once this manager has followed.
+    pub(super) async fn change_keys(&self, by: &str, intent: &KeyIntent) -> Result<()> {
         self.current().await?;
-        let followed = self.manager.run(Replica::follow_lock).await?;
-        Ok(followed.map_err(|error| {
-            format!("the cluster has changed, but this manager's key file may not have: {error}")
-        })?)
+        match timeout(PATIENCE, self.manager.change_keys(by, intent)).await {
+            // `node keys` shows payloads that do not open.
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(ManagerError::Keys(refusal))) => Err(refused(&refusal)),
+            Ok(Err(error)) => Err(format!("{error}; the change may have taken effect").into()),
+            Err(_) => Err("no answer in time; the change may still take effect".into()),
+        }
     }
 
-    /// Replaces the unlock key: at once if the old one leaked, otherwise once the new one is confirmed.
-    pub(super) async fn change_unlock_key(&self, by: &str, key: &str, leaked: bool) -> Result<()> {
-        let (view, key) = (self.current().await?, UnlockKey::from_text(key)?);
-        let record = view.lock_record().filter(|record| record.is_locked());
-        let record = record.ok_or(NOT_LOCKED)?;
-        let next = match leaked {
-            true => record.with_key(&key)?.with_leak(),
-            false => record.with_pending(&key)?,
+    async fn next_step(&self, intent: &KeyIntent) -> Result<Result<KeyStep, KeyRefusal>> {
+        self.current().await?;
+        let (store, intent) = (self.store.clone(), intent.clone());
+        Ok(self.manager.run(move |replica| replica.next_step(&store, &intent)).await??)
+    }
+
+    /// Fails unless autolock is on, or off.
+    pub(super) async fn expect_autolock(&self, on: bool) -> Result<()> {
+        let key = UnlockKey::generate()?;
+        let intent = if on { KeyIntent::replace_pending(&key) } else { KeyIntent::lock(&key) };
+        self.next_step(&intent).await?.map(drop).map_err(|refusal| refused(&refusal))
+    }
+
+    /// Lists what is left for the operator to do.
+    pub(super) async fn duties(&self) -> Result<Reply> {
+        self.current().await?;
+        let line = |duty: &Duty| match duty {
+            Duty::ChangeUnlockKey => format!("{duty} (`swarm unlock-key rotate`)\n"),
+            Duty::ConfirmUnlockKey => format!("{duty} (`swarm unlock-key confirm`)\n"),
+            Duty::DeclareLeak => format!("{duty} (`swarm unlock-key leaked`)\n"),
+            _ => format!("{duty}\n"),
         };
-        self.propose(by, Request::replace_unlock_key(next)).await.map(drop)
+        let lines: String = self.manager.duties().await?.iter().map(line).collect();
+        Ok(if lines.is_empty() { Reply::Done } else { Reply::Text(lines) })
     }
 
     /// Returns a node and its id in openraft, or the reason why it cannot be removed now.
@@ -72,11 +75,18 @@ impl Running {
         let place = Place::of(&row.labels);
         let raft_id = place.as_ref().and_then(|place| Some(place.manager.as_ref()?.0));
         if let Some(raft_id) = raft_id {
-            let locked = view.lock_record().is_some_and(|record| record.is_locked());
-            if locked != with_key {
-                return Err("pass --new-unlock-key if, and only if, the cluster is locked".into());
+            let key = with_key.then(UnlockKey::generate).transpose()?;
+            match self.next_step(&KeyIntent::evict(&id, key.as_ref(), &[])?).await? {
+                Ok(_) => self.check_majority(raft_id).await?,
+                Err(KeyRefusal::StillMember(_)) => {
+                    return Err("a manager cannot remove itself: ask another one".into());
+                }
+                Err(KeyRefusal::NotLocked | KeyRefusal::NewKeyNeeded) => {
+                    let advice = "pass --new-unlock-key if, and only if, the cluster is locked";
+                    return Err(advice.into());
+                }
+                Err(refusal) => return Err(refused(&refusal)),
             }
-            self.check_majority(raft_id).await?;
         } else if with_key {
             return Err("a worker knows no unlock key: omit --new-unlock-key".into());
         }
@@ -86,6 +96,7 @@ impl Running {
     /// Removes a node, and replaces the keys that it may still know. After an error it can be called again, unless
     /// the node is gone by then.
     pub(super) async fn remove_node(&self, by: &str, node: &str, key: Option<&str>) -> Result<()> {
+        let key = key.map(UnlockKey::from_text).transpose()?;
         let (row, raft_id) = self.removable(node, key.is_some()).await?;
         let id = row.id;
         if let Some(place) = Place::of(&row.labels) {
@@ -93,28 +104,48 @@ impl Running {
             labels.extend(Place { leaves: true, ..place }.labels());
             self.propose(by, Request::put_node(id.clone(), labels, None)).await?;
         }
-        if let Some(raft_id) = raft_id {
-            // It leaves the raft group first: otherwise it would be sent the keys that replace the old ones.
-            let removed = async {
-                while self.members().contains_key(&raft_id) {
-                    sleep(PAUSE).await;
-                }
-            };
-            timeout(PATIENCE, removed).await.map_err(|_| "it is still a member: try again")?;
-            self.current().await?;
-            if !self.leaves(node) {
-                return Err("it said again what it is: try again".into());
+        let Some(raft_id) = raft_id else { return self.forget(by, &id).await };
+        // The leader takes it out of the raft group.
+        let removed = async {
+            while self.members().contains_key(&raft_id) {
+                sleep(PAUSE).await;
             }
-            if let Some(key) = key {
-                self.change_unlock_key(by, key, true).await?;
-            }
-            self.propose(by, self.current().await?.new_payload_key(true)?).await?;
-            self.await_authority().await?;
+        };
+        timeout(PATIENCE, removed).await.map_err(|_| "it is still a member: try again")?;
+        self.current().await?;
+        if !self.leaves(node) {
+            return Err("it said again what it is: try again".into());
         }
-        self.forget(by, &id).await?;
+        self.evict(by, &id, key.as_ref()).await?;
         if key.is_some() {
-            self.follow_lock().await?;
+            self.manager.run(Replica::follow_lock).await?.map_err(|error| {
+                format!(
+                    "the cluster has changed, but this manager's key file may not have: {error}"
+                )
+            })?;
             self.await_clean_keys().await;
+        }
+        Ok(())
+    }
+
+    /// Proposes the steps of an eviction one by one, to replace the authority in between.
+    async fn evict(&self, by: &str, node: &NodeId, key: Option<&UnlockKey>) -> Result<()> {
+        let group = self.members().into_values().map(|member| NodeId::new(&member.node));
+        let intent = KeyIntent::evict(node, key, &group.collect::<Result<Vec<_>, _>>()?)?;
+        let mut has_authority = false;
+        while self.manager.view().node(node).is_some() {
+            let step = self.next_step(&intent).await?.map_err(|refusal| refused(&refusal))?;
+            let KeyStep::Propose(request) = step else {
+                return Err("the keys are being changed: try again".into());
+            };
+            // Once the node is gone, it could join again with the token that it knows.
+            let removes =
+                matches!(request, Request::RemoveTask { .. } | Request::RemoveNode { .. });
+            if removes && !has_authority {
+                self.await_authority().await?;
+                has_authority = true;
+            }
+            self.propose(by, request).await?;
         }
         Ok(())
     }
