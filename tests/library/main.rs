@@ -14,6 +14,7 @@ mod documents;
 mod exposed_locks;
 mod forged_log;
 mod fuzz_regressions;
+mod key_changes;
 mod keyring_files;
 mod keyring_format;
 mod keyspaces;

@@ -15,6 +15,8 @@ use crate::store::Store;
 /// Stores and delivers secrets, manages their keys, and inspects and repairs the state of a Docker Swarm manager.
 ///
 /// Exit codes: 0 for success, 2 for a usage error, 3 for a wrong or missing key, 4 for corruption, 1 otherwise.
+///
+/// With NODESEAL_REQUIRE_PROTECTED_MEMORY=1, a command fails if keys could be swapped or dumped.
 #[derive(Parser)]
 #[command(name = "nodeseal", version)]
 pub(crate) struct Args {

@@ -161,21 +161,21 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
     use args::UnlockKey as Key;
     match command {
         Key::Rotate { to, leaked, data } => {
-            let change = if leaked { KeyChange::Replaced } else { KeyChange::Waits };
-            in_key_change(&data, change, |session, _| keys::rotate(session, to.target(), leaked))
+            let change = if leaked { KeyChange::Replaced { leaked } } else { KeyChange::Waits };
+            in_key_change(&data, change, |session| keys::rotate(session, to.target(), leaked))
         }
         Key::Confirm { new_key_file, data } => {
             let new = stdio::new_unlock_key(&new_key_file)?;
             let change = KeyChange::Confirmed(&new);
-            in_key_change(&data, change, |session, _| keys::confirm(session, &new))
+            in_key_change(&data, change, |session| keys::confirm(session, &new))
         }
         Key::Withdraw { data } => in_session(&data, keys::withdraw),
     }
 }
 
 pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
-    in_key_change(&command.data, KeyChange::Replaced, |session, was_open| {
-        keys::lock(session, was_open, command.to.target())
+    in_key_change(&command.data, KeyChange::Replaced { leaked: false }, |session| {
+        keys::lock(session, command.to.target())
     })
 }
 
@@ -187,7 +187,8 @@ pub(crate) fn unlock(data: &args::Data) -> Result<ExitCode> {
              can read its files will have every secret. Remove the lock?",
         )?;
     }
-    let mut session = Session::open_with(data, key.as_ref(), KeyChange::Replaced)?;
+    let mut session =
+        Session::open_with(data, key.as_ref(), KeyChange::Replaced { leaked: false })?;
     let done = keys::unlock(&mut session, key.is_none());
     // No other command may change the key file before it is read.
     let _turn = session.close();
@@ -286,7 +287,7 @@ fn in_withdrawal(
     data: &args::Data,
     command: impl FnOnce(&mut Session) -> Result<ExitCode>,
 ) -> Result<ExitCode> {
-    in_key_change(data, KeyChange::Stays, |session, _| command(session))
+    in_key_change(data, KeyChange::Stays, command)
 }
 
 /// Runs a read-only command.

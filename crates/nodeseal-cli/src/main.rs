@@ -69,6 +69,13 @@ fn main() -> ExitCode {
         // Help, or the version.
         Err(error) => error.exit(),
     };
+    let variable = std::env::var_os("NODESEAL_REQUIRE_PROTECTED_MEMORY");
+    if variable.is_some_and(|value| !value.is_empty() && value != "0")
+        && let Err(error) = nodeseal::secret::require_protection()
+    {
+        tell!("{}", fail::Failure::from(error));
+        return ExitCode::FAILURE;
+    }
     let done = match args.command {
         Command::Swarm(command) => swarm::run(command),
         Command::Keys(command) => keys::run(&command),

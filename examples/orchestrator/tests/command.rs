@@ -7,7 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
-use nodeseal_example_orchestrator::local::{Daemon, free_address};
+use nodeseal::UnlockKey;
+use nodeseal_example_orchestrator::api::{Call, Reply};
+use nodeseal_example_orchestrator::local::{Daemon, free_address, until};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_orchestrator");
 
@@ -100,4 +102,38 @@ fn keys_and_payloads_come_only_from_standard_input() {
         let (_, said) = ctl(dir.path(), words);
         assert!(said.contains("standard input") && !said.contains("hunter2"), "{said}");
     }
+}
+
+#[tokio::test]
+async fn a_late_lock_asks_for_a_second_key_and_can_be_required() {
+    let (base, address) = (tempfile::tempdir().unwrap(), free_address().unwrap());
+    let mut manager = Daemon::manager(&[PROGRAM], base.path(), "m1", &address);
+    manager.start().await.unwrap();
+    let init = Call::Init { cluster: "prod", node: "m1", unlock_key: None, lifetime: 3600 };
+    manager.ask(init).await.unwrap();
+    manager.kill();
+    // A manager that starts is ended by the timeout.
+    let mut strict = Command::new("timeout");
+    strict.args(["20", PROGRAM, "manager", "--require-lock", "--listen", &address, "--dir"]);
+    assert_eq!(strict.arg(&manager.dir).output().unwrap().status.code(), Some(1));
+
+    manager.start().await.unwrap();
+    let [first, second] = [(); 2].map(|()| UnlockKey::generate().unwrap().to_text());
+    manager.ask(Call::Autolock { unlock_key: Some(&first) }).await.unwrap();
+    let asks = async || {
+        let duties = manager.text(Call::Duties).await?;
+        Ok(duties.lines().count() == 1 && duties.contains("`swarm unlock-key rotate`"))
+    };
+    until("only the second change is left", asks).await.unwrap();
+    manager.ask(Call::NewUnlockKey { unlock_key: &second, leaked: false }).await.unwrap();
+    manager.ask(Call::ConfirmUnlockKey { unlock_key: &second }).await.unwrap();
+    let is_done = async || Ok(manager.ask(Call::Duties).await? == Reply::Done);
+    until("no duty is left", is_done).await.unwrap();
+
+    manager.kill();
+    let program = ["sh", "-c", "exec \"$0\" \"$@\" --require-lock", PROGRAM];
+    let mut manager = Daemon::manager(&program, base.path(), "m1", &address);
+    manager.start().await.unwrap();
+    manager.ask(Call::Unlock { unlock_key: &first }).await.unwrap_err();
+    manager.ask(Call::Unlock { unlock_key: &second }).await.unwrap();
 }

@@ -204,8 +204,8 @@ impl Step {
 
     /// Performs the step. An interrupted unlock key change must first be finished with the key that it wrote.
     fn take(self, data: &Data, to: Option<Target<'_>>) -> Result<ExitCode> {
-        in_key_change(data, KeyChange::Waits, |session, was_open| match self {
-            Self::Lock => keys::lock(session, was_open, required(to)?),
+        in_key_change(data, KeyChange::Waits, |session| match self {
+            Self::Lock => keys::lock(session, required(to)?),
             Self::ReplaceUnlockKey => keys::rotate(session, required(to)?, true),
             Self::DropRecoveryKey => keys::drop_recovery(session),
             Self::ReplacePayloadKey => keys::rotate_payload_key(session, true),

@@ -1,6 +1,7 @@
 //! An operator's slip costs no data, and changes nothing that was not meant.
 
 mod backup;
+mod duties;
 mod new_key;
 mod output;
 mod prefix;

@@ -1,16 +1,15 @@
 //! A manager's work for operators.
 
-use nodeseal::Reason;
 use nodeseal::cluster::{
-    Cluster, Filter, Found, NewSecret, Request, SecretInfo, ServiceInfo, TaskState,
+    Cluster, Filter, Found, KeyIntent, NewSecret, Request, SecretInfo, ServiceInfo, TaskState,
 };
 use nodeseal::grant::Reference;
 use nodeseal::id::{SecretId, ServiceId};
+use nodeseal::{Reason, UnlockKey};
 use sha2::{Digest, Sha256};
 
 use super::Running;
 use super::enroll::MANAGERS;
-use super::keys::expect_autolock;
 use crate::Result;
 use crate::api::{Call, Reply};
 use crate::authority::{Role, hex};
@@ -24,7 +23,7 @@ impl Running {
                 return Err(format!("the manager is already in a cluster: {advice}").into());
             }
             Call::Unlock { .. } => return Err("the manager is not locked: it needs no key".into()),
-            Call::ExpectAutolock(on) => expect_autolock(&self.current().await?, on)?,
+            Call::ExpectAutolock(on) => self.expect_autolock(on).await?,
             Call::ExpectRemovable { node } => drop(self.removable(node, true).await?),
             Call::Approve { node } => self.holder.approve(&node.parse()?),
 
@@ -36,20 +35,20 @@ impl Running {
                 }
                 return Ok(Reply::Text(self.authority()?.pem()?));
             }
-            Call::Autolock { unlock_key } => self.autolock(by, unlock_key).await?,
+            Call::Autolock { unlock_key } => {
+                let key = unlock_key.map(UnlockKey::from_text).transpose()?;
+                let intent = key.as_ref().map_or_else(KeyIntent::unlock, KeyIntent::lock);
+                self.change_keys(by, &intent).await?;
+            }
             Call::NewUnlockKey { unlock_key, leaked } => {
-                self.change_unlock_key(by, unlock_key, leaked).await?;
-                self.follow_lock().await?;
+                let intent = if leaked { KeyIntent::leak } else { KeyIntent::replace_pending };
+                self.change_keys(by, &intent(&UnlockKey::from_text(unlock_key)?)).await?;
             }
             Call::ConfirmUnlockKey { unlock_key } => {
-                let key = nodeseal::UnlockKey::from_text(unlock_key)?;
-                let confirmed =
-                    self.current().await?.confirm_unlock_key(&key).map_err(|error| {
-                        format!("{error}; pass the key from the latest `swarm unlock-key rotate`")
-                    })?;
-                self.propose(by, confirmed).await?;
-                self.follow_lock().await?;
+                let typed = UnlockKey::from_text(unlock_key)?;
+                self.change_keys(by, &KeyIntent::confirm(&typed)).await?;
             }
+            Call::Duties => return self.duties().await,
             Call::NewPayloadKey => {
                 self.propose(by, self.current().await?.new_payload_key(false)?).await?;
             }
