@@ -304,7 +304,7 @@ fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
     files.store(&keyring, Options::new(LOG))
 }
 
-/// Opens the replica. A revocation or a leak does not wait for a corrupted or missing audit file.
+/// Opens the replica. A revocation or a leak does not wait for the audit file.
 fn open_replica(
     files: &Files,
     store: Store,
@@ -323,7 +323,11 @@ fn open_replica(
         Some(failure @ Failure::Audit(_)) => {
             tell!("warning: {failure}, which also records this change");
         }
-        Some(failure) => return Err(failure),
+        Some(failure) => {
+            tell!(
+                "warning: {failure}: the next change that can write the audit file records this one"
+            );
+        }
     }
     Ok(replica)
 }

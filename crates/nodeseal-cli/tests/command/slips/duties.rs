@@ -48,6 +48,21 @@ fn a_required_protection_fails_exactly_if_status_shows_it_refused() {
 }
 
 #[test]
+fn an_audit_file_that_cannot_be_written_gets_a_revocation_later() {
+    let place = Place::locked();
+    place.write("one", b"one");
+    place.ok("secret create db one --unlock-key-file key");
+    // Opening replaces the end mark through this name.
+    let in_the_way = place.path("data/audit.log.end.tmp");
+    fs::create_dir(&in_the_way).unwrap();
+    assert_ne!(place.code("node add w1 --unlock-key-file key"), 0);
+    place.ok("secret rm db --unlock-key-file key");
+    fs::remove_dir(&in_the_way).unwrap();
+    place.ok("node add w1 --unlock-key-file key");
+    assert_eq!(text(&place.read("data/audit.log")).matches("secret.remove").count(), 1);
+}
+
+#[test]
 fn a_corrupted_audit_file_blocks_neither_a_revocation_nor_a_leak() {
     let place = Place::locked();
     place.write("one", b"one");
