@@ -102,8 +102,8 @@ impl Replica {
 }
 
 impl<L> Replica<L> {
-    /// Adds the audit file's anchor to `change`, and what this node knows of leaks and losses, unless `store` already has
-    /// them. Returns `true` if anything was added. [`Replica::audit_anchor`] reads the anchor back.
+    /// Adds the audit file's anchor to `change`, and what this node knows of leaks and losses, unless `store` already
+    /// has them. Returns `true` if anything was added. [`Replica::audit_anchor`] reads the anchor back.
     pub fn note_audit(&self, store: &Store, change: &mut Change) -> bool {
         let anchor = self.audit.anchor().to_bytes();
         let noted = store.meta(ANCHOR);
