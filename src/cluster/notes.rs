@@ -1,4 +1,4 @@
-//! What a node remembers beside the replicated state: leaked keys, and a loss of entries.
+//! A node's notes beside the replicated state: leaked keys, and a loss of entries.
 //!
 //! [`Cluster::apply`] neither reads nor writes the notes, and [`Cluster::encode`] omits them, so every release builds
 //! the same state from a log. They are derived from the changes that a node sees, and kept in its store's metadata.

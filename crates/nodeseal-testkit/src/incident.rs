@@ -76,7 +76,8 @@ pub fn run(driver: impl Driver) {
 }
 
 /// Like [`run`], with `fault` at the file operation `n` of every step, which includes the start of the managers. The
-/// power fails after each step, and a step that failed is repeated. Returns `false` if no step has that many operations.
+/// power fails after each step, and a step that failed is repeated. Returns `false` if no step has that many
+/// operations.
 pub fn run_with_fault(driver: impl Driver, n: u64, fault: Fault) -> bool {
     let mut scenario = Scenario::new(driver, Some((n, fault)));
     scenario.run();

@@ -1,4 +1,4 @@
-//! What an operator still has to do.
+//! The operator's outstanding duties.
 
 use core::fmt;
 use std::sync::atomic::Ordering;
@@ -67,9 +67,9 @@ impl fmt::Display for Duty {
 impl<L> Replica<L> {
     /// Returns what the operator still has to do, as far as this manager knows. `store` holds the log.
     ///
-    /// Do the first, let the managers run their maintenance, and ask again: one duty can bring another. The work is done
-    /// when the list is empty on every manager. A manager that joined from a snapshot after a leak does not know which
-    /// node cards and unlock keys have leaked.
+    /// Do the first, let the managers run their maintenance, and ask again: one duty can bring another. The work is
+    /// done when the list is empty on every manager. A manager that joined from a snapshot after a leak does not know
+    /// which node cards and unlock keys have leaked.
     ///
     /// # Examples
     ///

@@ -83,8 +83,9 @@ impl Replica<Engine> {
         Ok((replica, aside))
     }
 
-    /// Applies committed entries in order, like [`Replica::apply`], and passes each outcome to `each`. Empty entries are
-    /// skipped. The key file then follows the lock record. If it cannot, [`Replica::upkeep`] tries again and reports why.
+    /// Applies committed entries in order, like [`Replica::apply`], and passes each outcome to `each`. Empty entries
+    /// are skipped. The key file then follows the lock record. If it cannot, [`Replica::upkeep`] tries again and
+    /// reports why.
     ///
     /// After an error it also follows the entries that were not applied, so that a leaked key stops working even if the
     /// audit file cannot be written.

@@ -45,9 +45,9 @@ impl Replica {
     /// Like [`Replica::open`], or [`Replica::open_to_replace_lock`] if `replace_lock` is `true`, but an audit file that
     /// does not open or cannot be written does not keep the replica from opening. Its error is returned too.
     ///
-    /// The replica then takes the requests that can revoke a secret or replace a key, and the key file follows them. Those
-    /// that only create something or turn the lock off fail with [`Error::Poisoned`]. It takes no snapshot, so the next
-    /// [`Replica::open`] or [`Replica::restart_audit`] records all their events.
+    /// The replica then takes the requests that can revoke a secret or replace a key, and the key file follows them.
+    /// Those that only create something or turn the lock off fail with [`Error::Poisoned`]. It takes no snapshot, so
+    /// the next [`Replica::open`] or [`Replica::restart_audit`] records all their events.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The work that keeps a node's keys and log in line with the cluster, whoever owns the log.
+//! Maintenance of a node's keys and log, with or without an engine.
 
 use core::ops::ControlFlow;
 

@@ -1,4 +1,4 @@
-//! What a manager remembers of leaks and losses, and what it asks of its operator.
+//! A manager's notes of leaks and losses, and the duties that follow from them.
 
 use super::*;
 use crate::cluster::Duty;
