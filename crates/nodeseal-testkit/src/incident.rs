@@ -283,7 +283,11 @@ impl<D: Driver> Scenario<D> {
         let request =
             key.create_secret(NewSecret::new(secret.clone(), name), name.as_bytes()).unwrap();
         self.step("create a secret", |it| match it.driver.view(id)?.secret(&secret) {
-            None => it.driver.propose(id, request.clone()),
+            // A driver that repeats a request without an answer is refused the second time.
+            None => it
+                .driver
+                .propose(id, request.clone())
+                .or_else(|error| it.driver.view(id)?.secret(&secret).map(drop).ok_or(error)),
             Some(_) => Ok(()),
         });
         request
