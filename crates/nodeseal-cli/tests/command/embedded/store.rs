@@ -172,12 +172,27 @@ fn lost_entries_are_named_and_not_repaired() {
     assert!(audit.contains("\"action\":\"restore\""), "{audit}");
 }
 
+/// Changes the unlock key to one in the file `new`, and re-seals the log. The command would go on to take a snapshot.
+fn change_key(data: &Data, new: &Path, leaked: bool) {
+    use nodeseal::cluster::{Replica, Request};
+    let key = nodeseal::UnlockKey::generate().unwrap();
+    write(new, key.to_text().as_bytes());
+    let store = leak::open_store(data, &leak::keyring(data));
+    let replica = Replica::open(store, data.audit_file()).unwrap();
+    let record = replica.keyring().lock_record().with_key(&key).unwrap();
+    let request = Request::replace_unlock_key(if leaked { record.with_leak() } else { record });
+    replica.propose("alice", request).unwrap().result.unwrap();
+    let propose = |request| replica.propose("", request);
+    replica.maintain_with(replica.store(), true, propose).unwrap();
+    replica.close().unwrap();
+}
+
 /// The record of the new key stood behind the damage.
 #[test]
 fn what_is_salvaged_opens_with_the_present_unlock_key_alone() {
     let data = filled();
     let (old, new) = (data.key_file(), data.dir.path().join("new"));
-    data.ok(&["unlock-key", "rotate", "--leaked", "--to", new.to_str().unwrap()]);
+    change_key(&data, &new, true);
     let (segment, mut bytes) = files(&data).swap_remove(0);
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[used / 2] ^= 1;
@@ -217,8 +232,7 @@ fn what_comes_before_damage_is_salvaged_from_a_log_that_was_rewritten() {
         let data = filled();
         let new = data.dir.path().join("new");
         let key = ["--unlock-key-file", new.to_str().unwrap()];
-        data.ok(&["unlock-key", "rotate", "--to", key[1]]);
-        data.ok(&["unlock-key", "confirm", "--new-key-file", key[1]]);
+        change_key(&data, &new, false);
         let (segment, mut bytes) = files(&data).swap_remove(0);
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         if cut_off {
