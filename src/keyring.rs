@@ -24,9 +24,9 @@ use crate::key::{
 
 mod anchor;
 mod attachment;
+mod backup;
 mod contents;
 mod create;
-#[cfg(feature = "cluster")]
 mod detached;
 mod enroll;
 mod expose;
@@ -35,6 +35,8 @@ mod format;
 mod inspect;
 mod keyspace;
 mod live;
+#[cfg(feature = "cluster")]
+mod mark;
 mod open;
 mod registry;
 mod set;

@@ -18,11 +18,15 @@ use crate::secret::SecretKey;
 use crate::store::{Options, Store};
 use crate::time::Time;
 
+mod backup;
 mod catching_up;
+mod duties;
 mod engine;
 mod faults;
 mod growth;
 mod keys;
+mod leak;
+mod unaudited;
 mod untrusted;
 mod withdrawal;
 
