@@ -66,6 +66,7 @@ impl Store {
         let keys = (keyring, keyspace);
         let inner = Inner::new((fs, dir), lock, keys, &options, (out, Some(high_water)), looked)?;
         inner.first_segment(&mut inner.writer())?;
+        inner.fill_reserve();
         let store = Self { inner: Arc::new(inner) };
         store.inner.keyspace.set_made()?;
         store.follow_keys(exposures)?;

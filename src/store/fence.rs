@@ -17,11 +17,13 @@ use super::file_hash::hash_file;
 use super::format::{Extra, FileHash};
 use super::index::Index;
 use super::log_writer::LogWriter;
+use super::names;
 use super::options::Options;
 use super::replay::Found;
+use super::snapshot::unless_short;
 use super::sync::Synced;
 use crate::error::{Error, Result};
-use crate::fs::{self, Fs};
+use crate::fs::Fs;
 use crate::key::DekId;
 use crate::keyring::{Fence, Keyspace, KeyspaceId, Quiet};
 use crate::seal::{Cells, LogState, StreamId, Streams};
@@ -86,17 +88,16 @@ impl Found {
                 entry.file = Some(hash_file(fs, &entry.path, None)?);
             }
             let segments = hashed(&self.index, self.last, last);
-            if let Some((_, path)) = &snapshot {
-                self.look_at_snapshot(fs, path, options, needed)?;
-            }
-            let file = self.snapshot_file;
             let fenced = |file| {
                 let snapshot = snapshot.as_ref().map(|(id, _)| (*id, file));
                 let found = fence(keyspace.id(), state.sequence, &segments, snapshot);
                 keyspace.fence() == Some(found)
             };
+            if let Some((_, path)) = &snapshot {
+                self.look_at_snapshot((fs, path), |hash| fenced(Some(hash)), options, needed)?;
+            }
             match &snapshot {
-                _ if fenced(file) => {}
+                _ if fenced(self.snapshot_file) => {}
                 // It could not be read when the leak was declared.
                 Some((_, path)) if fenced(None) => self.doubt_snapshot(options, needed, path)?,
                 _ => accept(options, needed, dir)?,
@@ -128,7 +129,7 @@ impl Found {
         let Some(header) = &self.snapshot else { return Ok(standing) };
         let listed = self.snapshot_file.take().filter(|_| bound);
         if exposed(&Streams::dek_of(&header[..])?) {
-            self.look_at_snapshot(fs, &path, options, needed)?;
+            self.look_at_snapshot((fs, &path), |hash| listed == Some(hash), options, needed)?;
             if self.snapshot_file.is_some() && self.snapshot_file != listed {
                 self.doubt_snapshot(options, needed, &path)?;
                 standing = Standing::Behind;
@@ -137,15 +138,23 @@ impl Found {
         Ok(standing)
     }
 
-    /// Hashes the snapshot's file, unless it is lost or an operator accepts it as lost.
+    /// Hashes the snapshot's file, unless it is lost or an operator accepts it as lost. Takes the spare instead
+    /// if only its hash is `expected`.
     fn look_at_snapshot(
         &mut self,
-        fs: &dyn Fs,
-        path: &Path,
+        (fs, path): (&dyn Fs, &Path),
+        expected: impl Fn(FileHash) -> bool,
         options: &Options<'_>,
         needed: &mut Accepted,
     ) -> Result<()> {
-        match hash_file(fs, path, None) {
+        let mut hashed = hash_file(fs, path, None);
+        if !hashed.as_ref().is_ok_and(|hash| expected(*hash))
+            && let Ok(hash) = unless_short(hash_file(fs, &names::spare(path), None))?
+            && expected(hash)
+        {
+            (hashed, self.only_spare) = (Ok(hash), true);
+        }
+        match hashed {
             Ok(hash) => self.snapshot_file = Some(hash),
             // The loss is detected when the snapshot is opened.
             Err(Error::Missing(_)) => self.snapshot_file = None,
@@ -217,7 +226,8 @@ impl Inner {
             }
         }
         let Some(id) = self.view.seen().state.snapshot else { return Ok(()) };
-        let file = self.hash_snapshot(id)?;
+        let listed = self.current().ok().flatten().and_then(|it| self.listed_hash(&it));
+        let file = self.hash_snapshot(id, listed)?;
         let mut writer = self.writer();
         if writer.state.snapshot == Some(id) {
             // If it cannot be read now, the hash from an earlier declaration stands.
@@ -227,14 +237,17 @@ impl Inner {
     }
 
     /// Hashes a snapshot's file; `None` if it cannot be read, which must not prevent a leak from
-    /// being declared.
-    fn hash_snapshot(&self, id: StreamId) -> Result<Option<FileHash>> {
-        let hashed = hash_file(&*self.fs, &self.snapshot_path(id), None);
-        match &hashed {
-            // This error is transient and says nothing about the file.
-            Err(Error::Io { source, .. }) if fs::is_exhausted(source) => hashed.map(Some),
-            _ => Ok(hashed.ok()),
+    /// being declared. `listed` is the hash from an earlier declaration.
+    fn hash_snapshot(&self, id: StreamId, listed: Option<FileHash>) -> Result<Option<FileHash>> {
+        let mut path = self.snapshot_path(id);
+        // The hash of a damaged file would rule out the intact one.
+        if (self.snapshot_spare.is_wanted || self.doubts.has(id))
+            && let Some(current) = self.current().ok().flatten().filter(|it| it.id == id)
+            && let Ok((good, _)) = unless_short(self.choose(&current, listed))?
+        {
+            path = good.path;
         }
+        Ok(unless_short(hash_file(&*self.fs, &path, None))?.ok())
     }
 
     /// Makes everything durable and holds the store.
@@ -243,6 +256,7 @@ impl Inner {
         let mut writer = self.writer();
         self.intact()?;
         // The next change must not fail for lack of space.
+        self.free_reserve(u64::MAX);
         self.make_room_for_next(&writer)?;
         let done = self.sync_held(&mut synced, &mut writer).and_then(|()| self.sync_dir());
         self.or_poison(done)?;
@@ -254,7 +268,7 @@ impl Inner {
         }
         let last = hash(writer.out.path(), Some(writer.out.end()))?;
         if let Some(id) = writer.state.snapshot.filter(|_| writer.snapshot_file.is_none()) {
-            writer.snapshot_file = self.hash_snapshot(id)?;
+            writer.snapshot_file = self.hash_snapshot(id, None)?;
         }
         let segments = hashed(&self.index(), writer.segment, last);
         let snapshot = writer.state.snapshot.map(|id| (id, writer.snapshot_file));
@@ -280,7 +294,7 @@ impl Held<'_> {
         if let Some(id) = self.writer.state.snapshot.filter(|_| self.writer.snapshot_file.is_none())
         {
             // It may be readable by now. Without a hash it is lost at the next open.
-            self.writer.snapshot_file = inner.hash_snapshot(id).unwrap_or_default();
+            self.writer.snapshot_file = inner.hash_snapshot(id, None).unwrap_or_default();
         }
         if let Some(entry) = inner.index_mut().segments.get_mut(&self.writer.segment) {
             entry.file = Some(self.last);

@@ -23,11 +23,11 @@ use crate::wal::{self, Check, RecordType as Frame, SegmentItem, SegmentReader, T
 pub enum StoreFileKind {
     /// A part of the log.
     Segment,
-    /// A snapshot.
+    /// A snapshot, or its spare.
     Snapshot,
     /// The high-water mark.
     HighWater,
-    /// The lock file or an unfinished temporary file.
+    /// The lock file, the reserve for a leak, or an unfinished temporary file.
     Temporary,
     /// A file that does not belong to the store.
     Foreign,
@@ -164,10 +164,19 @@ impl Store {
                                 Condition::Missing,
                             ));
                         }
-                        let file = fs.at(&path).open_read()?;
                         let header = header
                             .ok_or_else(|| Error::corrupted("a snapshot without its header"))?;
-                        open_stream(&keyspace.streams(), file.into(), header)
+                        let (spare, streams) = (names::spare(&path), keyspace.streams());
+                        let is_good =
+                            |it: &FileReport| it.path == spare && it.condition == Condition::Good;
+                        let is_trusted =
+                            looked.found.only_spare || !streams.must_rewrite(&header)?;
+                        if is_trusted && files.iter().any(is_good) {
+                            return Ok(());
+                        }
+                        let file = fs.at(&path).open_read()?;
+                        open_stream(&streams, file.into(), header)
+                            .map(drop)
                             .map_err(|e| e.in_file(&path))
                     });
                     let accepted = options.accept.has(Accept::Snapshot);
@@ -307,14 +316,16 @@ impl Looking<'_> {
         if path == HighWater::path(dir) {
             return self.high_water(dir, path);
         }
-        if names::is_temp(&path) || path == dir.join("store.lock") {
+        if names::is_temp(&path)
+            || ["store.lock", names::RESERVE].iter().any(|it| path.ends_with(it))
+        {
             return Ok(FileReport::of(path, StoreFileKind::Temporary, Condition::Unused));
         }
         if !names::is_snapshot(&path) {
             return Ok(FileReport::of(path, StoreFileKind::Foreign, Condition::Unused));
         }
-        let stem = path.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-        let named = self.headers.iter().find(|(id, _)| id.to_string() == stem);
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let named = self.headers.iter().find(|(id, _)| name.starts_with(&id.to_string()));
         let condition = match (&self.keys, named) {
             (Some(keys), Some((_, header))) => {
                 let file = self.fs.at(&path).open_read()?;

@@ -13,6 +13,12 @@ const PREFIX: &str = "store.";
 /// The name of the copy of the last segment that is made when the store opens.
 pub(super) const SETTLING_COPY: &str = "store.settle.tmp";
 
+/// The name of the file whose space is set aside for a leak.
+pub(super) const RESERVE: &str = "store.reserve";
+
+/// The suffix of a snapshot's second copy.
+const SPARE: &str = ".spare";
+
 /// Returns a number greater than that of any temporary file in the directory.
 pub(super) fn first_free(fs: &dyn Fs, dir: &Path) -> Result<u64> {
     let number = |path: &PathBuf| {
@@ -80,10 +86,15 @@ pub(super) fn segments(fs: &dyn Fs, dir: &Path) -> Result<Vec<Segment>> {
     Ok(segments)
 }
 
-/// Returns `true` if a file has a snapshot's name: 32 hexadecimal digits and `.snap`.
+/// Returns the name of a snapshot's spare.
+pub(super) fn spare(snapshot: &Path) -> PathBuf {
+    with_suffix(snapshot, SPARE)
+}
+
+/// Returns `true` if a file has the name of a snapshot, 32 hexadecimal digits and `.snap`, or of its spare.
 pub(super) fn is_snapshot(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let id = name.strip_suffix(".snap").unwrap_or_default();
+    let id = name.strip_suffix(SPARE).unwrap_or(name).strip_suffix(".snap").unwrap_or_default();
     id.len() == 32 && id.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 

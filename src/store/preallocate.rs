@@ -163,19 +163,24 @@ impl Inner {
     /// Makes sure that the next segment can be begun, whatever else fills the disk.
     pub(super) fn make_room_for_next(&self, writer: &LogWriter) -> Result<()> {
         let Some(next) = &self.next else { return Ok(()) };
+        next.ready(self.room_for_next(writer))
+    }
+
+    /// Returns the bytes that it takes to begin the next segment.
+    pub(super) fn room_for_next(&self, writer: &LogWriter) -> u64 {
         let meta = writer.meta.iter().map(|(name, value)| name.len() + value.len() + 8);
         let listed = self.index().segments.len() * 128;
         let head = meta.sum::<usize>() + listed + 2 * STREAM_HEADER_LEN;
-        next.ready(wide(head).saturating_add(2 * RESERVE))
+        wide(head).saturating_add(2 * RESERVE)
     }
 
     pub(super) fn take_next(&self) -> Option<Prepared> {
         self.next.as_ref()?.take()
     }
 
-    /// Like [`Next::give_back`].
+    /// Like [`Next::give_back`], and gives up the snapshot's spare too.
     pub(super) fn give_back(&self) -> bool {
-        self.next.as_ref().is_some_and(Next::give_back)
+        self.next.as_ref().is_some_and(|next| next.give_back() | self.give_up_spare())
     }
 
     /// Runs `seal`, and once more with the next segment's space if the keyring had none to reserve uses of its DEK.

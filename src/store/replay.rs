@@ -102,6 +102,8 @@ pub(super) struct Found {
     pub(super) snapshot: Option<SnapshotHeader>,
     /// The hash of its file that the log has.
     pub(super) snapshot_file: Option<FileHash>,
+    /// Only the snapshot's spare has that hash.
+    pub(super) only_spare: bool,
     /// The DEKs that the entries in each segment name, replaced ones among them.
     pub(super) under: BTreeMap<u32, BTreeSet<DekId>>,
     /// The last segment: its number here and in its name, where its last whole change ends, and

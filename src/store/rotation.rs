@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
+use crate::fs;
 use crate::key::DekId;
 use crate::keyring::Sweep;
 
@@ -44,7 +45,8 @@ pub enum RotationStep {
         left: u64,
     },
     /// The step copied part of the snapshot under a new content key, or read the copy back, because
-    /// the DEK of the snapshot's header was exposed.
+    /// the DEK of the snapshot's header was exposed. Or it wrote part of a missing
+    /// [spare](super::Options::snapshot_spare).
     Rewritten {
         /// The number of bytes processed.
         bytes: u64,
@@ -110,12 +112,15 @@ pub struct Rotation {
     rate: u64,
     work: Work,
     also: Option<Also>,
+    /// What was given up for lack of space was asked for again.
+    restocked: bool,
 }
 
 /// The work in progress.
 enum Work {
     Nothing,
     Rewrite(Box<Rewrite>),
+    Spare,
     Reseal(Box<Reseal>),
     Count(Count, Sweep),
     /// The sweep has seen everything, and waits for guards.
@@ -132,7 +137,14 @@ impl Store {
     #[must_use]
     pub fn rotation(&self) -> Rotation {
         let store = self.clone();
-        Rotation { store, budget: BUDGET, rate: RATE, work: Work::Nothing, also: None }
+        Rotation {
+            store,
+            budget: BUDGET,
+            rate: RATE,
+            work: Work::Nothing,
+            also: None,
+            restocked: false,
+        }
     }
 
     /// Shows the store's entire contents to a [sweep](crate::glossary#sweep) of its keyring in one
@@ -233,7 +245,15 @@ impl Rotation {
     /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
     pub fn step(&mut self) -> Result<RotationStep> {
         let work = core::mem::replace(&mut self.work, Work::Nothing);
-        self.next(work).inspect_err(|e| self.store.inner.stats.failed(e))
+        let step = match self.next(work) {
+            Err(Error::Io { source, .. } | Error::Stream(source))
+                if fs::is_full(&source) && self.store.inner.give_up_spare() =>
+            {
+                self.next(Work::Nothing)
+            }
+            step => step,
+        };
+        step.inspect_err(|e| self.store.inner.stats.failed(e))
     }
 
     fn next(&mut self, work: Work) -> Result<RotationStep> {
@@ -242,14 +262,24 @@ impl Rotation {
         match work {
             Work::Nothing => {}
             Work::Rewrite(rewrite) => return self.rewrite(rewrite),
+            Work::Spare => {
+                if let Some(step) = self.spare(&inner) {
+                    return Ok(step);
+                }
+            }
             Work::Reseal(reseal) => return self.reseal(&inner, reseal),
             Work::Count(count, sweep) => return self.count(&inner, count, sweep),
             Work::Finish(sweep) => return self.finish(&inner, sweep),
         }
         let retiring = inner.retiring();
         if retiring.is_empty() {
-            return Ok(RotationStep::Done);
+            if !core::mem::replace(&mut self.restocked, true) {
+                inner.fill_reserve();
+                inner.begin_spare();
+            }
+            return Ok(self.spare(&inner).unwrap_or(RotationStep::Done));
         }
+        self.restocked = false;
         // Before the last segment is left: the next one begins with the header.
         if let Some(rewrite) = Rewrite::begin(&self.store)? {
             return self.rewrite(Box::new(rewrite));
@@ -280,10 +310,20 @@ impl Rotation {
         let left = rewrite.left();
         if rewrite.is_read_back() {
             rewrite.put_in_place()?;
+            if self.store.inner.begin_spare() {
+                self.work = Work::Spare;
+            }
         } else {
             self.work = Work::Rewrite(rewrite);
         }
         Ok(RotationStep::Rewritten { bytes, left })
+    }
+
+    /// Continues to write the snapshot's spare. Returns `None` if none is being written.
+    fn spare(&mut self, inner: &Inner) -> Option<RotationStep> {
+        let (bytes, left) = inner.advance_spare(self.budget)?;
+        self.work = Work::Spare;
+        Some(RotationStep::Rewritten { bytes, left })
     }
 
     fn reseal(&mut self, inner: &Inner, mut reseal: Box<Reseal>) -> Result<RotationStep> {

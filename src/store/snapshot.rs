@@ -22,9 +22,14 @@ use crate::seal::{
 };
 use crate::wal;
 
+use choice::Current;
+pub(super) use choice::{Doubts, in_snapshot, unless_short};
 use file::SnapshotFile;
+pub(super) use spare::SnapshotSpare;
 
+mod choice;
 mod file;
+mod spare;
 
 /// The name of the streams of snapshots.
 pub(super) const STREAM: &str = "snapshot";
@@ -98,13 +103,15 @@ impl Store {
         let path = self.inner.temp();
         let file: Arc<dyn File> = names::create(&*self.inner.fs, &path)?.into();
         let temp = Temp { store: self.clone(), path, keep: false };
-        let out = SnapshotFile::new(Arc::clone(&file), Box::new([0; STREAM_HEADER_LEN]));
+        let mut out = SnapshotFile::new(Arc::clone(&file), Box::new([0; STREAM_HEADER_LEN]));
+        out.store = Arc::downgrade(&self.inner);
         let stream = Some(self.inner.streams.create(STREAM, out)?);
         Ok(SnapshotWriter { stream, file, temp })
     }
 
     /// Replaces the store's snapshot and applies `change` with it. Both are durable on return,
-    /// after one sync of the log.
+    /// after one sync of the log. The snapshot is then copied to its
+    /// [spare](super::Options::snapshot_spare) if there is space.
     ///
     /// For a received snapshot, `change` purges up to the last entry that it covers, and appends
     /// any entries that already follow it.
@@ -122,10 +129,14 @@ impl Store {
             return Err(Misuse::State("the snapshot belongs to another store").into());
         }
         let installed = self.put_in_place(snapshot, change, None);
-        installed.inspect_err(|e| self.inner.stats.failed(e))
+        installed.inspect_err(|e| self.inner.stats.failed(e))?;
+        self.inner.fill_reserve();
+        self.inner.make_spare();
+        Ok(())
     }
 
-    /// Like [`Store::install`], but a copy replaces only the snapshot that it was made from.
+    /// Like [`Store::install`], but leaves the spare to the caller. A copy replaces only the snapshot that it was made
+    /// from.
     pub(super) fn put_in_place(
         &self,
         mut snapshot: Snapshot,
@@ -149,6 +160,7 @@ impl Store {
         // The log may reference the file even if the write fails.
         snapshot.temp.keep = written.is_ok() || inner.intact().is_err();
         let written = written?;
+        inner.lacks_spare(id);
         let behind = behind.map_or(Ok(written), |entries| inner.write(entries, None));
         if behind.is_err() && inner.intact().is_err() {
             // The sync would only say that there was an error.
@@ -162,20 +174,27 @@ impl Store {
     /// Returns a reader for the installed snapshot, or `None` if there is none. The reader stays
     /// valid if the snapshot is replaced.
     ///
+    /// It reads the [spare](super::Options::snapshot_spare) if the first file is missing or known to be damaged. A
+    /// chunk that was damaged after the store was opened fails when it is read: reopen the store.
+    ///
     /// # Errors
     ///
     /// Fails with [`Error::Missing`], [`Error::Corrupted`], [`Error::Unauthentic`],
-    /// [`Error::UnknownDek`] or [`Error::Io`], or with [`Error::Busy`] as described for
+    /// [`Error::UnknownDek`], [`Error::Exposed`] or [`Error::Io`], or with [`Error::Busy`] as described for
     /// [`Cursor::read`](super::Cursor::read).
     pub fn snapshot(&self) -> Result<Option<SnapshotReader>> {
         self.inner.snapshot().map_err(|error| self.inner.read_failed(error))
     }
 
     pub(super) fn check_snapshot(&self, whole: bool) -> Result<()> {
-        match self.snapshot()? {
-            Some(mut reader) if whole => reader.verify(),
-            _ => Ok(()),
+        let inner = &self.inner;
+        // Otherwise, damaged chunks do not keep a store from opening.
+        if !whole && matches!(inner.current(), Ok(Some(it)) if inner.open_first(&it).is_ok()) {
+            return Ok(());
         }
+        let Some(mut reader) = self.snapshot()?.filter(|_| whole) else { return Ok(()) };
+        let path = inner.snapshot_path(reader.info().id);
+        reader.verify().map_err(|error| in_snapshot(error, &path))
     }
 }
 
@@ -199,9 +218,8 @@ impl SnapshotWriter {
         inner.process.check()?;
         let stream = self.stream.take().ok_or(Misuse::State("the snapshot is finished"))?;
         let (file, sealed) = stream.finish(at, meta)?;
+        file.write_at(&mark(&inner.name), 0).map_err(|e| Error::io("write", &self.temp.path, e))?;
         let SnapshotFile { file, header, .. } = file;
-        let mark = mark(&inner.name);
-        file.at(&self.temp.path).write_all_at(&mark, 0)?;
         file.at(&self.temp.path).sync()?;
         let reader = inner.open_snapshot(file, header.clone())?;
         let info = reader.info().clone();
@@ -256,17 +274,16 @@ impl Inner {
         self.dir.join(format!("{id}.snap"))
     }
 
-    /// Opens the snapshot that is installed.
+    /// Opens the snapshot that is installed. The caller must not hold the writer's lock.
     pub(super) fn snapshot(&self) -> Result<Option<SnapshotReader>> {
         loop {
-            let (header, id, at) = {
-                let seen = self.view.seen();
-                let Some(id) = seen.state.snapshot else { return Ok(None) };
-                (seen.header.clone(), id, seen.snapshot_at)
-            };
-            let header = header.ok_or_else(|| Error::corrupted("a snapshot without its header"))?;
-            let opened = self.open_installed(id, at, SnapshotHeader::clone(&header));
-            let same = |now: &Arc<SnapshotHeader>| Arc::ptr_eq(now, &header);
+            let Some(current) = self.current()? else { return Ok(None) };
+            let first = (!self.doubts.has(current.id)).then(|| self.open_first(&current));
+            let opened = first.and_then(Result::ok).map_or_else(
+                || self.choose(&current, self.listed_hash(&current)).map(|(good, _)| good.reader),
+                Ok,
+            );
+            let same = |now: &Arc<SnapshotHeader>| Arc::ptr_eq(now, &current.header);
             match opened {
                 // Replaced or re-sealed meanwhile, the old file or DEK is gone.
                 Err(Error::Missing(_) | Error::UnknownDek(_))
@@ -276,15 +293,14 @@ impl Inner {
         }
     }
 
-    fn open_installed(
-        &self,
-        id: StreamId,
-        at: LogId,
-        header: SnapshotHeader,
-    ) -> Result<SnapshotReader> {
-        let path = self.snapshot_path(id);
-        let file = self.fs.at(&path).open_read()?;
-        let reader = self.open_snapshot(file.into(), header).map_err(|e| e.in_file(&path))?;
+    fn open_first(&self, current: &Current) -> Result<SnapshotReader> {
+        self.open_installed(current, &self.snapshot_path(current.id))
+    }
+
+    fn open_installed(&self, current: &Current, path: &Path) -> Result<SnapshotReader> {
+        let (id, at, header) = (current.id, current.at, SnapshotHeader::clone(&current.header));
+        let file = self.fs.at(path).open_read()?;
+        let reader = self.open_snapshot(file.into(), header).map_err(|e| e.in_file(path))?;
         let found = reader.info();
         if found.id != id {
             let (found, expected) = (found.at.index, at.index);
@@ -292,7 +308,7 @@ impl Inner {
         }
         if found.at != at {
             // The state may be under a better DEK than the header.
-            return Err(Error::corrupted("the snapshot does not match the log").in_file(&path));
+            return Err(Error::corrupted("the snapshot does not match the log").in_file(path));
         }
         Ok(reader)
     }
@@ -302,8 +318,8 @@ impl Inner {
         let current = self.view.seen().state.snapshot.map(|id| self.snapshot_path(id));
         for file in wal::list(&*self.fs, &self.dir)?.1 {
             if names::is_snapshot(&file)
-                && current.as_ref() != Some(&file)
-                && is_marked(&*self.fs, &file, &self.name)?
+                && current.as_ref().is_none_or(|path| *path != file && names::spare(path) != file)
+                && is_marked(&*self.fs, &file, &self.name, false)?
             {
                 fs::remove_if_there(&*self.fs, &file)?;
             }
@@ -330,10 +346,13 @@ fn mark(name: &str) -> Vec<u8> {
     format!("nodeseal snapshot 1\n{name}\n").into_bytes()
 }
 
-/// Returns `true` if a file is a snapshot of the log `name`.
-pub(super) fn is_marked(fs: &dyn Fs, path: &Path, name: &str) -> Result<bool> {
+/// Returns `true` if a file is a snapshot of the log `name`. With `padded`, the zeros after the marker count too.
+fn is_marked(fs: &dyn Fs, path: &Path, name: &str, padded: bool) -> Result<bool> {
     let file = fs.at(path).open_read()?;
-    let expected = mark(name);
+    let mut expected = mark(name);
+    if padded {
+        expected.resize(STREAM_HEADER_LEN, 0);
+    }
     let mut found = vec![0; expected.len()];
     match read_exact(&*file, path, 0, &mut found) {
         Ok(()) => Ok(found == expected),

@@ -41,7 +41,10 @@ impl Follower for Inner {
     /// Writes a state, which holds the key file's epoch.
     fn record(&self) -> Result<()> {
         let recorded = self.write(Change::new(), None).and_then(|sequence| self.sync(sequence));
-        recorded.map_err(|e| Error::Unrecorded { store: self.dir.clone(), source: Box::new(e) })
+        recorded.map_err(|e| Error::Unrecorded { store: self.dir.clone(), source: Box::new(e) })?;
+        // The change may have been a leak.
+        self.fill_reserve();
+        Ok(())
     }
 
     fn hash_ahead(&self) -> Result<()> {
@@ -57,7 +60,9 @@ impl Follower for Inner {
         let mut writer = self.writer();
         // The end of a poisoned store's segment is unknown.
         let trimmed = self.intact().is_ok() && writer.out.trim(bytes);
-        self.give_back() || trimmed
+        // A leak has to wait for the audit events before it, so they may take the little that they need.
+        let reserve = !trimmed && bytes != u64::MAX && self.free_reserve(bytes);
+        self.give_back() || trimmed || reserve
     }
 }
 
@@ -179,10 +184,7 @@ impl Inner {
 
     /// Removes the files that are no longer needed.
     fn remove(&self, freed: Freed) -> Result<()> {
-        let removed = freed
-            .snapshots
-            .into_iter()
-            .try_for_each(|id| fs::remove_if_there(&*self.fs, &self.snapshot_path(id)));
+        let removed = freed.snapshots.into_iter().try_for_each(|id| self.remove_snapshot(id));
         self.remove_segments(&freed.segments).and(removed)
     }
 

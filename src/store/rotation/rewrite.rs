@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::length::wide;
 use crate::seal::StreamId;
 use crate::store::change::Change;
-use crate::store::snapshot::{Snapshot, SnapshotReader, SnapshotWriter};
+use crate::store::snapshot::{Snapshot, SnapshotReader, SnapshotWriter, in_snapshot};
 use crate::store::{Inner, Store};
 
 /// A snapshot that is being copied, then read back.
@@ -71,9 +71,10 @@ impl Rewrite {
         }
         let mut done = 0;
         let ended = loop {
-            let chunk = self.reader.next_chunk().map_err(|error| match error {
-                Error::Stream(source) => Error::io("read", &self.path, source),
-                other => other,
+            let chunk = self.reader.next_chunk().map_err(|error| {
+                // The next attempt considers the spare.
+                self.store.inner.doubts.set(self.old, true);
+                in_snapshot(error, &self.path)
             })?;
             if chunk.is_empty() {
                 break true;

@@ -2,12 +2,13 @@
 
 use core::fmt;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::HEADER;
-use crate::fs::File;
+use crate::fs::{File, is_full};
 use crate::process::Process;
 use crate::seal::STREAM_HEADER_LEN;
+use crate::store::Inner;
 use crate::store::format::SnapshotHeader;
 
 /// A snapshot file whose header is stored elsewhere.
@@ -17,11 +18,23 @@ pub struct SnapshotFile {
     position: u64,
     /// The process that may write.
     process: Process,
+    /// The store that can free space for a write.
+    pub(super) store: Weak<Inner>,
 }
 
 impl SnapshotFile {
     pub(super) fn new(file: Arc<dyn File>, header: SnapshotHeader) -> Self {
-        Self { file, header, position: 0, process: Process::current() }
+        Self { file, header, position: 0, process: Process::current(), store: Weak::new() }
+    }
+
+    /// Writes to the file, on a full disk in the space of the previous snapshot's spare.
+    pub(super) fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        match self.file.write_all_at(bytes, offset) {
+            Err(e) if is_full(&e) && self.store.upgrade().is_some_and(|it| it.give_up_spare()) => {
+                self.file.write_all_at(bytes, offset)
+            }
+            written => written,
+        }
     }
 
     /// Returns the position if it is within the header.
@@ -66,7 +79,7 @@ impl Write for SnapshotFile {
             }
             None => {
                 self.process.check().map_err(io::Error::other)?;
-                self.file.write_all_at(bytes, self.position)?;
+                self.write_at(bytes, self.position)?;
                 bytes.len()
             }
         };

@@ -260,6 +260,7 @@ fn an_older_snapshot_is_refused() {
         let new = store.inner.snapshot_path(store.state().snapshot.unwrap());
         drop((store, keyring));
         disk.write_file(&new, &old).unwrap();
+        disk.write_file(&names::spare(&new), &old).unwrap();
         let error = opened(&disk).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
         disk.remove(&new).unwrap();
@@ -281,6 +282,7 @@ fn an_older_snapshot_with_its_own_header_is_known_to_be_older() {
     let new = installed(5, b"new state");
     drop((store, keyring));
     disk.write_file(&new, &old).unwrap();
+    disk.write_file(&names::spare(&new), &old).unwrap();
     let path = last_segment(&disk);
     let mut frames = frames_of(&disk, &path);
     let headers = of_kind(&frames, SNAPSHOT);

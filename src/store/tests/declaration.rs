@@ -13,8 +13,14 @@ fn closed() -> (SimFs, Keyring, PathBuf, Node) {
     let (disk, keyring, store, dek) = store();
     store.install(take_snapshot(&store, id(1, 1), b"state"), Change::new()).unwrap();
     let snapshot = disk.paths().into_iter().find(|path| has_extension(path, "snap")).unwrap();
+    disk.remove(&names::spare(&snapshot)).unwrap();
     let attacker = leaked(&keyring, dek);
     (disk, keyring, snapshot, attacker)
+}
+
+/// The snapshot has a single file here, so that nothing stands in for it.
+fn options<'a>() -> Options<'a> {
+    super::options().snapshot_spare(false)
 }
 
 /// Declares a leak, and returns the disk as it was when only the key file knew of it.

@@ -114,6 +114,7 @@ impl Thief {
         };
         for path in snapshot_files(&disk).iter().chain([&self.path]) {
             disk.write_file(path, &self.forged()).unwrap();
+            disk.write_file(&names::spare(path), &self.forged()).unwrap();
         }
         look(&disk);
         put_header(&disk, self.header.clone());
@@ -188,6 +189,31 @@ fn a_snapshot_is_not_forged_with_a_dek_that_went_before_the_leak_was_known() {
     dealt_with(&disk, &keyring, &store, &LockRecord::locked(1, &key(2)));
     drop((store, keyring));
     thief.fails(&disk, &[2], "a DEK of before");
+}
+
+/// Until the snapshot is copied, only its hash tells the spare from a forgery.
+#[test]
+fn a_forged_spare_does_not_stand_in() {
+    for early in [true, false] {
+        let (disk, keyring, store) = node(Protector::unlock_key(&key(1)));
+        let thief = Thief::steal(&disk, &keyring);
+        let forge = || disk.write_file(&names::spare(&thief.path), &thief.forged()).unwrap();
+        early.then(forge);
+        let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+        forge();
+        let intact = disk.read_file(&thief.path).unwrap();
+        disk.remove(&thief.path).unwrap();
+        read_snapshot(&store).unwrap_err();
+        drop(store);
+        let open = |options| read_snapshot(&Store::open(place(&disk), &keyring, options)?);
+        open(options()).unwrap_err();
+        disk.write_file(&thief.path, &[&intact[..4100], &vec![0; intact.len() - 4100]].concat())
+            .unwrap();
+        open(options().read_only()).unwrap_err();
+        disk.write_file(&thief.path, &intact).unwrap();
+        assert_eq!(open(options()).unwrap().unwrap().1, CONTENT);
+        assert_eq!(disk.read_file(&names::spare(&thief.path)).unwrap(), intact);
+    }
 }
 
 /// The defender crashes anywhere, starts again and continues.

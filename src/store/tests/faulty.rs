@@ -96,6 +96,10 @@ impl Faulty {
         *self.limit.lock().unwrap() = Some(self.used());
     }
 
+    pub(super) fn make_room(&self) {
+        *self.limit.lock().unwrap() = None;
+    }
+
     fn used(&self) -> u64 {
         self.disk.paths().iter().map(|path| size(&self.disk, path)).sum()
     }

@@ -289,9 +289,8 @@ fn a_declaration_that_is_refused_leaves_the_high_water_mark_behind_nothing() {
 fn a_snapshot_that_is_gone_keeps_no_leak_from_being_declared() {
     let (disk, keyring, store, _) = store();
     store.install(take_snapshot(&store, id(4, 1), b"state"), Change::new()).unwrap();
-    let snapshot =
-        disk.paths().into_iter().find(|path| path.extension().is_some_and(|e| e == "snap"));
-    disk.remove(&snapshot.unwrap()).unwrap();
+    let files = disk.paths().into_iter().filter(|path| names::is_snapshot(path));
+    files.for_each(|path| disk.remove(&path).unwrap());
     assert_eq!(keyring.rotate_dek(Reason::Leaked).unwrap(), RotateDek::Rotated);
     drop((store, keyring));
     let (_keyring, store) = opens(&disk, &[Accept::Snapshot]).unwrap();

@@ -78,11 +78,12 @@ fn a_snapshot_file_begins_with_the_name_of_its_store() {
 }
 
 #[test]
-fn opening_reads_the_whole_snapshot_only_to_verify_it() {
+fn a_damaged_chunk_keeps_a_store_from_opening_only_if_it_is_verified() {
     let (disk, _keyring, store) = fresh();
     store.install(take_snapshot(&store, id(5, 1), &vec![7; 200_000]), Change::new()).unwrap();
     let fs = Faulty::new(&disk.after_kill());
     overwrite(&fs.disk, &snapshot_file(&store), 100_000, 100_001);
+    fs.disk.remove(&names::spare(&snapshot_file(&store))).unwrap();
     fs.open(options().verify(|_| {})).unwrap_err();
     read_snapshot(&fs.open(options()).unwrap()).unwrap_err();
 }

@@ -401,6 +401,7 @@ fn a_snapshot_that_is_lost_can_be_accepted() {
         let path = store.inner.snapshot_path(store.state().snapshot.unwrap());
         drop((store, keyring));
         let bytes = disk.read_file(&path).unwrap();
+        disk.remove(&names::spare(&path)).unwrap();
         if gone {
             disk.remove(&path).unwrap();
         } else {

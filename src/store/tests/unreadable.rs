@@ -22,11 +22,7 @@ impl Hidden {
     }
 
     fn hide(&self) {
-        let snapshots = self
-            .disk
-            .paths()
-            .into_iter()
-            .filter(|path| path.extension().is_some_and(|e| e == "snap"));
+        let snapshots = self.disk.paths().into_iter().filter(|path| names::is_snapshot(path));
         for path in snapshots {
             let bytes = self.disk.read_file(&path).unwrap();
             self.disk.remove(&path).unwrap();

@@ -177,6 +177,7 @@ fn an_inspection_names_what_is_wrong_and_writes_nothing() {
 
     overwrite(&disk, &segment, slot.offset() + 60, slot.offset() + 61);
     disk.remove(&snapshot).unwrap();
+    disk.remove(&names::spare(&snapshot)).unwrap();
     disk.remove(Path::new("/raft/store.high-water")).unwrap();
     let keyring = open_keyring(&disk).unwrap();
     for keys in [None, Some(&keyring)] {
