@@ -10,6 +10,8 @@
 //! |---|---|
 //! | `<sequence>-<first index>.wal` | segments: frames as in etcd's log, their content sealed |
 //! | `<stream id>.snap` | the snapshot's stream; its header is in the log |
+//! | `<stream id>.snap.spare` | a [second copy](Options::snapshot_spare) of the snapshot |
+//! | `store.reserve` | space that is set aside for declaring a leak on a full disk |
 //! | `store.high-water` | the log's [high-water mark](crate::glossary#high-water-mark) |
 //! | `store.<name>.tmp` | files that are being created |
 //! | `store.lock` | the lock of the process that has the store open; never renamed or removed |
@@ -110,6 +112,7 @@ mod queue;
 mod read;
 mod read_only;
 mod replay;
+mod reserve;
 mod roll;
 mod rotation;
 mod settle;
@@ -142,6 +145,7 @@ use index::Index;
 use log_writer::LogWriter;
 use preallocate::Next;
 use queue::Queue;
+use snapshot::{Doubts, SnapshotSpare};
 use stats::Counters;
 use sync::Synced;
 use view::View;
@@ -182,6 +186,10 @@ struct Inner {
     view: View,
     files: Files,
     spare: Spare,
+    snapshot_spare: SnapshotSpare,
+    doubts: Doubts,
+    /// The length that the reserve for a leak is known to have.
+    reserved: Mutex<u64>,
     queue: Arc<Queue>,
     poisoned: AtomicBool,
     temps: AtomicU64,
@@ -229,7 +237,8 @@ impl Store {
     pub(crate) fn sizes(&self) -> Result<(u64, u64)> {
         let Some(id) = self.state().snapshot else { return Ok((self.inner.index().bytes(), 0)) };
         let path = self.inner.snapshot_path(id);
-        let file = self.inner.fs.at(&path).open_read()?;
+        let open = |path: &PathBuf| self.inner.fs.at(path).open_read();
+        let file = open(&path).or_else(|error| open(&names::spare(&path)).or(Err(error)))?;
         let len = file.at(&path).len()?;
         Ok((self.inner.index().bytes(), len))
     }

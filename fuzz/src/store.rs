@@ -70,7 +70,10 @@ pub type Contents = Vec<Option<Vec<u8>>>;
 impl Scene {
     #[must_use]
     pub fn options<'a>(&self) -> Options<'a> {
-        Options::new("raft").segment_size(self.segment_size).prepare_ahead(false)
+        Options::new("raft")
+            .segment_size(self.segment_size)
+            .prepare_ahead(false)
+            .snapshot_spare(false)
     }
 
     /// The store's contents when it was closed.

@@ -17,6 +17,7 @@ use super::path_check::Named;
 use super::preallocate::Next;
 use super::queue::Queue;
 use super::settle::{settle, settle_replaced};
+use super::snapshot::{Doubts, SnapshotSpare};
 use super::stats::Counters;
 use super::sync::Synced;
 use super::view::View;
@@ -88,6 +89,7 @@ impl Store {
         }
         if tidy {
             inner.remove_leftovers(&leftovers)?;
+            inner.fill_reserve();
         } else {
             inner.temps.store(names::first_free(&*inner.fs, &inner.dir)?, Ordering::Relaxed);
         }
@@ -123,6 +125,7 @@ impl Store {
 
     /// Checks the snapshot, verifies every entry if requested, and records the overrides.
     pub(super) fn opened(inner: Inner, verify: Verify<'_>, options: &Options<'_>) -> Result<Self> {
+        inner.mend_snapshot(!options.read_only && options.accept.is_empty())?;
         let mut store = Self { inner: Arc::new(inner) };
         let mut needed = store.inner.view.seen().accepted;
         match store.check_snapshot(verify.is_some()) {
@@ -179,6 +182,7 @@ impl Inner {
         let before = extra.accepted;
         extra.accepted = before.union(needed);
         let unsaved = raised || extra.accepted != before;
+        let doubts = Doubts::about(state.snapshot.filter(|_| found.only_spare));
         let writer = LogWriter {
             out,
             segment: found.last,
@@ -214,6 +218,9 @@ impl Inner {
             names: Mutex::new(()),
             files: Files::default(),
             spare: Spare::default(),
+            snapshot_spare: SnapshotSpare::new(options.snapshot_spare),
+            doubts,
+            reserved: Mutex::new(0),
             queue: Arc::new(Queue::new(Arc::clone(keyring.shared().pools()))),
             poisoned: AtomicBool::new(false),
             temps: AtomicU64::new(0),

@@ -47,6 +47,7 @@ pub struct Options<'a> {
     pub(super) name: String,
     pub(super) segment_size: u64,
     pub(super) prepare_ahead: bool,
+    pub(super) snapshot_spare: bool,
     pub(super) read_only: bool,
     pub(super) accept: Accepted,
     pub(super) not_before: Option<StoreAnchor>,
@@ -64,6 +65,7 @@ impl<'a> Options<'a> {
             name,
             segment_size: SEGMENT,
             prepare_ahead: true,
+            snapshot_spare: true,
             read_only: false,
             accept: Accepted::default(),
             not_before: None,
@@ -86,6 +88,18 @@ impl<'a> Options<'a> {
     #[must_use]
     pub const fn prepare_ahead(mut self, prepare: bool) -> Self {
         self.prepare_ahead = prepare;
+        self
+    }
+
+    /// Sets whether the store keeps a second copy of its snapshot, the *spare*, and so survives damage to either file.
+    /// Enabled by default. A node that can get a snapshot from its peers may do without it.
+    ///
+    /// Each snapshot is then written twice, and opening reads both files, repairs a bad one and reports that in
+    /// [`Store::healed`](super::Store::healed). On a full disk the spare gives its space to other writes. The next open,
+    /// snapshot or [rotation](super::Store::rotation) makes it again.
+    #[must_use]
+    pub const fn snapshot_spare(mut self, keep: bool) -> Self {
+        self.snapshot_spare = keep;
         self
     }
 
@@ -162,6 +176,7 @@ impl fmt::Debug for Options<'_> {
             .field("name", &self.name)
             .field("segment_size", &self.segment_size)
             .field("prepare_ahead", &self.prepare_ahead)
+            .field("snapshot_spare", &self.snapshot_spare)
             .field("read_only", &self.read_only)
             .field("accept", &self.accept)
             .field("not_before", &self.not_before)

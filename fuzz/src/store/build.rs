@@ -300,5 +300,5 @@ impl Log {
 }
 
 fn options<'a>(segment_size: u64) -> Options<'a> {
-    Options::new("raft").segment_size(segment_size).prepare_ahead(false)
+    Options::new("raft").segment_size(segment_size).prepare_ahead(false).snapshot_spare(false)
 }

@@ -49,7 +49,9 @@ async fn lost(what: Accept) -> SimFs {
     let disk = disk.after_kill();
     match what {
         Accept::HighWater => disk.remove(&find(&disk, "high-water")).unwrap(),
-        Accept::Snapshot => disk.remove(&find(&disk, "snap")).unwrap(),
+        Accept::Snapshot => {
+            ["snap.spare", "snap"].iter().for_each(|name| disk.remove(&find(&disk, name)).unwrap());
+        }
         _ => {
             let path = find(&disk, ".wal");
             let mut bytes = disk.read_file(&path).unwrap();
