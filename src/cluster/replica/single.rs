@@ -118,6 +118,11 @@ impl Replica {
             return self.refuse(command, refusal);
         }
         self.compact_if_due(&order)?;
+        if let Request::SetLock { record, .. } = &command.request
+            && record.leaked() == record.version().max(1)
+        {
+            self.log.free_reserve();
+        }
         let state = self.log.state();
         // An index can repeat after an accepted data loss, but the sequence cannot.
         let term = *order.term.get_or_insert(Era::term(state.sequence + 1));
