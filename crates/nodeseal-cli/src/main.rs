@@ -13,6 +13,7 @@ mod args;
 mod cluster;
 mod confirm;
 mod fail;
+mod healed;
 mod help;
 mod key;
 mod keys;

@@ -135,6 +135,7 @@ fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
         let status = match kind {
             StoreFileKind::Foreign => "foreign",
             StoreFileKind::Temporary if path.ends_with("store.lock") => "lock",
+            StoreFileKind::Temporary if path.ends_with("store.reserve") => "reserve",
             _ => status(condition),
         };
         // Writing to a string does not fail.
@@ -207,6 +208,7 @@ fn verify(args: &StoreArgs) -> Result<ExitCode> {
         }
         store => store?,
     };
+    crate::healed::warn(&store);
     let state = store.state();
     let entries = state.last.index.saturating_sub(state.purged.index);
     say!("{entries} entries verified, the last is {}", state.last.index)?;

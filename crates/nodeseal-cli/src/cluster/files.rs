@@ -124,7 +124,7 @@ impl Files {
             )));
         }
         let store = Store::open(&self.log, keyring, options);
-        store.map_err(|error| self.lost(error))
+        store.map_err(|error| self.lost(error)).inspect(crate::healed::warn)
     }
 
     /// Adds repair advice to an error if the log is corrupted or missing.

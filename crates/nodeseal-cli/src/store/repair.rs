@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use nodeseal::store::{Accept, Options};
+use nodeseal::store::{Accept, Corruption, Options};
 use nodeseal::{ErrorKind, Keyring, Store};
 
 use super::{StoreArgs, UNSUPPORTED, is_damage};
@@ -15,9 +15,9 @@ const ALL: [Accept; 5] =
 pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     // Holding the keyring keeps other processes from opening the store.
     let keyring = args.keyring(if accept { Access::Write } else { Access::Read })?;
-    let Err(error) = args.open(&keyring, args.options()) else {
-        say!("the store opens: nothing to repair")?;
-        return Ok(ExitCode::SUCCESS);
+    let error = match args.open(&keyring, args.options()).map(|store| store.healed()) {
+        Ok(damaged) => return mend(args, &keyring, &damaged, accept),
+        Err(error) => error,
     };
     // If a newer version wrote it, the log must stay as it is.
     let is_unsupported = error.kind() == ErrorKind::Unsupported;
@@ -54,6 +54,32 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     drop(Store::open(&args.dir, &keyring, accepting(args, &needed))?);
     args.open(&keyring, args.options())?;
     say!("done: the store opens")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Replaces a damaged snapshot file with the intact copy, which risks nothing.
+fn mend(
+    args: &StoreArgs,
+    keyring: &Keyring,
+    damaged: &[Corruption],
+    accept: bool,
+) -> Result<ExitCode> {
+    for damage in damaged {
+        say!("to repair: {}{}", damage.what, damage.location)?;
+    }
+    if damaged.is_empty() {
+        say!("the store opens: nothing to repair")?;
+    } else if accept {
+        drop(Store::open(&args.dir, keyring, args.options())?);
+        if !args.open(keyring, args.options())?.healed().is_empty() {
+            return Err(Failure::Refused(
+                "the store opens, but that file cannot be replaced".into(),
+            ));
+        }
+        say!("done: the store opens")?;
+    } else {
+        say!("planned only: nothing was changed")?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

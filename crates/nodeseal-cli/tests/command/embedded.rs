@@ -16,6 +16,7 @@ mod recovery;
 mod refresh;
 mod reports;
 mod revocation;
+mod spare;
 mod store;
 mod wait;
 

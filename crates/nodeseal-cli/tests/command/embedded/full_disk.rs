@@ -42,6 +42,27 @@ fn a_leaked_unlock_key_stops_working() {
     }
 }
 
+/// Other commands have used up what the log had preallocated, and another writer has taken the rest.
+#[test]
+#[ignore = "needs a user namespace"]
+fn a_leak_is_dealt_with_when_nothing_else_fits() {
+    const SCRIPT: &str = "export NODESEAL_UNLOCK_KEY_FILE=key
+        for size in 100000 20000 4000 500 1; do
+            while head -c $size /dev/zero | $N secret rotate password -; do :; done
+            head -c 9M /dev/zero >> /mnt/fill
+        done
+        $N unlock-key rotate --to pending && exit 1
+        $N unlock-key rotate --leaked --to new
+        $N secret ls; [ $? = 3 ] || exit 1
+        rm /mnt/fill
+        export NODESEAL_UNLOCK_KEY_FILE=new
+        $N node add w2 && $N status && $N audit verify";
+    let data = Data::locked();
+    data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
+    let output = on_full_disk(&data, 0, SCRIPT);
+    assert!(!out(&output).contains("exposed   "), "{}", out(&output));
+}
+
 /// Their events fill several blocks, and another writer takes all space that becomes free.
 #[test]
 #[ignore = "needs a user namespace"]

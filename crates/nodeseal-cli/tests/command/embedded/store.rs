@@ -5,7 +5,7 @@ use nodeseal_testkit::segment;
 use super::*;
 
 /// Runs `store …` on the log, with the unlock key unless `key` is another file's name.
-fn on_log(data: &Data, words: &[&str], key: Option<&str>) -> Output {
+pub(super) fn on_log(data: &Data, words: &[&str], key: Option<&str>) -> Output {
     let [log, keys] = ["log", "keys"].map(|part| format!("{}/{part}", data.path()));
     let file = data.key_file();
     let mut args =

@@ -1,0 +1,15 @@
+//! Warnings about damage that cost no data.
+
+use nodeseal::Store;
+
+/// Names each snapshot file whose other copy had to stand in for it.
+pub(crate) fn warn(store: &Store) {
+    for damage in store.healed() {
+        tell!(
+            "warning: {}{}: the other is intact, and any command that changes the store repairs \
+             this one; check the disk",
+            damage.what,
+            damage.location
+        );
+    }
+}
