@@ -112,7 +112,7 @@ pub struct Rotation {
     rate: u64,
     work: Work,
     also: Option<Also>,
-    /// What was given up for lack of space was asked for again.
+    /// This run has tried to make the reserve and the spare again.
     restocked: bool,
 }
 
