@@ -95,8 +95,8 @@ impl<'a> Options<'a> {
     /// Enabled by default. A node that can get a snapshot from its peers may do without it.
     ///
     /// Each snapshot is then written twice, and opening reads both files, repairs a bad one and reports that in
-    /// [`Store::healed`](super::Store::healed). On a full disk the spare gives its space to other writes. The next open,
-    /// snapshot or [rotation](super::Store::rotation) makes it again.
+    /// [`Store::healed`](super::Store::healed). On a full disk the spare gives its space to other writes. The next
+    /// open, snapshot or [rotation](super::Store::rotation) makes it again.
     #[must_use]
     pub const fn snapshot_spare(mut self, keep: bool) -> Self {
         self.snapshot_spare = keep;
