@@ -47,8 +47,8 @@ fn a_leaked_unlock_key_stops_working() {
 #[ignore = "needs a user namespace"]
 fn a_leak_is_dealt_with_when_nothing_else_fits() {
     const SCRIPT: &str = "export NODESEAL_UNLOCK_KEY_FILE=key
-        for size in 100000 20000 4000 500 1; do
-            while head -c $size /dev/zero | $N secret rotate password -; do :; done
+        for size in 100000 20000 4000 500; do
+            while n=$((n + 1)); head -c $size /dev/zero | $N secret create s$n -; do :; done
             head -c 9M /dev/zero >> /mnt/fill
         done
         $N unlock-key rotate --to pending && exit 1
