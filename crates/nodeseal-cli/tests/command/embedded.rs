@@ -18,6 +18,7 @@ mod recovery;
 mod refresh;
 mod reports;
 mod revocation;
+mod spare;
 mod store;
 mod wait;
 
