@@ -3,7 +3,7 @@
 use core::fmt;
 use std::path::{Path, PathBuf};
 
-use super::Store;
+use super::{Accept, Store};
 use crate::error::{BackupRefusal, Error, Result};
 use crate::fs::{Fs, RealFs};
 use crate::key::{Credential, Identity, valid_name};
@@ -58,8 +58,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// - [`Error::BackupRefused`] if anything else is at `path`, or if the unlock key is exposed. [`Store::backup_with`]
-    ///   works then.
+    /// - [`Error::BackupRefused`] if anything else is at `path`, if the unlock key is exposed, or with
+    ///   [`Accept::OlderKeyFile`]. In the last two cases, use [`Store::backup_with`].
     /// - Any error of [`Store::read`] or [`Store::snapshot`]: a backup is whole, or is not written.
     ///
     /// # Examples
@@ -73,7 +73,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Fails like [`Store::backup`], but not for an exposed unlock key.
+    /// Fails like [`Store::backup`], but not for an exposed unlock key or an older key file.
     ///
     /// # Examples
     ///
@@ -124,6 +124,9 @@ impl Store {
         let moment = Moment::of(self, pauses)?;
         // In this order, so that nothing from after a leak goes under the leaked key.
         let keys = inner.keyring.for_backup(protector.map(Protector::duplicate), file::KEYSPACE)?;
+        // An older key file does not know which of its slots were removed since.
+        let keys =
+            keys.filter(|_| protector.is_some() || !moment.seen.accepted.has(Accept::OlderKeyFile));
         let why = BackupRefusal::ExposedKey;
         let keys = keys.ok_or_else(|| Error::BackupRefused { path: path.to_owned(), why })?;
         let (name, store, time) = (inner.name.clone(), inner.keyspace.id(), Time::now());

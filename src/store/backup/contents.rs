@@ -25,8 +25,14 @@ use crate::store::{Cursor, SnapshotReader, Store};
 
 /// The number of bytes that a restore writes at a time.
 const BATCH: usize = 1 << 20;
-/// The accepted losses that a restored store inherits.
-const INHERITED: [Accept; 4] = [Accept::Snapshot, Accept::Corruption, Accept::Floor, Accept::Fence];
+/// The accepted losses that a restored store inherits, and what they become. An older key file may have missed a leak.
+const INHERITED: [(Accept, Accept); 5] = [
+    (Accept::Snapshot, Accept::Snapshot),
+    (Accept::Corruption, Accept::Corruption),
+    (Accept::Floor, Accept::Floor),
+    (Accept::Fence, Accept::Fence),
+    (Accept::OlderKeyFile, Accept::Fence),
+];
 
 /// Everything that a store held at one moment.
 pub(super) struct Moment<'a> {
@@ -194,11 +200,11 @@ impl Store {
     fn inherit(&self, bits: u64) {
         let mut writer = self.inner.writer();
         writer.extra.accepted.add(Accept::HighWater);
-        for loss in INHERITED {
+        for (loss, inherited) in INHERITED {
             let mut alone = Accepted::default();
             alone.add(loss);
             if bits & u64::from(alone.bits()) != 0 {
-                writer.extra.accepted.add(loss);
+                writer.extra.accepted.add(inherited);
             }
         }
     }

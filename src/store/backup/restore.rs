@@ -46,7 +46,8 @@ impl VerifiedBackup {
     /// again.
     ///
     /// The store lacks whatever came after the backup, so [`Store::accepted`] lists
-    /// [`Accept::HighWater`](crate::store::Accept::HighWater), and a raft member must not vote from it.
+    /// [`Accept::HighWater`](crate::store::Accept::HighWater), and a raft member must not vote from it. The list
+    /// also has the original's losses, with an older key file as [`Accept::Fence`](crate::store::Accept::Fence).
     ///
     /// It is built as `<directory>.restoring` and then renamed, so the directory cannot be a mount point. After a crash
     /// it is whole or missing, and the call can be repeated.

@@ -274,6 +274,14 @@ fn the_plaintext_has_the_specified_layout() {
     };
     assert_eq!(Held::by(&store), expected);
     assert_eq!(store.accepted(), [Accept::HighWater, Accept::Fence]);
+    // Anyone can write a backup that is not locked. What is accepted must open again.
+    for (start, byte) in (0..plain.len() - 8).step_by(2).flat_map(|at| [(at, 0), (at, 0xff)]) {
+        let (mut forged, disk) = (plain.clone(), SimFs::new());
+        forged[start..start + 8].fill(byte);
+        if create(&disk, Protector::none()).fill(&forged[..]).is_ok() {
+            faults::reopen(&disk).unwrap();
+        }
+    }
     for len in (0..plain.len()).step_by(7) {
         let error = create(&SimFs::new(), Protector::none()).fill(&plain[..len]).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupted, "{len}");

@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::*;
-use crate::key::{Reason, RecoveryKey, UnlockKey};
+use crate::key::{Costs, Passphrase, Reason, RecoveryKey, UnlockKey};
 use crate::keyring::{
     Exposed, LockPolicy, Opened, Order, PEER_SHARES, Provider, SlotInfo, Way, WayError,
 };
@@ -35,6 +35,8 @@ fn a_backup_opens_with_the_slots_of_its_key_file_and_restores_none() {
     keyring.add_recovery(&recovery.card()).unwrap();
     keyring.add_provider("tpm", &provider, Duration::from_secs(600)).unwrap();
     keyring.attach("tls-key", b"secret").unwrap();
+    let passphrase = Passphrase::new(b"correct horse"[..].into()).unwrap();
+    keyring.add_passphrase(&passphrase, Costs::FLOOR).unwrap();
     keyring.attach("kept", b"old").unwrap();
     keyring.attach(PEER_SHARES, b"of others").unwrap();
     store.backup(PATH).unwrap();
@@ -43,6 +45,7 @@ fn a_backup_opens_with_the_slots_of_its_key_file_and_restores_none() {
     assert!(matches!(backup().read_unlocked(), Err(Error::KeyRequired)));
     assert!(matches!(backup().unlock(&key(2)), Err(Error::WrongKey)));
     backup().unlock(&recovery).unwrap();
+    backup().unlock(&passphrase).unwrap();
     let ways = vec![Way::provider("tpm", provider)];
     let by_provider =
         |locked: LockedKeyring| locked.unlock_any(ways, Order::InTurn).unwrap().keyring;
@@ -105,4 +108,26 @@ fn a_read_only_store_is_backed_up_beside_its_writer() {
     assert_eq!(restored(&disk), Held::by(&store));
     // Anyone could have written it.
     assert!(matches!(open(&disk).unwrap().unlock(&key(1)), Err(Error::ExpectedLocked)));
+}
+
+#[test]
+fn what_an_older_key_file_opens_is_restored_under_new_keys() {
+    let (disk, path) = (SimFs::new(), Path::new("/keys/node.keys"));
+    let store = filled(&disk, Protector::unlock_key(&key(1)));
+    let older = disk.read_file(path).unwrap();
+    store.keyring().attach("later", b"lost").unwrap();
+    let (held, disk) = (Held::by(&store), disk.after_kill());
+    disk.write_file(path, &older).unwrap();
+    let opened = Keyring::open_read_only(at(&disk, "/keys"), &me(), LockPolicy::Locked).unwrap();
+    let Opened::Locked(locked) = opened else { panic!("it is locked") };
+    let accepting = options().read_only().accept(Accept::OlderKeyFile);
+    let store =
+        Store::open(at(&disk, "/log"), &locked.unlock(&key(1)).unwrap(), accepting).unwrap();
+
+    assert_eq!(refusal(&store, &disk, PATH), BackupRefusal::ExposedKey);
+    store.backup_with(PATH, Protector::unlock_key(&key(2))).unwrap();
+    let new =
+        restore(open(&disk).unwrap().unlock(&key(2)).unwrap(), Protector::unlock_key(&key(2)));
+    assert_eq!((Held::by(&new), new.accepted()), (held, vec![Accept::HighWater, Accept::Fence]));
+    assert_ne!(new.keyring().status().deks[0].id, store.keyring().status().deks[0].id);
 }
