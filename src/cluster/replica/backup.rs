@@ -21,9 +21,9 @@ impl<L> Replica<L> {
     /// the cluster is not locked, anyone can open the backup. [`BackupInfo::exposed`] is set if one of those keys is
     /// exposed, as after a leak: replace it, and back up again.
     ///
-    /// `path` may hold an empty file, or a backup of the same incarnation and no later index. That must be this store's,
-    /// or another manager's whose payload key the cluster still holds. A backup that names no store needs only the same
-    /// cluster name.
+    /// `path` may hold an empty file, or a backup of the same incarnation and no later index. That must be this
+    /// store's, or another manager's whose payload key the cluster still holds. A backup that names no store needs only
+    /// the same cluster name.
     ///
     /// # Errors
     ///

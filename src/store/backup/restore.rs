@@ -41,9 +41,9 @@ impl VerifiedBackup {
 
     /// Creates a store with the backup's contents in a new or empty directory, under the DEK of `keyring`.
     ///
-    /// Create the keyring for it, with any identity and protector. It gets the backup's attachments, except where it has
-    /// one of that name, and those that were exposed stay so. No DEK or slot comes back: enroll passphrases and providers
-    /// again.
+    /// Create the keyring for it, with any identity and protector. It gets the backup's attachments, except where it
+    /// has one of that name, and those that were exposed stay so. No DEK or slot comes back: enroll passphrases and
+    /// providers again.
     ///
     /// The store lacks whatever came after the backup, so [`Store::accepted`] lists
     /// [`Accept::HighWater`](crate::store::Accept::HighWater), and a raft member must not vote from it. The list
