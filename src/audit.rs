@@ -143,6 +143,10 @@ actions! {
     19 AuditRestarted "audit.restart" "A new audit file replaced a corrupted or missing one.";
     20 Restored "restore" "The cluster was restored from a backup.";
     21 ShareGiven "share.give" "A manager sent a peer a share for opening the peer's key file.";
+    24 NodeAdded "node.add" "A node was added. The detail says if it has a card, and lists the keys of its labels.";
+    25 NodeUpdated "node.update" "A node's card or labels were changed. The detail says which, without the values.";
+    26 NodeRemoved "node.remove" "A node was removed.";
+    27 ServiceLabeled "service.label" "A service's labels were set, changed or removed. The detail lists their keys.";
 }
 
 /// The value of one of an [`Event`]'s fields.
