@@ -116,6 +116,15 @@ macro_rules! actions {
                     $(Self::$variant => $name,)*
                 }
             }
+
+            /// Returns the action with this name.
+            #[cfg(feature = "cluster")]
+            pub(crate) fn named(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
         }
     };
 }

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::labels::difference;
 use super::{Applier, Done};
+use crate::audit::Action;
 use crate::cluster::node::{Journal, KeyReport, Node};
 use crate::cluster::object::Referrer;
 use crate::cluster::outcome::{ObjectKind, Refusal, User};
 use crate::cluster::policy::Labels;
 use crate::cluster::small_map::SmallMap;
+use crate::crypto::verdict;
 use crate::grant::{Incarnation, NodeCard};
 use crate::id::{NodeId, SecretId};
 
@@ -25,11 +28,29 @@ impl Applier<'_> {
         self.put_node(id, labels, card)
     }
 
+    pub(super) fn join_node(&mut self, id: NodeId) -> Done {
+        if self.state.nodes.contains(&id) {
+            return Ok(());
+        }
+        let founds = self.state.nodes.is_empty();
+        self.put_node(id, Labels::new(), None)?;
+        // The first manager joins nothing: it begins the cluster, and its audit file.
+        if founds {
+            self.later.clear();
+        }
+        Ok(())
+    }
+
     pub(super) fn put_node(&mut self, id: NodeId, labels: Labels, card: Option<NodeCard>) -> Done {
         if card.as_ref().is_some_and(|card| card.check().is_err()) {
             return Err(Refusal::invalid("the node's card is not valid for sealing"));
         }
         let Some(node) = self.state.nodes.get(&id) else {
+            self.tell_node(
+                Action::NodeAdded,
+                &id,
+                difference(card.is_some(), &Labels::new(), &labels),
+            );
             let node = Node {
                 id: id.clone(),
                 labels,
@@ -46,6 +67,13 @@ impl Applier<'_> {
         };
         let affected =
             if labels == node.labels { Vec::new() } else { node.tasks.keys().cloned().collect() };
+        let is_held = |new: &NodeCard| {
+            let same =
+                |old: &NodeCard| verdict::same(old.to_bytes().expose(), new.to_bytes().expose());
+            node.card.as_ref().is_some_and(same)
+        };
+        let changed =
+            difference(card.as_ref().is_some_and(|new| !is_held(new)), &node.labels, &labels);
         let mut meta = node.meta;
         self.touch(&mut meta);
         let seen = self.look_at_all(affected);
@@ -55,6 +83,9 @@ impl Applier<'_> {
             node.meta = meta;
         }
         self.record_differences(seen);
+        if changed.is_some() {
+            self.tell_node(Action::NodeUpdated, &id, changed);
+        }
         Ok(())
     }
 
@@ -77,6 +108,7 @@ impl Applier<'_> {
             return Err(Refusal::in_use(ObjectKind::Node, id, by));
         }
         self.state.nodes.remove(id);
+        self.tell_node(Action::NodeRemoved, id, None);
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::labels::difference;
 use super::{Applier, Done, check_name, expect_version};
 use crate::audit::Action;
 use crate::cluster::map::Map;
@@ -43,6 +44,7 @@ impl Applier<'_> {
             tasks: Map::new(),
         };
         self.tell_grants(&id, &[], &service.spec);
+        self.tell_labels(&id, difference(false, &Labels::new(), &service.labels));
         let mentions = service.mentions().into_iter().cloned().collect();
         self.state.services.insert(id.clone(), Arc::new(service));
         self.refer(&id, &BTreeSet::new(), &mentions);
@@ -67,6 +69,8 @@ impl Applier<'_> {
         } else {
             service.tasks.keys().cloned().collect()
         };
+        let changed = difference(false, &service.labels, &labels);
+        self.tell_labels(id, changed);
         let seen = self.look_at_all(affected);
         self.replace(id, references.into(), Some(labels));
         self.record_differences(seen);
@@ -93,6 +97,7 @@ impl Applier<'_> {
             return Err(Refusal::in_use(ObjectKind::Service, &service.name, by));
         }
         self.tell_grants(id, &service.spec, &[]);
+        self.tell_labels(id, difference(false, &service.labels, &Labels::new()));
         let mentions = service.mentions().into_iter().cloned().collect();
         self.refer(id, &mentions, &BTreeSet::new());
         if let Some(folded) = Folded::new(&service.name) {

@@ -39,7 +39,8 @@ impl Replica {
     ///
     /// Returns the state up to the first missing or corrupted entry, and the error for that entry. To continue from
     /// there, write a [backup](super::super::Backup) of the state and [restore](Replica::restore) it.
-    /// [`Replica::untrusted`] lists the objects that are out of date.
+    /// [`Replica::untrusted`] lists the objects that are out of date. [`Replica::salvage_intact`] continues past the
+    /// loss, and withholds what may have been revoked.
     ///
     /// If the current lock record was lost, the state adopts the key file's, so that it opens with the current unlock
     /// key and not a retired one.
@@ -158,7 +159,7 @@ pub(super) fn replay(store: &Store) -> Result<(Cluster, Vec<Event>)> {
     Ok((cluster, events))
 }
 
-fn snapshot(store: &Store) -> Result<Cluster> {
+pub(super) fn snapshot(store: &Store) -> Result<Cluster> {
     let Some(mut snapshot) = store.snapshot()? else { return Ok(Cluster::new()) };
     let mut bytes = SecretBytes::new();
     snapshot.copy_to(&mut bytes, NonZeroUsize::MIN)?;
@@ -168,7 +169,7 @@ fn snapshot(store: &Store) -> Result<Cluster> {
 /// Applies the entries after the snapshot. On error, the preceding entries stay applied.
 fn follow(store: &Store, cluster: &mut Cluster, events: &mut Vec<Event>) -> Result<()> {
     store.read(cluster.applied() + 1.., |id, entry| {
-        events.extend(cluster.apply(id.index, Command::decode(entry)?).events);
+        events.extend(cluster.apply_audited(id.index, Command::decode(entry)?).1);
         Ok(())
     })
 }
