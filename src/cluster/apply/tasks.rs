@@ -160,7 +160,7 @@ impl Applier<'_> {
     }
 
     /// Adds a task to the latest generation if that has these grants, or else to a new one.
-    fn enter_generation(&mut self, service: &ServiceId, grants: Vec<Grant>) -> u64 {
+    pub(super) fn enter_generation(&mut self, service: &ServiceId, grants: Vec<Grant>) -> u64 {
         let Some(service) = self.state.service_mut(service) else { return 0 };
         let last = service.last_generation;
         if let Some(generation) = service.generations.get_mut(&last)
@@ -177,7 +177,7 @@ impl Applier<'_> {
     }
 
     /// Removes the task from its generation, and drops the generation if that leaves it empty.
-    fn leave_generation(&mut self, id: &TaskId) {
+    pub(super) fn leave_generation(&mut self, id: &TaskId) {
         let Some(task) = self.state.task_mut(id) else { return };
         let generation = core::mem::take(&mut task.generation);
         let service = task.service.clone();
