@@ -3,6 +3,7 @@
 mod change;
 mod compare;
 mod copy;
+mod destination;
 mod doctor;
 mod findings;
 mod inspect;

@@ -184,7 +184,8 @@ fn text(report: &ChangeReport, planned: bool) -> String {
     if report.finishes_unlock_key {
         line(
             "unlock key",
-            &"finishes an interrupted change: the cluster adopts the key file's unlock key",
+            &"finishes an interrupted change: the cluster adopts the key file's unlock key; if that \
+              key was retired, `rotate-unlock-key` before dockerd starts",
         );
     }
     line("new DEK", &if report.new_dek { "yes" } else { "no" });

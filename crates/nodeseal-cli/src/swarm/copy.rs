@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use nodeseal::swarm::objects::SwarmObjectKind;
 use nodeseal::swarm::{Directory, Migrated};
 
+use super::destination::Destination;
 use super::findings;
 use super::progress::Work;
 use crate::args::State;
@@ -17,7 +18,6 @@ use crate::stdio;
 
 /// Refuses a destination inside the source directory.
 fn apart(dir: &Path, to: &Path) -> Result<()> {
-    no_volume(to)?;
     let above = to.parent().filter(|above| !above.as_os_str().is_empty());
     let above = above.unwrap_or(Path::new(".")).canonicalize();
     if above.ok().zip(dir.canonicalize().ok()).is_some_and(|(above, dir)| above.starts_with(dir)) {
@@ -25,18 +25,6 @@ fn apart(dir: &Path, to: &Path) -> Result<()> {
             "{} is inside {}: choose a destination outside it",
             to.display(),
             dir.display()
-        )));
-    }
-    Ok(())
-}
-
-/// Refuses the top of a volume. The new directory is renamed into place, which cannot replace a mount point.
-fn no_volume(to: &Path) -> Result<()> {
-    if to.join("lost+found").is_dir() {
-        return Err(Failure::Refused(format!(
-            "{} has a lost+found, like the top of a volume: choose a new directory in it, such as {}",
-            to.display(),
-            to.join("swarm").display()
         )));
     }
     Ok(())
@@ -77,7 +65,8 @@ pub(crate) fn salvage(
     work.phase("reading the intact data");
     apart(&state.state_dir, to)?;
     let directory = work.open(state, key.as_ref())?;
-    let salvage = directory.salvage(to, &others)?;
+    let new = Destination::of(to)?;
+    let salvage = directory.salvage(new.path(), &others)?;
     work.end();
     let report = salvage.report();
     for line in findings::lines(&report.findings) {
@@ -94,6 +83,7 @@ pub(crate) fn salvage(
         work.phase("writing the new directory");
         let report = salvage.apply()?;
         work.end();
+        new.finish()?;
         objects("saved", &report.objects)?;
         say!("written to {}", to.display())?;
         owner(&state.state_dir, to);
@@ -114,9 +104,13 @@ pub(crate) fn redact(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
     work.phase("copying without payloads and keys");
     apart(&state.state_dir, to)?;
     let directory = work.open(state, key.as_ref())?;
-    let plan = directory.redact(to)?;
+    let new = Destination::of(to)?;
+    let plan = directory.redact(new.path())?;
     let done = if dry_run { plan.report().clone() } else { plan.apply()? };
     work.end();
+    if !dry_run {
+        new.finish()?;
+    }
     let would = if dry_run { "would have " } else { "" };
     say!("{would}redacted {} entries and snapshots", done.redacted)?;
     if done.replaced > 0 {
@@ -135,7 +129,8 @@ pub(crate) fn export(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
     work.phase("reading log and snapshots");
     apart(&state.state_dir, to)?;
     let directory = work.open(state, key.as_ref())?;
-    let plan = directory.export(to)?;
+    let new = Destination::of(to)?;
+    let plan = directory.export(new.path())?;
     if dry_run {
         work.end();
         migrated("would export", plan.report())?;
@@ -144,6 +139,7 @@ pub(crate) fn export(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode
     work.phase("writing the native keyring and store");
     let done = plan.apply()?;
     work.end();
+    new.finish()?;
     migrated("exported", &done)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -152,10 +148,13 @@ pub(crate) fn import(from: &Path, state: &State, dry_run: bool) -> Result<ExitCo
     let key = super::open::unlock_key(state)?;
     let (work, to) = (Work::new(state), &state.state_dir);
     work.phase(if dry_run { "reading the store" } else { "writing the manager's directory" });
-    no_volume(to)?;
-    let plan = Directory::import(work.at(from), to, key.as_ref())?;
+    let new = Destination::of(to)?;
+    let plan = Directory::import(work.at(from), new.path(), key.as_ref())?;
     let done = if dry_run { plan.report().clone() } else { plan.apply()? };
     work.end();
+    if !dry_run {
+        new.finish()?;
+    }
     migrated(if dry_run { "would import" } else { "imported" }, &done)?;
     Ok(ExitCode::SUCCESS)
 }
