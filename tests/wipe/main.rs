@@ -10,6 +10,7 @@ mod cluster;
 mod data_keys;
 mod keys;
 mod payloads;
+mod saved;
 #[cfg(feature = "swarm")]
 mod swarm;
 mod watch;
