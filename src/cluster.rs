@@ -111,7 +111,7 @@ use object::{Secret, Service, Task};
 pub use outcome::{ObjectKind, Outcome, Refusal, User};
 pub use payload::{MAX_PAYLOAD, PayloadKey, Resealed, SealedPayload, Unopened};
 pub use policy::{Labels, Required, Selector};
-pub use replica::{Engine, Replica, Untrusted};
+pub use replica::{Engine, Replica, Salvaged, Untrusted};
 pub use request::{NewSecret, Request, SecretChange};
 pub use stats::ClusterStats;
 use stats::Counters;

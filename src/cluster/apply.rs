@@ -14,7 +14,9 @@ use crate::time::Time;
 
 mod assign;
 mod keys;
+mod labels;
 mod nodes;
+mod salvage;
 mod secrets;
 mod services;
 mod tasks;
@@ -31,6 +33,8 @@ struct Applier<'a> {
     by: String,
     to_notify: BTreeSet<NodeId>,
     events: Vec<Event>,
+    /// The events for nodes and labels, which follow the others and are not part of the outcome.
+    later: Vec<Event>,
 }
 
 impl Cluster {
@@ -38,30 +42,60 @@ impl Cluster {
     /// same state and outcomes on every replica.
     ///
     /// The cost depends on what the command changes, not on the size of the state. Existing views are unaffected.
-    pub fn apply(&mut self, index: u64, mut command: Command) -> Outcome {
+    pub fn apply(&mut self, index: u64, command: Command) -> Outcome {
+        self.run(index, command).0
+    }
+
+    /// Like [`Cluster::apply`], and also returns all events for the audit trail: those of the outcome, and then those
+    /// for nodes and labels. An outcome lacks the latter, because managers of earlier releases could not decode it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal::audit::Action;
+    /// use nodeseal::cluster::{Cluster, Command, Labels, Request};
+    /// use nodeseal::{id::NodeId, time::Time};
+    ///
+    /// let add = Request::put_node(NodeId::new("w1")?, Labels::new(), None);
+    /// let (_, events) = Cluster::new().apply_audited(1, Command::new(Time::now(), "ops", add));
+    /// assert_eq!(events[0].action, Action::NodeAdded);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn apply_audited(&mut self, index: u64, command: Command) -> (Outcome, Vec<Event>) {
+        let (outcome, later) = self.run(index, command);
+        let events = outcome.events.iter().cloned().chain(later).collect();
+        (outcome, events)
+    }
+
+    fn run(&mut self, index: u64, mut command: Command) -> (Outcome, Vec<Event>) {
         if index <= self.applied {
             let result = Err(Refusal::Applied { last: self.applied });
-            return Outcome { index, result, to_notify: Vec::new(), events: Vec::new() };
+            let outcome = Outcome { index, result, to_notify: Vec::new(), events: Vec::new() };
+            return (outcome, Vec::new());
         }
         self.applied = index;
         let fits = command.check();
         let (at, by) = (command.at, command.take_by());
-        let mut step =
-            Applier { state: self, index, at, by, to_notify: BTreeSet::new(), events: Vec::new() };
+        let mut step = Applier::new(self, index, at, by);
         let result = fits.and_then(|()| step.request(command.request));
         if let Err(refusal) = &result {
             debug_assert!(step.events.is_empty() && step.to_notify.is_empty());
             step.event(Action::Refused).detail = Some(refusal.to_string());
         }
-        let Applier { to_notify, events, .. } = step;
+        let Applier { to_notify, events, later, .. } = step;
         let refused = u64::from(result.is_err());
         self.counters.applied += 1;
         self.counters.refused += refused;
-        Outcome { index, result, to_notify: to_notify.into_iter().collect(), events }
+        (Outcome { index, result, to_notify: to_notify.into_iter().collect(), events }, later)
     }
 }
 
-impl Applier<'_> {
+impl<'a> Applier<'a> {
+    fn new(state: &'a mut Cluster, index: u64, at: Time, by: String) -> Self {
+        let (to_notify, events, later) = (BTreeSet::new(), Vec::new(), Vec::new());
+        Self { state, index, at, by, to_notify, events, later }
+    }
+
     fn request(&mut self, request: Request) -> Done {
         match request {
             Request::CreateSecret { secret, payload } => self.create_secret(secret, payload),
@@ -93,8 +127,7 @@ impl Applier<'_> {
             Request::RemoveTask { task } => self.remove_task(&task),
             Request::PutNode { node, labels, card } => self.put_node(node, labels, card),
             Request::CreateNode { node, labels, card } => self.create_node(node, labels, card),
-            Request::JoinNode { node } if self.state.nodes.contains(&node) => Ok(()),
-            Request::JoinNode { node } => self.put_node(node, super::Labels::new(), None),
+            Request::JoinNode { node } => self.join_node(node),
             Request::ReportKeys { node, report } => self.report_keys(&node, report),
             Request::RemoveNode { node } => self.remove_node(&node),
             Request::PutReferrer { referrer, secrets } => self.put_referrer(referrer, secrets),

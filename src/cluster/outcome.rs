@@ -27,6 +27,7 @@ pub struct Outcome {
     /// The nodes to notify because their assignments changed.
     pub to_notify: Vec<NodeId>,
     /// The events for the audit sink. Replaying the command produces the same events, recognizable by their index.
+    /// [`Cluster::apply_audited`](super::Cluster::apply_audited) also returns those for nodes and labels.
     pub events: Vec<Event>,
 }
 

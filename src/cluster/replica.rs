@@ -19,12 +19,14 @@ mod audit;
 mod due;
 mod engine;
 mod log;
+mod salvage;
 mod single;
 #[cfg(test)]
 mod tests;
 mod untrusted;
 
 pub use engine::Engine;
+pub use salvage::Salvaged;
 pub use untrusted::Untrusted;
 
 /// A node's copy of the cluster: [`Cluster`] with the log that its commands come from, the node's keys, and
@@ -216,9 +218,9 @@ impl<L> Replica<L> {
 
     /// Applies a command that is durable in the log, and records its events.
     fn take(&self, order: &mut Order, index: u64, command: Command) -> Result<Outcome> {
-        let outcome = self.cluster_mut().apply(index, command);
+        let (outcome, events) = self.cluster_mut().apply_audited(index, command);
         order.poisoned = true;
-        audit::with_room(&self.keyring, || self.audit.record_applied(&outcome.events))?;
+        audit::with_room(&self.keyring, || self.audit.record_applied(&events))?;
         order.poisoned = false;
         Ok(outcome)
     }

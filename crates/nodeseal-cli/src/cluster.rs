@@ -17,7 +17,7 @@ mod list;
 mod lookup;
 mod node;
 mod output;
-mod owner;
+pub(crate) mod owner;
 mod plan;
 pub(crate) mod recovery_use;
 mod salvage;

@@ -168,7 +168,7 @@ impl fmt::Display for Failure {
                     f,
                     "{error}; run `store repair --dir {dir}/log --keys {dir}/keys --name \
                      cluster --dry-run` to see the options, or `backup --salvage FILE` to \
-                     save everything before the corruption"
+                     save what is intact"
                 )
             }
             Self::Unsalvageable(error) => write!(

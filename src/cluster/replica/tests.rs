@@ -23,6 +23,7 @@ mod engine;
 mod faults;
 mod growth;
 mod keys;
+mod salvage;
 mod untrusted;
 mod withdrawal;
 

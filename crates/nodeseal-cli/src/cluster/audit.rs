@@ -31,9 +31,6 @@ pub(super) fn restart(data: &Data) -> Result<ExitCode> {
     let (session, aside) = Session::restart_audit(data)?;
     session.close();
     tell!("started a new audit file");
-    tell!(
-        "if the log went back, check the nodes and all labels before `deliver`: they are not audited"
-    );
     if let Some(aside) = aside {
         tell!("moved the previous audit file to {}", aside.display());
     }

@@ -9,7 +9,7 @@ use rustix::fs::{Dir, Mode, OFlags};
 
 /// Gives the entries of `dir` that `is_made` selects to its owner, durably. Returns that user, or `None` unless root
 /// runs the command in another user's directory.
-pub(super) fn hand_over(dir: &Path, is_made: fn(&str) -> bool) -> io::Result<Option<u32>> {
+pub(crate) fn hand_over(dir: &Path, is_made: fn(&str) -> bool) -> io::Result<Option<u32>> {
     let dir = File::open(dir)?;
     let found = dir.metadata()?;
     if found.uid() == 0 || !rustix::process::geteuid().is_root() {

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot set itself up fails")]
 
+mod damage;
+mod destination;
 mod doctor;
 mod embedded;
 mod forged;

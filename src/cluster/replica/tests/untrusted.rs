@@ -60,6 +60,8 @@ fn exactly_what_changed_from_a_corrupted_entry_on_is_named() {
             tasks: (n <= 4).then(|| task.clone()).into_iter().collect(),
             grants: (n <= 5).then(|| (service.clone(), secret("s1"))).into_iter().collect(),
             secrets: (n <= 6).then(|| secret("s1")).into_iter().collect(),
+            nodes: [NodeId::new("w1").unwrap()].into(),
+            services: [].into(),
         };
         assert_eq!(untrusted(&disk).unwrap(), expected, "entry {n}");
         if n == 0 {

@@ -70,7 +70,7 @@ pub(crate) struct Status {
 pub(crate) struct Backup {
     /// The file to write. An earlier backup of the same cluster is replaced.
     pub(crate) file: PathBuf,
-    /// Backs up a store that does not open, up to its first missing or corrupted entry. Never replaces a file.
+    /// Backs up what is intact in a store that does not open, without grants that may be revoked. Never replaces a file.
     #[arg(long)]
     pub(crate) salvage: bool,
     #[command(flatten)]

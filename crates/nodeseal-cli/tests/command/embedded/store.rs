@@ -147,7 +147,7 @@ fn lost_entries_are_named_and_not_repaired() {
     assert!(output.status.code() == Some(4), "{}", err(&output));
     assert!(err(&output).contains("restore a backup"), "{}", err(&output));
 
-    // Everything before it becomes another store.
+    // Everything else becomes another store.
     let (backup, dir, key) = (data.path() + ".backup", data.path() + ".restored", data.key_file());
     let (code, said) = data.fails(&["backup", &backup], "");
     assert!(code == 4 && said.contains("`backup --salvage"), "{said}");
@@ -165,7 +165,7 @@ fn lost_entries_are_named_and_not_repaired() {
     };
     restored(&["restore", &backup]);
     let left = restored(&["secret", "ls", "--format", "{{.Name}}"]);
-    assert!(left == "a\n" || left == "a\nb\n", "{left}");
+    assert!(left == "a\nc\n" || left == "a\nb\n", "{left}");
     let named = err(&output).matches("out of date: secret ").count();
     assert_eq!(named, 3 - left.lines().count(), "{}", err(&output));
     let audit = fs::read_to_string(Path::new(&dir).join("audit.log")).unwrap();
