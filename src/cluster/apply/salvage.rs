@@ -38,7 +38,7 @@ impl Cluster {
             step.make_way(&command.request, names);
             step.adapt(&mut command.request);
         }
-        self.apply(index, command).result.is_ok()
+        self.apply_noting(index, command).0.result.is_ok()
     }
 
     /// Takes away what a lost command took, or may have taken, according to one of its events. Selectors only demand

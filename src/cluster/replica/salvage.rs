@@ -84,6 +84,7 @@ impl Replica {
         match snapshot(store) {
             Ok(state) => saved.state = state,
             Err(error) if is_loss(&error) => {
+                saved.state.recall(store);
                 saved.state.applied = store.snapshot_at().map_or(0, |at| at.index);
                 lost.push((1..=saved.state.applied, error));
             }
@@ -91,7 +92,7 @@ impl Replica {
         }
         if lost.is_empty() {
             let from = saved.state.applied.saturating_add(1);
-            read(store, from, |index, command| _ = saved.state.apply(index, command))?;
+            read(store, from, |index, command| _ = saved.state.apply_noting(index, command))?;
         }
         let (whole, last) = (saved.state.applied, store.state().last.index);
         let has_gap = !lost.is_empty() || whole < last;
@@ -131,7 +132,8 @@ impl Replica {
         (saved.lost, saved.state.applied) = (lost, end);
         saved.renew_keys(store, is_blind)?;
         // This rebuilds what is derived from the objects, and proves that the state restores.
-        saved.state = Cluster::decode(saved.state.encode().expose())?;
+        let rebuilt = Cluster::decode(saved.state.encode().expose())?;
+        saved.state = Cluster { notes: saved.state.notes, ..rebuilt };
         Ok(saved)
     }
 }

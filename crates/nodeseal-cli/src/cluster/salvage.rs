@@ -6,14 +6,14 @@ use std::sync::Arc;
 use nodeseal::cluster::{Backup, Cluster, Replica, Salvaged, Untrusted};
 use nodeseal::id::{SecretId, ServiceId};
 use nodeseal::store::{Accept, Options};
-use nodeseal::{Identity, LockRecord};
+use nodeseal::{Identity, LockRecord, Status};
 
 use super::args::Data;
 use super::files::{Files, LOG};
 use crate::fail::{Failure, Result};
 use crate::keys::Access;
 
-type Saved = (Cluster, Arc<LockRecord>, Identity);
+type Saved = (Cluster, Arc<LockRecord>, Identity, Status);
 type Names = BTreeMap<SecretId, String>;
 
 /// Reads what is left of a store and reports the losses. The flag is `true` if there are none. A log that may be forged
@@ -39,7 +39,7 @@ pub(super) fn read(data: &Data) -> Result<(Saved, bool)> {
     report(&salvaged, store.state().last.index);
     let cluster = salvaged.state;
     let lock_record = Backup::lock_record(&cluster, &keyring);
-    Ok(((cluster, lock_record, keyring.identity().clone()), whole))
+    Ok(((cluster, lock_record, keyring.identity().clone(), keyring.status()), whole))
 }
 
 fn report(salvaged: &Salvaged, last: u64) {
