@@ -106,6 +106,7 @@ mod high_water;
 mod index;
 mod inspect;
 mod log_writer;
+mod lost_header;
 mod names;
 mod open;
 mod options;

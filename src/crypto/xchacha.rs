@@ -108,6 +108,17 @@ pub(crate) fn repeat(
     right
 }
 
+/// Rewrites the ciphertext of `message` as if its plaintext were zeros after `known` bytes. The tag stays as it is.
+pub(crate) fn refill_zeros(key: &[u8; KEY_LEN], message: &mut [u8], known: usize) {
+    let Ok((head, body)) = split(message) else { return };
+    let (nonce, _) = parts(head);
+    wiped::<SHALLOW, _>(|| {
+        Stream::new(key, &nonce).apply(body);
+        body.iter_mut().skip(known).for_each(|byte| *byte = 0);
+        Stream::new(key, &nonce).apply(body);
+    });
+}
+
 /// Encrypts `body` in place, and returns its tag.
 #[inline(always)]
 fn encrypt(

@@ -25,6 +25,7 @@ use crate::key::{DekId, valid_name};
 use crate::keyring::Keyspace;
 use crate::secret::{KEY_LEN, SecretBytes, SecretKey};
 
+mod mend;
 mod reader;
 mod writer;
 

@@ -138,6 +138,10 @@ pub(super) fn look(
     if !found.corruptions.is_empty() {
         needed.add(Accept::Corruption);
     }
+    if let Some(id) = state.snapshot.filter(|_| options.read_only && needed.has(Accept::Corruption))
+    {
+        found.mend_header(fs, &keyspace.streams(), id);
+    }
     let standing =
         found.hold_to_fence((fs, dir), keyspace, (&state, &extra), options, &mut needed)?;
     let raised = state.sequence < reached;

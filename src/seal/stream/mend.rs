@@ -20,7 +20,8 @@ impl Streams {
         let flips = (0..KNOWN).flat_map(|at| (0..8).map(move |bit| (at, 1_u8 << bit)));
         for (at, flip) in [(0, 0)].into_iter().chain(flips) {
             header[at] ^= flip;
-            if let Ok(dek) = named(STREAM, &*header).and_then(|it| self.keyspace.shared().find(it)) {
+            if let Ok(dek) = named(STREAM, &*header).and_then(|it| self.keyspace.shared().find(it))
+            {
                 let key = key(&self.keyspace, &dek, STREAM);
                 xchacha::refill_zeros(key.expose(), &mut header[NAME_LEN..], FIXED);
                 if self.id_of(name, &header).is_ok_and(|found| found == id) {
