@@ -1,8 +1,9 @@
 //! A flipped bit, a zeroed sector, a truncation and a deletion, in every file of a data directory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::Write;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
@@ -64,8 +65,10 @@ fn read(top: &Path, dir: &Path) -> Files {
 
 fn write(dir: &Path, files: &Files) {
     for (name, bytes) in files {
-        fs::create_dir_all(dir.join(name).parent().unwrap()).unwrap();
-        File::create(dir.join(name)).unwrap().write_all(bytes).unwrap();
+        let path = dir.join(name);
+        DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+        file.unwrap().write_all(bytes).unwrap();
     }
 }
 
