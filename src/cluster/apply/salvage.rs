@@ -22,7 +22,7 @@ impl Cluster {
         Applier::new(self, index, Time::default(), String::new())
     }
 
-    /// Applies as much as possible of a command that follows lost ones. Returns `false` if it is refused all the same.
+    /// Applies as much as possible of a command that follows lost ones. Returns `false` if it is still refused.
     /// `names` has the names of lost secrets.
     pub(in crate::cluster) fn apply_after_loss(
         &mut self,

@@ -37,8 +37,8 @@ pub struct Salvaged {
     /// The audit file does not say what some lost entry did. If an earlier release wrote it, it may have changed a node
     /// or the labels of a service.
     pub unexplained: bool,
-    /// Why the audit file is of no use. If entries may be lost too, every grant is withheld, and any object may be out
-    /// of date.
+    /// The error that made the audit file unusable. If entries may be lost too, every grant is withheld, and any object
+    /// may be out of date.
     pub audit_error: Option<Error>,
 }
 

@@ -108,7 +108,7 @@ impl Untrusted {
     }
 }
 
-/// What the audit file says about a log that is intact up to some index.
+/// The audit file's account of a log that is intact up to some index.
 #[derive(Default)]
 pub(super) struct Trail {
     /// The events of the later entries, by index.

@@ -1,4 +1,4 @@
-//! Where a command builds its new directory.
+//! The place in which a command builds its new directory.
 //!
 //! The library renames a finished directory into place. That cannot replace a mount point or a directory with a
 //! `lost+found`, and would take another user's directory from them. Those get the new directory inside, and its

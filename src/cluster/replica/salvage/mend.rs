@@ -13,7 +13,7 @@ use crate::id::SecretId;
 pub(super) struct Mend<'a> {
     saved: &'a mut Salvaged,
     trail: Trail,
-    /// What services and tasks really hold in the end. It is empty without an audit file.
+    /// The true final holdings of services and tasks. It is empty without an audit file.
     tally: Tally,
     /// The secrets whose selector may have been tightened.
     doubted: BTreeSet<SecretId>,

@@ -1,4 +1,4 @@
-//! Who holds which secret, counted from the last intact state and the audit file alone.
+//! The holders of each secret, counted from the last intact state and the audit file alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
