@@ -70,7 +70,7 @@ pub(crate) struct Status {
 pub(crate) struct Backup {
     /// The file to write. An earlier backup of the same store is replaced.
     pub(crate) file: PathBuf,
-    /// Backs up what is intact in a store that does not open, without grants that may be revoked. Never replaces a file.
+    /// Backs up what is intact in a damaged store, without grants that may be revoked. Never replaces a file.
     #[arg(long)]
     pub(crate) salvage: bool,
     #[command(flatten)]
