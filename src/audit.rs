@@ -116,6 +116,15 @@ macro_rules! actions {
                     $(Self::$variant => $name,)*
                 }
             }
+
+            /// Returns the action with this name.
+            #[cfg(feature = "cluster")]
+            pub(crate) fn named(name: &str) -> Option<Self> {
+                match name {
+                    $($name => Some(Self::$variant),)*
+                    _ => None,
+                }
+            }
         }
     };
 }
@@ -145,6 +154,10 @@ actions! {
     21 ShareGiven "share.give" "A manager sent a peer a share for opening the peer's key file.";
     22 LockBehind "lock.behind" "A node's key file has yet to follow a lock record, which may declare a leak.";
     23 LockFollowed "lock.follow" "A node's key file has followed a lock record.";
+    24 NodeAdded "node.add" "A node was added. The detail says if it has a card, and lists the keys of its labels.";
+    25 NodeUpdated "node.update" "A node's card or labels were changed. The detail says which, without the values.";
+    26 NodeRemoved "node.remove" "A node was removed.";
+    27 ServiceLabeled "service.label" "A service's labels were set, changed or removed. The detail lists their keys.";
 }
 
 /// The value of one of an [`Event`]'s fields.

@@ -117,7 +117,7 @@ pub use outcome::{ObjectKind, Outcome, Refusal, User};
 pub use payload::{MAX_PAYLOAD, PayloadKey, Resealed, SealedPayload, Unopened};
 pub use policy::{Labels, Required, Selector};
 pub use procedure::{KeyIntent, KeyRefusal, KeyStep};
-pub use replica::{Duty, Engine, Replica, Untrusted};
+pub use replica::{Duty, Engine, Replica, Salvaged, Untrusted};
 pub use request::{NewSecret, Request, SecretChange};
 pub use stats::ClusterStats;
 use stats::Counters;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Cluster, Command, Outcome};
+use crate::audit::Event;
 use crate::crypto::sha256;
 use crate::grant::{Incarnation, NodeCard};
 use crate::id::NodeId;
@@ -172,10 +173,10 @@ impl Cluster {
         notes.lost = notes.lost.max(lost.map_or(0, u64::from_le_bytes));
     }
 
-    /// Like [`Cluster::apply`], and notes what the command has changed.
-    pub(super) fn apply_noting(&mut self, index: u64, command: Command) -> Outcome {
+    /// Like [`Cluster::apply_audited`], and notes what the command has changed.
+    pub(super) fn apply_noting(&mut self, index: u64, command: Command) -> (Outcome, Vec<Event>) {
         let before = self.facts();
-        let outcome = self.apply(index, command);
+        let outcome = self.apply_audited(index, command);
         let after = self.facts();
         self.note(&before, &after, index);
         let keeps = |old: &Arc<LockRecord>| {

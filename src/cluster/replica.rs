@@ -24,6 +24,7 @@ mod leak;
 mod log;
 mod procedure;
 mod restore;
+mod salvage;
 mod single;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ mod upkeep;
 
 pub use duties::Duty;
 pub use engine::Engine;
+pub use salvage::Salvaged;
 pub use untrusted::Untrusted;
 
 /// A node's copy of the cluster: [`Cluster`] with the log that its commands come from, the node's keys, and
@@ -187,13 +189,13 @@ impl<L> Replica<L> {
 
     /// Applies a command that is durable in the log, and records its events.
     fn take(&self, order: &mut Order, index: u64, command: Command) -> Result<Outcome> {
-        let outcome = self.cluster_mut().apply_noting(index, command);
+        let (outcome, events) = self.cluster_mut().apply_noting(index, command);
         if order.poisoned {
             // Reopening records them, after those that are missing.
             return Ok(outcome);
         }
         order.poisoned = true;
-        leak::record_applied(&self.keyring, &self.audit, &self.cluster(), &outcome.events)?;
+        leak::record_applied(&self.keyring, &self.audit, &self.cluster(), &events)?;
         order.poisoned = false;
         Ok(outcome)
     }

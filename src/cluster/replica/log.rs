@@ -38,7 +38,8 @@ impl Replica {
     ///
     /// Returns the state up to the first missing or corrupted entry, and the error for that entry. To continue from
     /// there, write a [backup](super::super::Backup) of the state and [restore](Replica::restore) it.
-    /// [`Replica::untrusted`] lists the objects that are out of date.
+    /// [`Replica::untrusted`] lists the objects that are out of date. [`Replica::salvage_intact`] continues past the
+    /// loss, and withholds what may have been revoked.
     ///
     /// If the current lock record was lost, the state adopts the key file's, so that it opens with the current unlock
     /// key and not a retired one.
@@ -122,7 +123,7 @@ pub(super) fn replay(store: &Store) -> Result<(Cluster, Vec<Event>)> {
     Ok((cluster, events))
 }
 
-fn snapshot(store: &Store) -> Result<Cluster> {
+pub(super) fn snapshot(store: &Store) -> Result<Cluster> {
     let mut cluster = Cluster::new();
     if let Some(mut snapshot) = store.snapshot()? {
         let mut bytes = SecretBytes::new();
@@ -136,7 +137,7 @@ fn snapshot(store: &Store) -> Result<Cluster> {
 /// Applies the entries after the snapshot. On error, the preceding entries stay applied.
 fn follow(store: &Store, cluster: &mut Cluster, events: &mut Vec<Event>) -> Result<()> {
     store.read(cluster.applied() + 1.., |id, entry| {
-        events.extend(cluster.apply_noting(id.index, Command::decode(entry)?).events);
+        events.extend(cluster.apply_noting(id.index, Command::decode(entry)?).1);
         Ok(())
     })
 }

@@ -26,6 +26,7 @@ mod faults;
 mod growth;
 mod keys;
 mod leak;
+mod salvage;
 mod unaudited;
 mod untrusted;
 mod withdrawal;
