@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use nodeseal::cluster::{Leak, LeakFinding};
 use nodeseal::id::NodeId;
 use nodeseal::time::Time;
-use nodeseal::{Error, Misuse};
+use nodeseal::{Error, Misuse, Store};
 use serde::Serialize;
 
 use super::args::{Data, Leaked, Plan as Command};
@@ -53,8 +53,8 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
              --unlock-key-file FILE";
         return Err(Failure::Usage(why.to_owned()));
     }
-    let view = View::of(data)?;
-    let mut plan = Plan::of(&view, *what, *at, node.as_deref())?;
+    let (view, store) = View::with_store(data)?;
+    let mut plan = Plan::of(&view, store, *what, *at, node.as_deref())?;
     if *act {
         // The first step would finish that change, and the key may not open the store for the second.
         if view.key_file_lags() && !view.awaits_new_key {
@@ -97,9 +97,9 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
 }
 
 impl Plan {
-    fn of(view: &View, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
+    fn of(view: &View, store: Store, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
         let leak = leak(what, node, view.identity.node_id())?;
-        let found = view.assess_leak(&leak, at).map_err(|failure| match failure {
+        let found = view.assess_leak(store, &leak, at).map_err(|failure| match failure {
             Failure::Library(Error::Misuse(Misuse::State(why))) => {
                 refused(&format!("{why}: check --what, --at and --node"))
             }
