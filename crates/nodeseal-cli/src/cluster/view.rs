@@ -27,13 +27,17 @@ pub(super) struct View {
     /// An interrupted change waits for the operator to present the new unlock key.
     pub(super) awaits_new_key: bool,
     files: Files,
-    store: Store,
     audit_key: AuditKey,
     audit_anchor: Option<AuditAnchor>,
 }
 
 impl View {
     pub(super) fn of(data: &Data) -> Result<Self> {
+        Self::with_store(data).map(|(view, _)| view)
+    }
+
+    /// Also returns the store. Commands that change it wait until that is dropped.
+    pub(super) fn with_store(data: &Data) -> Result<(Self, Store)> {
         let key = data.unlock_key()?;
         let mut recorded = None;
         data.wait.until_free(|| {
@@ -55,7 +59,7 @@ impl View {
         key: Option<&Key>,
         recorded: &mut Option<u64>,
         last: bool,
-    ) -> Result<Self> {
+    ) -> Result<(Self, Store)> {
         let files = Files::of(&data.data_dir);
         let keyring = files.keyring(key, Access::Read)?;
         let store = files.store(&keyring, Options::new(LOG).read_only())?;
@@ -87,14 +91,13 @@ impl View {
             identity,
             awaits_new_key,
             files,
-            store,
             audit_key,
             audit_anchor,
         };
         if let Some(advice) = view.interrupted() {
             tell!("{advice}");
         }
-        Ok(view)
+        Ok((view, store))
     }
 
     /// Returns `true` if the log has a key change that the key file has not followed.
@@ -129,8 +132,13 @@ impl View {
     }
 
     /// Assesses a leak from the verified audit files.
-    pub(super) fn assess_leak(&self, leak: &Leak, at: Time) -> Result<Vec<LeakFinding>> {
-        Replica::assess_leak_in(&self.store, &self.cluster, &self.files.audit, leak, at)
+    pub(super) fn assess_leak(
+        &self,
+        store: Store,
+        leak: &Leak,
+        at: Time,
+    ) -> Result<Vec<LeakFinding>> {
+        Replica::assess_leak_in(&store, &self.cluster, &self.files.audit, leak, at)
             .map_err(|error| self.unverified(error))
     }
 
