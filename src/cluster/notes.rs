@@ -141,6 +141,11 @@ impl Cluster {
         self.notes.lost > self.notes.begun
     }
 
+    /// Returns the last index before those that may have been used twice in this incarnation.
+    pub(super) fn lost_after(&self) -> Option<u64> {
+        self.needs_next_incarnation().then(|| self.notes.lost - 1)
+    }
+
     /// Returns `true` if `card` is that of one of the last 64 unlock keys that were in use at a leak.
     pub(super) fn has_leaked(&self, card: &Card) -> bool {
         self.notes.keys.0.contains_key(&fingerprint(&*card.recipient))
