@@ -37,6 +37,9 @@ pub struct Dispatch {
     secrets_removed: Vec<(SecretId, u64)>,
     /// The limit on the payloads, in bytes.
     limit: usize,
+    needs_next_incarnation: bool,
+    /// The changes are only repeated, because the node may have missed them after a loss.
+    is_repeated: bool,
 }
 
 #[derive(Debug)]
@@ -59,6 +62,9 @@ pub enum NotDispatched {
     /// The node follows another cluster that was restored from the same state as this one. Its operator
     /// decides which one it belongs to.
     Diverged,
+    /// The node has seen entries that this manager may have lost, and gets no revocations. Repeat the lost ones, then
+    /// propose [`Cluster::next_incarnation`].
+    Lost,
 }
 
 impl fmt::Display for NotDispatched {
@@ -68,6 +74,10 @@ impl fmt::Display for NotDispatched {
             Self::Behind => "this manager is behind what the node has seen: ask another one",
             Self::Diverged => {
                 "the node follows another cluster that was restored from the same state"
+            }
+            Self::Lost => {
+                "the node has seen entries that this manager may have lost, and gets no \
+                 revocations until the next incarnation begins"
             }
         })
     }
@@ -82,6 +92,9 @@ impl Cluster {
     /// A manager calls this for a node that its transport has authenticated. The result contains only what tasks on
     /// that node were granted and policies allow. Any manager may answer: one that is behind the node's progress
     /// reports that and sends nothing.
+    ///
+    /// After [a loss](Cluster::needs_next_incarnation), a node's progress may name a lost entry whose index was reused.
+    /// Every update then repeats the changes since the loss, so that the node misses no later revocation.
     ///
     /// # Errors
     ///
@@ -106,10 +119,13 @@ impl Cluster {
             tasks_removed: Vec::new(),
             secrets_removed: Vec::new(),
             limit: MAX_PAYLOADS,
+            needs_next_incarnation: self.needs_next_incarnation(),
+            is_repeated: false,
         };
         let mut missing: BTreeSet<_> = progress.missing.iter().cloned().collect();
+        let kept = self.lost_after().unwrap_or(u64::MAX);
         if let Some((since, touched)) =
-            same.and_then(|since| Some((since, found.journal.after(since)?)))
+            same.and_then(|since| Some((since, found.journal.after(since.min(kept))?)))
         {
             dispatch.scope = Scope::Since(since);
             let held = found.held.as_ref();
@@ -141,6 +157,14 @@ impl Cluster {
             let is_missing = |one: &Payload| missing.contains(&(one.secret.clone(), one.version));
             dispatch.secrets.sort_by_cached_key(|one| !is_missing(one));
         }
+        if let Some(new) = same.filter(|at| *at > kept).and_then(|at| found.journal.after(at)) {
+            // Repeated payloads would fill the audit file. The node asks for those that it lacks.
+            let asked = progress.missing.iter().map(|(id, n)| Touched::Secret(id.clone(), *n));
+            let mut wanted: BTreeSet<_> = new.cloned().collect();
+            dispatch.is_repeated = wanted.is_empty();
+            wanted.extend(asked);
+            dispatch.retain(|id, version| wanted.contains(&Touched::Secret(id.clone(), version)));
+        }
         Ok(dispatch)
     }
 
@@ -152,7 +176,10 @@ impl Cluster {
             Ordering::Less => Ok(None),
             Ordering::Greater => Err(NotDispatched::Behind),
             Ordering::Equal if incarnation != self.incarnation => Err(NotDispatched::Diverged),
-            Ordering::Equal if sequence > reached => Err(NotDispatched::Behind),
+            Ordering::Equal if sequence > reached => {
+                let is_lost = self.lost_after().is_some_and(|kept| sequence > kept);
+                Err(if is_lost { NotDispatched::Lost } else { NotDispatched::Behind })
+            }
             Ordering::Equal => Ok(progress.holds.then_some(sequence)),
         }
     }
@@ -184,18 +211,26 @@ impl Cluster {
 }
 
 impl Dispatch {
-    /// Returns `true` if nothing changed. Payloads that the node still lacks do not count. A complete assignment is
-    /// never empty: without tasks, it withdraws everything.
+    /// Returns `true` if nothing changed. Payloads that the node still lacks do not count, nor do changes that are
+    /// repeated after a loss. Any other complete assignment is never empty: without tasks, it withdraws everything.
     ///
-    /// A manager that serves long polls then waits for [`Outcome::to_notify`]. If the node reports missing payloads, answer
-    /// after a few seconds anyway: each answer includes those that can be opened by then. This avoids both a busy loop
-    /// and waiting for a change that may never come.
+    /// A manager that serves long polls then waits for [`Outcome::to_notify`]. If the node reports missing payloads,
+    /// or [after a loss](Dispatch::needs_next_incarnation), answer after a few seconds anyway. This avoids both a busy
+    /// loop and waiting for a change that may never come.
     ///
     /// [`Outcome::to_notify`]: super::Outcome::to_notify
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let removed = self.tasks_removed.is_empty() && self.secrets_removed.is_empty();
-        self.scope != Scope::Complete && self.secrets.is_empty() && self.tasks.is_empty() && removed
+        let added = self.secrets.is_empty() && self.tasks.is_empty();
+        self.is_repeated || self.scope != Scope::Complete && added && removed
+    }
+
+    /// Returns `true` if the state [may have lost entries](Cluster::needs_next_incarnation). Tell the operator: until
+    /// the next incarnation, the node keeps what only those entries granted.
+    #[must_use]
+    pub const fn needs_next_incarnation(&self) -> bool {
+        self.needs_next_incarnation
     }
 
     /// Returns the starting point of the changes.

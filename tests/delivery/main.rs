@@ -13,6 +13,8 @@ mod crash;
 mod faults;
 mod hostile;
 mod life;
+#[cfg(feature = "cluster")]
+mod loss;
 mod protections;
 mod races;
 #[cfg(feature = "cluster")]

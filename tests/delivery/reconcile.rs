@@ -17,8 +17,10 @@ use nodeseal::time::Time;
 
 use crate::support::{me, node, on_disk, task_id};
 
-/// Notes each event's action, with the progress file as it was at that moment.
-struct Watch(PathBuf, Mutex<Vec<(Action, Option<Vec<u8>>)>>);
+/// An event's action, with the progress file as it was at that moment.
+type Seen = (Action, Option<Vec<u8>>);
+
+struct Watch(PathBuf, Mutex<Vec<Seen>>);
 
 impl Sink for Watch {
     fn record(&self, event: &Event) -> Result<()> {

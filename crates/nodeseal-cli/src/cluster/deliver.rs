@@ -44,6 +44,9 @@ pub(super) fn run(session: &mut Session, command: &Deliver) -> Result<ExitCode> 
              is corrupted, and {TAKE_OVER}"
         )));
     }
+    if session.cluster.needs_next_incarnation() {
+        tell!("the log may have lost entries, and other directories may refuse it: {TAKE_OVER}");
+    }
     stdio::write_out(lines.as_bytes())?;
     Ok(if is_ok { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -104,7 +107,9 @@ fn report(done: Reconciled) {
 /// Explains why the node keeps its secrets.
 fn refused(command: &Deliver, error: DeliveryError) -> Failure {
     if let DeliveryError::OtherCopy
-    | DeliveryError::NotDispatched(NotDispatched::Behind | NotDispatched::Diverged) = error
+    | DeliveryError::NotDispatched(
+        NotDispatched::Behind | NotDispatched::Diverged | NotDispatched::Lost,
+    ) = error
     {
         tell!("{TAKE_OVER}");
     }

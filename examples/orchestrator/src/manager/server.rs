@@ -223,8 +223,8 @@ impl Running {
             // While a view is held, each change copies what it touches.
             drop(view);
             if !matches!(timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
-                // Payloads that could not be opened before may open now.
-                if progress.missing.is_empty() {
+                // Payloads that were withheld may come now. After a loss, equal positions prove nothing.
+                if progress.missing.is_empty() && !self.manager.view().needs_next_incarnation() {
                     return Ok(connection.send(&Work::Nothing).await?);
                 }
                 break tasks_of(&self.manager.view());

@@ -49,3 +49,21 @@ fn a_new_incarnation_replaces_a_corrupted_progress() {
     assert_eq!(fs::read_to_string(task.join("one")).unwrap(), "new");
     data.ok(&words);
 }
+
+#[test]
+fn after_a_possible_loss_deliver_names_the_option_until_it_was_used() {
+    let (data, dir) = (with_task(&["one"]), memory());
+    let to = dir.path().join("w1");
+    let words = ["deliver", "--node", "w1", "--in-place", "--dir", to.to_str().unwrap()];
+    let asks = || {
+        let output = data.run(&words, "");
+        assert!(output.status.success(), "{}", err(&output));
+        err(&output).contains("--new-incarnation")
+    };
+    assert!(!asks());
+    fs::remove_file(data.audit_file()).unwrap();
+    data.ok(&["audit", "restart"]);
+    assert!(asks() && asks());
+    data.ok(&[&words[..], &["--new-incarnation"]].concat());
+    assert!(!asks());
+}
