@@ -48,8 +48,8 @@ const WAITS: &str = "an unlock key change was interrupted, and only the new key 
 const REMOVES: &str = "an interrupted change removes this recovery key, and only the unlock key can finish it: pass \
      the unlock key or, if that is lost, replace it with `unlock-key rotate --leaked --to FILE`";
 
-pub(super) const UNFINISHED: &str = "the key change is in the log, but not finished: the next command that changes the store \
-     finishes it";
+pub(super) const UNFINISHED: &str = "the key change is in the log, but not finished: the next command \
+     that changes the store finishes it";
 
 pub(super) struct Session {
     /// The state after the last change.
