@@ -246,7 +246,8 @@ impl<E: Consensus> Manager<E> {
         again: Again,
     ) -> Result<Option<Outcome>, ManagerError> {
         loop {
-            match self.in_time(self.attempt(command.clone(), again)).await? {
+            // Boxed, or the engine's futures would bring a caller's close to the compiler's recursion limit.
+            match self.in_time(Box::pin(self.attempt(command.clone(), again))).await? {
                 Some(written) => return Ok(written.outcome),
                 None => self.engine.sleep(PAUSE).await,
             }
