@@ -45,9 +45,9 @@ impl Replica {
     /// Like [`Replica::open`], or [`Replica::open_to_replace_lock`] if `replace_lock` is `true`, but an audit file that
     /// does not open or cannot be written does not keep the replica from opening. Its error is returned too.
     ///
-    /// The replica then takes the requests that can revoke a secret or replace a key, and the key file follows them. Those
-    /// that only create something or turn the lock off fail with [`Error::Poisoned`]. It takes no snapshot, so the next
-    /// [`Replica::open`] or [`Replica::restart_audit`] records all their events.
+    /// The replica then takes the requests that can revoke a secret or replace a key, and the key file follows them.
+    /// Those that only create something or turn the lock off fail with [`Error::Poisoned`]. It takes no snapshot, so
+    /// the next [`Replica::open`] or [`Replica::restart_audit`] records all their events.
     ///
     /// # Errors
     ///
@@ -161,7 +161,7 @@ impl Replica {
     /// Writes a request to the log, applies it, and records its events. `by` names the requester in the audit file.
     ///
     /// A refused request is not an error: [`Outcome::result`] holds the reason. A request that fails [`Command::check`]
-    /// is refused without reaching the log.
+    /// or [`Replica::check_request`] is refused without reaching the log.
     ///
     /// # Errors
     ///
@@ -175,6 +175,9 @@ impl Replica {
         let command = Command { at: Time::now(), by: by.to_owned(), request };
         if let Err(refusal) = command.check() {
             return self.refuse(command, refusal);
+        }
+        if let Err(refusal) = self.check_request(&self.log, &command.request)? {
+            return self.refuse(command, refusal.into());
         }
         // Only the log has the events that the audit file lacks.
         if !order.poisoned {
