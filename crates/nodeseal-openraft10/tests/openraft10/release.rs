@@ -51,6 +51,7 @@ async fn start<C: App>(disk: &SimFs) -> (LogStore<C>, Machine<C>) {
 async fn opens_and_continues<C>(name: &str)
 where
     C: App<Term = u64, Vote = Vote<<C as RaftTypeConfig>::LeaderId>>,
+    C: RaftTypeConfig<Membership = Membership<u64, BasicNode>>,
 {
     let (disk, id) = (unpack(name), log_id::<C>);
     let (mut log, mut machine) = start::<C>(&disk).await;

@@ -1,6 +1,6 @@
 //! A manager's backups, its guard, and its calls after it was removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nodeseal::cluster::{KeyIntent, KeyRefusal, Labels, Request};
@@ -23,7 +23,7 @@ async fn two() -> [Manager<Types, Network>; 2] {
         network.start(id, store.unwrap()).await
     };
     let (leader, learner) = (start(1).await, start(2).await);
-    leader.raft().initialize(BTreeSet::from([1])).await.unwrap();
+    leader.raft().initialize(BTreeMap::from([(1, BasicNode::default())])).await.unwrap();
     leader.maintain().await.unwrap();
     leader.raft().add_learner(2, BasicNode::default(), true).await.unwrap();
     learner.sync().await.unwrap();
