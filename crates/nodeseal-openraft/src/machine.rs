@@ -39,7 +39,7 @@ use crate::{LogStore, Snapshots};
 /// # }
 /// ```
 pub struct StateMachine<C: RaftTypeConfig> {
-    machine: Machine<C::NodeId, C::Node>,
+    pub(crate) machine: Machine<C::NodeId, C::Node>,
 }
 
 /// A builder for a point-in-time snapshot of the state.
@@ -90,9 +90,6 @@ where
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<_> = entries.into_iter().map(stored::<C>).collect();
-        self.machine
-            .check_leaders(&entries)
-            .map_err(|e| StorageIOError::write_state_machine(&e))?;
         let applied = self.machine.apply(entries).await;
         Ok(applied.map_err(|e| StorageIOError::write_state_machine(&e))?)
     }

@@ -85,7 +85,8 @@ where
         audit: impl Into<PathBuf>,
     ) -> io::Result<Self> {
         let log = LogStore::new(store)?;
-        let machine = StateMachine::start(&log, audit).await?;
+        let mut machine = StateMachine::start(&log, audit).await?;
+        machine.machine.expect_blank_first_entries();
         let replica = machine.replica().clone();
         let raft = Raft::new(id, config, network.clone(), log, machine).await;
         Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))

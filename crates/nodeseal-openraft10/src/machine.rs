@@ -34,7 +34,7 @@ const TOGETHER: usize = 1024;
 /// # }
 /// ```
 pub struct StateMachine<C: RaftTypeConfig> {
-    machine: Machine<C::NodeId, C::Node>,
+    pub(crate) machine: Machine<C::NodeId, C::Node>,
 }
 
 /// A builder for a point-in-time snapshot of the state.
@@ -82,7 +82,6 @@ impl<C: Types<D = ClusterCommand, R = ClusterOutcome>> RaftStateMachine<C> for S
                 entries.push(stored::<C>(entry)?);
                 responders.push(responder);
             }
-            self.machine.check_leaders(&entries)?;
             // The entries may be durable only on other nodes, and the audit file must not be ahead of the log.
             self.replica().sync_log().await?;
             for (responder, outcome) in

@@ -24,7 +24,7 @@ pub use replica::AsyncReplica;
 pub use restore::restore;
 
 use crate::diverged::diverged;
-use crate::format::{Entry, Membership, Payload, SnapshotMeta};
+use crate::format::{Entry, LogId, Membership, Payload, SnapshotMeta};
 use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Snapshots, Transfer};
 
 /// Starts a new audit file on a stopped node, replacing one that is corrupted, missing, or ahead of
@@ -82,6 +82,7 @@ pub struct Machine<N, M> {
     snapshots: Snapshots,
     covers: SnapshotMeta<N, M>,
     full_at: FullAt,
+    begins_blank: bool,
 }
 
 /// The time at which a snapshot last did not fit on the disk.
@@ -115,6 +116,7 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
             snapshots: log.snapshots(),
             covers: nothing(),
             full_at: FullAt::default(),
+            begins_blank: false,
         };
         if let Some(snapshot) = machine.snapshots.current().await? {
             machine.load(snapshot).await?;
@@ -141,24 +143,11 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         &self.covers
     }
 
-    /// Checks that each leader's entries begin with a blank one, for an engine whose leaders always write that. Call it
-    /// before [`Machine::apply`].
-    ///
-    /// # Errors
-    ///
-    /// Fails with `InvalidData` if one does not. The engine has then taken an entry that this node had committed for the
-    /// leader's replacement of it, after [`accept_loss`](crate::accept_loss), and must stop.
-    pub fn check_leaders(&self, entries: &[Entry<N, M, ClusterCommand>]) -> io::Result<()> {
-        let mut last = self.covers.last.as_ref();
-        for Entry { id, payload } in entries {
-            if let Some(last) = last.replace(id)
-                && last.leader != id.leader
-                && !matches!(payload, Payload::Blank)
-            {
-                return Err(diverged(last.index));
-            }
-        }
-        Ok(())
+    /// Declares that every leader's first entry is blank, as openraft's is. [`Machine::apply`] then fails with
+    /// `InvalidData` at one that is not: the engine has taken an entry that this node had committed for the leader's
+    /// replacement of it, after [`accept_loss`](crate::accept_loss).
+    pub const fn expect_blank_first_entries(&mut self) {
+        self.begins_blank = true;
     }
 
     /// Applies committed entries in order. See [`AsyncReplica::apply`].
@@ -172,6 +161,13 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     ) -> io::Result<Vec<ClusterOutcome>> {
         let (mut commands, mut membership, mut last) = (Vec::new(), None, None);
         for Entry { id, payload } in entries {
+            let before: Option<&LogId<N>> = last.as_ref().or(self.covers.last.as_ref());
+            if let Some(before) = before.filter(|before| before.leader != id.leader)
+                && self.begins_blank
+                && !matches!(payload, Payload::Blank)
+            {
+                return Err(diverged(before.index));
+            }
             let command = match payload {
                 Payload::Blank => ClusterCommand::default(),
                 Payload::Normal(command) => command,
@@ -208,7 +204,7 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     /// # Errors
     ///
     /// Fails like [`Snapshots::install`], [`AsyncReplica::install`], and
-    /// [`LogId::check_kept`](crate::format::LogId::check_kept) of the entry that was applied last.
+    /// [`LogId::check_kept`] of the entry that was applied last.
     pub async fn install(&mut self, meta: &SnapshotMeta<N, M>, data: Transfer) -> io::Result<()> {
         if let Some((applied, last)) = self.covers.last.as_ref().zip(meta.last.as_ref()) {
             applied.check_kept(last)?;
