@@ -165,9 +165,9 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.sync().await
     }
 
-    /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that do
-    /// not open. Call it on every manager: after its start, after a change of the keys, and periodically, for example
-    /// every minute. It may be repeated and interrupted.
+    /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that
+    /// do not open. Call it on every manager: after its start, after a change of the keys, and periodically, for
+    /// example every minute. It may be repeated and interrupted.
     ///
     /// # Errors
     ///
@@ -176,8 +176,8 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
         self.shared.maintain().await
     }
 
-    /// Locks, unlocks, rotates, declares a leak, changes the recovery key or evicts a manager, in the safe order. After an
-    /// error, call it again to resume. [`Manager::duties`] then lists what is left.
+    /// Locks, unlocks, rotates, declares a leak, changes the recovery key or evicts a manager, in the safe order. After
+    /// an error, call it again to resume. [`Manager::duties`] then lists what is left.
     ///
     /// # Errors
     ///

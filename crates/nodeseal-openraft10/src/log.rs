@@ -87,8 +87,8 @@ impl<C: Types> LogStore<C> {
     /// Opens the cluster's replica for a state machine that also holds application state. `audit` is the path of the
     /// node's audit file. [`StateMachine`](crate::StateMachine) is for the cluster alone.
     ///
-    /// [`AsyncReplica`] lists what the state machine has to do. openraft 0.10 applies entries before they are durable on
-    /// this node, so await [`AsyncReplica::sync_log`] before each [`AsyncReplica::apply`].
+    /// [`AsyncReplica`] lists what the state machine has to do. openraft 0.10 applies entries before they are durable
+    /// on this node, so await [`AsyncReplica::sync_log`] before each [`AsyncReplica::apply`].
     ///
     /// # Errors
     ///

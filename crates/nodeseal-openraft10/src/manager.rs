@@ -167,9 +167,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.sync().await
     }
 
-    /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that do
-    /// not open. Call it on every manager: after its start, after a change of the keys, and periodically, for example
-    /// every minute. It may be repeated and interrupted.
+    /// Runs the routine [maintenance](Shared::maintain) of the cluster and of this node, and returns the payloads that
+    /// do not open. Call it on every manager: after its start, after a change of the keys, and periodically, for
+    /// example every minute. It may be repeated and interrupted.
     ///
     /// # Errors
     ///
@@ -178,8 +178,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.maintain().await
     }
 
-    /// Locks, unlocks, rotates, declares a leak, changes the recovery key or evicts a manager, in the safe order. After an
-    /// error, call it again to resume. [`Manager::duties`] then lists what is left.
+    /// Locks, unlocks, rotates, declares a leak, changes the recovery key or evicts a manager, in the safe order. After
+    /// an error, call it again to resume. [`Manager::duties`] then lists what is left.
     ///
     /// # Errors
     ///

@@ -9,7 +9,8 @@ use openraft::vote::RaftLeaderId;
 
 use crate::{Types, convert};
 
-/// Fills an empty store with the state of a [backup](nodeseal::cluster::Backup), for a new cluster of the node `id` alone.
+/// Fills an empty store with the state of a [backup](nodeseal::cluster::Backup), for a new cluster of the node `id`
+/// alone.
 ///
 /// Start a [`Manager`](crate::Manager) on it, and add the other managers with empty stores and new ids. See
 /// [`nodeseal_raft::machine::restore`] for the keyring.

@@ -1,4 +1,4 @@
-//! What differs between openraft 0.10.0-alpha.37 and the stable releases.
+//! The differences between openraft 0.10.0-alpha.37 and the stable releases.
 //!
 //! Cargo does not tell a package which version of a dependency it got, and a feature would have to be set by the users
 //! of one version. Name resolution tells: a glob import in a block hides a name outside of it, but only if the
@@ -20,7 +20,7 @@ pub(crate) type Members<C> = Membership<<C as RaftTypeConfig>::NodeId, <C as Raf
 /// The membership in the entries and snapshots of `C`.
 type Configured<C> = <Version as Names<C>>::Membership;
 
-/// What `Raft::append_entries` answers: `AppendResult`, or `AppendEntriesResponse` in 0.10.0-alpha.37.
+/// The reply of `Raft::append_entries`: `AppendResult`, or `AppendEntriesResponse` in 0.10.0-alpha.37.
 pub type AppendReply<C> = <Version as Names<C>>::AppendReply;
 
 /// The alpha's types, under the names that only the stable releases have.

@@ -116,9 +116,9 @@ impl<E: Consensus> Manager<E> {
     /// # Errors
     ///
     /// Fails with [`ManagerError::Refused`] if the cluster or
-    /// [`Replica::check_request`](nodeseal::cluster::Replica::check_request) refuses it, which changes nothing. After any
-    /// other error, such as [`ManagerError::OutcomeUnknown`] at the [deadline](Manager::with_deadline), the change may
-    /// have been applied, or be applied later.
+    /// [`Replica::check_request`](nodeseal::cluster::Replica::check_request) refuses it, which changes nothing. After
+    /// any other error, such as [`ManagerError::OutcomeUnknown`] at the [deadline](Manager::with_deadline), the change
+    /// may have been applied, or be applied later.
     pub async fn propose(&self, by: &str, request: Request) -> Result<Outcome, ManagerError> {
         self.in_time(async {
             if matches!(request, Request::SetLock { .. } | Request::WithdrawUnlockKey { .. }) {

@@ -10,7 +10,7 @@ use openraft::storage::RaftLogStorage;
 use openraft::vote::RaftCommittedLeaderId;
 use openraft::{AppData, Entry, EntryPayload, RaftTypeConfig};
 
-openraft::declare_raft_types!(pub Config: Node = openraft::EmptyNode);
+openraft::declare_raft_types!(pub Config: Node = ());
 
 pub fn open(store: nodeseal::Store) -> std::io::Result<impl RaftLogStorage<Config>> {
     with_the_released_bounds::<Config>(store)

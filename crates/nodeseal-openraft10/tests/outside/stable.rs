@@ -7,11 +7,12 @@ use nodeseal::cluster::{Cluster, KeyIntent};
 use nodeseal_openraft10::{
     ClusterCommand, ClusterOutcome, Forward, Manager, Rejoin, Transfer, restore,
 };
+use openraft::RaftNetworkFactory;
 use openraft::errors::Fatal;
+use openraft::network::NetSnapshot;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
-use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 
-openraft::declare_raft_types!(pub Config: D = ClusterCommand, R = ClusterOutcome, Node = EmptyNode);
+openraft::declare_raft_types!(pub Config: D = ClusterCommand, R = ClusterOutcome, Node = ());
 
 /// The future can be spawned.
 pub fn restore_and_change_keys<F>(
@@ -21,11 +22,11 @@ pub fn restore_and_change_keys<F>(
     intent: KeyIntent,
 ) -> impl Future<Output = Result<(), Box<dyn std::error::Error + Send + Sync>>> + Send
 where
-    F: RaftNetworkFactory<Config, Network: RaftNetworkV2<Config, SnapshotData = Transfer>>,
+    F: RaftNetworkFactory<Config, Network: NetSnapshot<Config, SnapshotData = Transfer>>,
     F: Forward<Config> + Clone,
 {
     async move {
-        restore::<Config>(&store, 1, EmptyNode {}, &state)?;
+        restore::<Config>(&store, 1, (), &state)?;
         let manager =
             Manager::<Config, F>::start(1, Arc::default(), network, store, "audit.log").await?;
         manager.maintain().await?;

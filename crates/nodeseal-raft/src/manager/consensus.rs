@@ -1,4 +1,4 @@
-//! What a manager needs from a raft engine.
+//! A manager's interface to a raft engine.
 
 use core::future::Future;
 use std::io;

@@ -19,8 +19,8 @@ use super::{Network, Types};
 /// The last entry that the node commits in term 1.
 const COMMITTED: u64 = 5;
 
-/// Returns entries of a log whose leader of term 1 was followed by that of `term` at index `elected`. Each command adds a
-/// worker that is named after its index.
+/// Returns entries of a log whose leader of term 1 was followed by that of `term` at index `elected`. Each command adds
+/// a worker that is named after its index.
 fn request(term: u64, elected: u64, indices: RangeInclusive<u64>) -> AppendEntriesRequest<Types> {
     let id = |index| log_id::<Types>(if index < elected { 1 } else { term }, 1, index);
     let payload = |index: u64| match index {
