@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use nodeseal::Store;
-use nodeseal::cluster::{Cluster, Engine, NotDispatched, Replica, Request, Unopened};
+use nodeseal::cluster::{Cluster, Duty, Engine, NotDispatched, Replica, Request, Unopened};
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
+use nodeseal::{Error, Store};
 
 use super::dispatch::Asking;
 use super::{ClusterCommand, ClusterOutcome};
@@ -206,7 +206,8 @@ impl AsyncReplica {
     ///
     /// # Errors
     ///
-    /// Fails like [`Replica::upkeep`]. Completed steps are not undone.
+    /// Fails like [`Replica::upkeep`], and with [`Error::Poisoned`] if the audit file has failed, whose key then cannot
+    /// be replaced. Completed steps are not undone.
     pub async fn maintain(&self) -> io::Result<()> {
         let mut rotation = self.threads.store().rotation();
         loop {
@@ -218,6 +219,9 @@ impl AsyncReplica {
                         false => ControlFlow::Continue(()),
                     }
                 })?;
+                if done && replica.duties(store).contains(&Duty::RepairAudit) {
+                    return Err(Error::Poisoned);
+                }
                 Ok((!done).then_some(rotation))
             });
             let Some(again) = turn.await? else { return Ok(()) };
