@@ -24,7 +24,7 @@ pub(super) struct Copies {
 /// One of the two files.
 enum Stored {
     Intact(SecretBytes),
-    /// What could be read of it, and the error for a reader without another copy.
+    /// The bytes that could be read, and the error for a reader without another copy.
     Damaged(SecretBytes, Error),
 }
 

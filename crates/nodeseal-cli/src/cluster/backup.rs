@@ -35,7 +35,7 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
     };
     let ((cluster, lock_record, identity, keys), whole) = if command.salvage {
         keep_earlier("may hold more than can be salvaged")?;
-        salvage::read(&command.data)?
+        salvage::read(&command.data, command.accept_older_key_file)?
     } else {
         let view = View::of(&command.data)?;
         if view.awaits_new_key {

@@ -18,12 +18,13 @@ type Names = BTreeMap<SecretId, String>;
 
 /// Reads what is left of a store and reports the losses. The flag is `true` if there are none. A log that may be forged
 /// is still refused.
-pub(super) fn read(data: &Data) -> Result<(Saved, bool)> {
+pub(super) fn read(data: &Data, older_keys: bool) -> Result<(Saved, bool)> {
     let files = Files::of(&data.data_dir);
     let keyring = files.keyring(data.unlock_key()?.as_ref(), Access::Read)?;
     let options = Options::new(LOG).read_only();
     let accepted = [Accept::HighWater, Accept::Floor, Accept::Corruption, Accept::Snapshot];
-    let options = accepted.into_iter().fold(options, Options::accept);
+    let older = older_keys.then_some(Accept::OlderKeyFile);
+    let options = accepted.into_iter().chain(older).fold(options, Options::accept);
     let store = files.store(&keyring, options).map_err(|failure| match failure {
         Failure::Log(error, _) => Failure::Unsalvageable(error),
         other => other,
@@ -33,6 +34,11 @@ pub(super) fn read(data: &Data) -> Result<(Saved, bool)> {
     })?;
     for damage in store.corruptions() {
         tell!("corrupted: {}{}", damage.what, damage.location);
+    }
+    if store.accepted().contains(&Accept::OlderKeyFile) {
+        tell!(
+            "the key file is an older copy: `restore` the backup, which gives the store new keys"
+        );
     }
     let whole =
         salvaged.lost.is_empty() && salvaged.audit_error.is_none() && store.accepted().is_empty();

@@ -3,6 +3,7 @@
 mod backup;
 mod duties;
 mod new_key;
+mod older_keys;
 mod output;
 mod prefix;
 mod recovery_use;

@@ -73,6 +73,9 @@ pub(crate) struct Backup {
     /// Backs up what is intact in a damaged store, without grants that may be revoked. Never replaces a file.
     #[arg(long)]
     pub(crate) salvage: bool,
+    /// Salvages with a key file that is older than the log. It does not know of later leaks, so the log may be forged.
+    #[arg(long, requires = "salvage")]
+    pub(crate) accept_older_key_file: bool,
     #[command(flatten)]
     pub(crate) data: Data,
 }
