@@ -14,9 +14,6 @@ use crate::grant::{Assignment, AssignmentChange, Grant, NodeCard, NodeProgress, 
 use crate::id::{NodeId, SecretId, TaskId};
 use crate::time::Time;
 
-/// The default limit on the payloads in one assignment, in bytes.
-const MAX_PAYLOADS: usize = 32 << 20;
-
 /// An assignment whose payloads are still sealed. It does not borrow the state, so no lock on the state is needed while
 /// payloads are opened.
 ///
@@ -118,7 +115,7 @@ impl Cluster {
             tasks: Vec::new(),
             tasks_removed: Vec::new(),
             secrets_removed: Vec::new(),
-            limit: MAX_PAYLOADS,
+            limit: usize::MAX,
             needs_next_incarnation: self.needs_next_incarnation(),
             is_repeated: false,
         };
@@ -262,7 +259,7 @@ impl Dispatch {
         self.missing.retain(|payload| needed(&payload.secret, payload.version));
     }
 
-    /// Limits the payloads to `bytes` in all, instead of 32 MiB. The first one is always included.
+    /// Limits the payloads to `bytes` in all. The first one is always included.
     ///
     /// The limit keeps an assignment within a transport's largest message, so that its revocations arrive. The node
     /// asks for the other payloads with its next requests.

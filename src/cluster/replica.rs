@@ -1,10 +1,10 @@
 //! One node's copy of the cluster: the state machine with the node's log, keys and audit file.
 
 use core::fmt;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use super::{Cluster, Command, NotDispatched, Outcome, Unopened};
+use super::{Cluster, Command, Dispatch, NotDispatched, Outcome, Unopened};
 use crate::audit::Sink;
 use crate::audit_file::FileSink;
 use crate::error::{Error, Result};
@@ -103,6 +103,7 @@ pub struct Replica<L = Store> {
     cluster: RwLock<Cluster>,
     /// The audit file was restarted, and [`Replica::note_audit`] has yet to note a loss.
     restarted: AtomicBool,
+    payload_limit: AtomicUsize,
 }
 
 /// Locked by [`Replica::changing`].
@@ -132,6 +133,7 @@ impl<L> Replica<L> {
             order,
             cluster: RwLock::new(cluster),
             restarted,
+            payload_limit: AtomicUsize::new(usize::MAX),
         }
     }
 
@@ -167,7 +169,7 @@ impl<L> Replica<L> {
         node: &NodeId,
         progress: &NodeProgress,
     ) -> Result<(Assignment, Vec<Unopened>), NotDispatched> {
-        let dispatch = self.cluster().dispatch(node, progress)?;
+        let dispatch = self.limited(self.cluster().dispatch(node, progress)?);
         Ok(dispatch.open(Time::now(), self.keyring.identity().node(), &*self.audit))
     }
 
@@ -181,10 +183,31 @@ impl<L> Replica<L> {
     ) -> Vec<Result<(Assignment, Vec<Unopened>), NotDispatched>> {
         let (view, now, me) = (self.view(), Time::now(), self.keyring.identity().node());
         let asked = asked.into_iter();
-        let found: Vec<_> = asked.map(|(node, progress)| view.dispatch(node, progress)).collect();
+        let found: Vec<_> = asked
+            .map(|(node, progress)| view.dispatch(node, progress).map(|it| self.limited(it)))
+            .collect();
         let events: Vec<_> = found.iter().flatten().flat_map(|one| one.events(now, me)).collect();
         let mut recorded = self.audit.record_each(&events).into_iter();
         found.into_iter().map(|one| Ok(one?.open_recorded(&mut recorded))).collect()
+    }
+
+    /// Limits the payloads of each later [`Replica::dispatch`] to `bytes`, like [`Dispatch::limit_payloads`]. If your
+    /// transport has a largest message, set half of that at each start, so that revocations always arrive.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn start(replica: &nodeseal::cluster::Replica) {
+    /// replica.limit_payloads(2 << 20); // gRPC accepts 4 MiB by default
+    /// # }
+    /// ```
+    pub fn limit_payloads(&self, bytes: usize) {
+        self.payload_limit.store(bytes, Relaxed);
+    }
+
+    fn limited(&self, mut dispatch: Dispatch) -> Dispatch {
+        dispatch.limit_payloads(self.payload_limit.load(Relaxed));
+        dispatch
     }
 
     /// Applies a command that is durable in the log, and records its events.

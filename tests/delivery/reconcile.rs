@@ -250,10 +250,12 @@ fn payloads_beyond_the_limit_follow_later_and_hold_up_no_revocation() {
 }
 
 #[test]
-fn by_default_an_assignment_has_at_most_32_mib_of_payloads() {
+fn an_assignment_has_every_payload_unless_it_is_limited() {
     let mut world = World::new();
     world.run("big", &[&vec![7; MAX_PAYLOAD][..]; 66]);
     let mut dispatch = world.cluster.dispatch(&node(), &NodeProgress::default()).unwrap();
+    assert_eq!(dispatch.secrets().count(), 66);
+    dispatch.limit_payloads(32 << 20);
     assert_eq!(dispatch.secrets().count(), (32 << 20) / MAX_PAYLOAD);
     // Even a payload that exceeds the limit alone gets through, and only that one is audited.
     dispatch.limit_payloads(0);

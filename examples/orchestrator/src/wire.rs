@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The longest message, in bytes: a batch of 64 log entries with the largest payloads.
-const MAX: usize = 64 << 20;
+pub(crate) const MAX: usize = 64 << 20;
 
 /// Writes a message in one piece.
 pub(crate) async fn send(

@@ -144,7 +144,6 @@ impl Reconciler {
             let needed: BTreeSet<_> =
                 lacking.values().flatten().map(|grant| (&grant.secret, grant.version)).collect();
             dispatch.retain(|secret, version| needed.contains(&(secret, version)));
-            dispatch.limit_payloads(usize::MAX);
             let (assignment, unopened) = dispatch.open(Time::now(), by, sink);
             done.unopened = unopened;
             self.take(assignment)?;
