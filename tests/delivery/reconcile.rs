@@ -23,6 +23,7 @@ type Seen = (Action, Option<Vec<u8>>);
 struct Watch(PathBuf, Mutex<Vec<Seen>>);
 
 impl Sink for Watch {
+    #[expect(clippy::unwrap_in_result, reason = "a poisoned lock is a failed test")]
     fn record(&self, event: &Event) -> Result<()> {
         self.1.lock().unwrap().push((event.action, fs::read(&self.0).ok()));
         Ok(())
@@ -57,7 +58,7 @@ impl World {
         for (n, payload) in payloads.iter().enumerate() {
             let name = format!("{task}-{n}");
             let (id, key) = (SecretId::new(&name).unwrap(), self.cluster.payload_key().unwrap());
-            self.apply(key.create_secret(NewSecret::new(id.clone(), &*name), payload).unwrap());
+            self.apply(key.create_secret(NewSecret::new(id.clone(), &name), payload).unwrap());
             references.push(Reference::new(id, &name).unwrap().owned_by(owner.uid(), owner.gid()));
         }
         let service = ServiceId::new(task).unwrap();

@@ -391,7 +391,7 @@ impl Daemon {
         };
         let (config, audit) = (Arc::new(config.validate()?), dir.join("audit.log"));
         let manager = Manager::start(id, config, network.clone(), store.clone(), audit).await?;
-        manager.run(|replica| replica.limit_payloads(crate::wire::MAX / 2)).await?;
+        manager.run(|replica| replica.limit_payloads(wire::MAX / 2)).await?;
         let _ = network.manager.set(manager.clone());
         // openraft's metrics are zeros until it answers.
         manager.raft().with_raft_state(|_| ()).await?;

@@ -8,6 +8,7 @@ use super::*;
 use crate::audit::{Action, Event, Sink};
 use crate::cluster::{Leak, LeakFinding};
 
+#[expect(clippy::unwrap_in_result, reason = "only the disk may fail")]
 fn propose(replica: &Replica, next: impl FnOnce(&LockRecord) -> Result<LockRecord>) -> Result<()> {
     let record = next(replica.view().lock_record().unwrap()).unwrap();
     replica.propose("alice", Request::set_lock(record)).map(|done| done.result.unwrap())

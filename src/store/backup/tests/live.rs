@@ -13,7 +13,7 @@ impl Held {
         let (mut change, tag) = (Change::new(), step.to_le_bytes());
         change.vote(&tag).put_meta("a", &tag);
         (self.vote, self.meta) = (tag.to_vec(), [("a", tag.to_vec())].into());
-        if step % 7 == 0 {
+        if step.is_multiple_of(7) {
             let (at, contents) = (self.last, tag.repeat(9000));
             change.purge(at);
             store
@@ -24,7 +24,7 @@ impl Held {
             self.snapshot = Some((at, b"members".to_vec(), contents));
             return;
         }
-        if step % 3 == 0 && self.entries.pop().is_some() {
+        if step.is_multiple_of(3) && self.entries.pop().is_some() {
             // The same ids come back with other contents.
             change.truncate(self.last.index);
             self.last.index -= 1;

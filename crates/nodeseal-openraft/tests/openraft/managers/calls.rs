@@ -50,6 +50,7 @@ async fn a_backup_has_what_another_manager_acknowledged_and_replaces_no_other_fi
     let index = leader.propose("alice", put()).await.unwrap().index;
     assert_eq!(learner.backup(dir.path().join("backup")).await.unwrap().index, index);
     let other = dir.path().join("notes");
+    #[expect(clippy::disallowed_methods, reason = "a test's own file")]
     std::fs::write(&other, "not a backup").unwrap();
     assert!(matches!(learner.backup(&other).await, Err(ManagerError::Failed(_))));
     assert_eq!(std::fs::read(other).unwrap(), b"not a backup");
