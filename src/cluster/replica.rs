@@ -111,6 +111,8 @@ pub struct Replica<L = Store> {
 struct Order {
     /// The audit file lacks events of a command that was applied.
     poisoned: bool,
+    /// The log could not be compared with the audit file, and no loss has been noted yet.
+    unchecked: bool,
     /// Version of the lock record that the key file follows, and how often a DEK had been exposed by then.
     followed: Option<(u64, u64)>,
     /// Version of a lock record that is about to be replaced: the key file does not follow it.

@@ -101,10 +101,10 @@ pub(super) fn event(keyring: &Keyring, action: Action) -> Event {
     event
 }
 
-/// Fails if the audit file has events beyond `found`, the log's last index. Events are recorded only after their entry
-/// is durable, so a crash cannot cause that, unless an engine truncates entries whose commit a power cut had lost.
-pub(super) fn check_log(audit: &FileSink, found: u64) -> Result<()> {
-    match audit.last_index().filter(|index| *index > found) {
+/// Fails if the audit file's last index is beyond `found`, the log's. Events are recorded only after their entry is
+/// durable, so a crash cannot cause that, unless an engine truncates entries whose commit a power cut had lost.
+pub(super) fn check_log(recorded: Option<u64>, found: u64) -> Result<()> {
+    match recorded.filter(|index| *index > found) {
         Some(expected) => Err(Error::RolledBack { what: "log", found, expected }),
         None => Ok(()),
     }

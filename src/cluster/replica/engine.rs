@@ -56,7 +56,7 @@ impl Replica<Engine> {
         last: u64,
     ) -> Result<Self> {
         let audit = audit::open(keyring.shared().fs(), keyring, audit.into(), anchor)?;
-        audit::check_log(&audit, last)?;
+        audit::check_log(audit.last_index(), last)?;
         Ok(Self::new(Engine, keyring.clone(), audit, Cluster::new()))
     }
 

@@ -47,7 +47,8 @@ impl Replica {
     ///
     /// The replica then takes the requests that can revoke a secret or replace a key, and the key file follows them.
     /// Those that only create something or turn the lock off fail with [`Error::Poisoned`]. It takes no snapshot, so
-    /// the next [`Replica::open`] or [`Replica::restart_audit`] records all their events.
+    /// the next [`Replica::open`] or [`Replica::restart_audit`] records all their events. If the audit file cannot even
+    /// be read, nothing shows that the log is complete, so the first request [notes a loss](Replica::note_loss).
     ///
     /// # Errors
     ///
@@ -57,7 +58,7 @@ impl Replica {
         audit: impl Into<PathBuf>,
         replace_lock: bool,
     ) -> Result<(Self, Option<Error>)> {
-        let (replica, failed) = Self::load_anyway(Arc::new(RealFs), store, audit.into())?;
+        let (replica, failed) = Self::load_anyway(store, audit.into())?;
         let replica = if replace_lock { replica.begin_to_replace_lock() } else { replica.begin() };
         Ok((replica?, failed))
     }
@@ -79,15 +80,24 @@ impl Replica {
     }
 
     /// Like [`Replica::load`], but returns the audit file's error beside a replica that records nothing.
-    fn load_anyway(fs: Arc<dyn Fs>, store: Store, path: PathBuf) -> Result<(Self, Option<Error>)> {
-        let anchor = Self::audit_anchor(&store)?;
+    fn load_anyway(store: Store, path: PathBuf) -> Result<(Self, Option<Error>)> {
+        let fs: Arc<dyn Fs> = Arc::new(RealFs);
+        let (anchor, mut unchecked) = (Self::audit_anchor(&store)?, false);
         let opened = audit::open(Arc::clone(&fs), store.keyring(), path.clone(), anchor.as_ref());
         let (audit, failed) = match opened {
             Ok(audit) => (audit, None),
             Err(error @ Error::Busy(_)) => return Err(error),
-            Err(error) => (FileSink::closed(fs, path), Some(error)),
+            Err(error) => {
+                let key = audit::key(store.keyring());
+                match key.and_then(|key| FileSink::peek(&path, &key, anchor.as_ref())) {
+                    Ok(recorded) => audit::check_log(recorded, store.state().last.index)?,
+                    Err(_) => unchecked = true,
+                }
+                (FileSink::closed(fs, path), Some(error))
+            }
         };
         let (replica, recorded) = Self::replay(store, audit)?;
+        replica.order().unchecked = unchecked;
         Ok((replica, failed.or(recorded.err())))
     }
 
@@ -114,7 +124,7 @@ impl Replica {
         // Until this is saved, the previous anchor refuses the new file.
         let mut change = Change::new();
         replica.note_audit(&replica.log, change.urgent());
-        Self::note_loss(&replica.log, &mut change);
+        replica.note_first_loss(&mut change);
         replica.log.apply(change)?;
         replica.cluster_mut().recall(&replica.log);
         Ok((replica.begin()?, aside))
@@ -129,9 +139,17 @@ impl Replica {
         Notes::save_loss(store, change);
     }
 
+    /// Like [`Replica::note_loss`], but keeps an earlier loss that no incarnation has ended.
+    fn note_first_loss(&self, change: &mut Change) {
+        let kept = self.cluster().lost_after();
+        if kept.is_none_or(|kept| kept > self.log.state().last.index) {
+            Self::note_loss(&self.log, change);
+        }
+    }
+
     /// Also returns whether the audit file has all events.
     fn replay(store: Store, audit: FileSink) -> Result<(Self, Result<()>)> {
-        audit::check_log(&audit, store.state().last.index)?;
+        audit::check_log(audit.last_index(), store.state().last.index)?;
         let (cluster, events) = replay(&store)?;
         // A process that was killed may not have recorded all of them.
         let recorded = leak::record_applied(store.keyring(), &audit, &cluster, &events);
@@ -196,7 +214,14 @@ impl Replica {
         let bytes = command.encode();
         change.push(id, |out| out.extend_from_slice(bytes.expose()))?;
         change.committed(id);
+        // Otherwise an older log could grow until the audit file accepts it.
+        if order.unchecked {
+            self.note_first_loss(&mut change);
+        }
         self.log.apply(change)?;
+        if core::mem::take(&mut order.unchecked) {
+            self.cluster_mut().recall(&self.log);
+        }
         let outcome = self.take(&mut order, id.index, command);
         drop(order);
         // A leaked key must stop working even if the audit file cannot be written.

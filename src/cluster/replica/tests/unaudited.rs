@@ -18,6 +18,7 @@ fn an_audit_file_that_does_not_open_blocks_neither_a_revocation_nor_a_leak() {
         let replica = Replica::open(Store::create(&log, &keyring, options()).unwrap(), &audit);
         let replica = replica.unwrap();
         add(&replica, "a").unwrap();
+        let checked = replica.view().applied();
         replica.close().unwrap();
         drop(keyring);
         let store =
@@ -45,10 +46,29 @@ fn an_audit_file_that_does_not_open_blocks_neither_a_revocation_nor_a_leak() {
             Replica::open(store(2).unwrap(), &audit).unwrap()
         };
         assert!(names(&replica.view()).is_empty());
+        // The log may have been an older copy, whose next indices the nodes have seen.
+        assert_eq!(replica.view().lost_after(), Some(checked));
         let text = std::fs::read_to_string(&audit).unwrap();
         let counts = ["secret.remove", "lock.change"].map(|action| text.matches(action).count());
         assert_eq!(counts, [1, 2], "{text}");
     }
+}
+
+#[test]
+fn an_audit_file_that_cannot_be_written_still_refuses_an_older_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let [keys, log, audit] = ["keys", "log", "audit.log"].map(|name| dir.path().join(name));
+    let keyring = Keyring::create(&keys, &me(), Protector::none(), &[]).unwrap();
+    let replica = Replica::open(Store::create(&log, &keyring, options()).unwrap(), &audit).unwrap();
+    let mut later = replica.view();
+    let lost = Command::new(Time::now(), "", Request::remove_secret(secret("a")));
+    replica.audit().record_applied(&later.apply(later.applied() + 1, lost).events).unwrap();
+    drop(replica);
+    // Opening replaces the end mark through this name.
+    std::fs::create_dir(dir.path().join("audit.log.end.tmp")).unwrap();
+    let store = Store::open(&log, &keyring, options()).unwrap();
+    let opened = Replica::open_to_withdraw(store, &audit, false);
+    assert!(matches!(opened, Err(Error::RolledBack { what: "log", .. })), "{opened:?}");
 }
 
 #[test]
