@@ -220,7 +220,9 @@ impl<L> Replica<L> {
             return Ok(outcome);
         }
         order.poisoned = true;
-        leak::record_applied(&self.keyring, &self.audit, &self.cluster(), &events)?;
+        // Not under the state's lock: a writer that waited for it would hold up every view.
+        let newest = self.cluster().lock_record().cloned();
+        leak::record_applied(&self.keyring, &self.audit, newest.as_ref(), &events)?;
         order.poisoned = false;
         Ok(outcome)
     }

@@ -1,6 +1,7 @@
 //! Records when a leak is declared and when the key file follows a lock record, and assesses a leak from those facts.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::{Replica, audit};
 use crate::audit::{Action, Event, Sink};
@@ -124,12 +125,12 @@ impl Replica {
     }
 }
 
-/// Records the events of the commands that led to `state`. Each new `lock.change` gets a `lock.behind` before it, in
-/// the same write, so that no crash leaves the first without the second.
+/// Records the events of commands after which the lock record is `newest`. Each new `lock.change` gets a `lock.behind`
+/// before it, in the same write, so that no crash leaves the first without the second.
 pub(super) fn record_applied(
     keyring: &Keyring,
     sink: &FileSink,
-    state: &Cluster,
+    newest: Option<&Arc<LockRecord>>,
     events: &[Event],
 ) -> Result<()> {
     let recorded = sink.last_index();
@@ -137,7 +138,7 @@ pub(super) fn record_applied(
         let is_new = event.action == Action::LockChanged && event.index > recorded;
         // Version 0 comes from a key file, and none is behind it.
         let before = event.version.filter(|_| is_new)?.checked_sub(1)?;
-        let (held, newest) = (keyring.lock_record(), state.lock_record()?);
+        let (held, newest) = (keyring.lock_record(), newest?);
         let is_leak = event.version == Some(newest.leaked());
         let is_same_key = event.version == Some(newest.version())
             && held.version() <= before

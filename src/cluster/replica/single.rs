@@ -152,7 +152,8 @@ impl Replica {
         audit::check_log(audit.last_index(), store.state().last.index)?;
         let (cluster, events) = replay(&store)?;
         // A process that was killed may not have recorded all of them.
-        let recorded = leak::record_applied(store.keyring(), &audit, &cluster, &events);
+        let recorded =
+            leak::record_applied(store.keyring(), &audit, cluster.lock_record(), &events);
         let keyring = store.keyring().clone();
         let replica = Self::new(store, keyring, audit, cluster);
         replica.order().poisoned = recorded.is_err();
