@@ -205,10 +205,10 @@ pub(crate) fn payload_key(command: &args::PayloadKey) -> Result<ExitCode> {
 
 /// Enrolls the recovery key of `card`, or drops the recovery key if there is no card.
 pub(crate) fn recovery(data: &args::Data, card: Option<&RecoveryCard>) -> Result<ExitCode> {
-    in_session(data, |session| match card {
-        Some(card) => keys::enroll(session, card),
-        None => keys::drop_recovery(session),
-    })
+    match card {
+        Some(card) => in_session(data, |session| keys::enroll(session, card)),
+        None => in_key_change(data, KeyChange::Revokes, keys::drop_recovery),
+    }
 }
 
 pub(crate) fn status(command: &args::Status) -> Result<ExitCode> {

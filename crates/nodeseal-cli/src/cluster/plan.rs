@@ -204,7 +204,11 @@ impl Step {
 
     /// Performs the step. An interrupted unlock key change must first be finished with the key that it wrote.
     fn take(self, data: &Data, to: Option<Target<'_>>) -> Result<ExitCode> {
-        in_key_change(data, KeyChange::Waits, |session| match self {
+        let change = match self {
+            Self::ReplaceUnlockKey | Self::DropRecoveryKey => KeyChange::Revokes,
+            Self::Lock | Self::ReplacePayloadKey => KeyChange::Waits,
+        };
+        in_key_change(data, change, |session| match self {
             Self::Lock => keys::lock(session, required(to)?),
             Self::ReplaceUnlockKey => keys::rotate(session, required(to)?, true),
             Self::DropRecoveryKey => keys::drop_recovery(session),

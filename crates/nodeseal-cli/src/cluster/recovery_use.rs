@@ -21,6 +21,13 @@ pub(super) fn record(audit: &dyn Sink) {
     warn(audit.record(&event()).map_err(Failure::from));
 }
 
+/// Like [`record`], but leaves a note in `dir` if the audit file fails.
+pub(super) fn record_or_note(audit: &dyn Sink, dir: &Path) {
+    if audit.record(&event()).is_err() {
+        note(dir);
+    }
+}
+
 /// Notes the use in a data directory whose audit file is not open. The next change records it.
 pub(crate) fn note(dir: &Path) {
     // A reader may open the key file many times while it waits for a writer.

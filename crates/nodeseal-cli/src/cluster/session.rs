@@ -33,6 +33,8 @@ use crate::keys::Access;
 pub(super) enum KeyChange<'a> {
     /// The command is refused, and the change stays unfinished.
     Waits,
+    /// Like `Waits`, for a command that revokes a key, and so does not wait for the audit file.
+    Revokes,
     /// The command can take a secret away, so it runs, and the change stays unfinished.
     Stays,
     /// The command finishes the change if this is the new key.
@@ -144,7 +146,7 @@ impl Session {
         let (by, key_change) = (current_user(), files.key_change.clone());
         let (maintained, confirmed) = (false, false);
         if matches!(key, Some(Key::Recovery(_))) {
-            recovery_use::record(&**replica.audit());
+            recovery_use::record_or_note(&**replica.audit(), &files.dir);
         }
         Self {
             unfinished: Unfinished::find(keys, &cluster),
@@ -312,7 +314,10 @@ fn open_replica(
     holds_back: bool,
 ) -> Result<Replica> {
     let explain = |error| files.explain(error);
-    if !matches!(change, KeyChange::Stays | KeyChange::Replaced { leaked: true }) {
+    if !matches!(
+        change,
+        KeyChange::Revokes | KeyChange::Stays | KeyChange::Replaced { leaked: true }
+    ) {
         let open = if holds_back { Replica::open_to_replace_lock } else { Replica::open };
         return open(store, &files.audit).map_err(explain);
     }

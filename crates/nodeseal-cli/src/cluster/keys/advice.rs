@@ -46,7 +46,7 @@ pub(super) fn duty(duty: &Duty) -> String {
         Duty::BeginIncarnation => {
             "changes may have been lost: repeat their revocations, then run `deliver --new-incarnation`"
         }
-        Duty::RepairAudit => "the audit file does not open: run `audit restart`",
+        Duty::RepairAudit => "the audit file lacks events: the next change records them, or else run `audit restart`",
         Duty::Maintain => "the keys need maintenance, which the next change to the store runs",
         other => return other.to_string(),
     }

@@ -76,3 +76,18 @@ fn a_corrupted_audit_file_blocks_neither_a_revocation_nor_a_leak() {
     assert_eq!(place.ok("secret ls -q --unlock-key-file second"), "");
     assert!(text(&place.read("data/audit.log")).contains("secret.remove"));
 }
+
+#[test]
+fn a_corrupted_audit_file_neither_keeps_a_recovery_key_nor_hides_its_use() {
+    let place = Place::locked();
+    place.ok("recovery new --to rk");
+    place.ok("recovery card --recovery-key-file rk --to card");
+    place.ok("recovery enroll card --unlock-key-file key");
+    place.write("data/audit.log", b"junk\n");
+    place.ok("unlock-key rotate --leaked --to second --unlock-key-file rk");
+    place.ok("recovery drop --unlock-key-file second");
+    assert_eq!(place.code("secret ls --unlock-key-file rk"), 3);
+    place.ok("audit restart --unlock-key-file second");
+    let lines = text(&place.read("data/audit.log"));
+    assert_eq!(lines.matches(r#""action":"unlock""#).count(), 1, "{lines}");
+}
