@@ -53,7 +53,7 @@ fn of_manager(ledger: &Ledger<'_>, leak: &Leak, at: Time, first: Vec<Found>) -> 
         vec![Found::Opens(opens), Found::Period { from: period.from, until: period.until }];
     found.extend(first);
     found.extend(key_steps(ledger, leak, &period, renewed.is_some()));
-    // No change of keys compacts a log, and a segment keeps purged entries. Only a backup lacks removed secrets.
+    // Nothing records a compaction, and a segment keeps purged entries. Only a backup lacks removed secrets.
     let from = if *leak == Leak::Backup { period.from } else { Time::default() };
     found.extend(reveal(ledger, ledger.versions_in(&Period { from, ..period })));
     for (name, removed) in ledger.unrecorded.iter().filter(|(_, at)| *at >= from) {
