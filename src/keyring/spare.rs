@@ -3,10 +3,12 @@
 //! The spare is removed before the key file is replaced, and written again afterward. So no crash leaves one that is
 //! older than the key file, with a dropped DEK or slot. One that is newer means that the key file was put back.
 
+use core::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::format::{KeyFile, MAX_FILE, has_checksum};
+use super::format::{KeyFile, MAX_FILE, SlotLine, Slots, has_checksum};
 use super::{Keyring, Location, are_same};
 use crate::error::{Error, Result};
 use crate::fs::{self, Unreplaced};
@@ -17,7 +19,7 @@ use crate::secret::SecretBytes;
 pub(super) struct Copies {
     /// The one that was damaged.
     pub(super) damaged: Option<PathBuf>,
-    /// The spare is newer, or another node's. It may be the last copy of keys that the data needs.
+    /// The spare is newer, or of other keys. It may be the last copy of keys that the data needs.
     pub(super) is_spare_kept: bool,
 }
 
@@ -175,11 +177,37 @@ pub(super) fn is_damage(error: &Error) -> bool {
     }
 }
 
-/// Returns `true` if `spare` is an earlier version of `file`.
+/// Returns `true` if `spare` may be an earlier version of `file`. The names do not show that: a restored store has
+/// those of the original, and other DEKs.
 fn is_superseded(spare: &SecretBytes, file: &KeyFile) -> bool {
-    KeyFile::parse(spare).is_ok_and(|KeyFile { header, .. }| {
-        header.identity == file.header.identity && header.epoch < file.header.epoch
-    })
+    let Ok(spare) = KeyFile::parse(spare) else { return false };
+    let is_related = match spare.header.kek_version.cmp(&file.header.kek_version) {
+        Ordering::Less => true,
+        Ordering::Equal => {
+            let ids = lasting_ids(&spare);
+            ids.is_empty() || !ids.is_disjoint(&lasting_ids(file))
+        }
+        Ordering::Greater => false,
+    };
+    is_related
+        && spare.header.identity == file.header.identity
+        && spare.header.epoch < file.header.epoch
+}
+
+/// Returns the random ids of the slots or, without a lock, of the keyspaces. The unlock key's slot keeps its id until
+/// the lock record changes.
+fn lasting_ids(file: &KeyFile) -> BTreeSet<[u8; 16]> {
+    let id = |line: &SlotLine| match line {
+        SlotLine::Known(slot) => Some(slot.head.id),
+        SlotLine::Unknown(_) => None,
+    };
+    match &file.header.slots {
+        Slots::Wrapped(lines) => lines.iter().filter_map(id).collect(),
+        Slots::Clear(file_key) => file
+            .set(file_key)
+            .map(|set| set.keyspaces.values().map(|it| it.id.to_bytes()).collect())
+            .unwrap_or_default(),
+    }
 }
 
 /// Returns `true` if the remains of a damaged file show that it was written after `spare`, whose epoch is `epoch`. Two

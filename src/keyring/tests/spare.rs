@@ -144,6 +144,32 @@ fn a_file_that_does_not_unlock_or_is_another_nodes_leaves_the_spare_alone() {
 }
 
 #[test]
+fn a_namesakes_key_file_that_unlocks_leaves_the_spare_alone() {
+    let protectors: [fn() -> Protector; 2] = [Protector::none, || Protector::unlock_key(&key(1))];
+    for protector in protectors {
+        let (disk, elsewhere) = (SimFs::new(), SimFs::new());
+        let entry = sealed(&create(&disk, protector()), 1);
+        let namesake = Keyring::create(place(&elsewhere), &me(), protector(), &[]).unwrap();
+        drop(namesake.keyspace("raft").unwrap());
+        let older = bytes(&elsewhere);
+        let epoch = Keyring::inspect(place(&disk)).unwrap().epoch;
+        while namesake.checkpoint().unwrap() <= epoch {}
+        drop(namesake);
+
+        overwrite(&disk, FILE, &bytes(&elsewhere));
+        entry.open(&open(&disk, &key(1)).unwrap()).unwrap_err();
+        disk.remove(Path::new(FILE)).unwrap();
+        Keyring::restore_spare(place(&disk)).unwrap();
+        entry.open(&open(&disk, &key(1)).unwrap()).unwrap();
+
+        // An earlier version of the same keys is replaced.
+        overwrite(&elsewhere, SPARE, &older);
+        drop(open(&elsewhere, &key(1)).unwrap());
+        assert!(spare(&elsewhere) == Some(bytes(&elsewhere)));
+    }
+}
+
+#[test]
 fn an_older_spare_heals_nothing_and_is_replaced() {
     let (disk, keyring) = locked();
     let older = bytes(&disk);
