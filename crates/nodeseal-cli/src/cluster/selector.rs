@@ -45,26 +45,27 @@ pub(super) fn explain_empty(filters: &[String]) {
 fn misread(text: &str) -> Option<String> {
     let (key, value) = text.split_once('=').unwrap_or((text, ""));
     let is_set = key.contains('(');
-    if text.contains("!=") || key.starts_with('!') || is_set || key.contains(['<', '>', '~']) {
+    let is_negated = text.contains("!=") || key.starts_with('!') || value.starts_with('!');
+    let is_pattern = value.starts_with('~') || text.contains('|');
+    if is_negated || is_set || is_pattern || key.contains(['<', '>', '~']) {
         return Some(
             "the only forms are KEY=VALUE and KEY, so label what is to be allowed".to_owned(),
         );
     }
-    let is_spaced = key.contains(char::is_whitespace) || value.starts_with(char::is_whitespace);
-    if !(is_spaced
-        || value.starts_with('=')
-        || text.contains(',')
-        || key.starts_with("node.labels."))
-    {
+    let is_spaced = key.contains(char::is_whitespace) || value.trim() != value;
+    let is_list = text.contains(',')
+        || value.split_once([' ', ';', '&']).is_some_and(|(_, rest)| rest.contains('='));
+    if !(is_spaced || is_list || value.starts_with('=') || key.starts_with("node.labels.")) {
         return None;
     }
     let plain = |part: &str| {
         let words = part.split('=').map(str::trim).filter(|word| !word.is_empty());
         words.collect::<Vec<_>>().join("=").trim_start_matches("node.labels.").to_owned()
     };
-    Some(match text.split(',').map(plain).collect::<Vec<_>>().as_slice() {
+    let parts = text.split([',', ';', '&']).map(plain).filter(|part| !part.is_empty());
+    Some(match parts.collect::<Vec<_>>().as_slice() {
         [one] if one != text => format!("write '{one}'"),
-        [_] => "write KEY=VALUE or KEY".to_owned(),
+        [] | [_] => "write KEY=VALUE or KEY, and repeat the option for each label".to_owned(),
         all => format!(
             "repeat the option for each KEY=VALUE or KEY ('{}'), all of which must match",
             all.join("', '")
