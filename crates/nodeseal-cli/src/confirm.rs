@@ -8,11 +8,12 @@ use std::path::Path;
 use nodeseal::secret::SecretBytes;
 
 use crate::fail::{Failure, Result};
+use crate::stdio;
 
 /// Returns `true` if a key that was read from `file`, or without one, came from the prompt.
 pub(crate) fn was_typed(file: Option<&Path>) -> bool {
     file.is_none_or(|file| {
-        file == Path::new("/dev/tty") || file == Path::new("-") && io::stdin().is_terminal()
+        file == Path::new("/dev/tty") || stdio::is_stdin(file) && io::stdin().is_terminal()
     })
 }
 

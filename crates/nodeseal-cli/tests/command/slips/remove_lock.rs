@@ -28,9 +28,12 @@ fn typed(place: &Place, line: &str, answers: [&[u8]; 2]) -> i32 {
 fn a_typed_key_removes_the_lock_only_after_a_yes() {
     let place = Place::locked();
     let key = place.read("key");
-    for (line, answer) in
-        [("unlock", "\n"), ("unlock --unlock-key-file -", "no\n"), ("remove-lock", "\u{4}")]
-    {
+    for (line, answer) in [
+        ("unlock", "\n"),
+        ("unlock --unlock-key-file -", "no\n"),
+        ("remove-lock", "\u{4}"),
+        ("unlock --unlock-key-file /dev/stdin", "no\n"),
+    ] {
         assert_eq!(typed(&place, line, [&key, answer.as_bytes()]), 1, "{line}");
         assert_eq!(place.code("secret ls"), 3, "{line}");
     }
