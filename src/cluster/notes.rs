@@ -4,7 +4,7 @@
 //! the same state from a log. They are derived from the changes that a node sees, and kept in its store's metadata.
 //! Merging them is idempotent, so a replay may derive them again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Cluster, Command, Outcome};
@@ -20,6 +20,7 @@ const KEYS: &str = "leaked-unlock-keys";
 const CARDS: &str = "leaked-node-cards";
 const LOSS: &str = "loss";
 const MAX_KEYS: usize = 64;
+const MAX_LOSSES: usize = 16;
 /// As many as fit in an attachment of a backup's key file.
 const MAX_CARDS: usize = 8192;
 
@@ -27,8 +28,8 @@ const MAX_CARDS: usize = 8192;
 pub(super) struct Notes {
     keys: Leaked<MAX_KEYS>,
     cards: Leaked<MAX_CARDS>,
-    /// The first index that may have been used twice, because entries were lost. 0 if none were.
-    lost: u64,
+    /// For each loss of entries, the first index that may have been used twice.
+    lost: BTreeSet<u64>,
     /// The current incarnation began at this index or later.
     begun: u64,
     /// The index of the last command that replaced an unlock key or dropped a payload key.
@@ -105,7 +106,7 @@ impl Notes {
         for (name, bytes) in &new {
             change.put_meta(name, bytes);
         }
-        let is_over = self.lost <= self.begun && store.meta(LOSS).is_some();
+        let is_over = self.first_loss().is_none() && store.meta(LOSS).is_some();
         if is_over {
             change.remove_meta(LOSS);
         }
@@ -114,7 +115,16 @@ impl Notes {
 
     /// Adds to `change` that entries after the present end of the log may have been lost.
     pub(super) fn save_loss(store: &Store, change: &mut Change) {
-        change.put_meta(LOSS, &last_index(store).saturating_add(1).to_le_bytes());
+        // Only a replay shows which of the earlier ones an incarnation has ended.
+        let mut all = store.meta(LOSS).map(|bytes| bytes.expose().to_vec()).unwrap_or_default();
+        all.truncate(8 * (MAX_LOSSES - 1));
+        all.extend(last_index(store).saturating_add(1).to_le_bytes());
+        change.put_meta(LOSS, &all);
+    }
+
+    /// Returns the first index that may have been used twice in this incarnation.
+    fn first_loss(&self) -> Option<u64> {
+        self.lost.iter().copied().find(|index| *index > self.begun)
     }
 }
 
@@ -139,12 +149,12 @@ impl Cluster {
     /// Only a [`Replica`](super::Replica) and its views know this. It is not part of the encoded state.
     #[must_use]
     pub fn needs_next_incarnation(&self) -> bool {
-        self.notes.lost > self.notes.begun
+        self.notes.first_loss().is_some()
     }
 
     /// Returns the last index before those that may have been used twice in this incarnation.
     pub(super) fn lost_after(&self) -> Option<u64> {
-        self.needs_next_incarnation().then(|| self.notes.lost - 1)
+        self.notes.first_loss().map(|index| index - 1)
     }
 
     /// Returns `true` if `card` is that of one of the last 64 unlock keys that were in use at a leak.
@@ -174,8 +184,8 @@ impl Cluster {
         let find = |name: &str| store.meta(name).map(|bytes| bytes.expose().to_vec());
         let notes = Arc::make_mut(&mut self.notes);
         notes.read_leaks(find);
-        let lost = find(LOSS).and_then(|bytes| bytes.first_chunk().copied());
-        notes.lost = notes.lost.max(lost.map_or(0, u64::from_le_bytes));
+        let lost = find(LOSS).unwrap_or_default();
+        notes.lost.extend(lost.as_chunks().0.iter().copied().map(u64::from_le_bytes));
     }
 
     /// Like [`Cluster::apply_audited`], and notes what the command has changed.

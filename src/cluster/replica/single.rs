@@ -124,7 +124,7 @@ impl Replica {
         // Until this is saved, the previous anchor refuses the new file.
         let mut change = Change::new();
         replica.note_audit(&replica.log, change.urgent());
-        replica.note_first_loss(&mut change);
+        Self::note_loss(&replica.log, &mut change);
         replica.log.apply(change)?;
         replica.cluster_mut().recall(&replica.log);
         Ok((replica.begin()?, aside))
@@ -137,14 +137,6 @@ impl Replica {
     /// until one has begun.
     pub fn note_loss(store: &Store, change: &mut Change) {
         Notes::save_loss(store, change);
-    }
-
-    /// Like [`Replica::note_loss`], but keeps an earlier loss that no incarnation has ended.
-    fn note_first_loss(&self, change: &mut Change) {
-        let kept = self.cluster().lost_after();
-        if kept.is_none_or(|kept| kept > self.log.state().last.index) {
-            Self::note_loss(&self.log, change);
-        }
     }
 
     /// Also returns whether the audit file has all events.
@@ -217,7 +209,7 @@ impl Replica {
         change.committed(id);
         // Otherwise an older log could grow until the audit file accepts it.
         if order.unchecked {
-            self.note_first_loss(&mut change);
+            Self::note_loss(&self.log, &mut change);
         }
         self.log.apply(change)?;
         if core::mem::take(&mut order.unchecked) {
