@@ -99,8 +99,7 @@ impl Session {
     pub(super) fn open_with(data: &Data, key: Option<&Key>, change: KeyChange<'_>) -> Result<Self> {
         let files = Files::of(&data.data_dir);
         let is_replaced = matches!(change, KeyChange::Replaced { .. });
-        let ((replica, confirmed, keys), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(&files, key)?;
+        let ((replica, confirmed, keys), turn) = with_store(data, key, |store| {
             let confirmed = is_confirmed(&files, &store, key, change)?;
             let keys = store.keyring().status();
             let holds_back = is_replaced || confirmed == Some(false);
@@ -118,8 +117,7 @@ impl Session {
     pub(super) fn restart_audit(data: &Data) -> Result<(Self, Option<PathBuf>)> {
         let key = data.unlock_key()?;
         let files = Files::of(&data.data_dir);
-        let (((replica, aside), keys), turn) = data.wait.in_turn(&data.data_dir, || {
-            let store = open_store(&files, key.as_ref())?;
+        let (((replica, aside), keys), turn) = with_store(data, key.as_ref(), |store| {
             is_confirmed(&files, &store, key.as_ref(), KeyChange::Waits)?;
             // The new file will not know what the log has lost.
             match Replica::untrusted(&store, &files.audit) {
@@ -301,9 +299,22 @@ impl Session {
     }
 }
 
-fn open_store(files: &Files, key: Option<&Key>) -> Result<Store> {
-    let keyring = files.keyring(key, Access::Write)?;
-    files.store(&keyring, Options::new(LOG))
+/// Opens the store for `open`, once no other command uses it.
+fn with_store<T>(
+    data: &Data,
+    key: Option<&Key>,
+    open: impl Fn(Store) -> Result<T>,
+) -> Result<(T, Turn)> {
+    let files = Files::of(&data.data_dir);
+    data.wait.in_turn(&data.data_dir, || {
+        let keyring = files.keyring(key, Access::Write)?;
+        files.store(&keyring, Options::new(LOG)).and_then(&open).inspect_err(|_| {
+            // No session will record it.
+            if matches!(key, Some(Key::Recovery(_))) {
+                recovery_use::note(&files.dir);
+            }
+        })
+    })
 }
 
 /// Opens the replica. A revocation or a leak does not wait for the audit file.

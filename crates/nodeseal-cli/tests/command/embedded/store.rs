@@ -172,7 +172,7 @@ fn lost_entries_are_named_and_not_repaired() {
     assert!(audit.contains("\"action\":\"restore\""), "{audit}");
 }
 
-/// Changes the unlock key to one in the file `new`, and re-seals the log. The command would go on to take a snapshot.
+/// Changes the unlock key to one in the file `new`, and re-seals the log. The command would then take a snapshot.
 fn change_key(data: &Data, new: &Path, leaked: bool) {
     use nodeseal::cluster::{Replica, Request};
     let key = nodeseal::UnlockKey::generate().unwrap();

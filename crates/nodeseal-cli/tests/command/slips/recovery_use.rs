@@ -31,6 +31,13 @@ fn changing_reading_and_restoring_with_the_recovery_key_are_recorded() {
     place.ok("audit verify --unlock-key-file key");
     assert_eq!(uses(&place, "data"), 4);
 
+    // The key has opened the key file, although the command fails.
+    fs::rename(place.path("data/log"), place.path("aside")).unwrap();
+    assert_eq!(place.code("node add w2 --unlock-key-file rk"), 4);
+    fs::rename(place.path("aside"), place.path("data/log")).unwrap();
+    place.ok("node add w2 --unlock-key-file key");
+    assert_eq!(uses(&place, "data"), 5);
+
     for (key, expected) in [("rk", 1), ("key", 0)] {
         place.ok(&format!("restore saved --data-dir by-{key} --unlock-key-file {key}"));
         assert_eq!(uses(&place, &format!("by-{key}")), expected);
