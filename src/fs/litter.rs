@@ -2,8 +2,11 @@
 
 use std::ffi::OsStr;
 
-const NAMES: [&str; 18] = [
+const NAMES: [&str; 21] = [
     "lost+found",
+    "aquota.group",
+    "aquota.user",
+    "#recycle",
     ".snapshot",
     ".snapshots",
     ".zfs",

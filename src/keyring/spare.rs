@@ -170,7 +170,7 @@ pub(super) fn is_damage(error: &Error) -> bool {
     /// `EIO`, and Linux's `EBADMSG` and `EUCLEAN`.
     const BAD: &[i32] = if cfg!(target_os = "linux") { &[5, 74, 117] } else { &[5] };
     match error {
-        Error::Io { op: "read", source, .. } => {
+        Error::Io { op: "open" | "read", source, .. } => {
             source.raw_os_error().is_some_and(|code| BAD.contains(&code))
         }
         other => matches!(other, Error::Corrupted { .. }),

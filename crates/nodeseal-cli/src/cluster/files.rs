@@ -131,7 +131,8 @@ impl Files {
     pub(super) fn lost(&self, error: Error) -> Failure {
         match error {
             // The log is not at fault.
-            Error::RolledBack { what: "key file", .. } => error.into(),
+            Error::RolledBack { what: "key file", .. }
+            | Error::Corrupted { what: "a segment of another keyspace", .. } => error.into(),
             _ => lost(error, |error| Failure::Log(error, self.dir.clone())),
         }
     }

@@ -44,6 +44,10 @@ pub(super) fn after_error(error: &Error) -> String {
             "; if it is, move node.keys away and run `keys restore`; otherwise run `backup \
              --salvage --accept-older-key-file FILE`, and `restore` that"
         }
+        Error::Corrupted { what: "a segment of another keyspace", .. } => {
+            "; the log or the key file is another store's: if it is the key file, move it away and \
+             run `keys restore`"
+        }
         Error::Missing(path) if path.ends_with("node.keys") => {
             "; check the path, and that its volume is mounted; if node.keys.spare is there, run \
              `keys restore`"

@@ -6,7 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use nodeseal::swarm::objects::SwarmObjectKind;
+use nodeseal::keyring::KeyFileInspection;
+use nodeseal::keyring::KeyFileInspection;
 use nodeseal::swarm::{Directory, Migrated};
 
 use super::destination::Destination;
@@ -154,6 +155,9 @@ pub(crate) fn import(from: &Path, state: &State, dry_run: bool) -> Result<ExitCo
     work.end();
     if !dry_run {
         new.finish()?;
+    }
+    if let Err(damage) = KeyFileInspection::read(from.join("node.keys")) {
+        tell!("the key file's spare was read instead: {damage}");
     }
     migrated(if dry_run { "would import" } else { "imported" }, &done)?;
     Ok(ExitCode::SUCCESS)
