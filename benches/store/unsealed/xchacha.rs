@@ -15,6 +15,10 @@ pub(crate) fn open<'a>(_: &[u8; KEY_LEN], _: &[u8], message: &'a mut [u8]) -> Re
     message.get_mut(OVERHEAD..).ok_or_else(short)
 }
 
+pub(crate) fn refill_zeros(_: &[u8; KEY_LEN], message: &mut [u8], known: usize) {
+    message.iter_mut().skip(OVERHEAD + known).for_each(|byte| *byte = 0);
+}
+
 pub(crate) fn seal_to(_: &[u8; KEY_LEN], _: &[u8], head: &[u8], text: &[u8]) -> Result<Vec<u8>> {
     Ok([head, &[0; OVERHEAD], text].concat())
 }
