@@ -78,8 +78,8 @@ impl<E> Manager<E> {
     /// minute.
     ///
     /// The outcome never arrives on a node that was removed from the cluster, or if a snapshot replaced the entry.
-    /// [`Manager::sync`] and [`Manager::maintain`] do not count the time without a leader, because a node may start
-    /// long before the others are unlocked.
+    /// [`Manager::sync`], with which [`Manager::maintain`] begins, does not count the time without a leader, because a
+    /// node may start long before the others are unlocked.
     #[must_use]
     pub const fn with_deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
@@ -224,8 +224,8 @@ impl<E: Consensus> Manager<E> {
                 let last = request.clone();
                 let following = async move { Ok(Some(self.replica.due_after(&last).await?)) };
                 // Each of these may come twice: the second one is refused, or changes nothing.
-                let committed =
-                    async move { self.ask("", request, Again::IfUnknown).await.map(|_| None) };
+                let asked = self.in_time(self.ask("", request, Again::IfUnknown));
+                let committed = async move { asked.await.map(|_| None) };
                 doing.push(Either::Left(following));
                 doing.push(Either::Right(committed));
                 committing += 1;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use nodeseal::cluster::{Duty, Labels, Request};
+use nodeseal::cluster::{Duty, KeyIntent, Labels, Request};
 use nodeseal::fs::SimFs;
 use nodeseal::id::NodeId;
 use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
@@ -22,6 +22,8 @@ enum Stuck {
     Removed,
     /// No leader is known for so many attempts.
     Leaderless(AtomicU64),
+    /// The leader is lost for good after the first write.
+    Deposed(AtomicU64),
 }
 
 impl Consensus for Stuck {
@@ -29,6 +31,7 @@ impl Consensus for Stuck {
         match self {
             Self::Overtaken => pending().await,
             Self::Leaderless(left) if left.fetch_sub(1, Ordering::SeqCst) > 0 => Ok(Written::Not),
+            Self::Deposed(writes) if writes.fetch_add(1, Ordering::SeqCst) > 0 => Ok(Written::Not),
             _ => Ok(Written::Applied(ClusterOutcome { index: 1, outcome: None })),
         }
     }
@@ -64,6 +67,10 @@ async fn only_a_sync_without_a_leader_outlasts_the_deadline() {
         let synced = on(engine).sync().await;
         assert!(matches!(synced, Err(ManagerError::OutcomeUnknown)), "{synced:?}");
     }
+    // A new node joins first, in the maintenance.
+    let (deposed, intent) = (on(Stuck::Deposed(0.into())), KeyIntent::unlock());
+    let changed = deposed.change_keys("alice", &intent).await;
+    assert!(matches!(changed, Err(ManagerError::OutcomeUnknown)), "{changed:?}");
     // The pauses between these attempts are longer than the deadline.
     on(Stuck::Leaderless(3.into())).sync().await.unwrap();
 }
