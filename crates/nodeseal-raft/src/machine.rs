@@ -11,8 +11,6 @@ mod restore;
 
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use nodeseal::cluster::{Cluster, Replica};
 use nodeseal::secret::SecretBytes;
@@ -81,15 +79,8 @@ pub struct Machine<N, M> {
     replica: AsyncReplica,
     snapshots: Snapshots,
     covers: SnapshotMeta<N, M>,
-    full_at: FullAt,
     begins_blank: bool,
 }
-
-/// The time at which a snapshot last did not fit on the disk.
-type FullAt = Arc<Mutex<Option<Instant>>>;
-
-/// The pause after that. Each attempt fills the disk for a moment, in which other writes fail.
-const BACK_OFF: Duration = Duration::from_secs(60);
 
 /// A builder for a point-in-time snapshot. The state machine keeps running during the build.
 #[derive(Debug)]
@@ -98,7 +89,6 @@ pub struct SnapshotBuilder<N, M> {
     snapshots: Snapshots,
     covers: SnapshotMeta<N, M>,
     state: Cluster,
-    full_at: FullAt,
 }
 
 impl<N: NodeId, M: Data + Clone> Machine<N, M> {
@@ -111,13 +101,8 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     /// Fails like [`AsyncReplica::open`] and [`AsyncReplica::install`].
     pub async fn start(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
         let replica = AsyncReplica::open(log, audit).await?;
-        let mut machine = Self {
-            replica,
-            snapshots: log.snapshots(),
-            covers: nothing(),
-            full_at: FullAt::default(),
-            begins_blank: false,
-        };
+        let mut machine =
+            Self { replica, snapshots: log.snapshots(), covers: nothing(), begins_blank: false };
         if let Some(snapshot) = machine.snapshots.current().await? {
             machine.load(snapshot).await?;
         }
@@ -195,7 +180,6 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
             snapshots: self.snapshots.clone(),
             covers: self.covers.clone(),
             state: self.replica.view(),
-            full_at: Arc::clone(&self.full_at),
         }
     }
 
@@ -256,16 +240,15 @@ impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
     /// Otherwise fails like [`Snapshots::build`].
     pub async fn build(self) -> io::Result<Snapshot<N, M>> {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-        let Self { replica, snapshots, covers, state, full_at } = self;
-        let full_at = || full_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if full_at().is_none_or(|at| at.elapsed() >= BACK_OFF) {
+        let Self { replica, snapshots, covers, state } = self;
+        if !replica.puts_off_snapshots() {
             let built = async {
                 replica.note_audit().await?;
                 snapshots.build(&covers, move |out| out.write_all(state.encode().expose())).await
             };
             match built.await {
                 Err(e) if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge) => {
-                    *full_at() = Some(Instant::now());
+                    replica.put_off_snapshots();
                 }
                 built => return built,
             }

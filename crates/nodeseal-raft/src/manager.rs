@@ -188,12 +188,20 @@ impl<E: Consensus> Manager<E> {
     /// Removes the entries that hold replaced keys. The engine may put that off, for a follower or on a full disk: the
     /// next maintenance then continues.
     async fn compact(&self) -> Result<(), ManagerError> {
-        let index = self.replica.view().applied();
+        let mut index = 0;
         for _ in 0..COMPACTION_PAUSES {
-            if !self.replica.on_store(|replica, store| Ok(replica.wants_snapshot(store))).await? {
-                break;
+            let wanted = self.replica.on_store(|replica, store| {
+                Ok(replica.wants_snapshot(store).then(|| store.state().purged.index))
+            });
+            let Some(purged) = wanted.await? else { break };
+            // Also if another key was replaced meanwhile.
+            if purged >= index {
+                index = self.replica.view().applied();
             }
             self.engine.compact(index).await?;
+            if self.replica.puts_off_snapshots() {
+                break;
+            }
             self.engine.sleep(PAUSE).await;
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -27,6 +27,8 @@ use nodeseal::id;
 const AT_ONCE: usize = 2;
 /// The time after which re-sealing lets others use its thread.
 const TURN: Duration = Duration::from_millis(200);
+/// The pause after a snapshot that did not fit. Each attempt fills the disk for a moment, in which other writes fail.
+const BACK_OFF: Duration = Duration::from_secs(60);
 
 /// The cluster's [`Replica`] on a node, paired with the [`Log`] that its commands come from. Clones
 /// are handles to the same instance.
@@ -48,6 +50,8 @@ pub struct AsyncReplica {
     replica: Arc<Replica<Engine>>,
     turns: Turns,
     asking: Asking,
+    /// The time at which a snapshot last did not fit on the disk.
+    full_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl AsyncReplica {
@@ -61,7 +65,8 @@ impl AsyncReplica {
         let (threads, audit) = (log.threads.clone(), audit.into());
         let opened = threads.run(move |store| Replica::for_store(store, audit));
         let replica = Arc::new(opened.await?.map_err(io_error)?);
-        Ok(Self { threads, replica, turns: Turns::new(AT_ONCE), asking: Asking::default() })
+        let (turns, asking) = (Turns::new(AT_ONCE), Asking::default());
+        Ok(Self { threads, replica, turns, asking, full_at: Arc::default() })
     }
 
     /// Returns this node's current cluster state without waiting.
@@ -74,6 +79,16 @@ impl AsyncReplica {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.threads.clone())
+    }
+
+    pub(super) fn put_off_snapshots(&self) {
+        *self.full_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Returns `true` for a while after a snapshot did not fit on the disk.
+    pub(crate) fn puts_off_snapshots(&self) -> bool {
+        let full_at = *self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        full_at.is_some_and(|at| at.elapsed() < BACK_OFF)
     }
 
     /// Runs `job` with the replica on a thread where it may block: [`Replica::dispatch`] and [`Replica::backup`] do.

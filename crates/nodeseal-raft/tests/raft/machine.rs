@@ -1,5 +1,7 @@
 //! The cluster's state machine on a log, without an engine: what a power cut anywhere leaves.
 
+mod compaction;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -361,6 +363,9 @@ async fn a_snapshot_that_does_not_fit_does_not_stop_the_node() {
                 Node::start(&disk.after_power_cut(Loss::Dropped, 0)).await.names(),
                 ["a", "b"]
             );
+            if skipped == 1 {
+                compaction::assert_not_awaited(&mut node).await;
+            }
         }
         assert_ne!(skipped, 0);
     }
