@@ -262,7 +262,12 @@ impl Ctl {
             What::State => ask(Call::State).await,
             What::Backup { to } => {
                 let to = std::path::absolute(to)?;
-                ask(Call::Backup { to: to.to_str().ok_or("the path is not UTF-8")? }).await
+                let backup = Call::Backup { to: to.to_str().ok_or("the path is not UTF-8")? };
+                let Reply::Text(text) = call(&self.dir, &backup).await? else { return Ok(()) };
+                // Scripts read the index.
+                let (index, warnings) = text.split_once('\n').unwrap_or((text.as_str(), ""));
+                warnings.lines().for_each(crate::say);
+                print(Reply::Text(index.to_owned()))
             }
             What::Metrics => ask(Call::Metrics).await,
         }

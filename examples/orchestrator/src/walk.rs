@@ -406,7 +406,8 @@ async fn drill(mut cluster: Local, key: &str) -> Result<()> {
     };
     let taken = first.text(Call::Backup { to: backup.to_str().ok_or("no UTF-8")? });
     let (taken, loaded) = tokio::join!(taken, load);
-    let entries = taken?;
+    let taken = taken?;
+    let entries = taken.lines().next().unwrap_or_default();
     loaded?;
     let at = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     for node in cluster.managers.drain(..).chain(cluster.workers.drain(..)) {
