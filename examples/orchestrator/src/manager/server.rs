@@ -79,7 +79,10 @@ impl Running {
         match (caller.role, ask) {
             (Role::Worker, Ask::Renew) => connection.send(&self.renew(&caller)).await?,
             (Role::Manager, Ask::Append(request)) => {
-                nodeseal_openraft::check_leader(raft, &request).await?;
+                // The process exits next, and openraft only knows that it was stopped.
+                nodeseal_openraft::check_leader(raft, &request)
+                    .await
+                    .inspect_err(|error| crate::say(&format!("{}: {error}", self.me)))?;
                 connection.send(&raft.append_entries(request).await).await?;
             }
             (Role::Manager, Ask::Vote(request)) => {
