@@ -36,7 +36,8 @@ pub use types::ClusterTypes;
 /// applied on this node when the call returns.
 ///
 /// A call whose command has no outcome within [a minute](Manager::with_deadline) fails with
-/// [`ManagerError::OutcomeUnknown`]. [`Manager::sync`] and [`Manager::maintain`] wait for a leader as long as it takes.
+/// [`ManagerError::OutcomeUnknown`]. [`Manager::sync`], with which [`Manager::maintain`] begins, waits for a leader as
+/// long as it takes.
 ///
 /// # Examples
 ///

@@ -34,7 +34,8 @@ pub use engine::{ClusterTypes, Forward, write_as_leader};
 /// applied on this node when the call returns.
 ///
 /// A call whose command has no outcome within [a minute](Manager::with_deadline) fails with
-/// [`ManagerError::OutcomeUnknown`]. [`Manager::sync`] and [`Manager::maintain`] wait for a leader as long as it takes.
+/// [`ManagerError::OutcomeUnknown`]. [`Manager::sync`], with which [`Manager::maintain`] begins, waits for a leader as
+/// long as it takes.
 ///
 /// # Examples
 ///

@@ -126,8 +126,9 @@ impl Rejoin {
 /// Restart the other nodes first: one of them may still lead with a vote that this node has forgotten. The
 /// call waits for the disk.
 ///
-/// A node that has committed entries that the new leader lacks stops with an error when it notices: see
-/// [`LogId::check_kept`]. Remove it, and let it join again with an empty store and a new id.
+/// A node that has committed entries that the new leader lacks stops with an error if its server calls the adapter's
+/// `check_leader`. Remove it, and let it join again with an empty store and a new id. Without that call, a node that is
+/// not running now may diverge unnoticed, so replace those too.
 ///
 /// Once the cluster runs again, repeat the revocations that were lost, then propose
 /// `Cluster::next_incarnation`. Otherwise workers that saw the lost entries miss later changes. Until then,
