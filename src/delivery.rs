@@ -130,7 +130,7 @@ pub use error::DeliveryError;
 #[cfg(nodeseal_fuzzing)]
 pub(crate) use mountinfo::Mounts;
 pub use options::DeliveryOptions;
-pub use reconcile::{Reconciled, Reconciler};
+pub use reconcile::{Reconciler, Reconciliation};
 pub use recover::Recovered;
 pub use report::{DeliveryReport, Missing};
 pub use task::{Delivery, Withdrawn};

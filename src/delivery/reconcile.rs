@@ -15,7 +15,7 @@ mod report;
 mod store;
 
 use followed::{Followed, NO_MARK};
-pub use report::Reconciled;
+pub use report::Reconciliation;
 
 /// The most missing payloads that one request asks for, which keeps requests small.
 const MAX_ASKED: usize = 1024;
@@ -129,20 +129,20 @@ impl Reconciler {
     /// Wipes the files of all other tasks.
     ///
     /// `running` includes the tasks that are about to start. Call this at startup, for each assignment, when a task
-    /// starts or ends, and after a pause while the result is not [ok](Reconciled::is_ok). Until the first assignment,
+    /// starts or ends, and after a pause while the result is not [ok](Reconciliation::is_ok). Until the first assignment,
     /// running tasks keep what they have.
     ///
     /// # Errors
     ///
     /// Fails like [`Assigned::take`], or with [`Misuse::Forked`](crate::Misuse::Forked), and then changes nothing. All
-    /// other errors are reported in [`Reconciled`].
+    /// other errors are reported in [`Reconciliation`].
     pub fn reconcile(
         &mut self,
         assignment: Option<Assignment>,
         running: impl IntoIterator<Item = TaskId>,
-    ) -> Result<Reconciled, DeliveryError> {
+    ) -> Result<Reconciliation, DeliveryError> {
         self.deliveries.inner.root.own()?;
-        let mut done = Reconciled { unread: self.read().err(), ..Reconciled::default() };
+        let mut done = Reconciliation { unread: self.read().err(), ..Reconciliation::default() };
         let running: BTreeSet<TaskId> = running.into_iter().collect();
         let is_new = assignment.is_some();
         assignment.map(|assignment| self.take(assignment)).transpose()?;
@@ -205,7 +205,7 @@ impl Reconciler {
         &mut self,
         running: &BTreeSet<TaskId>,
         update_follows: bool,
-        done: &mut Reconciled,
+        done: &mut Reconciliation,
         mut see: impl FnMut(&Assigned, &Delivery),
     ) {
         self.current.retain(|task| running.contains(task));
@@ -233,7 +233,7 @@ impl Reconciler {
     }
 
     /// Updates the tasks that have a directory, then delivers to the others.
-    fn add(&mut self, running: &BTreeSet<TaskId>, done: &mut Reconciled) {
+    fn add(&mut self, running: &BTreeSet<TaskId>, done: &mut Reconciliation) {
         if running.is_subset(&self.current) {
             return;
         }
@@ -268,8 +268,8 @@ impl Reconciler {
     fn visit(
         &mut self,
         running: &BTreeSet<TaskId>,
-        done: &mut Reconciled,
-        mut each: impl FnMut(&Assigned, &mut Delivery, &mut Reconciled),
+        done: &mut Reconciliation,
+        mut each: impl FnMut(&Assigned, &mut Delivery, &mut Reconciliation),
     ) -> Vec<TaskId> {
         for (_, delivery) in self.held.iter_mut().filter(|(task, _)| !self.current.contains(*task))
         {
@@ -297,7 +297,7 @@ impl Reconciler {
         }
     }
 
-    fn finish(&self, running: BTreeSet<TaskId>, mut done: Reconciled) -> Reconciled {
+    fn finish(&self, running: BTreeSet<TaskId>, mut done: Reconciliation) -> Reconciliation {
         for task in running {
             if !self.current.contains(&task) {
                 done.pending.insert(task);

@@ -10,7 +10,7 @@ use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::cluster::{
     Cluster, Command, Dispatch, Labels, MAX_PAYLOAD, NewSecret, Request, TaskState,
 };
-use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciled, Reconciler};
+use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciler, Reconciliation};
 use nodeseal::grant::{Assignment, NodeProgress, Reference};
 use nodeseal::id::{SecretId, ServiceId};
 use nodeseal::time::Time;
@@ -83,7 +83,7 @@ impl World {
         dispatch.open(Time::now(), "m1", &Watch(PathBuf::new(), Mutex::default())).0
     }
 
-    fn poll(&self, worker: &mut Reconciler, running: &[&str]) -> Reconciled {
+    fn poll(&self, worker: &mut Reconciler, running: &[&str]) -> Reconciliation {
         take(worker, self.assignment(&worker.progress(), |_| ()), running).unwrap()
     }
 
@@ -100,7 +100,7 @@ fn take(
     worker: &mut Reconciler,
     assignment: Assignment,
     running: &[&str],
-) -> Result<Reconciled, DeliveryError> {
+) -> Result<Reconciliation, DeliveryError> {
     worker.reconcile(Some(assignment), running.iter().map(|task| task_id(task)))
 }
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciled, Reconciler};
+use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciler, Reconciliation};
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::TaskId;
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector};
@@ -240,7 +240,7 @@ impl Worker {
     }
 
     /// Starts a task, unless it has to wait for its secrets. Returns `false` if it has failed.
-    fn start(&mut self, task: &TaskId, command: &[String], done: &Reconciled) -> bool {
+    fn start(&mut self, task: &TaskId, command: &[String], done: &Reconciliation) -> bool {
         if done.pending.contains(task) {
             let mut errors = done.failed.iter().filter(|(name, _)| name == task.as_str());
             return errors.all(|(_, error)| matches!(error, DeliveryError::NotAssigned { .. }));

@@ -10,7 +10,7 @@ use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
-use super::Reconciled;
+use super::Reconciliation;
 use super::followed::{Followed, Mark, NO_MARK};
 use crate::crypto::random;
 use crate::error::{Error, Result};
@@ -41,7 +41,7 @@ impl Marks {
     }
 
     /// Records the position that is about to be delivered, first in the store.
-    pub(super) fn follow(&self, followed: &mut Followed, to: Position, done: &mut Reconciled) {
+    pub(super) fn follow(&self, followed: &mut Followed, to: Position, done: &mut Reconciliation) {
         let is_marked = self.own.as_deref().and_then(index) == Some(to.sequence);
         let mut new = None;
         if !is_marked || followed.seen != Some(to) {

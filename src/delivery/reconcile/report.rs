@@ -17,7 +17,7 @@ use crate::id::TaskId;
 #[derive(Debug, Default)]
 #[non_exhaustive]
 #[must_use = "a revoked secret may still be readable"]
-pub struct Reconciled {
+pub struct Reconciliation {
     /// The directories of the running tasks that have secrets, and exactly those that they were granted.
     pub ready: BTreeMap<TaskId, PathBuf>,
     /// Running tasks whose files may differ from their grants. Do not start them yet. The next call tries again.
@@ -44,7 +44,7 @@ pub struct Reconciled {
     pub unopened: Vec<Unopened>,
 }
 
-impl Reconciled {
+impl Reconciliation {
     /// Returns `true` if the progress is on record and nothing failed.
     #[must_use]
     pub const fn is_ok(&self) -> bool {

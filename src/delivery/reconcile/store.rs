@@ -8,7 +8,7 @@ use std::time::UNIX_EPOCH;
 
 use super::followed::{Followed, NO_MARK};
 use super::marks::{self, Marks};
-use super::{Reconciled, Reconciler};
+use super::{Reconciler, Reconciliation};
 use crate::audit::Sink;
 use crate::cluster::Cluster;
 use crate::delivery::{Delivery, DeliveryError};
@@ -30,7 +30,7 @@ impl Reconciler {
     ///
     /// Fails with [`DeliveryError::NotDispatched`], [`DeliveryError::OtherCopy`] or
     /// [`Misuse::Forked`](crate::Misuse::Forked), and then changes nothing. All other errors are reported in
-    /// [`Reconciled`].
+    /// [`Reconciliation`].
     ///
     /// # Examples
     ///
@@ -54,7 +54,7 @@ impl Reconciler {
         data_dir: &Path,
         by: &str,
         sink: &dyn Sink,
-    ) -> Result<Reconciled, DeliveryError> {
+    ) -> Result<Reconciliation, DeliveryError> {
         self.follow(cluster, data_dir, Some((by, sink)))
     }
 
@@ -67,7 +67,7 @@ impl Reconciler {
         self,
         cluster: &Cluster,
         data_dir: &Path,
-    ) -> Result<Reconciled, DeliveryError> {
+    ) -> Result<Reconciliation, DeliveryError> {
         self.follow(cluster, data_dir, None)
     }
 
@@ -100,10 +100,10 @@ impl Reconciler {
         cluster: &Cluster,
         data_dir: &Path,
         opener: Option<(&str, &dyn Sink)>,
-    ) -> Result<Reconciled, DeliveryError> {
+    ) -> Result<Reconciliation, DeliveryError> {
         self.deliveries.inner.root.own()?;
         self.holds = false;
-        let (node, mut done) = (self.deliveries.inner.node.clone(), Reconciled::default());
+        let (node, mut done) = (self.deliveries.inner.node.clone(), Reconciliation::default());
         let marks = self.read().and_then(|()| Marks::find(data_dir, self.followed.mark));
         let marks = marks.map_err(|error| done.unread = Some(error)).ok();
         let now = Position::new(cluster.incarnation(), cluster.applied());

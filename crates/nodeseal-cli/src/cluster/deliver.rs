@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use nodeseal::audit::Sink;
 use nodeseal::cluster::{Cluster, NotDispatched};
-use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciled, Reconciler};
+use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciler, Reconciliation};
 use nodeseal::{Error, Identity};
 
 use super::args::Deliver;
@@ -90,7 +90,7 @@ fn begin_incarnation(session: &mut Session, reconciler: &Reconciler) -> Result<(
     Ok(())
 }
 
-fn report(done: Reconciled) {
+fn report(done: Reconciliation) {
     done.unread.iter().for_each(|error| tell!("{error}"));
     for error in done.unmarked.iter().chain(&done.unrecorded) {
         tell!("{error}: another copy of the store would not be noticed");
