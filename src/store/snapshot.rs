@@ -175,7 +175,7 @@ impl Store {
     /// valid if the snapshot is replaced.
     ///
     /// It reads the [spare](super::Options::snapshot_spare) if the first file is missing or known to be damaged. A
-    /// chunk that was damaged after the store was opened fails when it is read: reopen the store.
+    /// damaged chunk fails when it is read. If that damage came after the store was opened, reopen the store.
     ///
     /// # Errors
     ///
@@ -186,6 +186,11 @@ impl Store {
         self.inner.snapshot().map_err(|error| self.inner.read_failed(error))
     }
 
+    /// Names the file in an error from the reader of the snapshot `id`.
+    pub(crate) fn in_snapshot(&self, id: StreamId, error: Error) -> Error {
+        in_snapshot(error, &self.inner.snapshot_path(id))
+    }
+
     pub(super) fn check_snapshot(&self, whole: bool) -> Result<()> {
         let inner = &self.inner;
         // Otherwise, damaged chunks do not keep a store from opening.
@@ -193,8 +198,8 @@ impl Store {
             return Ok(());
         }
         let Some(mut reader) = self.snapshot()?.filter(|_| whole) else { return Ok(()) };
-        let path = inner.snapshot_path(reader.info().id);
-        reader.verify().map_err(|error| in_snapshot(error, &path))
+        let id = reader.info().id;
+        reader.verify().map_err(|error| self.in_snapshot(id, error))
     }
 }
 
@@ -279,10 +284,7 @@ impl Inner {
         loop {
             let Some(current) = self.current()? else { return Ok(None) };
             let first = (!self.doubts.has(current.id)).then(|| self.open_first(&current));
-            let opened = first.and_then(Result::ok).map_or_else(
-                || self.choose(&current, self.listed_hash(&current)).map(|(good, _)| good.reader),
-                Ok,
-            );
+            let opened = first.and_then(Result::ok).map_or_else(|| self.open_best(&current), Ok);
             let same = |now: &Arc<SnapshotHeader>| Arc::ptr_eq(now, &current.header);
             match opened {
                 // Replaced or re-sealed meanwhile, the old file or DEK is gone.

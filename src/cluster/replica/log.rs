@@ -126,8 +126,8 @@ pub(super) fn replay(store: &Store) -> Result<(Cluster, Vec<Event>)> {
 pub(super) fn snapshot(store: &Store) -> Result<Cluster> {
     let mut cluster = Cluster::new();
     if let Some(mut snapshot) = store.snapshot()? {
-        let mut bytes = SecretBytes::new();
-        snapshot.copy_to(&mut bytes, NonZeroUsize::MIN)?;
+        let (id, mut bytes) = (snapshot.info().id, SecretBytes::new());
+        snapshot.copy_to(&mut bytes, NonZeroUsize::MIN).map_err(|e| store.in_snapshot(id, e))?;
         cluster = Cluster::decode(bytes.expose())?;
     }
     cluster.recall(store);

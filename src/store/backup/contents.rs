@@ -10,7 +10,7 @@ use std::io::{Read, Write};
 use std::ops::ControlFlow;
 use std::sync::MutexGuard;
 
-use super::file::{cut_short, malformed, named};
+use super::file::{cut_short, malformed};
 use crate::error::{Error, Result};
 use crate::fs::Positioned;
 use crate::length::wide;
@@ -84,9 +84,8 @@ impl<'a> Moment<'a> {
             out.id(info.at)?;
             out.bytes(&info.meta)?;
             out.number(info.len)?;
-            let path = store.inner.snapshot_path(info.id);
             loop {
-                match snapshot.next_chunk().map_err(|error| named("read", &path, error))? {
+                match snapshot.next_chunk().map_err(|error| store.in_snapshot(info.id, error))? {
                     [] => break,
                     chunk => out.0.put(chunk)?,
                 }

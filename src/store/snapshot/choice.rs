@@ -142,6 +142,14 @@ impl Inner {
         first.map(|first| (first, one == two))
     }
 
+    /// Opens the file that is intact, or else the first one, whose other chunks can still be read.
+    pub(super) fn open_best(&self, current: &Current) -> Result<SnapshotReader> {
+        match self.choose(current, self.listed_hash(current)) {
+            Err(Error::Corrupted { .. }) if !self.is_exposed(current) => self.open_first(current),
+            chosen => chosen.map(|(good, _)| good.reader),
+        }
+    }
+
     /// Authenticates all of one file.
     pub(super) fn check(
         &self,

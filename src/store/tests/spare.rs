@@ -94,11 +94,11 @@ fn a_snapshot_with_both_files_damaged_is_named() {
     drop(store);
     paths.iter().for_each(|path| damage(&disk, path, DAMAGE[0]));
     let open = |options| Store::open(place(&disk), &keyring, options);
-    let read = open(options()).unwrap().snapshot().map(drop);
-    for error in [read, open(options().verify(|_| {})).map(drop)] {
-        let Err(Error::Corrupted { location, .. }) = error else { panic!("{error:?}") };
-        assert_eq!(location.file.as_ref(), Some(&paths[0]));
-    }
+    let mut reader = open(options()).unwrap().snapshot().unwrap().unwrap();
+    assert!(matches!(reader.verify(), Err(Error::Unauthentic)));
+    let error = open(options().verify(|_| {})).map(drop);
+    let Err(Error::Corrupted { location, .. }) = error else { panic!("{error:?}") };
+    assert_eq!(location.file.as_ref(), Some(&paths[0]));
 }
 
 #[test]
