@@ -11,6 +11,7 @@
 //! | `<sequence>-<first index>.wal` | segments: frames as in etcd's log, their content sealed |
 //! | `<stream id>.snap` | the snapshot's stream; its header is in the log |
 //! | `<stream id>.snap.spare` | a [second copy](Options::snapshot_spare) of the snapshot |
+//! | `store.header` | a copy of the snapshot's header, for a salvage |
 //! | `store.reserve` | space that is set aside for declaring a leak on a full disk |
 //! | `store.high-water` | the log's [high-water mark](crate::glossary#high-water-mark) |
 //! | `store.<name>.tmp` | files that are being created |

@@ -39,16 +39,22 @@ pub enum Accept {
     ///
     /// The copy must hold the log's DEKs. It does not know of later leaks, so the log may be forged.
     OlderKeyFile,
+    /// The log is gone, does not open under the other overrides, or was cut off before the newest snapshot. The store
+    /// then has that snapshot alone, without entries, vote or metadata. This needs
+    /// [`Options::read_only`](super::Options::read_only), and a store that kept a
+    /// [spare](super::Options::snapshot_spare).
+    Log,
 }
 
 impl Accept {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::HighWater,
         Self::Snapshot,
         Self::Corruption,
         Self::Floor,
         Self::Fence,
         Self::OlderKeyFile,
+        Self::Log,
     ];
 
     const fn bit(self) -> u8 {
@@ -59,6 +65,7 @@ impl Accept {
             Self::Floor => 8,
             Self::Fence => 16,
             Self::OlderKeyFile => 32,
+            Self::Log => 64,
         }
     }
 }
@@ -71,8 +78,8 @@ impl Accepted {
     /// Returns `None` if unknown bits are set.
     pub(super) fn from_bits(bits: u8) -> Option<Self> {
         let known = Accept::ALL.iter().fold(0, |all, one| all | one.bit());
-        // No store is written with this one.
-        let known = known & !Accept::OlderKeyFile.bit();
+        // No store is written with these.
+        let known = known & !(Accept::OlderKeyFile.bit() | Accept::Log.bit());
         (bits & !known == 0).then_some(Self(bits))
     }
 

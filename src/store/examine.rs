@@ -140,7 +140,7 @@ pub(super) fn look(
     }
     if let Some(id) = state.snapshot.filter(|_| options.read_only && needed.has(Accept::Corruption))
     {
-        found.mend_header(fs, &keyspace.streams(), id);
+        found.mend_header(fs, dir, &keyspace.streams(), id);
     }
     let standing =
         found.hold_to_fence((fs, dir), keyspace, (&state, &extra), options, &mut needed)?;

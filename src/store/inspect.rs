@@ -27,7 +27,7 @@ pub enum StoreFileKind {
     Snapshot,
     /// The high-water mark.
     HighWater,
-    /// The lock file, the reserve for a leak, or an unfinished temporary file.
+    /// The lock file, the reserve for a leak, the copy of the snapshot's header, or an unfinished temporary file.
     Temporary,
     /// A file that does not belong to the store.
     Foreign,
@@ -317,7 +317,7 @@ impl Looking<'_> {
             return self.high_water(dir, path);
         }
         if names::is_temp(&path)
-            || ["store.lock", names::RESERVE].iter().any(|it| path.ends_with(it))
+            || ["store.lock", names::RESERVE, names::HEADER].iter().any(|it| path.ends_with(it))
         {
             return Ok(FileReport::of(path, StoreFileKind::Temporary, Condition::Unused));
         }

@@ -16,6 +16,9 @@ pub(super) const SETTLING_COPY: &str = "store.settle.tmp";
 /// The name of the file whose space is set aside for a leak.
 pub(super) const RESERVE: &str = "store.reserve";
 
+/// The name of the copy of the snapshot's header.
+pub(super) const HEADER: &str = "store.header";
+
 /// The suffix of a snapshot's second copy.
 const SPARE: &str = ".spare";
 

@@ -164,6 +164,9 @@ impl<'a> Options<'a> {
         if self.accept.has(Accept::OlderKeyFile) && !self.read_only {
             return Err(Misuse::State("an older key file is accepted only for reading").into());
         }
+        if self.accept.has(Accept::Log) && !self.read_only {
+            return Err(Misuse::State("a lost log is accepted only for reading").into());
+        }
         if !SEGMENTS.contains(&self.segment_size) {
             return Err(
                 Misuse::OutOfBounds("a segment's size must be from 512 bytes to 1 GiB").into()

@@ -4,8 +4,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::accept::Accept;
 use super::examine::{Looked, look, missing_or};
 use super::high_water::HighWater;
+use super::lost_header::snapshot_alone;
 use super::options::Options;
 use super::{Inner, Store};
 use crate::error::{Error, Result};
@@ -38,17 +40,21 @@ pub(super) fn open(
     // There may also be a writer whose lock is not visible here.
     let alone = matches!(others, Others::Shared(_));
     let mut attempt = 1;
-    let (looked, out) = loop {
+    let log = loop {
         match attempt_to_look(&*fs, &dir, &keyspace, &options, !alone) {
             Err(error) if !alone && may_pass(&error) => {
                 if attempt == ATTEMPTS {
-                    return Err(if beside { Error::Busy(dir) } else { error });
+                    break Err(if beside { Error::Busy(dir.clone()) } else { error });
                 }
                 attempt += 1;
             }
-            looked => break looked?,
+            looked => break looked,
         }
     };
+    let may_lack_log = options.accept.has(Accept::Log) && options.not_before.is_none() && !beside;
+    let rescue = || snapshot_alone(&*fs, &dir, &keyspace, log.as_ref().map(|(looked, _)| looked));
+    let rescued = may_lack_log.then(rescue).flatten();
+    let (looked, out) = rescued.map_or(log, Ok)?;
     let lock = match others {
         Others::Shared(lock) => Some(lock),
         Others::Writer | Others::Unknown => None,

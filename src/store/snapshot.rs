@@ -168,6 +168,9 @@ impl Store {
         }
         inner.sync(*behind.as_ref().unwrap_or(&written))?;
         snapshot.sealed.durable();
+        if let Err(error) = inner.copy_header() {
+            inner.stats.failed(&error);
+        }
         behind.map(drop)
     }
 

@@ -28,6 +28,7 @@ mod findings;
 mod full_disk;
 mod gate;
 mod grows;
+mod header;
 mod installs;
 mod interleaved;
 mod keyspaces;

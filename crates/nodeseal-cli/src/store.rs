@@ -136,6 +136,7 @@ fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
             StoreFileKind::Foreign => "foreign",
             StoreFileKind::Temporary if path.ends_with("store.lock") => "lock",
             StoreFileKind::Temporary if path.ends_with("store.reserve") => "reserve",
+            StoreFileKind::Temporary if path.ends_with("store.header") => "spare",
             _ => status(condition),
         };
         // Writing to a string does not fail.

@@ -46,7 +46,8 @@ impl Replica {
     /// Returns all that is intact in a damaged store, and what is uncertain. Nothing is changed.
     ///
     /// Open `store` read-only, and [accept](crate::store::Options::accept) [`Accept::Corruption`],
-    /// [`Accept::Snapshot`], [`Accept::HighWater`] and [`Accept::Floor`]. `audit` is the path of its audit file.
+    /// [`Accept::Snapshot`], [`Accept::HighWater`], [`Accept::Floor`] and [`Accept::Log`]. `audit` is the path of its
+    /// audit file.
     ///
     /// Unlike [`Replica::salvage`], this continues after a lost entry or snapshot, and repeats the removals and
     /// revocations that the audit file has for it. A lost update of a secret may have tightened its selector, so all
@@ -69,7 +70,7 @@ impl Replica {
     /// # let (log, audit) = (dir.path().join("log"), dir.path().join("audit.log"));
     /// # let keyring = Keyring::create(dir.path(), &Identity::new("prod", "m1")?, Protector::none(), &[])?;
     /// # Replica::open(Store::create(&log, &keyring, Options::new("cluster"))?, &audit)?.close()?;
-    /// let losses = [Accept::Corruption, Accept::Snapshot, Accept::HighWater, Accept::Floor];
+    /// let losses = [Accept::Corruption, Accept::Snapshot, Accept::HighWater, Accept::Floor, Accept::Log];
     /// let options = losses.into_iter().fold(Options::new("cluster").read_only(), Options::accept);
     /// let salvaged = Replica::salvage_intact(&Store::open(&log, &keyring, options)?, &audit)?;
     /// for (service, secret) in &salvaged.withheld_grants {
@@ -100,8 +101,8 @@ impl Replica {
             saved.audit_error = Some(error);
             Trail::default()
         });
-        let is_cut =
-            store.accepted().iter().any(|it| [Accept::HighWater, Accept::Floor].contains(it));
+        let cuts = [Accept::HighWater, Accept::Floor, Accept::Log];
+        let is_cut = store.accepted().iter().any(|it| cuts.contains(it));
         let is_blind = saved.audit_error.is_some();
         saved.unexplained = is_cut;
         if !has_gap && trail.later.is_empty() && !(is_cut && is_blind) {

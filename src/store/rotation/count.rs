@@ -122,6 +122,8 @@ impl Count {
         let cells = HighWater::sealed(&*inner.fs, &inner.dir)?;
         cells.iter().try_for_each(|cell| sweep.count(cell).map(drop))?;
         if inner.next.is_some() {
+            // The copy must not outlast its DEK.
+            inner.copy_header()?.map(|header| sweep.count(&header[..])).transpose()?;
             // A file that was counted may be a copy that another rotation has just renamed. That rotation holds the
             // writer's lock until a power cut can no longer bring back the original, which names the retiring DEK.
             drop(inner.writer());

@@ -11,7 +11,8 @@ use super::choice::unless_short;
 use crate::error::{Error, Result};
 use crate::fs::{self, File, Fs};
 use crate::process::Process;
-use crate::seal::StreamId;
+use crate::seal::{STREAM_HEADER_LEN, StreamId};
+use crate::store::format::SnapshotHeader;
 use crate::store::read::read_exact;
 use crate::store::{Inner, names};
 
@@ -72,6 +73,9 @@ impl Inner {
             return Ok(());
         }
         let chosen = unless_short(self.choose(&current, self.listed_hash(&current)))?;
+        if repair && chosen.is_ok() && self.copy_header().is_err() {
+            self.intact()?;
+        }
         let (Ok((good, false)), true) = (chosen, repair) else { return Ok(()) };
         let path = self.snapshot_path(current.id);
         if good.path == path {
@@ -87,6 +91,33 @@ impl Inner {
         self.lacks_spare(current.id);
         self.make_spare();
         self.intact()
+    }
+
+    /// Copies the snapshot's header out of the log, if there is space, and returns it. Any other copy is durably gone.
+    pub(in crate::store) fn copy_header(&self) -> Result<Option<Arc<SnapshotHeader>>> {
+        // Taken first, so that an older header never replaces a newer one.
+        let _work = self.snapshot_spare.work();
+        self.intact()?;
+        let header = self.view.seen().header.clone().filter(|_| self.snapshot_spare.is_wanted);
+        let path = self.dir.join(names::HEADER);
+        let is_current = match unless_short(fs::read(&*self.fs, &path, STREAM_HEADER_LEN))? {
+            Ok(found) => header.as_ref().is_some_and(|header| found[..] == header[..]),
+            Err(error) => header.is_none() && matches!(error, Error::Missing(_)),
+        };
+        if is_current {
+            return Ok(header);
+        }
+        fs::remove_if_there(&*self.fs, &path)?;
+        if let Some(header) = &header {
+            let written = names::create(&*self.fs, &path).and_then(|file| {
+                file.at(&path).write_all_at(&header[..], 0)?;
+                file.at(&path).sync()
+            });
+            if let Err(error) = written {
+                self.stats.failed(&error);
+            }
+        }
+        self.sync_dir().map(|()| header)
     }
 
     /// Makes the spare if it is missing, and if there is space.

@@ -22,7 +22,8 @@ pub(super) fn read(data: &Data, older_keys: bool) -> Result<(Saved, bool)> {
     let files = Files::of(&data.data_dir);
     let keyring = files.keyring(data.unlock_key()?.as_ref(), Access::Read)?;
     let options = Options::new(LOG).read_only();
-    let accepted = [Accept::HighWater, Accept::Floor, Accept::Corruption, Accept::Snapshot];
+    let accepted =
+        [Accept::HighWater, Accept::Floor, Accept::Corruption, Accept::Snapshot, Accept::Log];
     let older = older_keys.then_some(Accept::OlderKeyFile);
     let options = accepted.into_iter().chain(older).fold(options, Options::accept);
     let store = files.store(&keyring, options).map_err(|failure| match failure {
@@ -34,6 +35,9 @@ pub(super) fn read(data: &Data, older_keys: bool) -> Result<(Saved, bool)> {
     })?;
     for damage in store.corruptions() {
         tell!("corrupted: {}{}", damage.what, damage.location);
+    }
+    if store.accepted().contains(&Accept::Log) {
+        tell!("lost: the segments (*.wal) in {} that follow the snapshot", files.log.display());
     }
     if store.accepted().contains(&Accept::OlderKeyFile) {
         tell!(

@@ -9,8 +9,14 @@ use super::{StoreArgs, UNSUPPORTED, is_damage};
 use crate::fail::{CORRUPTED, Failure, Result};
 use crate::keys::Access;
 
-const ALL: [Accept; 5] =
-    [Accept::HighWater, Accept::Snapshot, Accept::Corruption, Accept::Floor, Accept::Fence];
+const ALL: [Accept; 6] = [
+    Accept::HighWater,
+    Accept::Snapshot,
+    Accept::Corruption,
+    Accept::Floor,
+    Accept::Fence,
+    Accept::Log,
+];
 
 pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     // Holding the keyring keeps other processes from opening the store.
@@ -39,7 +45,9 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
         needed => needed?,
     };
     if is_unsupported
-        || needed.iter().any(|one| matches!(one, Accept::Snapshot | Accept::Corruption))
+        || needed
+            .iter()
+            .any(|one| matches!(one, Accept::Snapshot | Accept::Corruption | Accept::Log))
     {
         tell!(
             "repair cannot recover lost data, so nothing was changed: restore a backup, or \
@@ -121,6 +129,7 @@ const fn meaning(accept: Accept) -> &'static str {
             "the log may have been replaced with an older copy; a raft node must not vote"
         }
         Accept::Fence => "the log may be forged: it is under a DEK that was exposed",
+        Accept::Log => "the segments (*.wal) are missing or cut off, and only the snapshot is left",
         _ => "something that this version of the command does not know",
     }
 }

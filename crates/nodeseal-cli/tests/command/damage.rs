@@ -139,26 +139,17 @@ fn check(top: &Path, files: &Files, name: &Path, fault: Fault) -> bool {
     let salvaged = on(&dir, &["backup", "--salvage", backup.to_str().unwrap()]);
     let said = text(&salvaged.stderr);
     assert_eq!(code(&salvaged), 4, "{case}: {said}");
-    if is_all_gone {
-        return false;
-    }
     assert!(backup.exists(), "{case}: {said}");
     ok(&restored, &["restore", backup.to_str().unwrap()]);
     let saved = secrets(&restored);
     let lost: Vec<_> = all.difference(&saved).collect();
-    // These take the snapshot's key, which is in the log. The audit file knows no secret from before the restore.
-    let is_key_lost =
-        name.ends_with(".wal") && [Fault::Sector(0), Fault::Truncation].contains(&fault);
-    let is_known = |name: &&&String| !is_key_lost || name.starts_with("late");
-    assert!(
-        lost.iter().filter(is_known).all(|name| said.contains(name.as_str())),
-        "{case}: {lost:?}: {said}"
-    );
+    assert!(lost.iter().all(|name| said.contains(name.as_str())), "{case}: {lost:?}: {said}");
+    assert!(lost.iter().all(|name| name.starts_with("late")), "{case}: {lost:?}: {said}");
     let most = match fault {
-        _ if is_key_lost => SECRETS.len(),
         _ if !name.ends_with(".wal") => 0,
         Fault::Bit(_) => 1,
-        _ => 2,
+        Fault::Sector(_) => 2,
+        Fault::Truncation | Fault::Deletion => 3,
     };
     assert!(lost.len() <= most, "{case}: {lost:?}: {said}");
     false
