@@ -22,7 +22,7 @@ impl Store {
     ///
     /// - [`Misuse::KeyspaceRegistered`] if the name is already registered, wherever that store is:
     ///   its directory may be on an unmounted volume.
-    /// - [`Error::Exists`] if the directory contains a log or a high-water mark.
+    /// - [`Error::Exists`] if the directory contains a log, a high-water mark or an unfinished restore.
     /// - [`Misuse::OutOfBounds`] for an invalid segment size.
     /// - [`Misuse::State`] with [`Options::read_only`].
     /// - [`Error::Unrecorded`] or [`Error::Unanchored`] if another store or the anchor could not
@@ -34,6 +34,16 @@ impl Store {
         keyring: &Keyring,
         options: Options<'_>,
     ) -> Result<Self> {
+        Self::create_marked(location.into(), keyring, options, false)
+    }
+
+    /// With `restoring`, the store counts as missing until [`names::RESTORING`] is removed.
+    pub(super) fn create_marked(
+        location: Location,
+        keyring: &Keyring,
+        options: Options<'_>,
+        restoring: bool,
+    ) -> Result<Self> {
         options.check()?;
         if options.read_only {
             return Err(Misuse::State("cannot create a store with `Options::read_only`").into());
@@ -44,13 +54,22 @@ impl Store {
         if before.is_some_and(|(_, made)| made) {
             return Err(Misuse::KeyspaceRegistered(options.name).into());
         }
-        let (fs, dir) = location.into().into_parts();
+        let (fs, dir) = location.into_parts();
         fs.at(&dir).create_dir_all()?;
         let lock = lock(&*fs, &dir)?;
-        if let Some(segment) = names::segments(&*fs, &dir)?.into_iter().next() {
+        let marker = dir.join(names::RESTORING);
+        let segments = match names::segments(&*fs, &dir) {
+            Err(Error::Missing(_)) => return Err(Error::Exists(marker)),
+            segments => segments?,
+        };
+        if let Some(segment) = segments.into_iter().next() {
             return Err(Error::Exists(segment.path));
         }
         remove_unused_high_water(&*fs, &dir, keyring, &options.name, before.is_some())?;
+        if restoring {
+            names::create(&*fs, &marker)?;
+            fs.at(&dir).sync_dir()?;
+        }
         let (changes, exposures) = (keyring.shared().changes(), keyring.shared().exposures());
         let keyspace = claim.register_store()?;
         let cells = keyspace.cells();

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::high_water;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::fs::{File, Fs, parent_dir, with_suffix};
 use crate::wal::{self, Segment, SegmentName};
 
@@ -18,6 +18,9 @@ pub(super) const RESERVE: &str = "store.reserve";
 
 /// The name of the copy of the snapshot's header.
 pub(super) const HEADER: &str = "store.header";
+
+/// The name of the file that exists until a restore has finished.
+pub(super) const RESTORING: &str = "store.restoring";
 
 /// The suffix of a snapshot's second copy.
 const SPARE: &str = ".spare";
@@ -74,9 +77,12 @@ pub(super) fn settled(segment: &Path) -> Option<PathBuf> {
 ///
 /// # Errors
 ///
-/// Fails with [`Error::Missing`](crate::Error::Missing) if there is no such directory.
+/// Fails with [`Error::Missing`] if there is no such directory, or if it has an unfinished restore.
 pub(super) fn segments(fs: &dyn Fs, dir: &Path) -> Result<Vec<Segment>> {
     let (mut segments, others) = wal::list(fs, dir)?;
+    if others.iter().any(|path| path.ends_with(RESTORING)) {
+        return Err(Error::Missing(dir.to_owned()));
+    }
     for path in others {
         let name = settled(&path);
         let name = name.as_ref().and_then(|path| path.file_name()?.to_str());

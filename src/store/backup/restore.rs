@@ -1,7 +1,6 @@
 //! Creating a store from a backup.
 
 use core::fmt;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,8 +9,9 @@ use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Positioned};
 use crate::keyring::{Keyring, Location};
 use crate::seal::StreamReader;
+use crate::store::high_water::HighWater;
 use crate::store::open::lock;
-use crate::store::{Options, Store};
+use crate::store::{Options, Store, names};
 
 /// A store's backup that was unlocked, and of which every byte is authentic.
 ///
@@ -49,8 +49,8 @@ impl VerifiedBackup {
     /// [`Accept::HighWater`](crate::store::Accept::HighWater), and a raft member must not vote from it. The list
     /// also has the original's losses, with an older key file as [`Accept::Fence`](crate::store::Accept::Fence).
     ///
-    /// It is built as `<directory>.restoring` and then renamed, so the directory cannot be a mount point. After a crash
-    /// it is whole or missing, and the call can be repeated.
+    /// Root gives the files to the directory's owner. After a crash the store is whole or
+    /// [missing](Error::Missing), and the call can be repeated.
     ///
     /// # Errors
     ///
@@ -67,46 +67,59 @@ impl VerifiedBackup {
             return Err(Misuse::State("cannot restore a store with `Options::read_only`").into());
         }
         let (fs, dir) = location.into().into_parts();
-        // Without a trailing slash.
-        let dir: PathBuf = dir.components().collect();
-        match fs.list(&dir) {
-            Ok(names) if !names.is_empty() => return Err(Error::Exists(dir)),
-            Err(e) if e.kind() != ErrorKind::NotFound => return Err(Error::io("list", &dir, e)),
-            _ => {}
-        }
-        let temp = fs::with_suffix(&dir, ".restoring");
-        discard(&fs, &temp, keyring, &options.name)?;
+        clear(&*fs, &dir, keyring, &options.name)?;
         let building = Options::new(&options.name).segment_size(options.segment_size);
-        let at = Location::on(Arc::clone(&fs), &temp);
-        let store = Store::create(at, keyring, building.prepare_ahead(false))?;
+        let building = building.prepare_ahead(false).snapshot_spare(options.snapshot_spare);
+        let at = Location::on(Arc::clone(&fs), &dir);
+        let store = Store::create_marked(at, keyring, building, true)?;
         store.fill(&mut self.stream).map_err(|error| named("read", &self.path, error))?;
-        drop(store);
         keyring.restore_attachments(&self.keyring)?;
-        fs.at(&temp).rename(&dir)?;
-        fs.at(fs::parent_dir(&dir)).sync_dir()?;
+        // Under the store's lock, or another restore could clear the directory first.
+        fs::remove_if_there(&*fs, &dir.join(names::RESTORING))?;
+        fs.at(&dir).sync_dir()?;
+        drop(store);
         Store::open(Location::on(fs, dir), keyring, options)
     }
 }
 
-/// Removes what an interrupted restore left in `temp`. Nothing has used it.
-fn discard(fs: &Arc<dyn Fs>, temp: &Path, keyring: &Keyring, name: &str) -> Result<()> {
-    let names = match fs.at(temp).list() {
-        Err(Error::Missing(_)) => return Ok(()),
-        names => names?,
-    };
+const LOCK: &str = "store.lock";
+
+/// Creates `dir`, or removes what an interrupted restore left in it. Nothing has used that.
+fn clear(fs: &dyn Fs, dir: &Path, keyring: &Keyring, name: &str) -> Result<()> {
+    fs.at(dir).create_dir_all()?;
+    // First without the lock, so that nothing is created in a directory that is in use.
+    left_in(fs, dir)?;
+    // Locking would create it for root. It may exist already.
+    let _ = names::create(fs, &dir.join(LOCK));
+    let _lock = lock(fs, dir)?;
+    let left = left_in(fs, dir)?;
     // Unless this is the store of that name, the name belongs to another, whose data must stay readable.
-    let at = Location::on(Arc::clone(fs), temp);
-    let is_registered = match Store::open(at, keyring, Options::new(name).read_only()) {
+    match keyring.keyspace_to_read(name).and_then(|it| HighWater::read(fs, dir, &it.cells())) {
+        Ok(_) => _ = keyring.forget(name)?,
         Err(error @ Error::Io { .. }) => return Err(error),
-        opened => opened.is_ok(),
-    };
-    let _lock = lock(&**fs, temp)?;
-    if is_registered {
-        keyring.forget(name)?;
+        Err(_) => {}
     }
-    let mut left = names.iter().filter(|name| *name != "store.lock");
-    left.try_for_each(|name| fs::remove_if_there(&**fs, &temp.join(name)))?;
-    fs.at(temp).sync_dir()
+    left.iter().try_for_each(|path| fs::remove_if_there(fs, path))?;
+    fs.at(dir).sync_dir()?;
+    fs::remove_if_there(fs, &dir.join(names::RESTORING))
+}
+
+/// Returns the files of an interrupted restore, without its marker. Fails if the directory has any others.
+fn left_in(fs: &dyn Fs, dir: &Path) -> Result<Vec<PathBuf>> {
+    let (mut all, mut left) = (fs.at(dir).list()?, Vec::new());
+    let is_unfinished = all.iter().any(|name| name == names::RESTORING);
+    all.retain(|name| name != LOCK && name != names::RESTORING && !fs::is_litter(name));
+    for name in all {
+        let path = dir.join(&name);
+        let is_own = name.to_string_lossy().starts_with("store.")
+            || names::is_snapshot(&path)
+            || path.extension().is_some_and(|it| it == "wal");
+        if !is_unfinished || !is_own {
+            return Err(Error::Exists(dir.to_owned()));
+        }
+        left.push(path);
+    }
+    Ok(left)
 }
 
 impl fmt::Debug for VerifiedBackup {

@@ -207,11 +207,34 @@ fn a_restore_harms_no_other_store() {
     store.backup(PATH).unwrap();
     let (held, keyring) = (Held::by(&store), store.keyring().clone());
     drop(store);
-    disk.create_dir(Path::new("/new.restoring")).unwrap();
+    disk.create_dir(Path::new("/new")).unwrap();
+    disk.write_file(Path::new("/new/store.restoring"), b"").unwrap();
+    let created = Store::create(at(&disk, "/new"), &keyring, Options::new("other"));
+    assert!(matches!(created, Err(Error::Exists(_))));
     let into = |dir| open(&disk)?.read_unlocked()?.restore(at(&disk, dir), &keyring, options());
     assert!(matches!(into("/log"), Err(Error::Exists(_))));
     assert_eq!(into("/new").unwrap_err().kind(), ErrorKind::Misuse);
     assert_eq!(Held::by(&Store::open(at(&disk, "/log"), &keyring, options()).unwrap()), held);
+}
+
+#[test]
+fn a_restore_fills_an_empty_volume_for_its_owner() {
+    use std::os::unix::fs::{MetadataExt, chown};
+    let (disk, volume) = (SimFs::new(), tempfile::tempdir().unwrap());
+    let (store, dir) = (filled(&disk, Protector::none()), volume.path());
+    store.backup(PATH).unwrap();
+    std::fs::create_dir(dir.join("lost+found")).unwrap();
+    std::fs::File::create(dir.join(".DS_Store")).unwrap();
+    // Only root can give it away.
+    let _ = chown(dir, Some(12345), None);
+    let owner = dir.metadata().unwrap().uid();
+    let backup = open(&disk).unwrap().read_unlocked().unwrap();
+    let keyring = new_keys(&SimFs::new(), Protector::none());
+    assert_eq!(Held::by(&backup.restore(dir, &keyring, options()).unwrap()), Held::by(&store));
+    for entry in std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap()) {
+        let is_owned = entry.metadata().unwrap().uid() == owner;
+        assert!(is_owned || crate::fs::is_litter(entry.file_name()), "{entry:?}");
+    }
 }
 
 #[test]
