@@ -52,6 +52,8 @@ struct Origin {
     store: KeyspaceId,
     /// The fingerprint of the current payload key, or 0 if there is none.
     lineage: u64,
+    /// The times at which up to 8 managers joined, in nanoseconds, and then zeros.
+    joined: [u64; 8],
     exposed: bool,
 }
 
@@ -68,8 +70,9 @@ impl BackupInfo {
     fn encode(&self, origin: Option<Origin>) -> String {
         let Self { identity, incarnation, index, time, .. } = self;
         let (version, more) = origin.map_or((1, String::new()), |origin| {
-            let Origin { store, lineage, exposed } = origin;
-            (2, format!("store {store}\nlineage {lineage}\nexposed {exposed}\n"))
+            let Origin { store, lineage, joined, exposed } = origin;
+            let joined = joined.map(|time| time.to_string()).join(" ");
+            (2, format!("store {store}\nlineage {lineage}\njoined {joined}\nexposed {exposed}\n"))
         });
         format!(
             "{MAGIC} {version}\ncluster {}\nincarnation {incarnation}\nindex {index}\ntime {}\n{more}",
@@ -192,7 +195,11 @@ impl Backup {
             let (time, mut origin) = (Time::from_nanos(facts.next("time")?), None);
             if version == "2" {
                 let (store, lineage) = (facts.store()?, facts.next("lineage")?);
-                origin = Some(Origin { store, lineage, exposed: facts.next("exposed")? });
+                let times: String = facts.next("joined")?;
+                let times: Option<Vec<u64>> = times.split(' ').map(|it| it.parse().ok()).collect();
+                let joined: [u64; 8] =
+                    times.and_then(|it| it.try_into().ok()).ok_or_else(malformed)?;
+                origin = Some(Origin { store, lineage, joined, exposed: facts.next("exposed")? });
             }
             Ok((cluster, (incarnation, index, time), origin))
         })?;

@@ -58,7 +58,9 @@ impl Backup {
     ) -> Result<BackupInfo> {
         cluster.payload_key().map(|key| key.check()).transpose()?;
         let lineage = cluster.payload_key().map_or(0, |key| key.fingerprint());
-        let origin = Origin { store, lineage, exposed: is_exposed(cluster, record, keys) };
+        let mut times = join_times(cluster);
+        let joined = [(); 8].map(|()| times.next().unwrap_or(0));
+        let origin = Origin { store, lineage, joined, exposed: is_exposed(cluster, record, keys) };
         let objection = || Ok(Self::open(path)?.objection(store, cluster, identity));
         let guard = || file::guard((&RealFs, path), objection);
         guard()?;
@@ -74,12 +76,16 @@ impl Backup {
         identity: &Identity,
     ) -> Option<BackupRefusal> {
         let (earlier, incarnation) = (&self.info, cluster.incarnation());
-        // The managers of one cluster have a store each, and share the payload keys.
-        let is_held =
-            |lineage| cluster.keys.payload.iter().any(|it| it.key.fingerprint() == lineage);
-        let is_own = self.origin.is_none_or(|origin| {
-            earlier.incarnation == incarnation && (origin.store == store || is_held(origin.lineage))
-        });
+        // The managers of one cluster have a store each. They share the payload keys and their own records, and
+        // seldom are both replaced between two backups.
+        let is_related = |origin: Origin| {
+            origin.store == store
+                || cluster.keys.payload.iter().any(|it| it.key.fingerprint() == origin.lineage)
+                || join_times(cluster).any(|time| origin.joined.contains(&time))
+        };
+        let is_own = self
+            .origin
+            .is_none_or(|origin| earlier.incarnation == incarnation && is_related(origin));
         if earlier.identity.cluster() != identity.cluster() {
             Some(BackupRefusal::OtherCluster)
         } else if earlier.incarnation.number() != incarnation.number() {
@@ -90,6 +96,12 @@ impl Backup {
             (!is_own).then_some(BackupRefusal::OtherStore)
         }
     }
+}
+
+/// Returns the time at which each manager joined, in nanoseconds.
+fn join_times(cluster: &Cluster) -> impl Iterator<Item = u64> {
+    let managers = cluster.nodes.values().filter(|node| node.keys.is_some());
+    managers.map(|node| node.meta.created.nanos()).filter(|time| *time != 0)
 }
 
 /// Returns the id of the keyring's store. An engine does not say which of several has its log, so all are combined.

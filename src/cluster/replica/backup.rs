@@ -22,8 +22,8 @@ impl<L> Replica<L> {
     /// exposed, as after a leak: replace it, and back up again.
     ///
     /// `path` may hold an empty file, or a backup of the same incarnation and no later index. That must be this
-    /// store's, or another manager's whose payload key the cluster still holds. A backup that names no store needs only
-    /// the same cluster name.
+    /// store's, or another manager's from a time when the cluster had one of its present managers or payload keys. A
+    /// backup that names no store needs only the same cluster name.
     ///
     /// # Errors
     ///

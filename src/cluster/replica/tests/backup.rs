@@ -74,6 +74,9 @@ fn a_backup_is_replaced_by_its_own_store_and_cluster_alone() {
     other.install(replica.view().encode().expose()).unwrap();
     assert_eq!(other.backup(path).unwrap().store, second.store);
     replica.backup(path).unwrap();
+    // A new leader takes over after the last backup's payload key is gone.
+    rotate_payload_key(&replica);
+    manager("prod", "m3", &replica.view()).backup(path).unwrap();
 
     let [one, two] = [(); 2].map(|()| {
         let disk = SimFs::new();
