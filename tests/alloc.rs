@@ -227,6 +227,38 @@ fn a_stream_of_64_mib_is_written_and_read_in_constant_memory() {
     assert!(count.peak < PEAK, "reading took {}", count.peak);
 }
 
+#[test]
+fn a_store_of_32_mib_is_backed_up_and_restored_in_bounded_memory() {
+    use nodeseal::Store;
+    use nodeseal::store::{Change, Options, StoreBackup};
+
+    let (dir, block) = (tempfile::tempdir().unwrap(), vec![0x6b_u8; 1 << 16]);
+    let at = |name: &str| dir.path().join(name);
+    let options = || Options::new("raft").segment_size(1 << 20).prepare_ahead(false);
+    let store = Store::create(at("old"), &keyring(), options()).unwrap();
+    let (mut snapshot, mut change) = (store.write_snapshot().unwrap(), Change::new());
+    for index in 1..=256 {
+        snapshot.write_all(&block).unwrap();
+        change.push(LogId::new(index, Era::term(1)), |out| out.extend_from_slice(&block)).unwrap();
+        if index % 16 == 0 {
+            store.apply(std::mem::take(&mut change)).unwrap();
+        }
+    }
+    let last = store.state().last;
+    store.install(snapshot.finish(last, b"").unwrap(), change).unwrap();
+
+    let (count, _) = counted(|| store.backup_with(at("backup"), Protector::none()).unwrap());
+    assert!(count.peak < 2 << 20, "the backup took {}", count.peak);
+    let keyring = keyring();
+    let (count, restored) = counted(|| {
+        let backup = StoreBackup::open(at("backup")).unwrap().read_unlocked().unwrap();
+        backup.restore(at("new"), &keyring, options()).unwrap()
+    });
+    assert!(count.peak < 12 << 20, "the restore took {}", count.peak);
+    assert_eq!(restored.entry(1).unwrap().unwrap().1.expose(), block);
+    assert_eq!(restored.snapshot().unwrap().unwrap().info().len, 16 << 20);
+}
+
 /// The memory used by an object of the cluster's state, excluding the payload, in bytes.
 #[cfg(feature = "cluster")]
 #[test]
