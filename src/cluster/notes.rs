@@ -34,6 +34,8 @@ pub(super) struct Notes {
     begun: u64,
     /// The index of the last command that replaced an unlock key or dropped a payload key.
     pub(super) retired: u64,
+    /// The state was salvaged, and lacks entries below its index.
+    pub(super) is_partial: bool,
 }
 
 /// The newest `MAX` fingerprints, each with the version of the lock record that exposed it.

@@ -29,7 +29,7 @@ pub enum BackupRefusal {
     OtherCluster,
     /// The file is from another incarnation. A restored store may lack its changes, however far it has come since.
     OtherIncarnation,
-    /// The file has later changes than the store.
+    /// The file has later changes than the store, or the state is a salvage that may lack some of the file's.
     Newer,
     /// The file is the backup of another store, which may have the same name.
     OtherStore,

@@ -90,7 +90,7 @@ impl Backup {
             Some(BackupRefusal::OtherCluster)
         } else if earlier.incarnation.number() != incarnation.number() {
             Some(BackupRefusal::OtherIncarnation)
-        } else if earlier.index > cluster.applied() {
+        } else if earlier.index > cluster.applied() || cluster.notes.is_partial {
             Some(BackupRefusal::Newer)
         } else {
             (!is_own).then_some(BackupRefusal::OtherStore)

@@ -3,6 +3,7 @@
 use core::ops::RangeInclusive;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use super::log::snapshot;
 use super::untrusted::{Trail, Untrusted};
@@ -135,6 +136,7 @@ impl Replica {
         // This rebuilds what is derived from the objects, and proves that the state restores.
         let rebuilt = Cluster::decode(saved.state.encode().expose())?;
         saved.state = Cluster { notes: saved.state.notes, ..rebuilt };
+        Arc::make_mut(&mut saved.state.notes).is_partial = true;
         Ok(saved)
     }
 }

@@ -50,6 +50,10 @@ impl<'a> Mend<'a> {
         let effects = [Action::Assigned, Action::Released];
         let mut events = self.trail.later.get(&index).into_iter().flatten();
         self.saved.unexplained |= events.all(|event| effects.contains(&event.action));
+        // Revocations are logged even while the audit file fails.
+        if index > self.last() {
+            self.doubted.extend(self.saved.state.secrets.iter().map(|(id, _)| id.clone()));
+        }
         self.make_up_for(index);
     }
 

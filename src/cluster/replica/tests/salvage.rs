@@ -206,6 +206,44 @@ fn without_the_audit_file_no_grant_outlives_a_loss() {
 }
 
 #[test]
+fn a_lost_revocation_that_the_audit_file_never_got_stays_revoked() {
+    let mut noted = Noted::new(Protector::none());
+    noted.add("a");
+    let web = ServiceId::new("web").unwrap();
+    let references = vec![Reference::new(secret("a"), "a").unwrap()];
+    noted.ask(Request::create_service(web.clone(), "web", Labels::new(), references));
+    let is_audit = |path: &PathBuf| path.to_string_lossy().contains("audit");
+    let audit = noted.disk.after_kill();
+    let revoked = noted.ask(Request::remove_service(web.clone()));
+    noted.add("later");
+    let disk = noted.without(&[revoked]);
+    for path in audit.paths().into_iter().filter(is_audit) {
+        disk.write_file(&path, &audit.read_file(&path).unwrap()).unwrap();
+    }
+    let saved = salvage(&disk);
+    assert!(saved.audit_error.is_none() && grants(&saved.state).is_empty());
+    assert_eq!(saved.withheld_grants, BTreeSet::from([(web, secret("a"))]));
+}
+
+#[test]
+fn a_salvage_does_not_replace_a_complete_backup() {
+    let mut noted = Noted::new(Protector::none());
+    let (lost, dir) = (noted.add("a"), tempfile::tempdir().unwrap());
+    noted.add("b");
+    let (path, keyring) = (dir.path().join("backup"), noted.replica.keyring());
+    noted.replica.backup(&path).unwrap();
+    let state = salvage(&noted.without(&[lost])).state;
+    let replaced = crate::cluster::Backup::replace(
+        &path,
+        &state,
+        &me(),
+        &keyring.lock_record(),
+        &keyring.status(),
+    );
+    assert!(matches!(replaced, Err(Error::BackupRefused { .. })), "{replaced:?}");
+}
+
+#[test]
 fn after_a_lost_key_nothing_new_is_sealed_under_an_earlier_one() {
     let mut noted = Noted::new(Protector::none());
     noted.add("old");
