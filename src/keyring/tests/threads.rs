@@ -156,7 +156,8 @@ fn a_new_dek_is_used_only_once_it_is_durable() {
     *watched.log.lock().unwrap() = Some(raft(&keyring).unwrap().log());
     let _ = keyring.rotate_dek(Reason::Requested).unwrap();
     *watched.log.lock().unwrap() = None;
-    assert_eq!(*watched.sealed_under.lock().unwrap(), [old]);
+    // Before the key file's rename, after it, and after the spare's.
+    assert_eq!(*watched.sealed_under.lock().unwrap(), [old; 3]);
     let entry = sealed(&keyring, 2);
     assert_ne!(Log::dek_of(&entry.record).unwrap(), old);
 }

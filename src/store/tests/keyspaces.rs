@@ -86,7 +86,8 @@ fn nothing_of_an_earlier_life_opens_in_the_next() {
                 assert!(matches!(error, Error::Unauthentic), "{what}: {error}");
             }
             Ok(store) => {
-                assert!(!in_use || what.ends_with("lock"), "{what}");
+                let is_unread = ["lock", "reserve", "header"].iter().any(|it| what.ends_with(it));
+                assert!(!in_use || is_unread, "{what}");
                 assert_eq!(store.state().vote, b"second");
             }
         }

@@ -86,17 +86,17 @@ fn a_cluster_behind_its_key_file_takes_up_the_lock_record() {
         let replica = open(&disk).unwrap();
         let record = Arc::clone(replica.view().lock_record().unwrap());
         assert!(record.is_for(&key(2)) && record.version() >= next.version());
-        let request = Request::SetLock {
-            record: Arc::new(record.with_key(&key(1)).unwrap()),
-            rotation: true,
-        };
+        // A key that has leaked cannot come back.
+        let third = key(if leaked { 3 } else { 1 });
+        let request =
+            Request::SetLock { record: Arc::new(record.with_key(&third).unwrap()), rotation: true };
         replica.propose("alice", request).unwrap().result.unwrap();
         replica.maintain().unwrap();
         assert_eq!(replica.keyring().status().exposed(), []);
         drop(replica);
         assert!(matches!(keyring(&disk, &[key(2)]), Err(Error::WrongKey)));
-        let replica = open(&disk).unwrap();
-        assert!(replica.view().lock_record().unwrap().is_for(&key(1)));
+        let store = Store::open(at(&disk, "/log"), &keyring(&disk, &[third]).unwrap(), options());
+        on(&disk, store.unwrap()).unwrap();
     }
 }
 

@@ -123,7 +123,8 @@ fn a_secret_that_was_removed_under_an_earlier_key_is_listed_while_the_log_has_it
     let (disk, replica) = locked();
     replica.propose("", Request::remove_secret(secret("a"))).unwrap().result.unwrap();
     propose(&replica, |old| old.with_key(&key(2))).unwrap();
-    replica.maintain().unwrap();
+    // As earlier releases did: re-sealing, and no snapshot.
+    replica.upkeep(replica.store()).unwrap();
     let mut is_there = false;
     let read = read_only(&disk, &[key(2)]).unwrap().read(.., |_, entry| {
         is_there |= matches!(Command::decode(entry)?.request, Request::CreateSecret { .. });
