@@ -153,6 +153,9 @@ fn a_locked_key_file_through_its_life() {
         assert!(matches!(failed.error, Error::Unauthentic));
         drop(failed);
         put(dir, &text[..text.len() - 9]);
+        assert!(locked().unlock(&unlock_key(&OTHER_KEY)).unwrap().healed().is_some());
+        std::fs::remove_file(dir.join("node.keys.spare")).unwrap();
+        put(dir, &text[..text.len() - 9]);
         let opened = Keyring::open(dir, &me(), LockPolicy::Locked);
         assert!(matches!(opened, Err(Error::Corrupted { .. })));
     });
