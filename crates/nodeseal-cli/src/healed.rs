@@ -6,7 +6,7 @@ use nodeseal::Store;
 pub(crate) fn warn(store: &Store) {
     for damage in store.healed() {
         tell!(
-            "warning: {}{}: the other is intact, and any command that changes the store repairs \
+            "warning: {}{}: the other is intact, and opening the store for a change repairs \
              this one; check the disk",
             damage.what,
             damage.location

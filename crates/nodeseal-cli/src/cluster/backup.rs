@@ -106,6 +106,9 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
         tell!(
             "repeat the revocations since the backup before `deliver`, or those secrets come back"
         );
+        if state.lock_record().is_some_and(|record| record.is_locked()) {
+            tell!("it has the backup's keys: if one has leaked since, declare the leak again");
+        }
     }
     print(&info)?;
     stdio::write_out(format!("opens with   {opens_with}\n").as_bytes())?;
@@ -151,7 +154,7 @@ fn print(info: &BackupInfo) -> Result<ExitCode> {
     let BackupInfo { identity, incarnation, index, time, store, exposed, .. } = info;
     if *exposed {
         tell!(
-            "an exposed key opens this backup: replace it as `status` advises, then back up again"
+            "a key that may be exposed opens this backup: replace it as `status` advises, then back up again"
         );
     }
     let (cluster, node) = (identity.cluster(), identity.node());

@@ -116,7 +116,8 @@ impl Plan {
         }
         if view.failed_unlocks()? > 0 {
             plan.unseen.push(
-                "failed unlocks that are not in the audit file yet: see `audit verify`".to_owned(),
+                "failed unlocks that are not in the audit file yet: the next change adds them"
+                    .to_owned(),
             );
         }
         Ok(plan)

@@ -80,6 +80,9 @@ fn report(salvaged: &Salvaged, last: u64) {
         );
     }
     tell!("secrets saved: {}", state.stats().secrets);
+    if !lost.is_empty() {
+        tell!("your last backup may have what is lost");
+    }
 }
 
 /// Lists what the lost entries changed, by name where the salvaged state has one.

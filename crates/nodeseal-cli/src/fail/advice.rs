@@ -41,8 +41,8 @@ pub(super) fn after_error(error: &Error) -> String {
             "; check --selinux-context, or omit it if SELinux is off"
         }
         Error::RolledBack { what: "key file", .. } => {
-            "; if it is, move node.keys away and run `keys restore`; otherwise run `backup \
-             --salvage --accept-older-key-file FILE`, and `restore` that"
+            "; if it is, move node.keys away and run `keys restore`; otherwise keep node.keys, run \
+             `backup FILE --salvage --accept-older-key-file`, and `restore` that new backup"
         }
         Error::Corrupted { what: "a segment of another keyspace", .. } => {
             "; the log or the key file is another store's: if it is the key file, move it away and \

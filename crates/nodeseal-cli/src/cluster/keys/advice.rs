@@ -39,8 +39,8 @@ pub(super) fn duty(duty: &Duty) -> String {
             "the unlock key was set while the store held exposed keys: change it once more with `unlock-key rotate`"
         }
         Duty::ReplaceRecoveryKey => {
-            "the recovery key was exposed, too: replace it with `recovery new`, `recovery card` \
-             and `recovery enroll` before you change the unlock key again"
+            "the recovery key was exposed, too, and still opens the store: run `recovery drop` now, \
+             or replace it with `recovery new`, `recovery card` and `recovery enroll`"
         }
         Duty::DeclareLeak => "the unlock key has leaked: run `unlock-key rotate --leaked --to FILE`",
         Duty::BeginIncarnation => {
