@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use nodeseal::keyring::KeyFileInspection;
-use nodeseal::keyring::KeyFileInspection;
+use nodeseal::swarm::objects::SwarmObjectKind;
 use nodeseal::swarm::{Directory, Migrated};
 
 use super::destination::Destination;

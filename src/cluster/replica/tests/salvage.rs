@@ -233,13 +233,7 @@ fn a_salvage_does_not_replace_a_complete_backup() {
     let (path, keyring) = (dir.path().join("backup"), noted.replica.keyring());
     noted.replica.backup(&path).unwrap();
     let state = salvage(&noted.without(&[lost])).state;
-    let replaced = crate::cluster::Backup::replace(
-        &path,
-        &state,
-        &me(),
-        &keyring.lock_record(),
-        &keyring.status(),
-    );
+    let replaced = Backup::replace(&path, &state, &me(), &keyring.lock_record(), &keyring.status());
     assert!(matches!(replaced, Err(Error::BackupRefused { .. })), "{replaced:?}");
 }
 

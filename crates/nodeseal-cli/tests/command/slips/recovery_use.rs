@@ -12,6 +12,7 @@ fn uses(place: &Place, dir: &str) -> usize {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "a test's own files")]
 fn changing_reading_and_restoring_with_the_recovery_key_are_recorded() {
     let place = Place::locked();
     place.ok("recovery new --to rk");
