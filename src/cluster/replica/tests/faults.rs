@@ -132,7 +132,7 @@ fn no_fault_at_any_operation_loses_what_was_acknowledged() {
 }
 
 #[test]
-#[should_panic = "first start: "]
+#[should_panic = "the next secret is lost"]
 fn the_search_fails_if_directories_are_not_synced() {
     #[derive(Debug)]
     struct Careless(SimFs);
