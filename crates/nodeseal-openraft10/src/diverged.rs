@@ -15,7 +15,7 @@ use crate::convert::log_id;
 /// Stops the node if `request` shows that the leader lacks an entry which this node has committed. Call it in the
 /// node's server, before `Raft::append_entries`, or for each request of `Raft::stream_append`.
 ///
-/// That can happen only after [`accept_loss`](crate::accept_loss). openraft would keep the node's entries in place of
+/// Nodes diverge only after [`accept_loss`](crate::accept_loss). openraft would keep the node's entries in place of
 /// the leader's. Without this call, the adapter notices it later, and not in every case.
 ///
 /// # Errors
