@@ -55,6 +55,7 @@
 //! - `serde`: `Serialize` for types without secrets, and `Deserialize` for an unlock key. Replicated types serialize as
 //!   their own encoding.
 //! - `tracing`: a sink that sends audit events to a `tracing` subscriber.
+//! - `upgrade`: the `upgrade` module, which converts what the first release stored.
 //!
 //! # Security
 //!
@@ -107,6 +108,8 @@ pub mod store;
 pub mod swarm;
 mod threads;
 pub mod time;
+#[cfg(feature = "upgrade")]
+pub mod upgrade;
 mod wal;
 mod wire;
 

@@ -1,0 +1,1 @@
+//! Converts what the first release stored.
