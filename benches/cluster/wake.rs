@@ -52,7 +52,7 @@ impl Waiting {
             let on = Some(node.clone());
             apply(&mut state, Request::create_task(task, service.clone(), on, TaskState::Running));
             let session = key.inbox(&me).expect("a session").session();
-            (node, NodeProgress::default(), key.card().outbox(&me, session).expect("a session"))
+            (node, NodeProgress::default(), key.card().outbox_v2(&me, session).expect("a session"))
         });
         let nodes = nodes.collect();
         let replica = replica.expect("a replica");

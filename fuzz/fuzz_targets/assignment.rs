@@ -33,7 +33,7 @@ fuzz_target!(|data: &[u8]| {
             if let Ok(assignment) = Assignment::decode(data) {
                 let me = Identity::new("prod", assignment.node.as_str()).expect("an id");
                 let mut inbox = key.inbox(&me).expect("a session");
-                let mut outbox = key.card().outbox(&me, inbox.session()).expect("set up");
+                let mut outbox = key.card().outbox_v2(&me, inbox.session()).expect("set up");
                 for _ in 0..2 {
                     let sealed = outbox.seal(&assignment).expect("sealed");
                     assert_eq!(inbox.open(&sealed).expect("opened").encode().expose(), data);

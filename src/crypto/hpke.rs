@@ -39,7 +39,8 @@ pub(crate) struct Psk<'a> {
     pub(crate) id: &'a [u8],
 }
 
-/// Seals messages to one recipient, in order.
+/// Seals messages to one recipient, in order. Their nonces are counted, so one that outlives a call repeats them when
+/// a machine's memory is restored: use [`send_key`] there.
 pub(crate) struct Sender(Context);
 
 /// Opens the messages of one [`Sender`], in order.
@@ -137,6 +138,64 @@ impl Receiver {
     }
 }
 
+/// Sends a key to `recipient`, for another cipher than the suite's: returns what is sent, and the key. This is RFC
+/// 9180's `SendExport` of 32 bytes with an empty context.
+///
+/// # Errors
+///
+/// Fails like [`Sender::new`].
+pub(crate) fn send_key(
+    recipient: &[u8; PUBLIC_LEN],
+    psk: Psk<'_>,
+    info: &[u8],
+) -> Result<(Share, SecretKey)> {
+    let mut randomness = Zeroizing::new([0; RANDOMNESS_LEN]);
+    random::fill(&mut *randomness)?;
+    let (share, shared) = xwing::encapsulate(recipient, &randomness)?;
+    Ok((share, export(&shared, psk, info)))
+}
+
+/// Returns the key that [`send_key`] sent. With another key, PSK or info it is another one.
+///
+/// # Errors
+///
+/// Fails like [`Receiver::new`].
+pub(crate) fn receive_key(
+    key: &SecretKey,
+    share: &[u8; SHARE_LEN],
+    psk: Psk<'_>,
+    info: &[u8],
+) -> Result<SecretKey> {
+    Ok(export(&xwing::decapsulate(key, share)?, psk, info))
+}
+
+fn export(shared: &SecretKey, psk: Psk<'_>, info: &[u8]) -> SecretKey {
+    let exporter =
+        schedule(&SUITE, PSK, shared, psk.key.expose(), psk.id, info, |secret, context| {
+            SecretKey::init(|key| expand(&SUITE, secret, b"exp", context, key))
+        });
+    SecretKey::init(|key| expand(&SUITE, &exporter, b"sec", &[&[]; 3], key))
+}
+
+/// RFC 9180, section 5.1, up to the secret and the context from which `derive` expands the keys.
+fn schedule<T>(
+    suite: &[u8; 10],
+    mode: u8,
+    shared: &SecretKey,
+    psk: &[u8],
+    psk_id: &[u8],
+    info: &[u8],
+    derive: impl FnOnce(&SecretKey, &[&[u8]; 3]) -> T,
+) -> T {
+    let extract = |salt: &[u8], label: &[u8], ikm: &[u8]| {
+        hkdf::extract(salt, &[b"HPKE-v1", suite, label, ikm])
+    };
+    let psk_id_hash = extract(b"", b"psk_id_hash", psk_id);
+    let info_hash = extract(b"", b"info_hash", info);
+    let context: [&[u8]; 3] = [&[mode], psk_id_hash.expose(), info_hash.expose()];
+    derive(&extract(shared.expose(), b"secret", psk), &context)
+}
+
 /// The context of RFC 9180, which both sides have.
 struct Context {
     key: SecretKey,
@@ -150,7 +209,6 @@ impl Context {
         Self::schedule(&SUITE, PSK, shared, psk.key.expose(), psk.id, info)
     }
 
-    /// RFC 9180, section 5.1.
     fn schedule(
         suite: &[u8; 10],
         mode: u8,
@@ -159,17 +217,12 @@ impl Context {
         psk_id: &[u8],
         info: &[u8],
     ) -> Self {
-        let extract = |salt: &[u8], label: &[u8], ikm: &[u8]| {
-            hkdf::extract(salt, &[b"HPKE-v1", suite, label, ikm])
-        };
-        let psk_id_hash = extract(b"", b"psk_id_hash", psk_id);
-        let info_hash = extract(b"", b"info_hash", info);
-        let context: [&[u8]; 3] = [&[mode], psk_id_hash.expose(), info_hash.expose()];
-        let secret = extract(shared.expose(), b"secret", psk);
-        let mut base_nonce = Zeroizing::new([0; NONCE_LEN]);
-        expand(suite, &secret, b"base_nonce", &context, &mut base_nonce);
-        let key = SecretKey::init(|key| expand(suite, &secret, b"key", &context, key));
-        Self { key, base_nonce, sequence: 0 }
+        schedule(suite, mode, shared, psk, psk_id, info, |secret, context| {
+            let mut base_nonce = Zeroizing::new([0; NONCE_LEN]);
+            expand(suite, secret, b"base_nonce", context, &mut base_nonce);
+            let key = SecretKey::init(|key| expand(suite, secret, b"key", context, key));
+            Self { key, base_nonce, sequence: 0 }
+        })
     }
 
     fn nonce(&self) -> Nonce {

@@ -1,15 +1,15 @@
 //! Sealed assignments, for transports whose own protection ends before it reaches the node.
 //!
-//! HPKE is set up once per node session, and all assignments are sealed in order in that context. An assignment
-//! therefore costs no KEM operation, and messages of another session, node or cluster do not open.
+//! HPKE sends one key per node session, under which all its assignments are sealed. An assignment therefore costs no
+//! KEM operation, and messages of another session, node or cluster do not open.
 
 use core::fmt;
 
 use super::Assignment;
-use crate::crypto::hpke::{Psk, Receiver, SUITE, Sender};
+use crate::crypto::hpke::{self, Psk, Receiver, SUITE, Sender};
 use crate::crypto::xwing::Public;
 use crate::crypto::xwing::{SHARE_LEN, Share};
-use crate::crypto::{TAG_LEN, hkdf};
+use crate::crypto::{TAG_LEN, hkdf, random, xchacha};
 use crate::error::{Error, Misuse, Result};
 use crate::id::NodeId;
 use crate::key::{Card, Identity, auth, psk, seed};
@@ -19,33 +19,90 @@ use crate::secret::{SecretBytes, SecretKey};
 const PSK_ID: &[u8] = b"node";
 /// The context in which a node's card and seed are derived from its key.
 pub(super) const CONTEXT: &[&[u8]] = &[b"node"];
+/// Begins the id of a session whose inbox opens version 2.
+const OPENS_V2: [u8; 4] = *b"nsv2";
+/// The length of a message's number. The byte after it is the version.
+const NUMBER_LEN: usize = 7;
+
+/// The version of a session's messages, as their eighth byte says it.
+#[derive(Clone, Copy)]
+pub(super) enum Version {
+    /// HPKE's own cipher, with counted nonces.
+    One = 0,
+    /// XChaCha20-Poly1305, with drawn nonces.
+    Two = 2,
+}
+
+impl Version {
+    /// Returns the latest version that the node of `session` says it opens.
+    pub(super) fn offered(session: &[u8; 16]) -> Self {
+        if session.starts_with(&OPENS_V2) { Self::Two } else { Self::One }
+    }
+
+    fn head(self, number: u64) -> [u8; 8] {
+        let mut head = number.to_le_bytes();
+        head[NUMBER_LEN] = self as u8;
+        head
+    }
+
+    fn info(self, node: &Identity, session: &[u8; 16]) -> Vec<u8> {
+        let label = match self {
+            Self::One => "nodeseal/v1/box",
+            Self::Two => "nodeseal/v2/box",
+        };
+        let (cluster, node) = (node.cluster().as_bytes(), node.node().as_bytes());
+        hkdf::encode(&[label.as_bytes(), &SUITE, cluster, node, session])
+    }
+}
+
+/// One side's cipher for a session.
+enum Cipher<Counting> {
+    One(Counting),
+    Two(SecretKey),
+}
 
 /// Seals a node's [assignments](crate::glossary#assignment) for one of its sessions. Created by
-/// [`NodeCard::outbox`](super::NodeCard::outbox).
+/// [`NodeCard::outbox_v2`](super::NodeCard::outbox_v2).
 ///
 /// # Format
 ///
-/// A sealed assignment is `number 8 · ciphertext · tag 16`. Numbers are little-endian and start at 0. The first message
-/// carries HPKE's 1120-byte encapsulated key between the number and the ciphertext.
+/// A sealed assignment is `number 7 · 0x02 · nonce 24 · tag 16 · ciphertext`, or in version 1
+/// `number 7 · 0x00 · ciphertext · tag 16`. Numbers are little-endian and start at 0. The first message carries HPKE's
+/// 1120-byte encapsulated key after its first eight bytes.
 pub struct Outbox {
     node: NodeId,
     /// The public key on the card that it seals to.
     pub(super) recipient: Public,
     session: [u8; 16],
-    sender: Sender,
+    cipher: Cipher<Sender>,
     /// The encapsulated key, which is sent with the first message.
     share: Option<Share>,
     next: u64,
 }
 
 impl Outbox {
-    pub(super) fn new(card: &Card, node: &Identity, session: [u8; 16]) -> Result<Self> {
+    pub(super) fn new(
+        card: &Card,
+        node: &Identity,
+        session: [u8; 16],
+        version: Version,
+    ) -> Result<Self> {
         card.auth.check()?;
         let psk = psk(&card.auth);
         let psk = Psk { key: &psk, id: PSK_ID };
-        let (share, sender) = Sender::new(&card.recipient, psk, &info(node, &session))?;
+        let info = version.info(node, &session);
+        let (share, cipher) = match version {
+            Version::One => {
+                let (share, sender) = Sender::new(&card.recipient, psk, &info)?;
+                (share, Cipher::One(sender))
+            }
+            Version::Two => {
+                let (share, key) = hpke::send_key(&card.recipient, psk, &info)?;
+                (share, Cipher::Two(key))
+            }
+        };
         let (node, recipient) = (node.node_id().clone(), card.recipient.clone());
-        Ok(Self { node, recipient, session, sender, share: Some(share), next: 0 })
+        Ok(Self { node, recipient, session, cipher, share: Some(share), next: 0 })
     }
 
     /// Returns the session that this outbox seals for. Create a new outbox when the node presents another session,
@@ -55,27 +112,47 @@ impl Outbox {
         self.session
     }
 
+    /// Returns the version of its messages: 2, or 1 for a node that offers no later one.
+    #[must_use]
+    pub const fn version(&self) -> u8 {
+        match self.cipher {
+            Cipher::One(_) => 1,
+            Cipher::Two(_) => 2,
+        }
+    }
+
     /// Seals the next assignment. Send them in this order.
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::State`] for another node's assignment.
+    /// Fails with [`Misuse::State`] for another node's assignment, or with [`Error::Random`].
     pub fn seal(&mut self, assignment: &Assignment) -> Result<Vec<u8>> {
         if assignment.node != self.node {
             return Err(Misuse::State("the assignment is for another node").into());
         }
-        self.sender.check()?;
         let share = self.share.as_ref().map_or(&[][..], |share| &share[..]);
-        let (plain, head) = (assignment.encode(), 8 + share.len());
-        let mut message = SecretBytes::with_capacity(head + plain.len() + TAG_LEN);
-        message.extend_from_slice(&self.next.to_le_bytes());
-        message.extend_from_slice(share);
-        message.extend_from_slice(plain.expose());
-        message.resize(head + plain.len() + TAG_LEN);
-        self.sender.seal(&[], message.expose_mut().get_mut(head..).unwrap_or_default())?;
+        let plain = assignment.encode();
+        let message = match &mut self.cipher {
+            Cipher::One(sender) => {
+                sender.check()?;
+                let front = [&Version::One.head(self.next), share].concat();
+                let mut message = SecretBytes::with_capacity(front.len() + plain.len() + TAG_LEN);
+                message.extend_from_slice(&front);
+                message.extend_from_slice(plain.expose());
+                message.resize(message.len() + TAG_LEN);
+                sender
+                    .seal(&[], message.expose_mut().get_mut(front.len()..).unwrap_or_default())?;
+                message.into_vec()
+            }
+            Cipher::Two(key) => {
+                key.check()?;
+                let head = Version::Two.head(self.next);
+                xchacha::seal_to(key.expose(), &head, &[&head, share].concat(), plain.expose())?
+            }
+        };
         self.share = None;
         self.next += 1;
-        Ok(message.into_vec())
+        Ok(message)
     }
 }
 
@@ -95,15 +172,17 @@ impl fmt::Debug for Outbox {
 pub struct Inbox {
     key: SecretKey,
     session: [u8; 16],
-    info: Vec<u8>,
-    /// `None` until the first message is opened.
-    receiver: Option<Receiver>,
+    me: Identity,
+    /// `None` until the first message is opened, which sets the version.
+    cipher: Option<Cipher<Receiver>>,
     next: u64,
 }
 
 impl Inbox {
-    pub(super) fn new(key: SecretKey, me: &Identity, session: [u8; 16]) -> Self {
-        Self { key, session, info: info(me, &session), receiver: None, next: 0 }
+    pub(super) fn new(key: SecretKey, me: &Identity) -> Result<Self> {
+        let mut session: [u8; 16] = random::array()?;
+        session[..OPENS_V2.len()].copy_from_slice(&OPENS_V2);
+        Ok(Self { key, session, me: me.clone(), cipher: None, next: 0 })
     }
 
     /// Returns the session's unique id. The node sends it when it asks for its assignment; it is not secret.
@@ -112,7 +191,7 @@ impl Inbox {
         self.session
     }
 
-    /// Opens the next assignment. A message that fails to open does not advance the session.
+    /// Opens the next assignment, of either version. A message that fails to open does not advance the session.
     ///
     /// # Errors
     ///
@@ -120,31 +199,40 @@ impl Inbox {
     ///
     /// - [`Error::OutOfOrder`] if an assignment was lost or repeated.
     /// - [`Error::Unauthentic`] if it was altered, or sealed for another session, node or cluster.
-    /// - [`Error::Corrupted`] or [`Error::Unsupported`] if it is not an assignment of this version.
+    /// - [`Error::Corrupted`] or [`Error::Unsupported`] if it is not an assignment of these versions.
     pub fn open(&mut self, sealed: &[u8]) -> Result<Assignment> {
         self.key.check()?;
-        let (number, rest) = sealed.split_first_chunk().ok_or_else(short)?;
-        let found = u64::from_le_bytes(*number);
+        let (head, rest) = sealed.split_first_chunk::<8>().ok_or_else(short)?;
+        let version = match head[NUMBER_LEN] {
+            0 => Version::One,
+            2 => Version::Two,
+            other => return Err(Error::unsupported("a sealed assignment's version", other)),
+        };
+        let found = u64::from_le_bytes(*head) & (u64::MAX >> 8);
         if found != self.next {
             return Err(Error::OutOfOrder { found, expected: self.next });
         }
-        let plain = if let Some(receiver) = &mut self.receiver {
-            open(receiver, rest)?
+        let plain = if let Some(cipher) = &mut self.cipher {
+            open(cipher, version, head, rest)?
         } else {
             let (share, rest) = rest.split_first_chunk().ok_or_else(short)?;
-            let mut receiver = self.set_up(share)?;
-            let plain = open(&mut receiver, rest)?;
-            self.receiver = Some(receiver);
+            let mut cipher = self.set_up(version, share)?;
+            let plain = open(&mut cipher, version, head, rest)?;
+            self.cipher = Some(cipher);
             plain
         };
         self.next += 1;
         Assignment::decode(plain.expose())
     }
 
-    fn set_up(&self, share: &[u8; SHARE_LEN]) -> Result<Receiver> {
+    fn set_up(&self, version: Version, share: &[u8; SHARE_LEN]) -> Result<Cipher<Receiver>> {
         let psk = psk(&auth(&self.key, CONTEXT));
         let psk = Psk { key: &psk, id: PSK_ID };
-        Receiver::new(&seed(&self.key, CONTEXT), share, psk, &self.info)
+        let (seed, info) = (seed(&self.key, CONTEXT), version.info(&self.me, &self.session));
+        match version {
+            Version::One => Receiver::new(&seed, share, psk, &info).map(Cipher::One),
+            Version::Two => hpke::receive_key(&seed, share, psk, &info).map(Cipher::Two),
+        }
     }
 }
 
@@ -154,17 +242,22 @@ impl fmt::Debug for Inbox {
     }
 }
 
-fn open(receiver: &mut Receiver, sealed: &[u8]) -> Result<SecretBytes> {
-    let mut message = SecretBytes::from(sealed);
-    let len = receiver.open(&[], message.expose_mut())?.len();
-    message.resize(len);
-    Ok(message)
-}
-
-fn info(node: &Identity, session: &[u8; 16]) -> Vec<u8> {
-    const LABEL: &str = "nodeseal/v1/box";
-    let (cluster, node) = (node.cluster().as_bytes(), node.node().as_bytes());
-    hkdf::encode(&[LABEL.as_bytes(), &SUITE, cluster, node, session])
+fn open(
+    cipher: &mut Cipher<Receiver>,
+    version: Version,
+    head: &[u8],
+    sealed: &[u8],
+) -> Result<SecretBytes> {
+    match (cipher, version) {
+        (Cipher::One(receiver), Version::One) => {
+            let mut message = SecretBytes::from(sealed);
+            let len = receiver.open(&[], message.expose_mut())?.len();
+            message.resize(len);
+            Ok(message)
+        }
+        (Cipher::Two(key), Version::Two) => xchacha::open_from(key.expose(), head, sealed),
+        _ => Err(Error::Unauthentic),
+    }
 }
 
 fn short() -> Error {

@@ -97,7 +97,7 @@ fn payloads_on_their_way_to_a_node() {
         drop(nodeseal::grant::Assignment::decode(assignment.encode().expose()).unwrap());
         let (key, me) = (NodeKey::generate().unwrap(), Identity::new("prod", "w1").unwrap());
         let mut inbox = key.inbox(&me).unwrap();
-        let mut outbox = key.card().outbox(&me, inbox.session()).unwrap();
+        let mut outbox = key.card().outbox_v2(&me, inbox.session()).unwrap();
         for _ in 0..2 {
             let sealed = outbox.seal(&assignment).unwrap();
             assert!(inbox.open(&sealed[..sealed.len() - 1]).is_err());

@@ -232,7 +232,7 @@ fn an_assignment_is_sealed_with_the_card_that_the_node_handed_in() {
     assert!(bench.cluster.node(&node("w1")).unwrap().has_card, "it keeps the card");
     bench.run("t1", "v2", "w1");
     let (dispatch, mut inbox) = (bench.dispatch("w1", None), key.inbox(&me).unwrap());
-    let mut outbox = dispatch.card().unwrap().outbox(&me, inbox.session()).unwrap();
+    let mut outbox = dispatch.card().unwrap().outbox_v2(&me, inbox.session()).unwrap();
     let sealed = outbox.seal(&opened(dispatch)).unwrap();
     assert!(!sealed.windows(4).any(|window| window == b"s2 1"));
     assert_eq!(texts(&inbox.open(&sealed).unwrap()).len(), 3);

@@ -1,9 +1,11 @@
 //! Tests of sealed assignments and their sessions.
 
-use hpke::aead::ChaCha20Poly1305;
-use hpke::kdf::HkdfSha256;
-use hpke::kem::{Kem, XWing};
-use hpke::{Deserializable, OpModeR, PskBundle};
+use ::hpke::aead::ChaCha20Poly1305;
+use ::hpke::kdf::HkdfSha256;
+use ::hpke::kem::{Kem, XWing};
+use ::hpke::{Deserializable, OpModeR, PskBundle};
+use chacha20poly1305::XChaCha20Poly1305;
+use chacha20poly1305::aead::{AeadInOut, KeyInit};
 
 use super::*;
 use crate::grant::{NodeCard, NodeKey, Position, Scope};
@@ -25,7 +27,7 @@ fn assignment(sequence: u64) -> Assignment {
 /// Returns a session with its first three messages.
 fn session() -> (Inbox, Outbox, Vec<Vec<u8>>) {
     let inbox = key(1).inbox(&me("prod", "w1")).unwrap();
-    let mut outbox = key(1).card().outbox(&me("prod", "w1"), inbox.session()).unwrap();
+    let mut outbox = key(1).card().outbox_v2(&me("prod", "w1"), inbox.session()).unwrap();
     assert!(key(1).card().is_for(&outbox) && !key(2).card().is_for(&outbox));
     let sealed = (0..3).map(|n| outbox.seal(&assignment(n)).unwrap()).collect();
     (inbox, outbox, sealed)
@@ -35,8 +37,8 @@ fn session() -> (Inbox, Outbox, Vec<Vec<u8>>) {
 fn a_session_is_opened_in_its_order() {
     let (mut inbox, mut outbox, sealed) = session();
     let plain = assignment(0).encode().len();
-    assert_eq!(sealed[0].len(), 8 + 1120 + plain + 16);
-    assert_eq!(sealed[1].len(), 8 + plain + 16, "the KEM is asked once");
+    assert_eq!(sealed[0].len(), 8 + 1120 + 40 + plain);
+    assert_eq!(sealed[1].len(), 8 + 40 + plain, "the KEM is asked once");
     for (n, message) in (0..).zip(&sealed) {
         for (other, later) in (0..).zip(&sealed) {
             if other != n {
@@ -65,7 +67,7 @@ fn nothing_of_another_session_node_cluster_or_key_opens() {
         // The right public key, without the secret that managers share with the node.
         (&forged(&card), me("prod", "w1"), inbox.session()),
     ] {
-        let mut outbox = card.outbox(&node, session).unwrap();
+        let mut outbox = card.outbox_v2(&node, session).unwrap();
         outbox.node = NodeId::new("w1").unwrap();
         let foreign = outbox.seal(&assignment(9)).unwrap();
         assert!(matches!(inbox.open(&foreign), Err(Error::Unauthentic)));
@@ -73,13 +75,34 @@ fn nothing_of_another_session_node_cluster_or_key_opens() {
     // None of these ended the session.
     inbox.open(&sealed[0]).unwrap();
     // A manager that set up the same session again is noticed: the node begins another one.
-    let mut again = card.outbox(&me("prod", "w1"), inbox.session()).unwrap();
+    let mut again = card.outbox_v2(&me("prod", "w1"), inbox.session()).unwrap();
     assert!(matches!(
         inbox.open(&again.seal(&assignment(9)).unwrap()),
         Err(Error::OutOfOrder { .. })
     ));
     let second = again.seal(&assignment(10)).unwrap();
     assert!(matches!(inbox.open(&second), Err(Error::Unauthentic)));
+}
+
+#[test]
+fn a_session_keeps_the_version_of_its_first_message() {
+    let (card, me) = (Card::of(&SecretKey::init(|key| key.fill(1)), CONTEXT), me("prod", "w1"));
+    for (version, other) in [(Version::One, 2), (Version::Two, 0)] {
+        let mut inbox = key(1).inbox(&me).unwrap();
+        let mut outbox = Outbox::new(&card, &me, inbox.session(), version).unwrap();
+        for n in 0..2 {
+            let sealed = outbox.seal(&assignment(n)).unwrap();
+            let relabeled = |byte| [&sealed[..7], &[byte], &sealed[8..]].concat();
+            assert!(matches!(inbox.open(&relabeled(other)), Err(Error::Unauthentic)));
+            assert!(matches!(inbox.open(&relabeled(3)), Err(Error::Unsupported { .. })));
+            assert_eq!(inbox.open(&sealed).unwrap().position.sequence, n);
+        }
+    }
+}
+
+#[test]
+fn no_session_id_gets_version_1_from_the_new_call() {
+    assert_eq!(key(1).card().outbox_v2(&me("prod", "w1"), [7; 16]).unwrap().version(), 2);
 }
 
 fn forged(card: &NodeCard) -> NodeCard {
@@ -132,16 +155,24 @@ fn an_independent_implementation_opens_the_messages() {
     let psk = derive(&derive(&[1; 32], "auth", &node), "psk", b"");
     let seed = derive(&[1; 32], "seed", &node);
     let suite = b"HPKE\x64\x7a\x00\x01\x00\x03";
-    let info = hkdf::encode(&[b"nodeseal/v1/box", suite, b"prod", b"w1", &inbox.session()]);
-    let mut theirs = hpke::setup_receiver::<ChaCha20Poly1305, HkdfSha256, XWing>(
+    let info = hkdf::encode(&[b"nodeseal/v2/box", suite, b"prod", b"w1", &inbox.session()]);
+    let theirs = ::hpke::setup_receiver::<ChaCha20Poly1305, HkdfSha256, XWing>(
         &OpModeR::Psk(PskBundle::new(&psk, b"node").unwrap()),
         &<XWing as Kem>::PrivateKey::from_bytes(&seed).unwrap(),
         &<XWing as Kem>::EncappedKey::from_bytes(&sealed[0][8..1128]).unwrap(),
         &info,
     )
     .unwrap();
-    for (n, (message, head)) in (0..).zip(sealed.iter().zip([1128, 8, 8])) {
-        let plain = theirs.open(&message[head..], b"").unwrap();
+    let mut exported = [0; 32];
+    theirs.export(b"", &mut exported).unwrap();
+    let cipher = XChaCha20Poly1305::new(&exported.into());
+    for (n, (message, front)) in (0u64..).zip(sealed.iter().zip([1128, 8, 8])) {
+        let head = (n | 2 << 56).to_le_bytes();
+        assert_eq!(message[..8], head);
+        let nonce = message[front..][..24].try_into().unwrap();
+        let tag = message[front + 24..][..16].try_into().unwrap();
+        let mut plain = message[front + 40..].to_vec();
+        cipher.decrypt_inout_detached(nonce, &head, plain.as_mut_slice().into(), tag).unwrap();
         assert_eq!(plain, assignment(n).encode().expose());
     }
 }

@@ -111,10 +111,12 @@ fn a_node_opens_what_a_manager_of_the_release_seals() {
 }
 
 #[test]
+#[expect(deprecated, reason = "the call for a mixed cluster")]
 fn a_manager_seals_for_the_card_and_session_of_a_node_of_the_release() {
     let (card, id) = (NodeCard::from_bytes(&read("card")).unwrap(), read("session"));
     let mut outbox = card.outbox(&me(), id[..].try_into().unwrap()).unwrap();
     assert!(NodeKey::from_bytes(&KEY).unwrap().card().is_for(&outbox));
+    assert_eq!(outbox.version(), 1);
     let seal = |bytes: &Vec<u8>| outbox.seal(&Assignment::decode(bytes).unwrap()).unwrap();
     let sealed: Vec<_> = all("assignment").iter().map(seal).collect();
     let opened = assignments(&Session::new(&id).open(&sealed));

@@ -253,7 +253,7 @@ fn cards_belong_to_their_keys() {
     assert!(record.unwrap().is_recovered_with(&RecoveryKey::from_key(key("cluster"))));
 
     let card = NodeCard::from_bytes(&read("m1.node-card")).unwrap();
-    let outbox = card.outbox(&identity("m1"), [7; 16]).unwrap();
+    let outbox = card.outbox_v2(&identity("m1"), [7; 16]).unwrap();
     assert!(NodeKey::from_bytes(key("node").expose()).unwrap().card().is_for(&outbox));
 }
 

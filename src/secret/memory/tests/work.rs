@@ -130,7 +130,7 @@ pub(super) fn work(dir: &Path) -> impl Sized + use<> {
     let worker = NodeKey::generate().unwrap();
     let identity = Identity::new("prod", "w1").unwrap();
     let mut inbox = worker.inbox(&identity).unwrap();
-    let mut outbox = worker.card().outbox(&identity, inbox.session()).unwrap();
+    let mut outbox = worker.card().outbox_v2(&identity, inbox.session()).unwrap();
     let (assignment, _) = replica.dispatch(&node, &NodeProgress::default()).unwrap();
     let mut assigned = Assigned::new(node);
     assigned.take(inbox.open(&outbox.seal(&assignment).unwrap()).unwrap()).unwrap();
