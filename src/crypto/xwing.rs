@@ -3,8 +3,11 @@
 //! The crate computes it. Here are the checks that it leaves to its callers, and the wiping of the
 //! stack: it wipes neither the seeds that it expands nor ML-KEM's shared secret.
 
+use core::convert::Infallible;
+
+use rand_core::{TryCryptoRng, TryRng, utils};
 use x_wing::{
-    DecapsulationKeyRejectNonContrib, Decapsulator, ENCAPSULATION_RANDOMNESS_SIZE,
+    DecapsulationKeyRejectNonContrib, Decapsulator, ENCAPSULATION_RANDOMNESS_SIZE, Encapsulate,
     EncapsulationKey, KeyExport, TryDecapsulate,
 };
 
@@ -55,22 +58,49 @@ pub(crate) fn check(public: &[u8; PUBLIC_LEN]) -> Result<()> {
 ///
 /// # Errors
 ///
-/// Fails like [`check`].
+/// Fails like [`check`], or with [`Error::Random`] if the crate asks for more than `randomness`.
 pub(crate) fn encapsulate(
     public: &[u8; PUBLIC_LEN],
     randomness: &[u8; RANDOMNESS_LEN],
 ) -> Result<(Share, SecretKey)> {
     let key = parse(public)?;
     let mut share = Box::new([0; SHARE_LEN]);
+    let mut drawn = Drawn(Some(randomness));
     let secret = SecretKey::init(|secret| {
         wiped::<DEEP, _>(|| {
-            let (sent, shared) = key.encapsulate_deterministic(randomness.into());
+            let (sent, shared) = key.encapsulate_with_rng(&mut drawn);
             share.copy_from_slice(&sent);
             secret.copy_from_slice(&shared);
         });
     });
-    Ok((share, secret))
+    drawn.0.map(|_| (share, secret)).ok_or(Error::Random)
 }
+
+/// Hands out bytes that were drawn before, because the crate takes only a generator that cannot fail. `None` once it was
+/// asked for more than it had.
+struct Drawn<'a>(Option<&'a [u8]>);
+
+impl TryRng for Drawn<'_> {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        utils::next_word_via_fill(self)
+    }
+
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        utils::next_word_via_fill(self)
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        self.0 = self.0.and_then(|left| left.split_at_checked(bytes.len())).map(|(next, left)| {
+            bytes.copy_from_slice(next);
+            left
+        });
+        Ok(())
+    }
+}
+
+impl TryCryptoRng for Drawn<'_> {}
 
 /// Returns the secret that `share` sends to the holder of `key`.
 ///

@@ -96,3 +96,11 @@ fn dryoc_agrees() {
         assert_eq!(&theirs, decapsulate(&key, &share).unwrap().expose());
     }
 }
+
+#[test]
+fn drawn_bytes_are_handed_out_once() {
+    let mut drawn = Drawn(Some(&[1, 0, 0, 0, 2, 0, 0, 0, 3]));
+    assert_eq!([drawn.try_next_u32(), drawn.try_next_u32()], [Ok(1), Ok(2)]);
+    assert!(drawn.0.is_some());
+    assert!(drawn.try_next_u64().is_ok() && drawn.0.is_none());
+}
