@@ -83,7 +83,8 @@ pub(super) fn refused(guard: MemoryGuard, error: &io::Error) {
 pub struct ProtectionReport {
     /// Bytes of guarded pages that are never written to swap.
     pub locked: usize,
-    /// Bytes of guarded pages that may be swapped. Payloads leave half of `ulimit -l` to keys, and at least 64 KiB.
+    /// Bytes of guarded pages that may be swapped. Payloads leave half of `ulimit -l` to keys, and at least 64 KiB,
+    /// unless `CAP_IPC_LOCK` lifts it. Drop that privilege before holding payloads, or later keys may find no room.
     pub swappable: usize,
     /// Bytes of keys and payloads in ordinary memory, which has none of the protections. On Linux these are the
     /// payloads beyond some 4,000 and the keys beyond 261,120.

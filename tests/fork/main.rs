@@ -8,6 +8,9 @@
 mod delivery;
 mod killed;
 mod locks;
+#[cfg(target_os = "linux")]
+mod privileged;
+mod restored;
 mod writes;
 
 use std::fs::File;
@@ -111,7 +114,7 @@ fn a_forked_child_has_no_keys() {
     let key = SecretKey::init(|key| key.fill(7));
     let card = NodeKey::generate().unwrap();
     let inbox = card.inbox(&me()).unwrap();
-    let outbox = card.card().outbox(&me(), inbox.session()).unwrap();
+    let outbox = card.card().outbox_v2(&me(), inbox.session()).unwrap();
     let to = NodeId::new("m1").unwrap();
     let assignment = Assignment::new(to, Scope::Complete, Position::default(), Vec::new());
     child_leaves(dir.path(), (batch, inbox, outbox), |(batch, mut inbox, mut outbox)| {

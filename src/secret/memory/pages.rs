@@ -41,7 +41,7 @@ impl Pages {
         let limit = limit();
         let room = limit.saturating_sub(FOR_KEYS).min(limit / 2).saturating_sub(LOCKED.get());
         let len = len.checked_add(size_of_val(&MARK))?.checked_next_multiple_of(page())?;
-        let mut pages = Self::new(len, is_key || len <= room)?;
+        let mut pages = Self::new(len, is_key || len <= room || is_lifted(limit))?;
         let end = len - size_of_val(&MARK);
         pages.get_mut()[end..].copy_from_slice(&MARK.to_le_bytes());
         Some(pages)
@@ -132,6 +132,17 @@ fn granted(guard: Guard, done: bool) -> bool {
 pub(super) fn page() -> usize {
     // SAFETY: reads a constant of the system.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
+}
+
+/// Returns `true` if the process may lock more than `limit`, as with `CAP_IPC_LOCK`. The answer is not kept, because a
+/// process can drop its privileges.
+fn is_lifted(limit: usize) -> bool {
+    let (len, kind) =
+        (limit.saturating_add(page()), libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_LOCKED);
+    // SAFETY: a new mapping, at an address that the system chooses. Without access, it takes no memory.
+    let probe = unsafe { libc::mmap(ptr::null_mut(), len, libc::PROT_NONE, kind, -1, 0) };
+    // SAFETY: the whole mapping, to which nothing else leads.
+    probe != libc::MAP_FAILED && unsafe { libc::munmap(probe, len) } == 0
 }
 
 /// Returns how many bytes the process may lock.

@@ -12,7 +12,7 @@ pub(crate) unsafe fn mmap(
     offset: off_t,
 ) -> *mut c_void {
     // SAFETY: the caller's, for the same call with more access.
-    unsafe { ::libc::mmap(at, len, PROT_READ | PROT_WRITE, kind, fd, offset) }
+    unsafe { ::libc::mmap(at, len, PROT_READ | PROT_WRITE, kind & !MAP_LOCKED, fd, offset) }
 }
 
 pub(crate) unsafe fn mprotect(_: *mut c_void, _: usize, _: c_int) -> c_int {
