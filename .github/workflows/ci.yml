@@ -26,16 +26,17 @@ jobs:
         stages:
           - format dependencies
           - lint providers api
-          - test docs root live nemesis
+          - test databases docs root live nemesis
           - fuzz
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: git config --global safe.directory "$PWD" && rustup component add clippy rustfmt
       - run: FUZZ_SEED=${{ github.run_number }} .ci/run ${{ matrix.stages }}
 
   full:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
+    timeout-minutes: 360
     container:
       image: rust:1.95-bookworm
       options: --privileged --volume /dev:/dev --volume /tmp
@@ -65,7 +66,7 @@ jobs:
           - miri
           - sanitizers
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0
       - run: git config --global safe.directory "$PWD" && rustup component add clippy
@@ -74,21 +75,24 @@ jobs:
 
   platforms:
     runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
         include:
           - { os: ubuntu-24.04-arm, command: test --all-features }
-          - { os: macos-14, command: test --features cluster }
+          - { os: macos-26, command: test --features cluster }
     steps:
-      - uses: actions/checkout@v4
-      - run: cargo ${{ matrix.command }} --locked -p nodeseal --lib
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install --profile minimal 1.95.0
+      - run: cargo +1.95.0 ${{ matrix.command }} --locked -p nodeseal --lib
 
   history:
     if: github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
+    timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0
           ref: ${{ github.event.pull_request.head.sha }}
