@@ -86,6 +86,7 @@ mod crypto;
 pub mod data_keys;
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 pub mod delivery;
+mod deprecated;
 mod error;
 pub mod fs;
 #[cfg(all(nodeseal_fuzzing, feature = "cluster", feature = "delivery", feature = "swarm"))]
@@ -114,6 +115,9 @@ mod wal;
 mod wire;
 
 pub use data_keys::DataKeys;
+#[doc(hidden)]
+#[expect(deprecated, reason = "an old name")]
+pub use deprecated::Place;
 pub use error::{
     BackupRefusal, Error, ErrorKind, ErrorLocation, KeyTextFault, Misuse, RecoveryFault, Result,
     SavedFault,

@@ -25,33 +25,33 @@
 //! ```
 
 mod certificate;
-mod change;
-mod clean;
+pub(crate) mod change;
+pub(crate) mod clean;
 mod daemon;
 mod der;
 mod directory;
-mod doctor;
+pub(crate) mod doctor;
 mod ec_key;
 mod fernet;
 mod finding;
 mod image;
-mod inspect;
+pub(crate) mod inspect;
 mod key_file;
 mod layout;
 mod listing;
 mod log;
-mod manifest;
-mod migrate;
+pub(crate) mod manifest;
+pub(crate) mod migrate;
 pub mod objects;
 mod owner;
 mod pem;
 mod pkcs8;
 mod plan;
 mod record;
-mod redact;
+pub(crate) mod redact;
 mod replay;
 mod rfc1423;
-mod salvage;
+pub(crate) mod salvage;
 mod snapshot;
 mod staging;
 mod start;
@@ -87,3 +87,6 @@ pub use salvage::SalvageReport;
 pub use snapshot::SnapshotFacts;
 pub use state::{ManagerState, RaftFacts};
 pub use table::{StoredObject, Table};
+
+#[doc(hidden)]
+pub use crate::deprecated::swarm::*;

@@ -18,7 +18,7 @@ use crate::swarm::inspect::{self, ManagerInspection};
 use crate::swarm::layout::{Layout, names};
 use crate::swarm::listing::{self, Listing};
 use crate::swarm::manifest::{self, Manifest, Verification};
-use crate::swarm::migrate::{self, Migrated};
+use crate::swarm::migrate::{self, Migrated, import};
 use crate::swarm::objects::SwarmObjectKind;
 use crate::swarm::plan::Plan;
 use crate::swarm::redact::{self, Redacted};
@@ -127,7 +127,7 @@ impl Directory {
     /// - [`Error::Io`] if an I/O operation fails.
     pub fn state(&self) -> Result<ManagerState> {
         self.has_store()?;
-        ManagerState::read(&*self.fs, &self.path, self.key())
+        ManagerState::load(&*self.fs, &self.path, self.key())
     }
 
     /// Reads all objects of one kind, with every field that Swarm stores.
@@ -395,6 +395,7 @@ impl Directory {
     ///
     /// - [`Error::KeyRequired`] or [`Error::WrongKey`] if the unlock key is missing or wrong.
     /// - Any error from opening a keyring or a store. With an unlock key, an export that is not locked is refused.
+    /// - [`Error::EarlierRelease`] for an export of release ad94381, which `upgrade::import_swarm_export` takes.
     /// - [`Error::Corrupted`] if their contents were not written by [`Directory::export`].
     /// - [`Error::Exists`] if `to` exists and is not an empty directory.
     /// - [`Error::Io`] if an I/O operation fails.
@@ -405,9 +406,7 @@ impl Directory {
         to: impl AsRef<Path>,
         key: Option<&'a UnlockKey>,
     ) -> Result<Plan<'a, Migrated>> {
-        let ((fs, from), to) = (from.into().into_parts(), to.as_ref().to_owned());
-        let report = migrate::plan_import(&fs, &from, &to, key)?;
-        Ok(Plan::new(report, move |_| migrate::import(&fs, &from, &to, key)))
+        import::plan_import(import::open, from.into(), to.as_ref(), key)
     }
 
     /// Fails with [`Misuse::State`] if the directory has no store that this crate can read.
@@ -418,7 +417,7 @@ impl Directory {
         }
     }
 
-    fn manager(&self) -> Result<Manager> {
+    pub(crate) fn manager(&self) -> Result<Manager> {
         self.has_store()?;
         Manager::open(Arc::clone(&self.fs), &self.path, self.key())
     }

@@ -1,4 +1,5 @@
 //! The status of every file and every record of a manager's directory.
+#![expect(deprecated, reason = "it fills the old fields")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -87,6 +88,10 @@ pub struct FileDiagnosis {
     pub text: Option<String>,
     /// The records in order, if the file is a segment.
     pub records: Vec<RecordReport>,
+    #[doc(hidden)]
+    #[deprecated = "use `status`"]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "verdict_text"))]
+    pub verdict: Health,
 }
 
 /// The diagnosis of a log record.
@@ -107,6 +112,10 @@ pub struct RecordReport {
     pub status: Health,
     /// A human-readable explanation.
     pub text: Option<String>,
+    #[doc(hidden)]
+    #[deprecated = "use `status`"]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "verdict_text"))]
+    pub verdict: Health,
 }
 
 impl Diagnosis {
@@ -160,6 +169,7 @@ impl Observer for Records {
             index: entry.map(|entry| entry.index),
             term: entry.map(|entry| entry.term),
             status: Health::Good,
+            verdict: Health::Good,
             text: None,
         };
         segment.insert(record.offset, record);
@@ -229,7 +239,8 @@ impl Files {
     }
 
     fn put(&mut self, path: PathBuf, kind: FileKind, status: Health) {
-        self.files.push(FileDiagnosis { path, kind, status, text: None, records: Vec::new() });
+        let (text, records) = (None, Vec::new());
+        self.files.push(FileDiagnosis { path, kind, status, text, records, verdict: status });
     }
 
     fn add(&mut self, finding: &Finding) {
@@ -243,6 +254,7 @@ impl Files {
                 index: None,
                 term: None,
                 status,
+                verdict: status,
                 text: None,
             });
             record.status = record.status.max(status);
@@ -269,8 +281,19 @@ impl Files {
             // Superseded entries do not affect a segment's status.
             let worst = statuses.into_iter().rfind(|status| *status != Health::Replaced);
             file.status = file.status.max(worst.unwrap_or(Health::Good));
+            file.verdict = file.status;
+            file.records.iter_mut().for_each(|record| record.verdict = record.status);
         }
         files
+    }
+}
+
+/// Writes a status in the words that the old key had.
+#[cfg(feature = "serde")]
+fn verdict_text<S: serde::Serializer>(status: &Health, serializer: S) -> Result<S::Ok, S::Error> {
+    match status {
+        Health::Corrupted | Health::Expired => serializer.serialize_str("damaged"),
+        other => serde::Serialize::serialize(other, serializer),
     }
 }
 

@@ -162,6 +162,10 @@ pub struct Finding {
     pub text: String,
     /// The lost data, or `None` if nothing is lost.
     pub loss: Option<DataLoss>,
+    #[doc(hidden)]
+    #[deprecated = "use `location`"]
+    #[cfg_attr(feature = "serde", serde(serialize_with = "location"))]
+    pub place: ErrorLocation,
 }
 
 impl fmt::Display for Finding {
@@ -254,18 +258,20 @@ impl Findings {
 
     /// Adds findings that were collected separately.
     pub(crate) fn extend(&mut self, others: Vec<Finding>) {
-        for Finding { severity, kind, location, text, loss } in others {
+        for Finding { severity, kind, location, text, loss, .. } in others {
             self.push(severity, kind, location, text, loss);
         }
     }
 
     /// Returns all findings in the order in which they were made.
+    #[expect(deprecated, reason = "it fills the old field")]
     pub(crate) fn finish(mut self) -> Vec<Finding> {
         if self.omitted > 0 {
             self.kept.push(Finding {
                 severity: Severity::Error,
                 kind: FindingKind::Omitted,
                 location: ErrorLocation::default(),
+                place: ErrorLocation::default(),
                 text: format!("{} more findings are not listed", self.omitted),
                 loss: self.omitted_loss.then_some(DataLoss::Unknown),
             });
@@ -286,7 +292,8 @@ impl Findings {
             self.omitted_loss |= loss.is_some();
             return None;
         }
-        self.kept.push(Finding { severity, kind, location, text, loss });
+        #[expect(deprecated, reason = "it fills the old field")]
+        self.kept.push(Finding { severity, kind, place: location.clone(), location, text, loss });
         Some(self.kept.len() - 1)
     }
 }

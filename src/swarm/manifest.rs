@@ -79,9 +79,31 @@ pub struct Manifest {
     tags: Vec<Tag>,
 }
 
+/// The first line of a manifest, and the labels of its tags.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Form {
+    pub(crate) head: &'static str,
+    pub(crate) id_label: &'static str,
+    pub(crate) tag_label: &'static str,
+}
+
+impl Default for Form {
+    fn default() -> Self {
+        Self {
+            head: "nodeseal-swarm-manifest 1\n",
+            id_label: "nodeseal/v1/swarm-manifest-id",
+            tag_label: "nodeseal/v1/swarm-manifest",
+        }
+    }
+}
+
+/// The first line of an attestation, which is a manifest of release ad94381.
+pub(crate) const EARLIER_HEAD: &str = "nodeseal-swarm-attestation 1\n";
+
 /// A manifest without its tags.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Body {
+    form: Form,
     node: String,
     locked: bool,
     kek_version: Option<u64>,
@@ -139,6 +161,15 @@ pub struct Verification {
     pub findings: Vec<Finding>,
     /// The inspection of the directory, independent of the manifest. Its findings can be faults too.
     pub inspection: ManagerInspection,
+    #[doc(hidden)]
+    #[deprecated = "use `manifest_records`"]
+    pub attested: u64,
+    #[doc(hidden)]
+    #[deprecated = "use `unchanged`"]
+    pub standing: u64,
+    #[doc(hidden)]
+    #[deprecated = "use `manifest_last_index`"]
+    pub attested_to: Option<u64>,
 }
 
 impl Verification {

@@ -14,16 +14,15 @@
 //! | `swarm.docker-state.json`, `swarm.state.json` | the files, where there are any |
 
 mod export;
-mod import;
+pub(crate) mod import;
 
 use std::collections::BTreeMap;
 
 pub(crate) use export::{export, plan_export};
-pub(crate) use import::{import, plan_import};
 
 use crate::swarm::objects::SwarmObjectKind;
 
-const LOG: &str = "raft";
+pub(crate) const LOG: &str = "raft";
 const TLS_KEY: &str = "tls-key";
 const CERTIFICATES: [&str; 2] = ["swarm-node.crt", "swarm-root-ca.crt"];
 const MEMBER: &str = "swarm.member";

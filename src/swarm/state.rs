@@ -104,7 +104,7 @@ impl RaftFacts {
 
 impl ManagerState {
     /// Implements [`Directory::state`](super::Directory::state). The key is ignored if the key file is not locked.
-    pub(crate) fn read(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
+    pub(crate) fn load(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let layout = Layout::new(dir);
         let path = layout.key_file();
         let file = read_key_file(fs, &path)?;

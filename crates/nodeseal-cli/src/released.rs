@@ -1,8 +1,9 @@
-//! Tests that the command line of release 964e6d2f is still accepted. Hidden arguments and aliases count.
+//! Tests that the command lines of the releases are still accepted. Hidden arguments and aliases count.
 
 use std::collections::BTreeSet;
 use std::fs;
 
+use clap::error::ErrorKind;
 use clap::{Arg, Command, FromArgMatches};
 
 use crate::args::Args;
@@ -62,4 +63,19 @@ fn every_released_command_line_is_accepted() {
         let parsed = matches.and_then(|matches| Args::from_arg_matches(&matches));
         assert_eq!(parsed.err().map(|error| error.to_string()), None, "{line}");
     }
+}
+
+#[test]
+fn every_subcommand_and_flag_of_the_first_release_is_known() {
+    let mut root = help::command();
+    let released = frozen("../../ad94381/cli-flags.txt");
+    for line in released.lines() {
+        // Without its value, a known flag is a different error.
+        let words = ["nodeseal"].into_iter().chain(line.split(' '));
+        let kind = root.try_get_matches_from_mut(words).err().map(|error| error.kind());
+        let unknown = [ErrorKind::UnknownArgument, ErrorKind::InvalidSubcommand];
+        assert!(!kind.is_some_and(|kind| unknown.contains(&kind)), "{line}");
+    }
+    let unknown = root.try_get_matches_from_mut(["nodeseal", "swarm", "attest", "--attested"]);
+    assert_eq!(unknown.unwrap_err().kind(), ErrorKind::UnknownArgument);
 }

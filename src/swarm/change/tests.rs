@@ -91,7 +91,7 @@ pub(super) fn secrets(
     disk: &SimFs,
     key: Option<&UnlockKey>,
 ) -> Result<BTreeMap<String, Vec<u8>>, Error> {
-    let state = ManagerState::read(disk, Path::new(DIR), key)?;
+    let state = ManagerState::load(disk, Path::new(DIR), key)?;
     let lost = state.losses().find(|finding| finding.kind != FindingKind::TornTail);
     assert!(lost.is_none(), "{lost:?}");
     let secrets = state.objects.secrets.into_values();
@@ -164,7 +164,7 @@ fn record_at(rest: &[u8], key: &SecretKey) -> Option<Vec<u8>> {
 
 /// Returns the unlock key that the cluster object has.
 fn cluster_key(disk: &SimFs, key: Option<&UnlockKey>) -> (Option<UnlockKey>, u64, bool) {
-    let state = ManagerState::read(disk, Path::new(DIR), key).unwrap();
+    let state = ManagerState::load(disk, Path::new(DIR), key).unwrap();
     let mut cluster = state.objects.clusters.into_values().next().unwrap();
     let key = cluster.unlock_keys.pop().map(|entry| entry.key);
     (key, cluster.facts.meta.version, cluster.facts.autolock)
@@ -181,7 +181,7 @@ fn as_planned(fixture: &Fixture, change: ManagerChange<'_>) -> (ChangeReport, Ch
         ManagerChange::RotateUnlockKey { new, .. } | ManagerChange::Lock { new } => Some(new),
         _ => key,
     };
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), after).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), after).unwrap();
     assert_eq!(state.raft.snapshots[0].index, Some(report.snapshot_index));
     // It is followed by a single manager's empty entry.
     let behind = u64::from(state.objects.members.len() == 1);
@@ -215,7 +215,7 @@ impl Fixture {
             assert!(cluster.zip(after).is_none_or(|(one, other)| one.ct_eq(other)));
             assert_eq!((autolock, version), (after.is_some(), report.kek_version));
         }
-        let state = ManagerState::read(&self.disk, Path::new(DIR), after).unwrap();
+        let state = ManagerState::load(&self.disk, Path::new(DIR), after).unwrap();
         assert_eq!((state.raft.segments.len(), state.raft.snapshots.len()), (1, 1));
         report
     }
@@ -301,7 +301,7 @@ fn the_membership_is_cut_to_one() {
         fixture.check(ManagerChange::ForceNewCluster { address: None }, fixture.key.as_ref());
     assert_eq!(report.members_removed.len(), 2);
     assert!(!report.new_dek);
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let own = state.raft.member.unwrap().raft_id;
     assert_eq!(state.objects.members.keys().copied().collect::<Vec<_>>(), [own]);
     assert!(report.objects[&SwarmObjectKind::Node] == 3, "the nodes' objects stay");
@@ -402,7 +402,7 @@ fn a_forged_version_does_not_outlive_a_rotation() {
 
 /// Ends the log with a torn write. Returns the segment's path and bytes.
 fn tear(fixture: &Fixture) -> (PathBuf, Vec<u8>) {
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let segment = state.raft.segments.last().unwrap();
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(&segment.name);
     let mut bytes = fixture.disk.read_file(&path).unwrap();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Body, DIGEST, RecordDigest, RecordKind, SegmentDigest};
+use super::{Body, DIGEST, Form, RecordDigest, RecordKind, SegmentDigest};
 use crate::crypto::sha256;
 use crate::error::{Error, Result};
 use crate::fs::Fs;
@@ -52,6 +52,7 @@ impl See {
             records: records.next().into_iter().flatten().map(|placed| placed.record).collect(),
         });
         Ok(Body {
+            form: Form::default(),
             node: member.node_id.clone(),
             locked: key.locked,
             kek_version: key.kek_version,

@@ -5,7 +5,7 @@ use std::path::Path;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use super::Body;
+use super::{Body, Form};
 use crate::crypto::hkdf;
 use crate::error::{Error, Result};
 use crate::fs::Fs;
@@ -42,12 +42,12 @@ impl TagKey {
 }
 
 impl Tag {
-    fn new(of: TagKey, key: &SecretKey, digest: &[u8]) -> Self {
+    fn new(form: Form, of: TagKey, key: &SecretKey, digest: &[u8]) -> Self {
         let word = of.name().as_bytes();
         let mut tag = Self { of, id: [0; KEY_ID], tag: [0; 32] };
         let key = key.expose();
-        hkdf::expand(key, "nodeseal/v1/swarm-manifest-id", &[word], &mut tag.id);
-        hkdf::expand(key, "nodeseal/v1/swarm-manifest", &[word, digest], &mut tag.tag);
+        hkdf::expand(key, form.id_label, &[word], &mut tag.id);
+        hkdf::expand(key, form.tag_label, &[word, digest], &mut tag.tag);
         tag
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn of_dir(
     let digest = Sha256::digest(body.to_text().as_bytes());
     let deks = keys.current.iter().chain(&keys.pending).map(|dek| (TagKey::Dek, dek));
     let unlock = key.filter(|_| file.locked()).map(|key| (TagKey::Unlock, key.secret()));
-    Ok(deks.chain(unlock).map(|(of, key)| Tag::new(of, key, &digest)).collect())
+    Ok(deks.chain(unlock).map(|(of, key)| Tag::new(body.form, of, key, &digest)).collect())
 }
 
 /// Checks the tags that are under one of the directory's own keys.

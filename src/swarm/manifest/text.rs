@@ -3,11 +3,10 @@
 use core::fmt::Write as _;
 
 use super::tags::{Tag, TagKey};
-use super::{Body, DIGEST, Manifest, RecordDigest, RecordKind, SegmentDigest};
+use super::{Body, DIGEST, EARLIER_HEAD, Form, Manifest, RecordDigest, RecordKind, SegmentDigest};
 use crate::error::{Error, Result};
 use crate::key::valid_name;
 
-const HEAD: &str = "nodeseal-swarm-manifest 1\n";
 /// The maximum text size, in bytes: some 700,000 records.
 pub(super) const LIMIT: usize = 64 << 20;
 
@@ -17,14 +16,22 @@ impl Manifest {
     /// # Errors
     ///
     /// - [`Error::Unsupported`] for a later version.
+    /// - [`Error::EarlierRelease`] for an attestation, which `upgrade::read_attestation` reads.
     /// - [`Error::Corrupted`] if the text is not a manifest in canonical form.
     pub fn parse(text: &[u8]) -> Result<Self> {
+        Self::parse_as(text, Form::default())
+    }
+
+    fn parse_as(text: &[u8], form: Form) -> Result<Self> {
         if text.len() > LIMIT {
             return Err(Error::corrupted("the manifest is too large"));
         }
         let no_text = |_| Error::corrupted("the manifest is not UTF-8 text");
         let text = core::str::from_utf8(text).map_err(no_text)?;
-        let Some(rest) = text.strip_prefix(HEAD) else {
+        let Some(rest) = text.strip_prefix(form.head) else {
+            if text.starts_with(EARLIER_HEAD) {
+                return Err(Error::earlier("the attestation"));
+            }
             let later = text.strip_prefix("nodeseal-swarm-manifest ");
             return Err(match later.and_then(|rest| rest.split('\n').next()) {
                 Some(version) if version.len() <= 20 => {
@@ -33,7 +40,7 @@ impl Manifest {
                 _ => Error::corrupted("not an integrity manifest"),
             });
         };
-        let mut parsed = Self { body: Body::default(), tags: Vec::new() };
+        let mut parsed = Self { body: Body { form, ..Body::default() }, tags: Vec::new() };
         for line in rest.lines() {
             let fields: Vec<&str> = line.split(' ').take(6).collect();
             parsed.line(&fields).ok_or(Error::corrupted("the manifest has an invalid line"))?;
@@ -61,7 +68,11 @@ impl Manifest {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn from_saved(bytes: &[u8]) -> Result<Self> {
-        let strict = Self::parse(bytes);
+        Self::from_saved_as(bytes, Form::default())
+    }
+
+    pub(crate) fn from_saved_as(bytes: &[u8], form: Form) -> Result<Self> {
+        let strict = Self::parse_as(bytes, form);
         // Another kind of file is refused without a copy of it.
         let start = crate::key::plain(bytes.get(..4096).unwrap_or(bytes));
         let has_head = start.expose().windows(8).any(|word| word == b"nodeseal");
@@ -74,7 +85,7 @@ impl Manifest {
                 text.extend(line.iter().chain(b"\n"));
             }
         }
-        Self::parse(&text)
+        Self::parse_as(&text, form)
     }
 
     /// Returns the manifest as text.
@@ -119,7 +130,7 @@ impl Manifest {
 impl Body {
     /// Encodes everything except the tags.
     pub(super) fn to_text(&self) -> String {
-        let mut text = HEAD.to_owned();
+        let mut text = self.form.head.to_owned();
         line(&mut text, format_args!("node {}", self.node));
         let locked = if self.locked { "locked" } else { "clear" };
         let rotate = if self.needs_rotation { "rotate" } else { "settled" };

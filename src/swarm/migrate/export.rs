@@ -77,7 +77,7 @@ type Named = Vec<(&'static str, SecretBytes)>;
 impl Source {
     fn read(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<Self> {
         let layout = Layout::new(dir);
-        let state = ManagerState::read(fs, dir, key)?;
+        let state = ManagerState::load(fs, dir, key)?;
         if let Some(finding) = state.losses().next() {
             let what = "some of the state is lost; salvage what is left first";
             return Err(Error::Corrupted { what, location: finding.location.clone() });

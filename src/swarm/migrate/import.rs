@@ -2,7 +2,6 @@
 
 use std::io::Read;
 use std::path::Path;
-use std::sync::Arc;
 
 use super::{CERTIFICATES, CIPHER, FERNET, FILES, LOG, MEMBER, Migrated, TLS_KEY};
 use crate::crypto::random;
@@ -10,95 +9,134 @@ use crate::error::{Error, ErrorLocation, Result};
 use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::keyring::{KeyFileInspection, Keyring, Location, LockPolicy, Opened};
-use crate::seal::LogId;
+use crate::seal::{LogId, StreamInfo};
 use crate::secret::{SecretBytes, SecretKey};
 use crate::store::{Options, Store};
 use crate::swarm::finding::{DataLoss, Findings};
 use crate::swarm::key_file::Contents;
 use crate::swarm::log::{Entry, EntryKind, HardState, Members, RaftMember, SnapshotPoint};
+use crate::swarm::plan::Plan;
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::{Objects, Replay};
 use crate::swarm::staging::{SIZE, Staging, check_free};
 use crate::swarm::state::ManagerState;
 use crate::wal::etcd::EtcdWriter;
 
+/// The contents of an opened export.
+pub(crate) trait Exported {
+    /// Returns the version of the unlock key, and `true` if the export is locked.
+    fn lock(&self) -> (u64, bool);
+    fn attachment(&self, name: &str) -> Option<SecretBytes>;
+    fn meta(&self, name: &str) -> Option<SecretBytes>;
+    fn vote(&self) -> Vec<u8>;
+    /// Returns the last entry that the snapshot covers, and its content.
+    fn snapshot(&self) -> Result<Option<(LogId, SecretBytes)>>;
+    fn read(&self, each: &mut dyn FnMut(LogId, &[u8]) -> Result<()>) -> Result<()>;
+}
+
+/// Opens the export in a directory, and passes it to the last argument.
+pub(crate) type Open = fn(Location, Option<&UnlockKey>, Then<'_>) -> Result<Migrated>;
+pub(crate) type Then<'a> = &'a dyn Fn(&dyn Exported) -> Result<Migrated>;
+
 /// Implements [`Directory::import`](crate::swarm::Directory::import).
-pub(crate) fn import(
-    fs: &Arc<dyn Fs>,
-    from: &Path,
+pub(crate) fn plan_import<'a>(
+    open: Open,
+    from: Location,
     to: &Path,
-    key: Option<&UnlockKey>,
-) -> Result<Migrated> {
-    check_free(&**fs, to)?;
-    Native::open(Arc::clone(fs), from, key)?.write(&**fs, to, key)
+    key: Option<&'a UnlockKey>,
+) -> Result<Plan<'a, Migrated>> {
+    let ((fs, dir), to) = (from.clone().into_parts(), to.to_owned());
+    check_free(&*fs, &to)?;
+    let report = open(from.clone(), key, &|export| Native::new(&dir, export)?.plan())?;
+    Ok(Plan::new(report, move |_| {
+        check_free(&*fs, &to)?;
+        open(from, key, &|export| Native::new(&dir, export)?.write(&*fs, &to, key))
+    }))
 }
 
-/// Returns the summary that [`import`] would return, without writing anything, even to `from`.
-///
-/// # Errors
-///
-/// Fails like [`import`].
-pub(crate) fn plan_import(
-    fs: &Arc<dyn Fs>,
-    from: &Path,
-    to: &Path,
-    key: Option<&UnlockKey>,
-) -> Result<Migrated> {
-    check_free(&**fs, to)?;
-    Native::open(Arc::clone(fs), from, key)?.plan()
+/// Opens an export of the current format, without writing to it.
+pub(crate) fn open(from: Location, key: Option<&UnlockKey>, then: Then<'_>) -> Result<Migrated> {
+    let (facts, (fs, dir)) = (Keyring::inspect(from.clone())?, from.clone().into_parts());
+    // Anyone can make an export that is not locked.
+    let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
+    let keyring = match Keyring::open_read_only(from, &facts.identity, policy)? {
+        Opened::Unlocked(keyring) => keyring,
+        Opened::Locked(locked) => locked.unlock(key.ok_or(Error::KeyRequired)?)?,
+    };
+    let options = Options::new(LOG).read_only();
+    let store = Store::open(Location::on(fs, dir.join(LOG)), &keyring, options)?;
+    then(&Current { facts, keyring, store })
 }
 
-/// An opened export.
-struct Native<'a> {
-    from: &'a Path,
+struct Current {
     facts: KeyFileInspection,
     keyring: Keyring,
     store: Store,
+}
+
+impl Exported for Current {
+    fn lock(&self) -> (u64, bool) {
+        (self.facts.kek_version, self.facts.is_locked())
+    }
+
+    fn attachment(&self, name: &str) -> Option<SecretBytes> {
+        self.keyring.attachment(name).map(|bytes| bytes.expose().into())
+    }
+
+    fn meta(&self, name: &str) -> Option<SecretBytes> {
+        self.store.meta(name).map(|bytes| bytes.expose().into())
+    }
+
+    fn vote(&self) -> Vec<u8> {
+        self.store.state().vote
+    }
+
+    fn snapshot(&self) -> Result<Option<(LogId, SecretBytes)>> {
+        self.store.snapshot()?.map(|reader| whole(reader.info().clone(), reader)).transpose()
+    }
+
+    fn read(&self, each: &mut dyn FnMut(LogId, &[u8]) -> Result<()>) -> Result<()> {
+        self.store.read(.., |id, plain| each(id, plain))
+    }
+}
+
+/// Reads a snapshot into memory.
+pub(crate) fn whole(info: StreamInfo, mut reader: impl Read) -> Result<(LogId, SecretBytes)> {
+    let mut content = SecretBytes::new();
+    content.resize(usize::try_from(info.len).map_err(|_| Error::OutOfMemory)?);
+    reader.read_exact(content.expose_mut()).map_err(Error::Stream)?;
+    Ok((info.at, content))
+}
+
+/// An opened export, with its parsed metadata.
+struct Native<'a> {
+    from: &'a Path,
+    export: &'a dyn Exported,
     member: RaftMember,
     hard_state: HardState,
     cipher: Cipher,
 }
 
 impl<'a> Native<'a> {
-    fn open(fs: Arc<dyn Fs>, from: &'a Path, key: Option<&UnlockKey>) -> Result<Self> {
-        let at = |dir: &Path| Location::on(Arc::clone(&fs), dir);
-        let facts = Keyring::inspect(at(from))?;
-        // Anyone can make an export that is not locked.
-        let policy = if key.is_some() { LockPolicy::Locked } else { LockPolicy::Any };
-        let keyring = match Keyring::open_read_only(at(from), &facts.identity, policy)? {
-            Opened::Unlocked(keyring) => keyring,
-            Opened::Locked(locked) => locked.unlock(key.ok_or(Error::KeyRequired)?)?,
-        };
-        let options = Options::new(LOG).read_only();
-        let store = Store::open(at(&from.join(LOG)), &keyring, options)?;
+    fn new(from: &'a Path, export: &'a dyn Exported) -> Result<Self> {
         let lost = || Error::corrupted("the node's raft member is missing").in_file(from);
-        let member = RaftMember::parse(store.meta(MEMBER).ok_or_else(lost)?.expose())?;
-        let hard_state = HardState::parse(&store.state().vote)?;
-        let cipher = match store.meta(CIPHER) {
+        let member = RaftMember::parse(export.meta(MEMBER).ok_or_else(lost)?.expose())?;
+        let hard_state = HardState::parse(&export.vote())?;
+        let cipher = match export.meta(CIPHER) {
             None => Cipher::SecretBox,
             Some(name) if name.expose() == FERNET => Cipher::Fernet,
             Some(_) => return Err(Error::corrupted("an unknown cipher").in_file(from)),
         };
-        Ok(Self { from, facts, keyring, store, member, hard_state, cipher })
+        Ok(Self { from, export, member, hard_state, cipher })
     }
 
     fn damaged(&self, what: &'static str) -> Error {
         Error::corrupted(what).in_file(self.from)
     }
 
-    /// Returns the snapshot, and the last entry that it covers.
-    fn snapshot(&self) -> Result<Option<(LogId, SecretBytes)>> {
-        let Some(mut reader) = self.store.snapshot()? else { return Ok(None) };
-        let (at, len) = (reader.info().at, usize::try_from(reader.info().len));
-        let mut content = SecretBytes::new();
-        content.resize(len.map_err(|_| Error::OutOfMemory)?);
-        reader.read_exact(content.expose_mut()).map_err(Error::Stream)?;
-        Ok(Some((at, content)))
-    }
-
     /// Passes the entries to `show`, in order.
     fn entries(&self, mut show: impl FnMut(&Entry<'_>) -> Result<()>) -> Result<()> {
-        self.store.read(.., |id, plain| {
+        self.export.read(&mut |id, plain| {
             let entry = Entry::parse(plain).map_err(|error| error.at_index(id.index))?;
             if (entry.index, entry.term) != (id.index, id.era.get()) {
                 let what = "an entry's index or term does not match its position";
@@ -109,11 +147,11 @@ impl<'a> Native<'a> {
     }
 
     fn plan(&self) -> Result<Migrated> {
-        let mut migrated = Migrated { locked: self.facts.is_locked(), ..Migrated::default() };
+        let mut migrated = Migrated { locked: self.export.lock().1, ..Migrated::default() };
         let (mut objects, mut findings) = (Objects::default(), Findings::default());
         let location =
             ErrorLocation { file: Some(self.from.to_owned()), ..ErrorLocation::default() };
-        if let Some((at, content)) = self.snapshot()? {
+        if let Some((at, content)) = self.export.snapshot()? {
             objects.load(content.expose(), &location, &mut findings);
             (migrated.snapshot, migrated.last_index) = (Some(at.index), at.index);
         }
@@ -147,9 +185,9 @@ impl<'a> Native<'a> {
         let dek = random::key()?;
         let with = Sealer { cipher: self.cipher, key: &dek };
         self.files(&new, &dek, key)?;
-        let mut migrated = Migrated { locked: self.facts.is_locked(), ..Migrated::default() };
+        let mut migrated = Migrated { locked: self.export.lock().1, ..Migrated::default() };
         let mut log = EtcdWriter::create(fs, &new.layout().log(), &self.member.encode(), SIZE)?;
-        if let Some((at, content)) = self.snapshot()? {
+        if let Some((at, content)) = self.export.snapshot()? {
             let point = SnapshotPoint {
                 index: at.index,
                 term: at.era.get(),
@@ -172,7 +210,7 @@ impl<'a> Native<'a> {
         }
         log.finish()?;
         // Check the result before renaming it into place.
-        let state = ManagerState::read(fs, new.path(), key)?;
+        let state = ManagerState::load(fs, new.path(), key)?;
         if !state.is_complete() {
             return Err(self.damaged("the store does not hold a complete manager state"));
         }
@@ -184,20 +222,20 @@ impl<'a> Native<'a> {
     /// Writes the key file, the certificates and Docker's own files.
     fn files(&self, new: &Staging<'_>, dek: &SecretKey, key: Option<&UnlockKey>) -> Result<()> {
         let attachment = |name| {
-            let found = self.keyring.attachment(name);
+            let found = self.export.attachment(name);
             found.ok_or_else(|| self.damaged("a Swarm attachment is missing"))
         };
         for name in CERTIFICATES {
             new.file(Path::new("certificates").join(name), attachment(name)?.expose())?;
         }
         for (name, meta) in FILES {
-            if let Some(content) = self.store.meta(meta) {
+            if let Some(content) = self.export.meta(meta) {
                 new.file(name, content.expose())?;
             }
         }
         let contents = Contents {
-            tls_key: &SecretBytes::from(attachment(TLS_KEY)?.expose()),
-            kek_version: self.facts.kek_version,
+            tls_key: &attachment(TLS_KEY)?,
+            kek_version: self.export.lock().0,
             current: Some(dek),
             pending: None,
             needs_rotation: false,

@@ -6,16 +6,21 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result};
 use crate::fs::{Fs, Loss, SimFs};
-use crate::swarm::ManagerState;
+use crate::keyring::Location;
 use crate::swarm::clean::{clean, leftovers};
 use crate::swarm::manifest::{create_manifest, verify};
-use crate::swarm::migrate::{self, export, plan_export, plan_import};
+use crate::swarm::migrate::{export, plan_export};
 use crate::swarm::redact::{plan_redact, redact};
 use crate::swarm::salvage::{Salvage, Source};
 use crate::swarm::tests::capture::Capture;
+use crate::swarm::{Directory, ManagerState, Migrated, Plan};
 
 const SOURCE: &str = "/d/swarm";
 const TO: &str = "/d/new";
+
+fn plan_import(disk: &SimFs, from: &Path, to: &Path) -> Result<Plan<'static, Migrated>> {
+    Directory::import(Location::on(Arc::new(disk.clone()), from), to, None)
+}
 
 /// Returns a small real directory on a simulated disk, its segment without the zeros at the end.
 fn disk() -> SimFs {
@@ -109,8 +114,8 @@ fn at_every_operation(begin: &SimFs, make: Make, check: Check) {
 
 fn reads(disk: &SimFs) -> Result<()> {
     let key = None;
-    let one = ManagerState::read(disk, Path::new(TO), key)?;
-    let other = ManagerState::read(disk, Path::new(SOURCE), key)?;
+    let one = ManagerState::load(disk, Path::new(TO), key)?;
+    let other = ManagerState::load(disk, Path::new(SOURCE), key)?;
     assert!(one.is_complete(), "{:?}", one.findings);
     assert_eq!(content(&one), content(&other));
     Ok(())
@@ -133,7 +138,7 @@ fn a_redacted_copy_is_whole_or_not_there() {
             &begin,
             |disk| redact(disk, Path::new(SOURCE), Path::new(TO), None).map(drop),
             |disk| {
-                let state = ManagerState::read(disk, Path::new(TO), None)?;
+                let state = ManagerState::load(disk, Path::new(TO), None)?;
                 assert!(state.is_complete() && state.objects.secrets.len() == 2);
                 Ok(())
             },
@@ -147,7 +152,7 @@ fn an_export_and_an_import_are_whole_or_not_there() {
         Arc::new(disk.clone())
     }
     fn import(disk: &SimFs, from: &str, to: &str) -> Result<()> {
-        migrate::import(&shared(disk), Path::new(from), Path::new(to), None).map(drop)
+        plan_import(disk, Path::new(from), Path::new(to))?.apply().map(drop)
     }
     for begin in [disk(), with_snapshot()] {
         at_every_operation(
@@ -156,7 +161,7 @@ fn an_export_and_an_import_are_whole_or_not_there() {
             |disk| {
                 let disk = disk.after_kill();
                 import(&disk, TO, "/d/back")?;
-                assert!(ManagerState::read(&disk, Path::new("/d/back"), None)?.is_complete());
+                assert!(ManagerState::load(&disk, Path::new("/d/back"), None)?.is_complete());
                 Ok(())
             },
         );
@@ -227,7 +232,7 @@ fn a_clean_up_that_was_cut_short_can_be_ended() {
             assert!(rest(&up) == rest(&begin), "operation {at}");
             clean(&up, source, None).unwrap();
             assert!(leftovers(&up, source, None).unwrap().is_empty());
-            assert!(ManagerState::read(&up, source, None).unwrap().is_complete());
+            assert!(ManagerState::load(&up, source, None).unwrap().is_complete());
         }
         at += 1;
     }
@@ -283,8 +288,9 @@ fn a_plan_is_what_is_done_and_writes_nothing() {
     assert_eq!(exported.unwrap().unwrap(), done);
 
     let mut imported = None;
-    unchanged("import", &mut || imported = Some(plan_import(&shared, native, to, None)));
-    assert_eq!(imported.unwrap().unwrap(), migrate::import(&shared, native, to, None).unwrap());
+    unchanged("import", &mut || imported = Some(plan_import(&disk, native, to)));
+    let plan = imported.unwrap().unwrap();
+    assert_eq!(plan.report().clone(), plan.apply().unwrap());
 
     let mut redacted = None;
     unchanged("redact", &mut || redacted = Some(plan_redact(&disk, source, other, None)));
@@ -293,7 +299,7 @@ fn a_plan_is_what_is_done_and_writes_nothing() {
     unchanged("what is taken", &mut || {
         for refused in [
             plan_export(&disk, source, native, None).err(),
-            plan_import(&shared, native, to, None).err(),
+            plan_import(&disk, native, to).err(),
             plan_redact(&disk, source, other, None).err(),
         ] {
             assert!(matches!(refused, Some(Error::Exists(_))), "{refused:?}");

@@ -49,7 +49,7 @@ fn check(fixture: &Fixture, dir: &str, key: Option<&UnlockKey>) {
     let dir = Path::new(dir);
     let found = algorithms(&fixture.disk, dir);
     assert!(found.iter().all(|one| *one == Algorithm::Fernet), "{found:?}");
-    let state = ManagerState::read(&fixture.disk, dir, key).unwrap();
+    let state = ManagerState::load(&fixture.disk, dir, key).unwrap();
     assert!(state.is_complete(), "{:?}", state.findings);
     assert_eq!(state.raft.snapshots[0].algorithm, Some("fernet"));
     let secrets = state.objects.secrets.into_values();

@@ -15,7 +15,7 @@ fn snapshot_at(term: u64, index: u64) -> PathBuf {
 
 /// Appends the record of a snapshot at `index` to the log, and a state with `commit`.
 fn name_snapshot(fixture: &Fixture, index: u64, commit: Option<u64>) -> PathBuf {
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let before = state.raft.hard_state.unwrap();
     let last = state.raft.last_index.unwrap();
     let dir = Path::new(DIR).join("raft/wal-v3-encrypted");
@@ -47,7 +47,7 @@ fn name_snapshot(fixture: &Fixture, index: u64, commit: Option<u64>) -> PathBuf 
 fn killed_in_rotation() -> Fixture {
     let fixture = load("2-snapshots");
     begin(&fixture, false);
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let half = name_snapshot(&fixture, state.raft.last_index.unwrap(), None);
     fixture.disk.write_file(&half, b"").unwrap();
     fixture
@@ -59,13 +59,13 @@ fn a_half_written_snapshot_keeps_no_change_away() {
     let (_, report) = as_planned(&fixture, ManagerChange::FinishRotation);
     assert!(report.finishes_rotation && report.new_dek);
     assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     assert_eq!(state.findings.iter().find(|one| one.severity == Severity::Error), None);
     assert_eq!((state.raft.segments.len(), state.raft.snapshots.len()), (1, 1));
 
     // Longer, and without its end.
     let fixture = load("2-snapshots");
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let newest = Path::new(DIR).join("raft/snap-v3-encrypted").join(&state.raft.snapshots[0].name);
     let whole = fixture.disk.read_file(&newest).unwrap();
     let half = name_snapshot(&fixture, state.raft.last_index.unwrap(), None);
@@ -78,7 +78,7 @@ fn a_half_written_snapshot_keeps_no_change_away() {
 fn a_repair_ends_a_log_behind_its_last_whole_record() {
     let fixture = load("1-autolocked");
     let key = fixture.key.as_ref();
-    let read = || ManagerState::read(&fixture.disk, Path::new(DIR), key).unwrap();
+    let read = || ManagerState::load(&fixture.disk, Path::new(DIR), key).unwrap();
     let has_torn =
         |state: &ManagerState| state.findings.iter().any(|one| one.kind == FindingKind::TornTail);
     let nothing = open(&fixture.disk, key).unwrap().plan(ManagerChange::Repair).unwrap();
@@ -138,7 +138,7 @@ fn a_leaders_snapshot_that_did_not_come_through_is_not_lost() {
             fixture.disk.write_file(&path, half).unwrap();
         }
         let state =
-            ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+            ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
         assert!(state.is_complete(), "{:?}", state.findings);
         assert!(state.findings.iter().any(|one| one.kind == FindingKind::LogBehind));
         let report = fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());

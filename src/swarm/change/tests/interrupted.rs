@@ -40,7 +40,7 @@ fn is_settled(fixture: &Fixture, report: &ChangeReport) {
 
 fn is_found(fixture: &Fixture) -> bool {
     let found = crate::swarm::inspect::inspect(&fixture.disk, Path::new(DIR), fixture.key.as_ref());
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let ahead = |one: &Finding| one.kind == FindingKind::UnlockKeyAhead;
     let by_inspect = found.unwrap().findings.iter().any(ahead);
     assert_eq!(by_inspect, state.findings.iter().any(ahead));
@@ -131,7 +131,7 @@ fn a_change_that_keeps_the_dek_is_finished_until_its_snapshot_is_in_place() {
     let (fixture, new) = (load("1-autolocked"), key(9));
     let change = change(Some(Rekey::KeepDek), &new);
     let lacks_snapshot = |disk: &SimFs| {
-        let state = ManagerState::read(disk, Path::new(DIR), Some(&new));
+        let state = ManagerState::load(disk, Path::new(DIR), Some(&new));
         state.is_ok_and(|it| it.findings.iter().any(|one| one.kind == FindingKind::SnapshotMissing))
     };
     let cut = |n| {

@@ -77,7 +77,7 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
         }
         let members = 1 + tail.iter().filter(|(kind, _)| *kind == EntryKind::Membership).count();
         assert_eq!(secrets(&fixture.disk, None).unwrap(), fixture.secrets);
-        let before = ManagerState::read(&fixture.disk, Path::new(DIR), None).unwrap();
+        let before = ManagerState::load(&fixture.disk, Path::new(DIR), None).unwrap();
         assert_eq!(before.objects.members.len(), members);
 
         // It can no longer make cluster-wide changes alone.
@@ -92,7 +92,7 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
         ] {
             let (_, report) = as_planned(&fixture, change);
             assert_eq!(secrets(&fixture.disk, None).unwrap(), fixture.secrets);
-            let state = ManagerState::read(&fixture.disk, Path::new(DIR), None).unwrap();
+            let state = ManagerState::load(&fixture.disk, Path::new(DIR), None).unwrap();
             let cut = matches!(change, ManagerChange::ForceNewCluster { .. });
             assert_eq!(state.objects.members.len(), if cut { 1 } else { members });
             if !cut {
@@ -108,7 +108,7 @@ fn what_was_saved_alone_counts_behind_a_membership_change_too() {
 #[test]
 fn a_tail_of_several_managers_does_not_make_itself_count() {
     let fixture = load("three-managers-m1");
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let own = state.raft.member.unwrap().raft_id;
     let others = state.objects.members.keys().filter(|id| **id != own);
     let removal = |id: &u64| {
@@ -119,7 +119,7 @@ fn a_tail_of_several_managers_does_not_make_itself_count() {
     assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
     as_planned(&fixture, ManagerChange::RotateDek);
     assert_eq!(secrets(&fixture.disk, fixture.key.as_ref()).unwrap(), fixture.secrets);
-    let again = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let again = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     assert_eq!(again.objects.members.len(), 3);
     assert_eq!(again.raft.uncommitted, 3);
 }

@@ -94,7 +94,7 @@ fn with_key(cluster: &[u8], kek: &UnlockKey) -> SecretBytes {
 }
 
 fn check(fs: &dyn Fs, dir: &Path, size: &Size, kek: &UnlockKey) -> ManagerState {
-    let state = ManagerState::read(fs, dir, Some(kek)).unwrap();
+    let state = ManagerState::load(fs, dir, Some(kek)).unwrap();
     assert!(state.is_complete(), "{:?}", state.findings);
     assert_eq!(state.objects.secrets.len(), usize::try_from(size.count).unwrap());
     for n in 0..size.count {

@@ -20,7 +20,7 @@ fn a_manager_that_moved_gets_its_new_address() {
         let address = Some("192.0.2.7:2377".parse().unwrap());
         fixture.check(ManagerChange::ForceNewCluster { address }, fixture.key.as_ref());
         let state =
-            ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+            ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
         let members: Vec<_> = state.objects.members.into_values().collect();
         assert_eq!((members.len(), &*members[0].address), (1, "192.0.2.7:2377"), "{name}");
         let told = fixture.disk.read_file(&file("docker-state.json")).unwrap();
@@ -34,7 +34,7 @@ fn a_manager_that_moved_gets_its_new_address() {
         // It stays there.
         fixture.check(ManagerChange::RotateDek, fixture.key.as_ref());
         let state =
-            ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+            ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
         assert_eq!(state.objects.members.into_values().next(), members.into_iter().next());
     }
 }
@@ -43,7 +43,7 @@ fn a_manager_that_moved_gets_its_new_address() {
 #[test]
 fn a_cut_membership_keeps_what_may_have_been_acknowledged() {
     let fixture = load("three-managers-m2");
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let segment = state.raft.segments.last().unwrap();
     let path = file("raft/wal-v3-encrypted").join(&segment.name);
     let mut bytes = fixture.disk.read_file(&path).unwrap();

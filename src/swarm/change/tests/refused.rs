@@ -103,7 +103,7 @@ fn a_missing_key_file_or_dek_is_not_replaced() {
 #[test]
 fn damage_is_refused() {
     let fixture = load("1-autolocked");
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let name = &state.raft.segments[0].name;
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(name);
     let whole = fixture.disk.read_file(&path).unwrap();
@@ -140,7 +140,7 @@ fn what_makes_dockerd_panic_is_an_error() {
     assert_eq!(error.kind(), ErrorKind::Corrupted, "{error}");
     fixture.disk.write_file(&path, &text).unwrap();
 
-    let state = ManagerState::read(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
+    let state = ManagerState::load(&fixture.disk, Path::new(DIR), fixture.key.as_ref()).unwrap();
     let segment = &state.raft.segments[0];
     let path = Path::new(DIR).join("raft/wal-v3-encrypted").join(&segment.name);
     let mut bytes = fixture.disk.read_file(&path).unwrap();

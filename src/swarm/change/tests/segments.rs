@@ -17,7 +17,7 @@ fn with_three_segments() -> Fixture {
         apply(disk, None, ManagerChange::RotateDek).unwrap();
         for path in segments(&before) {
             let mut bytes = before.read_file(&path).unwrap();
-            let state = ManagerState::read(&before, Path::new(DIR), None).unwrap();
+            let state = ManagerState::load(&before, Path::new(DIR), None).unwrap();
             let facts = state.raft.segments.iter().find(|facts| path.ends_with(&facts.name));
             bytes.truncate(facts.unwrap().used.try_into().unwrap());
             disk.write_file(&path, &bytes).unwrap();
@@ -28,7 +28,7 @@ fn with_three_segments() -> Fixture {
 }
 
 fn has_gap(disk: &SimFs) -> bool {
-    let state = ManagerState::read(disk, Path::new(DIR), None).unwrap();
+    let state = ManagerState::load(disk, Path::new(DIR), None).unwrap();
     state.findings.iter().any(|finding| finding.kind == FindingKind::SegmentGap)
 }
 
