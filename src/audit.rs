@@ -17,6 +17,9 @@ mod tracing;
 #[cfg(feature = "tracing")]
 pub use tracing::TracingSink;
 
+#[doc(hidden)]
+pub use crate::deprecated::audit::*;
+
 const FORMAT: u8 = 1;
 
 /// A destination that records audit events permanently.

@@ -135,6 +135,9 @@ pub use recover::Recovered;
 pub use report::{DeliveryReport, Missing};
 pub use task::{Delivery, Withdrawn};
 
+#[doc(hidden)]
+pub use crate::deprecated::delivery::*;
+
 use root::Root;
 use tree::Item;
 

@@ -50,6 +50,9 @@ pub use stream::{
     STREAM_HEADER_LEN, SealedStream, StreamId, StreamInfo, StreamReader, StreamWriter, Streams,
 };
 
+#[doc(hidden)]
+pub use crate::deprecated::seal::*;
+
 const RECORD: u8 = 0x01;
 const STREAM: u8 = 0x02;
 const CELL: u8 = 0x03;

@@ -57,7 +57,7 @@ impl PayloadKey {
     }
 
     /// Seals a payload, binding it to `secret` and `version`.
-    pub(super) fn seal(
+    pub(crate) fn seal_payload(
         &self,
         secret: &SecretId,
         version: u64,

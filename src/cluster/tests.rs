@@ -113,7 +113,7 @@ impl Bench {
     }
 
     fn sealed(&self, id: &str, version: u64, payload: &[u8]) -> SealedPayload {
-        self.cluster.payload_key().unwrap().seal(&secret(id), version, payload).unwrap()
+        self.cluster.payload_key().unwrap().seal_payload(&secret(id), version, payload).unwrap()
     }
 
     fn create(&self, new: NewSecret, payload: &[u8]) -> Request {

@@ -1,7 +1,7 @@
 //! The keyring's records of its keyspaces: ids, owners, fences and names in use.
 
 use core::fmt;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 /// The maximum number of keyspaces in a key file.
@@ -85,6 +85,9 @@ pub(crate) struct Fence {
     pub(crate) hash: [u8; 32],
 }
 
-/// The names that are open.
+/// The names that are open, and those among them that the keyring keeps open for its deprecated methods.
 #[derive(Default)]
-pub(super) struct Names(pub(super) Mutex<BTreeSet<String>>);
+pub(super) struct Names(
+    pub(super) Mutex<BTreeSet<String>>,
+    pub(super) Mutex<BTreeMap<String, KeyspaceId>>,
+);

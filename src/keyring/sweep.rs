@@ -206,6 +206,10 @@ impl Sweep {
     /// Fails like [`Sweep::finish_after`]. To try again, start another sweep.
     #[deprecated = "a crash after it loses rows whose delete was not yet durable; use `finish_after`"]
     pub fn finish(mut self) -> Result<Vec<(DekId, u64)>> {
+        // The callers of `Keyring::log`, `cells` and `streams` know no keyspaces, and show all that they have.
+        for name in self.shared()?.kept_names()? {
+            self.shown(&name);
+        }
         self.drop_unseen(Self::PATIENCE)
     }
 

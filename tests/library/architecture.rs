@@ -41,6 +41,8 @@ fn code(package: &Path) -> BTreeMap<String, String> {
     code.retain(|module, _| !matches!(&**module, "lib" | "main") && !module.contains("::test"));
     for text in code.values_mut() {
         let lines = text.lines().take_while(|line| *line != "mod tests {");
+        // Old names are re-exported, which is no use of them.
+        let lines = lines.filter(|line| !line.starts_with("pub use crate::deprecated::"));
         *text = lines.flat_map(|line| [line.split("//").next().unwrap(), "\n"]).collect();
     }
     code

@@ -11,6 +11,8 @@
 mod architecture;
 mod data_keys;
 mod documents;
+mod earlier_api;
+mod earlier_swarm;
 mod exposed_locks;
 mod forged_log;
 mod fuzz_regressions;

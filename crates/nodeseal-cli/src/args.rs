@@ -207,11 +207,12 @@ pub(crate) enum Swarm {
         remove: bool,
     },
     /// Writes an integrity manifest of a stopped manager's directory, authenticated with the manager's keys.
+    #[command(alias = "attest")]
     Manifest {
         #[command(flatten)]
         state: State,
         /// The file to write, which must not exist. Keep it outside the state directory.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, alias = "attestation", value_name = "FILE")]
         to: PathBuf,
     },
     /// Compares a stopped manager's directory with its integrity manifest.
@@ -219,7 +220,7 @@ pub(crate) enum Swarm {
         #[command(flatten)]
         state: State,
         /// The file that `manifest` wrote.
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, alias = "attestation", value_name = "FILE")]
         manifest: PathBuf,
         /// Also fails if records were added or segments removed. Pass this unless dockerd has run since: added records
         /// can undo earlier ones.

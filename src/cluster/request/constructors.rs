@@ -156,7 +156,7 @@ impl PayloadKey {
     /// [`Misuse::OutOfBounds`](crate::Misuse::OutOfBounds) if it is empty, or
     /// [`Error::Random`](crate::Error::Random).
     pub fn create_secret(&self, secret: NewSecret, payload: &[u8]) -> Result<Request> {
-        let payload = self.seal(&secret.id, 1, payload)?;
+        let payload = self.seal_payload(&secret.id, 1, payload)?;
         Ok(Request::CreateSecret { secret, payload })
     }
 
@@ -175,7 +175,7 @@ impl PayloadKey {
         payload: &[u8],
         current: bool,
     ) -> Result<Request> {
-        let payload = self.seal(secret, number, payload)?;
+        let payload = self.seal_payload(secret, number, payload)?;
         Ok(Request::AddVersion { secret: secret.clone(), number, payload, current })
     }
 }

@@ -20,10 +20,10 @@ fn a_secret_needs_a_valid_name_and_a_payload() {
         bench.ok(named(&bench, good));
     }
     let key = Bench::new().cluster.payload_key().unwrap();
-    assert!(key.seal(&secret("s"), 1, b"").is_err());
-    assert!(key.seal(&secret("s"), 1, &vec![1; MAX_PAYLOAD + 1]).is_err());
+    assert!(key.seal_payload(&secret("s"), 1, b"").is_err());
+    assert!(key.seal_payload(&secret("s"), 1, &vec![1; MAX_PAYLOAD + 1]).is_err());
     assert_eq!(MAX_PAYLOAD, 511_999);
-    let largest = key.seal(&secret("s"), 1, &vec![1; MAX_PAYLOAD]).unwrap();
+    let largest = key.seal_payload(&secret("s"), 1, &vec![1; MAX_PAYLOAD]).unwrap();
     assert_eq!(largest.payload_len(), MAX_PAYLOAD);
 }
 

@@ -118,7 +118,7 @@ fn a_payload_under_a_key_that_is_gone_is_refused() {
 fn a_payload_opens_as_what_it_was_sealed_for_only() {
     let bench = Bench::new();
     let key = bench.cluster.payload_key().unwrap();
-    let sealed = key.seal(&secret("s1"), 1, b"payload").unwrap();
+    let sealed = key.seal_payload(&secret("s1"), 1, b"payload").unwrap();
     assert_eq!(key.open(&secret("s1"), 1, &sealed).unwrap().expose(), b"payload");
     for (id, version) in [("s2", 1), ("s1", 2), ("s", 1)] {
         let opened = key.open(&secret(id), version, &sealed);
@@ -126,7 +126,10 @@ fn a_payload_opens_as_what_it_was_sealed_for_only() {
     }
     let other = Bench::new().cluster.payload_key().unwrap();
     assert!(other.open(&secret("s1"), 1, &sealed).is_err());
-    assert!(key.seal(&secret("s1"), 1, b"payload").unwrap() != sealed, "a nonce is used twice");
+    assert!(
+        key.seal_payload(&secret("s1"), 1, b"payload").unwrap() != sealed,
+        "a nonce is used twice"
+    );
     assert_eq!(
         format!("{key:?} {sealed:?}"),
         "PayloadKey(version 1) SealedPayload(7 bytes, key 1)"

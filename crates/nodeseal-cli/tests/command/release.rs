@@ -1,5 +1,6 @@
 //! Tests against what the command of release 964e6d2f wrote and printed. The README beside the data describes it.
 
+mod earlier_swarm;
 #[cfg(target_os = "linux")]
 mod stores;
 mod transcript;

@@ -246,7 +246,7 @@ fn after_a_lost_key_nothing_new_is_sealed_under_an_earlier_one() {
     noted.add("under-lost");
     let saved = salvage(&noted.without(&[lost]));
     let fresh = saved.state.payload_key().unwrap();
-    let payload = fresh.seal(&secret("new"), 1, b"new").unwrap();
+    let payload = fresh.seal_payload(&secret("new"), 1, b"new").unwrap();
     assert!(!leaked.opens(&secret("new"), 1, &payload));
     assert_eq!(saved.state.under_exposed_key(), [(secret("old"), 1)]);
 
