@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use nodeseal::keyring::KeyFileInspection;
+use nodeseal::swarm::Migrated;
 use nodeseal::swarm::objects::SwarmObjectKind;
-use nodeseal::swarm::{Directory, Migrated};
+use nodeseal::upgrade::import_swarm_export;
 
 use super::destination::Destination;
 use super::findings;
@@ -150,13 +151,15 @@ pub(crate) fn import(from: &Path, state: &State, dry_run: bool) -> Result<ExitCo
     let (work, to) = (Work::new(state), &state.state_dir);
     work.phase(if dry_run { "reading the store" } else { "writing the manager's directory" });
     let new = Destination::of(to)?;
-    let plan = Directory::import(work.at(from), new.path(), key.as_ref())?;
+    let plan = import_swarm_export(work.at(from), new.path(), key.as_ref())?;
     let done = if dry_run { plan.report().clone() } else { plan.apply()? };
     work.end();
     if !dry_run {
         new.finish()?;
     }
-    if let Err(damage) = KeyFileInspection::read(from.join("node.keys")) {
+    if let Err(damage) = KeyFileInspection::read(from.join("node.keys"))
+        && !matches!(damage, nodeseal::Error::EarlierRelease { .. })
+    {
         tell!("the key file's spare was read instead: {damage}");
     }
     migrated(if dry_run { "would import" } else { "imported" }, &done)?;

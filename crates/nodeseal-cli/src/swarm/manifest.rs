@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use nodeseal::swarm::{Manifest, Severity};
+use nodeseal::swarm::Severity;
+use nodeseal::upgrade::read_attestation;
 
 use super::progress::Work;
 use crate::args::State;
@@ -34,7 +35,7 @@ pub(crate) fn verify(state: &State, from: &Path, exact: bool, json: bool) -> Res
         }
         text => text.map_err(Failure::io(from))?,
     };
-    let manifest = Manifest::from_saved(&text)
+    let manifest = read_attestation(&text)
         .inspect_err(|_| tell!("{} cannot be read as a manifest", from.display()))?;
     let key = super::open::unlock_key(state)?;
     let work = Work::new(state);
