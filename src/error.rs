@@ -166,6 +166,14 @@ pub enum Error {
         /// The reason.
         why: BackupRefusal,
     },
+    /// The data is in a format of the first release. Nothing was changed. The `upgrade` module (feature `upgrade`)
+    /// converts it.
+    EarlierRelease {
+        /// The item, such as `the key file`.
+        what: &'static str,
+        /// Its file or directory, if it has one.
+        path: Option<PathBuf>,
+    },
 }
 
 /// The location of corruption. Unknown parts are `None`.
@@ -348,7 +356,7 @@ impl Error {
             | Self::Corrupted { .. }
             | Self::RolledBack { .. }
             | Self::Exposed(_) => ErrorKind::Corrupted,
-            Self::Unsupported { .. } => ErrorKind::Unsupported,
+            Self::Unsupported { .. } | Self::EarlierRelease { .. } => ErrorKind::Unsupported,
             Self::ExpectedLocked
             | Self::TooCostly { .. }
             | Self::OtherIdentity { .. }
@@ -381,6 +389,10 @@ impl Error {
         Self::Unsupported { what, found: found.to_string() }
     }
 
+    pub(crate) const fn earlier(what: &'static str) -> Self {
+        Self::EarlierRelease { what, path: None }
+    }
+
     pub(crate) fn io(op: &'static str, path: &Path, source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::NotFound => Self::Missing(path.to_owned()),
@@ -392,10 +404,12 @@ impl Error {
         Self::Misuse(Misuse::TooLarge { what, actual: wide(actual), limit: wide(limit) })
     }
 
-    /// Adds the file to the location of corruption. Leaves other errors and a known file alone.
+    /// Adds the file to corruption or an earlier release's data. Leaves other errors and a known file alone.
     pub(crate) fn in_file(mut self, path: &Path) -> Self {
-        if let Self::Corrupted { location, .. } = &mut self {
-            location.file.get_or_insert_with(|| path.to_owned());
+        if let Self::Corrupted { location: ErrorLocation { file, .. }, .. }
+        | Self::EarlierRelease { path: file, .. } = &mut self
+        {
+            file.get_or_insert_with(|| path.to_owned());
         }
         self
     }

@@ -52,6 +52,10 @@ impl Error {
                 "check the delivery's options against what this kernel supports"
             }
             Self::Unsupported { .. } => "check which program and version wrote the data",
+            Self::EarlierRelease { .. } => {
+                "convert it with `nodeseal upgrade --data-dir DIR`, or with the library's `upgrade` \
+                 module"
+            }
             Self::ExpectedLocked => {
                 "unless the lock was removed on purpose, treat the file as forged"
             }

@@ -37,6 +37,10 @@ impl fmt::Display for Error {
                 path.display()
             ),
             Self::Unsupported { what, found } => write!(f, "unsupported {what}: {found}"),
+            Self::EarlierRelease { what, path } => {
+                let path = path.as_ref().map(|path| format!(" {}", path.display()));
+                write!(f, "{what}{} was written by an earlier release", path.unwrap_or_default())
+            }
             Self::TooCostly { asked, ceiling } => write!(
                 f,
                 "a passphrase of the key file asks for Argon2id with {asked}, more than the ceiling of \

@@ -91,6 +91,7 @@ impl Keyring {
     /// Fails with:
     ///
     /// - [`Error::Exists`] if there is already a key file, or the spare of one ([`Keyring::restore_spare`]).
+    /// - [`Error::EarlierRelease`] if that file is the first release's.
     /// - [`Error::Busy`] if another handle holds the lock.
     /// - [`Misuse::Name`] or [`Misuse::TooLarge`] for attachments, like [`Keyring::attach`].
     /// - [`Misuse::State`] if two attachments have the same name.

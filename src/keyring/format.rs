@@ -156,6 +156,9 @@ impl KeyFile {
         if version != VERSION {
             return Err(Error::unsupported("key file version", version));
         }
+        if is_earlier(above) {
+            return Err(Error::earlier("the key file"));
+        }
         let (header, sealed) = Header::parse(&mut lines)?;
         let sealed = Base64Unpadded::decode_vec(sealed).map_err(|_| malformed())?;
         let encoded = header.encode();
@@ -167,6 +170,14 @@ impl KeyFile {
         }
         Ok(Self { header, sealed, is_spare: false })
     }
+}
+
+/// Returns `true` for the first release's lines, which have the same version: `sealed` follows a slot, and there is no
+/// `commit`.
+fn is_earlier(above: &str) -> bool {
+    let mut words = above.lines().rev().map(|line| line.split(' ').next());
+    words.by_ref().take(2).eq([Some("sealed"), Some("slot")])
+        && words.all(|word| word != Some("commit"))
 }
 
 /// Returns the lines above the checksum, if that is right.

@@ -59,7 +59,8 @@ impl KeyFileInspection {
     /// # Errors
     ///
     /// Fails with [`Error::Missing`](crate::Error::Missing), [`Error::Corrupted`](crate::Error::Corrupted),
-    /// [`Error::Unsupported`](crate::Error::Unsupported), [`Error::Io`](crate::Error::Io).
+    /// [`Error::Unsupported`](crate::Error::Unsupported), [`Error::EarlierRelease`](crate::Error::EarlierRelease),
+    /// [`Error::Io`](crate::Error::Io).
     pub fn read(path: impl AsRef<Path>) -> Result<Self> {
         Self::read_in(&RealFs::default(), path.as_ref())
     }

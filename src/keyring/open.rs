@@ -102,7 +102,7 @@ impl Keyring {
     ///   [`Keyring::restore_spare`]).
     /// - [`Error::Busy`] if another handle has it open.
     /// - [`Error::Corrupted`] if the spare is no help either.
-    /// - [`Error::Unsupported`] for a later version.
+    /// - [`Error::Unsupported`] for a later version, and [`Error::EarlierRelease`] for the first release's.
     /// - [`Error::OtherIdentity`].
     /// - [`Error::ExpectedLocked`] if it is not locked and `policy` does not allow that.
     /// - [`Error::Unauthentic`] if an unlocked file was altered.

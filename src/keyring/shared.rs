@@ -441,8 +441,17 @@ impl Location {
         }
     }
 
-    /// Takes the lock that everything that writes the key file holds.
+    /// Takes the lock that everything that writes the key file holds. None is created for an earlier release's file.
     pub(super) fn lock(&self) -> Result<Held> {
+        let is_new = self.fs.is_symlink(&self.dir.join("node.keys.lock")).is_err();
+        match is_new.then(|| self.earlier(&self.file())).flatten() {
+            Some(earlier) => Err(earlier),
+            None => self.lock_any().map_err(|error| self.earlier(&self.file()).unwrap_or(error)),
+        }
+    }
+
+    /// Like [`Location::lock`], whichever release wrote the key file.
+    pub(super) fn lock_any(&self) -> Result<Held> {
         let lock = self.fs.at(&self.dir.join("node.keys.lock")).lock()?;
         Ok(Held { process: Process::current(), _lock: lock })
     }

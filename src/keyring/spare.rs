@@ -130,6 +130,12 @@ impl Location {
         self.write_spare(&bytes).map(|()| copies)
     }
 
+    /// Returns the refusal of the file at `path`, if an earlier release wrote it.
+    pub(super) fn earlier(&self, path: &Path) -> Option<Error> {
+        let refusal = super::format::read(&*self.fs, path).err();
+        refusal.filter(|error| matches!(error, Error::EarlierRelease { .. }))
+    }
+
     /// Fails if either file exists.
     pub(super) fn check_vacant(&self) -> Result<()> {
         [self.file(), self.spare()].into_iter().try_for_each(|path| self.check_absent(path))
@@ -137,7 +143,7 @@ impl Location {
 
     fn check_absent(&self, path: PathBuf) -> Result<()> {
         match self.fs.open_read(&path) {
-            Ok(_) => Err(Error::Exists(path)),
+            Ok(_) => Err(self.earlier(&path).unwrap_or(Error::Exists(path))),
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
             Err(e) => Err(Error::io("open", &path, e)),
         }

@@ -50,13 +50,17 @@ impl LockRecord {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Corrupted`] for malformed bytes, a wrong check or a version of `u64::MAX`, or with
-    /// [`Error::Unsupported`] for a later format.
+    /// Fails with [`Error::Corrupted`] for malformed bytes, a wrong check or a version of `u64::MAX`, with
+    /// [`Error::Unsupported`] for a later format, or with [`Error::EarlierRelease`].
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         match bytes.first() {
             Some(&FORMAT) => {}
             Some(later) => return Err(Error::unsupported("lock record format", later)),
             None => return Err(malformed()),
+        }
+        // The first release's kinds and their lengths, which no record has today.
+        if matches!((bytes.get(1), bytes.len()), (Some(0), 10) | (Some(1), 74) | (Some(2), 106)) {
+            return Err(Error::earlier("the lock record"));
         }
         let (above, found) = bytes.split_last_chunk::<CHECK_LEN>().ok_or_else(malformed)?;
         let (head, mut rest) = above.split_first_chunk::<17>().ok_or_else(malformed)?;
