@@ -3,6 +3,7 @@
 mod card;
 mod credential;
 mod dek;
+mod earlier;
 mod identity;
 mod lifecycle;
 mod lock;
@@ -20,13 +21,14 @@ pub use credential::Credential;
 pub(crate) use credential::CredentialRef;
 pub(crate) use dek::Dek;
 pub use dek::DekId;
+pub(crate) use earlier::EarlierDeks;
 pub use identity::Identity;
 pub(crate) use identity::valid_name;
 #[cfg(test)]
 pub(crate) use lifecycle::RESERVED_DEKS;
 pub(crate) use lifecycle::{
-    DekFacts, Effect, KeyEvent, Lifecycle, MAX_DEKS, MAX_PASSPHRASES, MAX_PROVIDERS, Mode, Offer,
-    SlotChange, SlotIds, Successor, Wanted,
+    DekFacts, EARLIER_DEKS, Effect, KeyEvent, Lifecycle, MAX_DEKS, MAX_PASSPHRASES, MAX_PROVIDERS,
+    Mode, Offer, SlotChange, SlotIds, Successor, Wanted,
 };
 pub use lifecycle::{Protection, Reason, Reasons, Reconciled, Rekey, RotateDek};
 pub use lock::LockRecord;

@@ -22,16 +22,19 @@ use crate::key::{
     Reconciled, Rekey, RotateDek, SlotChange, SlotId, SlotIds, UnlockKey, Wanted, valid_name,
 };
 
+#[cfg(feature = "upgrade")]
+mod adopt;
 mod anchor;
 mod attachment;
 mod backup;
 mod contents;
 mod create;
 mod detached;
+mod earlier;
 mod enroll;
 mod expose;
 mod follow;
-mod format;
+pub(crate) mod format;
 mod inspect;
 mod keyspace;
 mod live;
@@ -51,6 +54,8 @@ mod tests;
 mod transition;
 mod ways;
 
+#[cfg(feature = "upgrade")]
+pub(crate) use adopt::{Heir, Inheritance};
 pub use anchor::{Anchor, FileAnchor};
 use attachment::MAX_ATTACHMENTS;
 pub use create::Protector;
@@ -348,8 +353,8 @@ impl Keyring {
         Sweep::begin(Arc::clone(&self.shared))
     }
 
-    /// Overwrites and removes the key file and its spare. Everything that was sealed under its DEKs is lost.
-    /// Every other handle refuses to seal after that.
+    /// Overwrites and removes the key file, its spare and the file that it was converted from. Everything that was
+    /// sealed under its DEKs is lost. Every other handle refuses to seal after that.
     ///
     /// # Errors
     ///

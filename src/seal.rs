@@ -44,21 +44,20 @@ pub use log::Log;
 pub use log_id::{Era, LogId};
 pub(crate) use ordered::ordered;
 pub use record::RECORD_OVERHEAD;
+#[cfg(feature = "upgrade")]
+pub(crate) use record::{era_bytes, open_all};
 pub use state::LogState;
 pub(crate) use stream::{CHUNK_OVERHEAD, fill, open_chunk, seal_chunk};
 pub use stream::{
     STREAM_HEADER_LEN, SealedStream, StreamId, StreamInfo, StreamReader, StreamWriter, Streams,
 };
 
-#[doc(hidden)]
-pub use crate::deprecated::seal::*;
-
-const RECORD: u8 = 0x01;
-const STREAM: u8 = 0x02;
-const CELL: u8 = 0x03;
+pub(crate) const RECORD: u8 = 0x01;
+pub(crate) const STREAM: u8 = 0x02;
+pub(crate) const CELL: u8 = 0x03;
 
 /// The length of format byte and DEK id, in bytes.
-const NAME_LEN: usize = 9;
+pub(crate) const NAME_LEN: usize = 9;
 /// The size of the largest plaintext of a record or a cell, in bytes.
 pub(crate) const MAX_PLAINTEXT: usize = 1 << 30;
 
@@ -98,7 +97,7 @@ fn put_name(format: u8, dek: DekId, out: &mut [u8; NAME_LEN]) {
 }
 
 /// Returns the DEK that `sealed` names, if it is of `format`.
-fn named(format: u8, sealed: &[u8]) -> Result<DekId> {
+pub(crate) fn named(format: u8, sealed: &[u8]) -> Result<DekId> {
     match sealed.first_chunk::<NAME_LEN>() {
         Some([found, id @ ..]) if *found == format => Ok(DekId::from_bytes(*id)),
         Some([found, ..]) if (0x01..=0x07).contains(found) => {

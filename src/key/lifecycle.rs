@@ -34,6 +34,9 @@ pub(crate) const MAX_PASSPHRASES: usize = 4;
 /// The maximum number of provider slots.
 pub(crate) const MAX_PROVIDERS: usize = 4;
 
+/// The attachment in which a converted key file holds the first release's DEKs.
+pub(crate) const EARLIER_DEKS: &str = "nodeseal.earlier-deks";
+
 /// The protection level of a node's keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

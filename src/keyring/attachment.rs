@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use subtle::ConstantTimeEq;
 
+use super::earlier::not_reserved;
 use super::transition::Edits;
 use super::{Keyring, are_same, check_attachment};
 use crate::error::Result;
@@ -26,6 +27,7 @@ impl Keyring {
     /// - [`Misuse::Name`](crate::Misuse::Name) for a name that breaks the naming rules of
     ///   [`Identity`](crate::Identity).
     /// - [`Misuse::TooLarge`](crate::Misuse::TooLarge) for an attachment over 64 KiB, or for over 1 MiB in all.
+    /// - [`Misuse::State`](crate::Misuse::State) for `nodeseal.earlier-deks`: see [`Keyring::release_earlier_deks`].
     /// - Any error of [`Keyring::rotate_dek`].
     pub fn attach(&self, name: &str, bytes: &[u8]) -> Result<()> {
         self.put_attachment(name, bytes, true)
@@ -41,6 +43,7 @@ impl Keyring {
     }
 
     fn put_attachment(&self, name: &str, bytes: &[u8], secret: bool) -> Result<()> {
+        not_reserved(name)?;
         let (key, value) = (name.to_owned(), Arc::new(GuardedBytes::key(bytes)));
         self.shared
             .drive(|set| {
@@ -103,8 +106,9 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// Fails like [`Keyring::rotate_dek`].
+    /// Fails like [`Keyring::rotate_dek`], or like [`Keyring::attach`] for a reserved name.
     pub fn detach(&self, name: &str) -> Result<bool> {
+        not_reserved(name)?;
         let mut found = false;
         self.shared.drive(|set| {
             found = set.attachments.contains_key(name);

@@ -161,7 +161,10 @@ impl Keyring {
             (None, Err(Error::Missing(_))) => {
                 Self::create(location, identity, Protector::unlock_key(key), &[])
             }
-            (Some(dek), Ok(keyring)) => keyring.shared().find(dek).map(|_| keyring),
+            (Some(dek), Ok(keyring)) => match keyring.shared().find(dek) {
+                Ok(_) | Err(Error::EarlierRelease { .. }) => Ok(keyring),
+                Err(error) => Err(error),
+            },
             (_, unlocked) => unlocked,
         }
     }

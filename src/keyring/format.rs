@@ -256,7 +256,7 @@ fn parse_blob(text: &str) -> Result<Vec<u8>> {
     }
 }
 
-fn parse_costs(text: &str) -> Result<Costs> {
+pub(crate) fn parse_costs(text: &str) -> Result<Costs> {
     let mut parts = text.split(',').map(number::<u32>);
     let mut part = || parts.next().unwrap_or_else(|| Err(malformed()));
     let costs = Costs::new(part()?, part()?, part()?)
@@ -264,7 +264,7 @@ fn parse_costs(text: &str) -> Result<Costs> {
     if parts.next().is_some() { Err(malformed()) } else { Ok(costs) }
 }
 
-fn check(above: &[u8]) -> String {
+pub(crate) fn check(above: &[u8]) -> String {
     let mut hex = String::with_capacity(64);
     for byte in sha256::digest(&[above]) {
         // Writing to a string does not fail.
@@ -273,15 +273,15 @@ fn check(above: &[u8]) -> String {
     hex
 }
 
-fn malformed() -> Error {
+pub(crate) fn malformed() -> Error {
     Error::corrupted("the key file is malformed")
 }
 
-fn number<T: FromStr>(text: &str) -> Result<T> {
+pub(crate) fn number<T: FromStr>(text: &str) -> Result<T> {
     text.parse().map_err(|_| malformed())
 }
 
-fn base64<const N: usize>(text: &str) -> Result<[u8; N]> {
+pub(crate) fn base64<const N: usize>(text: &str) -> Result<[u8; N]> {
     let mut bytes = [0; N];
     base64_into(text, &mut bytes)?;
     Ok(bytes)
@@ -294,7 +294,7 @@ fn boxed<const N: usize>(text: &str) -> Result<Box<[u8; N]>> {
     Ok(bytes)
 }
 
-fn base64_into(text: &str, bytes: &mut [u8]) -> Result<()> {
+pub(crate) fn base64_into(text: &str, bytes: &mut [u8]) -> Result<()> {
     let wanted = bytes.len();
     match Base64Unpadded::decode(text, bytes) {
         Ok(decoded) if decoded.len() == wanted => Ok(()),
@@ -302,14 +302,14 @@ fn base64_into(text: &str, bytes: &mut [u8]) -> Result<()> {
     }
 }
 
-struct Lines<'a>(Split<'a, char>);
+pub(crate) struct Lines<'a>(pub(crate) Split<'a, char>);
 
 impl<'a> Lines<'a> {
-    fn next(&mut self) -> Result<&'a str> {
+    pub(crate) fn next(&mut self) -> Result<&'a str> {
         self.0.next().ok_or_else(malformed)
     }
 
-    fn fact(&mut self, name: &str) -> Result<&'a str> {
+    pub(crate) fn fact(&mut self, name: &str) -> Result<&'a str> {
         self.next()?
             .strip_prefix(name)
             .and_then(|rest| rest.strip_prefix(' '))

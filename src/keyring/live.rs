@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, TryLockError, Weak};
 
 use super::striped::Striped;
+use crate::error::Error;
 use crate::key::{Dek, DekId};
 use crate::secret::{KEY_LEN, SecretKey};
 
@@ -193,6 +194,8 @@ pub(super) struct Live {
     pub(super) active: DekHandle,
     pub(super) all: Vec<DekHandle>,
     pub(super) exposed: Vec<DekId>,
+    /// The first release's DEKs, which open nothing in a keyspace.
+    pub(super) earlier: Vec<DekId>,
     /// The epoch of the file that holds them, without its renewals.
     pub(super) epoch: u64,
 }
@@ -202,11 +205,23 @@ impl Live {
         self.all.iter().find(|dek| dek.id() == id)
     }
 
+    /// Returns the error for a DEK that [`Live::find`] lacks.
+    #[cold]
+    pub(super) fn lacks(&self, id: DekId) -> Error {
+        if self.earlier.contains(&id) { Error::earlier("the sealed data") } else { id.unknown() }
+    }
+
     /// Returns a copy for another thread.
     pub(super) fn again(&self) -> Self {
         let again = |dek: &DekHandle| Arc::new(Arc::clone(&**dek));
         let (active, all) = (again(&self.active), self.all.iter().map(again).collect());
-        Self { active, all, exposed: self.exposed.clone(), epoch: self.epoch }
+        Self {
+            active,
+            all,
+            exposed: self.exposed.clone(),
+            earlier: self.earlier.clone(),
+            epoch: self.epoch,
+        }
     }
 }
 

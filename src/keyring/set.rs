@@ -15,7 +15,8 @@ use crate::crypto::xchacha;
 use crate::crypto::xwing::PUBLIC_LEN;
 use crate::error::{Error, Result};
 use crate::key::{
-    Card, Dek, DekFacts, DekId, Lifecycle, MAX_DEKS, Mode, Reasons, SlotId, valid_name,
+    Card, Dek, DekFacts, DekId, EARLIER_DEKS, EarlierDeks, Lifecycle, MAX_DEKS, Mode, Reasons,
+    SlotId, valid_name,
 };
 use crate::secret::{GuardedBytes, KEY_LEN, SecretBytes, SecretKey};
 
@@ -86,6 +87,13 @@ impl KeySet {
 
     pub(super) fn stored(&self, id: DekId) -> Option<&StoredDek> {
         self.deks.iter().find(|stored| stored.live.id() == id)
+    }
+
+    /// Returns the ids of the first release's DEKs that the file holds.
+    pub(super) fn earlier_ids(&self) -> Vec<DekId> {
+        let held = self.attachments.get(EARLIER_DEKS);
+        let held = held.and_then(|bytes| EarlierDeks::decode(bytes.expose()).ok());
+        held.iter().flat_map(|held| &held.deks).map(Dek::id).collect()
     }
 
     /// Encodes the set, leaving room in front for the nonce and the tag.

@@ -145,6 +145,10 @@ impl Shared {
         &self.pools
     }
 
+    pub(super) const fn location(&self) -> &Location {
+        &self.location
+    }
+
     pub(super) const fn names(&self) -> &Names {
         &self.names
     }
@@ -216,7 +220,7 @@ impl Shared {
     /// Returns a DEK to open with.
     pub(crate) fn find(&self, id: DekId) -> Result<DekHandle> {
         let live = self.live();
-        let dek = live.find(id).ok_or_else(|| id.unknown())?;
+        let dek = live.find(id).ok_or_else(|| live.lacks(id))?;
         dek.secret().check()?;
         Ok(Arc::clone(dek))
     }
@@ -418,7 +422,13 @@ pub(super) fn live(set: &KeySet, epoch: u64) -> Result<Live> {
     let all = set.deks.iter().map(|stored| Arc::new(Arc::clone(&stored.live))).collect();
     let exposed = set.lifecycle.deks().filter(|dek| dek.exposed).map(|dek| dek.id).collect();
     let epoch = epoch.saturating_sub(set.renewals);
-    Ok(Live { active: Arc::new(Arc::clone(&active.live)), all, exposed, epoch })
+    Ok(Live {
+        active: Arc::new(Arc::clone(&active.live)),
+        all,
+        exposed,
+        earlier: set.earlier_ids(),
+        epoch,
+    })
 }
 
 /// Seconds since the Unix epoch.

@@ -31,7 +31,7 @@ enum Stored {
 }
 
 impl Location {
-    fn spare(&self) -> PathBuf {
+    pub(super) fn spare(&self) -> PathBuf {
         self.dir.join("node.keys.spare")
     }
 
@@ -141,7 +141,7 @@ impl Location {
         [self.file(), self.spare()].into_iter().try_for_each(|path| self.check_absent(path))
     }
 
-    fn check_absent(&self, path: PathBuf) -> Result<()> {
+    pub(super) fn check_absent(&self, path: PathBuf) -> Result<()> {
         match self.fs.open_read(&path) {
             Ok(_) => Err(self.earlier(&path).unwrap_or(Error::Exists(path))),
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
@@ -151,11 +151,24 @@ impl Location {
 
     /// Overwrites both files with zeros and removes them. The spare is first: it would heal a zeroed key file.
     pub(super) fn wipe(&self) -> Result<()> {
+        self.wipe_kept()?;
         match self.wipe_file(&self.spare()) {
             Err(Error::Missing(_)) => fs::remove_stale(&*self.fs, &self.spare())?,
             wiped => wiped?,
         }
         self.wipe_file(&self.file())
+    }
+
+    /// Returns the path at which a conversion keeps the old key file.
+    pub(super) fn kept(&self) -> PathBuf {
+        self.dir.join("node.keys.earlier")
+    }
+
+    pub(super) fn wipe_kept(&self) -> Result<()> {
+        match self.wipe_file(&self.kept()) {
+            Err(Error::Missing(_)) => Ok(()),
+            wiped => wiped,
+        }
     }
 
     fn wipe_file(&self, path: &Path) -> Result<()> {

@@ -6,7 +6,7 @@ use super::registry::Owner;
 use super::set::KeySet;
 use super::slot::{Opener, Slot};
 use super::{Keyring, KeyspaceId};
-use crate::key::{DekId, Protection, Reasons, SlotId};
+use crate::key::{DekId, EARLIER_DEKS, Protection, Reasons, SlotId};
 
 /// The state of an open key file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -110,6 +110,8 @@ pub enum Exposed {
     Passphrases(usize),
     /// The slot of a provider, by name.
     Provider(String),
+    /// The first release's DEKs, which a converted key file [holds](Status::holds_earlier_deks).
+    EarlierDeks,
 }
 
 impl Exposed {
@@ -126,6 +128,7 @@ impl Exposed {
                 "another recovery key: LockRecord::with_recovery, or Keyring::remove_slots and Keyring::add_recovery"
             }
             Self::Passphrases(_) => "LockedKeyring::unlock with each, or Keyring::remove_slots",
+            Self::EarlierDeks => "Keyring::release_earlier_deks, after re-sealing the old data",
             Self::Provider(_) => "LockedKeyring::unlock_any with it, or Keyring::remove_slots",
         }
     }
@@ -136,6 +139,7 @@ impl fmt::Display for Exposed {
         match self {
             Self::Dek(id) => write!(f, "DEK {id}")?,
             Self::Attachment(name) => write!(f, "attachment {name}")?,
+            Self::EarlierDeks => f.write_str("key set of the earlier release")?,
             Self::UnlockKey => f.write_str("slot of the unlock key")?,
             Self::RecoveryKey => f.write_str("slot of a recovery key")?,
             Self::Passphrases(count) => write!(f, "slots of {count} passphrases")?,
@@ -152,7 +156,10 @@ impl Status {
     pub fn exposed(&self) -> Vec<Exposed> {
         let deks = self.deks.iter().filter(|dek| dek.exposed).map(|dek| Exposed::Dek(dek.id));
         let attached = self.attachments.iter().filter(|(_, exposed)| *exposed);
-        let attached = attached.map(|(name, _)| Exposed::Attachment(name.clone()));
+        let attached = attached.map(|(name, _)| match name.as_str() {
+            EARLIER_DEKS => Exposed::EarlierDeks,
+            _ => Exposed::Attachment(name.clone()),
+        });
         let slots = || self.slots.iter().filter(|slot| slot.exposed);
         let count = |kinds: &[SlotKind]| slots().filter(|slot| kinds.contains(&slot.kind)).count();
         let unlock = count(&[SlotKind::UnlockKey, SlotKind::PendingUnlockKey]) != 0;

@@ -111,7 +111,7 @@ impl Sweep {
         if self.named.contains_key(&id) || self.held.contains(&id) {
             return Ok(());
         }
-        if self.shared()?.find(id).is_ok() {
+        if matches!(self.shared()?.find(id), Ok(_) | Err(Error::EarlierRelease { .. })) {
             self.held.insert(id);
         } else {
             self.orphans.get_or_insert((id, 0)).1 += 1;

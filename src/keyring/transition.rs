@@ -6,7 +6,7 @@ use super::live::LiveDek;
 use super::set::{KeySet, StoredDek};
 use super::slot::{Opener, Slot};
 use super::{PEER_SHARES, PEERS};
-use crate::key::{Dek, Effect, Reason, Successor};
+use crate::key::{Dek, EARLIER_DEKS, Effect, Reason, Successor};
 
 /// A pending change to the key set.
 pub(super) struct Next {
@@ -44,6 +44,7 @@ impl Next {
             expose_peers_to_dropped_slots(before, &mut set);
         }
         expose_own_slots_to_dropped_ones(before, &mut set);
+        expose_earlier_deks_to_dropped_slots(before, &mut set);
         forget_exposed_peers(&mut set);
         set
     }
@@ -79,6 +80,14 @@ fn expose_own_slots_to_dropped_ones(before: &KeySet, set: &mut KeySet) {
     if dropped(before, set).iter().any(|(old, _)| is_key(old) && was_exposed(old)) {
         let own: Vec<_> = set.own_slots().map(|slot| (slot.head.id, true)).collect();
         set.lifecycle.slots.extend(own);
+    }
+}
+
+/// No rotation replaces the first release's DEKs, and the old key file, which is kept, opens with a withdrawn secret.
+fn expose_earlier_deks_to_dropped_slots(before: &KeySet, set: &mut KeySet) {
+    let is_secret = |old: &Slot| !matches!(old.head.kind, Opener::Provider(_));
+    if dropped(before, set).iter().any(|(old, _)| is_secret(old)) {
+        set.lifecycle.attachments.entry(EARLIER_DEKS.to_owned()).and_modify(|it| *it = true);
     }
 }
 

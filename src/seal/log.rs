@@ -135,6 +135,7 @@ impl Log {
     /// Fails with:
     ///
     /// - [`Error::UnknownDek`](crate::Error::UnknownDek) if the keyring does not hold its DEK.
+    /// - [`Error::EarlierRelease`](crate::Error::EarlierRelease) if its DEK is from before the key file's conversion.
     /// - [`Error::Unauthentic`](crate::Error::Unauthentic) if it was altered, or belongs to another location.
     /// - [`Error::Corrupted`](crate::Error::Corrupted) and [`Error::Unsupported`](crate::Error::Unsupported) if it is not a
     ///   record of this version.

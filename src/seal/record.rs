@@ -147,7 +147,7 @@ pub(super) fn open<'a>(
 /// [`seal_all`], under the DEK that a record names.
 ///
 /// An error comes with the number of the first record that did not open.
-pub(super) fn open_all(
+pub(crate) fn open_all(
     derive: impl Fn(DekId, Eras, &[u8; PREFIX_LEN], &mut Subkey) -> Result<()>,
     mut prev: Era,
     mut records: &mut [(LogId, &mut [u8])],
@@ -214,7 +214,7 @@ fn nonce(head: &Head, id: LogId) -> [u8; NONCE_LEN] {
     nonce
 }
 
-pub(super) fn era_bytes((era, prev): Eras) -> [u8; PREFIX_LEN] {
+pub(crate) fn era_bytes((era, prev): Eras) -> [u8; PREFIX_LEN] {
     let mut eras = [0; PREFIX_LEN];
     eras[..8].copy_from_slice(&era.get().to_le_bytes());
     eras[8..].copy_from_slice(&prev.get().to_le_bytes());

@@ -119,7 +119,7 @@ impl Cells {
     /// older key file.
     pub(crate) fn open_state_at(&self, sealed: &[u8], older: bool) -> Result<(LogState, u64)> {
         let plain = self.open_any(TABLE, &[], sealed)?;
-        let (state, epoch) = decode(plain.expose())?;
+        let (state, epoch) = LogState::decode(plain.expose())?;
         let found = self.shared().epoch();
         if found < epoch && !older {
             return Err(Error::RolledBack { what: "key file", found, expected: epoch });
@@ -141,29 +141,32 @@ impl fmt::Debug for LogState {
     }
 }
 
-fn decode(plain: &[u8]) -> Result<(LogState, u64)> {
-    let damaged = || Error::corrupted("a state cell is malformed");
-    let (format, rest) = plain.split_first().ok_or_else(damaged)?;
-    if *format != FORMAT {
-        return Err(Error::unsupported("state cell format", format));
-    }
-    let (numbers, rest) = rest.split_first_chunk::<64>().ok_or_else(damaged)?;
-    let (numbers, _) = numbers.as_chunks::<8>();
-    let mut numbers = numbers.iter().map(|bytes| u64::from_le_bytes(*bytes));
-    let mut number = || numbers.next().ok_or_else(damaged);
-    let mut id = || Ok::<_, Error>(LogId::new(number()?, Era::term(number()?)));
-    let (last, committed, purged) = (id()?, id()?, id()?);
-    let (sequence, epoch) = (number()?, number()?);
-    let (snapshot, vote) = match rest.split_first() {
-        Some((0, vote)) => (None, vote),
-        Some((1, rest)) => {
-            let (id, vote) = rest.split_first_chunk().ok_or_else(damaged)?;
-            (Some(StreamId::from_bytes(*id)), vote)
+impl LogState {
+    /// Returns the state in a cell's plaintext, and the epoch of the key file.
+    pub(crate) fn decode(plain: &[u8]) -> Result<(Self, u64)> {
+        let damaged = || Error::corrupted("a state cell is malformed");
+        let (format, rest) = plain.split_first().ok_or_else(damaged)?;
+        if *format != FORMAT {
+            return Err(Error::unsupported("state cell format", format));
         }
-        _ => return Err(damaged()),
-    };
-    if vote.len() > MAX_VOTE {
-        return Err(damaged());
+        let (numbers, rest) = rest.split_first_chunk::<64>().ok_or_else(damaged)?;
+        let (numbers, _) = numbers.as_chunks::<8>();
+        let mut numbers = numbers.iter().map(|bytes| u64::from_le_bytes(*bytes));
+        let mut number = || numbers.next().ok_or_else(damaged);
+        let mut id = || Ok::<_, Error>(LogId::new(number()?, Era::term(number()?)));
+        let (last, committed, purged) = (id()?, id()?, id()?);
+        let (sequence, epoch) = (number()?, number()?);
+        let (snapshot, vote) = match rest.split_first() {
+            Some((0, vote)) => (None, vote),
+            Some((1, rest)) => {
+                let (id, vote) = rest.split_first_chunk().ok_or_else(damaged)?;
+                (Some(StreamId::from_bytes(*id)), vote)
+            }
+            _ => return Err(damaged()),
+        };
+        if vote.len() > MAX_VOTE {
+            return Err(damaged());
+        }
+        Ok((Self { last, committed, purged, snapshot, sequence, vote: vote.to_vec() }, epoch))
     }
-    Ok((LogState { last, committed, purged, snapshot, sequence, vote: vote.to_vec() }, epoch))
 }

@@ -288,14 +288,16 @@ impl Streams {
     }
 
     fn open_header(&self, name: &str, header: &[u8; STREAM_HEADER_LEN]) -> Result<Header> {
+        Header::decode(self.decrypt_header(name, header)?.expose())
+    }
+
+    fn decrypt_header(&self, name: &str, header: &[u8; STREAM_HEADER_LEN]) -> Result<SecretBytes> {
         if header.iter().all(|byte| *byte == 0) {
             return Err(Error::corrupted("the stream was not finished"));
         }
         let dek = self.keyspace.shared().find(named(STREAM, header)?)?;
         let key = key(&self.keyspace, &dek, STREAM);
-        let mut message = SecretBytes::from(&header[NAME_LEN..]);
-        let plain = xchacha::open(key.expose(), &aad(&[name.as_bytes()]), message.expose_mut())?;
-        Header::decode(plain)
+        xchacha::open_from(key.expose(), &aad(&[name.as_bytes()]), &header[NAME_LEN..])
     }
 }
 

@@ -4,7 +4,10 @@ use core::mem;
 
 use super::reason::{Reason, Reasons};
 use super::slots::{SlotChange, SlotIds};
-use super::{DekFacts, Effect, Lifecycle, Mode, Offer, RESERVED_DEKS, Reconciled, Rekey, Wanted};
+use super::{
+    DekFacts, EARLIER_DEKS, Effect, Lifecycle, Mode, Offer, RESERVED_DEKS, Reconciled, Rekey,
+    Wanted,
+};
 use crate::error::{Misuse, Result};
 use crate::key::dek::DekId;
 
@@ -174,6 +177,7 @@ impl<const MAX: usize> Transition<MAX> {
         // The file may be stored in plaintext only once it holds no DEK from the time when it was locked.
         if let Mode::Unlocking { target } = self.next.mode
             && self.next.retiring.is_empty()
+            && !self.next.attachments.contains_key(EARLIER_DEKS)
         {
             self.next.mode = Mode::Clear;
             self.next.kek_version = target;

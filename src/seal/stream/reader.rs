@@ -44,8 +44,18 @@ impl Streams {
     /// - [`Error::Unauthentic`] if its header was altered or belongs to another stream, node or cluster.
     /// - [`Error::Unsupported`].
     /// - [`Error::Stream`] if `input` fails.
-    pub fn open<R: Read + Seek>(&self, name: &str, mut input: R) -> Result<StreamReader<R>> {
+    pub fn open<R: Read + Seek>(&self, name: &str, input: R) -> Result<StreamReader<R>> {
         valid_stream(name)?;
+        StreamReader::open(input, |header| self.decrypt_header(name, header))
+    }
+}
+
+impl<R: Read + Seek> StreamReader<R> {
+    /// Like [`Streams::open`]; `decrypt` returns the plaintext of the header.
+    pub(crate) fn open(
+        mut input: R,
+        decrypt: impl FnOnce(&[u8; STREAM_HEADER_LEN]) -> Result<SecretBytes>,
+    ) -> Result<Self> {
         let start = input.stream_position().map_err(Error::Stream)?;
         let end = input.seek(SeekFrom::End(0)).map_err(Error::Stream)?;
         input.seek(SeekFrom::Start(start)).map_err(Error::Stream)?;
@@ -56,13 +66,13 @@ impl Streams {
             }
             _ => Error::Stream(e),
         })?;
-        let header = self.open_header(name, &header)?;
+        let header = Header::decode(decrypt(&header)?.expose())?;
         match (sealed_len(&header.info), end.checked_sub(start)) {
             (Some(told), Some(found)) if told == found => {}
             _ => return Err(Error::corrupted("a stream's length does not match its header")),
         }
         let chunk = SecretBytes::new();
-        Ok(StreamReader { input, start, header, position: 0, chunk, loaded: None })
+        Ok(Self { input, start, header, position: 0, chunk, loaded: None })
     }
 }
 
