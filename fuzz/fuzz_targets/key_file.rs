@@ -59,7 +59,10 @@ fn read(file: &[u8]) {
             assert_eq!(facts.file_bytes, file.len());
         }
         Err(error) => {
-            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
+            assert!(matches!(
+                error,
+                Error::Corrupted { .. } | Error::Unsupported { .. } | Error::EarlierRelease { .. }
+            ));
             assert!(opened.is_err());
             let text = error.to_string();
             assert!(text.len() < 200 && !text.contains(char::is_control), "{text:?}");

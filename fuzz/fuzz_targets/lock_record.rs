@@ -11,7 +11,10 @@ fuzz_target!(|data: &[u8]| {
             assert!(record.is_locked() || record.unlock_key().is_none());
         }
         Err(error) => {
-            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
+            assert!(matches!(
+                error,
+                Error::Corrupted { .. } | Error::Unsupported { .. } | Error::EarlierRelease { .. }
+            ));
         }
     }
 });

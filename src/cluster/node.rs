@@ -89,7 +89,7 @@ pub struct KeyReport {
     /// `true` if a DEK, attachment or slot in use is exposed.
     pub exposed: bool,
     /// `true` if the key file is locked and nothing in use was ever exposed. Slots that an operator or a provider has
-    /// yet to replace do not count: they open nothing that is sealed now.
+    /// yet to replace, and an earlier release's DEKs, do not count: they open nothing that is sealed now.
     pub locked: bool,
 }
 
@@ -97,7 +97,13 @@ record!(KeyReport { epoch, kek_version, dek_made_at, retiring, exposed, locked }
 
 fn is_locked(status: &Status) -> bool {
     let waits = |exposed: &Exposed| {
-        matches!(exposed, Exposed::RecoveryKey | Exposed::Passphrases(_) | Exposed::Provider(_))
+        matches!(
+            exposed,
+            Exposed::RecoveryKey
+                | Exposed::Passphrases(_)
+                | Exposed::Provider(_)
+                | Exposed::EarlierDeks
+        )
     };
     matches!(status.protection, Protection::Locked | Protection::Locking)
         && status.exposed().iter().all(waits)

@@ -154,7 +154,7 @@ impl Cluster {
             Exposed::Dek(_) | Exposed::UnlockKey => false,
             Exposed::Attachment(name) => name != audit::KEY,
             Exposed::RecoveryKey => is_followed && !self.keys.recovery_exposed,
-            Exposed::Passphrases(_) | Exposed::Provider(_) => true,
+            Exposed::Passphrases(_) | Exposed::Provider(_) | Exposed::EarlierDeks => true,
         });
         let all = first.into_iter().chain(own.map(|own| (true, Duty::Replace(own)))).chain(last);
         all.filter_map(|(is_due, duty)| is_due.then_some(duty)).collect()
