@@ -9,8 +9,8 @@ use crate::error::{Error, Misuse, Result};
 use crate::key::{DekId, EARLIER_DEKS, EarlierDeks};
 use crate::keyring::Keyring;
 use crate::seal::{
-    CELL, Era, LogId, LogState, NAME_LEN, RECORD, RECORD_OVERHEAD, STREAM, StreamReader, era_bytes,
-    named, open_all,
+    CELL, Era, LogId, LogState, NAME_LEN, RECORD, RECORD_OVERHEAD, STREAM, STREAM_HEADER_LEN,
+    StreamReader, era_bytes, named, open_all,
 };
 use crate::secret::{SecretBytes, SecretKey};
 
@@ -138,8 +138,18 @@ impl EarlierKeys {
     ///
     /// Fails like [`Streams::open`](crate::seal::Streams::open).
     pub fn open_stream<R: Read + Seek>(&self, name: &str, input: R) -> Result<StreamReader<R>> {
-        StreamReader::open(input, |header| {
-            self.open("nodeseal/v1/stream", STREAM, &[name.as_bytes()], header)
+        self.open_stream_under(name, None, input)
+    }
+
+    /// Like [`EarlierKeys::open_stream`], with `header`, if given, in place of the stream's own.
+    pub(super) fn open_stream_under<R: Read + Seek>(
+        &self,
+        name: &str,
+        header: Option<&[u8; STREAM_HEADER_LEN]>,
+        input: R,
+    ) -> Result<StreamReader<R>> {
+        StreamReader::open(input, |own| {
+            self.open("nodeseal/v1/stream", STREAM, &[name.as_bytes()], header.unwrap_or(own))
         })
     }
 
