@@ -41,9 +41,10 @@ use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::key::{Rekey, UnlockKey};
 use crate::swarm::certificate;
+use crate::swarm::clean::wipe;
 use crate::swarm::layout::Layout;
+use crate::swarm::start;
 use crate::swarm::state::read_key_file;
-use crate::swarm::{clean, start};
 use crate::wal::etcd::SEGMENT_SIZE;
 
 /// A change to a manager's directory.
@@ -261,7 +262,7 @@ impl Manager {
             start::move_to(&*self.fs, self.layout.path(), address)?;
         }
         for path in &leftovers {
-            clean::wipe(&*self.fs, path)?;
+            wipe(&*self.fs, path)?;
         }
         report.findings.extend(remarks);
         report.leftovers = leftovers;

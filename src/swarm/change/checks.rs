@@ -6,10 +6,11 @@ use super::keys::KeyState;
 use super::rewrite::Reading;
 use super::{Manager, ManagerChange};
 use crate::error::{Misuse, Result};
+use crate::swarm::clean::half_written;
 use crate::swarm::finding::{Finding, FindingKind, Findings, at};
 use crate::swarm::layout::NodeKind;
 use crate::swarm::state::is_old_key;
-use crate::swarm::{certificate, clean, start};
+use crate::swarm::{certificate, start};
 
 impl ManagerChange<'_> {
     /// Returns `true` if the change replaces or removes the unlock key.
@@ -41,7 +42,7 @@ impl Manager {
         if !matches!(change, ManagerChange::Repair) {
             return Ok(Vec::new());
         }
-        let mut leftovers = clean::half_written(&*self.fs, &self.layout)?;
+        let mut leftovers = half_written(&*self.fs, &self.layout)?;
         let mut findings = Findings::default();
         self.check_certificate(reading, &mut findings)?;
         if !mends && findings.finish().iter().any(Finding::is_damage) {

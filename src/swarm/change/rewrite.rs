@@ -17,6 +17,7 @@ use crate::fs::{self, Fs, Lock, with_suffix};
 use crate::key::UnlockKey;
 use crate::length::wide;
 use crate::secret::SecretBytes;
+use crate::swarm::clean::has_more;
 use crate::swarm::finding::{Finding, FindingKind, Findings, Severity};
 use crate::swarm::image::Image;
 use crate::swarm::key_file::NodeKeys;
@@ -28,7 +29,7 @@ use crate::swarm::objects::{SwarmObjectKind, update_request, with_unlock_key};
 use crate::swarm::record::{self, Cipher, Sealer};
 use crate::swarm::replay::Replay;
 use crate::swarm::state::{Gathered, gather};
-use crate::swarm::{clean, snapshot, table};
+use crate::swarm::{snapshot, table};
 use crate::wal::etcd::{self, cut_off};
 use crate::wal::{RecordType, SegmentName};
 
@@ -200,9 +201,7 @@ impl Reading {
     /// has none.
     pub(super) fn has_more_aside(&self, fs: &dyn Fs) -> bool {
         let Gathered { log, base, .. } = &self.gathered;
-        log.others
-            .iter()
-            .any(|aside| matches!(clean::has_more(fs, aside, &log.paths, *base), Ok(true)))
+        log.others.iter().any(|aside| matches!(has_more(fs, aside, &log.paths, *base), Ok(true)))
     }
 
     /// Returns the other members.

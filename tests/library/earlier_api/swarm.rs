@@ -38,7 +38,7 @@ fn old_names_mean_the_present_types() {
     ] {
         assert_eq!(old, new);
     }
-    let _: [fn(_, _, _) -> _; 2] = [swarm::clean_in, swarm::leftovers_in];
+    let _ = (swarm::clean_in, swarm::leftovers_in);
     let _ = (swarm::attest_in, swarm::doctor_in, swarm::inspect_in, swarm::verify_in);
     let _ = (swarm::export_in, swarm::import_in, swarm::redact_in, Manager::open_in);
     let _ = (swarm::plan_export_in, swarm::plan_import_in, swarm::plan_redact_in);
