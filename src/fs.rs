@@ -33,7 +33,7 @@ pub use real::RealFs;
 #[cfg(feature = "swarm")]
 pub(crate) use real::own_user;
 pub use sim::{Fault, Loss, SimFs};
-#[cfg(feature = "swarm")]
+#[cfg(any(feature = "swarm", feature = "upgrade"))]
 pub(crate) use whole_file::create_in_dir;
 pub(crate) use whole_file::{
     Unreplaced, copy, read, remove_if_there, remove_stale, replace, try_replace, try_replace_after,
@@ -76,6 +76,18 @@ pub trait Fs: fmt::Debug + Send + Sync {
     /// Fails with `CrossesDevices` if the paths do not share a directory, since the rename would
     /// not be durable atomically, or any other I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+
+    /// Gives a file a second name, which must not exist and may be in another directory. A
+    /// [`sync_dir`](Self::sync_dir) of that directory makes it durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `AlreadyExists`, `CrossesDevices`, `Unsupported` where it is not provided, or any
+    /// other I/O error.
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let _ = (from, to);
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Removes a file.
     ///

@@ -296,6 +296,18 @@ impl Fs for SimFs {
         })
     }
 
+    fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.operation(|disk| {
+            let (inode, (dir, name)) = (disk.find(from)?, disk.find_name(to)?);
+            disk.file(inode)?;
+            if disk.find(to).is_ok() {
+                return Err(io::ErrorKind::AlreadyExists.into());
+            }
+            disk.dir_mut(dir)?.make(NameChange::Add { name, inode });
+            Ok(())
+        })
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.operation(|disk| {
             let inode = disk.find(path)?;
