@@ -7,7 +7,7 @@ use super::examine::Looked;
 use super::high_water::HighWater;
 use super::open::{lock, remove_temps};
 use super::options::Options;
-use super::{Inner, Store, names};
+use super::{Inner, Store, earlier, names};
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs};
 use crate::keyring::{Follower, Keyring, Location};
@@ -23,6 +23,7 @@ impl Store {
     /// - [`Misuse::KeyspaceRegistered`] if the name is already registered, wherever that store is:
     ///   its directory may be on an unmounted volume.
     /// - [`Error::Exists`] if the directory contains a log, a high-water mark or an unfinished restore.
+    /// - [`Error::EarlierRelease`] if it contains a store of the first release.
     /// - [`Misuse::OutOfBounds`] for an invalid segment size.
     /// - [`Misuse::State`] with [`Options::read_only`].
     /// - [`Error::Unrecorded`] or [`Error::Unanchored`] if another store or the anchor could not
@@ -48,13 +49,14 @@ impl Store {
         if options.read_only {
             return Err(Misuse::State("cannot create a store with `Options::read_only`").into());
         }
+        let (fs, dir) = location.into_parts();
+        earlier::refuse(&*fs, &dir)?;
         let claim = keyring.claim(&options.name)?;
         let _opening = keyring.shared().opening(&options.name);
         let before = claim.registered();
         if before.is_some_and(|(_, made)| made) {
             return Err(Misuse::KeyspaceRegistered(options.name).into());
         }
-        let (fs, dir) = location.into_parts();
         fs.at(&dir).create_dir_all()?;
         let lock = lock(&*fs, &dir)?;
         let marker = dir.join(names::RESTORING);
@@ -74,7 +76,7 @@ impl Store {
         let keyspace = claim.register_store()?;
         let cells = keyspace.cells();
         remove_temps(&*fs, &dir)?;
-        let state = LogState { sequence: 1, ..LogState::default() };
+        let state = LogState { sequence: options.first_sequence, ..LogState::default() };
         // Create this first: a log without a high-water mark looks tampered with.
         let high_water = HighWater::create(&*fs, &dir, &cells, state.sequence)?;
         let looked = Looked::empty(state, keyring.shared().epoch());

@@ -11,30 +11,33 @@ use crate::secret::SecretBytes;
 use crate::wal::{self, RecordType};
 
 /// An entry: `index 8 · era 8 · era of the entry before 8 · sealed record`.
-pub(super) const RECORD: RecordType = RecordType::Own(16);
+pub(crate) const RECORD: RecordType = RecordType::Own(16);
 /// The end of a change: `sequence 8 · durable 8 · sealed state cell`. Only frames that precede a
 /// complete state frame take effect. `durable` is the sequence up to which changes were known to be
 /// durable when it was written.
-pub(super) const STATE: RecordType = RecordType::Own(17);
+pub(crate) const STATE: RecordType = RecordType::Own(17);
 /// All metadata: `sequence 8 · sealed cell`, the sequence being that of the change it came with.
-pub(super) const META: RecordType = RecordType::Own(18);
+pub(crate) const META: RecordType = RecordType::Own(18);
 /// The header of the snapshot's stream 4096, and if its content key was exposed SHA-256 of its file 32.
-pub(super) const SNAPSHOT: RecordType = RecordType::Own(19);
+pub(crate) const SNAPSHOT: RecordType = RecordType::Own(19);
 /// The list of live earlier segments ([`super::table`]).
 pub(super) const TABLE: RecordType = RecordType::Own(20);
 
 /// The start of every segment's opening record, followed by the store's keyspace id.
-pub(super) const MAGIC: &[u8] = b"nodeseal store 1\n";
+pub(crate) const MAGIC: &[u8] = b"nodeseal store 1\n";
 pub(super) const RECORD_HEAD: usize = 24;
 /// The number of bytes that precede an entry's plaintext in its frame.
 pub(super) const ENTRY_HEAD: usize = wal::HEAD + RECORD_HEAD + RECORD_OVERHEAD;
 
-pub(super) type Meta = BTreeMap<String, Arc<SecretBytes>>;
+pub(crate) type Meta = BTreeMap<String, Arc<SecretBytes>>;
 
 /// Parses a segment's opening record and returns its keyspace.
 pub(super) fn parse_owner(data: &[u8]) -> Result<KeyspaceId> {
     let other = || Error::unsupported("segment", "of another version");
     let id = data.strip_prefix(MAGIC).ok_or_else(other)?;
+    if id.is_empty() {
+        return Err(Error::earlier("the segment"));
+    }
     let id =
         id.try_into().map_err(|_| Error::corrupted("a segment without a valid keyspace id"))?;
     Ok(KeyspaceId::from_bytes(id))
@@ -50,7 +53,7 @@ pub(super) fn record_head(id: LogId, prev: Era) -> [u8; RECORD_HEAD] {
 }
 
 /// Parses an entry frame into its id, the previous era and the sealed record.
-pub(super) fn parse_record(data: &[u8]) -> Result<(LogId, Era, &[u8])> {
+pub(crate) fn parse_record(data: &[u8]) -> Result<(LogId, Era, &[u8])> {
     let short = || Error::corrupted("the frame is too short for an entry");
     let (index, rest) = number(data).ok_or_else(short)?;
     if index == u64::MAX {
@@ -61,7 +64,7 @@ pub(super) fn parse_record(data: &[u8]) -> Result<(LogId, Era, &[u8])> {
     Ok((LogId::new(index, Era::term(era)), Era::term(prev), sealed))
 }
 
-pub(super) fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+pub(crate) fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
     bytes.split_first_chunk().map(|(number, rest)| (u64::from_le_bytes(*number), rest))
 }
 
@@ -126,7 +129,7 @@ pub(super) fn encode_meta(meta: &Meta) -> Result<SecretBytes> {
     Ok(plain)
 }
 
-pub(super) fn decode_meta(plain: &[u8]) -> Result<Meta> {
+pub(crate) fn decode_meta(plain: &[u8]) -> Result<Meta> {
     let damaged = || Error::corrupted("malformed metadata");
     let mut meta = Meta::new();
     let mut rest = plain;

@@ -10,7 +10,7 @@ use super::format::{self, META, RECORD, SNAPSHOT, STATE, SnapshotHeader, TABLE};
 use super::high_water::{self, HighWater};
 use super::options::Options;
 use super::snapshot::{STREAM, open_stream};
-use super::{Store, frames, names, table};
+use super::{Store, earlier, frames, names, table};
 use crate::error::{Error, Result};
 use crate::fs::Fs;
 use crate::keyring::{Keyring, Keyspace, Location};
@@ -114,8 +114,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Missing`] if the directory does not exist, or with [`Error::Io`] or
-    /// [`Misuse::Name`](crate::Misuse::Name). Problems in the store are findings, not errors.
+    /// Fails with [`Error::Missing`] if the directory does not exist, or with [`Error::EarlierRelease`],
+    /// [`Error::Io`] or [`Misuse::Name`](crate::Misuse::Name). Problems in the store are findings, not errors.
     pub fn inspect(
         location: impl Into<Location>,
         keyring: Option<&Keyring>,
@@ -124,6 +124,7 @@ impl Store {
     ) -> Result<StoreInspection> {
         options.check()?;
         let (fs, dir) = location.into().into_parts();
+        earlier::refuse(&*fs, &dir)?;
         let keyspace = keyring.map(|keyring| keyring.keyspace_to_read(&options.name));
         let (keyspace, mut refusal) = match keyspace {
             Some(Ok(keyspace)) => (Some(keyspace), None),
@@ -207,6 +208,9 @@ impl Looking<'_> {
             let (offset, entry, condition) = match step {
                 SegmentItem::Record(record) => {
                     let (entry, opened) = self.frame(record.kind, reader.data());
+                    if let Some(Err(error @ Error::EarlierRelease { .. })) = opened {
+                        return Err(error.in_file(path));
+                    }
                     let condition = match record.check {
                         Check::DataAltered | Check::Unfollowed => {
                             Condition::Corrupted("an altered frame")

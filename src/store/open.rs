@@ -21,7 +21,7 @@ use super::snapshot::{Doubts, SnapshotSpare};
 use super::stats::Counters;
 use super::sync::Synced;
 use super::view::View;
-use super::{Inner, Store, names, read_only};
+use super::{Inner, Store, earlier, names, read_only};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::keyring::{Follower, Following, Keyring, Keyspace, Location};
@@ -39,6 +39,7 @@ impl Store {
     /// # Errors
     ///
     /// - [`Error::Missing`] if there is no log, or its high-water mark or snapshot is missing.
+    /// - [`Error::EarlierRelease`] for a store of the first release, whatever is accepted.
     /// - [`Error::UnknownKeyspace`] if the log exists but its name is not registered.
     /// - [`Error::UnknownDek`] if the keyring does not hold the store's keys.
     /// - [`Error::RolledBack`] if the log, key file, metadata or snapshot was rolled back.
@@ -54,6 +55,7 @@ impl Store {
     ) -> Result<Self> {
         options.check()?;
         let (fs, dir) = location.into().into_parts();
+        earlier::refuse(&*fs, &dir)?;
         if options.read_only {
             return read_only::open((fs, dir), keyring, options);
         }

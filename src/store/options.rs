@@ -51,6 +51,7 @@ pub struct Options<'a> {
     pub(super) read_only: bool,
     pub(super) accept: Accepted,
     pub(super) not_before: Option<StoreAnchor>,
+    pub(super) first_sequence: u64,
     pub(super) threads: NonZeroUsize,
     pub(super) verify: Option<Box<dyn FnMut(VerifyProgress) + Send + 'a>>,
 }
@@ -69,6 +70,7 @@ impl<'a> Options<'a> {
             read_only: false,
             accept: Accepted::default(),
             not_before: None,
+            first_sequence: 1,
             threads: NonZeroUsize::MIN,
             verify: None,
         }

@@ -11,7 +11,7 @@ use crate::keyring::{Keyring, Location};
 use crate::seal::StreamReader;
 use crate::store::high_water::HighWater;
 use crate::store::open::lock;
-use crate::store::{Options, Store, names};
+use crate::store::{Options, Store, earlier, names};
 
 /// A store's backup that was unlocked, and of which every byte is authentic.
 ///
@@ -82,10 +82,27 @@ impl VerifiedBackup {
     }
 }
 
+impl Store {
+    /// Forgets `name` if its store is in `dir`. Otherwise the name belongs to another, whose data must stay readable.
+    pub(crate) fn forget_if_at(
+        fs: &dyn Fs,
+        dir: &Path,
+        keyring: &Keyring,
+        name: &str,
+    ) -> Result<()> {
+        match keyring.keyspace_to_read(name).and_then(|it| HighWater::read(fs, dir, &it.cells())) {
+            Ok(_) => keyring.forget(name).map(drop),
+            Err(error @ Error::Io { .. }) => Err(error),
+            Err(_) => Ok(()),
+        }
+    }
+}
+
 const LOCK: &str = "store.lock";
 
 /// Creates `dir`, or removes what an interrupted restore left in it. Nothing has used that.
 fn clear(fs: &dyn Fs, dir: &Path, keyring: &Keyring, name: &str) -> Result<()> {
+    earlier::refuse(fs, dir)?;
     fs.at(dir).create_dir_all()?;
     // First without the lock, so that nothing is created in a directory that is in use.
     left_in(fs, dir)?;
@@ -93,12 +110,7 @@ fn clear(fs: &dyn Fs, dir: &Path, keyring: &Keyring, name: &str) -> Result<()> {
     let _ = names::create(fs, &dir.join(LOCK));
     let _lock = lock(fs, dir)?;
     let left = left_in(fs, dir)?;
-    // Unless this is the store of that name, the name belongs to another, whose data must stay readable.
-    match keyring.keyspace_to_read(name).and_then(|it| HighWater::read(fs, dir, &it.cells())) {
-        Ok(_) => _ = keyring.forget(name)?,
-        Err(error @ Error::Io { .. }) => return Err(error),
-        Err(_) => {}
-    }
+    Store::forget_if_at(fs, dir, keyring, name)?;
     left.iter().try_for_each(|path| fs::remove_if_there(fs, path))?;
     fs.at(dir).sync_dir()?;
     fs::remove_if_there(fs, &dir.join(names::RESTORING))
