@@ -9,11 +9,12 @@ mod key_file;
 mod keys;
 mod lock;
 mod records;
-#[cfg(feature = "swarm")]
-mod swarm;
+mod segment;
+mod store;
+mod switch;
 
 pub use keys::KeyFileUpgrade;
 pub use lock::lock_record;
 pub use records::EarlierKeys;
-#[cfg(feature = "swarm")]
-pub use swarm::{convert_swarm_export, import_swarm_export, read_attestation};
+pub use store::{NewStore, OldStore, StoreUpgrade, StoreUpgraded};
+pub use switch::{UpgradeProgress, UpgradeStep};

@@ -11,8 +11,7 @@
 mod architecture;
 mod data_keys;
 mod documents;
-mod earlier_api;
-mod earlier_swarm;
+mod earlier_store;
 mod exposed_locks;
 mod forged_log;
 mod fuzz_regressions;

@@ -28,7 +28,8 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     // If a newer version wrote it, the log must stay as it is.
     let is_unsupported = error.kind() == ErrorKind::Unsupported;
     let is_older = matches!(error, Error::RolledBack { what: "key file", .. });
-    if is_older || !is_unsupported && !is_damage(&error, &args.dir) {
+    let is_earlier = matches!(error, Error::EarlierRelease { .. });
+    if is_older || is_earlier || !is_unsupported && !is_damage(&error, &args.dir) {
         return Err(error.into());
     }
     say!("refused: {error}")?;
