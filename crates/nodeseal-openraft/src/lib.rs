@@ -29,6 +29,8 @@ mod manager;
 mod rejoin;
 mod restore;
 mod snapshot;
+#[cfg(feature = "upgrade")]
+pub mod upgrade;
 
 pub use diverged::check_leader;
 pub use entry::EntryData;

@@ -20,6 +20,8 @@ mod settings;
 mod snapshot;
 mod state;
 mod threads;
+#[cfg(feature = "upgrade")]
+pub mod upgrade;
 
 pub use log::{Ends, Log};
 pub use rejoin::{Rejoin, accept_loss};

@@ -14,6 +14,7 @@ mod slot;
 mod transfer;
 
 pub use reader::SnapshotReader;
+pub(crate) use reader::header;
 pub use transfer::Transfer;
 
 use crate::format::{HardState, LogId, SnapshotMeta};
@@ -208,7 +209,9 @@ impl Snapshots {
 }
 
 /// Returns where a snapshot's log ends, and its metadata, encoded.
-fn place<N: NodeId, M: Data>(meta: &SnapshotMeta<N, M>) -> io::Result<(SealedId, Vec<u8>)> {
+pub(crate) fn place<N: NodeId, M: Data>(
+    meta: &SnapshotMeta<N, M>,
+) -> io::Result<(SealedId, Vec<u8>)> {
     let at = meta.last.as_ref().map_or(Ok(SealedId::START), LogId::sealed)?;
     Ok((at, meta.encode()?))
 }
@@ -220,7 +223,7 @@ pub(crate) fn finish(
     (mut writer, len): (SnapshotWriter, u64),
 ) -> Result<nodeseal::store::Snapshot, Error> {
     writer.write_all(meta).map_err(Error::Stream)?;
-    writer.finish(at, &reader::header(len))
+    writer.finish(at, &header(len))
 }
 
 /// Ends a snapshot and installs it, unless the store has one that covers more.
@@ -263,12 +266,12 @@ pub(crate) fn finish_purge<N: NodeId>(store: &Store) -> Result<(), Error> {
     store.apply(change)
 }
 
-struct Counted {
-    to: SnapshotWriter,
-    len: u64,
+pub(crate) struct Counted<W> {
+    pub(crate) to: W,
+    pub(crate) len: u64,
 }
 
-impl Write for Counted {
+impl<W: Write> Write for Counted<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = self.to.write(bytes)?;
         self.len += count as u64;

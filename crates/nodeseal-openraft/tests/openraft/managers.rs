@@ -3,6 +3,8 @@
 mod calls;
 mod diverged;
 mod incident;
+#[cfg(feature = "upgrade")]
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -24,7 +24,7 @@ pub struct SnapshotReader {
 pub(super) type Found = (Vec<u8>, SnapshotReader);
 
 /// Returns what the header of a snapshot holds whose state machine wrote `len` bytes.
-pub(super) fn header(len: u64) -> [u8; 9] {
+pub(crate) fn header(len: u64) -> [u8; 9] {
     let mut header = [FORM; 9];
     header[1..].copy_from_slice(&len.to_le_bytes());
     header
