@@ -16,6 +16,8 @@ mod earlier;
 mod end_mark;
 #[cfg(feature = "cluster")]
 mod events;
+#[cfg(feature = "upgrade")]
+mod follow;
 mod key;
 mod line;
 mod read;
@@ -173,6 +175,7 @@ impl FileSink {
     /// - [`Error::Corrupted`] if a line was altered or is missing. The location's index is the number of the first such
     ///   line, or 1 if it is only known to predate the current key. For an earlier file, the error names only the file.
     ///   A wrong key causes the same error, because it is indistinguishable from an altered end mark.
+    /// - [`Error::EarlierRelease`] if the first release wrote the file.
     /// - [`Error::RolledBack`] if the file is older than the anchor.
     /// - [`Error::Missing`] if the file is missing, or an earlier file is missing while an even older one exists.
     /// - [`Error::Io`] if reading fails.

@@ -99,6 +99,8 @@ mod stats;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "upgrade")]
+pub(crate) use apply::Adopted;
 pub use backup::{Backup, BackupInfo};
 pub use command::Command;
 pub use dispatch::{Dispatch, NotDispatched};

@@ -45,7 +45,13 @@ pub(super) fn check(
     while let Some(text) = reader.line()? {
         let tail = &found.tail;
         let whole = text.strip_suffix(b"\n");
-        let next = whole.and_then(line::read).and_then(|line| Some((tail.next(&line)?, line)));
+        let line = whole.and_then(line::read);
+        // Only the first release began a file without a summary.
+        let is_bare = |line: &Line<'_>| line.before.is_none() && line.is_authentic(key, &[0; 32]);
+        if tail.len == 0 && line.as_ref().is_some_and(is_bare) {
+            return Err(Error::earlier("the audit file").in_file(path));
+        }
+        let next = line.and_then(|line| Some((tail.next(&line)?, line)));
         let authentic = next.as_ref().is_some_and(|(_, line)| {
             (keyed || line.before.is_some()) && line.is_authentic(key, &tail.at.chain)
         });

@@ -12,6 +12,8 @@ use crate::audit::{Action, Event};
 use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
 use crate::time::Time;
 
+#[cfg(feature = "upgrade")]
+mod adopt;
 mod assign;
 mod keys;
 mod labels;
@@ -21,6 +23,8 @@ mod secrets;
 mod services;
 mod tasks;
 
+#[cfg(feature = "upgrade")]
+pub(crate) use adopt::Adopted;
 pub(super) use assign::needed;
 
 type Done = Result<(), Refusal>;
@@ -35,6 +39,8 @@ struct Applier<'a> {
     events: Vec<Event>,
     /// The events for nodes and labels, which follow the others and are not part of the outcome.
     later: Vec<Event>,
+    /// `false` for a command of a release that accepted payloads which do not open.
+    checks_payloads: bool,
 }
 
 impl Cluster {
@@ -93,7 +99,7 @@ impl Cluster {
 impl<'a> Applier<'a> {
     fn new(state: &'a mut Cluster, index: u64, at: Time, by: String) -> Self {
         let (to_notify, events, later) = (BTreeSet::new(), Vec::new(), Vec::new());
-        Self { state, index, at, by, to_notify, events, later }
+        Self { state, index, at, by, to_notify, events, later, checks_payloads: true }
     }
 
     fn request(&mut self, request: Request) -> Done {

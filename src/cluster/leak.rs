@@ -154,6 +154,12 @@ fn unseen(ledger: &Ledger<'_>, audit: &Path) -> Vec<String> {
             "what was before {restarted}, when the audit file was restarted: the earlier files may be forged"
         ));
     }
+    if let Some(upgraded) = ledger.upgraded {
+        unseen.push(format!(
+            "the copy that the upgrade at {upgraded} kept: until it was removed, it opened with the key of that time, \
+             and had the secrets of that time"
+        ));
+    }
     if ledger.has_peers || ledger.locks.has_gap {
         let what = "commands that reached this node only in a snapshot, and when the other key files followed: assess \
              the leak on every manager";

@@ -182,7 +182,7 @@ impl Applier<'_> {
     ) -> Done {
         let version = payload.key_version();
         let held = self.state.keys.get(version).ok_or(Refusal::PayloadKey { version })?;
-        if held.key.opens(id, number, payload) {
+        if !self.checks_payloads || held.key.opens(id, number, payload) {
             Ok(())
         } else {
             Err(Refusal::Payload { secret: id.to_string(), number })

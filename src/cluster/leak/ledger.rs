@@ -27,6 +27,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action::AuditKeyRotated,
     Action::AuditRestarted,
     Action::Restored,
+    Action::Upgraded,
 ];
 
 /// A version of a secret.
@@ -45,6 +46,8 @@ pub(super) struct Ledger<'a> {
     pub(super) restored: Option<Time>,
     /// The time when the audit file was restarted. Nothing vouches for the files before it.
     pub(super) restarted: Option<Time>,
+    /// The time of the upgrade from the first release, which did not record every change of the keys.
+    pub(super) upgraded: Option<Time>,
     /// The number of oldest audit files that were deleted.
     pub(super) deleted: u64,
     /// The versions of secrets, each with the period in which the state had it.
@@ -73,6 +76,7 @@ impl<'a> Ledger<'a> {
             has_peers: false,
             restored: None,
             restarted: None,
+            upgraded: None,
             deleted: history.deleted,
             versions: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -92,6 +96,7 @@ impl<'a> Ledger<'a> {
         let begun = Period::since(time);
         match (action, secret, version) {
             (Action::Restored, ..) => self.restored = Some(time),
+            (Action::Upgraded, ..) => self.upgraded = Some(time),
             (Action::AuditRestarted, ..) => self.restarted = Some(time),
             (Action::SecretCreated, Some(id), Some(number)) => {
                 self.names.extend(detail.map(|name| (id.clone(), name)));

@@ -79,6 +79,12 @@ impl Locks {
         let (detail, announced) = (event.detail.as_deref().unwrap_or(""), self.announced.take());
         match event.action {
             Action::LockChanged => self.change(version, detail, at, announced.as_deref()),
+            // Nothing shows since when the key of an upgraded store has been in use.
+            Action::Upgraded if !detail.is_empty() => {
+                *self = Self::default();
+                self.unlock_keys
+                    .extend((detail == "locked").then(|| Period::since(Time::default())));
+            }
             Action::LockBehind => {
                 self.set_followed(None, |change| change.version > version);
                 self.announced = Some(detail.to_owned());

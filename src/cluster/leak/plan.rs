@@ -80,7 +80,8 @@ fn extent(
     let leaked = in_use(&locks.on_disk(keys), at);
     let is_partial = ledger.deleted > 0 || ledger.restored.is_some() || ledger.has_peers;
     let always = Period { from: Time::default(), until: renewed.filter(|_| !is_recovery) };
-    if ledger.restarted.is_some() || locks.has_gap || is_partial && leaked.is_none() {
+    let is_lost = ledger.restarted.is_some() || ledger.upgraded.is_some_and(|since| at < since);
+    if is_lost || locks.has_gap || is_partial && leaked.is_none() {
         // The history of the keys is lost, so assume the worst.
         return Ok(Some((format!("at worst, everything {}", until(&always)), always)));
     }
