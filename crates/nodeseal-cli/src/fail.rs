@@ -45,6 +45,8 @@ pub(crate) enum Failure {
         log: u64,
         audit: u64,
     },
+    /// The files of an earlier release are not intact, with the step to take.
+    NotUpgraded(Error, &'static str),
     /// `init` or `restore` did not finish in this directory.
     Unfinished(PathBuf, &'static str),
     /// Other commands held the store until the timeout.
@@ -101,6 +103,7 @@ impl Failure {
             | Self::Unsalvageable(_)
             | Self::Audit(_)
             | Self::EarlierAudit(_)
+            | Self::NotUpgraded(..)
             | Self::OlderLog { .. } => ExitCode::from(CORRUPTED),
             Self::Usage(_) => ExitCode::from(USAGE),
             Self::UnlockKey(..) => ExitCode::from(KEY),
@@ -195,6 +198,9 @@ impl fmt::Display for Failure {
                  audit file, so the log was replaced with an older copy: to accept that copy, \
                  run `audit restart`"
             ),
+            Self::NotUpgraded(error, advice) => {
+                write!(f, "{error}; nothing was upgraded: {advice}")
+            }
             Self::Unfinished(dir, command) => {
                 write!(f, "{}: `{command}` did not finish: run it again", dir.display())
             }

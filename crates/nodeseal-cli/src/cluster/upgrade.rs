@@ -1,0 +1,189 @@
+//! The `upgrade` command.
+
+use std::io::{self, IsTerminal};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use nodeseal::audit::{Action, Event, Sink};
+use nodeseal::time::Time;
+use nodeseal::upgrade::{DataDirUpgrade, DataDirUpgraded, UpgradeProgress, UpgradeStep};
+use nodeseal::{Error, UnlockKey};
+use serde::Serialize;
+
+use super::args::Data;
+use super::files::Files;
+use crate::fail::{Failure, Result};
+use crate::stdio;
+
+/// The interval between progress lines within a step.
+const EVERY: Duration = Duration::from_secs(1);
+
+#[derive(clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+pub(crate) struct Upgrade {
+    #[command(flatten)]
+    data: Data,
+    /// Reads and checks everything, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// Shows progress even if standard error is not a terminal.
+    #[arg(long)]
+    progress: bool,
+    /// Prints JSON.
+    #[arg(long)]
+    json: bool,
+    /// Accepts an audit file that does not verify, like `audit restart`.
+    #[arg(long)]
+    restart_audit: bool,
+    /// Drops any passphrases that a program added to the key file.
+    #[arg(long)]
+    drop_passphrases: bool,
+}
+
+#[derive(Serialize)]
+struct Report {
+    needed: bool,
+    dry_run: bool,
+    contents: Option<Contents>,
+    old_copy: Option<String>,
+    notes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Contents {
+    secrets: usize,
+    versions: usize,
+    services: usize,
+    tasks: usize,
+    nodes: usize,
+    audit_lines: u64,
+}
+
+pub(super) fn run(command: &Upgrade) -> Result<ExitCode> {
+    let (data, files) = (&command.data, Files::of(&command.data.data_dir));
+    files.check_exists()?;
+    let attempt = |key: Option<&UnlockKey>| {
+        data.wait.in_turn(&files.dir, || command.attempt(key)).map(|(upgraded, _)| upgraded)
+    };
+    let key = data.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()?;
+    let upgraded = match (attempt(key.as_ref()), stdio::terminal()) {
+        (Err(Failure::Library(Error::KeyRequired)), Some(terminal)) => {
+            attempt(Some(&stdio::unlock_key(terminal)?))
+        }
+        (done, _) => done,
+    };
+    let upgraded = upgraded.inspect_err(|failure| {
+        if let Failure::Library(error @ Error::WrongKey) = failure {
+            let mut event = Event::new(Action::UnlockFailed, Time::now());
+            event.detail = Some(error.to_string());
+            // It reports its own failure.
+            let _ = files.attempts().record(&event);
+        }
+    })?;
+    let report = Report::of(&upgraded, command.dry_run);
+    report.notes.iter().for_each(|note| tell!("warning: {note}"));
+    remind(&data.data_dir);
+    if command.json { stdio::write_json(&report) } else { say!("{}", report.text()) }?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Upgrade {
+    fn attempt(&self, key: Option<&UnlockKey>) -> Result<DataDirUpgraded> {
+        let mut upgrade = DataDirUpgrade::new(&self.data.data_dir);
+        if let Some(key) = key {
+            upgrade = upgrade.unlock_key(key);
+        }
+        if self.dry_run {
+            upgrade = upgrade.dry_run();
+        }
+        if self.restart_audit {
+            upgrade = upgrade.restart_audit();
+        }
+        if self.drop_passphrases {
+            upgrade = upgrade.drop_other_passphrases();
+        }
+        let (shows, mut last) = (self.progress || io::stderr().is_terminal(), None);
+        let show = |UpgradeProgress { step, done, of, .. }| {
+            let is_due = |(before, at): (_, Instant)| before != step || at.elapsed() >= EVERY;
+            if shows && last.is_none_or(is_due) {
+                last = Some((step, Instant::now()));
+                match step {
+                    UpgradeStep::Read => tell!("reading entry {done} of {of} …"),
+                    UpgradeStep::Write => tell!("writing the new files …"),
+                    UpgradeStep::Verify => tell!("verifying the new files …"),
+                    _ => tell!("switching to the new files …"),
+                }
+            }
+        };
+        upgrade.run(show).map_err(|error| self.explain(error))
+    }
+
+    /// The usual advice names commands that refuse an old directory.
+    fn explain(&self, error: Error) -> Failure {
+        let is_audit = |path: &Path| {
+            ["audit.log", "audit.log.end"].iter().any(|name| path == self.data.data_dir.join(name))
+        };
+        let is_audit = match &error {
+            Error::RolledBack { what, .. } => matches!(*what, "log" | "audit file"),
+            Error::Missing(path) => is_audit(path),
+            Error::Corrupted { location, .. } => location.file.as_deref().is_some_and(is_audit),
+            _ => false,
+        };
+        if is_audit {
+            let advice = "put back the right files or, to go on without a verified history, pass --restart-audit";
+            Failure::NotUpgraded(error, advice)
+        } else if error.kind() == nodeseal::ErrorKind::Corrupted {
+            Failure::NotUpgraded(error, "upgrade an intact copy of the directory")
+        } else {
+            error.into()
+        }
+    }
+}
+
+impl Report {
+    fn of(upgraded: &DataDirUpgraded, dry_run: bool) -> Self {
+        let contents = upgraded.contents.map(|stats| Contents {
+            secrets: stats.secrets,
+            versions: stats.versions,
+            services: stats.services,
+            tasks: stats.tasks,
+            nodes: stats.nodes,
+            audit_lines: upgraded.audit_lines,
+        });
+        let old_copy = upgraded.old_copy.as_ref().map(|path| path.display().to_string());
+        let notes = upgraded.notes.iter().map(ToString::to_string).collect();
+        Self { needed: upgraded.is_needed, dry_run, contents, old_copy, notes }
+    }
+
+    fn text(&self) -> String {
+        let verb = if self.dry_run { "would convert" } else { "converted" };
+        match &self.contents {
+            Some(Contents { secrets, versions, services, tasks, nodes, audit_lines }) => format!(
+                "{verb} {secrets} secrets with {versions} versions, {services} services, {tasks} tasks, \
+                 {nodes} nodes and {audit_lines} audit lines"
+            ),
+            None if !self.needed => "the store needs no upgrade".to_owned(),
+            None if self.dry_run => "would finish an interrupted upgrade".to_owned(),
+            None => "finished an interrupted upgrade".to_owned(),
+        }
+    }
+}
+
+/// Returns the warning about the files from before an upgrade, if the data directory still has them.
+pub(super) fn old_copy(dir: &Path) -> Option<String> {
+    let copy = dir.join("before-upgrade");
+    copy.symlink_metadata().is_ok().then(|| {
+        format!(
+            "the store from before the upgrade keeps its secrets and its unlock key, or lack of one, whatever is \
+             changed later: remove it with `rm -r {}`",
+            copy.display()
+        )
+    })
+}
+
+pub(super) fn remind(dir: &Path) {
+    if let Some(warning) = old_copy(dir) {
+        tell!("{warning}");
+    }
+}

@@ -1,0 +1,170 @@
+//! The command on the data directories of release ad94381.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use crate::support::{code, json, own, text};
+
+const STORES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases/ad94381/cluster/stores.tar.xz");
+
+/// The unpacked stores, and the options that open one of them.
+struct Old(tempfile::TempDir, &'static str);
+
+impl Old {
+    fn new(options: &'static str) -> Self {
+        let (dir, mut tar) = (tempfile::tempdir().unwrap(), Command::new("tar"));
+        tar.args(["--no-same-owner", "-xpmJf", STORES]);
+        assert!(tar.current_dir(&dir).status().unwrap().success());
+        Self(dir, options)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn bare(&self, line: &str) -> Output {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_nodeseal"));
+        command.env_remove("NODESEAL_DATA_DIR").env_remove("NODESEAL_UNLOCK_KEY_FILE");
+        command.args(line.split(' ')).current_dir(&self.0).output().unwrap()
+    }
+
+    fn run(&self, line: &str) -> Output {
+        self.bare(&format!("{line} {}", self.1))
+    }
+
+    fn ok(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
+        text(&output.stdout).trim_end().to_owned()
+    }
+}
+
+/// Returns the paths below `dir`, each with its mode and contents.
+fn tree(dir: &Path) -> Vec<(PathBuf, u32, Vec<u8>)> {
+    let mut found = Vec::new();
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            found.extend(tree(&path));
+        }
+        let mode = path.metadata().unwrap().mode() & 0o777;
+        found.push((path.clone(), mode, fs::read(path).unwrap_or_default()));
+    }
+    found.sort();
+    found
+}
+
+#[test]
+fn every_command_names_the_upgrade_and_changes_nothing() {
+    let old = Old::new("--data-dir rotating --unlock-key-file rotating.key");
+    let before = tree(old.0.path());
+    let in_dir = "status;secret ls;secret create new rotating.said/delivered;secret rm tls;service ls;node add w9;\
+         task ls;audit verify;audit restart;unlock-key rotate --to new.key;lock --to new.key;remove-lock;\
+         payload-key rotate;recovery drop;backup new.backup;backup new.backup --salvage;\
+         backup new.backup --salvage --accept-older-key-file;plan leak --what disk --at 2020-01-01T00:00:00Z";
+    let store =
+        "--dir rotating/log --keys rotating/keys --name cluster --unlock-key-file rotating.key";
+    let mut lines: Vec<_> = in_dir.split(';').map(|line| format!("{line} {}", old.1)).collect();
+    lines.extend(["inspect", "verify", "repair --dry-run"].map(|it| format!("store {it} {store}")));
+    lines.extend(
+        [
+            "status --data-dir rotating",
+            "status --data-dir odd",
+            "init --data-dir odd",
+            "keys inspect odd/keys/node.keys",
+            "keys restore --dir odd/keys",
+        ]
+        .map(String::from),
+    );
+    if cfg!(target_os = "linux") {
+        lines.push(format!("deliver --node w1 --dir out --in-place --allow-disk {}", old.1));
+    }
+    let wrong = lines.iter().map(|line| (line, old.bare(line))).filter(|(_, output)| {
+        code(output) != 1 || !text(&output.stderr).contains("`nodeseal upgrade")
+    });
+    assert_eq!(Vec::from_iter(wrong.map(|(line, output)| (line, text(&output.stderr)))), []);
+    assert!(tree(old.0.path()) == before);
+}
+
+#[test]
+fn an_upgraded_store_serves_every_command() {
+    let old = Old::new("--data-dir rotating --unlock-key-file rotating.key");
+    assert_eq!(code(&old.bare("upgrade --data-dir rotating")), 3);
+    assert_eq!(code(&old.bare("upgrade --data-dir rotating --unlock-key-file behind.key")), 3);
+    let before = tree(old.0.path());
+    let planned = json(&old.run("upgrade --dry-run --json"));
+    assert!(tree(old.0.path()) == before);
+    let output = old.run("upgrade --json --progress");
+    let done = json(&output);
+    assert_eq!((&done["contents"], &done["needed"]), (&planned["contents"], &true.into()));
+    assert_eq!(
+        (&done["contents"]["secrets"], &done["contents"]["versions"]),
+        (&2.into(), &4.into())
+    );
+    let copy = done["old_copy"].as_str().unwrap();
+    assert!(text(&output.stderr).contains(&format!("rm -r {copy}")));
+    assert!(tree(&old.path("rotating")).iter().all(|(_, mode, _)| mode.trailing_zeros() >= 6));
+    assert_eq!(json(&old.run("upgrade --json"))["needed"], false);
+
+    let exposed = || json(&old.run("status --json"))["exposed"].to_string();
+    assert!(exposed().contains(copy));
+    fs::remove_dir_all(old.path(copy)).unwrap();
+    assert_eq!(exposed(), "[]");
+
+    for line in [
+        "secret create new behind.said/delivered",
+        "secret rotate db behind.said/delivered",
+        "backup b",
+    ] {
+        old.ok(line);
+    }
+    let lines = fs::read_to_string(old.path("rotating/audit.log")).unwrap();
+    assert_eq!(lines.matches("\"unlock.fail\"").count(), 1);
+    old.ok("unlock-key rotate --to new.key");
+    old.ok("unlock-key confirm --new-key-file new.key");
+    let old = Old(old.0, "--data-dir rotating --unlock-key-file new.key");
+    old.ok("audit verify");
+    assert_eq!(code(&old.bare("restore b --data-dir restored --unlock-key-file rotating.key")), 0);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn old_targets_are_delivered_unless_delivery_uses_their_name() {
+    let old = Old::new("--data-dir odd");
+    old.ok("upgrade");
+    let deliver =
+        |node| old.run(&format!("deliver --node {node} --dir {node} --in-place --allow-disk"));
+    old.ok(&format!("service create mine --secret {},version=1", own("db")));
+    let task = old.ok("task run mine --node w3");
+    assert_eq!(code(&deliver("w3")), 0);
+    assert_eq!(fs::read(old.path(&format!("w3/{task}/db"))).unwrap(), b"one");
+    // The old files belong to root.
+    if rustix::process::geteuid().is_root() {
+        assert_eq!(code(&deliver("w1")), 0);
+        for line in fs::read_to_string(old.path("odd.said/delivered")).unwrap().lines() {
+            let (file, payload) = line.split_once(' ').unwrap();
+            assert_eq!(fs::read_to_string(old.path(&format!("w1/{file}"))).unwrap(), payload);
+        }
+    }
+    assert_eq!(code(&deliver("w2")), 1);
+    assert!(tree(&old.path("w2")).iter().all(|(.., bytes)| bytes != b"three"));
+
+    old.ok(&format!("service update taken --secret-rm db --secret-add {} --refresh", own("db")));
+    assert_eq!(code(&deliver("w2")), 0);
+    old.ok("service update deep --label-add still=there");
+    old.ok("service rm deep");
+    old.ok("secret rm nobody");
+}
+
+#[test]
+fn an_altered_audit_file_needs_consent() {
+    let old = Old::new("--data-dir odd");
+    let lines = fs::read_to_string(old.path("odd/audit.log")).unwrap();
+    fs::write(old.path("odd/audit.log"), lines.replacen("gone", "went", 1)).unwrap();
+    let refused = old.run("upgrade");
+    assert!(code(&refused) == 4 && text(&refused.stderr).contains("--restart-audit"));
+    old.ok("upgrade --restart-audit");
+    old.ok("audit verify");
+}
