@@ -115,6 +115,12 @@ pub fn compact_replica(replica: &Replica) -> Result<()> {
     if state.last == state.purged { Ok(()) } else { replica.compact(state.last) }
 }
 
+/// Feeds `data` to one of the readers of the first release's formats.
+#[cfg(feature = "upgrade")]
+pub fn upgrade(data: &[u8]) {
+    crate::upgrade::fuzz::fuzz(data);
+}
+
 /// Fills an empty store from the plaintext of a store's backup.
 ///
 /// # Errors
