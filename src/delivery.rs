@@ -262,6 +262,7 @@ fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>, DeliveryError> 
     let grants = secrets.grants();
     check_targets(grants.iter().map(|grant| &grant.target))?;
     let item = |grant: &'a Grant| {
+        grant.target.check_deliverable()?;
         let content = match secrets.get(&grant.secret, grant.version) {
             Err(DeliveryError::NotAssigned { .. }) => None,
             found => Some(found?.expose()),

@@ -39,7 +39,7 @@ impl Target {
     ///
     /// Fails with [`Misuse::Grant`] if `path` is not a valid target.
     pub fn new(path: &str) -> Result<Self> {
-        match fault(path) {
+        match fault(path).or_else(|| later_fault(path)) {
             None => Ok(Self(path.into())),
             Some(fault) => Err(Misuse::Grant(fault).into()),
         }
@@ -63,6 +63,26 @@ impl Target {
             if self.0.len() <= other.0.len() { (self, other) } else { (other, self) };
         long.0.strip_prefix(&*short.0).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
+
+    /// Refuses a target of the first release that is too deep to deliver, or has a name that delivery itself uses.
+    #[cfg(any(
+        all(feature = "delivery", target_os = "linux"),
+        all(feature = "cluster", feature = "upgrade")
+    ))]
+    pub(crate) fn check_deliverable(&self) -> Result<()> {
+        let top = self.components().next().unwrap_or_default();
+        let is_own = |suffix: &str| {
+            ["back", "grants", "links", "next", "old"].contains(&suffix)
+                || suffix.parse::<u64>().is_ok()
+        };
+        let collides = top == "..data" || top.strip_prefix("..data.").is_some_and(is_own);
+        match later_fault(&self.0) {
+            Some(fault) if collides || self.components().count() > MAX_NAMES => {
+                Err(Misuse::Grant(fault).into())
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 fn fault(path: &str) -> Option<&'static str> {
@@ -74,12 +94,19 @@ fn fault(path: &str) -> Option<&'static str> {
         Some("a target must not be an absolute path")
     } else if path.split('/').any(|name| matches!(name, "" | "." | "..")) {
         Some("a target must not contain an empty, `.` or `..` component")
-    } else if path.starts_with("..data") {
+    } else if path.chars().any(char::is_control) {
+        Some("a target must not contain control characters")
+    } else {
+        None
+    }
+}
+
+/// Returns a fault that the first release allowed, so that a stored target may have it.
+fn later_fault(path: &str) -> Option<&'static str> {
+    if path.starts_with("..data") {
         Some("a target must not begin with `..data`")
     } else if path.split('/').count() > MAX_NAMES {
         Some("a target must not have more than 32 components")
-    } else if path.chars().any(char::is_control) {
-        Some("a target must not contain control characters")
     } else {
         None
     }
