@@ -3,6 +3,13 @@
 //! Every other part of the crate refuses those formats with [`Error::EarlierRelease`](crate::Error::EarlierRelease).
 //! Start with the key file: [`KeyFileUpgrade`] converts it, and [`EarlierKeys`] then opens what was sealed under it.
 
+mod audit;
+#[cfg(feature = "cluster")]
+mod cluster;
+#[cfg(feature = "cluster")]
+mod data_dir;
+#[cfg(all(any(test, nodeseal_fuzzing), feature = "cluster", feature = "swarm"))]
+pub(crate) mod fuzz;
 #[cfg(any(test, nodeseal_fuzzing))]
 mod fuzz_keys;
 mod key_file;
@@ -13,6 +20,11 @@ mod segment;
 mod store;
 mod switch;
 
+pub use audit::convert_audit_file;
+#[cfg(feature = "cluster")]
+pub use cluster::OldCluster;
+#[cfg(feature = "cluster")]
+pub use data_dir::{DataDirUpgrade, DataDirUpgraded, UpgradeNote};
 pub use keys::KeyFileUpgrade;
 pub use lock::lock_record;
 pub use records::EarlierKeys;

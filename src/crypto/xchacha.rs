@@ -29,7 +29,7 @@ pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Resul
     seal_with(key, random::array()?, aad, message)
 }
 
-fn seal_with(
+pub(crate) fn seal_with(
     key: &[u8; KEY_LEN],
     nonce: [u8; NONCE_LEN],
     aad: &[u8],

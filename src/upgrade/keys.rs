@@ -52,7 +52,7 @@ pub(super) struct OldKeyring<'a> {
     pub(super) attachments: Vec<(String, SecretBytes, bool)>,
     upgrade: &'a KeyFileUpgrade<'a>,
     kek_version: u64,
-    mode: Mode,
+    pub(super) mode: Mode,
     /// The passphrases that opened a slot, with the costs of its successor.
     passphrases: Vec<(&'a Passphrase, Costs)>,
     lacks_passphrase: bool,

@@ -134,6 +134,14 @@ fn the_module_table_matches_the_imports() {
 }
 
 #[test]
+fn no_current_module_imports_the_readers_of_old_formats() {
+    for (module, uses) in imports(root()) {
+        let may = matches!(&*module, "deprecated" | "fuzzing");
+        assert!(may || !uses.contains("upgrade"), "{module} imports upgrade");
+    }
+}
+
+#[test]
 fn sibling_modules_form_no_cycles() {
     assert_no_cycles(root());
     let crates = fs::read_dir(root().join("crates")).unwrap();

@@ -11,7 +11,7 @@
 mod architecture;
 mod data_keys;
 mod documents;
-mod earlier_store;
+mod earlier_cluster;
 mod exposed_locks;
 mod forged_log;
 mod fuzz_regressions;

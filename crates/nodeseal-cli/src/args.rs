@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 use clap_complete::Shell;
 
+use crate::cluster::Upgrade;
 use crate::cluster::args as cluster;
 use crate::keys::Keys;
 use crate::recovery::Recovery;
@@ -77,6 +78,11 @@ pub(crate) enum Command {
     Backup(cluster::Backup),
     /// Verifies a backup, or creates a new store from it.
     Restore(cluster::Restore),
+    /// Converts an embedded store of an earlier release.
+    ///
+    /// The new files are verified before they replace the old ones, which are kept in DIR/before-upgrade. If it is
+    /// interrupted, run it again.
+    Upgrade(Upgrade),
     /// Inspects, verifies or repairs any native store, given its directory, keys and name.
     #[command(subcommand)]
     Store(Store),

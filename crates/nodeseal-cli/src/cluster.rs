@@ -25,6 +25,7 @@ mod session;
 mod table;
 mod task;
 mod unfinished;
+mod upgrade;
 mod user;
 mod version;
 mod view;
@@ -44,6 +45,7 @@ use crate::stdio;
 use args::{Audit, Deliver, Init, Node, Refresh, Secret, Service, Task};
 use output::{all, each};
 use session::{KeyChange, Session, in_key_change, within};
+pub(crate) use upgrade::Upgrade;
 use view::View;
 
 pub(crate) fn init(init: &Init) -> Result<ExitCode> {
@@ -221,6 +223,10 @@ pub(crate) fn plan(command: &args::Plan) -> Result<ExitCode> {
 
 pub(crate) fn backup(command: &args::Backup) -> Result<ExitCode> {
     backup::write(command)
+}
+
+pub(crate) fn upgrade(command: &Upgrade) -> Result<ExitCode> {
+    upgrade::run(command)
 }
 
 pub(crate) fn restore(command: &args::Restore) -> Result<ExitCode> {

@@ -96,6 +96,7 @@ fn main() -> ExitCode {
         Command::Plan(command) => cluster::plan(&command),
         Command::Backup(command) => cluster::backup(&command),
         Command::Restore(command) => cluster::restore(&command),
+        Command::Upgrade(command) => cluster::upgrade(&command),
         Command::Store(command) => store::run(&command),
         Command::Completion { shell } => help::completion(shell),
         Command::Man { dir } => help::man(&dir),

@@ -199,6 +199,9 @@ fn earlier(files: &Files) -> Result<Option<Vec<u8>>> {
         entries => entries.map_err(Failure::io(&files.dir))?,
     };
     if entries.iter().any(|entry| entry.file_name() != LOCK && !is_litter(entry.file_name())) {
+        if let Err(error @ Error::EarlierRelease { .. }) = crate::keys::inspect(&files.keys) {
+            return Err(error.into());
+        }
         let why = match files.keys.exists() {
             true => "already has a store: use it, or choose another --data-dir",
             false => "is not empty: choose a new or empty --data-dir",

@@ -232,6 +232,7 @@ impl Session {
             }
         })??;
         self.end_key_change();
+        super::upgrade::remind(self.dir());
         Ok(unopened)
     }
 

@@ -1,5 +1,6 @@
 //! Read-only access to the store. Works alongside a writer, on a full disk and on a read-only mount.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use nodeseal::audit_file::{AuditAnchor, AuditKey, FileSink, Verified};
@@ -153,5 +154,9 @@ impl View {
     /// Returns the number of failed unlocks that are not in the audit file yet.
     pub(super) fn failed_unlocks(&self) -> Result<usize> {
         self.files.attempts().count()
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.files.dir
     }
 }

@@ -13,6 +13,7 @@ mod release;
 mod slips;
 mod support;
 mod swarm;
+mod upgrade;
 
 use nodeseal::swarm::{Directory, Plan};
 use nodeseal::time::Time;

@@ -70,6 +70,7 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
             "versions of secrets under a payload key that leaked, {count}: the next change ends that"
         )),
     }
+    exposed.extend(crate::cluster::upgrade::old_copy(view.dir()));
     let (report, payload_keys) = (secret::protection(), cluster.payload_keys());
     let (duties, memory) = (&*view.duties, Memory::of(&report));
     let shown = Shown { keys, payload_keys, exposed, due, duties, memory };
