@@ -30,7 +30,7 @@ mod whole_file;
 pub use litter::is_litter;
 pub(crate) use position::Positioned;
 pub use real::RealFs;
-#[cfg(any(feature = "swarm", all(feature = "cluster", feature = "upgrade")))]
+#[cfg(any(feature = "swarm", feature = "upgrade"))]
 pub(crate) use real::own_user;
 pub use sim::{Fault, Loss, SimFs};
 #[cfg(any(feature = "swarm", feature = "upgrade"))]

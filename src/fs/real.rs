@@ -187,7 +187,7 @@ fn ofd_lock(file: &fs::File, held: bool) -> nix::Result<()> {
 
 /// Returns the user that owns what this process creates. The standard library has no `geteuid`, but
 /// a new pipe belongs to that user.
-#[cfg(any(feature = "swarm", all(feature = "cluster", feature = "upgrade")))]
+#[cfg(any(feature = "swarm", feature = "upgrade"))]
 pub(crate) fn own_user() -> io::Result<u32> {
     let (reader, _) = io::pipe()?;
     Ok(fs::File::from(std::os::fd::OwnedFd::from(reader)).metadata()?.uid())

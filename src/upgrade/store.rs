@@ -224,7 +224,7 @@ impl fmt::Debug for OldStore<'_> {
 }
 
 /// Replays `data` as a segment, and as frames of `type 1 · length 1 · data`, whose CRCs no fuzzer would find.
-#[cfg(any(test, nodeseal_fuzzing))]
+#[cfg(all(any(test, nodeseal_fuzzing), feature = "cluster", feature = "swarm"))]
 pub(super) fn fuzz(data: &[u8]) {
     let (mut frames, mut rest) = (wal::Frames::new(0), data);
     while let [kind, len, tail @ ..] = rest

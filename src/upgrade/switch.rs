@@ -13,7 +13,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Lock, not_plain};
 pub(super) use crate::store::earlier::Stage;
 use crate::store::earlier::{self, GUARD, WITNESS};
@@ -162,7 +162,7 @@ impl Switch {
                 duplicate(fs, &live.join(name), &kept.join(name))?;
             }
             fs.at(&kept).sync_dir()?;
-            // Root converts for the user whose program will open the files.
+            // A mount point may be root's, and the files in it another user's.
             let owner = old.first().map_or_else(|| live.clone(), |name| live.join(name));
             for name in self.staged(part)? {
                 adopt(fs, &new.join(name), &owner)?;
@@ -259,6 +259,16 @@ fn files(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<OsString>>> {
 
 fn lock(fs: &dyn Fs, path: &Path, is_shared: bool) -> Result<Option<Box<dyn Lock>>> {
     if !is_shared {
+        // Whoever owns the directory could replace its entries by links while root writes through them.
+        let dir = fs::parent_dir(path).join(".");
+        let is_foreign = matches!(fs.owner_of(&dir), Ok(Some((1.., _))));
+        if is_foreign
+            && !matches!(fs.owner_of(path), Ok(Some((0, _))))
+            && fs::own_user().map_err(|e| Error::io("stat", &dir, e))? == 0
+        {
+            let why = "the directory belongs to another user: convert it as that user";
+            return Err(Misuse::State(why).into());
+        }
         // Locking would create a missing file for root.
         let _ = fs::create_in_dir(fs, path);
         return fs.at(path).lock().map(Some);

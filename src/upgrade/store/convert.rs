@@ -99,6 +99,7 @@ impl<'a> StoreUpgrade<'a> {
     ///
     /// - [`Error::Busy`] while a program of any release has the old store open.
     /// - [`Misuse::KeyspaceRegistered`] if the name belongs to another keyspace.
+    /// - [`Misuse::State`] if root runs it on another user's directory.
     /// - [`Error::RolledBack`] if the log is older than the anchor.
     /// - Any error of `fill`, [`EarlierKeys::of`], [`OldStore::open`], [`Store::create`] or [`Store::apply`].
     ///

@@ -202,3 +202,24 @@ fn a_log_of_commands_is_not_merely_sealed_again() {
     let refused = StoreUpgrade::new(dir.path().join("data/log"), &keyring, options).dry_run().run();
     assert!(matches!(refused, Err(Error::Misuse(Misuse::State(_)))), "{refused:?}");
 }
+
+#[cfg(unix)]
+#[test]
+fn the_new_files_belong_to_the_owner_of_the_old_ones() {
+    use std::os::unix::fs::{MetadataExt, chown};
+
+    let dir = unpack();
+    let raft = dir.path().join("zero/raft");
+    let keyring = KeyFileUpgrade::new().run(dir.path().join("zero/keys"), &me()).unwrap();
+    let convert = || StoreUpgrade::new(&raft, &keyring, options()).run();
+    let paths = || nodeseal_testkit::tmpfs::files(&raft).into_keys();
+    let mut owner = raft.metadata().unwrap().uid();
+    if owner == 0 {
+        owner = 4321;
+        paths().chain([raft.clone()]).for_each(|path| chown(path, Some(owner), None).unwrap());
+        assert!(matches!(convert(), Err(Error::Misuse(Misuse::State(_)))));
+        chown(&raft, Some(0), None).unwrap();
+    }
+    convert().unwrap();
+    assert!(paths().all(|path| path.metadata().unwrap().uid() == owner));
+}
