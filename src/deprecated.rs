@@ -3,7 +3,6 @@
 //! A type that only moved is re-exported, without a warning: an alias would be a second item of the same name, and so
 //! ambiguous for a program that imports both modules by glob. For that reason, a name that now means another type
 //! anywhere in the crate is absent. `tests/library/earlier_api.rs` holds the names, and lists the absent ones.
-#![expect(deprecated, reason = "the old names refer to each other")]
 
 use crate::error::{ErrorKind, ErrorLocation, Result};
 use crate::key::Passphrase;

@@ -1,4 +1,5 @@
 //! The names that `swarm` had before [`Directory`](crate::swarm::Directory).
+#![expect(deprecated, reason = "the old names refer to each other")]
 
 use core::fmt;
 use std::path::Path;
@@ -132,6 +133,7 @@ pub fn verify_in(
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attestation(Manifest);
 
+#[doc(hidden)]
 impl Attestation {
     pub fn parse(text: &[u8]) -> Result<Self> {
         #[cfg(feature = "upgrade")]
@@ -161,6 +163,7 @@ impl Attestation {
 #[deprecated = "use `Directory::change`"]
 pub struct Manager(Mutex<new::change::Manager>);
 
+#[doc(hidden)]
 impl Manager {
     pub fn open(dir: impl AsRef<Path>, key: Option<&UnlockKey>) -> Result<Self> {
         Self::open_in(real(), dir.as_ref(), key)
@@ -193,6 +196,7 @@ impl fmt::Debug for Manager {
 #[deprecated = "use `Directory::salvage`"]
 pub struct Salvage(new::salvage::Salvage);
 
+#[doc(hidden)]
 impl Salvage {
     pub fn read(dir: impl AsRef<Path>, key: Option<&UnlockKey>) -> Result<Self> {
         Self::read_in(&RealFs, dir.as_ref(), key)
