@@ -96,7 +96,7 @@ impl Exported for Current {
     }
 
     fn read(&self, each: &mut dyn FnMut(LogId, &[u8]) -> Result<()>) -> Result<()> {
-        self.store.read(.., |id, plain| each(id, plain))
+        self.store.read(.., each)
     }
 }
 
