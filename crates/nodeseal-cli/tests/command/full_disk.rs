@@ -23,8 +23,8 @@ use std::process::{Command, Output};
 use crate::support::run;
 
 const WRITES: [&str; 5] = ["write", "pwrite64", "writev", "fallocate", "ftruncate"];
-/// Commands that need no embedded store.
-const OTHERS: [&str; 5] = ["swarm", "keys", "completion", "man", "help"];
+/// Commands that need no embedded store of this release.
+const OTHERS: [&str; 6] = ["swarm", "keys", "upgrade", "completion", "man", "help"];
 /// Each with what comes from standard input. `@` is a directory for other files.
 const COMMANDS: &[(&str, &str)] = &[
     ("init --unlock-key-file @/new-key", ""),
