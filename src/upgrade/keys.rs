@@ -248,7 +248,7 @@ fn at_least_floor(costs: Costs) -> Result<Costs> {
 
 impl OldKeyring<'_> {
     /// Writes the new key file in a place that has none. It keeps the old DEKs if `hold` is set.
-    #[cfg(any(feature = "cluster", feature = "swarm"))]
+    #[cfg(feature = "cluster")]
     pub(super) fn create(&self, at: Location, identity: &Identity, hold: bool) -> Result<Keyring> {
         self.heir(identity, hold)?.write(at, None)
     }
