@@ -1,0 +1,164 @@
+//! The old DEKs in a converted key file: what they open, and how long they stay.
+
+use std::fs;
+use std::io::{Cursor, Read};
+use std::ops::ControlFlow;
+
+use nodeseal::keyring::Exposed;
+use nodeseal::seal::{Era, LogId, LogState, RECORD_OVERHEAD};
+use nodeseal::store::Options;
+use nodeseal::upgrade::EarlierKeys;
+use nodeseal::{Error, Keyring, Misuse, Protection, Reason, Store};
+
+use super::convert::{assert_whole, with};
+use super::{case, files, key, me};
+
+fn id(index: u64) -> LogId {
+    let era = match index {
+        0 => Era::NONE,
+        1..=3 => Era::term(1),
+        _ => EarlierKeys::era_of_leader(b"leader 2"),
+    };
+    LogId::new(index, era)
+}
+
+/// Drops every retiring DEK of a key file without keyspaces.
+fn sweep(keyring: &Keyring) {
+    assert!(keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap().is_empty());
+}
+
+#[test]
+fn old_records_open_in_their_place_and_can_be_sealed_again() {
+    let (_temp, dir) = case("rotating-dek");
+    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+    let (old, log) = (EarlierKeys::of(&keyring).unwrap(), keyring.keyspace("raft").unwrap().log());
+    let read = |index| fs::read(dir.join(format!("{index}.record"))).unwrap();
+    let mut stored: Vec<_> = (1..=6).map(read).collect();
+    for (index, record) in (1..).zip(&stored) {
+        let (prev, mut record) = (id(index - 1).era, record.clone());
+        assert!(old.opens(&record));
+        let refused = log.open_in_place(id(index), prev, &mut record);
+        assert!(matches!(refused, Err(Error::EarlierRelease { .. })));
+        for (name, at, prev) in
+            [("other", index, prev), ("raft", 9, prev), ("raft", index, Era::term(7))]
+        {
+            let moved = old.open_record(name, id(at), prev, &mut record);
+            assert!(matches!(moved, Err(Error::Unauthentic)));
+        }
+        let opened = old.open_record("raft", id(index), prev, &mut record).unwrap();
+        assert_eq!(opened, format!("entry {index}").as_bytes());
+    }
+    let mut batch: Vec<_> = (1..).map(id).zip(stored.iter_mut().map(Vec::as_mut_slice)).collect();
+    old.open_batch("raft", LogId::START, &mut batch).unwrap();
+    log.seal_batch(LogId::START, &mut batch).unwrap().durable();
+    assert!(keyring.release_earlier_deks().unwrap());
+    assert!(!batch.iter().any(|(_, record)| old.opens(record)));
+    log.open_batch(LogId::START, &mut batch).unwrap();
+    for (id, record) in batch {
+        assert_eq!(&record[RECORD_OVERHEAD..], format!("entry {}", id.index).as_bytes());
+    }
+}
+
+#[test]
+fn old_streams_and_the_state_open_without_a_conversion() {
+    let (temp, dir) = case("rotating-dek");
+    let before = files(&dir);
+    let old = with(&key(1)).read(&dir, &me()).unwrap();
+    assert!(files(&dir) == before);
+    let mut snapshot = None;
+    for (name, len) in [("empty", 0), ("snapshot", 65_636)] {
+        let mut sealed = fs::read(dir.join(format!("{name}.stream"))).unwrap();
+        assert!(matches!(old.open_stream("other", Cursor::new(&sealed)), Err(Error::Unauthentic)));
+        let (mut reader, mut bytes) =
+            (old.open_stream(name, Cursor::new(&sealed)).unwrap(), vec![]);
+        reader.read_to_end(&mut bytes).unwrap();
+        assert!(bytes.into_iter().eq((0..251).cycle().take(len)));
+        assert_eq!((reader.info().at, &reader.info().meta[..]), (id(2), &b"meta"[..]));
+        snapshot = Some(reader.info().id);
+        *sealed.last_mut().unwrap() ^= 1;
+        assert!(old.open_stream(name, Cursor::new(sealed)).unwrap().verify().is_err());
+    }
+    let sealed = fs::read(dir.join("state.cell")).unwrap();
+    let (last, committed, purged, vote) = (id(6), id(5), id(0), b"m2".into());
+    let state = LogState { last, committed, purged, snapshot, sequence: 9, vote };
+    assert_eq!(old.open_state("raft", &sealed).unwrap(), state);
+    let older = with(&key(1)).run(temp.path().join("older"), &me()).unwrap();
+    let rolled_back = EarlierKeys::of(&older).unwrap().open_state("raft", &sealed);
+    assert!(matches!(rolled_back, Err(Error::RolledBack { .. })));
+}
+
+#[test]
+fn no_rotation_or_change_of_key_drops_them() {
+    let (temp, dir) = case("rotating-dek");
+    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+    let store = Store::create(temp.path().join("log"), &keyring, Options::new("store")).unwrap();
+    let first = keyring.status().deks[0].id;
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    assert!(store.rotation().run(|_| ControlFlow::Continue(())).unwrap());
+    assert_eq!(keyring.status().protection, Protection::Locked);
+    keyring.change_unlock_key(&key(2)).unwrap();
+    assert!(store.rotation().run(|_| ControlFlow::Continue(())).unwrap());
+    for (name, _) in keyring.status().attachments.iter().filter(|(_, exposed)| *exposed) {
+        assert!(matches!(keyring.attach(name, b"new"), Err(Error::Misuse(Misuse::State(_)))));
+        assert!(matches!(keyring.detach(name), Err(Error::Misuse(Misuse::State(_)))));
+    }
+    drop((store, keyring));
+
+    let cell = fs::read(dir.join("before.cell")).unwrap();
+    let keyring = Keyring::open_or_create(&dir, &me(), &key(2), Some(&cell)).unwrap();
+    let status = keyring.status();
+    assert!(matches!(&status.deks[..], [only] if only.id != first));
+    assert_eq!(status.exposed(), [Exposed::EarlierDeks], "the first key opens the kept file");
+    assert_whole(&keyring, &dir);
+}
+
+#[test]
+fn a_leak_is_not_over_until_they_are_released() {
+    let (_temp, dir) = case("locked");
+    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+    let record = keyring.lock_record().with_key(&key(2)).unwrap().with_leak();
+    let _ = keyring.reconcile(&record).unwrap();
+    let mut scan = keyring.sweep().unwrap();
+    scan.see(&fs::read(dir.join("before.cell")).unwrap()).unwrap();
+    scan.finish_after(|| Ok(())).unwrap();
+    assert_whole(&keyring, &dir);
+    keyring.attach("tls-key", b"another").unwrap();
+    let status = keyring.status();
+    assert_eq!(
+        (status.protection, status.exposed()),
+        (Protection::Locking, vec![Exposed::EarlierDeks])
+    );
+
+    let reader = Keyring::open_read_only(&dir, &me(), nodeseal::LockPolicy::Locked).unwrap();
+    let nodeseal::Opened::Locked(reader) = reader else { panic!("not locked") };
+    assert!(reader.unlock(&key(2)).unwrap().release_earlier_deks().is_err());
+    assert!(dir.join("node.keys.earlier").exists());
+
+    assert!(keyring.release_earlier_deks().unwrap() && !keyring.release_earlier_deks().unwrap());
+    drop(keyring);
+    let keyring = Keyring::unlock(&dir, &me(), &key(2)).unwrap();
+    assert_eq!(keyring.status().protection, Protection::Locked);
+    assert!(!keyring.status().holds_earlier_deks() && EarlierKeys::of(&keyring).is_err());
+    assert!(!dir.join("node.keys.earlier").exists());
+}
+
+#[test]
+fn the_lock_is_not_removed_while_they_are_held() {
+    for name in ["locked", "unlocking"] {
+        let (_temp, dir) = case(name);
+        let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+        let _ = keyring.reconcile(&nodeseal::LockRecord::off(4)).unwrap();
+        sweep(&keyring);
+        assert!(Keyring::inspect(&dir).unwrap().is_locked(), "{name}");
+        keyring.release_earlier_deks().unwrap();
+        let found = Keyring::inspect(&dir).unwrap();
+        assert_eq!((found.is_locked(), found.kek_version), (false, 4), "{name}");
+    }
+}
+
+#[test]
+fn destroying_the_keys_removes_the_old_file_too() {
+    let (_temp, dir) = case("locked");
+    with(&key(1)).run(&dir, &me()).unwrap().destroy().unwrap();
+    assert!(!files(&dir).values().any(|bytes| bytes.starts_with(b"nodeseal-keys")));
+}
