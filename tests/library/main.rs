@@ -11,7 +11,7 @@
 mod architecture;
 mod data_keys;
 mod documents;
-mod earlier_cluster;
+mod earlier_keys;
 mod exposed_locks;
 mod forged_log;
 mod fuzz_regressions;
