@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind, Misuse, Result};
 use crate::secret::SecretBytes;
 use crate::upgrade::audit::OldAudit;
 use crate::upgrade::cluster::OldCluster;
-use crate::upgrade::keys::EarlierKeys;
+use crate::upgrade::records::EarlierKeys;
 use crate::upgrade::store::OldStore;
 use crate::upgrade::switch::{UpgradeProgress, UpgradeStep};
 
