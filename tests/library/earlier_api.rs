@@ -27,6 +27,7 @@ use nodeseal::{
     UnlockKey,
 };
 
+#[expect(unused_must_use, reason = "it predates the warning")]
 mod readme {
     include!("../data/releases/ad94381/readme-example.rs");
 

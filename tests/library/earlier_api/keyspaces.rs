@@ -45,7 +45,7 @@ fn what_the_old_methods_sealed_opens_after_a_restart() {
     let cell = keyring.cells().seal("table", b"row", b"value").unwrap().bytes().to_vec();
     let mut writer = keyring.streams().create("backup", Cursor::new(Vec::new())).unwrap();
     writer.write_all(b"stream").unwrap();
-    let (stream, sealed) = writer.finish(ID, b"").unwrap();
+    let (mut stream, sealed) = writer.finish(ID, b"").unwrap();
     drop((sealed, held, keyring));
 
     let keyring = reopen(dir.path());
@@ -57,6 +57,7 @@ fn what_the_old_methods_sealed_opens_after_a_restart() {
     assert!(matches!(open("other"), Err(Error::Unauthentic)));
     assert_eq!(keyring.cells().open("table", b"row", &cell).unwrap().expose(), b"value");
     let mut plain = Vec::new();
+    stream.set_position(0);
     keyring.streams().open("backup", stream).unwrap().read_to_end(&mut plain).unwrap();
     assert_eq!(plain, b"stream");
     drop(keyring);
