@@ -47,7 +47,7 @@ const PARTS: &[Part] = &[
 ///
 /// # Security
 ///
-/// The old files are kept in [`DataDirUpgraded::old_copy`]. They go on opening with the present unlock key, or without
+/// The old files are kept in [`DataDirUpgraded::old_copy`]. They still open with the present unlock key, or without
 /// one, and keep the secrets that are removed later. Remove them.
 ///
 /// # Examples

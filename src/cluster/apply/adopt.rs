@@ -9,7 +9,7 @@ use crate::id::SecretId;
 use crate::key::LockRecord;
 use crate::time::Time;
 
-/// What a command of another release amounts to.
+/// The effect of a command of another release.
 pub(crate) enum Adopted {
     /// A request whose size is not limited, and whose payload need not open.
     Request(Request),

@@ -17,11 +17,11 @@ pub struct DataDirUpgraded {
     pub is_needed: bool,
     /// The directory with the old files, if it exists.
     pub old_copy: Option<PathBuf>,
-    /// What the old files hold. `None` if they were not read: an earlier run has converted them.
+    /// The contents of the old files, or `None` if an earlier run has converted them.
     pub contents: Option<ClusterStats>,
     /// The number of old audit lines that were verified and kept.
     pub audit_lines: u64,
-    /// What the operator must know.
+    /// Warnings for the operator.
     pub notes: Vec<UpgradeNote>,
 }
 

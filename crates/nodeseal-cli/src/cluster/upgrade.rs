@@ -131,7 +131,7 @@ impl Upgrade {
             _ => false,
         };
         if is_audit {
-            let advice = "put back the right files or, to go on without a verified history, pass --restart-audit";
+            let advice = "put back the right files or, to continue without a verified history, pass --restart-audit";
             Failure::NotUpgraded(error, advice)
         } else if error.kind() == nodeseal::ErrorKind::Corrupted {
             Failure::NotUpgraded(error, "upgrade an intact copy of the directory")
