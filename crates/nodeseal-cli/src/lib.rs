@@ -1,4 +1,5 @@
-//! The `nodeseal` command.
+//! The `nodeseal` command. It is a library so that it can be built with hardware providers too, and has no API for
+//! other programs.
 //!
 //! Exit codes: 0 for success, 2 for a usage error, 3 for a wrong or missing key, 4 for corruption, 1 otherwise.
 //! Results go to standard output, everything else to standard error. Keys come from files or
@@ -42,7 +43,10 @@ fn forbid_dumps() -> rustix::io::Result<()> {
     limited
 }
 
-fn main() -> ExitCode {
+/// Runs the command on this process's arguments.
+#[doc(hidden)]
+#[must_use]
+pub fn run() -> ExitCode {
     if let Err(error) = forbid_dumps() {
         tell!("core dumps cannot be turned off, and could contain secrets: {error}");
     }

@@ -1,0 +1,5 @@
+//! The `nodeseal` command, without hardware providers.
+
+fn main() -> std::process::ExitCode {
+    nodeseal_cli::run()
+}
