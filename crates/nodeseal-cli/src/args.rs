@@ -55,6 +55,9 @@ pub(crate) enum Command {
     /// Rotates the unlock key of an embedded store.
     #[command(subcommand)]
     UnlockKey(cluster::UnlockKey),
+    /// Manages other ways to open an embedded store: a passphrase, a TPM, a PKCS#11 token or a KMS.
+    #[command(subcommand)]
+    UnlockMethod(cluster::UnlockMethod),
     /// Locks an embedded store with a new unlock key.
     Lock(cluster::Lock),
     /// Removes the lock from an embedded store permanently, so that it opens without a key.
@@ -69,7 +72,7 @@ pub(crate) enum Command {
     /// Manages the recovery key, an offline key that opens a store whose unlock key is lost.
     #[command(subcommand)]
     Recovery(Recovery),
-    /// Shows the keys of an embedded store, what is exposed, and what is due.
+    /// Shows the keys and unlock methods of an embedded store, the memory protection, what is exposed, and what is due.
     Status(cluster::Status),
     /// Plans the response to a leak.
     #[command(subcommand)]

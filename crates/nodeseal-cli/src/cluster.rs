@@ -41,6 +41,7 @@ use nodeseal::secret::SecretBytes;
 
 use crate::confirm;
 use crate::fail::{Failure, Result};
+use crate::method::Allowed;
 use crate::stdio;
 use args::{Audit, Deliver, Init, Node, Refresh, Secret, Service, Task};
 use output::{all, each};
@@ -164,6 +165,7 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
     match command {
         Key::Rotate { to, leaked, data } => {
             let change = if leaked { KeyChange::Replaced { leaked } } else { KeyChange::Waits };
+            let data = data.allowing(if leaked { Allowed::None } else { Allowed::All });
             in_key_change(&data, change, |session| keys::rotate(session, to.target(), leaked))
         }
         Key::Confirm { new_key_file, data } => {
@@ -171,8 +173,12 @@ pub(crate) fn unlock_key(command: args::UnlockKey) -> Result<ExitCode> {
             let change = KeyChange::Confirmed(&new);
             in_key_change(&data, change, |session| keys::confirm(session, &new))
         }
-        Key::Withdraw { data } => in_session(&data, keys::withdraw),
+        Key::Withdraw { data } => in_session(&data.allowing(Allowed::None), keys::withdraw),
     }
+}
+
+pub(crate) fn unlock_method(command: args::UnlockMethod) -> Result<ExitCode> {
+    keys::methods::run(command)
 }
 
 pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
@@ -182,7 +188,8 @@ pub(crate) fn lock(command: &args::Lock) -> Result<ExitCode> {
 }
 
 pub(crate) fn unlock(data: &args::Data) -> Result<ExitCode> {
-    let key = data.unlock_key()?;
+    // A device would let a mistaken `unlock` pass without a question.
+    let key = data.allowing(Allowed::None).unlock_key()?;
     if key.is_some() && confirm::was_typed(data.unlock_key_file.as_deref()) {
         confirm::ask(
             "this removes the lock permanently, and is not needed to use the store: anyone who \
@@ -207,6 +214,7 @@ pub(crate) fn payload_key(command: &args::PayloadKey) -> Result<ExitCode> {
 
 /// Enrolls the recovery key of `card`, or drops the recovery key if there is no card.
 pub(crate) fn recovery(data: &args::Data, card: Option<&RecoveryCard>) -> Result<ExitCode> {
+    let data = &data.allowing(Allowed::None);
     match card {
         Some(card) => in_session(data, |session| keys::enroll(session, card)),
         None => in_key_change(data, KeyChange::Revokes, keys::drop_recovery),
@@ -257,7 +265,7 @@ pub(crate) fn audit(command: &Audit) -> Result<ExitCode> {
 
 /// Reads a payload and opens the store. Neither the payload nor the key is taken for the other.
 fn with_payload(file: &Path, data: &args::Data) -> Result<(Session, SecretBytes)> {
-    let (key_file, at_terminal) = (data.unlock_key_file.as_deref(), io::stdin().is_terminal());
+    let (key_file, at_terminal) = (data.secret_file(), io::stdin().is_terminal());
     if stdio::is_stdin(file) && key_file.is_some_and(stdio::is_stdin) && !at_terminal {
         let why = "the payload and the unlock key cannot both come from standard input: pass one of \
              them as a file, or omit --unlock-key-file to type the key";

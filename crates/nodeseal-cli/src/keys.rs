@@ -149,7 +149,7 @@ fn unlock(
                 Some(sink) => locked.audited(sink),
                 None => locked,
             };
-            Ok(locked.unlock(key.credential()).map_err(|failed| failed.error)?)
+            Ok(key.unlock(locked)?)
         }
     }
 }

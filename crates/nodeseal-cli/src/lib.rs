@@ -18,6 +18,7 @@ mod healed;
 mod help;
 mod key;
 mod keys;
+mod method;
 mod misplaced;
 mod new_key;
 mod prompt;
@@ -33,6 +34,16 @@ use clap::FromArgMatches;
 use rustix::process::{self, Resource, Rlimit};
 
 use args::{Args, Command};
+#[doc(hidden)]
+pub use method::device::{Connection, Device, Hardware, KmsPlugin, Pkcs11Token, TpmChip};
+
+/// Like [`run`], with drivers for the unlock methods that need a device.
+#[doc(hidden)]
+#[must_use]
+pub fn run_with(hardware: Hardware) -> ExitCode {
+    method::device::HARDWARE.get_or_init(|| hardware);
+    run()
+}
 
 /// Keeps this process's memory out of core dumps, and from debuggers of the same user.
 fn forbid_dumps() -> rustix::io::Result<()> {
@@ -92,6 +103,7 @@ pub fn run() -> ExitCode {
         Command::Deliver(command) => cluster::deliver(&command),
         Command::Audit(command) => cluster::audit(&command),
         Command::UnlockKey(command) => cluster::unlock_key(command),
+        Command::UnlockMethod(command) => cluster::unlock_method(command),
         Command::Lock(command) => cluster::lock(&command),
         Command::RemoveLock(data) => cluster::unlock(&data),
         Command::PayloadKey(command) => cluster::payload_key(&command),

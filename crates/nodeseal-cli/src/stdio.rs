@@ -1,6 +1,7 @@
 //! Unbuffered standard input and output, so that no buffer keeps a copy of a secret.
 
 mod input;
+mod phrase;
 
 use core::fmt::Display;
 use std::fs::{self, File};
@@ -14,6 +15,7 @@ use crate::shown::{Shown, in_json};
 pub(crate) use input::{
     bounded, card, is_stdin, key, new_unlock_key, payload, secret, terminal, unlock_key,
 };
+pub(crate) use phrase::{key_or_passphrase, new_passphrase, passphrase, pin};
 
 fn parent_dir(path: &Path) -> &Path {
     match path.parent() {

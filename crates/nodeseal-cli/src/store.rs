@@ -13,6 +13,7 @@ use nodeseal::{Error, ErrorKind, Keyring, Store as Native};
 
 use crate::fail::{CORRUPTED, Failure, KEY, Result};
 use crate::keys::{self, Access};
+use crate::method::Unlock;
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -66,14 +67,16 @@ pub(crate) struct StoreArgs {
     name: String,
     /// The file that holds the unlock key (SWMKEY-1-…) or the recovery key, `-` for standard input.
     ///
-    /// Without this option, a locked store prompts for the key on a terminal.
+    /// Without this option, a locked store tries its unlock methods, then prompts on a terminal.
     #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
     unlock_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    unlock: Unlock,
 }
 
 impl StoreArgs {
     fn keyring(&self, access: Access) -> Result<Keyring> {
-        let key = keys::key(self.unlock_key_file.as_deref(), &self.keys)?;
+        let key = self.unlock.key(self.unlock_key_file.as_deref(), &self.keys)?;
         let keyring = keys::open(&self.keys, key.as_ref(), access, None)?;
         // Only an embedded store has its audit file in a known place.
         let data = self.keys.join("..");

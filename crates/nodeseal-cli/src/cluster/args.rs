@@ -1,16 +1,18 @@
 //! Arguments of the commands that work on an embedded store.
 
 mod keys;
+mod method;
 mod node;
 mod secret;
 mod service;
 mod task;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
 pub(crate) use keys::{Backup, Leaked, Lock, PayloadKey, Plan, Restore, Status, UnlockKey};
+pub(crate) use method::{NewDevice, NewMethod, UnlockMethod};
 pub(crate) use node::Node;
 pub(crate) use secret::{Policy, Secret};
 pub(crate) use service::Service;
@@ -21,18 +23,21 @@ use super::format::Format;
 use super::wait::Wait;
 use crate::fail::Result;
 use crate::key::Key;
+use crate::method::{Allowed, Unlock};
 
 /// The location of the store and the options for opening it.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 pub(crate) struct Data {
     /// The directory that `init` created.
     #[arg(long, value_name = "DIR", env = "NODESEAL_DATA_DIR")]
     pub(crate) data_dir: PathBuf,
     /// The file that holds the unlock key (SWMKEY-1-…) or the recovery key, `-` for standard input.
     ///
-    /// Without this option, a locked store prompts for the key on a terminal.
+    /// Without this option, a locked store tries its unlock methods, then prompts on a terminal.
     #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
     pub(crate) unlock_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) unlock: Unlock,
     /// The time to wait for other commands to release the store: 500ms, 10s, 2m, or 0 to fail immediately.
     #[arg(long, value_name = "TIME", default_value = "10s")]
     pub(crate) wait: Wait,
@@ -41,12 +46,22 @@ pub(crate) struct Data {
 impl Data {
     pub(super) fn unlock_key(&self) -> Result<Option<Key>> {
         let files = Files::of(&self.data_dir);
-        let key = crate::keys::key(self.unlock_key_file.as_deref(), &files.keys);
+        let key = self.unlock.key(self.unlock_key_file.as_deref(), &files.keys);
         if key.is_err() {
             // Before `init`, the unlock key's file is missing because the store is.
             files.check_exists()?;
         }
         key
+    }
+
+    /// Returns the same options, for a command that not every unlock method may run.
+    pub(super) fn allowing(&self, allowed: Allowed) -> Self {
+        Self { unlock: Unlock { allowed, ..self.unlock.clone() }, ..self.clone() }
+    }
+
+    /// Returns the file that the passphrase or the key comes from.
+    pub(super) fn secret_file(&self) -> Option<&Path> {
+        self.unlock.passphrase_file.as_deref().or(self.unlock_key_file.as_deref())
     }
 }
 

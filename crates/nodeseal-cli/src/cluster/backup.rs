@@ -75,13 +75,13 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
     let (state, opens_with) = match command.unlock_key_file.as_deref().or_else(typed) {
         Some(file) => {
             let key = stdio::key(file)?;
-            let state = backup.unlock(key.credential()).map_err(unopened)?;
+            let state = backup.unlock(key.credential()?).map_err(unopened)?;
             let pending =
                 |key| state.lock_record().is_some_and(|record| record.is_pending_for(key));
             let opens_with = match &key {
                 Key::Unlock(key) if pending(key) => "the pending unlock key",
                 Key::Unlock(_) => "the unlock key",
-                Key::Recovery(_) => RECOVERY_KEY,
+                _ => RECOVERY_KEY,
             };
             (state, opens_with)
         }

@@ -1,6 +1,7 @@
 //! The commands that change the unlock key, the recovery key and the payload key.
 
 mod advice;
+pub(super) mod methods;
 mod status;
 
 use std::path::Path;
@@ -18,7 +19,7 @@ pub(super) use status::status;
 
 /// Locks a store that is not locked.
 pub(super) fn lock(session: &mut Session, to: Target<'_>) -> Result<ExitCode> {
-    let intent = with_new_key(session, to, KeyIntent::lock)?;
+    let (intent, _) = with_new_key(session, to, KeyIntent::lock)?;
     change_to(session, to, &intent)
         .inspect(|_| tell!("locked the store: pass the new unlock key from now on"))
 }
@@ -30,7 +31,7 @@ pub(super) fn unlock(session: &mut Session, was_open: bool) -> Result<ExitCode> 
         return Err(KeyRefusal::NotLocked.into());
     }
     let had_recovery = session.had_recovery || has(session, LockRecord::has_recovery);
-    change(session, &KeyIntent::unlock())?;
+    methods::removing(session, |session| change(session, &KeyIntent::unlock()))?;
     if had_recovery {
         tell!(
             "the recovery key was removed: after the next `lock`, enroll a new one, because the \
@@ -64,10 +65,14 @@ pub(super) fn after_failed_unlock(files: &Files) {
 
 pub(super) fn rotate(session: &mut Session, to: Target<'_>, leaked: bool) -> Result<ExitCode> {
     if leaked {
-        let intent = with_new_key(session, to, KeyIntent::leak)?;
-        return change_to(session, to, &intent);
+        let (mut intent, key) = with_new_key(session, to, KeyIntent::leak)?;
+        // The attacker may have added one. And each would be exposed, and keep the payload key in use until it is used.
+        if !methods::names(session).is_empty() {
+            intent = KeyIntent::slot_leak(&key, |slot| methods::name_of(slot).is_some());
+        }
+        return methods::removing(session, |session| change_to(session, to, &intent));
     }
-    let intent = with_new_key(session, to, KeyIntent::rotate)?;
+    let (intent, _) = with_new_key(session, to, KeyIntent::rotate)?;
     change(session, &intent)
 }
 
@@ -82,6 +87,9 @@ pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode
     let code = change(session, &intent)?;
     if was_pending {
         tell!("use the new unlock key from now on; earlier backups still need the old one");
+        for name in methods::names(session) {
+            tell!("the unlock method {name} still opens the store");
+        }
     } else {
         tell!("this is already the only unlock key");
     }
@@ -157,12 +165,12 @@ fn with_new_key(
     session: &Session,
     to: Target<'_>,
     intent: fn(&UnlockKey) -> KeyIntent,
-) -> Result<KeyIntent> {
+) -> Result<(KeyIntent, UnlockKey)> {
     let key = UnlockKey::generate()?;
     let intent = intent(&key);
     session.check(&intent)?;
     to.save(&key.to_text(), Home::Store(session.dir()))?;
-    Ok(intent)
+    Ok((intent, key))
 }
 
 fn change(session: &mut Session, intent: &KeyIntent) -> Result<ExitCode> {

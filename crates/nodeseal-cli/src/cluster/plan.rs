@@ -15,6 +15,7 @@ use super::keys;
 use super::session::{KeyChange, in_key_change};
 use super::view::View;
 use crate::fail::{CORRUPTED, Failure, Result};
+use crate::method::Allowed;
 use crate::new_key::{Home, Target};
 use crate::shown::Shown;
 use crate::stdio;
@@ -48,7 +49,7 @@ struct Plan {
 pub(super) fn run(command: &Command) -> Result<ExitCode> {
     let Command::Leak { what, at, node, act, to, to_command, json, data } = command;
     let to = Target::of(to.as_deref(), to_command.as_deref());
-    if *act && data.unlock_key_file.as_deref() == Some(Path::new("-")) {
+    if *act && data.secret_file() == Some(Path::new("-")) {
         let why = "--do reads the unlock key several times, so it cannot use standard input: pass \
              --unlock-key-file FILE";
         return Err(Failure::Usage(why.to_owned()));
@@ -205,11 +206,11 @@ impl Step {
 
     /// Performs the step. An interrupted unlock key change must first be finished with the key that it wrote.
     fn take(self, data: &Data, to: Option<Target<'_>>) -> Result<ExitCode> {
-        let change = match self {
-            Self::ReplaceUnlockKey | Self::DropRecoveryKey => KeyChange::Revokes,
-            Self::Lock | Self::ReplacePayloadKey => KeyChange::Waits,
+        let (change, allowed) = match self {
+            Self::ReplaceUnlockKey | Self::DropRecoveryKey => (KeyChange::Revokes, Allowed::None),
+            Self::Lock | Self::ReplacePayloadKey => (KeyChange::Waits, Allowed::All),
         };
-        in_key_change(data, change, |session| match self {
+        in_key_change(&data.allowing(allowed), change, |session| match self {
             Self::Lock => keys::lock(session, required(to)?),
             Self::ReplaceUnlockKey => keys::rotate(session, required(to)?, true),
             Self::DropRecoveryKey => keys::drop_recovery(session),

@@ -208,7 +208,7 @@ impl Session {
 
     /// Returns the key that the operator presented.
     pub(super) fn credential(&self) -> Result<&dyn Credential> {
-        Ok(self.key.as_ref().ok_or(KeyRefusal::NotLocked)?.credential())
+        Ok(self.key.as_ref().ok_or(KeyRefusal::NotLocked)?.credential()?)
     }
 
     /// Returns an error if a change of the keys would be refused.
@@ -263,6 +263,10 @@ impl Session {
 
     pub(super) fn duties(&self) -> Vec<Duty> {
         self.replica.duties(self.replica.store())
+    }
+
+    pub(super) fn keyring(&self) -> &Keyring {
+        self.replica.keyring()
     }
 
     pub(super) fn cluster_name(&self) -> &str {

@@ -14,6 +14,7 @@ use super::files::{Files, LOG, exists, lost};
 use crate::fail::{Failure, Result};
 use crate::key::Key;
 use crate::keys::Access;
+use crate::method::{self, Method};
 
 /// The number of attempts to read the files, because a concurrent writer can cause transient errors.
 const ATTEMPTS: usize = 3;
@@ -126,6 +127,10 @@ impl View {
         let store = files.store(&keyring, Options::new(LOG).read_only())?;
         let cluster = Replica::read(&store).map_err(|error| files.lost(error))?;
         Ok((cluster, keyring.identity().clone()))
+    }
+
+    pub(super) fn methods(&self) -> Result<Vec<Method>> {
+        method::list(&self.files.keys)
     }
 
     /// Checks the audit file with all earlier ones.

@@ -73,6 +73,7 @@ impl Home<'_> {
                 is(&["keys", "log", "deliveries", "init.lock", "init.unfinished"])
                     || is(&["unlock-key.unfinished", "unlock-failures"])
                     || begins(&["audit.log", "keys/node.keys", "log/store.", "deliveries/"])
+                    || begins(&["keys/"]) && ends(&[".method", ".refused"])
                     || begins(&["log/"]) && ends(&[".wal", ".snap", ".spare", ".tmp", ".broken"])
             }
         }

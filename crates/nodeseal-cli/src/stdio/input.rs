@@ -48,16 +48,18 @@ pub(crate) fn new_unlock_key(path: &Path) -> Result<UnlockKey> {
 
 /// Like [`unlock_key`], and also reads a recovery key.
 pub(crate) fn key(path: &Path) -> Result<Key> {
-    secret(path, "unlock key", |bytes| {
-        match (UnlockKey::from_saved(bytes), RecoveryKey::from_saved(bytes)) {
-            (Ok(_), Ok(_)) => Err(Error::Saved(SavedFault::Several)),
-            (Ok(key), Err(_)) => Ok(Key::Unlock(key)),
-            (Err(Error::Saved(SavedFault::OtherKind(_))), key) | (_, key @ Ok(_)) => {
-                key.map(Key::Recovery)
-            }
-            (Err(error), Err(_)) => Err(error),
+    secret(path, "unlock key", parse_key)
+}
+
+pub(super) fn parse_key(bytes: &[u8]) -> nodeseal::Result<Key> {
+    match (UnlockKey::from_saved(bytes), RecoveryKey::from_saved(bytes)) {
+        (Ok(_), Ok(_)) => Err(Error::Saved(SavedFault::Several)),
+        (Ok(key), Err(_)) => Ok(Key::Unlock(key)),
+        (Err(Error::Saved(SavedFault::OtherKind(_))), key) | (_, key @ Ok(_)) => {
+            key.map(Key::Recovery)
         }
-    })
+        (Err(error), Err(_)) => Err(error),
+    }
 }
 
 /// Reads a secret that people keep as text.

@@ -2,6 +2,7 @@
 
 mod backup;
 mod duties;
+mod methods;
 mod new_key;
 mod older_keys;
 mod output;

@@ -16,7 +16,7 @@ pub(crate) enum UnlockKey {
         #[command(flatten)]
         to: Destination,
         /// Declares the old key leaked. It is revoked without waiting for `confirm`, and data written under the old
-        /// keys is no longer trusted as authentic.
+        /// keys is no longer trusted as authentic. All unlock methods are removed.
         #[arg(long)]
         leaked: bool,
         #[command(flatten)]

@@ -48,6 +48,7 @@ pub(super) fn duty(duty: &Duty) -> String {
         }
         Duty::RepairAudit => "the audit file lacks events: the next change records them, or else run `audit restart`",
         Duty::Maintain => "the keys need maintenance, which the next change to the store runs",
+        Duty::Replace(method @ (Exposed::Passphrases(_) | Exposed::Provider(_))) => return exposed(method),
         other => return other.to_string(),
     }
     .to_owned()
@@ -66,6 +67,10 @@ pub(super) fn exposed(exposed: &Exposed) -> String {
         Exposed::RecoveryKey => {
             "the recovery key: `recovery new`, `recovery card` and `recovery enroll`".to_owned()
         }
+        Exposed::Passphrases(_) => {
+            "the passphrase: `unlock-method rm`, then add it again".to_owned()
+        }
+        Exposed::Provider(name) => format!("{name}: `unlock-method rm`, then add it again"),
         other => other.to_string(),
     }
 }

@@ -12,12 +12,14 @@ use serde::Serialize;
 use super::advice;
 use crate::cluster::view::View;
 use crate::fail::Result;
+use crate::method::Method;
 use crate::stdio;
 
 /// The output of `status`.
 #[derive(Serialize)]
 struct Shown<'a> {
     keys: &'a Status,
+    methods: Vec<Method>,
     payload_keys: Vec<PayloadKeyInfo>,
     /// Exposed keys and data that are still in use.
     exposed: Vec<String>,
@@ -73,7 +75,8 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
     exposed.extend(crate::cluster::upgrade::old_copy(view.dir()));
     let (report, payload_keys) = (secret::protection(), cluster.payload_keys());
     let (duties, memory) = (&*view.duties, Memory::of(&report));
-    let shown = Shown { keys, payload_keys, exposed, due, duties, memory };
+    let shown =
+        Shown { keys, methods: view.methods()?, payload_keys, exposed, due, duties, memory };
     if json {
         stdio::write_json(&shown)?;
     } else {
@@ -97,11 +100,28 @@ impl Shown<'_> {
                 age(made.seconds())
             );
         }
+        let method = |Method { name, kind, settings, problem }: &Method| {
+            let parts = [
+                Some(&**name),
+                (name != kind).then_some(*kind),
+                Some(&**settings),
+                problem.as_deref(),
+            ];
+            parts
+                .into_iter()
+                .flatten()
+                .filter(|part| !part.is_empty())
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        let methods = self.methods.iter().map(method).collect();
         let memory = report.to_string().lines().map(str::to_owned).collect();
         let duties: Vec<String> = self.duties.iter().map(advice::duty).collect();
         let others = self.due.iter().filter(|line| !duties.contains(line));
         let due = duties.iter().chain(others).cloned().collect();
-        for (name, lines) in [("memory", &memory), ("exposed", &self.exposed), ("due", &due)] {
+        for (name, lines) in
+            [("method", &methods), ("memory", &memory), ("exposed", &self.exposed), ("due", &due)]
+        {
             let line = |what| format!("{name:<12} {}\n", crate::shown::Shown(what));
             text.extend(lines.iter().map(String::as_str).map(line));
         }

@@ -8,7 +8,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use super::*;
 
 /// Runs a command at a terminal, types one line after each of its first messages, and returns its exit code.
-fn typed(place: &Place, line: &str, answers: [&[u8]; 2]) -> i32 {
+pub(super) fn typed<const N: usize>(place: &Place, line: &str, answers: [&[u8]; N]) -> i32 {
     let terminal = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&terminal).unwrap();
     unlockpt(&terminal).unwrap();

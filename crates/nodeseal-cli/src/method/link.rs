@@ -1,0 +1,120 @@
+//! Asking a device for the secret of its slot.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Duration;
+
+use nodeseal::keyring::{Provider, WayError};
+use nodeseal::secret::{SecretBytes, SecretKey};
+use nodeseal::{Keyring, LockPolicy, Opened};
+
+use super::device::{self, Connection, Device};
+use super::settings::Saved;
+use super::trust;
+use crate::key::Linked;
+use crate::{keys, stdio};
+
+/// The longest wait for a device without a message.
+const QUIET: Duration = Duration::from_secs(2);
+
+/// The context and the blob of a slot.
+type Question = (Vec<u8>, Vec<u8>);
+
+/// A provider whose slot is bound to its settings. Otherwise altered settings could have the slot renewed under a
+/// weaker policy.
+struct Bound {
+    provider: Arc<dyn Provider>,
+    settings: [u8; 32],
+    /// A command may open the key file many times.
+    known: OnceLock<(Question, SecretKey)>,
+}
+
+impl Provider for Bound {
+    fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        self.provider.wrap(&[context, &self.settings].concat(), secret)
+    }
+
+    fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        let copy = |secret: &SecretKey| SecretKey::init(|it| it.copy_from_slice(secret.expose()));
+        let question = (context.to_vec(), blob.to_vec());
+        if let Some((_, secret)) = self.known.get().filter(|(known, _)| *known == question) {
+            return Ok(copy(secret));
+        }
+        let secret = self.provider.unwrap(&[context, &self.settings].concat(), blob)?;
+        self.known.get_or_init(|| (question, copy(&secret)));
+        Ok(secret)
+    }
+
+    fn is_stale(&self, blob: &[u8]) -> bool {
+        self.provider.is_stale(blob)
+    }
+}
+
+/// A provider that only passes the question on. The key file is not held while a device answers it, because a device
+/// that hangs would keep out every change, even its own removal.
+struct Relay(Sender<Question>);
+
+impl Provider for Relay {
+    fn wrap(&self, _: &[u8], _: &SecretKey) -> Result<Vec<u8>, WayError> {
+        Err(WayError::NoSlot)
+    }
+
+    fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        let _ = self.0.send((context.to_vec(), blob.to_vec()));
+        Err(WayError::NoSlot)
+    }
+}
+
+fn unusable(error: io::Error) -> WayError {
+    WayError::Gone(error.to_string())
+}
+
+/// Returns the provider for these settings. With `generate_key`, a token first gets a new key.
+pub(crate) fn connect(saved: &Saved, generate_key: bool) -> Result<Arc<dyn Provider>, WayError> {
+    let hardware = device::hardware().map_err(unusable)?;
+    let (mut device, mut pin) = (saved.device.clone(), SecretBytes::new());
+    if let Device::Pkcs11(token) = &mut device {
+        token.module = trust::library(&token.module).map_err(unusable)?;
+        pin = stdio::pin(&token.pin_file).map_err(|failure| WayError::Gone(failure.to_string()))?;
+    }
+    let (timeout, refusal) = (saved.timeout, saved.refusal.clone());
+    let provider = hardware(Connection { device, timeout, pin, refusal, generate_key })?;
+    Ok(Arc::new(Bound { provider, settings: saved.digest, known: OnceLock::new() }))
+}
+
+/// Asks the device of a method, and checks that its answer opens the key file in `dir`.
+pub(crate) fn ask(dir: &Path, name: &str, retry_pin: bool) -> Result<Linked, WayError> {
+    let saved = Saved::read(dir, name).map_err(unusable)?;
+    if retry_pin && device::hardware().is_ok() {
+        // The check fails if the record stays.
+        let _ = fs::remove_file(&saved.refusal);
+    }
+    saved.check_pin().map_err(unusable)?;
+    let (timeout, provider) = (saved.timeout, connect(&saved, false)?);
+    let linked = |provider| Linked { name: name.to_owned(), provider, timeout };
+    let (relay, relayed) = channel();
+    let failed = try_on(dir, &linked(Arc::new(Relay(relay)))).err();
+    let (context, blob) = relayed.try_recv().map_err(|_| failed.unwrap_or(WayError::NoSlot))?;
+
+    let (asked, (sender, answer)) = (Arc::clone(&provider), channel());
+    let ask = move || sender.send(asked.unwrap(&context, &blob).map(drop));
+    thread::Builder::new().spawn(ask).map_err(unusable)?;
+    let answer = answer.recv_timeout(QUIET.min(timeout / 2)).or_else(|_| {
+        tell!("waiting up to {timeout:?} for the unlock method {name}; a key's file would skip it");
+        answer.recv_timeout(timeout - QUIET.min(timeout / 2))
+    });
+    answer.unwrap_or(Err(WayError::TimedOut))?;
+    let linked = linked(provider);
+    try_on(dir, &linked).map(|()| linked)
+}
+
+fn try_on(dir: &Path, device: &Linked) -> Result<(), WayError> {
+    match Keyring::open_read_only(dir, &keys::inspect(dir)?.identity, LockPolicy::Locked)? {
+        Opened::Locked(locked) => device.unlock(locked).map(drop),
+        Opened::Unlocked(_) => Err(WayError::NoSlot),
+    }
+}

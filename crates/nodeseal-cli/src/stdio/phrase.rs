@@ -1,0 +1,72 @@
+//! Reading passphrases and PINs.
+
+use std::path::Path;
+
+use nodeseal::secret::SecretBytes;
+use nodeseal::{Misuse, Passphrase};
+
+use super::input::{is_stdin, parse_key, secret};
+use crate::fail::{Failure, Result};
+use crate::key::Key;
+use crate::misplaced;
+
+/// Reads a passphrase from a file, or from standard input for `-`.
+pub(crate) fn passphrase(path: &Path, what: &str) -> Result<Passphrase> {
+    unnamed("the passphrase's file", secret(path, what, |bytes| Passphrase::new(line(bytes)?)))
+}
+
+/// Like [`passphrase`], for one that is typed twice, and that the prompt would not take for a key.
+pub(crate) fn new_passphrase(path: &Path, was_typed: bool) -> Result<Passphrase> {
+    let read = |what| unnamed("the new passphrase's file", secret(path, what, line));
+    let new = read("NEW passphrase")?;
+    if is_key(new.expose()) {
+        return Err(Failure::Refused("a key cannot be the passphrase: choose another".to_owned()));
+    }
+    if was_typed && read("NEW passphrase again")?.expose() != new.expose() {
+        return Err(Failure::Refused("the passphrases differ: try again".to_owned()));
+    }
+    Ok(Passphrase::new(new)?)
+}
+
+/// Asks for a passphrase, an unlock key or a recovery key.
+pub(crate) fn key_or_passphrase(terminal: &Path) -> Result<Key> {
+    secret(terminal, "passphrase or the unlock key", |bytes| match is_key(bytes) {
+        true => parse_key(bytes),
+        false => Passphrase::new(line(bytes)?).map(Key::Passphrase),
+    })
+}
+
+/// Reads a token's PIN. Every later command reads the same path, so it cannot be a stream.
+pub(crate) fn pin(path: &Path) -> Result<SecretBytes> {
+    if is_stdin(path) || !path.is_file() {
+        return Err(Failure::Refused(
+            "the PIN's file is missing, or not a regular file".to_owned(),
+        ));
+    }
+    secret(path, "PIN", line)
+}
+
+fn is_key(bytes: &[u8]) -> bool {
+    parse_key(bytes).is_ok() || str::from_utf8(bytes).is_ok_and(misplaced::is_secret)
+}
+
+/// Returns the only line, without what an editor adds to it.
+fn line(bytes: &[u8]) -> nodeseal::Result<SecretBytes> {
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    let len = bytes.iter().rposition(|byte| !b"\r\n".contains(byte)).map_or(0, |at| at + 1);
+    let line = bytes.get(..len).unwrap_or_default();
+    if !(1..=1024).contains(&len) || line.iter().any(|byte| b"\0\r\n".contains(byte)) {
+        return Err(
+            Misuse::OutOfBounds("expected one line of 1 to 1024 bytes, not in UTF-16").into()
+        );
+    }
+    Ok(SecretBytes::from(line))
+}
+
+/// Leaves the path out of a failure, because the argument may be the secret itself.
+fn unnamed<T>(name: &str, read: Result<T>) -> Result<T> {
+    read.map_err(|failure| match failure {
+        Failure::UnlockKey(_, why) => Failure::UnlockKey(name.into(), why),
+        other => other,
+    })
+}

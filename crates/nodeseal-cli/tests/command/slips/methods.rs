@@ -1,0 +1,189 @@
+//! Unlock methods in the build without hardware providers.
+
+use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodeseal::keyring::{Provider, WayError};
+use nodeseal::secret::{SecretBytes, SecretKey};
+use nodeseal::{Costs, Keyring, Passphrase, UnlockKey};
+
+use super::remove_lock::typed;
+use super::*;
+
+const PHRASE: &str = "correct horse";
+const KEY: &str = "--unlock-key-file key";
+
+fn keyring(place: &Place) -> Keyring {
+    let (dir, key) = (place.path("data/keys"), UnlockKey::from_saved(&place.read("key")).unwrap());
+    Keyring::unlock(&dir, &Keyring::inspect(&dir).unwrap().identity, &key).unwrap()
+}
+
+/// Returns a store with a passphrase that is quick to try, in the file `phrase`.
+fn with_passphrase() -> Place {
+    let place = Place::locked();
+    let passphrase = Passphrase::new(SecretBytes::from(PHRASE.as_bytes())).unwrap();
+    keyring(&place).add_passphrase(&passphrase, Costs::FLOOR).unwrap();
+    place.write("phrase", PHRASE.as_bytes());
+    place
+}
+
+/// Stands in for the other build's TPM.
+struct Bare;
+
+impl Provider for Bare {
+    fn wrap(&self, _: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        Ok(secret.expose().to_vec())
+    }
+
+    fn unwrap(&self, _: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        Ok(SecretKey::init(|key| key.copy_from_slice(blob)))
+    }
+}
+
+fn add_tpm(place: &Place) {
+    let provider: Arc<dyn Provider> = Arc::new(Bare);
+    keyring(place).add_provider("tpm", &provider, Duration::from_secs(60)).unwrap();
+    let settings = br#"{"version":1,"timeout":10,"device":{"tpm":{"pcrs":[7],"tcti":"none"}}}"#;
+    place.write("data/keys/tpm.method", settings);
+    chmod(place, "data/keys/tpm.method", 0o600);
+}
+
+fn chmod(place: &Place, name: &str, mode: u32) {
+    fs::set_permissions(place.path(name), fs::Permissions::from_mode(mode)).unwrap();
+}
+
+fn changes(place: &Place) -> usize {
+    text(&place.read("data/audit.log")).matches("unlock-method.change").count()
+}
+
+#[test]
+fn an_added_passphrase_opens_the_store() {
+    let place = Place::locked();
+    let add = format!("unlock-method add passphrase {KEY}");
+    place.write("phrase", format!("\u{feff}{PHRASE}\r\n").as_bytes());
+    place.ok(&format!("{add} <phrase"));
+    assert_eq!(changes(&place), 1);
+    assert_eq!(typed(&place, "node add w1", [format!("{PHRASE}\n").as_bytes()]), 0);
+    assert_eq!(typed(&place, "secret ls", [&place.read("key")]), 0);
+    assert_eq!(place.code("secret ls"), 3);
+    // A second one would leave the first in force.
+    assert_eq!(place.code(&format!("{add} <phrase")), 1);
+
+    let status = place.json(&format!("status --json {KEY}"));
+    assert_eq!(status["methods"][0]["kind"], "passphrase");
+    assert!(status["memory"]["locked"].is_u64());
+    let status = place.ok(&format!("status {KEY}"));
+    let starts: Vec<_> = status.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert!(starts.contains(&"method") && starts.contains(&"memory"), "{status}");
+}
+
+#[test]
+fn a_doubtful_passphrase_is_not_added() {
+    let place = Place::locked();
+    let add = format!("unlock-method add passphrase {KEY}");
+    let (key, long) = (place.read("key"), [b'a'; 1025]);
+    for bad in [&b""[..], b"short\n", b"two lines\nof text", b"u\0t\0f\0-\0x\0", &long, &key] {
+        place.write("phrase", bad);
+        assert!([1, 3].contains(&place.code(&format!("{add} <phrase"))), "{bad:?}");
+    }
+    assert_eq!(typed(&place, &add, [b"correct horse\n", b"correct house\n"]), 1);
+    for line in [format!("{add} --new-passphrase-file"), "status --passphrase-file".to_owned()] {
+        let output = place.run(&format!("{line} hunter2hunter2"));
+        assert!(code(&output) == 3 && !text(&output.stderr).contains("hunter2"), "{line}");
+    }
+    assert_eq!(place.ok("unlock-method ls -q"), "");
+
+    let open = Place::open();
+    open.write("phrase", PHRASE.as_bytes());
+    assert_eq!(open.code("unlock-method add passphrase <phrase"), 1);
+}
+
+#[test]
+fn a_passphrase_survives_a_rotation_but_does_not_take_keys_away() {
+    let place = with_passphrase();
+    place.ok(&format!("unlock-key rotate --to new {KEY}"));
+    for line in [
+        "remove-lock",
+        "unlock-key withdraw",
+        "unlock-key rotate --leaked --to other",
+        "recovery drop",
+        "unlock-method rm passphrase",
+    ] {
+        assert_eq!(place.code(&format!("{line} --passphrase-file phrase")), 3, "{line}");
+    }
+    assert_eq!(place.code(&format!("status --passphrase-file phrase {KEY}")), 2);
+    place.ok(&format!("unlock-key confirm --new-key-file new {KEY}"));
+    let mut verify = place.command(
+        "store verify --dir data/log --keys data/keys --name cluster --passphrase-file phrase",
+    );
+    assert_eq!(code(&verify.env("NODESEAL_UNLOCK_KEY_FILE", "key").output().unwrap()), 0);
+    place.write("wrong", b"correct house");
+    assert_eq!(place.code("unlock-method test --passphrase-file wrong"), 3);
+    assert_eq!(place.code("unlock-method test"), 3);
+}
+
+#[test]
+fn a_removed_passphrase_opens_nothing_with_an_old_key_file() {
+    let place = with_passphrase();
+    assert_eq!(place.ok("unlock-method test --passphrase-file phrase"), "passphrase");
+    let deks = || place.json(&format!("status --json {KEY}"))["keys"]["deks"].take();
+    let (old, before) = (place.read("data/keys/node.keys"), deks());
+    place.ok(&format!("unlock-method rm passphrase {KEY}"));
+    let after = deks();
+    assert!(after[1].is_null() && after[0]["id"] != before[0]["id"], "{after}");
+    assert_eq!(changes(&place), 1);
+    assert_eq!(place.code("secret ls --passphrase-file phrase"), 3);
+    assert_eq!(place.code(&format!("unlock-method rm passphrase {KEY}")), 1);
+    place.write("data/keys/node.keys", &old);
+    assert!([3, 4].contains(&place.code("secret ls --passphrase-file phrase")));
+}
+
+#[test]
+fn a_leak_removes_every_method_and_replaces_the_payload_key() {
+    let place = with_passphrase();
+    add_tpm(&place);
+    // Without a place for the new key, nothing changes.
+    assert_eq!(place.code(&format!("unlock-key rotate --leaked --to phrase {KEY}")), 1);
+    assert_eq!(place.ok("unlock-method ls -q"), "passphrase\ntpm");
+    place.ok(&format!("unlock-key rotate --leaked --to new {KEY}"));
+    let status = place.json("status --json --unlock-key-file new");
+    assert!(status["methods"][0].is_null() && status["exposed"][0].is_null(), "{status}");
+    assert_eq!(status["payload_keys"][0]["version"], 2);
+    assert!(changes(&place) == 2 && !place.path("data/keys/tpm.method").exists());
+}
+
+#[test]
+fn this_build_lists_and_removes_a_device_but_does_not_use_it() {
+    let place = Place::locked();
+    add_tpm(&place);
+    let kind = || place.ok("unlock-method ls --format {{.Kind}}");
+    assert_eq!(kind(), "tpm");
+    assert_eq!((place.code("secret ls"), place.code("unlock-method test")), (3, 3));
+    assert_eq!(
+        place.code(&format!("unlock-method add tpm --name b --pcrs 7 --tcti none {KEY}")),
+        1
+    );
+    assert_eq!(place.code("unlock-method add tpm --name ../b --pcrs 7 --tcti none"), 2);
+    for (name, open, closed) in
+        [("data/keys/tpm.method", 0o620, 0o600), ("data/keys", 0o777, 0o700)]
+    {
+        chmod(&place, name, open);
+        assert_eq!(kind(), "unknown", "{name}");
+        chmod(&place, name, closed);
+    }
+    place.write("data/keys/tpm.method", b"{");
+    assert_eq!(kind(), "unknown");
+    place.ok(&format!("unlock-method rm tpm {KEY}"));
+    assert!(kind().is_empty() && !place.path("data/keys/tpm.method").exists());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn root_does_not_trust_the_settings_of_another_user() {
+    let place = Place::locked();
+    add_tpm(&place);
+    assert_eq!(place.ok("unlock-method ls --format {{.Kind}}"), "tpm");
+    std::os::unix::fs::chown(place.path("data/keys/tpm.method"), Some(1000), None).unwrap();
+    assert_eq!(place.ok("unlock-method ls --format {{.Kind}}"), "unknown");
+}
