@@ -47,7 +47,7 @@ jobs:
           - searches
           - system docker nemesis manual
           - kernels valgrind
-          - listing providers
+          - listing
           - features
           - msrv minimal semver targets
           - aarch64
