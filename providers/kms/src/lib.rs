@@ -6,7 +6,8 @@ mod messages;
 mod plugin;
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use nodeseal::keyring::{Provider, WayError};
 use nodeseal::secret::SecretKey;
@@ -22,6 +23,8 @@ use plugin::Plugin;
 const LONGEST: Duration = Duration::from_secs(60);
 /// Timeout for a staleness check, when the secret is already known. This is Kubernetes' default for every call.
 const BRIEFLY: Duration = Duration::from_secs(3);
+/// Default time that opening waits for a plugin. It is less than a way's default timeout, so the reason is reported.
+const WAIT: Duration = Duration::from_secs(10);
 
 /// A provider that protects slot secrets with the key-management service behind a
 /// [KMS v2 plugin](https://kubernetes.io/docs/tasks/administer-cluster/kms-provider/).
@@ -49,14 +52,18 @@ const BRIEFLY: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct KmsProvider {
     plugin: Plugin,
+    /// Plugins that only decrypt.
+    former: Vec<Plugin>,
     keys: Vec<String>,
+    wait: Duration,
 }
 
 impl KmsProvider {
-    /// Returns a provider for the plugin that listens on this Unix socket. It connects at each call.
+    /// Returns a provider for the plugin that listens on this Unix socket, given as a path or as `unix:///path`. It
+    /// connects at each call. Abstract sockets (`@name`) are refused, because they have no permissions.
     ///
-    /// Only key ids that start with one of `keys` are used. Give the name of the service's key, up to and including the
-    /// separator before its version. If the plugin reports another id, enrolling fails with an error that shows it.
+    /// Only key ids that start with one of `keys` are used. The [crate's page](crate#rotation) says what to give for
+    /// each plugin. If the plugin reports another id, enrolling fails with an error that shows it.
     ///
     /// # Security
     ///
@@ -66,8 +73,42 @@ impl KmsProvider {
     pub fn new(socket: impl Into<PathBuf>, keys: &[&str]) -> Self {
         Self {
             plugin: Plugin(socket.into()),
+            former: Vec::new(),
             keys: keys.iter().map(|key| (*key).to_owned()).collect(),
+            wait: WAIT,
         }
+    }
+
+    /// Adds a plugin that is asked to decrypt what the first one does not, such as Azure's for the previous key
+    /// version. It never encrypts, and the id of its key must be accepted too.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal_kms::KmsProvider;
+    /// # let (new_id, old_id) = ("9f86d081", "60303ae2");
+    /// let provider = KmsProvider::new("/run/kms/new.sock", &[new_id, old_id]).or_decrypt_with("/run/kms/old.sock");
+    /// ```
+    #[must_use]
+    pub fn or_decrypt_with(mut self, socket: impl Into<PathBuf>) -> Self {
+        self.former.push(Plugin(socket.into()));
+        self
+    }
+
+    /// Sets how long opening waits for a plugin that is not listening or not healthy yet. The default is 10 seconds.
+    /// The way's [timeout](nodeseal::keyring::Way::within) should be longer. Enrolling does not wait.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use nodeseal_kms::KmsProvider;
+    /// let provider = KmsProvider::new("/run/kms/plugin.sock", &[""]).waiting(Duration::from_secs(25));
+    /// ```
+    #[must_use]
+    pub const fn waiting(mut self, time: Duration) -> Self {
+        self.wait = time;
+        self
     }
 
     fn accepts(&self, key_id: &str) -> bool {
@@ -78,6 +119,41 @@ impl KmsProvider {
         const METHOD: &str = "/v2.KeyManagementService/Status";
         let status: StatusResponse = self.plugin.call(METHOD, StatusRequest {}, within)?;
         status.fault().map_or(Ok(status), |fault| Err(unusable(&fault)))
+    }
+
+    /// Returns the id of the key that encrypts now.
+    fn current_key(&self) -> Result<String, WayError> {
+        // Google's plugin answers with what it had learned before the call.
+        self.status(BRIEFLY)?;
+        Ok(self.status(BRIEFLY)?.key_id)
+    }
+
+    /// Asks each plugin once. The error is the first plugin's, with `true` if waiting may help.
+    fn open(
+        &self,
+        context: &[u8],
+        sealed: &EncryptResponse,
+    ) -> Result<SecretKey, (WayError, bool)> {
+        let error = match decrypt(&self.plugin, context, sealed) {
+            Ok(secret) => return Ok(secret),
+            Err(error) => error,
+        };
+        let mut is_late = matches!(error, WayError::Gone(_));
+        for plugin in &self.former {
+            match decrypt(plugin, context, sealed) {
+                Ok(secret) => return Ok(secret),
+                Err(error) => is_late |= matches!(error, WayError::Gone(_)),
+            }
+        }
+        // Plugins report an outage like a refusal, and only their status tells the two apart.
+        Err(match matches!(error, WayError::Refused(_)).then(|| self.current_key()) {
+            // This hands the plugin a new secret, so a prefix is not enough: the caller must have named the key.
+            Some(Ok(key)) if key != sealed.key_id && self.keys.contains(&key) => {
+                (WayError::Changed("the key of the KMS plugin".to_owned()), is_late)
+            }
+            Some(Err(_)) => (error, true),
+            _ => (error, is_late),
+        })
     }
 }
 
@@ -91,30 +167,57 @@ impl Provider for KmsProvider {
         match sealed.fault() {
             Some(fault) => Err(unusable(&fault)),
             None if self.accepts(&sealed.key_id) => Ok(sealed.encode_to_vec()),
+            None if sealed.key_id.parse::<u32>().is_ok() => Err(unusable(&format!(
+                "its key id is the bare version {}: accept \"\"",
+                sealed.key_id
+            ))),
             None => Err(unusable(&format!("its key {:?} is not an accepted one", sealed.key_id))),
         }
     }
 
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
-        const METHOD: &str = "/v2.KeyManagementService/Decrypt";
-        let EncryptResponse { ciphertext, key_id, annotations } =
+        let sealed =
             parse(blob).filter(|sealed| self.accepts(&sealed.key_id)).ok_or(WayError::Wrong)?;
-        let request = DecryptRequest { ciphertext, uid: uid()?, key_id, annotations };
-        let opened: DecryptResponse = self.plugin.call(METHOD, request, LONGEST)?;
-        match opened.plaintext.split_first_chunk::<32>() {
-            Some((secret, bound)) if bound == Sha256::digest(context).as_slice() => {
-                Ok(SecretKey::init(|bytes| bytes.copy_from_slice(secret)))
+        for plugin in self.former.iter().chain([&self.plugin]) {
+            plugin.path()?;
+        }
+        let begun = Instant::now();
+        loop {
+            let (opened, waited) = (self.open(context, &sealed), begun.elapsed());
+            match opened {
+                Err((_, true)) if waited < self.wait => {
+                    let pause = waited.clamp(Duration::from_millis(50), Duration::from_secs(1));
+                    thread::sleep(pause.min(self.wait - waited));
+                }
+                opened => return opened.map_err(|(error, _)| error),
             }
-            _ => Err(WayError::Wrong),
         }
     }
 
-    /// Returns `true` if the plugin now encrypts with another key, and `false` if it does not or its status is
-    /// unavailable.
+    /// Returns `true` if the plugin now encrypts with another key, or with an alias of AWS, which may have moved.
+    /// Returns `false` if its status is unavailable.
     fn is_stale(&self, blob: &[u8]) -> bool {
+        let is_alias = |key: &str| key.starts_with("alias/") || key.contains(":alias/");
         parse(blob).is_some_and(|sealed| {
-            self.status(BRIEFLY).is_ok_and(|status| status.key_id != sealed.key_id)
+            self.current_key().is_ok_and(|key| key != sealed.key_id || is_alias(&key))
         })
+    }
+}
+
+fn decrypt(
+    plugin: &Plugin,
+    context: &[u8],
+    sealed: &EncryptResponse,
+) -> Result<SecretKey, WayError> {
+    const METHOD: &str = "/v2.KeyManagementService/Decrypt";
+    let EncryptResponse { ciphertext, key_id, annotations } = sealed.clone();
+    let request = DecryptRequest { ciphertext, uid: uid()?, key_id, annotations };
+    let opened: DecryptResponse = plugin.call(METHOD, request, LONGEST)?;
+    match opened.plaintext.split_first_chunk::<32>() {
+        Some((secret, bound)) if bound == Sha256::digest(context).as_slice() => {
+            Ok(SecretKey::init(|bytes| bytes.copy_from_slice(secret)))
+        }
+        _ => Err(WayError::Wrong),
     }
 }
 

@@ -11,8 +11,8 @@ use zeroize::Zeroize;
 
 /// Longest key id and longest ciphertext, in bytes.
 const LONGEST: usize = 1 << 10;
-/// Longest text from a plugin that an error quotes, in characters.
-const SHOWN: usize = 80;
+/// Characters that an error quotes from the beginning and from the end of a plugin's text. The cause is at the end.
+const SHOWN: (usize, usize) = (30, 90);
 
 #[derive(Message)]
 pub(crate) struct StatusRequest {}
@@ -37,7 +37,7 @@ pub(crate) struct EncryptRequest {
 }
 
 /// Its encoding is also the blob of a slot, because it has everything that [`DecryptRequest`] needs.
-#[derive(Message)]
+#[derive(Clone, Message)]
 pub(crate) struct EncryptResponse {
     #[prost(bytes = "vec", tag = "1")]
     pub(crate) ciphertext: Vec<u8>,
@@ -123,9 +123,13 @@ fn is_domain(name: &str) -> bool {
     name.len() <= 253 && name.contains('.') && name.split('.').all(is_label)
 }
 
-/// Returns the beginning of a plugin's text without control characters.
+/// Returns a plugin's text without control characters, and without its middle if it is long.
 pub(crate) fn shown(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(SHOWN).collect()
+    let mut text: Vec<char> = text.chars().filter(|c| !c.is_control()).collect();
+    if text.len() > SHOWN.0 + SHOWN.1 {
+        text.splice(SHOWN.0..text.len() - SHOWN.1, ['…']);
+    }
+    text.into_iter().collect()
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Blocking gRPC calls over a plugin's socket.
 
 use std::error::Error;
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use http::uri::PathAndQuery;
@@ -21,6 +22,17 @@ use crate::messages::shown;
 pub(crate) struct Plugin(pub(crate) PathBuf);
 
 impl Plugin {
+    /// Returns the socket's path, also from an endpoint as Kubernetes writes it.
+    pub(crate) fn path(&self) -> Result<&Path, WayError> {
+        let given = self.0.as_os_str().as_bytes();
+        let path = given.strip_prefix(b"unix://").unwrap_or(given);
+        if path.starts_with(b"@") || given.starts_with(b"unix:///@") {
+            let why = "an abstract socket has no permissions, so any process could use or replace the KMS plugin";
+            return Err(WayError::Refused(format!("{why}: let it listen on a path")));
+        }
+        Ok(Path::new(OsStr::from_bytes(path)))
+    }
+
     /// Calls a method and waits for its answer.
     pub(crate) fn call<Q: Message + 'static, A: Message + Default + 'static>(
         &self,
@@ -28,21 +40,22 @@ impl Plugin {
         request: Q,
         within: Duration,
     ) -> Result<A, WayError> {
+        let path = self.path()?;
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| WayError::Gone(error.to_string()))?;
         runtime.block_on(async {
-            let answer = tokio::time::timeout(within, self.ask(method, request)).await;
+            let answer = tokio::time::timeout(within, Self::ask(path, method, request)).await;
             let answer = answer.map_err(|_| WayError::TimedOut)?;
             answer.map_err(|status| self.explain(&status))
         })
     }
 
     async fn ask<Q: Message + 'static, A: Message + Default + 'static>(
-        &self,
+        path: &Path,
         method: &'static str,
         request: Q,
     ) -> Result<A, Status> {
-        let address = [b"unix://", self.0.as_os_str().as_bytes()].concat();
+        let address = [b"unix://", path.as_os_str().as_bytes()].concat();
         let endpoint = Endpoint::from_shared(address).map_err(|e| Status::from_error(e.into()))?;
         let mut client = Grpc::new(endpoint.connect_lazy());
         client.ready().await.map_err(|error| Status::from_error(error.into()))?;

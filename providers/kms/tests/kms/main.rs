@@ -1,7 +1,9 @@
 //! The provider against a plugin in Python, which encrypts with keys of its own.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod originals;
 mod plugin;
+mod reaching;
 mod release;
 
 use std::thread;

@@ -5,22 +5,28 @@ It works in the directory that is its argument:
   keys    a line for each key, in hexadecimal; the last one encrypts
   fault   `method what text`, if a call is to go wrong: see `spoil`
   socket  where it listens
+
+With a second argument, it behaves like that plugin of `originals.py` instead.
 """
 
 import secrets
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha256
 from pathlib import Path
+from typing import Any, TypeVar
 
 import grpc
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from originals import ORIGINALS, Original, PlainError
 
 DIRECTORY = Path(sys.argv[1])
 # The plugin must get this back with the ciphertext.
 NONCE = "nonce.kms.example"
+T = TypeVar("T")
 
 sys.path.insert(0, str(Path(__file__).parent))
 messages, services = grpc.protos_and_services("kms.proto")
@@ -29,6 +35,7 @@ messages, services = grpc.protos_and_services("kms.proto")
 def keys():
     """Returns the keys by their ids."""
     lines = (DIRECTORY / "keys").read_text().split()
+    lines = [line for line in lines if line != "-"]
     return {"test/" + sha256(line.encode()).hexdigest(): bytes.fromhex(line) for line in lines}
 
 
@@ -77,8 +84,34 @@ class Plugin(services.KeyManagementServiceServicer):
         return spoil("Decrypt", messages.DecryptResponse(plaintext=plaintext), context)
 
 
+def plainly(context: Any, call: Callable[[], T]) -> T:
+    try:
+        return call()
+    except PlainError as error:
+        context.abort(grpc.StatusCode.UNKNOWN, str(error))
+        raise
+
+
+class Imitation:
+    def __init__(self, original: Original) -> None:
+        self.original = original
+
+    def Status(self, request: Any, context: Any) -> Any:
+        healthz, key_id = plainly(context, self.original.status)
+        return messages.StatusResponse(version=self.original.protocol, healthz=healthz, key_id=key_id)
+
+    def Encrypt(self, request: Any, context: Any) -> Any:
+        key_id, ciphertext = plainly(context, lambda: self.original.encrypt(request.plaintext))
+        return messages.EncryptResponse(ciphertext=ciphertext, key_id=key_id)
+
+    def Decrypt(self, request: Any, context: Any) -> Any:
+        plaintext = plainly(context, lambda: self.original.decrypt(request.key_id, request.ciphertext))
+        return messages.DecryptResponse(plaintext=plaintext)
+
+
+plugin = Imitation(ORIGINALS[sys.argv[2]](DIRECTORY)) if sys.argv[2:] else Plugin()
 server = grpc.server(ThreadPoolExecutor(8))
-services.add_KeyManagementServiceServicer_to_server(Plugin(), server)
+services.add_KeyManagementServiceServicer_to_server(plugin, server)
 server.add_insecure_port(f"unix://{DIRECTORY / 'socket'}")
 server.start()
 server.wait_for_termination()

@@ -19,6 +19,7 @@ const PACKAGES: [&str; 3] = ["grpcio==1.86.1", "grpcio-tools==1.86.0", "cryptogr
 /// A plugin with keys of its own. Stopped on drop.
 pub(crate) struct Plugin {
     dir: tempfile::TempDir,
+    original: Option<&'static str>,
     process: Child,
 }
 
@@ -29,10 +30,28 @@ impl Plugin {
 
     /// Starts a plugin with this text as its file `keys`.
     pub(crate) fn with_keys(keys: &str) -> Self {
+        Self::new(None, keys)
+    }
+
+    /// Starts a plugin that behaves like one of `originals.py`.
+    pub(crate) fn like(original: &'static str) -> Self {
+        Self::new(Some(original), &new_key())
+    }
+
+    /// Starts a second plugin for the service's keys as they are now.
+    pub(crate) fn another(&self) -> Self {
+        Self::new(self.original, &fs::read_to_string(self.file("keys")).unwrap())
+    }
+
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn new(original: Option<&'static str>, keys: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         write(&dir.path().join("keys"), keys);
-        let process = spawn(python(), dir.path());
-        let mut plugin = Self { dir, process };
+        let process = spawn(python(), dir.path(), original);
+        let mut plugin = Self { dir, original, process };
         plugin.wait();
         plugin
     }
@@ -43,7 +62,7 @@ impl Plugin {
     }
 
     pub(crate) fn provider_for(&self, keys: &[&str]) -> Arc<dyn Provider> {
-        Arc::new(KmsProvider::new(self.dir.path().join("socket"), keys))
+        Arc::new(KmsProvider::new(self.dir.path().join("socket"), keys).waiting(Duration::ZERO))
     }
 
     pub(crate) fn stop(&mut self) {
@@ -53,7 +72,7 @@ impl Plugin {
 
     /// Starts the plugin again, with the keys that it had.
     pub(crate) fn restart(&mut self) {
-        self.process = spawn(python(), self.dir.path());
+        self.process = spawn(python(), self.dir.path(), self.original);
         self.wait();
     }
 
@@ -78,10 +97,11 @@ impl Plugin {
         write(&keys, &(fs::read_to_string(&keys).unwrap() + &new_key()));
     }
 
-    /// Removes all keys but the last one.
+    /// Retires all keys but the last one.
     pub(crate) fn forget(&self) {
         let keys = self.dir.path().join("keys");
-        write(&keys, fs::read_to_string(&keys).unwrap().lines().last().unwrap());
+        let all = fs::read_to_string(&keys).unwrap();
+        write(&keys, &("-\n".repeat(all.lines().count() - 1) + all.lines().last().unwrap() + "\n"));
     }
 
     /// Injects a fault, `method what text`, as described in the script. An empty `fault` clears it.
@@ -105,8 +125,9 @@ fn write(path: &Path, text: &str) {
     File::create(path).unwrap().write_all(text.as_bytes()).unwrap();
 }
 
-fn spawn(python: &Path, dir: &Path) -> Child {
-    Command::new(python).arg(SCRIPT).arg(dir).spawn().unwrap()
+fn spawn(python: &Path, dir: &Path, original: Option<&str>) -> Child {
+    // Without -B, the import of `originals.py` leaves a cache among the sources.
+    Command::new(python).args(["-B", SCRIPT]).arg(dir).args(original).spawn().unwrap()
 }
 
 /// Returns the interpreter of a virtual environment with the packages, which stays for later runs.
