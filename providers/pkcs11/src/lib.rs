@@ -5,6 +5,7 @@
 mod blob;
 mod fault;
 mod module;
+mod refusal;
 mod token;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use nodeseal::secret::{SecretBytes, SecretKey};
 
 use blob::{Blob, NONCE_LEN};
 use fault::fault;
+pub use refusal::PinRefusal;
 use token::Token;
 
 /// Length of the authentication tag, in bits.
@@ -43,7 +45,7 @@ pub struct Pkcs11Provider {
 
 impl Pkcs11Provider {
     /// Creates a provider that uses the newest key labeled `key` on the token labeled `token`, through the PKCS#11
-    /// library `module`.
+    /// library `module`. For unattended starts, add [`Pkcs11Provider::recording_refusal_in`].
     ///
     /// # Examples
     ///
@@ -58,6 +60,41 @@ impl Pkcs11Provider {
     #[must_use]
     pub fn new(module: impl Into<PathBuf>, token: &str, pin: SecretBytes, key: &str) -> Self {
         Self { token: Token::new(module.into(), token, &pin), label: key.to_owned() }
+    }
+
+    /// Remembers a refused PIN in `file`, so that a restart loop costs the token one try.
+    ///
+    /// The file is created empty, and holds nothing about the PIN. After a refusal, no provider with this file tries
+    /// any PIN until you remove it. None is tried either if the file cannot be opened for writing. A process that ends
+    /// before the token has answered records nothing.
+    ///
+    /// # Examples
+    ///
+    /// [`Pkcs11Provider::pin_refusal`] has one.
+    #[must_use]
+    pub fn recording_refusal_in(mut self, file: impl Into<PathBuf>) -> Self {
+        self.token.record = Some(file.into());
+        self
+    }
+
+    /// Returns the reason if the last call failed with [`WayError::Refused`] because of the PIN. It does not contact
+    /// the token.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use nodeseal::secret::SecretBytes;
+    /// # use nodeseal_pkcs11::Pkcs11Provider;
+    /// # let (module, pin) = ("/usr/lib/softhsm/libsofthsm2.so", SecretBytes::from(&b"1234"[..]));
+    /// let hsm = Pkcs11Provider::new(module, "prod", pin, "nodeseal").recording_refusal_in("/var/lib/node/refused");
+    /// if hsm.generate_key().is_err() && hsm.pin_refusal().is_some() {
+    ///     // With RestartPreventExitStatus=78, systemd does not start the service again.
+    ///     std::process::exit(78);
+    /// }
+    /// ```
+    #[must_use]
+    pub fn pin_refusal(&self) -> Option<PinRefusal> {
+        *module::lock(&self.token.refusal)
     }
 
     /// Generates a key on the token, which becomes the newest key. Call this once before enrolling the provider, and

@@ -6,26 +6,36 @@ use std::sync::Mutex;
 use cryptoki::context::Pkcs11;
 use cryptoki::error::{Error, RvError as Code};
 use cryptoki::session::{Session, UserType};
-use cryptoki::slot::Slot;
+use cryptoki::slot::{Slot, TokenInfo};
 use cryptoki::types::RawAuthPin;
 use nodeseal::keyring::WayError;
 use nodeseal::secret::SecretBytes;
 
 use crate::fault::fault;
 use crate::module::{self, lock};
+use crate::refusal::{PinRefusal, Record};
 
 #[derive(Debug)]
 pub(crate) struct Token {
     module: PathBuf,
     label: String,
     /// The PIN, or the answer with which the token refused it.
-    pin: Mutex<Result<RawAuthPin, Code>>,
+    pin: Mutex<Result<RawAuthPin, PinRefusal>>,
+    /// The reason why the last call did not log in. It has its own lock, because a call that hangs holds `pin`.
+    pub(crate) refusal: Mutex<Option<PinRefusal>>,
+    pub(crate) record: Option<PathBuf>,
 }
 
 impl Token {
     pub(crate) fn new(module: PathBuf, label: &str, pin: &SecretBytes) -> Self {
         let pin = RawAuthPin::new(Box::new(pin.expose().to_vec()));
-        Self { module, label: label.to_owned(), pin: Mutex::new(Ok(pin)) }
+        Self {
+            module,
+            label: label.to_owned(),
+            pin: Mutex::new(Ok(pin)),
+            refusal: Mutex::default(),
+            record: None,
+        }
     }
 
     /// Opens a session in which the user is logged in.
@@ -37,28 +47,49 @@ impl Token {
     ) -> Result<Session, WayError> {
         // Locked until the token has answered: a wrong PIN is tried once, not once by each thread.
         let mut pin = lock(&self.pin);
-        let known = pin.as_ref().map_err(|code| refused(*code))?;
+        let known = pin.as_ref().map_err(|refusal| self.refused(*refusal))?;
+        let record = self
+            .record
+            .as_deref()
+            .map(|path| Record::open(path)?.ok_or_else(|| self.refused(PinRefusal::Recorded)));
+        let record = record.transpose()?;
+        *lock(&self.refusal) = None;
         let module = module::load(&self.module)?;
-        let session = open(&module, self.slot(&module)?).map_err(fault)?;
+        let (slot, token) = self.slot(&module)?;
+        // Even with a record: other nodes may have used up the other tries.
+        if token.user_pin_final_try() {
+            return Err(self.refused(PinRefusal::LastTry));
+        }
+        let session = open(&module, slot).map_err(fault)?;
         match session.login_with_raw(UserType::User, known) {
             // A login is process-wide and lasts until the last session is closed.
             Ok(()) | Err(Error::Pkcs11(Code::UserAlreadyLoggedIn, _)) => Ok(session),
-            Err(Error::Pkcs11(
-                code @ (Code::PinExpired
-                | Code::PinIncorrect
-                | Code::PinInvalid
-                | Code::PinLenRange
-                | Code::PinLocked),
-                _,
-            )) => {
-                *pin = Err(code);
-                Err(refused(code))
+            Err(error @ Error::Pkcs11(code, _)) => {
+                let refusal = PinRefusal::of(code).ok_or_else(|| fault(error))?;
+                *pin = Err(refusal);
+                let refused = self.refused(refusal);
+                // A locked token has not looked at the PIN, which may be right.
+                let record = record.filter(|_| refusal != PinRefusal::Locked);
+                Err(match record.map(|record| record.refuse()) {
+                    Some(Err(error)) => {
+                        WayError::Refused(format!("{refusal}; not recorded: {error}"))
+                    }
+                    _ => refused,
+                })
             }
             Err(error) => Err(fault(error)),
         }
     }
 
-    fn slot(&self, module: &Pkcs11) -> Result<Slot, WayError> {
+    fn refused(&self, refusal: PinRefusal) -> WayError {
+        *lock(&self.refusal) = Some(refusal);
+        WayError::Refused(match (&self.record, refusal) {
+            (None, _) | (_, PinRefusal::Locked | PinRefusal::LastTry) => refusal.to_string(),
+            (Some(path), _) => format!("{refusal}, then remove {}", path.display()),
+        })
+    }
+
+    fn slot(&self, module: &Pkcs11) -> Result<(Slot, TokenInfo), WayError> {
         let label = &self.label;
         let slots = module.get_slots_with_token().map_err(fault)?;
         let mut labeled = slots.into_iter().filter_map(|slot| {
@@ -71,17 +102,7 @@ impl Token {
             (Some(_), Some(_)) => {
                 Err(WayError::Refused(format!("several tokens are labeled {label:?}")))
             }
-            // A process in a restart loop would otherwise lock the token.
-            (Some((_, token)), None) if token.user_pin_final_try() => {
-                let why = "one more wrong PIN would lock the token: log in by hand first";
-                Err(WayError::Refused(why.to_owned()))
-            }
-            (Some((slot, _)), None) => Ok(slot),
+            (Some(found), None) => Ok(found),
         }
     }
-}
-
-fn refused(code: Code) -> WayError {
-    let next = "it is not tried again, to avoid a lockout: create a provider with the correct PIN";
-    WayError::Refused(format!("the token refused the PIN with {code:?}; {next}"))
 }

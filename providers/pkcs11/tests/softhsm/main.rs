@@ -3,6 +3,7 @@
 
 mod hsm;
 mod release;
+mod restarts;
 
 use std::fs::{self, File};
 use std::process::Command;
@@ -14,7 +15,7 @@ use cryptoki::mechanism::Mechanism;
 use cryptoki::object::{Attribute, KeyType, ObjectClass};
 use nodeseal::keyring::{Provider, WayError};
 use nodeseal::secret::{SecretBytes, SecretKey};
-use nodeseal_pkcs11::Pkcs11Provider;
+use nodeseal_pkcs11::{PinRefusal, Pkcs11Provider};
 use nodeseal_provider_testing::{Node, PATIENCE};
 
 use hsm::{PIN, logged_in, other_user, with_softhsm};
@@ -134,8 +135,9 @@ fn the_last_try_is_left_to_the_operator() {
         let at = object.windows(4).position(|part| part == [0x80, 0, 0x53, 0x4b]).unwrap();
         object[at + 17] |= 2; // CKF_USER_PIN_FINAL_TRY, 0x20000
         fs::write(&path, object).unwrap();
-        let refused = hsm.on("t", PIN).generate_key();
-        assert!(matches!(refused, Err(WayError::Refused(why)) if why.contains("lock the token")));
+        let provider = hsm.on("t", PIN);
+        assert!(matches!(provider.generate_key(), Err(WayError::Refused(_))));
+        assert_eq!(provider.pin_refusal(), Some(PinRefusal::LastTry));
     });
 }
 
