@@ -1,5 +1,8 @@
 //! The anchor: a monotonic epoch stored in a TPM counter.
 
+use std::thread;
+use std::time::{Duration, Instant};
+
 use nodeseal::keyring::{Anchor, WayError};
 use tss_esapi::Context;
 use tss_esapi::attributes::{NvIndexAttributesBuilder, SessionAttributesBuilder};
@@ -17,6 +20,8 @@ use crate::tpm::{Name, Tpm, name};
 const FORMAT: u8 = 1;
 /// Largest number of increments in one call: they take seconds, and other calls wait.
 const MOST: u64 = 256;
+/// Time for which one call waits out a TPM that does not write its flash memory now.
+const THROTTLED: Duration = Duration::from_secs(20);
 
 const CORRUPTED: &str = "the bytes are not a valid TPM anchor";
 const NO_INDEX: &str = "NV indices are 0x01000000 to 0x01ffffff";
@@ -58,7 +63,18 @@ const TAKEN: &str = "the NV index is in use: choose another, or remove it with t
 /// # Wear
 ///
 /// Each epoch costs a write to the TPM's flash memory, which has limited endurance: 500,000 writes according to the
-/// data brief of ST's ST33GTPMISPI. A TPM may rate-limit increments, in which case the next call continues.
+/// data brief of ST's ST33GTPMISPI. If a TPM rate-limits increments, a call waits for up to 20 seconds, and the next
+/// one continues.
+///
+/// | what | epochs | 500,000 last for |
+/// |---|---|---|
+/// | a start, if no store has changed since the last one | 0 | |
+/// | a start, if one has | 1 | 29 days of restarts every 5 seconds |
+/// | a start that seals in a [keyspace](nodeseal::Keyring::keyspace) for your own storage | 2 | 14 days of those |
+/// | steady sealing | at most 1 in about 15 minutes | 14 years |
+///
+/// So a service that writes at every start needs a back-off, such as systemd's `RestartMaxDelaySec=15min` with
+/// `RestartSteps=10`.
 ///
 /// # Security
 ///
@@ -90,7 +106,7 @@ impl TpmAnchor {
     /// Fails with [`WayError::Gone`] without a TPM, or [`WayError::Refused`] if the index is in use or the TPM has no
     /// room for it.
     pub fn create(tcti: &str, index: u32, epoch: u64) -> Result<Self, WayError> {
-        let mut tpm = Tpm::connect(tcti)?;
+        let mut tpm = Tpm::connect(tcti, None)?;
         let session = tpm.session(SessionType::Hmac, SessionAttributesBuilder::new())?;
         let counter = description(index)?;
         let handle = tpm.context.execute_with_session(Some(session), |context| {
@@ -100,7 +116,7 @@ impl TpmAnchor {
             Some(Kind::NvDefined) => Fault::refused(TAKEN),
             _ => error.into(),
         })?;
-        let mut counter = Counter { tpm, session, handle };
+        let mut counter = Counter { tpm, session, handle, since: Instant::now() };
         let begun = counter.begin();
         if begun.is_err() {
             // The index would stay in use, and no anchor would name it.
@@ -151,10 +167,7 @@ impl TpmAnchor {
 
     /// Finds the counter, and checks that it is the one that was created.
     fn open(&self) -> Result<Counter> {
-        let mut tpm = Tpm::connect(&self.tcti)?;
-        if tpm.name != self.storage_key {
-            return Err(WayError::Wrong.into());
-        }
+        let mut tpm = Tpm::connect(&self.tcti, Some(&self.storage_key))?;
         let index = nv_index(self.index)?;
         let handle = tpm.context.tr_from_tpm_public(index.into());
         let handle = handle.map_err(|error| match reason(error) {
@@ -166,7 +179,7 @@ impl TpmAnchor {
             return Err(WayError::Wrong.into());
         }
         let session = tpm.session(SessionType::Hmac, SessionAttributesBuilder::new())?;
-        Ok(Counter { tpm, session, handle: handle.into() })
+        Ok(Counter { tpm, session, handle: handle.into(), since: Instant::now() })
     }
 }
 
@@ -203,6 +216,7 @@ struct Counter {
     tpm: Tpm,
     session: AuthSession,
     handle: NvIndexHandle,
+    since: Instant,
 }
 
 impl Counter {
@@ -215,9 +229,17 @@ impl Counter {
     /// Returns the Name under which the session authenticates the next answers.
     fn increment(&mut self) -> Result<Name> {
         let handle = self.handle;
-        self.tpm.context.execute_with_session(Some(self.session), |context| {
-            context.nv_increment(NvAuth::NvIndex(handle), handle)
-        })?;
+        let increment =
+            |context: &mut Context| context.nv_increment(NvAuth::NvIndex(handle), handle);
+        while let Err(error) = self.tpm.context.execute_with_session(Some(self.session), increment)
+        {
+            // tpm2-tss repeats a command after other warnings, but not after these.
+            let is_throttled = matches!(reason(error), Some(Kind::NvRate | Kind::NvUnavailable));
+            if !is_throttled || self.since.elapsed() > THROTTLED {
+                return Err(error.into());
+            }
+            thread::sleep(Duration::from_millis(100));
+        }
         name(&mut self.tpm.context, handle.into())
     }
 

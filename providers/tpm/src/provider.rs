@@ -61,7 +61,9 @@ impl TpmProvider {
     ///
     /// `tcti` is a TPM2 Software Stack connection string: `device:/dev/tpmrm0`, `tabrmd`, or
     /// `swtpm:host=127.0.0.1,port=2321`. The first two have a resource manager. Without one, as with `/dev/tpm0`, an
-    /// interrupted call leaves objects in the TPM, which then has no room for more until the next boot.
+    /// interrupted call leaves objects in the TPM, which then has no room for more until the next boot. A bare
+    /// `device` is `/dev/tpm0`. Calls refuse a string with any other option than `host` and `port`, or `bus_name` and
+    /// `bus_type` for `tabrmd`, such as `swtpm:path=…`.
     #[must_use]
     pub fn new(tcti: &str, policy: Policy) -> Self {
         Self { tcti: tcti.to_owned(), policy }
@@ -108,7 +110,7 @@ impl TpmProvider {
 impl Provider for TpmProvider {
     fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
         let pcrs = self.policy.pcrs()?;
-        let mut tpm = Tpm::connect(&self.tcti)?;
+        let mut tpm = Tpm::connect(&self.tcti, None)?;
         let policy = self.policy.digest(&mut tpm)?;
         let data = [secret.expose().as_slice(), &Sha256::digest(context)].concat();
         let (public, private) = seal(&mut tpm, policy, data)?;
@@ -117,10 +119,7 @@ impl Provider for TpmProvider {
 
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
         let blob = Blob::from_bytes(blob).ok_or(Fault::refused(CORRUPTED))?;
-        let mut tpm = Tpm::connect(&self.tcti)?;
-        if tpm.name != blob.storage_key {
-            return Err(WayError::Wrong);
-        }
+        let mut tpm = Tpm::connect(&self.tcti, Some(&blob.storage_key))?;
         let data = self.unseal(&mut tpm, &blob)?;
         match data.split_first_chunk() {
             Some((secret, bound)) if *bound == *Sha256::digest(context) => {

@@ -1,12 +1,12 @@
 //! A connection to a TPM that lasts for one call.
 
-use core::str::FromStr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nodeseal::keyring::WayError;
 use tss_esapi::attributes::{ObjectAttributesBuilder, SessionAttributesBuilder};
 use tss_esapi::constants::SessionType;
-use tss_esapi::handles::{KeyHandle, ObjectHandle};
+use tss_esapi::constants::response_code::Tss2ResponseCodeKind as Kind;
+use tss_esapi::handles::{KeyHandle, ObjectHandle, PersistentTpmHandle};
 use tss_esapi::interface_types::algorithm::{HashingAlgorithm, PublicAlgorithm};
 use tss_esapi::interface_types::ecc::EccCurve;
 use tss_esapi::interface_types::resource_handles::Hierarchy;
@@ -16,14 +16,19 @@ use tss_esapi::structures::{
 };
 use tss_esapi::{Context, TctiNameConf};
 
-use crate::fault::{Fault, Result};
+use crate::fault::{Fault, Result, reason};
 
 /// Length of a Name: two bytes for the algorithm, and a SHA-256 hash.
 pub(crate) const NAME_LEN: usize = 34;
 /// The hash of the public description of a key or an NV index, by which the TPM identifies it.
 pub(crate) type Name = [u8; NAME_LEN];
 
+/// The handle of the storage key that systemd and others persist. Its use needs no owner password.
+const PERSISTENT: u32 = 0x8100_0001;
+
 const NO_TCTI: &str = "unknown TCTI: pass one such as device:/dev/tpmrm0";
+const NO_OPTION: &str = "the TCTI has an unknown or repeated option: swtpm and mssim take host and port, \
+    tabrmd takes bus_name and bus_type";
 const NO_TPM: &str =
     "cannot connect to the TPM: check that it exists and that this process may use it";
 
@@ -41,17 +46,36 @@ pub(crate) struct Tpm {
 }
 
 impl Tpm {
-    /// Connects, and derives the storage key from the seed of the owner hierarchy. The TPM keeps nothing of it.
-    pub(crate) fn connect(tcti: &str) -> Result<Self> {
-        let tcti = TctiNameConf::from_str(tcti).map_err(|_| Fault::refused(NO_TCTI))?;
+    /// Connects, and finds the storage key, which must have the Name `wanted` if there is one.
+    ///
+    /// The key is derived from the seed of the owner hierarchy, and the TPM keeps nothing of it. If the owner has a
+    /// password, or had one when `wanted` was stored, it is the persistent one.
+    pub(crate) fn connect(tcti: &str, wanted: Option<&Name>) -> Result<Self> {
+        let tcti = parse(tcti)?;
         let call = CALL.lock().unwrap_or_else(PoisonError::into_inner);
         let mut context = Context::new(tcti).map_err(|_| WayError::Gone(NO_TPM.to_owned()))?;
+        let is_wanted = |name: &Name| wanted.is_none_or(|wanted| wanted == name);
         let description = storage_key()?;
         let created = context.execute_with_session(Some(AuthSession::Password), |context| {
             context.create_primary(Hierarchy::Owner, description, None, None, None, None)
-        })?;
-        let storage_key = created.key_handle;
-        let name = name(&mut context, storage_key.into())?;
+        });
+        let otherwise = match created {
+            Ok(created) => {
+                let storage_key = created.key_handle;
+                let name = name(&mut context, storage_key.into())?;
+                if is_wanted(&name) {
+                    return Ok(Self { context, storage_key, name, _call: call });
+                }
+                context.flush_context(storage_key.into())?;
+                Fault::from(WayError::Wrong)
+            }
+            Err(error) if matches!(reason(error), Some(Kind::AuthFail | Kind::BadAuth)) => {
+                error.into()
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let found = persistent(&mut context)?.filter(|(_, name)| is_wanted(name));
+        let (storage_key, name) = found.ok_or(otherwise)?;
         Ok(Self { context, storage_key, name, _call: call })
     }
 
@@ -76,6 +100,39 @@ impl Tpm {
         self.context.tr_sess_set_attributes(session, attributes, mask)?;
         Ok(session)
     }
+}
+
+/// Parses a TCTI. `tss_esapi` alone skips options that it does not know, and then connects to its default address.
+fn parse(tcti: &str) -> Result<TctiNameConf> {
+    let parsed = tcti.parse().map_err(|_| Fault::refused(NO_TCTI))?;
+    let mut known = match parsed {
+        TctiNameConf::Device(_) => return Ok(parsed),
+        TctiNameConf::Tabrmd(_) => vec!["bus_name=", "bus_type="],
+        _ => vec!["host=", "port="],
+    };
+    let options = tcti.split_once(':').map_or("", |(_, options)| options);
+    for option in options.split(',').filter(|option| !option.is_empty()) {
+        let at = known.iter().position(|key| option.starts_with(key));
+        known.swap_remove(at.ok_or(Fault::refused(NO_OPTION))?);
+    }
+    Ok(parsed)
+}
+
+/// Returns the persistent storage key, if there is one that is described like the derived one.
+fn persistent(context: &mut Context) -> Result<Option<(KeyHandle, Name)>> {
+    let key = match context.tr_from_tpm_public(PersistentTpmHandle::new(PERSISTENT)?.into()) {
+        Err(error) if reason(error) == Some(Kind::Handle) => return Ok(None),
+        key => key?,
+    };
+    let (mut description, ..) = context.read_public(key.into())?;
+    if let Public::Ecc { unique, .. } = &mut description {
+        *unique = EccPoint::default();
+    }
+    if description != storage_key()? {
+        return Ok(None);
+    }
+    // tpm2-tss computes this Name from the public key with which it salts sessions, whatever Name the TPM claimed.
+    Ok(Some((key.into(), name(context, key)?)))
 }
 
 pub(crate) fn name(context: &mut Context, object: ObjectHandle) -> Result<Name> {
@@ -109,6 +166,25 @@ fn storage_key() -> Result<Public> {
 #[cfg(test)]
 mod tests {
     use tss_esapi::traits::Marshall;
+
+    #[test]
+    fn no_option_of_a_tcti_is_skipped() {
+        let known =
+            ["device:/dev/a,b", "swtpm", "mssim:port=1,host=::1,", "tabrmd:bus_type=session"];
+        for tcti in known {
+            assert!(super::parse(tcti).is_ok(), "{tcti}");
+        }
+        let unknown = [
+            "swtpm:path=/a",
+            "swtpm:/a",
+            "mssim:port=1,port=2",
+            "swtpm:host=a, port=1",
+            "tabrmd:port=1",
+        ];
+        for tcti in unknown {
+            assert!(super::parse(tcti).is_err(), "{tcti}");
+        }
+    }
 
     #[test]
     fn the_storage_key_stays_the_same() {

@@ -4,6 +4,8 @@
 mod anchor;
 mod bus;
 mod device;
+mod owner;
 mod policy;
 mod provider;
 mod release;
+mod wear;
