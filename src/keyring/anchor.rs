@@ -12,7 +12,7 @@ use crate::fs::{self, Fs, RealFs};
 /// An [anchor](crate::glossary#anchor): a record of a key file's latest epoch, kept where an attacker who rolls back
 /// the node's disk cannot change it, such as another device or a TPM counter.
 ///
-/// The [epoch](Keyring::epoch) of a key file counts its writes. The keyring calls these methods from
+/// The [epoch](Keyring::epoch) of a key file counts its changes. The keyring calls these methods from
 /// [`Keyring::set_anchor`] onward, and they may block. They must not use that keyring or its stores: the keyring holds
 /// its locks while it waits for them.
 pub trait Anchor: Send + Sync {
@@ -73,11 +73,16 @@ impl Keyring {
     /// by which unlocking renews a slot.
     ///
     /// Each write of the key file also records the position of each store, so keys, log and high-water mark that are
-    /// rolled back together to before that write are rejected too. Both this call and [`Keyring::checkpoint`] write the
-    /// file.
+    /// rolled back together to before that write are rejected too.
     ///
-    /// The write that reserves the next million uses of the DEK raises the anchor too, and the seal that needs it
-    /// waits, along with every other write to its store. If the anchor fails then, sealing continues, and the next write tries again.
+    /// A start makes one [checkpoint](Keyring::checkpoint), unless nothing has changed since the last. This call makes
+    /// it if the file is ahead of the anchor, a store is open, or the file has a [keyspace](Keyring::keyspace) for your
+    /// own storage. Otherwise it is left to the opening of a store that has changed, which can then fail with
+    /// [`Error::Unanchored`], or to the next write.
+    ///
+    /// The write that reserves more uses of the DEK raises the anchor too, and the seal that needs it waits, along with
+    /// every other write to its store. If the anchor fails then, sealing continues, and the next write tries again.
+    /// Reservations grow from 2²⁰ uses until one lasts for 15 minutes.
     ///
     /// `time` is the timeout for each call to the anchor.
     ///
@@ -114,7 +119,7 @@ impl Keyring {
         self.shared().check_process()?;
         if self.shared().is_writable() {
             self.shared().followers().set_anchor(held);
-            self.checkpoint()?;
+            self.shared().begin_anchored(expected)?;
         }
         Ok(())
     }

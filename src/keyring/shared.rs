@@ -14,7 +14,6 @@ use super::registry::Names;
 use super::set::KeySet;
 use super::spare::Copies;
 use super::striped::Striped;
-use super::transition::RESERVE;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Lock, Unreplaced};
 use crate::key::{DekId, Identity, Mode};
@@ -23,6 +22,7 @@ use crate::secret::SecretBytes;
 use crate::threads::Pools;
 
 mod drive;
+mod wear;
 
 pub(crate) struct Shared {
     identity: Identity,
@@ -52,6 +52,7 @@ pub(super) struct KeyFileWriter {
     access: Access,
     /// Every pin that was taken before the last write or [`Shared::pins`].
     pins: Pins,
+    wear: wear::Wear,
 }
 
 /// The access mode of the file.
@@ -86,6 +87,7 @@ impl KeyFileWriter {
             later,
             access,
             pins: Pins::default(),
+            wear: wear::Wear::default(),
         }
     }
 }
@@ -251,10 +253,11 @@ impl Shared {
         stored.reserved = stored
             .live
             .taken()
-            .checked_add(uses.max(RESERVE))
+            .checked_add(uses.max(writer.wear.reservation()))
             .ok_or(Misuse::OutOfBounds("the DEK's count of uses is at its maximum"))?;
-        match self.write(&mut writer, set) {
-            Ok(()) => {
+        match self.write_reserved(&mut writer, set) {
+            Ok(false) => Ok(()),
+            Ok(true) => {
                 drop(writer);
                 // Otherwise a copy of this file could pass the anchor of a later leak. Sealing does not depend on it.
                 let _ = self.followers.raise_anchor(self.epoch());
@@ -265,7 +268,7 @@ impl Shared {
             {
                 Ok(())
             }
-            failed => failed,
+            Err(error) => Err(error),
         }
     }
 
@@ -287,7 +290,7 @@ impl Shared {
         self.process.check()?;
         let _changing = self.followers.changing();
         self.followers.add(store);
-        Ok(())
+        self.checkpoint_if_ahead()
     }
 
     /// Waits for a change of the keys, which may hold the last handle of a store that was dropped.
@@ -340,6 +343,7 @@ impl Shared {
         if writer.later {
             return Err(Misuse::ReadOnly.into());
         }
+        self.checkpoint_before_write(writer)?;
         let floors: BTreeMap<_, _> = self.followers.floors().into_iter().collect();
         for found in set.keyspaces.values_mut() {
             let sequence = floors.get(&found.id).copied().unwrap_or_default();
@@ -349,7 +353,7 @@ impl Shared {
         set.renewals = if writer.renews { renewals } else { 0 };
         let epoch = self
             .epoch()
-            .checked_add(renewals)
+            .checked_add(renewals - u64::from(writer.wear.keeps_epoch))
             .ok_or(Misuse::OutOfBounds("the key file has used up its epochs"))?;
         let next = live(&set, epoch)?;
         let file = encode(&self.identity, epoch, &set)?;

@@ -1,0 +1,159 @@
+//! What starts and seals cost an anchor, and that the saving lets no older copy pass.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodeseal::keyring::{Anchor, FileAnchor, WayError};
+use nodeseal::store::{Change, Options};
+use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, Store};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// An anchor, and directories that each hold a key file and its stores.
+struct Machine {
+    dir: tempfile::TempDir,
+    anchor: Arc<FileAnchor>,
+}
+
+fn me() -> Identity {
+    Identity::new("prod", "m1").unwrap()
+}
+
+fn put(store: &Store) {
+    let mut change = Change::new();
+    change.put_meta("members", b"a");
+    store.apply(change).unwrap();
+}
+
+impl Machine {
+    /// Creates the directory `node` with these stores, and restarts it once for each.
+    fn new(stores: &[&str]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let anchor = Arc::new(FileAnchor::create(dir.path().join("anchor")).unwrap());
+        let node = dir.path().join("node");
+        let keyring = Keyring::create(node.as_path(), &me(), Protector::none(), &[]).unwrap();
+        keyring.set_anchor(Arc::<FileAnchor>::clone(&anchor), PATIENCE).unwrap();
+        for name in stores {
+            put(&Store::create(node.join(name).as_path(), &keyring, Options::new(name)).unwrap());
+        }
+        drop(keyring);
+        let machine = Self { dir, anchor };
+        for _ in stores {
+            machine.start("node", stores).unwrap();
+        }
+        machine
+    }
+
+    fn open(&self, node: &str) -> Keyring {
+        let opened = Keyring::open(self.dir.path().join(node).as_path(), &me(), LockPolicy::Any);
+        let Opened::Unlocked(keyring) = opened.unwrap() else { panic!("locked") };
+        keyring
+    }
+
+    fn start(&self, node: &str, stores: &[&str]) -> nodeseal::Result<(Keyring, Vec<Store>)> {
+        let (keyring, node) = (self.open(node), self.dir.path().join(node));
+        keyring.set_anchor(Arc::<FileAnchor>::clone(&self.anchor), PATIENCE)?;
+        let open =
+            |name: &&str| Store::open(node.join(name).as_path(), &keyring, Options::new(name));
+        let stores = stores.iter().map(open).collect::<Result<_, _>>()?;
+        Ok((keyring, stores))
+    }
+
+    fn copy(&self, to: &str) {
+        let paths = [Path::new("node"), Path::new(to)].map(|name| self.dir.path().join(name));
+        assert!(Command::new("cp").arg("-r").args(paths).status().unwrap().success());
+    }
+
+    fn refuses(&self, node: &str) -> bool {
+        matches!(self.start(node, &[]), Err(Error::RolledBack { .. }))
+    }
+
+    fn epoch(&self) -> u64 {
+        self.anchor.epoch().unwrap()
+    }
+}
+
+#[test]
+fn a_restart_loop_costs_nothing_and_its_uses_are_counted() {
+    for stores in [&[][..], &["log"], &["log", "other"]] {
+        let machine = Machine::new(stores);
+        let uses = || machine.open("node").status().deks[0].uses;
+        let (epoch, used) = (machine.epoch(), uses());
+        for _ in 0..3 {
+            machine.start("node", stores).unwrap();
+        }
+        assert_eq!(machine.epoch(), epoch, "{stores:?}");
+        assert_eq!(uses() - used, if stores.is_empty() { 0 } else { 3 << 20 });
+    }
+}
+
+#[test]
+fn a_start_after_a_change_of_a_store_costs_one_and_outdates_the_copy() {
+    let machine = Machine::new(&["log"]);
+    let (keyring, stores) = machine.start("node", &["log"]).unwrap();
+    machine.copy("older");
+    put(&stores[0]);
+    drop((stores, keyring));
+    let epoch = machine.epoch();
+    for _ in 0..3 {
+        machine.start("node", &["log"]).unwrap();
+        assert!(machine.refuses("older"));
+        assert_eq!(machine.epoch(), epoch + 1);
+    }
+}
+
+#[test]
+fn every_start_outdates_the_copy_of_a_callers_own_database() {
+    let machine = Machine::new(&[]);
+    machine.start("node", &[]).unwrap().0.keyspace("rows").unwrap();
+    machine.copy("older");
+    machine.start("node", &[]).unwrap();
+    assert!(machine.refuses("older"));
+}
+
+#[test]
+fn a_write_that_missed_the_anchor_does_not_pass_for_a_later_change() {
+    let machine = Machine::new(&[]);
+    machine.copy("missed");
+    machine.open("missed").checkpoint().unwrap();
+    machine.start("node", &[]).unwrap().0.attach("token", b"revoked the old one").unwrap();
+    assert!(machine.refuses("missed"));
+}
+
+/// Answers with its epoch, and cannot be raised.
+struct Throttled(u64);
+
+impl Anchor for Throttled {
+    fn epoch(&self) -> Result<u64, WayError> {
+        Ok(self.0)
+    }
+
+    fn raise(&self, _: u64) -> Result<(), WayError> {
+        Err(WayError::TimedOut)
+    }
+}
+
+#[test]
+fn starts_that_fail_at_the_anchor_run_up_no_debt() {
+    let machine = Machine::new(&[]);
+    let epoch = machine.open("node").checkpoint().unwrap();
+    let failed = machine.open("node").set_anchor(Arc::new(Throttled(epoch - 1)), PATIENCE);
+    assert!(matches!(failed, Err(Error::Unanchored(_))), "{failed:?}");
+    assert_eq!(machine.open("node").epoch(), epoch);
+}
+
+#[test]
+fn reservations_grow_with_the_rate_under_an_anchor_alone() {
+    let machine = Machine::new(&[]);
+    let after_six = |keyring: Keyring| {
+        let keyspace = keyring.keyspace("rows").unwrap();
+        for _ in 0..6 {
+            keyspace.reserve(keyspace.reserved() + 1).unwrap();
+        }
+        keyspace.reserved() >> 20
+    };
+    assert_eq!(after_six(machine.start("node", &[]).unwrap().0), 32);
+    assert_eq!(after_six(machine.open("node")), 1);
+}
