@@ -8,6 +8,7 @@
     reason = "a test says that it failed by panicking"
 )]
 
+mod anchor_wear;
 mod architecture;
 mod data_keys;
 mod documents;
