@@ -1,11 +1,15 @@
 //! A locked key file that the tests of all providers open.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod python;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use nodeseal::keyring::{Order, Provider, SlotKind, Tried, Way, WayError};
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
+
+pub use python::python;
 
 /// The name under which the provider is enrolled.
 const NAME: &str = "it";

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,8 +13,6 @@ use nodeseal::keyring::Provider;
 use nodeseal_kms::KmsProvider;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kms/plugin.py");
-/// The script's dependencies, for pip.
-const PACKAGES: [&str; 3] = ["grpcio==1.86.1", "grpcio-tools==1.86.0", "cryptography==51.0.1"];
 
 /// A plugin with keys of its own. Stopped on drop.
 pub(crate) struct Plugin {
@@ -130,31 +128,6 @@ fn spawn(python: &Path, dir: &Path, original: Option<&str>) -> Child {
     Command::new(python).args(["-B", SCRIPT]).arg(dir).args(original).spawn().unwrap()
 }
 
-/// Returns the interpreter of a virtual environment with the packages, which stays for later runs.
 fn python() -> &'static Path {
-    static PYTHON: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let python = PYTHON.get_or_init(|| {
-        let version = "import ensurepip, sys, venv; print(sys.version)";
-        let version = Command::new("python3").args(["-c", version]).output().ok()?;
-        version.status.success().then(|| environment(&String::from_utf8(version.stdout).unwrap()))
-    });
-    python.as_deref().unwrap_or_else(|| panic!("this test needs python3 with venv"))
-}
-
-fn environment(version: &str) -> PathBuf {
-    let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kms-plugin");
-    let python = home.join("bin/python");
-    let lock = File::create(home.with_extension("lock")).unwrap();
-    lock.lock().unwrap();
-    // Written last: an environment that was left half-made, or made for another Python, is made again.
-    let (mark, made_for) = (home.join("made-for"), format!("{PACKAGES:?} {version}"));
-    if fs::read_to_string(&mark).ok().as_ref() != Some(&made_for) {
-        let _ = fs::remove_dir_all(&home);
-        let run =
-            |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
-        run(Command::new("python3").args(["-m", "venv"]).arg(&home));
-        run(Command::new(&python).args(["-m", "pip", "install", "--quiet"]).args(PACKAGES));
-        write(&mark, &made_for);
-    }
-    python
+    nodeseal_provider_testing::python(env!("CARGO_TARGET_TMPDIR"))
 }
