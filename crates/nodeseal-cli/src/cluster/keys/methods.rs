@@ -137,7 +137,7 @@ fn test(names: Vec<String>, retry_pin: bool, data: &Data) -> Result<ExitCode> {
         if name != PASSPHRASE {
             return link::ask(&files.keys, name, retry_pin).map(drop).map_err(|it| it.to_string());
         }
-        let file = data.unlock.passphrase_file.as_deref().or_else(|| stdio::terminal());
+        let file = data.unlock.passphrase_file.as_deref().or(stdio::terminal());
         let file = file.ok_or("not tested: pass it with --passphrase-file")?;
         let key = stdio::passphrase(file, "passphrase").map(Key::Passphrase);
         let opened = key.and_then(|key| files.keyring(Some(&key), Access::Read));
