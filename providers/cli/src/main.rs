@@ -1,0 +1,34 @@
+//! The `nodeseal` command, with hardware providers.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use nodeseal::keyring::{Provider, WayError};
+use nodeseal_cli::{Connection, Device};
+use nodeseal_kms::KmsProvider;
+use nodeseal_pkcs11::Pkcs11Provider;
+use nodeseal_tpm::{Policy, TpmProvider};
+
+fn connect(to: Connection) -> Result<Arc<dyn Provider>, WayError> {
+    Ok(match to.device {
+        Device::Tpm(chip) => Arc::new(TpmProvider::new(&chip.tcti, Policy::Measured(chip.pcrs))),
+        Device::Pkcs11(it) => {
+            let token = Pkcs11Provider::new(it.module, &it.token, to.pin, &it.key_label);
+            let token = token.recording_refusal_in(to.refusal);
+            if to.generate_key {
+                token.generate_key()?;
+            }
+            Arc::new(token)
+        }
+        Device::Kms(plugin) => {
+            let ids: Vec<_> = plugin.key_ids.iter().map(String::as_str).collect();
+            // It gives up before the command does, so that its reason is shown.
+            Arc::new(KmsProvider::new(plugin.socket, &ids).waiting(to.timeout * 4 / 5))
+        }
+        _ => return Err(WayError::Gone("this build has no provider for it".to_owned())),
+    })
+}
+
+fn main() -> ExitCode {
+    nodeseal_cli::run_with(connect)
+}
