@@ -50,7 +50,7 @@
 //! ```
 //!
 //! For Docker, pass an option to `docker run`. Omit `readonly` and `:ro`: they make runc drop `nosuid`, `nodev` and
-//! `noexec`, and the files are read-only anyway.
+//! `noexec`, and the files are read-only anyway. With crun, add `readonly`: it clears every flag that is not named.
 //!
 //! ```text
 //! --mount type=bind,source=/run/prod/secrets/t1,target=/run/secrets
@@ -61,7 +61,10 @@
 //! Mounting needs Linux 5.2, `/proc`, and `CAP_SYS_ADMIN` in the user namespace that owns the mount namespace. File
 //! owners other than the process's own need `CAP_CHOWN`. Without these, [`DeliveryOptions::in_place`] writes the files to a
 //! directory that is already memory-backed. An unprivileged process that disables core dumps, as the command-line tool
-//! does, needs Linux 5.8.
+//! does, needs Linux 5.8. Before 5.12, other namespaces get a writable mount ([`Missing::ReadOnlyElsewhere`]).
+//!
+//! The runtime must see this process's mounts, which a hardened systemd unit prevents ([`Missing::Propagation`]). For
+//! containers in a user namespace, set [`DeliveryOptions::id_offset`].
 //!
 //! # Examples
 //!
@@ -228,8 +231,8 @@ impl Deliveries {
     /// - [`Error::OtherIdentity`] for another node's secrets.
     /// - [`DeliveryError::NotAssigned`] if a payload is missing.
     /// - [`Error::Exists`] if the task already has its files.
-    /// - [`Error::Unsupported`] if an owner is not mapped in the user namespace, `noswap` is unavailable under
-    ///   [`DeliveryOptions::require_no_swap`], or the kernel rejects the SELinux context.
+    /// - [`Error::Unsupported`] if an owner is out of range or not mapped in the user namespace, a protection that
+    ///   the options require is unavailable, or the kernel rejects the SELinux context.
     /// - [`Error::Io`], with `StorageFull` if the files do not fit and `PermissionDenied` if the process may not mount.
     /// - [`Misuse::Forked`](crate::Misuse::Forked) in a fork of the process that opened the directory.
     /// - The audit sink's error.
@@ -258,7 +261,7 @@ impl fmt::Debug for Deliveries {
 }
 
 /// Returns the files for a task's grants.
-fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>, DeliveryError> {
+fn items<'a>(root: &Root, secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>, DeliveryError> {
     let grants = secrets.grants();
     check_targets(grants.iter().map(|grant| &grant.target))?;
     let item = |grant: &'a Grant| {
@@ -267,7 +270,7 @@ fn items<'a>(secrets: &TaskSecrets<'a>) -> Result<Vec<Item<'a>>, DeliveryError> 
             Err(DeliveryError::NotAssigned { .. }) => None,
             found => Some(found?.expose()),
         };
-        Ok(Item { grant, content, is_there: false })
+        Ok(Item { grant, owner: root.owner(grant)?, content, is_there: false })
     };
     grants.iter().map(item).collect()
 }

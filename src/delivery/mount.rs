@@ -2,6 +2,9 @@
 //!
 //! It is filled while detached, so a killed process leaves nothing behind. The attached mount is read-only. The process
 //! keeps a second, detached and writable mount for updates and wiping.
+//!
+//! Another namespace gets a copy of the mount, with the flags that it has at that moment. So from Linux 5.12 on, an
+//! attached mount is never writable, not even briefly.
 
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -12,6 +15,10 @@ use rustix::mount::{
     OpenTreeFlags, UnmountFlags, fsconfig_create, fsconfig_reconfigure, fsconfig_set_flag,
     fsconfig_set_string, fsmount, fsopen, fspick, mount_remount, move_mount, open_tree, unmount,
 };
+
+use attributes::set_read_only;
+
+mod attributes;
 
 /// The source name of these mounts in `/proc/thread-self/mountinfo`.
 pub(super) const SOURCE: &str = "nodeseal";
@@ -70,32 +77,55 @@ pub(super) fn make_room(root: &OwnedFd, room: Room) -> Result<(), Errno> {
         return Ok(());
     }
     let room = Room { bytes: bytes.max(room.bytes), inodes: now.f_files.max(room.inodes) };
-    let reconfigure = |noswap: bool| {
+    reconfigure(root, Some(room), "rw")
+}
+
+/// Makes the file system read-only through all of its mounts, until [`make_room`]. Fails while a file is open for
+/// writing, or is open and removed.
+pub(super) fn freeze(root: &OwnedFd) -> Result<(), Errno> {
+    reconfigure(root, None, "ro")
+}
+
+fn reconfigure(root: &OwnedFd, room: Option<Room>, access: &str) -> Result<(), Errno> {
+    let attempt = |noswap: bool| {
         let flags = FsPickFlags::FSPICK_EMPTY_PATH | FsPickFlags::FSPICK_CLOEXEC;
         let context = fspick(root, "", flags)?;
-        room.set(&context)?;
-        fsconfig_set_flag(&context, "rw")?;
+        room.map_or(Ok(()), |room| room.set(&context))?;
+        fsconfig_set_flag(&context, access)?;
         if noswap {
             fsconfig_set_flag(&context, "noswap")?;
         }
         fsconfig_reconfigure(&context)
     };
     // `noswap` must be repeated if it was set, and omitted if it was not.
-    reconfigure(true).or_else(|_| reconfigure(false))
+    attempt(true).or_else(|_| attempt(false))
 }
 
-/// Attaches a mount read-only at the directory `name`, and returns a writable clone.
-pub(super) fn attach(mount: &OwnedFd, base: &OwnedFd, name: &str) -> Result<OwnedFd, Errno> {
-    move_mount(mount, "", base, name, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
-    let writable = duplicate(mount)?;
-    remount(mount, true)?;
-    Ok(writable)
+/// Attaches a mount read-only at the directory `name`. Returns a writable clone, and `true` if the mount was read-only
+/// before it propagated. On error, the mount is left writable, so that it can be wiped.
+pub(super) fn attach(
+    mount: &OwnedFd,
+    base: &OwnedFd,
+    name: &str,
+) -> Result<(OwnedFd, bool), Errno> {
+    let everywhere = set_read_only(mount, true)?;
+    let writable = move_mount(mount, "", base, name, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)
+        .and_then(|()| reopen(mount));
+    if writable.is_err() {
+        // Return the original error.
+        let _ = set_read_only(mount, false);
+    }
+    Ok((writable?, everywhere))
 }
 
-/// Returns a writable clone of an attached, possibly read-only mount.
+/// Returns a writable clone of an attached mount, and leaves that mount read-only.
 pub(super) fn reopen(mount: &OwnedFd) -> Result<OwnedFd, Errno> {
-    remount(mount, false)?;
-    let writable = duplicate(mount);
+    let clone = duplicate(mount)?;
+    let writable = if set_read_only(&clone, false)? {
+        Ok(clone)
+    } else {
+        remount(mount, false).and_then(|()| duplicate(mount))
+    };
     remount(mount, true)?;
     writable
 }

@@ -52,6 +52,8 @@ pub(crate) struct Mount {
     options: Vec<String>,
     /// `true` if mounts below this one propagate elsewhere.
     pub(crate) shared: bool,
+    /// `true` if it receives mounts from a master, to which none propagate back.
+    pub(crate) slave: bool,
     kind: String,
     source: String,
     super_options: Vec<String>,
@@ -76,11 +78,12 @@ impl Mount {
         let mut fields = before.split(' ');
         let root = fields.nth(3)?.to_owned();
         let options = list(fields.nth(1)?);
-        let shared = fields.any(|field| field.starts_with("shared:"));
+        let shared = fields.clone().any(|field| field.starts_with("shared:"));
+        let slave = fields.any(|field| field.starts_with("master:"));
         let mut fields = after.split(' ');
         let (kind, source) = (fields.next()?.to_owned(), fields.next()?.to_owned());
         let super_options = list(fields.next()?);
-        Some(Self { root, options, shared, kind, source, super_options })
+        Some(Self { root, options, shared, slave, kind, source, super_options })
     }
 
     /// Returns `true` if this mounts an entire file system of the given type and source.
@@ -138,12 +141,12 @@ mod tests {
     fn a_line_is_read_with_and_without_optional_fields() {
         let line = b"63 43 0:39 / /run/a\\040b ro,nosuid,nodev shared:7 master:1 - tmpfs nodeseal rw,size=4k,noswap";
         let mount = Mount::parse(line).unwrap();
-        assert!(mount.shared);
+        assert!(mount.shared && mount.slave);
         assert!(mount.is_whole("tmpfs", "nodeseal"));
         assert!(mount.has("nosuid") && mount.has("noswap") && !mount.has("noexec"));
         let line = b"27 1 254:0 /sub / rw,relatime - ext4 /dev/vda rw";
         let mount = Mount::parse(line).unwrap();
-        assert!(!mount.shared && !mount.is_whole("ext4", "/dev/vda"));
+        assert!(!mount.shared && !mount.slave && !mount.is_whole("ext4", "/dev/vda"));
         for short in ["", "1 2", "1 2 0:1 - a b c", "1 2 0:1 / / rw - tmpfs"] {
             assert_eq!(Mount::parse(short.as_bytes()), None, "{short:?}");
         }

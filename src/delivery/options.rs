@@ -21,6 +21,8 @@ pub struct DeliveryOptions {
     pub(super) disk: bool,
     pub(super) plain: bool,
     pub(super) context: Option<String>,
+    pub(super) propagation: bool,
+    pub(super) offset: (u32, u32),
 }
 
 impl DeliveryOptions {
@@ -41,6 +43,37 @@ impl DeliveryOptions {
     /// is on a tmpfs that was mounted without it. A recovered delivery without `noswap` keeps its files but gets no new ones.
     pub const fn require_no_swap(mut self) -> Self {
         self.no_swap = true;
+        self
+    }
+
+    /// Refuses to deliver or update a tmpfs that lacks [`Missing::Propagation`](super::Missing::Propagation), with
+    /// [`Error::Unsupported`](crate::Error::Unsupported). Withdrawals continue. Use this if the runtime runs on the
+    /// host. It has no effect with [`DeliveryOptions::in_place`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let options = nodeseal::delivery::DeliveryOptions::new().require_propagation();
+    /// ```
+    pub const fn require_propagation(mut self) -> Self {
+        self.propagation = true;
+        self
+    }
+
+    /// Adds `uid` and `gid` to each grant's owner, for containers in a user namespace whose ids begin there, as with
+    /// Docker's `userns-remap`. After the offset changes, a task's next update replaces its files.
+    ///
+    /// A delivery or update fails with [`Error::Unsupported`](crate::Error::Unsupported) if a sum is not below
+    /// 4294967295.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// // `/etc/subuid` and `/etc/subgid` say `dockremap:100000:65536`.
+    /// let options = nodeseal::delivery::DeliveryOptions::new().id_offset(100_000, 100_000);
+    /// ```
+    pub const fn id_offset(mut self, uid: u32, gid: u32) -> Self {
+        self.offset = (uid, gid);
         self
     }
 

@@ -36,6 +36,9 @@ impl Deliveries {
     /// Deliveries that were made with the other [`in_place`](super::DeliveryOptions::in_place) setting are wiped, and
     /// count as lost.
     ///
+    /// Deliveries of release ad94381 are recovered too, in the [plain](super::DeliveryOptions::plain_files) layout. A
+    /// directory that may or may not be one is left alone, and is listed in [`Recovered::failed`].
+    ///
     /// Each kept delivery holds a file descriptor. Ended tasks are removed first, so they do not depend on that.
     ///
     /// # Errors
@@ -91,6 +94,9 @@ impl Deliveries {
     }
 
     fn judge(&self, name: &str, mounts: &Mounts, runs: bool, found: &mut Recovered) -> Result<()> {
+        if runs {
+            self.inner.root.adopt(name)?;
+        }
         let (place, whole) = self.inner.root.reopen(name, mounts)?;
         let Ok(task) = TaskId::new(name) else {
             self.inner.root.remove(place)?;
@@ -98,7 +104,10 @@ impl Deliveries {
             return Ok(());
         };
         if runs && whole {
+            // The file system may be read-only.
+            let _ = self.inner.root.make_room(&place, &[]);
             let finished = place.set.finish_pending();
+            place.protect();
             found.kept.push(Delivery::reopened(Arc::clone(&self.inner), task, place));
             return finished;
         }

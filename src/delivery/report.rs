@@ -41,6 +41,24 @@ pub enum Missing {
     Flag(&'static str),
     /// The parent mount is shared, so the mount also appears in other mount namespaces.
     Private,
+    /// The parent mount is a slave, so the tmpfs does not reach its master's namespace, and a runtime there binds an
+    /// empty directory. A systemd unit with `PrivateMounts=`, `PrivateTmp=`, `ProtectSystem=` or a similar option has
+    /// such mounts. A runtime in this process's namespace is not affected.
+    Propagation,
+    /// An earlier release or a kernel before 5.12 attached the tmpfs writable, and other namespaces may have such a
+    /// copy. The file system itself is therefore made read-only, except during a recovery, withdrawal or update,
+    /// and afterward if a file is open that was removed or is being written.
+    ReadOnlyElsewhere,
+}
+
+/// Returns what a tmpfs lacks because of the namespaces that it reaches or misses.
+pub(super) fn spread(is_shared: bool, is_confined: bool, was_read_only: bool) -> Vec<Missing> {
+    let all = [
+        is_shared.then_some(Missing::Private),
+        is_confined.then_some(Missing::Propagation),
+        (is_shared && !was_read_only).then_some(Missing::ReadOnlyElsewhere),
+    ];
+    all.into_iter().flatten().collect()
 }
 
 impl fmt::Display for Missing {
@@ -57,9 +75,17 @@ impl fmt::Display for Missing {
             Self::OwnMount => f.write_str("no tmpfs of its own and no limit on its size"),
             Self::Memory => f.write_str("the file system is not memory-backed"),
             Self::Flag(flag) => write!(f, "the mount is not {flag}"),
-            Self::Private => {
-                f.write_str("the directory is on a shared mount: other namespaces see the tmpfs")
-            }
+            Self::Private => f.write_str(
+                "the directory is on a shared mount: other namespaces may see the tmpfs",
+            ),
+            Self::Propagation => f.write_str(
+                "the directory is on a slave mount, as in a hardened systemd unit: a runtime \
+                 outside this mount namespace gets an empty directory",
+            ),
+            Self::ReadOnlyElsewhere => f.write_str(
+                "an earlier release or a kernel before 5.12 mounted a task's tmpfs: other \
+                 namespaces may be able to write to it until the task is replaced",
+            ),
         }
     }
 }

@@ -11,22 +11,25 @@ use rustix::io::Errno;
 
 use super::mount::Room;
 use super::mountinfo::{self, Mount, Mounts};
-use super::report::{DeliveryReport, Missing};
+use super::report::{DeliveryReport, Missing, spread};
 use super::set::Set;
 use super::tree::{self, Item};
 use super::{DeliveryError, DeliveryOptions, mount};
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{self as files, File, Fs, Lock, RealFs, is_litter};
+use crate::fs::{Fs, Lock, RealFs, is_litter};
+use crate::grant::Grant;
 use crate::key::{Identity, valid_name};
 use crate::length::wide;
 use crate::process::Process;
 
+mod claim;
+
 /// The lock file. It also identifies the owner: `cluster/node` and a newline.
 const LOCK: &str = "nodeseal.lock";
-/// Longest [`LOCK`] that is read, in bytes.
-const MAX_LOCK: usize = 256;
 /// Contains a marker directory for each task, which distinguishes task directories from unrelated ones.
 const TASKS: &str = "nodeseal.tasks";
+/// The mode of a marker whose tmpfs was read-only before it was attached. Others have 0700.
+const READ_ONLY: u32 = 0o500;
 /// No task's name begins like this.
 const RESERVED: &str = "nodeseal.";
 /// Room for the largest payload, in bytes.
@@ -42,6 +45,8 @@ pub(super) struct Root {
     options: DeliveryOptions,
     /// The process that may write.
     process: Process,
+    /// Unmarked directories that the first release may have delivered.
+    doubtful: BTreeSet<String>,
     _lock: Box<dyn Lock>,
 }
 
@@ -54,6 +59,16 @@ pub(super) struct TaskDir {
     /// `true` if the files have their own mount.
     mounted: bool,
     pub(super) report: DeliveryReport,
+}
+
+impl TaskDir {
+    /// Closes the writable copies that other namespaces may have, until [`Root::make_room`].
+    pub(super) fn protect(&self) {
+        if self.report.missing.contains(&Missing::ReadOnlyElsewhere) {
+            // The report already says that this can fail.
+            let _ = mount::freeze(self.set.root());
+        }
+    }
 }
 
 impl Root {
@@ -93,8 +108,10 @@ impl Root {
         };
         let held = held.map_err(|e| Error::io("lock", &lock, e))?;
         let held = held.ok_or_else(|| Error::Busy(lock.clone()))?;
-        claim(&lock, me)?;
-        Ok(Self { base, path, options, process: Process::current(), _lock: held })
+        let (process, doubtful) = (Process::current(), BTreeSet::new());
+        let mut root = Self { base, path, options, process, doubtful, _lock: held };
+        root.claim(me)?;
+        Ok(root)
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -123,14 +140,34 @@ impl Root {
         Ok(())
     }
 
+    /// Refuses a tmpfs that `is_confined` to this side of a slave mount, if the options forbid that.
+    pub(super) fn check_propagation(&self, is_confined: bool) -> Result<()> {
+        if is_confined && self.options.propagation {
+            return Err(Error::unsupported(
+                "mount propagation",
+                "the directory is on a slave mount",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns the user and group that own a grant's file on this node.
+    pub(super) fn owner(&self, Grant { uid, gid, .. }: &Grant) -> Result<(u32, u32)> {
+        // To `chown`, the largest id means no change.
+        let add = |id: &u32, offset| id.checked_add(offset).filter(|sum| *sum < u32::MAX);
+        let owner = add(uid, self.options.offset.0).zip(add(gid, self.options.offset.1));
+        owner.ok_or_else(|| {
+            Error::unsupported("owner with this offset", format!("uid {uid}, gid {gid}"))
+        })
+    }
+
     fn in_place(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
         self.check_swap(self.mount()?.swaps())?;
         let path = self.path.join(name);
         let set = Set::new(self.make(name, &path, 0o755)?, &path, self.options.plain);
-        let report = set.put(items).and_then(|()| {
-            let mount = self.mount()?;
-            self.report(name, None, mount.shared, mount.swaps())
-        });
+        let report = set
+            .put(items)
+            .and_then(|()| self.report(name, None, vec![Missing::OwnMount], self.mount()?.swaps()));
         match report {
             Ok(report) => Ok(TaskDir { name: name.to_owned(), path, set, mounted: false, report }),
             Err(error) => {
@@ -144,6 +181,8 @@ impl Root {
 
     fn mounted(&self, name: &str, items: &[Item<'_>]) -> Result<TaskDir> {
         let path = self.path.join(name);
+        let parent = self.mount()?;
+        self.check_propagation(parent.slave)?;
         let context = self.options.context.as_deref();
         let tmpfs = match (mount::tmpfs(self.room(items), context), context) {
             (Err(Errno::INVAL), Some(context)) => {
@@ -154,26 +193,34 @@ impl Root {
         self.check_swap(tmpfs.swaps.is_some())?;
         // Until it is attached, the tmpfs disappears with its handles on any failure.
         let root = tree::open_dir(&tmpfs.mount, ".").map_err(failed("open", &path))?;
-        let detached = Set::new(root, &path, self.options.plain);
-        if let Err(error) = detached.put(items).and_then(|()| self.make(name, &path, 0o700)) {
-            let _ = detached.wipe();
+        let mut set = Set::new(root, &path, self.options.plain);
+        if let Err(error) = set.put(items).and_then(|()| self.make(name, &path, 0o700)) {
+            let _ = set.wipe();
             return Err(error);
         }
         let attached = mount::attach(&tmpfs.mount, &self.base, name)
-            .and_then(|writable| tree::open_dir(&writable, "."))
             .map_err(failed("attach the tmpfs to", &path))
-            .and_then(|root| {
+            .and_then(|(writable, read_only)| {
+                let root = tree::open_dir(&writable, ".").map_err(failed("open", &path))?;
+                // The attached mount can no longer wipe the files.
+                set = Set::new(root, &path, self.options.plain);
+                if read_only {
+                    let (mark, mode) = (format!("{TASKS}/{name}"), Mode::from_raw_mode(READ_ONLY));
+                    fs::chmodat(&self.base, mark, mode, AtFlags::empty())
+                        .map_err(failed("chmod", &self.path.join(TASKS)))?;
+                }
                 // A mount is shared if its parent mount is.
-                let shared = self.mount()?.shared;
-                let report = self.report(name, Some(&root), shared, tmpfs.swaps.is_some())?;
-                Ok((Set::new(root, &path, self.options.plain), report))
+                let missing = spread(parent.shared, parent.slave, read_only);
+                self.report(name, Some(set.root()), missing, tmpfs.swaps.is_some())
             });
         match attached {
-            Ok((set, report)) => {
-                Ok(TaskDir { name: name.to_owned(), path, set, mounted: true, report })
+            Ok(report) => {
+                let place = TaskDir { name: name.to_owned(), path, set, mounted: true, report };
+                place.protect();
+                Ok(place)
             }
             Err(error) => {
-                let _ = detached.wipe();
+                let _ = set.wipe();
                 let _ = self.take_away(name);
                 Err(error)
             }
@@ -222,9 +269,11 @@ impl Root {
         };
         let mut found = Vec::new();
         for name in tree::names(&self.base).map_err(failed("list", &self.path))? {
-            // Do not skip an unmarked mount: it may hold secrets.
+            // Do not skip an unmarked directory that may hold secrets.
             let is_foreign = name.to_str().is_ok_and(is_litter);
-            if may_be_dir(&name) && (marks.remove(&name) || !is_foreign && is_mount(&name)) {
+            let is_doubtful = name.to_str().is_ok_and(|name| self.doubtful.contains(name));
+            let may_hold = || is_doubtful || !is_foreign && is_mount(&name);
+            if may_be_dir(&name) && (marks.remove(&name) || may_hold()) {
                 found.extend(name.into_string());
             }
         }
@@ -244,23 +293,27 @@ impl Root {
         let seen = seen.map_err(failed("open", &path))?;
         let mounted = self.is_mount(&seen).map_err(|e| Error::io("stat", &path, e))?;
         let mount = mounts.of(&seen).map_err(|e| Error::io("stat", &path, e))?;
-        let root = if mounted {
+        let mark = self.mark_of(name).map_err(failed("stat", &self.path.join(TASKS)))?;
+        let (root, missing) = if mounted {
             // Another store's may have been bound there.
-            let marked = fs::statat(&self.base, format!("{TASKS}/{name}"), AtFlags::empty());
-            if marked.is_err() || !mount.is_whole("tmpfs", mount::SOURCE) {
+            if mark.is_none() || !mount.is_whole("tmpfs", mount::SOURCE) {
                 return Err(Misuse::State(
                     "a foreign file system is mounted on the task's directory",
                 )
                 .into());
             }
-            mount::reopen(&seen)
-                .and_then(|writable| tree::open_dir(&writable, "."))
-                .map_err(failed("open", &path))?
+            let root = mount::reopen(&seen).and_then(|writable| tree::open_dir(&writable, "."));
+            // A mount that is a slave itself came from the master.
+            let is_confined = !mount.slave && mounts.of(&self.base).is_ok_and(|it| it.slave);
+            let missing = spread(mount.shared, is_confined, mark == Some(READ_ONLY));
+            (root.map_err(failed("open", &path))?, missing)
+        } else if mark.is_some() {
+            (seen, vec![Missing::OwnMount])
         } else {
-            seen
+            return Err(Misuse::State(claim::DOUBTFUL).into());
         };
-        let report = self.report(name, mounted.then_some(&root), mount.shared, mount.swaps())?;
-        let set = Set::new(root, &path, self.options.plain);
+        let report = self.report(name, mounted.then_some(&root), missing, mount.swaps())?;
+        let set = Set::reopen(root, &path, self.options.plain)?;
         let place = TaskDir { name: name.to_owned(), path, set, mounted, report };
         Ok((place, mounted != self.options.in_place))
     }
@@ -268,6 +321,8 @@ impl Root {
     /// Wipes a task's files and removes its directory. After an error in wiping, the directory stays for another
     /// attempt: a container keeps its view of a tmpfs that is unmounted here.
     pub(super) fn remove(&self, place: TaskDir) -> Result<()> {
+        // The file system may be read-only. If that cannot be undone, wiping fails.
+        let _ = self.make_room(&place, &[]);
         let wiped = place.set.wipe();
         let TaskDir { name, set, .. } = place;
         drop(set);
@@ -308,6 +363,14 @@ impl Root {
         }
     }
 
+    /// Returns the mode of a task's marker, if it has one.
+    fn mark_of(&self, name: &str) -> Result<Option<u32>, Errno> {
+        match fs::statat(&self.base, format!("{TASKS}/{name}"), AtFlags::empty()) {
+            Err(Errno::NOENT) => Ok(None),
+            stat => Ok(Some(stat?.st_mode & 0o777)),
+        }
+    }
+
     fn unmark(&self, name: &str) -> Result<(), Errno> {
         let unmarked = fs::unlinkat(&self.base, format!("{TASKS}/{name}"), AtFlags::REMOVEDIR);
         self.tidy();
@@ -344,29 +407,23 @@ impl Root {
         Ok(mountinfo::id(seen)? != mountinfo::id(&self.base)?)
     }
 
-    /// Reports the protections of the files under `name`, as seen through that path. If `own` is given, the path must
-    /// lead to its file system.
+    /// Adds the protections that the files under `name` lack, as seen through that path, to `missing`. If `own` is
+    /// given, the path must lead to its file system.
     fn report(
         &self,
         name: &str,
         own: Option<&OwnedFd>,
-        shared: bool,
+        mut missing: Vec<Missing>,
         swaps: bool,
     ) -> Result<DeliveryReport> {
         let path = self.path.join(name);
         let stat = |e| failed("stat", &path)(e);
         let seen = fs::openat(&self.base, name, SEEN, Mode::empty()).map_err(stat)?;
-        let mut missing = Vec::new();
         if let Some(own) = own {
             let device = |dir: &OwnedFd| fs::fstat(dir).map(|stat| stat.st_dev);
             if device(own).map_err(stat)? != device(&seen).map_err(stat)? {
                 return Err(Misuse::State("something else is mounted over the tmpfs").into());
             }
-            if shared {
-                missing.push(Missing::Private);
-            }
-        } else {
-            missing.push(Missing::OwnMount);
         }
         if !in_memory(&seen).map_err(stat)? {
             missing.push(Missing::Memory);
@@ -386,27 +443,6 @@ impl Root {
         }
         Ok(DeliveryReport { missing })
     }
-}
-
-/// Checks the owner recorded in the lock file, or records it. The caller must hold the lock.
-fn claim(lock: &Path, me: &Identity) -> Result<()> {
-    let mine = format!("{}/{}\n", me.cluster(), me.node());
-    let found = files::read(&RealFs, lock, MAX_LOCK)?;
-    let found = String::from_utf8_lossy(&found);
-    if found == mine {
-        return Ok(());
-    }
-    if found.ends_with('\n') {
-        let (expected, found) = (mine.trim_end().to_owned(), found.trim_end().to_owned());
-        return Err(Error::OtherIdentity { what: "node", expected, found });
-    }
-    // The file is new, or a crash truncated it before anything was delivered.
-    let write = |file: Box<dyn File>| {
-        file.set_len(0)?;
-        file.write_all_at(mine.as_bytes(), 0)?;
-        file.sync()
-    };
-    RealFs.open_write(lock).and_then(write).map_err(|e| Error::io("write", lock, e))
 }
 
 /// Returns `true` if the directory is on a memory-backed file system.

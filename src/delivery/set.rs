@@ -12,7 +12,7 @@
 //! complete set from the leftovers of a killed process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -61,6 +61,24 @@ impl Set {
         let has = |name| fs::statat(&root, name, AtFlags::SYMLINK_NOFOLLOW).is_ok();
         let plain = !has(DATA) && (plain || has(GRANTS));
         Self { root, path: path.to_owned(), plain }
+    }
+
+    /// Like [`Set::new`], but also recognizes the first release's layout: plain files without a list.
+    pub(super) fn reopen(root: OwnedFd, path: &Path, plain: bool) -> Result<Self> {
+        let mut set = Self::new(root, path, plain);
+        if !set.plain && set.data().map_err(|e| set.error("read", DATA, e))?.is_none() {
+            let names = tree::names(&set.root).map_err(|e| set.error("list", "", e))?;
+            let is_bare = |name: &CString| {
+                !is_own(name) && fs::readlinkat(&set.root, name, Vec::new()).is_err()
+            };
+            set.plain = names.iter().any(is_bare);
+        }
+        Ok(set)
+    }
+
+    /// Returns `true` if no list says what the files are.
+    pub(super) fn is_unlisted(&self) -> bool {
+        self.plain && fs::statat(&self.root, GRANTS, AtFlags::empty()).err() == Some(Errno::NOENT)
     }
 
     pub(super) const fn root(&self) -> &OwnedFd {
@@ -335,13 +353,18 @@ impl Set {
     }
 
     fn refused(&self, op: &'static str, item: &Item<'_>, error: Errno) -> Error {
-        let Grant { target, uid, gid, .. } = item.grant;
+        let (target, (uid, gid)) = (&item.grant.target, item.owner);
         if op == "chown" && error == Errno::INVAL {
             let found = format!("uid {uid}, gid {gid}");
             return Error::Unsupported { what: "owner in this user namespace", found };
         }
         self.error(op, target.as_str(), error)
     }
+}
+
+/// Returns `true` for the names that a set keeps for itself.
+pub(super) fn is_own(name: &CStr) -> bool {
+    name.to_bytes().starts_with(DATA.as_bytes())
 }
 
 fn tops<'a>(grants: impl IntoIterator<Item = &'a Grant>) -> BTreeSet<&'a str> {
@@ -386,14 +409,13 @@ mod tests {
         std::fs::create_dir_all(dir.path().join("key/in the way")).unwrap();
         let root = tree::open_dir(fs::CWD, dir.path()).unwrap();
         let set = Set::new(root, dir.path(), true);
-        let me = rustix::process::getuid().as_raw();
+        let owner = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
         let grant = |target: &str| {
             let secret = SecretId::new(target).unwrap();
             Grant::new(secret, 1, Target::new(target).unwrap())
-                .owned_by(me, rustix::process::getgid().as_raw())
         };
         let grants = ["cert", "key"].map(grant);
-        let item = |grant| Item { grant, content: Some(b"new"), is_there: false };
+        let item = |grant| Item { grant, owner, content: Some(b"new"), is_there: false };
         set.put(&grants.each_ref().map(item)).unwrap_err();
         assert!(!dir.path().join("cert").exists());
         assert!(set.finish_pending().is_err());
@@ -406,7 +428,7 @@ mod tests {
         let set = Set::new(tree::open_dir(fs::CWD, dir.path()).unwrap(), dir.path(), false);
         let target = Target::new(&"t".repeat(255)).unwrap();
         let grant = Grant::new(SecretId::new("s").unwrap(), 1, target);
-        let item = |_| Item { grant: &grant, content: Some(b""), is_there: false };
+        let item = |_| Item { grant: &grant, owner: (0, 0), content: Some(b""), is_there: false };
         let refused = set.put(&(0..MAX_GRANTS / 255).map(item).collect::<Vec<_>>());
         assert!(matches!(refused, Err(Error::Misuse(crate::Misuse::TooLarge { .. }))));
         assert!(tree::names(set.root()).unwrap().is_empty());

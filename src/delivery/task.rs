@@ -57,7 +57,7 @@ impl Delivery {
         secrets: &TaskSecrets<'_>,
     ) -> Result<Self, DeliveryError> {
         let mut delivery = Self { inner, task: secrets.task().clone(), place: None };
-        let created = items(secrets).and_then(|items| {
+        let created = items(&delivery.inner.root, secrets).and_then(|items| {
             complete(secrets, &items)?;
             delivery.report_all(Action::Delivered, secrets.grants())?;
             Ok(delivery.inner.root.create(delivery.task.as_str(), &items)?)
@@ -96,8 +96,14 @@ impl Delivery {
     pub fn has(&self, grant: &Grant) -> bool {
         let Some(place) = &self.place else { return false };
         let Ok(held) = place.set.grants() else { return false };
-        let mut item = [Item { grant, content: None, is_there: false }];
-        let compared = place.set.compare(&mut item, &held.iter().collect());
+        self.is_there(place, grant, &held.iter().collect())
+    }
+
+    /// Returns `true` if `grant` is among `held`, and its file has its owner and mode.
+    fn is_there(&self, place: &TaskDir, grant: &Grant, held: &BTreeSet<&Grant>) -> bool {
+        let Ok(owner) = self.inner.root.owner(grant) else { return false };
+        let mut item = [Item { grant, owner, content: None, is_there: false }];
+        let compared = place.set.compare(&mut item, held);
         compared.is_ok() && item[0].is_there
     }
 
@@ -122,6 +128,7 @@ impl Delivery {
             Ok(_) => Ok(()),
             Err(_) => self.take_away(place, secrets.grants(), Stays::SameSecret).check(),
         };
+        place.protect();
         withdrawn.and(rest)?;
         put
     }
@@ -147,8 +154,14 @@ impl Delivery {
 
     fn withdraw_but(&self, secrets: &TaskSecrets<'_>, stays: Stays) -> Result<Withdrawn> {
         self.check(secrets)?;
-        let take_away = |place| self.take_away(place, secrets.grants(), stays);
-        Ok(self.place.as_ref().map_or_else(Withdrawn::default, take_away))
+        Ok(self.keep_only(secrets.grants(), stays))
+    }
+
+    fn keep_only(&self, wanted: &[Grant], stays: Stays) -> Withdrawn {
+        let Some(place) = &self.place else { return Withdrawn::default() };
+        let withdrawn = self.take_away(place, wanted, stays);
+        place.protect();
+        withdrawn
     }
 
     /// Like [`Delivery::withdraw`], for a task that still runs but has left the assignment with its last secret.
@@ -161,8 +174,7 @@ impl Delivery {
     /// Fails with [`Misuse::Forked`]. All other errors are reported in [`Withdrawn`].
     pub fn withdraw_all(&mut self) -> Result<Withdrawn> {
         self.inner.root.own()?;
-        let take_away = |place| self.take_away(place, &[], Stays::SameSecret);
-        Ok(self.place.as_ref().map_or_else(Withdrawn::default, take_away))
+        Ok(self.keep_only(&[], Stays::SameSecret))
     }
 
     /// Leaves the files in place for a task that outlives this process.
@@ -204,6 +216,13 @@ impl Delivery {
         // The file system may have been made read-only. If that cannot be undone, each file reports an error.
         let _ = self.inner.root.make_room(place, &[]);
         let held = match place.set.grants() {
+            // The first release kept no list. A file with a grant's target, owner and mode counts as an earlier one.
+            Ok(held) if held.is_empty() && place.set.is_unlisted() => {
+                let fits = |grant: &&Grant| {
+                    stays == Stays::Replaced || self.is_there(place, grant, &[*grant].into())
+                };
+                wanted.iter().filter(fits).cloned().collect()
+            }
             Ok(held) => held,
             Err(error) => {
                 withdrawn.failed.push((String::new(), self.refused(error)));
@@ -246,7 +265,9 @@ impl Delivery {
         place: &TaskDir,
         secrets: &TaskSecrets<'_>,
     ) -> Result<Vec<Target>, DeliveryError> {
-        let mut items = items(secrets)?;
+        let is_confined = place.report.missing().contains(&Missing::Propagation);
+        self.inner.root.check_propagation(is_confined)?;
+        let mut items = items(&self.inner.root, secrets)?;
         let held = place.set.grants()?;
         let held: BTreeSet<&Grant> = held.iter().collect();
         let wanted: BTreeSet<&Grant> = secrets.grants().iter().collect();

@@ -25,6 +25,8 @@ const WIPING: Mode = Mode::SVTX.union(Mode::WUSR);
 /// A file to deliver.
 pub(super) struct Item<'a> {
     pub(super) grant: &'a Grant,
+    /// The file's user and group on this node.
+    pub(super) owner: (u32, u32),
     /// `None` if the node was not given it.
     pub(super) content: Option<&'a [u8]>,
     /// `true` if the file exists and is up to date.
@@ -141,10 +143,10 @@ pub(super) fn is_there(root: &OwnedFd, item: &Item<'_>) -> Result<bool, Errno> {
         opened => opened?,
     };
     on_one_mount(&dir, &file)?;
-    let Grant { uid, gid, mode, .. } = item.grant;
     let stat = fs::fstat(&file)?;
     let same = is_file(&stat)
-        && (stat.st_uid, stat.st_gid, stat.st_mode & 0o7777) == (*uid, *gid, mode.bits());
+        && (stat.st_uid, stat.st_gid) == item.owner
+        && stat.st_mode & 0o7777 == item.grant.mode.bits();
     let Some(content) = item.content.filter(|_| same) else { return Ok(same) };
     if !usize::try_from(stat.st_size).is_ok_and(|len| len == content.len()) {
         return Ok(false);
@@ -191,11 +193,10 @@ pub(super) fn write_item(
 ) -> Result<(), (&'static str, Errno)> {
     // A missing file without content was refused earlier.
     let file = write(dir, name, item.content.ok_or(("create", Errno::NODATA))?)?;
-    let Grant { uid, gid, mode, .. } = item.grant;
-    let (uid, gid) = (fs::Uid::from_raw(*uid), fs::Gid::from_raw(*gid));
+    let (uid, gid) = (fs::Uid::from_raw(item.owner.0), fs::Gid::from_raw(item.owner.1));
     fs::fchown(&file, Some(uid), Some(gid)).map_err(|e| ("chown", e))?;
     // Set the mode last, because changing the owner may clear bits.
-    fs::fchmod(&file, Mode::from_raw_mode(mode.bits())).map_err(|e| ("chmod", e))
+    fs::fchmod(&file, Mode::from_raw_mode(item.grant.mode.bits())).map_err(|e| ("chmod", e))
 }
 
 /// Creates a file (0600) with its content.

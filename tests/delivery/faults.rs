@@ -15,7 +15,7 @@ use std::path::Path;
 use nodeseal_testkit::namespace::{child, isolated, role};
 
 mod life;
-mod strace;
+pub(crate) mod strace;
 
 use life::{Case, Step};
 

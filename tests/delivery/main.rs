@@ -10,11 +10,14 @@
 
 mod audit;
 mod crash;
+mod earlier;
 mod faults;
 mod hostile;
 mod life;
 #[cfg(feature = "cluster")]
 mod loss;
+mod namespaces;
+mod owners;
 mod protections;
 mod races;
 #[cfg(feature = "cluster")]

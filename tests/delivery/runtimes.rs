@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
+use std::os::unix::fs::chown;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -9,7 +10,9 @@ use std::time::{Duration, Instant};
 use nodeseal::delivery::{Deliveries, Delivery, DeliveryOptions};
 use nodeseal_testkit::namespace::{As, isolated};
 use oci_spec::runtime::{Mount, Spec};
+use serde_json::{Value, json};
 
+use crate::namespaces::{Host, Namespace};
 use crate::support::{assign, me, on_disk, task_id, with_task};
 
 /// The container's script: it reads a secret, waits for the next version, and says how it is mounted.
@@ -62,6 +65,80 @@ fn bundle(dir: &Path, script: &str, secrets: Option<Mount>) {
     spec.save(dir.join("config.json")).unwrap();
 }
 
+/// crun takes no mixture of both kinds of control groups.
+fn unify_control_groups() {
+    let _ = Command::new("umount").args(["-lR", "/sys/fs/cgroup"]).status();
+    let _ = Command::new("mount").args(["-t", "cgroup2", "none", "/sys/fs/cgroup"]).status();
+}
+
+/// Runs `script` with each runtime in `namespace`, and returns the outputs. runc binds the files as under Docker,
+/// without `ro`. With `remap`, the container has a user namespace whose ids begin there, and runs as user 1000.
+fn outputs(namespace: &Namespace, files: &Path, remap: Option<u32>, script: &str) -> [String; 2] {
+    ["runc", "crun"].map(|runtime| {
+        nodeseal_testkit::needs::program(runtime);
+        let dir = tempfile::tempdir().unwrap();
+        let mut secrets = bind("/run/secrets");
+        // crun clears every flag that the entry omits.
+        let flags = if runtime == "crun" { "bind,ro,nosuid,nodev,noexec" } else { "rbind" };
+        let flags = flags.split(',').map(str::to_owned).collect();
+        secrets.set_source(Some(files.into())).set_options(Some(flags));
+        bundle(dir.path(), script, Some(secrets));
+        if let Some(first) = remap {
+            let path = dir.path().join("config.json");
+            let mut spec: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+            let map = json!([{"containerID": 0, "hostID": first, "size": 65536}]);
+            spec["linux"]["uidMappings"] = map.clone();
+            spec["linux"]["gidMappings"] = map;
+            spec["linux"]["namespaces"].as_array_mut().unwrap().push(json!({"type": "user"}));
+            spec["process"]["user"] = json!({"uid": 1000, "gid": 1000});
+            serde_json::to_writer(fs::File::create(path).unwrap(), &spec).unwrap();
+            chown(dir.path().join("rootfs"), remap, remap).unwrap();
+        }
+        let mut command = namespace.command(runtime);
+        command.arg("--root").arg(dir.path().join("state")).args(["run", "-b"]).arg(dir.path());
+        let output = command.arg(format!("nodeseal-{}", std::process::id())).output().unwrap();
+        assert!(output.status.success(), "{runtime}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    })
+}
+
+#[test]
+#[ignore = "needs root, runc and crun"]
+fn a_runtime_in_another_namespace_binds_the_files_read_only() {
+    isolated("runtimes::a_runtime_in_another_namespace_binds_the_files_read_only", |who| {
+        if who == As::User {
+            return;
+        }
+        unify_control_groups();
+        let host = Host::new();
+        let runtime = Namespace::new("slave");
+        let assigned = with_task(&[("a", 0, 0, 0o644, b"one")]);
+        let deliveries = host.open(DeliveryOptions::new());
+        let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let script = "echo changed >/run/secrets/a; cat /run/secrets/a";
+        assert_eq!(outputs(&runtime, delivery.path(), None, script), ["one"; 2]);
+    });
+}
+
+#[test]
+#[ignore = "needs root, runc and crun"]
+fn a_remapped_user_reads_its_private_file() {
+    isolated("runtimes::a_remapped_user_reads_its_private_file", |who| {
+        if who == As::User {
+            return;
+        }
+        unify_control_groups();
+        let host = Host::new();
+        let runtime = Namespace::new("slave");
+        let assigned = with_task(&[("d/a", 1000, 1000, 0o400, b"one")]);
+        let deliveries = host.open(DeliveryOptions::new().id_offset(100_000, 100_000));
+        let delivery = deliveries.deliver(&assigned.task(&task_id("t1")).unwrap()).unwrap();
+        let script = "cat /run/secrets/d/a; stat -c ' %u:%g' /run/secrets/d/a";
+        let seen = outputs(&runtime, delivery.path(), Some(100_000), script);
+        assert_eq!(seen, ["one 1000:1000\n"; 2]);
+    });
+}
+
 #[test]
 #[ignore = "needs root, runc and crun"]
 fn oci_runtimes_show_a_container_its_secrets() {
@@ -69,9 +146,7 @@ fn oci_runtimes_show_a_container_its_secrets() {
         if who == As::User {
             return;
         }
-        // crun takes no mixture of both kinds of control groups.
-        let _ = Command::new("umount").args(["-lR", "/sys/fs/cgroup"]).status();
-        let _ = Command::new("mount").args(["-t", "cgroup2", "none", "/sys/fs/cgroup"]).status();
+        unify_control_groups();
         // youki 0.7, for example: it waits for ever now and then, with or without secrets.
         let another = std::env::var("NODESEAL_OCI_RUNTIME").ok();
         for runtime in ["runc", "crun"].into_iter().chain(another.as_deref()) {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -67,6 +68,10 @@ pub(crate) fn with_task(files: &[File<'_>]) -> Assigned {
     let mut assigned = Assigned::new(node());
     assign(&mut assigned, "t1", 1, files);
     assigned
+}
+
+pub(crate) fn run(command: &mut Command) {
+    assert!(command.status().unwrap().success(), "{command:?}");
 }
 
 /// A directory on a disk.

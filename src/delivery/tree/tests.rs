@@ -26,9 +26,9 @@ fn directory() -> (TempDir, OwnedFd) {
 #[expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 fn has(root: &OwnedFd, target: &str, mode: u32, content: Option<&[u8]>) -> Result<bool, Errno> {
     let grant = Grant::new(SecretId::new("s").unwrap(), 1, Target::new(target).unwrap())
-        .owned_by(getuid().as_raw(), getgid().as_raw())
         .with_mode(crate::grant::Mode::new(mode).unwrap());
-    is_there(root, &Item { grant: &grant, content, is_there: false })
+    let owner = (getuid().as_raw(), getgid().as_raw());
+    is_there(root, &Item { grant: &grant, owner, content, is_there: false })
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::{fs, thread};
 /// Runs `work` with an optional argument for `--inject`, and returns its result and its system calls on files.
 ///
 /// strace attaches to a new thread, so the loader, the test's setup and its checks meet no fault.
-pub(super) fn traced<T: Send>(
+pub(crate) fn traced<T: Send>(
     inject: Option<&str>,
     work: impl FnOnce() -> T + Send,
 ) -> (T, String) {
@@ -39,7 +39,7 @@ pub(super) fn traced<T: Send>(
 }
 
 /// Returns the file operations in a trace: the line, and the `name:when=n` that selects it for `--inject`.
-pub(super) fn operations(trace: &str) -> Vec<(&str, String)> {
+pub(crate) fn operations(trace: &str) -> Vec<(&str, String)> {
     // These change no file, and a descriptor is gone even if `close` fails, which strace cannot imitate.
     const IGNORED: [&str; 3] = ["close", "fcntl", "mmap"];
     let (mut counts, mut found) = (BTreeMap::new(), Vec::new());
