@@ -51,6 +51,9 @@ impl Error {
             Self::Unsupported { what: "tmpfs" | "SELinux context", .. } => {
                 "check the delivery's options against what this kernel supports"
             }
+            Self::Unsupported { what: "mount propagation" | "owner with this offset", .. } => {
+                "check the delivery's options against the runtime's namespaces"
+            }
             Self::Unsupported { .. } => "check which program and version wrote the data",
             Self::EarlierRelease { .. } => {
                 "convert it with `nodeseal upgrade --data-dir DIR`, or with the library's `upgrade` \

@@ -137,6 +137,15 @@ pub(crate) struct Deliver {
     /// Refuses to deliver if the kernel does not accept the `noswap` mount option.
     #[arg(long)]
     pub(crate) require_no_swap: bool,
+    /// Refuses to deliver if the mounts would not reach the host, as in a hardened systemd unit.
+    #[arg(long)]
+    pub(crate) require_propagation: bool,
+    /// Adds this number to each file's uid, for containers in a user namespace (`userns-remap`).
+    #[arg(long, value_name = "UID", requires = "gid_offset")]
+    pub(crate) uid_offset: Option<u32>,
+    /// Adds this number to each file's gid.
+    #[arg(long, value_name = "GID", requires = "uid_offset")]
+    pub(crate) gid_offset: Option<u32>,
     /// Writes the files directly into the directory, which must be memory-backed, instead of mounting anything.
     #[arg(long)]
     pub(crate) in_place: bool,

@@ -37,6 +37,12 @@ pub(super) fn after_error(error: &Error) -> String {
         Error::Unsupported { what: "tmpfs", .. } => {
             "; omit --require-no-swap if the secrets may be swapped"
         }
+        Error::Unsupported { what: "mount propagation", .. } => {
+            "; run `deliver` outside the sandbox, or use --in-place"
+        }
+        Error::Unsupported { what: "owner with this offset", .. } => {
+            "; check --uid-offset and --gid-offset"
+        }
         Error::Unsupported { what: "SELinux context", .. } => {
             "; check --selinux-context, or omit it if SELinux is off"
         }
