@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use nodeseal::audit::Sink;
 use nodeseal::cluster::{Cluster, NotDispatched};
-use nodeseal::delivery::{Deliveries, DeliveryError, DeliveryOptions, Reconciler, Reconciliation};
+use nodeseal::delivery::{
+    Deliveries, DeliveryError, DeliveryOptions, Missing, Reconciler, Reconciliation,
+};
 use nodeseal::{Error, Identity};
 
 use super::args::Deliver;
@@ -102,6 +104,12 @@ fn report(done: Reconciliation) {
     done.failed.into_iter().for_each(|(name, error)| tell!("{name}: {}", Failure::from(error)));
     done.removed.iter().for_each(|name| tell!("withdrew the secrets of {name}"));
     done.missing.iter().for_each(|one| tell!("{one}"));
+    if done.missing.contains(&Missing::Propagation) {
+        tell!(
+            "unless the runtime shares this namespace, run `deliver` outside the sandbox or use \
+             --in-place; --require-propagation makes this an error"
+        );
+    }
 }
 
 /// Explains why the node keeps its secrets.
@@ -171,7 +179,11 @@ fn unopened_dir(command: &Deliver, error: DeliveryError) -> Failure {
 }
 
 fn options(command: &Deliver) -> DeliveryOptions {
-    let mut options = DeliveryOptions::new();
+    let (uid, gid) = command.uid_offset.zip(command.gid_offset).unwrap_or_default();
+    let mut options = DeliveryOptions::new().id_offset(uid, gid);
+    if command.require_propagation {
+        options = options.require_propagation();
+    }
     if command.require_no_swap {
         options = options.require_no_swap();
     }
