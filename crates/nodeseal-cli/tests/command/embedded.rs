@@ -4,6 +4,8 @@ mod audit;
 #[cfg(target_os = "linux")]
 mod deliver;
 #[cfg(target_os = "linux")]
+mod deliver_host;
+#[cfg(target_os = "linux")]
 mod full_disk;
 #[cfg(target_os = "linux")]
 mod incarnation;
