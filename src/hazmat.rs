@@ -62,7 +62,7 @@ pub fn sha256(secret: &[u8]) -> [u8; 32] {
 }
 
 /// Returns the kernel that seals and opens on this machine: `avx512`, `avx512-integers`, `avx512f`, `avx2`,
-/// `avx2-integers` or `portable`.
+/// `avx2-integers` or `portable`. In a build with `--cfg nodeseal_kernel="rustcrypto"`, it is `rustcrypto`.
 #[must_use]
 pub fn kernel() -> &'static str {
     Kernel::current().name()
@@ -70,10 +70,30 @@ pub fn kernel() -> &'static str {
 
 /// Returns a human-readable description of the processor, and of why [`kernel`] was chosen for it.
 ///
-/// The choice is made once, from what the processor reports about itself, so it is the same at every start.
+/// The choice is made once, from what the processor reports about itself, so it is the same at every start unless a
+/// kernel [fails its self-test](failed_kernel).
 #[must_use]
 pub fn kernel_reason() -> String {
     Kernel::current().reason()
+}
+
+/// Returns the kernel that was selected for this machine but failed its self-test, if any.
+///
+/// Before its first use in a process, a kernel for AVX2 or AVX-512 must reproduce known answers. If it does not, the
+/// portable kernel takes its place. Report that to the operator: it shows a fault in processor, compiler or kernel.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::hazmat;
+///
+/// if hazmat::failed_kernel().is_some() {
+///     eprintln!("warning: {}", hazmat::kernel_reason());
+/// }
+/// ```
+#[must_use]
+pub fn failed_kernel() -> Option<&'static str> {
+    Kernel::failed().map(Kernel::name)
 }
 
 /// Returns the kernels that this machine can run, fastest first.

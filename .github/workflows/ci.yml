@@ -47,7 +47,8 @@ jobs:
           - searches
           - system docker nemesis manual
           - kernels valgrind
-          - listing
+          - rustcrypto
+          - listing providers
           - features
           - msrv minimal semver targets
           - aarch64

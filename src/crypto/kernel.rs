@@ -1,13 +1,17 @@
 //! The XSalsa20-Poly1305 kernels, and the selection of one for this processor.
 //!
-//! | kernel | needs | Salsa20 | Poly1305 |
-//! |---|---|---|---|
-//! | `avx512` | AVX-512 F, BW, VL, IFMA | 2 to 8 blocks by diagonals; 16 by lanes | eight blocks, or messages, by lanes |
-//! | `avx512-integers` | the same | subkey and block 0 on integers; 4 blocks by diagonals; 16 or 32 by lanes | the same |
-//! | `avx512f` | AVX-512 F, BW, VL | like `avx512` | eight blocks, or messages, by lanes |
-//! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks, or messages, by lanes |
-//! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same |
-//! | `portable` | nothing | 1 block on integers; 2 by SSE2 diagonals; 4 by SSE2 or NEON lanes | one block on integers |
+//! The set is frozen: each kernel is more code to audit and more hardware to test on. `rustcrypto`, beside this module,
+//! replaces all of them.
+//!
+//! | kernel | needs | Salsa20 | Poly1305 | files |
+//! |---|---|---|---|---|
+//! | `avx512` | AVX-512 F, BW, VL, IFMA | 2 to 8 blocks by diagonals; 16 by lanes | eight blocks, or messages, by lanes | `avx512`; Salsa20 in `avx512/rows`, `avx512/pairs`, `avx512/fours`, `avx512/short`, `avx512/lanes`, `avx512/pipeline`, `avx512/transpose`; Poly1305 in `avx512/poly`, `avx512/abreast`, `power` |
+//! | `avx512-integers` | the same | subkey and block 0 on integers; 4 blocks by diagonals; 16 or 32 by lanes | the same | the same, and `avx512/integers`; Salsa20 in `avx512/twice` |
+//! | `avx512f` | AVX-512 F, BW, VL | like `avx512` | eight blocks, or messages, by lanes | `avx512/basic`; Salsa20 as above; Poly1305 in `avx512/basic/poly`, `narrow`, `narrow/steps`, `narrow/abreast` |
+//! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks, or messages, by lanes | `avx2`; Salsa20 in `avx2/rows`, `avx2/lanes`, `avx2/stream`; Poly1305 in `avx2/poly`, `narrow`, `narrow/steps`, `narrow/abreast` |
+//! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same | the same |
+//! | `portable` | nothing | 1 block on integers; 2 by SSE2 diagonals; 4 by SSE2 or NEON lanes | one block on integers | `portable`; Salsa20 in `sse2`, `fours`, `fours/sse2`, `fours/neon`, `ones` |
+//! | all | | | | Salsa20 in `words`, `common`; Poly1305 in `poly64`; batches in `many`; unsafe code in `vector`, `memory`; selection in `family`, `choice`, `self_test` |
 //!
 //! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
 //! it returns, so the kernels wipe nothing themselves.
@@ -21,6 +25,8 @@
 mod avx2;
 #[cfg(target_arch = "x86_64")]
 mod avx512;
+#[cfg(target_arch = "x86_64")]
+mod choice;
 mod common;
 #[cfg(target_arch = "x86_64")]
 mod family;
@@ -39,36 +45,20 @@ mod portable;
 #[cfg(target_arch = "x86_64")]
 mod power;
 #[cfg(target_arch = "x86_64")]
+mod self_test;
+#[cfg(target_arch = "x86_64")]
 mod sse2;
 #[cfg(target_arch = "x86_64")]
 mod vector;
 mod words;
 
-use std::sync::OnceLock;
-
 pub(super) use poly64::Poly64;
 
 use super::TAG_LEN;
+pub(crate) use super::message::Message;
 use super::stack::{DEEP, LARGE_FRAMES, UNOPTIMIZED, wiped_to};
 #[cfg(target_arch = "x86_64")]
 use vector::{Avx2, Avx512, Avx512f, Sse2};
-
-/// One message of a batch.
-pub(crate) struct Message<'a> {
-    /// The nonce's second part.
-    pub(crate) suffix: [u8; 8],
-    /// The tag, and after it the text.
-    pub(crate) sealed: &'a mut [u8],
-    /// `true` if the message was sealed or opened, `false` if it is shorter than a tag or not authentic.
-    pub(crate) right: bool,
-}
-
-impl Message<'_> {
-    /// Returns a placeholder for an array of messages.
-    pub(crate) const fn none() -> Self {
-        Self { suffix: [0; 8], sealed: &mut [], right: false }
-    }
-}
 
 /// The stream position of each block in one pass.
 #[derive(Clone, Copy)]
@@ -142,20 +132,31 @@ macro_rules! dispatch {
 }
 
 impl Kernel {
-    /// Returns the fastest supported kernel, unless the build forces another.
+    /// Returns the fastest supported kernel, unless the build forces another or it fails its self-test.
     #[inline]
+    #[cfg(target_arch = "x86_64")]
     pub(crate) fn current() -> Self {
-        static CURRENT: OnceLock<Kernel> = OnceLock::new();
-        if cfg!(not(target_arch = "x86_64")) {
-            // No choice, nothing to look up.
-            return Self::Portable;
-        }
         #[cfg(any(test, nodeseal_kernel = "each", nodeseal_ct, nodeseal_fuzzing))]
         if let Some(forced) = force::get() {
             return forced;
         }
-        let is_allowed = |kernel: &Self| ONLY.is_none_or(|name| kernel.name() == name);
-        *CURRENT.get_or_init(|| Self::available().find(is_allowed).unwrap_or_else(Self::portable))
+        choice::get().kernel
+    }
+
+    /// Returns the only kernel of this architecture.
+    #[inline]
+    #[cfg(not(target_arch = "x86_64"))]
+    pub(crate) fn current() -> Self {
+        Self::Portable
+    }
+
+    /// Returns the kernel that failed its self-test in this process.
+    pub(crate) fn failed() -> Option<Self> {
+        #[cfg(target_arch = "x86_64")]
+        if let Some(choice::Fallback::Failed(kernel)) = choice::get().fallback {
+            return Some(kernel);
+        }
+        None
     }
 
     /// Returns the supported kernels, fastest first.
@@ -201,6 +202,12 @@ impl Kernel {
 
     /// Returns the reason for selecting this kernel.
     pub(crate) fn reason(self) -> String {
+        #[cfg(target_arch = "x86_64")]
+        if let choice::Choice { kernel, fallback: Some(fallback) } = choice::get()
+            && kernel == self
+        {
+            return fallback.to_string();
+        }
         if let Some(fastest) = Self::available().next().filter(|fastest| *fastest != self) {
             let forced = ONLY.unwrap_or(self.name());
             return format!("the build forces {forced}, although {}", fastest.reason());
@@ -233,7 +240,7 @@ impl Kernel {
         if LARGE_FRAMES {
             return if UNOPTIMIZED { DEEP } else { 64 << 10 };
         }
-        match self {
+        let fitted = match self {
             #[cfg(target_arch = "x86_64")]
             Self::Avx512(Avx512 { chains_on_integers: true }) => avx512::integers::depth(call),
             #[cfg(target_arch = "x86_64")]
@@ -245,7 +252,10 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             Self::Sse2(_) => portable::depth(call),
             Self::Portable => portable::depth(call),
-        }
+        };
+        // A batch spreads the cost of a margin for builds that nobody tested. The tests must pass without it, so that
+        // it is not used up unnoticed.
+        if matches!(call, Call::Many(_)) && !cfg!(test) { fitted + fitted / 2 } else { fitted }
     }
 
     /// Returns the kernel for a single message of `len` bytes. Where vectors are slow to start, it takes none.
@@ -378,6 +388,7 @@ pub(crate) mod force {
         static FORCED: Cell<Option<Kernel>> = const { Cell::new(None) };
     }
 
+    #[cfg(target_arch = "x86_64")]
     pub(super) fn get() -> Option<Kernel> {
         FORCED.with(Cell::get)
     }

@@ -16,6 +16,7 @@ pub(crate) const LARGE_FRAMES: bool =
     cfg!(debug_assertions) || option_env!("NODESEAL_OPT_LEVEL_3").is_none();
 
 /// `true` if nothing is optimized, as in Cargo's default debug build. Every temporary value then has its own slot.
+#[cfg(any(test, not(nodeseal_kernel = "rustcrypto")))]
 pub(crate) const UNOPTIMIZED: bool = option_env!("NODESEAL_OPT_LEVEL_0").is_some();
 
 // These two are for the code of dependencies, whose versions and optimization level the embedder chooses. They allow
@@ -59,7 +60,7 @@ fn overwrite(bytes: usize) {
         1537..=2048 => zeros::<2, 1024>(),
         3073..=3840 => zeros::<3, 1280>(),
         // Unoptimized builds must end up in these three: `zeros` would leave the slots of its temporaries unwritten.
-        10_753..=65_536 => zeroize_stack::<65_536>(),
+        15_361..=65_536 => zeroize_stack::<65_536>(),
         65_537..=98_304 => zeroize_stack::<98_304>(),
         98_305.. => zeroize_stack::<MAX>(),
         _ => match bytes.div_ceil(PIECE) {
@@ -68,7 +69,10 @@ fn overwrite(bytes: usize) {
             3 => zeros::<3, PIECE>(),
             4 => zeros::<4, PIECE>(),
             5..=6 => zeros::<6, PIECE>(),
-            _ => zeros::<7, PIECE>(),
+            7 => zeros::<7, PIECE>(),
+            8 => zeros::<8, PIECE>(),
+            9 => zeros::<9, PIECE>(),
+            _ => zeros::<10, PIECE>(),
         },
     }
 }

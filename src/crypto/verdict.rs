@@ -2,7 +2,7 @@
 //!
 //! With `--cfg nodeseal_ct`, each result is reported to the constant-time checker, so that these are the only
 //! secret-dependent branches allowed. One result bypasses this module: the tag check inside the `chacha20poly1305`
-//! crate, which HPKE uses (`verdicts.supp` of `nodeseal-ct`).
+//! crate, which HPKE and `xchacha::cold` use (`verdicts.supp` of `nodeseal-ct`).
 
 use subtle::ConstantTimeEq;
 

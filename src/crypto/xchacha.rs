@@ -1,17 +1,26 @@
 //! XChaCha20-Poly1305 with a nonce drawn inside the call.
 //!
 //! A sealed message is `nonce 24 · tag 16 · ciphertext`. (draft-irtf-cfrg-xchacha-03.)
+//!
+//! These functions are for what is sealed per value or payload, where the `chacha20poly1305` crate's fixed cost would
+//! dominate. Everything else belongs in [`cold`], which makes the same bytes with that crate.
 
-mod stream;
+pub(crate) mod cold;
+mod crates;
+#[cfg(not(nodeseal_kernel = "rustcrypto"))]
+mod own;
 
 #[cfg(any(test, feature = "cluster"))]
 use zeroize::Zeroize;
 
-use self::stream::Stream;
-use super::kernel::{Kernel, Poly64};
+#[cfg(nodeseal_kernel = "rustcrypto")]
+use self::crates as hot;
+#[cfg(not(nodeseal_kernel = "rustcrypto"))]
+use self::own as hot;
 use super::stack::{SHALLOW, wiped};
 #[cfg(test)]
 use super::testing::derived::{Use, note};
+#[cfg(any(test, feature = "cluster"))]
 use super::verdict::equal;
 use super::{TAG_LEN, random};
 use crate::error::{Error, Misuse, Result};
@@ -24,12 +33,26 @@ const NONCE_LEN: usize = 24;
 /// The number of bytes that sealing adds to a plaintext.
 pub(crate) const OVERHEAD: usize = NONCE_LEN + TAG_LEN;
 
-/// Seals `message[OVERHEAD..]` in place and puts nonce and tag before it.
-pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Result<()> {
-    seal_with(key, random::array()?, aad, message)
+type Key = [u8; KEY_LEN];
+type Nonce = [u8; NONCE_LEN];
+type Tag = [u8; TAG_LEN];
+
+/// An implementation of the cipher. It wipes nothing: the caller overwrites the stack.
+trait Aead {
+    /// Encrypts `body` in place and returns its tag, unless it is too long.
+    fn encrypt(key: &Key, nonce: &Nonce, aad: &[u8], body: &mut [u8]) -> Option<Tag>;
+
+    /// Decrypts `body` in place and returns `true` if it is authentic, and otherwise leaves it unchanged.
+    fn decrypt(key: &Key, nonce: &Nonce, aad: &[u8], tag: &Tag, body: &mut [u8]) -> bool;
 }
 
-pub(crate) fn seal_with(
+/// Seals `message[OVERHEAD..]` in place and puts nonce and tag before it.
+#[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "payloads are sealed in place"))]
+pub(crate) fn seal(key: &[u8; KEY_LEN], aad: &[u8], message: &mut [u8]) -> Result<()> {
+    seal_with::<hot::Cipher>(key, random::array()?, aad, message)
+}
+
+fn seal_with<A: Aead>(
     key: &[u8; KEY_LEN],
     nonce: [u8; NONCE_LEN],
     aad: &[u8],
@@ -37,12 +60,13 @@ pub(crate) fn seal_with(
 ) -> Result<()> {
     let (head, body) = split(message)?;
     let actual = length(body);
+    let too_large = || Misuse::TooLarge { what: "a message", actual, limit: LIMIT };
     if actual > LIMIT {
-        return Err(Misuse::TooLarge { what: "a message", actual, limit: LIMIT }.into());
+        return Err(too_large().into());
     }
     #[cfg(test)]
     note(key, Use::XChaCha20(nonce));
-    let tag = wiped::<SHALLOW, _>(|| encrypt(key, &nonce, aad, body));
+    let tag = wiped::<SHALLOW, _>(|| A::encrypt(key, &nonce, aad, body)).ok_or_else(too_large)?;
     head[..NONCE_LEN].copy_from_slice(&nonce);
     head[NONCE_LEN..].copy_from_slice(&tag);
     Ok(())
@@ -55,7 +79,7 @@ pub(crate) fn seal_to(
     head: &[u8],
     plaintext: &[u8],
 ) -> Result<Vec<u8>> {
-    seal_copy(key, random::array()?, [aad, head, plaintext])
+    seal_copy::<hot::Cipher>(key, random::array()?, [aad, head, plaintext])
 }
 
 /// Like [`seal_to`] for each AAD, head and plaintext, with one draw of randomness: a draw costs more than a short seal.
@@ -65,11 +89,11 @@ pub(crate) fn seal_all(key: &[u8; KEY_LEN], messages: &[[&[u8]; 3]]) -> Result<V
     nonces
         .into_iter()
         .zip(messages)
-        .map(|(nonce, message)| seal_copy(key, nonce, *message))
+        .map(|(nonce, message)| seal_copy::<hot::Cipher>(key, nonce, *message))
         .collect()
 }
 
-fn seal_copy(
+fn seal_copy<A: Aead>(
     key: &[u8; KEY_LEN],
     nonce: [u8; NONCE_LEN],
     [aad, head, plaintext]: [&[u8]; 3],
@@ -78,7 +102,7 @@ fn seal_copy(
     sealed.extend_from_slice(head);
     sealed.extend_from_slice(&[0; OVERHEAD]);
     sealed.extend_from_slice(plaintext);
-    seal_with(key, nonce, aad, &mut sealed.expose_mut()[head.len()..])?;
+    seal_with::<A>(key, nonce, aad, &mut sealed.expose_mut()[head.len()..])?;
     Ok(sealed.into_vec())
 }
 
@@ -99,8 +123,8 @@ pub(crate) fn repeat(
     *old_head = *head;
     let right = length(body) <= LIMIT
         && wiped::<SHALLOW, _>(|| {
-            Stream::new(before, &old_nonce).apply(body);
-            equal(&tag, encrypt(key, &nonce, aad, body))
+            hot::apply(before, &old_nonce, body);
+            hot::Cipher::encrypt(key, &nonce, aad, body).is_some_and(|made| equal(&tag, made))
         });
     if !right {
         body.zeroize();
@@ -113,57 +137,41 @@ pub(crate) fn refill_zeros(key: &[u8; KEY_LEN], message: &mut [u8], known: usize
     let Ok((head, body)) = split(message) else { return };
     let (nonce, _) = parts(head);
     wiped::<SHALLOW, _>(|| {
-        Stream::new(key, &nonce).apply(body);
+        crates::apply(key, &nonce, body);
         body.iter_mut().skip(known).for_each(|byte| *byte = 0);
-        Stream::new(key, &nonce).apply(body);
+        crates::apply(key, &nonce, body);
     });
 }
 
-/// Encrypts `body` in place, and returns its tag.
-#[inline(always)]
-fn encrypt(
-    key: &[u8; KEY_LEN],
-    nonce: &[u8; NONCE_LEN],
-    aad: &[u8],
-    body: &mut [u8],
-) -> [u8; TAG_LEN] {
-    let stream = Stream::new(key, nonce);
-    let mac = stream.mac();
-    stream.apply(body);
-    tag_of(mac, aad, body)
-}
-
 /// Opens `message` in place and returns its plaintext; one that does not authenticate is unchanged.
+#[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "payloads are opened in place"))]
 pub(crate) fn open<'a>(
     key: &[u8; KEY_LEN],
     aad: &[u8],
     message: &'a mut [u8],
 ) -> Result<&'a mut [u8]> {
     let (head, body) = split(message)?;
-    decrypt(key, aad, head, body)?;
+    decrypt::<hot::Cipher>(key, aad, head, body)?;
     Ok(body)
 }
 
 /// Returns the plaintext of `message`.
 pub(crate) fn open_from(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> Result<SecretBytes> {
+    open_copy::<hot::Cipher>(key, aad, message)
+}
+
+fn open_copy<A: Aead>(key: &Key, aad: &[u8], message: &[u8]) -> Result<SecretBytes> {
     let (head, body) = message.split_first_chunk().ok_or_else(too_short)?;
     let mut text = SecretBytes::from(body);
-    decrypt(key, aad, head, text.expose_mut())?;
+    decrypt::<A>(key, aad, head, text.expose_mut())?;
     Ok(text)
 }
 
 /// Decrypts `body` in place if it is authentic.
-fn decrypt(key: &[u8; KEY_LEN], aad: &[u8], head: &[u8; OVERHEAD], body: &mut [u8]) -> Result<()> {
+fn decrypt<A: Aead>(key: &Key, aad: &[u8], head: &[u8; OVERHEAD], body: &mut [u8]) -> Result<()> {
     let (nonce, tag) = parts(head);
-    let opened = length(body) <= LIMIT
-        && wiped::<SHALLOW, _>(|| {
-            let stream = Stream::new(key, &nonce);
-            let right = equal(&tag, tag_of(stream.mac(), aad, body));
-            if right {
-                stream.apply(body);
-            }
-            right
-        });
+    let opened =
+        length(body) <= LIMIT && wiped::<SHALLOW, _>(|| A::decrypt(key, &nonce, aad, &tag, body));
     if opened { Ok(()) } else { Err(Error::Unauthentic) }
 }
 
@@ -172,22 +180,7 @@ fn decrypt(key: &[u8; KEY_LEN], aad: &[u8], head: &[u8; OVERHEAD], body: &mut [u
 pub(crate) fn is_authentic(key: &[u8; KEY_LEN], aad: &[u8], message: &[u8]) -> bool {
     let Some((head, body)) = message.split_first_chunk::<OVERHEAD>() else { return false };
     let (nonce, tag) = parts(head);
-    length(body) <= LIMIT
-        && wiped::<SHALLOW, _>(|| {
-            let mac = Stream::new(key, &nonce).mac();
-            equal(&tag, tag_of(mac, aad, body))
-        })
-}
-
-/// Returns the tag over `aad` and `sealed`, each padded with zeros to whole blocks, and their lengths.
-#[inline(always)]
-fn tag_of(mut mac: Poly64, aad: &[u8], sealed: &[u8]) -> [u8; TAG_LEN] {
-    mac.update_padded(aad);
-    let (blocks, tail) = sealed.split_at(sealed.len() & !15);
-    Kernel::current().absorb(&mut mac, blocks);
-    mac.update_padded(tail);
-    let lengths = u128::from(length(aad)) | u128::from(length(sealed)) << 64;
-    mac.tag(&lengths.to_le_bytes())
+    length(body) <= LIMIT && wiped::<SHALLOW, _>(|| equal(&tag, hot::tag(key, &nonce, aad, body)))
 }
 
 fn parts(head: &[u8; OVERHEAD]) -> ([u8; NONCE_LEN], [u8; TAG_LEN]) {

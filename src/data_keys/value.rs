@@ -186,7 +186,16 @@ impl DataKeys {
         row: &[u8],
         value: &[u8],
     ) -> Result<Vec<u8>> {
-        self.seal_behind(&self.sealer(kind)?.1, label, row, value)
+        let head = self.sealer(kind)?.1;
+        if kind == Kind::Stream {
+            return xchacha::cold::seal_to(
+                self.sealing_key()?,
+                &aad(&head, label, row)?,
+                &head,
+                value,
+            );
+        }
+        self.seal_behind(&head, label, row, value)
     }
 
     /// Seals a tenant's set behind its stamp.
@@ -223,7 +232,8 @@ impl DataKeys {
             .split_at_checked(Head::len(kind))
             .filter(|(_, message)| message.len() <= xchacha::OVERHEAD + MAX_PLAINTEXT)
             .ok_or_else(|| Error::corrupted("longer than a value can be"))?;
-        xchacha::open_from(dek.value_key(&self.set.stamp.set)?, &aad(head, label, row)?, message)
+        let open = if kind == Kind::Stream { xchacha::cold::open_from } else { xchacha::open_from };
+        open(dek.value_key(&self.set.stamp.set)?, &aad(head, label, row)?, message)
     }
 }
 

@@ -29,7 +29,7 @@ impl KeyFile {
             Some(slots) => Slots::Wrapped(slots.iter().map(wrap).collect::<Result<_>>()?),
         };
         let header = Header::new(identity.clone(), epoch, kek_version, slots, &file_key).encode();
-        xchacha::seal(file_key.expose(), header.expose(), body.expose_mut())?;
+        xchacha::cold::seal(file_key.expose(), header.expose(), body.expose_mut())?;
         let file = Self::encode(&header, body.expose());
         // Nobody could read it again.
         if file.len() > MAX_FILE {
@@ -74,7 +74,7 @@ impl KeyFile {
         if !verdict::public(commit.into()) {
             return Err(Error::corrupted("the key file commits to another file key"));
         }
-        xchacha::open_from(file_key.expose(), self.header.encode().expose(), &self.sealed)
+        xchacha::cold::open_from(file_key.expose(), self.header.encode().expose(), &self.sealed)
     }
 
     /// Decrypts the key set with the file key.

@@ -283,7 +283,7 @@ impl Streams {
             plain.expose_mut().split_first_chunk_mut().ok_or_else(Misuse::buffer)?;
         put_name(STREAM, pin.dek().id(), start);
         let key = key(&self.keyspace, pin.dek(), STREAM);
-        xchacha::seal(key.expose(), &aad(&[name.as_bytes()]), message)?;
+        xchacha::cold::seal(key.expose(), &aad(&[name.as_bytes()]), message)?;
         plain.expose().first_chunk().copied().ok_or_else(|| Misuse::Buffer.into())
     }
 
@@ -297,7 +297,10 @@ impl Streams {
         }
         let dek = self.keyspace.shared().find(named(STREAM, header)?)?;
         let key = key(&self.keyspace, &dek, STREAM);
-        xchacha::open_from(key.expose(), &aad(&[name.as_bytes()]), &header[NAME_LEN..])
+        let mut message = SecretBytes::from(&header[NAME_LEN..]);
+        let plain =
+            xchacha::cold::open(key.expose(), &aad(&[name.as_bytes()]), message.expose_mut())?;
+        Header::decode(plain)
     }
 }
 

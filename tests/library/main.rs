@@ -20,6 +20,7 @@ mod key_changes;
 mod keyring_files;
 mod keyring_format;
 mod keyspaces;
+mod other_build;
 mod own_storage;
 mod put_back_keys;
 mod release;

@@ -6,6 +6,10 @@ use crate::secret::{KEY_LEN, SecretBytes};
 
 pub(crate) const OVERHEAD: usize = 24 + TAG_LEN;
 
+pub(crate) mod cold {
+    pub(crate) use super::{open, open_from, seal, seal_to};
+}
+
 pub(crate) fn seal(_: &[u8; KEY_LEN], _: &[u8], message: &mut [u8]) -> Result<()> {
     open(&[0; KEY_LEN], &[], message).map(drop)
 }

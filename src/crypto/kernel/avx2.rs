@@ -33,7 +33,7 @@ const WIDE: usize = 384;
 /// The minimum length at which it is faster with multiples of the powers of `r`, in bytes.
 const LONG: usize = 1344;
 /// The number of bytes encrypted before they are authenticated, chosen to fit the L2 cache.
-const PIECE: usize = 64 << 10;
+pub(super) const PIECE: usize = 64 << 10;
 
 /// The first blocks of longer messages. Aligning them also aligns the frames below, which matters because vectors that
 /// span two cache lines are slower.

@@ -41,7 +41,7 @@ const LONG: usize = 2 << 10;
 /// The maximum length at which 8-way authentication is faster than using powers, in bytes.
 const MANY: usize = 3 << 10;
 /// The number of bytes encrypted before they are authenticated, chosen to fit the L1 cache.
-const PIECE: usize = 8 << 10;
+pub(super) const PIECE: usize = 8 << 10;
 
 /// Returns the maximum stack use of a call, in bytes.
 pub(super) const fn depth(call: Call) -> usize {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::crypto::testing::pattern;
 
-mod reference;
+pub(super) mod reference;
 
 fn array<const N: usize>(seed: usize) -> [u8; N] {
     pattern(seed + N)[seed..].try_into().unwrap()

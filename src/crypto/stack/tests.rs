@@ -122,15 +122,15 @@ fn leaves_nothing(kernel: Kernel, len: usize) {
 fn xchacha_leaves_nothing() {
     let key = key();
     let mut message = pattern(400);
-    assert_none(&[key.expose()], || {
-        xchacha::seal(key.expose(), b"aad", &mut message).unwrap();
-    });
-    assert_none(&[key.expose()], || {
-        xchacha::open(key.expose(), b"aad", &mut message).unwrap();
-    });
-    assert_none(&[key.expose()], || {
-        assert!(xchacha::open(key.expose(), b"aad", &mut message).is_err());
-    });
+    for seal in [xchacha::seal, xchacha::cold::seal] {
+        for open in [xchacha::open, xchacha::cold::open] {
+            assert_none(&[key.expose()], || seal(key.expose(), b"aad", &mut message).unwrap());
+            assert_none(&[key.expose()], || _ = open(key.expose(), b"aad", &mut message).unwrap());
+            assert_none(&[key.expose()], || {
+                assert!(open(key.expose(), b"aad", &mut message).is_err());
+            });
+        }
+    }
 }
 
 /// A length for each way of XChaCha20-Poly1305.
@@ -179,6 +179,9 @@ fn xchacha_goes_no_deeper_than_it_is_wiped() {
         check(&mut || xchacha::seal(&key, b"aad", &mut message).unwrap());
         check(&mut || assert!(xchacha::is_authentic(&key, b"aad", &message)));
         check(&mut || _ = xchacha::open(&key, b"aad", &mut message).unwrap());
+        check(&mut || xchacha::cold::seal(&key, b"aad", &mut message).unwrap());
+        check(&mut || _ = xchacha::cold::open(&key, b"aad", &mut message).unwrap());
+        check(&mut || xchacha::refill_zeros(&key, &mut message, 8));
     }
 }
 

@@ -3,7 +3,7 @@
 use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 
 use super::*;
-use crate::crypto::kernel::force;
+use crate::crypto::kernel::{Kernel, force};
 use crate::crypto::testing::{Sealer, cases, pattern, run};
 
 const VECTORS: &str = include_str!("../../../tests/data/vectors/xchacha20poly1305.txt");
@@ -33,21 +33,67 @@ impl Sealer for XChaCha {
 fn published_messages_open() {
     for case in cases(VECTORS, 307) {
         let parts = [case.bytes("nonce"), case.bytes("tag"), case.bytes("cipher")];
-        let mut message = parts.concat();
+        let message = parts.concat();
         let authentic = is_authentic(&case.array("key"), &case.bytes("aad"), &message);
         assert_eq!(authentic, case.yes("valid"));
-        match open(&case.array("key"), &case.bytes("aad"), &mut message) {
-            Ok(plain) => {
-                assert!(case.yes("valid"));
-                assert_eq!(plain, case.bytes("plain"));
+        for open in [open, cold::open] {
+            let mut message = message.clone();
+            match open(&case.array("key"), &case.bytes("aad"), &mut message) {
+                Ok(plain) => {
+                    assert!(case.yes("valid"));
+                    assert_eq!(plain, case.bytes("plain"));
+                }
+                Err(Error::Unauthentic) => {
+                    assert!(!case.yes("valid"));
+                    assert_eq!(message, parts.concat());
+                }
+                Err(error) => panic!("{error}"),
             }
-            Err(Error::Unauthentic) => {
-                assert!(!case.yes("valid"));
-                assert_eq!(message, parts.concat());
-            }
-            Err(error) => panic!("{error}"),
         }
     }
+}
+
+#[test]
+fn hot_and_cold_open_each_others_messages() {
+    for plain in [0, 1, 64, 300, 1100].map(pattern) {
+        let (key, mut in_place) = ([7; KEY_LEN], [&[0; OVERHEAD], &*plain].concat());
+        cold::seal(&key, b"aad", &mut in_place).unwrap();
+        let copies = [seal_to, cold::seal_to].map(|seal| seal(&key, b"aad", b"", &plain).unwrap());
+        for sealed in copies.iter().chain([&in_place]) {
+            for open in [open_from, cold::open_from] {
+                assert_eq!(open(&key, b"aad", sealed).unwrap().expose(), plain);
+                assert!(matches!(open(&key, b"aae", sealed), Err(Error::Unauthentic)));
+            }
+        }
+    }
+}
+
+#[test]
+#[cfg(not(nodeseal_kernel = "rustcrypto"))]
+fn key_files_and_headers_do_not_pass_through_our_own_cipher() {
+    use std::io::Cursor;
+
+    use crate::seal::LogId;
+    use crate::{DataKeys, Identity, Keyring, Protector, UnlockKey};
+
+    let (dir, key) = (tempfile::tempdir().unwrap(), UnlockKey::generate().unwrap());
+    let (path, me) = (dir.path().join("keys"), Identity::new("prod", "m1").unwrap());
+    drop(Keyring::create(&path, &me, Protector::unlock_key(&key), &[]).unwrap());
+    let keyring = Keyring::unlock(&path, &me, &key).unwrap();
+    let (streams, mut stream) = (keyring.keyspace("app").unwrap().streams(), Vec::new());
+    let writer = streams.create("s", Cursor::new(&mut stream)).unwrap();
+    writer.finish(LogId::START, b"").unwrap().1.durable();
+    streams.open("s", Cursor::new(&stream)).unwrap().verify().unwrap();
+
+    let stored = DataKeys::create("prod", &["rows", "state@m1"], &key).unwrap();
+    let keys = DataKeys::unlock(&stored, "prod", &key).unwrap();
+    let mut sent = Vec::new();
+    keys.seal_stream("state@m1", &mut sent, |_| Ok(())).unwrap();
+    keys.open_stream("state@m1", &*sent, |_| Ok(())).unwrap();
+    assert_eq!(own::STREAMS.get(), 0);
+
+    keys.open("rows", "row", &keys.seal("rows", "row", b"value").unwrap()).unwrap();
+    assert_eq!(own::STREAMS.get(), 2);
 }
 
 /// Every length up to three passes of the cipher, and those around each change of the authenticator's way.

@@ -23,6 +23,10 @@ fn explore(test: impl Fn() + Copy + Send + Sync + 'static) {
     let mut config = Config::new();
     config.stack_size = 1 << 20;
     config.silence_warnings = true;
+    // The kernel's self-test takes a static lock, which schedules must not share.
+    static KERNEL: std::sync::Once = std::sync::Once::new();
+    let choose = || _ = nodeseal::hazmat::kernel();
+    KERNEL.call_once(|| _ = Runner::new(RandomScheduler::new(1), config.clone()).run(choose));
     Runner::new(RandomScheduler::new(third), config.clone()).run(test);
     for depth in [4, 15] {
         Runner::new(PctScheduler::new(depth, third), config.clone()).run(test);

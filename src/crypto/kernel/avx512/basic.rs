@@ -17,7 +17,7 @@ pub(in crate::crypto::kernel) use super::{at, derive_in_vectors as derive, strea
 /// The minimum length at which the powers of `r` pay off, in bytes.
 const WIDE: usize = BEYOND_MEDIUM;
 /// The number of bytes encrypted before they are authenticated, chosen to fit the L2 cache.
-const PIECE: usize = 128 << 10;
+pub(in crate::crypto::kernel) const PIECE: usize = 128 << 10;
 
 /// Returns the maximum stack use of a call, in bytes.
 pub(in crate::crypto::kernel) const fn depth(call: Call) -> usize {

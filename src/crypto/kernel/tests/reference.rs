@@ -10,12 +10,12 @@ use super::Message;
 use crate::crypto::TAG_LEN;
 
 /// `HSalsa20(key, input)`
-pub(super) fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
+pub(crate) fn derive(key: &[u8; 32], input: &[u8; 16], out: &mut [u8; 32]) {
     *out = hsalsa::<U10>(key.into(), input.into()).into();
 }
 
 /// Seals `data` under a subkey.
-pub(super) fn seal(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
+pub(crate) fn seal(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TAG_LEN] {
     let mut whole = [&[0; 32], &*data].concat();
     let stream = SalsaCore::<U10>::new(key.into(), suffix.into());
     stream.apply_keystream_partial((&mut *whole).into());
@@ -34,7 +34,7 @@ pub(super) fn seal_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
 }
 
 /// Returns the tag of `data` under a one-time key.
-pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
+pub(crate) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     Poly1305::new(key.into()).compute_unpadded(data).into()
 }
 

@@ -63,7 +63,7 @@ fn deeper(call: impl FnOnce()) {
 
 #[test]
 fn the_overwritten_stack_has_no_gaps() {
-    for bytes in (1024..=10_240).step_by(256).chain([16, 32, 64, 96, 192].map(|kib| kib << 10)) {
+    for bytes in (1024..=15_360).step_by(256).chain([16, 32, 64, 96, 192].map(|kib| kib << 10)) {
         let stack = stack_after(DEPTH, paint::<{ DEPTH + GAP }>, || wiped_to(bytes, || ()));
         let longest = stack.split(|byte| *byte != 0).map(<[u8]>::len).max().unwrap();
         assert!(longest >= bytes, "{longest} of {bytes}");

@@ -2,11 +2,11 @@
 
 use std::process::ExitCode;
 
-use nodeseal::Status;
 use nodeseal::cluster::{Duty, PayloadKeyInfo, SecretInfo, UnlockKeyTask};
 use nodeseal::keyring::Exposed;
 use nodeseal::secret::{self, ProtectionReport};
 use nodeseal::time::Time;
+use nodeseal::{Status, hazmat};
 use serde::Serialize;
 
 use super::advice;
@@ -28,6 +28,16 @@ struct Shown<'a> {
     /// The things left for the operator to do about the keys, in order.
     duties: &'a [Duty],
     memory: Memory,
+    kernel: Kernel,
+}
+
+/// The code that seals and opens in this process.
+#[derive(Serialize)]
+struct Kernel {
+    name: &'static str,
+    reason: String,
+    /// The kernel that failed its self-test.
+    failed: Option<&'static str>,
 }
 
 /// The protection of this process's keys, in bytes.
@@ -75,8 +85,9 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
     exposed.extend(crate::cluster::upgrade::old_copy(view.dir()));
     let (report, payload_keys) = (secret::protection(), cluster.payload_keys());
     let (duties, memory) = (&*view.duties, Memory::of(&report));
-    let shown =
-        Shown { keys, methods: view.methods()?, payload_keys, exposed, due, duties, memory };
+    let (name, failed) = (hazmat::kernel(), hazmat::failed_kernel());
+    let kernel = Kernel { name, reason: hazmat::kernel_reason(), failed };
+    let shown = Shown { keys, payload_keys, exposed, due, duties, memory, kernel };
     if json {
         stdio::write_json(&shown)?;
     } else {
@@ -100,21 +111,7 @@ impl Shown<'_> {
                 age(made.seconds())
             );
         }
-        let method = |Method { name, kind, settings, problem }: &Method| {
-            let parts = [
-                Some(&**name),
-                (name != kind).then_some(*kind),
-                Some(&**settings),
-                problem.as_deref(),
-            ];
-            parts
-                .into_iter()
-                .flatten()
-                .filter(|part| !part.is_empty())
-                .collect::<Vec<_>>()
-                .join(", ")
-        };
-        let methods = self.methods.iter().map(method).collect();
+        text += &format!("kernel       {}: {}\n", self.kernel.name, self.kernel.reason);
         let memory = report.to_string().lines().map(str::to_owned).collect();
         let duties: Vec<String> = self.duties.iter().map(advice::duty).collect();
         let others = self.due.iter().filter(|line| !duties.contains(line));

@@ -82,6 +82,16 @@ fn a_store_is_locked_its_key_changed_and_unlocked_again() {
     data.ok(&["audit", "verify"]);
 }
 
+#[test]
+fn status_names_the_kernel() {
+    let (data, name) = (Data::new(), nodeseal::hazmat::kernel());
+    let kernel = serde_json::json!({
+        "name": name, "reason": nodeseal::hazmat::kernel_reason(), "failed": null,
+    });
+    assert_eq!(data.status()["kernel"], kernel);
+    assert!(data.ok(&["status"]).contains(name));
+}
+
 /// An attacker with the old keys and the disk gets nothing that comes later, and is not believed.
 #[test]
 fn after_a_leak_nothing_exposed_is_left() {

@@ -1,4 +1,4 @@
-//! XChaCha20's key stream, from the `chacha20` crate's block function.
+//! XChaCha20-Poly1305 from the `chacha20` crate's block function and the kernels' Poly1305.
 //!
 //! Nothing here wipes the stream: callers overwrite the stack.
 
@@ -13,12 +13,65 @@ use chacha20::cipher::{
 use chacha20::variants::Ietf;
 use chacha20::{ChaChaCore, R20, hchacha};
 
-use super::NONCE_LEN;
+use super::{Aead, Key, Nonce, Tag, length};
 use crate::crypto::kernel::{Kernel, Poly64};
-use crate::secret::KEY_LEN;
+use crate::crypto::verdict::equal;
+
+#[cfg(test)]
+std::thread_local! {
+    /// The number of streams that this thread began.
+    pub(super) static STREAMS: core::cell::Cell<usize> = const { core::cell::Cell::new(0) };
+}
+
+pub(super) struct Cipher;
+
+impl Aead for Cipher {
+    #[inline(always)]
+    fn encrypt(key: &Key, nonce: &Nonce, aad: &[u8], body: &mut [u8]) -> Option<Tag> {
+        let stream = Stream::new(key, nonce);
+        let mac = stream.mac();
+        stream.apply(body);
+        Some(tag_of(mac, aad, body))
+    }
+
+    #[inline(always)]
+    fn decrypt(key: &Key, nonce: &Nonce, aad: &[u8], tag: &Tag, body: &mut [u8]) -> bool {
+        let stream = Stream::new(key, nonce);
+        let right = equal(tag, tag_of(stream.mac(), aad, body));
+        if right {
+            stream.apply(body);
+        }
+        right
+    }
+}
+
+/// XORs the stream from block 1 on into `text`.
+#[cfg(any(test, feature = "cluster"))]
+#[inline(always)]
+pub(super) fn apply(key: &Key, nonce: &Nonce, text: &mut [u8]) {
+    Stream::new(key, nonce).apply(text);
+}
+
+/// Returns the tag of a ciphertext.
+#[cfg(any(test, feature = "cluster"))]
+#[inline(always)]
+pub(super) fn tag(key: &Key, nonce: &Nonce, aad: &[u8], sealed: &[u8]) -> Tag {
+    tag_of(Stream::new(key, nonce).mac(), aad, sealed)
+}
+
+/// Returns the tag over `aad` and `sealed`, each padded with zeros to whole blocks, and their lengths.
+#[inline(always)]
+fn tag_of(mut mac: Poly64, aad: &[u8], sealed: &[u8]) -> Tag {
+    mac.update_padded(aad);
+    let (blocks, tail) = sealed.split_at(sealed.len() & !15);
+    Kernel::current().absorb(&mut mac, blocks);
+    mac.update_padded(tail);
+    let lengths = u128::from(length(aad)) | u128::from(length(sealed)) << 64;
+    mac.tag(&lengths.to_le_bytes())
+}
 
 /// The stream of one message.
-pub(super) struct Stream {
+struct Stream {
     /// Four blocks take hardly longer than one, and hold all of a state cell.
     first: [Array<u8, U64>; 4],
     rest: ChaChaCore<R20, Ietf>,
@@ -26,7 +79,9 @@ pub(super) struct Stream {
 
 impl Stream {
     #[inline(always)]
-    pub(super) fn new(key: &[u8; KEY_LEN], nonce: &[u8; NONCE_LEN]) -> Self {
+    fn new(key: &Key, nonce: &Nonce) -> Self {
+        #[cfg(test)]
+        STREAMS.set(STREAMS.get() + 1);
         let subkey = hchacha::<R20>(key.into(), &Array::from_fn(|at| nonce[at]));
         let mut suffix = Array::default();
         suffix[4..].copy_from_slice(&nonce[16..]);
@@ -38,13 +93,13 @@ impl Stream {
 
     /// Returns the authenticator, whose key begins block 0.
     #[inline(always)]
-    pub(super) fn mac(&self) -> Poly64 {
+    fn mac(&self) -> Poly64 {
         Poly64::from_key(&array::from_fn(|at| self.first[0][at]))
     }
 
     /// XORs the stream from block 1 on into `text`.
     #[inline(always)]
-    pub(super) fn apply(mut self, text: &mut [u8]) {
+    fn apply(mut self, text: &mut [u8]) {
         let first = Array::slice_as_flattened(&self.first[1..]);
         let (start, rest) = text.split_at_mut(text.len().min(first.len()));
         xor(start, first);
