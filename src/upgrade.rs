@@ -18,6 +18,8 @@ mod lock;
 mod records;
 mod segment;
 mod store;
+#[cfg(feature = "swarm")]
+mod swarm;
 mod switch;
 
 pub use audit::convert_audit_file;
@@ -29,4 +31,6 @@ pub use keys::KeyFileUpgrade;
 pub use lock::lock_record;
 pub use records::EarlierKeys;
 pub use store::{NewStore, OldStore, StoreUpgrade, StoreUpgraded};
+#[cfg(feature = "swarm")]
+pub use swarm::{convert_swarm_export, import_swarm_export, read_attestation};
 pub use switch::{UpgradeProgress, UpgradeStep};

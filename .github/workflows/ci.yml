@@ -48,7 +48,7 @@ jobs:
           - system docker nemesis manual
           - kernels valgrind
           - rustcrypto
-          - listing providers
+          - listing
           - features
           - msrv minimal semver targets
           - aarch64

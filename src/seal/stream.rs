@@ -297,10 +297,7 @@ impl Streams {
         }
         let dek = self.keyspace.shared().find(named(STREAM, header)?)?;
         let key = key(&self.keyspace, &dek, STREAM);
-        let mut message = SecretBytes::from(&header[NAME_LEN..]);
-        let plain =
-            xchacha::cold::open(key.expose(), &aad(&[name.as_bytes()]), message.expose_mut())?;
-        Header::decode(plain)
+        xchacha::cold::open_from(key.expose(), &aad(&[name.as_bytes()]), &header[NAME_LEN..])
     }
 }
 

@@ -207,9 +207,9 @@ impl OldCluster {
         let (aad, message) = (hkdf::encode(&context), payload.bytes.expose_mut());
         if let Some((key, &nonce)) = self.keys.get(&payload.key).zip(message.first_chunk()) {
             let derived = hkdf::derive(key.expose(), "nodeseal/v1/payload", &context);
-            if xchacha::open(derived.expose(), &aad, message).is_ok() {
+            if xchacha::cold::open(derived.expose(), &aad, message).is_ok() {
                 // The nonce is random and new to this key. Keeping it keeps the replicas equal.
-                return xchacha::seal_with(key.expose(), nonce, &aad, message);
+                return xchacha::cold::seal_with_nonce(key.expose(), nonce, &aad, message);
             }
         }
         self.failed.insert((id.clone(), number));

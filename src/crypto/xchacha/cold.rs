@@ -12,6 +12,17 @@ pub(crate) fn seal(key: &Key, aad: &[u8], message: &mut [u8]) -> Result<()> {
     seal_with::<Cipher>(key, random::array()?, aad, message)
 }
 
+/// Like [`seal`], with a random nonce that `key` has not seen.
+#[cfg(all(feature = "cluster", feature = "upgrade"))]
+pub(crate) fn seal_with_nonce(
+    key: &Key,
+    nonce: super::Nonce,
+    aad: &[u8],
+    message: &mut [u8],
+) -> Result<()> {
+    seal_with::<Cipher>(key, nonce, aad, message)
+}
+
 /// Like [`super::seal_to`].
 pub(crate) fn seal_to(key: &Key, aad: &[u8], head: &[u8], plaintext: &[u8]) -> Result<Vec<u8>> {
     seal_copy::<Cipher>(key, random::array()?, [aad, head, plaintext])

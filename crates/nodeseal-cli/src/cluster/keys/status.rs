@@ -87,7 +87,8 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
     let (duties, memory) = (&*view.duties, Memory::of(&report));
     let (name, failed) = (hazmat::kernel(), hazmat::failed_kernel());
     let kernel = Kernel { name, reason: hazmat::kernel_reason(), failed };
-    let shown = Shown { keys, payload_keys, exposed, due, duties, memory, kernel };
+    let methods = view.methods()?;
+    let shown = Shown { keys, methods, payload_keys, exposed, due, duties, memory, kernel };
     if json {
         stdio::write_json(&shown)?;
     } else {
@@ -111,6 +112,21 @@ impl Shown<'_> {
                 age(made.seconds())
             );
         }
+        let method = |Method { name, kind, settings, problem }: &Method| {
+            let parts = [
+                Some(&**name),
+                (name != kind).then_some(*kind),
+                Some(&**settings),
+                problem.as_deref(),
+            ];
+            parts
+                .into_iter()
+                .flatten()
+                .filter(|part| !part.is_empty())
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        let methods = self.methods.iter().map(method).collect();
         text += &format!("kernel       {}: {}\n", self.kernel.name, self.kernel.reason);
         let memory = report.to_string().lines().map(str::to_owned).collect();
         let duties: Vec<String> = self.duties.iter().map(advice::duty).collect();
