@@ -44,7 +44,7 @@ pub use log::Log;
 pub use log_id::{Era, LogId};
 pub(crate) use ordered::ordered;
 pub use record::RECORD_OVERHEAD;
-#[cfg(feature = "upgrade")]
+#[cfg(any(test, feature = "upgrade"))]
 pub(crate) use record::{era_bytes, open_all};
 pub use state::LogState;
 pub(crate) use stream::{CHUNK_OVERHEAD, fill, open_chunk, seal_chunk};

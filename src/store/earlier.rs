@@ -17,7 +17,7 @@ pub(crate) const WITNESS: &str = "store.witness";
 /// no release opens a store beside it or creates one.
 pub(crate) const GUARD: &str = "ffffffffffffffff-ffffffffffffffff.wal";
 
-/// How far a store's directory is converted.
+/// The stage of a directory's conversion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
     Old,

@@ -1,7 +1,7 @@
 //! Puts converted files in the place of old ones, within their directory, which may be a mount point.
 //!
 //! 1. The caller builds and verifies the new files in `upgrade.new`. The old ones are untouched, and the old release may
-//!    still use them between two attempts, so every attempt starts anew.
+//!    still use them between two attempts, so every attempt starts over.
 //! 2. The old files get a second name in `before-upgrade`.
 //! 3. The guard is written into the store's directory. From here on no release opens or creates the store, and every
 //!    attempt continues with the next step.
@@ -27,7 +27,7 @@ const INCOMING: &str = "upgrade.tmp";
 const COMMITTED: &[u8] = b"nodeseal upgrade 1 committed\n";
 const PLACED: &[u8] = b"nodeseal upgrade 1 placed\n";
 
-/// What a conversion is doing.
+/// The step that a conversion has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UpgradeStep {
@@ -259,7 +259,7 @@ fn files(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<OsString>>> {
 
 fn lock(fs: &dyn Fs, path: &Path, is_shared: bool) -> Result<Option<Box<dyn Lock>>> {
     if !is_shared {
-        // Whoever owns the directory could replace its entries by links while root writes through them.
+        // The directory's owner could replace its entries by links while root writes through them.
         let dir = fs::parent_dir(path).join(".");
         let is_foreign = matches!(fs.owner_of(&dir), Ok(Some((1.., _))));
         if is_foreign

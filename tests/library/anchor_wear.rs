@@ -1,4 +1,4 @@
-//! What starts and seals cost an anchor, and that the saving lets no older copy pass.
+//! Tests what starts and seals cost an anchor, and that the saving lets no older copy pass.
 
 use std::path::Path;
 use std::process::Command;

@@ -45,7 +45,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The other nodes must form a majority: they elect a new leader when this one appears. They also
 /// must have a snapshot that is newer than that election, and have purged entries. openraft does
 /// both as its configuration says, or at once on the leader's `trigger().snapshot()` and
-/// `trigger().purge_log(u64::MAX)`. Without such a majority. See
+/// `trigger().purge_log(u64::MAX)`. Without such a majority, see
 /// [`accept_loss`](crate::accept_loss).
 ///
 /// The state machine must keep its snapshots in [`Snapshots`](crate::Snapshots) of this store.

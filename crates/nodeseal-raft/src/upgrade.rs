@@ -1,4 +1,4 @@
-//! What an adapter needs to convert a store that the first release's openraft adapter wrote.
+//! Support for converting a store that the first release's openraft adapter wrote.
 //!
 //! That adapter stored openraft's own types in postcard's format, and a snapshot's metadata in its header.
 

@@ -17,7 +17,7 @@ fn a_record_holds_a_gibibyte_at_most() {
         bytes[0] = RECORD;
         // Only a record of a possible length gets as far as its key.
         let records = &mut [(entry(1, 1), &mut bytes[..])];
-        let opened = record::open_all(|_, _, _, _| Err(Error::WrongKey), Era::NONE, records);
+        let opened = open_all(|_, _, _, _| Err(Error::WrongKey), Era::NONE, records);
         assert_eq!(matches!(opened, Err((0, Error::WrongKey))), fits, "{opened:?}");
     }
 }

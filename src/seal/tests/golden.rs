@@ -80,7 +80,7 @@ fn records_are_sealed_and_opened_as_ever() {
     for &(name, index, era, prev, plain) in RECORDS {
         let expected = golden(name);
         let mut record = [&[0; RECORD_OVERHEAD], plain].concat();
-        let eras = record::era_bytes((Era::term(era), Era::term(prev)));
+        let eras = era_bytes((Era::term(era), Era::term(prev)));
         let eras = SecretKey::init(|out| secretbox::derive(key.expose(), &eras, out));
         record::seal(eras.expose(), &head, entry(index, era), &mut record).unwrap();
         assert_eq!(record, expected, "{name}");

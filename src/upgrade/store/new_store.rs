@@ -32,7 +32,7 @@ pub struct NewStore<'a> {
     progress: &'a mut dyn FnMut(UpgradeProgress),
 }
 
-/// What a store holds, in constant memory.
+/// A summary of a store's contents, in constant memory.
 #[derive(Default)]
 pub(super) struct Contents {
     pub(super) count: u64,

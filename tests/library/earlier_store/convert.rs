@@ -1,4 +1,4 @@
-//! What the reader accepts, and what a conversion keeps.
+//! Tests what the reader accepts, and what a conversion keeps.
 
 use std::io::Read;
 use std::path::Path;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::fs::Fs;
 use crate::swarm::log::Entry;
-use crate::swarm::migrate::{export, import};
+use crate::swarm::migrate::export;
 use crate::swarm::record::{Algorithm, Cipher, Record};
 use crate::swarm::redact::redact;
 use crate::swarm::salvage::{Salvage, Source};
@@ -93,7 +93,8 @@ fn other_directories_made_of_it_are_sealed_with_it_too() {
     check(&fixture, "/saved", key);
     let shared: Arc<dyn Fs> = Arc::new(disk.clone());
     export(&shared, at(DIR), at("/native"), key).unwrap();
-    import(&shared, at("/native"), at("/back"), key).unwrap();
+    let native = crate::fs::Location::on(shared, at("/native"));
+    crate::swarm::Directory::import(native, at("/back"), key).unwrap().apply().unwrap();
     check(&fixture, "/back", key);
     // The cipher does not matter under an unencrypted DEK.
     let done = redact(disk, at(DIR), at("/redacted"), key).unwrap();
