@@ -2,7 +2,7 @@
 //! not sealed per value or payload.
 
 use super::crates::Cipher;
-use super::{Key, decrypt, open_copy, seal_copy, seal_with, split};
+use super::{Key, open_copy, seal_copy, seal_with};
 use crate::crypto::random;
 use crate::error::Result;
 use crate::secret::SecretBytes;
@@ -29,9 +29,10 @@ pub(crate) fn seal_to(key: &Key, aad: &[u8], head: &[u8], plaintext: &[u8]) -> R
 }
 
 /// Like [`super::open`].
+#[cfg(any(test, all(feature = "cluster", feature = "upgrade")))]
 pub(crate) fn open<'a>(key: &Key, aad: &[u8], message: &'a mut [u8]) -> Result<&'a mut [u8]> {
-    let (head, body) = split(message)?;
-    decrypt::<Cipher>(key, aad, head, body)?;
+    let (head, body) = super::split(message)?;
+    super::decrypt::<Cipher>(key, aad, head, body)?;
     Ok(body)
 }
 
