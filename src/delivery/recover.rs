@@ -37,7 +37,9 @@ impl Deliveries {
     /// count as lost.
     ///
     /// Deliveries of release ad94381 are recovered too, in the [plain](super::DeliveryOptions::plain_files) layout. A
-    /// directory that may or may not be one is left alone, and is listed in [`Recovered::failed`].
+    /// directory that may or may not be one is left alone, and is listed in [`Recovered::failed`]. It is ignored
+    /// if it has changed since a later release first opened the directory, is not named like a generated task id, and
+    /// has a file that its owner may write and anyone may read.
     ///
     /// Each kept delivery holds a file descriptor. Ended tasks are removed first, so they do not depend on that.
     ///

@@ -103,9 +103,18 @@ impl Old {
 
     /// Does what release 964e6d2f did to such a directory, a while after the deliveries.
     fn claim(&self) {
+        self.claim_at(SystemTime::now() + Duration::from_secs(1));
+    }
+
+    /// Dates the claim before the deliveries, as after a downgrade or a `chown -R`.
+    fn claim_earlier(&self) {
+        self.claim_at(SystemTime::now() - Duration::from_secs(3600));
+    }
+
+    fn claim_at(&self, time: SystemTime) {
         let mut lock = File::create(self.dir.join("nodeseal.lock")).unwrap();
         lock.write_all(b"prod/w1\n").unwrap();
-        lock.set_modified(SystemTime::now() + Duration::from_secs(1)).unwrap();
+        lock.set_modified(time).unwrap();
     }
 }
 
@@ -131,6 +140,21 @@ fn files_in_place_are_taken_over() {
     old.assert_taken_over(|| ());
     let old = Old::unpack(disk.path(), false);
     old.assert_taken_over(|| old.claim());
+    let old = Old::unpack(disk.path(), false);
+    old.assert_taken_over(|| old.claim_earlier());
+}
+
+#[test]
+fn a_programs_own_task_that_is_newer_than_the_claim_is_reported() {
+    let disk = on_disk();
+    let old = Old::unpack(disk.path(), false);
+    fill(&old.dir.join("t1"), 0o755, 0o444);
+    fill(&old.dir.join("notes"), 0o755, 0o644);
+    make_dir(&old.dir.join("empty"), 0o755);
+    old.claim_earlier();
+    let found = old.open().recover([]).unwrap();
+    assert_eq!(found.failed.iter().map(|(name, _)| name).collect::<Vec<_>>(), ["t1"]);
+    assert_eq!(all_bytes(&old.dir).iter().filter(|it| *it == b"content").count(), 2);
 }
 
 #[test]
@@ -141,6 +165,8 @@ fn mounts_are_taken_over() {
         Old::unpack(disk.path(), true).assert_taken_over(|| ());
         let old = Old::unpack(disk.path(), true);
         old.assert_taken_over(|| old.claim());
+        let old = Old::unpack(disk.path(), true);
+        old.assert_taken_over(|| old.claim_earlier());
     });
 }
 

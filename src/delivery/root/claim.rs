@@ -2,7 +2,7 @@
 //!
 //! That release left the lock file empty, and wrote plain files with neither markers nor lists of grants. Its tasks
 //! are marked before the owner is recorded, so a killed takeover starts over. Release 964e6d2f recorded the owner and
-//! overlooked them, so directories that are older than the record are examined too.
+//! overlooked them, and the first release can run again after a downgrade, so a claimed directory is examined too.
 
 use std::os::fd::OwnedFd;
 
@@ -98,8 +98,11 @@ impl Root {
     /// Examines the entry `name`. `claim` is the lock file, if it records an owner.
     fn origin(&self, name: &str, claim: Option<&fs::Stat>) -> Result<Origin, Errno> {
         let stat = fs::statat(&self.base, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let changed = (stat.st_ctime, stat.st_ctime_nsec);
-        if claim.is_some_and(|lock| changed >= (lock.st_mtime, lock.st_mtime_nsec))
+        let (changed, mode) = ((stat.st_ctime, stat.st_ctime_nsec), stat.st_mode & 0o777);
+        let is_newer = claim.is_some_and(|lock| changed >= (lock.st_mtime, lock.st_mtime_nsec));
+        let is_generated =
+            name.len() == 25 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z'));
+        if is_newer && !is_generated && mode != 0o755
             || !FileType::from_raw_mode(stat.st_mode).is_dir()
             || stat.st_uid != rustix::process::geteuid().as_raw()
             || self.mark_of(name)?.is_some()
@@ -116,15 +119,14 @@ impl Root {
             let is_ours = Mount::of(&dir).map_err(errno)?.is_whole("tmpfs", mount::SOURCE);
             return Ok(if is_ours { Origin::FirstRelease } else { Origin::Other });
         }
-        let is_generated =
-            name.len() == 25 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'z'));
-        Ok(match stat.st_mode & 0o777 {
+        Ok(match mode {
             // A mount point whose tmpfs is gone.
             0o700 if names.is_empty() && (is_generated || claim.is_none()) => Origin::FirstRelease,
             0o755 if is_generated || claim.is_none() && holds_secrets(&dir, 0)? => {
                 Origin::FirstRelease
             }
-            0o755 => Origin::Doubtful,
+            // What has changed since the claim is more likely unrelated, so it must look like a delivery.
+            0o755 if !is_newer || !names.is_empty() && holds_secrets(&dir, 0)? => Origin::Doubtful,
             _ => Origin::Other,
         })
     }
