@@ -3,13 +3,10 @@
 //! Nothing here wipes the stream: callers overwrite the stack.
 
 use core::array;
-use core::hint::black_box;
 
 use chacha20::cipher::array::Array;
 use chacha20::cipher::consts::U64;
-use chacha20::cipher::{
-    BlockSizeUser, KeyIvInit, ParBlocks, StreamCipherBackend, StreamCipherClosure, StreamCipherCore,
-};
+use chacha20::cipher::{KeyIvInit, StreamCipherCore};
 use chacha20::variants::Ietf;
 use chacha20::{ChaChaCore, R20, hchacha};
 
@@ -102,46 +99,9 @@ impl Stream {
     fn apply(mut self, text: &mut [u8]) {
         let first = Array::slice_as_flattened(&self.first[1..]);
         let (start, rest) = text.split_at_mut(text.len().min(first.len()));
-        xor(start, first);
+        start.iter_mut().zip(first).for_each(|(byte, stream)| *byte ^= stream);
         if !rest.is_empty() {
-            self.rest.process_with_backend(Passes(rest));
+            Kernel::current().apply_chacha(&mut self.rest, rest);
         }
     }
-}
-
-/// A text that takes the stream in passes of several blocks, even at its end, where the crate would make a pass for
-/// each block.
-struct Passes<'a>(&'a mut [u8]);
-
-impl BlockSizeUser for Passes<'_> {
-    type BlockSize = U64;
-}
-
-impl StreamCipherClosure for Passes<'_> {
-    #[inline(always)]
-    fn call<B: StreamCipherBackend<BlockSize = U64>>(self, backend: &mut B) {
-        // Rotations save a fifth of the time, but one vector of 512 bits lowers Skylake's clock by more. The compiler
-        // would use them to clear `blocks` inside the closure, and for a loop without the barrier.
-        let mut blocks = ParBlocks::<B>::default();
-        Kernel::current().with_rotations(
-            #[inline(always)]
-            || {
-                for part in self.0.chunks_mut(size_of_val(&blocks)) {
-                    backend.gen_par_ks_blocks(&mut blocks);
-                    let (pieces, tail) = part.as_chunks_mut::<32>();
-                    let stream = Array::slice_as_flattened(&blocks);
-                    for (piece, stream) in pieces.iter_mut().zip(stream.as_chunks::<32>().0) {
-                        *piece = array::from_fn(|at| piece[at] ^ stream[at]);
-                        black_box(());
-                    }
-                    xor(tail, &stream[size_of_val(pieces)..]);
-                }
-            },
-        );
-    }
-}
-
-#[inline(always)]
-fn xor(text: &mut [u8], stream: &[u8]) {
-    text.iter_mut().zip(stream).for_each(|(byte, stream)| *byte ^= stream);
 }
