@@ -29,6 +29,15 @@ fn a_planted_fault_brings_the_portable_kernel() {
     assert!(current.reason().contains(faulty.name()), "{}", current.reason());
 }
 
+/// Only the first call of a process runs it, page faults included.
+#[test]
+#[ignore = "by hand: .ci/kernels -- --ignored --nocapture"]
+fn the_time_of_the_self_test() {
+    let start = std::time::Instant::now();
+    let (kernel, time) = (Kernel::current(), start.elapsed());
+    println!("{}: selected and tested in {time:?}", kernel.name());
+}
+
 /// The library's workspace must not depend on this crate, which is unmaintained.
 #[test]
 #[cfg(feature = "xsalsa20poly1305")]

@@ -234,14 +234,28 @@ impl Kernel {
         format!("{who} {why}")
     }
 
-    /// Returns the maximum stack use of a call, in bytes. Each figure has room to spare, because inlining changes with
-    /// the code that is compiled beside the kernels.
+    /// Returns how much stack is overwritten after a call, in bytes.
     const fn depth(self, call: Call) -> usize {
         // Unoptimized code keeps every vector on the stack.
         if LARGE_FRAMES {
             return if UNOPTIMIZED { DEEP } else { 64 << 10 };
         }
-        let fitted = match self {
+        // The tests must pass without the margin, so that it is not used up unnoticed.
+        if cfg!(test) { self.fitted(call) } else { self.with_margin(call) }
+    }
+
+    /// Adds a margin for builds that nobody tested, where a batch spreads its cost.
+    #[inline(always)]
+    const fn with_margin(self, call: Call) -> usize {
+        let fitted = self.fitted(call);
+        if matches!(call, Call::Many(_)) { fitted + fitted / 2 } else { fitted }
+    }
+
+    /// Returns the maximum stack use of a call, in bytes. Each figure has room to spare, because inlining changes with
+    /// the code that is compiled beside the kernels.
+    #[inline(always)]
+    const fn fitted(self, call: Call) -> usize {
+        match self {
             #[cfg(target_arch = "x86_64")]
             Self::Avx512(Avx512 { chains_on_integers: true }) => avx512::integers::depth(call),
             #[cfg(target_arch = "x86_64")]
@@ -253,10 +267,7 @@ impl Kernel {
             #[cfg(target_arch = "x86_64")]
             Self::Sse2(_) => portable::depth(call),
             Self::Portable => portable::depth(call),
-        };
-        // A batch spreads the cost of a margin for builds that nobody tested. The tests must pass without it, so that
-        // it is not used up unnoticed.
-        if matches!(call, Call::Many(_)) && !cfg!(test) { fitted + fitted / 2 } else { fitted }
+        }
     }
 
     /// Returns the kernel for a single message of `len` bytes. Where vectors are slow to start, it takes none.

@@ -349,6 +349,17 @@ fn what_is_shorter_than_a_tag_is_no_message() {
     }
 }
 
+/// Beyond 15 KiB, `stack` overwrites 64 KiB, which would slow every batch.
+#[test]
+fn a_batch_is_wiped_with_a_margin_that_stays_cheap() {
+    for kernel in Kernel::available() {
+        for call in [Call::Many(0), Call::Many(1 << 20)] {
+            let (fitted, wiped) = (kernel.fitted(call), kernel.with_margin(call));
+            assert!((fitted + 1024..=15_360).contains(&wiped), "{kernel:?}: {fitted}, {wiped}");
+        }
+    }
+}
+
 #[test]
 fn a_kernel_can_be_forced() {
     for kernel in Kernel::available() {
