@@ -4,7 +4,7 @@ use crate::crypto::secretbox::{Message, Subkey};
 use crate::crypto::{hkdf, hmac, verdict, xchacha};
 use crate::error::Result;
 use crate::keyring;
-use crate::secret::SecretKey;
+use crate::secret::{SecretBytes, SecretKey};
 
 /// The operation that [`secretbox_batch`] performs.
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +55,26 @@ pub fn xchacha_seal(key: &SecretKey, aad: &[u8], message: &mut [u8]) -> Result<(
 /// Returns the errors of `crypto::xchacha`.
 pub fn xchacha_open(key: &SecretKey, aad: &[u8], message: &mut [u8]) -> Result<()> {
     xchacha::open(key.expose(), aad, message).map(|_| ())
+}
+
+/// Like [`xchacha_seal`], on the `chacha20poly1305` crate, as for a key file.
+///
+/// # Errors
+///
+/// Returns the errors of `crypto::xchacha`.
+pub fn xchacha_cold_seal(key: &SecretKey, aad: &[u8], message: &mut [u8]) -> Result<()> {
+    xchacha::cold::seal(key.expose(), aad, message)
+}
+
+/// Returns the plaintext of what [`xchacha_cold_seal`] made.
+///
+/// # Errors
+///
+/// Returns the errors of `crypto::xchacha`.
+// `verdicts.supp` looks for its frame.
+#[inline(never)]
+pub fn xchacha_cold_open(key: &SecretKey, aad: &[u8], message: &[u8]) -> Result<SecretBytes> {
+    xchacha::cold::open_from(key.expose(), aad, message)
 }
 
 /// Returns the HMAC-SHA256 of `text`.

@@ -133,8 +133,6 @@ pub(crate) fn planted(mistake: &str) -> ExitCode {
 /// A byte that was sealed and opened by the crate one of whose branches is left out (`verdicts.supp`).
 fn opened(key: &SecretKey) -> u8 {
     let mut message = [0; 41];
-    let sealed = hazmat::xchacha_seal(key, &[], &mut message);
-    let opened = hazmat::xchacha_open(key, &[], &mut message);
-    assert!(sealed.is_ok() && opened.is_ok());
-    message[40]
+    assert!(hazmat::xchacha_cold_seal(key, &[], &mut message).is_ok());
+    hazmat::xchacha_cold_open(key, &[], &message).unwrap().expose()[0]
 }

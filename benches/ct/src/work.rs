@@ -40,6 +40,8 @@ pub(crate) const OTHERS: &[Work] = &[
         name: "the same, last byte of the tag wrong",
         run: |key, text| xchacha(key, text, Some(39)),
     },
+    Work { name: "key file's cipher", run: |key, text| cold(key, text, 0) },
+    Work { name: "the same, tag wrong", run: |key, text| cold(key, text, 1) },
     Work { name: "HMAC-SHA256", run: hmac },
     Work { name: "HKDF-SHA256", run: |key, text| _ = hazmat::hkdf_derive(key, text) },
     Work {
@@ -112,6 +114,14 @@ fn xchacha(key: &SecretKey, text: &[u8], altered: Option<usize>) {
         message[byte] ^= 1;
     }
     assert_eq!(hazmat::xchacha_open(key, b"aad", &mut message).is_ok(), altered.is_none());
+}
+
+/// The same cipher from the `chacha20poly1305` crate. `damage` is XORed into the tag.
+fn cold(key: &SecretKey, text: &[u8], damage: u8) {
+    let mut message = [&[0; 40], text].concat();
+    assert!(hazmat::xchacha_cold_seal(key, b"aad", &mut message).is_ok());
+    message[24] ^= damage;
+    assert_eq!(hazmat::xchacha_cold_open(key, b"aad", &message).is_ok(), damage == 0);
 }
 
 #[derive(Debug, PartialEq)]
