@@ -111,7 +111,7 @@ impl DataKeys {
     ) -> Result<Vec<u8>> {
         let (from, to) = ((self.names.get(from.0)?, from.1), (self.names.get(to.0)?, to.1));
         let value = self.open_any(from.0, from.1.as_ref(), sealed)?;
-        self.seal_behind(&self.head_after(sealed)?, to.0, to.1.as_ref(), value.expose())
+        self.seal_after(sealed, to.0, to.1.as_ref(), value.expose())
     }
 
     /// Opens a value or a tenant's set, to seal it again.
@@ -121,8 +121,18 @@ impl DataKeys {
         row: &[u8],
         sealed: &[u8],
     ) -> Result<SecretBytes> {
-        let kind = if is_tenant_row(sealed) { Kind::Tenant } else { Kind::Value };
-        self.open_as(kind, label, row, sealed)
+        self.open_as(kind_of_row(sealed), label, row, sealed)
+    }
+
+    /// Seals what replaces `old`.
+    fn seal_after(
+        &self,
+        old: &[u8],
+        label: Label<'_>,
+        row: &[u8],
+        value: &[u8],
+    ) -> Result<Vec<u8>> {
+        self.seal_behind(kind_of_row(old), &self.head_after(old)?, label, row, value)
     }
 
     /// Returns the head of what replaces `old`. A tenant keeps its stamp.
@@ -142,6 +152,12 @@ impl DataKeys {
 
     /// Seals the replacement of each row, given its name, its old bytes and its value.
     pub(super) fn seal_rows(&self, label: Label<'_>, rows: &[[&[u8]; 3]]) -> Result<Vec<Vec<u8>>> {
+        if rows.iter().any(|[_, old, _]| is_tenant_row(old)) {
+            return rows
+                .iter()
+                .map(|[row, old, value]| self.seal_after(old, label, row, value))
+                .collect();
+        }
         let bind = |[row, old, value]: &[&[u8]; 3]| {
             let head = self.head_after(old)?;
             fits(value).and_then(|()| Ok((aad(&head, label, row)?, head)))
@@ -186,16 +202,7 @@ impl DataKeys {
         row: &[u8],
         value: &[u8],
     ) -> Result<Vec<u8>> {
-        let head = self.sealer(kind)?.1;
-        if kind == Kind::Stream {
-            return xchacha::cold::seal_to(
-                self.sealing_key()?,
-                &aad(&head, label, row)?,
-                &head,
-                value,
-            );
-        }
-        self.seal_behind(&head, label, row, value)
+        self.seal_behind(kind, &self.sealer(kind)?.1, label, row, value)
     }
 
     /// Seals a tenant's set behind its stamp.
@@ -206,18 +213,20 @@ impl DataKeys {
         row: &[u8],
         set: &[u8],
     ) -> Result<Vec<u8>> {
-        self.seal_behind(&self.tenant_head(stamp)?, label, row, set)
+        self.seal_behind(Kind::Tenant, &self.tenant_head(stamp)?, label, row, set)
     }
 
     fn seal_behind(
         &self,
+        kind: Kind,
         head: &[u8],
         label: Label<'_>,
         row: &[u8],
         value: &[u8],
     ) -> Result<Vec<u8>> {
         fits(value)?;
-        xchacha::seal_to(self.sealing_key()?, &aad(head, label, row)?, head, value)
+        let seal = if kind == Kind::Value { xchacha::seal_to } else { xchacha::cold::seal_to };
+        seal(self.sealing_key()?, &aad(head, label, row)?, head, value)
     }
 
     pub(super) fn open_as(
@@ -232,9 +241,13 @@ impl DataKeys {
             .split_at_checked(Head::len(kind))
             .filter(|(_, message)| message.len() <= xchacha::OVERHEAD + MAX_PLAINTEXT)
             .ok_or_else(|| Error::corrupted("longer than a value can be"))?;
-        let open = if kind == Kind::Stream { xchacha::cold::open_from } else { xchacha::open_from };
+        let open = if kind == Kind::Value { xchacha::open_from } else { xchacha::cold::open_from };
         open(dek.value_key(&self.set.stamp.set)?, &aad(head, label, row)?, message)
     }
+}
+
+fn kind_of_row(bytes: &[u8]) -> Kind {
+    if is_tenant_row(bytes) { Kind::Tenant } else { Kind::Value }
 }
 
 fn is_tenant_row(bytes: &[u8]) -> bool {

@@ -147,7 +147,8 @@ impl Outbox {
             Cipher::Two(key) => {
                 key.check()?;
                 let head = Version::Two.head(self.next);
-                xchacha::seal_to(key.expose(), &head, &[&head, share].concat(), plain.expose())?
+                let front = [&head, share].concat();
+                xchacha::cold::seal_to(key.expose(), &head, &front, plain.expose())?
             }
         };
         self.share = None;
@@ -255,7 +256,7 @@ fn open(
             message.resize(len);
             Ok(message)
         }
-        (Cipher::Two(key), Version::Two) => xchacha::open_from(key.expose(), head, sealed),
+        (Cipher::Two(key), Version::Two) => xchacha::cold::open_from(key.expose(), head, sealed),
         _ => Err(Error::Unauthentic),
     }
 }

@@ -96,6 +96,32 @@ fn key_files_and_headers_do_not_pass_through_our_own_cipher() {
     assert_eq!(own::STREAMS.get(), 2);
 }
 
+#[test]
+#[cfg(not(nodeseal_kernel = "rustcrypto"))]
+fn assignments_and_tenants_do_not_pass_through_our_own_cipher() {
+    use crate::data_keys::{KeyChange, Resealer};
+    use crate::grant::{Assignment, NodeKey, Position, Scope};
+    use crate::{DataKeys, Identity, UnlockKey};
+
+    let (node, me) = (NodeKey::generate().unwrap(), Identity::new("prod", "w1").unwrap());
+    let mut inbox = node.inbox(&me).unwrap();
+    let mut outbox = node.card().outbox_v2(&me, inbox.session()).unwrap();
+    let sent = Assignment::new(me.node_id().clone(), Scope::Complete, Position::default(), vec![]);
+    assert_eq!(inbox.open(&outbox.seal(&sent).unwrap()).unwrap().node, sent.node);
+
+    let key = UnlockKey::generate().unwrap();
+    let stored = DataKeys::create("prod", &["tenants"], &key).unwrap();
+    let keys = DataKeys::unlock(&stored, "prod", &key).unwrap();
+    let row = keys.create_tenant(&stored, "tenants", "old").unwrap();
+    let row = keys.rebind(("tenants", "old"), ("tenants", "new"), &row).unwrap();
+    let stored = keys.change(&stored, KeyChange::Rotate).unwrap();
+    let keys = DataKeys::unlock(&stored, "prod", &key).unwrap();
+    let mut resealer = Resealer::new("tenants");
+    let swap = |_: &[u8], new: &[u8]| keys.tenant("tenants", "new", new).map(|_| true);
+    resealer.value(&keys, "new", &row, swap).unwrap();
+    assert_eq!((resealer.replaced, own::STREAMS.get()), (1, 0));
+}
+
 /// Every length up to three passes of the cipher, and those around each change of the authenticator's way.
 #[test]
 fn every_kernel_agrees_with_the_chacha20poly1305_crate() {
