@@ -14,6 +14,9 @@ use crate::grant::{Grant, Target};
 use crate::id::TaskId;
 use crate::time::Time;
 
+const UNIDENTIFIED: &str = "a file from an earlier release may hold a revoked secret, and cannot be \
+     checked without the granted payload: deliver again, or stop the task";
+
 /// A guard that owns a task's files. Dropping it wipes and removes them.
 ///
 /// # Examples
@@ -33,7 +36,7 @@ pub struct Delivery {
 pub struct Withdrawn {
     /// The targets of the removed files.
     pub gone: Vec<String>,
-    /// Files that could not be removed, or were removed without being overwritten, with their errors.
+    /// Files that could not be identified or removed, or were removed without being overwritten, with their errors.
     pub failed: Vec<(String, Error)>,
     /// The first error of the audit sink.
     pub unrecorded: Option<Error>,
@@ -96,13 +99,19 @@ impl Delivery {
     pub fn has(&self, grant: &Grant) -> bool {
         let Some(place) = &self.place else { return false };
         let Ok(held) = place.set.grants() else { return false };
-        self.is_there(place, grant, &held.iter().collect())
+        self.is_there(place, grant, None, &held.iter().collect())
     }
 
-    /// Returns `true` if `grant` is among `held`, and its file has its owner and mode.
-    fn is_there(&self, place: &TaskDir, grant: &Grant, held: &BTreeSet<&Grant>) -> bool {
+    /// Returns `true` if `grant` is among `held`, and its file has its owner and mode, and `content` if that is known.
+    fn is_there(
+        &self,
+        place: &TaskDir,
+        grant: &Grant,
+        content: Option<&[u8]>,
+        held: &BTreeSet<&Grant>,
+    ) -> bool {
         let Ok(owner) = self.inner.root.owner(grant) else { return false };
-        let mut item = [Item { grant, owner, content: None, is_there: false }];
+        let mut item = [Item { grant, owner, content, is_there: false }];
         let compared = place.set.compare(&mut item, held);
         compared.is_ok() && item[0].is_there
     }
@@ -122,11 +131,11 @@ impl Delivery {
     pub fn update(&mut self, secrets: &TaskSecrets<'_>) -> Result<Vec<Target>, DeliveryError> {
         self.check(secrets)?;
         let Some(place) = &self.place else { return Ok(Vec::new()) };
-        let withdrawn = self.take_away(place, secrets.grants(), Stays::Replaced).check();
+        let withdrawn = self.take_away(place, Some(secrets), Stays::Replaced).check();
         let put = self.put(place, secrets).map_err(|error| self.refused(error));
         let rest = match put {
             Ok(_) => Ok(()),
-            Err(_) => self.take_away(place, secrets.grants(), Stays::SameSecret).check(),
+            Err(_) => self.take_away(place, Some(secrets), Stays::SameSecret).check(),
         };
         place.protect();
         withdrawn.and(rest)?;
@@ -138,6 +147,10 @@ impl Delivery {
     ///
     /// If another version of the same secret is granted to the same owner, the file stays until [`Delivery::update`]
     /// replaces it. It loses any permission that its successor lacks.
+    ///
+    /// Release ad94381 did not record which secret a file holds. Until the first update, such a file is removed if it
+    /// differs from the granted payload. If the node lacks that payload, it stays and is listed in
+    /// [`Withdrawn::failed`].
     ///
     /// # Errors
     ///
@@ -154,12 +167,12 @@ impl Delivery {
 
     fn withdraw_but(&self, secrets: &TaskSecrets<'_>, stays: Stays) -> Result<Withdrawn> {
         self.check(secrets)?;
-        Ok(self.keep_only(secrets.grants(), stays))
+        Ok(self.keep_only(Some(secrets), stays))
     }
 
-    fn keep_only(&self, wanted: &[Grant], stays: Stays) -> Withdrawn {
+    fn keep_only(&self, secrets: Option<&TaskSecrets<'_>>, stays: Stays) -> Withdrawn {
         let Some(place) = &self.place else { return Withdrawn::default() };
-        let withdrawn = self.take_away(place, wanted, stays);
+        let withdrawn = self.take_away(place, secrets, stays);
         place.protect();
         withdrawn
     }
@@ -174,7 +187,7 @@ impl Delivery {
     /// Fails with [`Misuse::Forked`]. All other errors are reported in [`Withdrawn`].
     pub fn withdraw_all(&mut self) -> Result<Withdrawn> {
         self.inner.root.own()?;
-        Ok(self.keep_only(&[], Stays::SameSecret))
+        Ok(self.keep_only(None, Stays::SameSecret))
     }
 
     /// Leaves the files in place for a task that outlives this process.
@@ -198,7 +211,7 @@ impl Delivery {
         // A forked child must leave the parent's files alone, even on drop.
         self.inner.root.own()?;
         let Some(place) = self.place.take() else { return Ok(()) };
-        let withdrawn = self.take_away(&place, &[], Stays::SameSecret).check();
+        let withdrawn = self.take_away(&place, None, Stays::SameSecret).check();
         let removed = self.inner.root.remove(place).map_err(|error| self.refused(error));
         withdrawn.and(removed)
     }
@@ -210,19 +223,25 @@ impl Delivery {
         self.inner.check(secrets)
     }
 
-    /// Removes every file that is not in `wanted`, except those that stay until they are replaced.
-    fn take_away(&self, place: &TaskDir, wanted: &[Grant], stays: Stays) -> Withdrawn {
+    /// Removes every file that `secrets` do not grant, except those that stay until they are replaced.
+    fn take_away(
+        &self,
+        place: &TaskDir,
+        secrets: Option<&TaskSecrets<'_>>,
+        stays: Stays,
+    ) -> Withdrawn {
+        let wanted = secrets.map(TaskSecrets::grants).unwrap_or_default();
         let mut withdrawn = Withdrawn::default();
         // The file system may have been made read-only. If that cannot be undone, each file reports an error.
         let _ = self.inner.root.make_room(place, &[]);
         let held = match place.set.grants() {
-            // The first release kept no list. A file with a grant's target, owner and mode counts as an earlier one.
-            Ok(held) if held.is_empty() && place.set.is_unlisted() => {
-                let fits = |grant: &&Grant| {
-                    stays == Stays::Replaced || self.is_there(place, grant, &[*grant].into())
-                };
-                wanted.iter().filter(fits).cloned().collect()
-            }
+            // The first release kept no list.
+            Ok(held) if held.is_empty() && place.set.is_unlisted() => match secrets {
+                Some(secrets) if stays == Stays::SameSecret => {
+                    self.identify(place, secrets, &mut withdrawn)
+                }
+                _ => wanted.to_vec(),
+            },
             Ok(held) => held,
             Err(error) => {
                 withdrawn.failed.push((String::new(), self.refused(error)));
@@ -257,6 +276,29 @@ impl Delivery {
             withdrawn.failed.push((target, self.refused(error)));
         }
         withdrawn
+    }
+
+    /// Returns the grants whose files may stay, where no list says what they are.
+    fn identify(
+        &self,
+        place: &TaskDir,
+        secrets: &TaskSecrets<'_>,
+        withdrawn: &mut Withdrawn,
+    ) -> Vec<Grant> {
+        let mut held = Vec::new();
+        for grant in secrets.grants() {
+            let content = secrets.get(&grant.secret, grant.version).ok().map(|it| it.expose());
+            if !self.is_there(place, grant, content, &[grant].into()) {
+                continue;
+            }
+            held.push(grant.clone());
+            // Removing it on suspicion would let a full disk take every secret from every running task.
+            if content.is_none() {
+                let error = Error::from(Misuse::State(UNIDENTIFIED));
+                withdrawn.failed.push((grant.target.to_string(), self.refused(error)));
+            }
+        }
+        held
     }
 
     /// Writes the files that are missing or out of date.

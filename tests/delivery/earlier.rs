@@ -8,11 +8,13 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use nodeseal::delivery::{Assigned, Deliveries, DeliveryOptions, Missing};
+use nodeseal::grant::{Grant, Target};
+use nodeseal::id::SecretId;
 use nodeseal_testkit::namespace::{child, isolated, role};
 
 use crate::faults::strace::{operations, traced};
 use crate::namespaces::{Host, Namespace, is_read_only};
-use crate::support::{all_bytes, assert_empty, assign, me, node, on_disk, run, task_id};
+use crate::support::{all_bytes, assert_empty, assign, give, me, node, on_disk, run, task_id};
 
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/releases/ad94381/delivery");
 
@@ -199,6 +201,40 @@ fn a_withdrawal_alone_keeps_the_files_that_are_still_granted() {
     let assigned = old.assigned();
     delivery.withdraw(&assigned.task(&task_id(&old.live)).unwrap()).unwrap().check().unwrap();
     assert_eq!(all_bytes(&live), [b"the db"]);
+}
+
+/// The granted key is not the delivered one, but has its target, owner, mode and length.
+#[test]
+fn a_file_whose_target_went_to_another_secret_is_wiped_or_reported() {
+    for (has_payloads, updates) in [(true, false), (true, true), (false, false), (false, true)] {
+        let disk = on_disk();
+        let old = Old::unpack(disk.path(), false);
+        let (live, task) = (old.dir.join(&old.live), task_id(&old.live));
+        let revoked = File::open(live.join("tls/key.pem")).unwrap();
+        let mut assigned = old.assigned();
+        let grants = assigned.task(&task).unwrap().grants().to_vec();
+        let [db, key] = <[Grant; 2]>::try_from(grants).unwrap();
+        // Its payload never arrives, so an update fails.
+        let absent =
+            Grant::new(SecretId::new("absent").unwrap(), 1, Target::new("absent").unwrap());
+        let payload = |bytes: &[u8]| has_payloads.then(|| bytes.to_vec());
+        let files = vec![(db, payload(b"the db")), (key, payload(b"new key")), (absent, None)];
+        give(&mut assigned, &old.live, files);
+
+        let mut delivery = old.open().recover([task.clone()]).unwrap().kept.remove(0);
+        let secrets = assigned.task(&task).unwrap();
+        if updates {
+            let error = delivery.update(&secrets).unwrap_err().to_string();
+            assert_eq!(error.contains("may hold a revoked secret"), !has_payloads, "{error}");
+        } else {
+            let failed = delivery.withdraw(&secrets).unwrap().failed;
+            let failed: Vec<_> = failed.iter().map(|(target, _)| target.as_str()).collect();
+            assert_eq!(failed, if has_payloads { vec![] } else { vec!["db", "tls/key.pem"] });
+        }
+        let left = if has_payloads { "\0\0\0\0\0\0\0" } else { "the key" };
+        assert_eq!(io::read_to_string(revoked).unwrap(), left);
+        assert_eq!(fs::read(live.join("db")).unwrap(), b"the db");
+    }
 }
 
 #[test]
