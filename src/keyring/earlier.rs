@@ -8,6 +8,10 @@ use super::{Keyring, Status};
 use crate::error::{Misuse, Result};
 use crate::key::{EARLIER_DEKS, KeyEvent};
 
+const STILL_NEEDED: Misuse = Misuse::State(
+    "the last sweep saw data under an earlier release's DEKs: seal it again, then sweep again",
+);
+
 impl Status {
     /// Returns `true` from the conversion of the first release's key file until [`Keyring::release_earlier_deks`].
     ///
@@ -29,11 +33,13 @@ impl Keyring {
     /// `node.keys.earlier`. Returns `true` if the key file held them.
     ///
     /// **Data that is still in that release's formats is lost.** Convert every store, and re-seal your own records,
-    /// cells and streams durably, before this call.
+    /// cells and streams durably, before this call. Then show all your data to a [sweep](Keyring::sweep): its result
+    /// must be empty. The `before-upgrade` copies of stores no longer open either.
     ///
     /// # Errors
     ///
-    /// Fails like [`Keyring::rotate_dek`]. The call can be repeated.
+    /// Fails with [`Misuse::State`] if the last sweep that this keyring finished saw data under those DEKs, or like
+    /// [`Keyring::rotate_dek`]. The call can be repeated.
     ///
     /// # Examples
     ///
@@ -56,6 +62,9 @@ impl Keyring {
             held = set.attachments.contains_key(EARLIER_DEKS);
             if !held {
                 return Ok((KeyEvent::Normalize, Edits::default()));
+            }
+            if set.needs_earlier {
+                return Err(STILL_NEEDED.into());
             }
             // First, so that the status never denies keys that are still on the disk.
             self.shared.location().wipe_kept()?;

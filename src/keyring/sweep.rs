@@ -58,8 +58,9 @@ const PAUSE: Duration = Duration::from_millis(5);
 pub struct Sweep {
     /// `None` once it is finished, so that it no longer holds the key file's lock.
     shared: Option<Arc<Shared>>,
-    /// The number of references to each DEK that was retiring when the sweep began.
+    /// The number of references to each DEK that was retiring when the sweep began, or is the first release's.
     named: BTreeMap<DekId, u64>,
+    saw_earlier: bool,
     /// The other DEKs that the keyring is known to have held since then. Another sweep may drop them.
     held: BTreeSet<DekId>,
     /// The first DEK that was seen and not held, and the number of references to all such DEKs.
@@ -89,6 +90,7 @@ impl Sweep {
         Ok(Self {
             shared: Some(shared),
             named,
+            saw_earlier: false,
             held,
             orphans: None,
             allowed_orphans: 0,
@@ -111,10 +113,16 @@ impl Sweep {
         if self.named.contains_key(&id) || self.held.contains(&id) {
             return Ok(());
         }
-        if matches!(self.shared()?.find(id), Ok(_) | Err(Error::EarlierRelease { .. })) {
-            self.held.insert(id);
-        } else {
-            self.orphans.get_or_insert((id, 0)).1 += 1;
+        match self.shared()?.find(id) {
+            Ok(_) => {
+                self.held.insert(id);
+            }
+            // No sweep drops it, but the caller must learn that it is still needed.
+            Err(Error::EarlierRelease { .. }) => {
+                self.named.insert(id, 1);
+                self.saw_earlier = true;
+            }
+            Err(_) => self.orphans.get_or_insert((id, 0)).1 += 1,
         }
         Ok(())
     }
@@ -162,7 +170,8 @@ impl Sweep {
     }
 
     /// Runs `sync`, then drops the DEKs that were retiring when the sweep began and that nothing references, in one
-    /// write of the key file. Returns those that are still referenced, with their reference counts.
+    /// write of the key file. Returns those that are still referenced, with their reference counts. That includes
+    /// [the first release's](super::Status::holds_earlier_deks).
     ///
     /// `sync` must make every write and delete durable that the scan may have seen. Otherwise a crash brings back the
     /// old rows without their DEK. A sync before the scan does not suffice. Pass `|| Ok(())` only if your storage shows
@@ -252,6 +261,7 @@ impl Sweep {
             }
             Ok((KeyEvent::Unreferenced(&unnamed), Edits::default()))
         })?;
+        self.shared()?.writer().set.needs_earlier = self.saw_earlier;
         self.shared = None;
         Ok(self
             .named

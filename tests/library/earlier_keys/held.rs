@@ -5,7 +5,7 @@ use std::io::{Cursor, Read};
 use std::ops::ControlFlow;
 
 use nodeseal::keyring::Exposed;
-use nodeseal::seal::{Era, LogId, LogState, RECORD_OVERHEAD};
+use nodeseal::seal::{Era, Log, LogId, LogState, RECORD_OVERHEAD};
 use nodeseal::store::Options;
 use nodeseal::upgrade::EarlierKeys;
 use nodeseal::{Error, Keyring, Misuse, Protection, Reason, Store};
@@ -120,7 +120,7 @@ fn a_leak_is_not_over_until_they_are_released() {
     let _ = keyring.reconcile(&record).unwrap();
     let mut scan = keyring.sweep().unwrap();
     scan.see(&fs::read(dir.join("before.cell")).unwrap()).unwrap();
-    scan.finish_after(|| Ok(())).unwrap();
+    assert!(matches!(scan.finish_after(|| Ok(())).unwrap()[..], [(_, 1)]));
     assert_whole(&keyring, &dir);
     keyring.attach("tls-key", b"another").unwrap();
     let status = keyring.status();
@@ -134,6 +134,7 @@ fn a_leak_is_not_over_until_they_are_released() {
     assert!(reader.unlock(&key(2)).unwrap().release_earlier_deks().is_err());
     assert!(dir.join("node.keys.earlier").exists());
 
+    sweep(&keyring);
     assert!(keyring.release_earlier_deks().unwrap() && !keyring.release_earlier_deks().unwrap());
     drop(keyring);
     let keyring = Keyring::unlock(&dir, &me(), &key(2)).unwrap();
@@ -161,4 +162,36 @@ fn destroying_the_keys_removes_the_old_file_too() {
     let (_temp, dir) = case("locked");
     with(&key(1)).run(&dir, &me()).unwrap().destroy().unwrap();
     assert!(!files(&dir).values().any(|bytes| bytes.starts_with(b"nodeseal-keys")));
+}
+
+#[test]
+fn they_are_not_released_while_the_last_sweep_saw_their_data() {
+    let (temp, dir) = case("rotating-dek");
+    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+    let assert_kept = || {
+        let before = files(&dir);
+        assert!(matches!(keyring.release_earlier_deks(), Err(Error::Misuse(Misuse::State(_)))));
+        assert!(files(&dir) == before);
+    };
+    // The DEK was rotated after the fourth record.
+    let [one, two, six] = [1, 2, 6].map(|n| fs::read(dir.join(format!("{n}.record"))).unwrap());
+    let mut expected = [(Log::dek_of(&one).unwrap(), 2), (Log::dek_of(&six).unwrap(), 1)];
+    expected.sort_unstable();
+    let mut scan = keyring.sweep().unwrap();
+    for record in [&one, &six, &two] {
+        scan.see(record).unwrap();
+    }
+    assert_eq!(scan.finish_after(|| Ok(())).unwrap(), expected);
+    assert_kept();
+
+    let store = Store::create(temp.path().join("log"), &keyring, Options::new("store")).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    let mut rotation = store.rotation().also(move |sweep| sweep.see(&one));
+    assert!(rotation.run(|_| ControlFlow::Continue(())).unwrap());
+    assert_kept();
+
+    let mut scan = keyring.sweep().unwrap();
+    store.show(&mut scan).unwrap();
+    assert!(scan.finish_after(|| Ok(())).unwrap().is_empty());
+    assert!(keyring.release_earlier_deks().unwrap());
 }
