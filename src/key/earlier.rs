@@ -12,7 +12,7 @@ const VERSION: u8 = 1;
 pub(crate) struct EarlierDeks {
     /// The epoch of the old key file.
     pub(crate) epoch: u64,
-    /// The names that the old keys are derived for. A restored or renamed node has others.
+    /// The names that the old keys are derived for. A renamed node has others.
     pub(crate) cluster: Vec<u8>,
     pub(crate) node: Vec<u8>,
     pub(crate) deks: Vec<Dek>,

@@ -7,7 +7,7 @@ use super::set::KeySet;
 use super::slot::{Opener, Slot};
 use super::{Keyring, PEER_SHARES, PEERS, check_attachment};
 use crate::error::Result;
-use crate::key::{Lifecycle, Mode, Offer};
+use crate::key::{EARLIER_DEKS, Lifecycle, Mode, Offer};
 use crate::secret::SecretBytes;
 
 impl Keyring {
@@ -52,10 +52,11 @@ impl Keyring {
 }
 
 impl KeySet {
-    /// An exposed attachment stays exposed. The shares of other managers' keys are not this node's to keep.
+    /// An exposed attachment stays exposed. The shares of other managers' keys are not this node's to keep, and the
+    /// first release's DEKs must not outlive their release.
     fn take_attachments(&mut self, from: &Self) -> Result<()> {
         for (name, bytes) in &from.attachments {
-            if name == PEER_SHARES || self.attachments.contains_key(name) {
+            if name == PEER_SHARES || name == EARLIER_DEKS || self.attachments.contains_key(name) {
                 continue;
             }
             let others = self.attachments.values().map(|bytes| bytes.len()).sum();

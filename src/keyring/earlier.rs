@@ -17,7 +17,7 @@ impl Status {
     ///
     /// No rotation replaces those DEKs, and [`Status::deks`] does not list them. They are
     /// [exposed](super::Exposed::EarlierDeks) by a leak, and also once a key that has opened them is withdrawn. The
-    /// file's lock is not removed while it holds them.
+    /// file's lock is not removed while it holds them. A [store's backup](crate::Store::backup) does not have them.
     ///
     /// # Examples
     ///

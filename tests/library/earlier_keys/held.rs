@@ -6,9 +6,9 @@ use std::ops::ControlFlow;
 
 use nodeseal::keyring::Exposed;
 use nodeseal::seal::{Era, Log, LogId, LogState, RECORD_OVERHEAD};
-use nodeseal::store::Options;
+use nodeseal::store::{Options, StoreBackup};
 use nodeseal::upgrade::EarlierKeys;
-use nodeseal::{Error, Keyring, Misuse, Protection, Reason, Store};
+use nodeseal::{Error, Keyring, Misuse, Protection, Protector, Reason, Store};
 
 use super::convert::{assert_whole, with};
 use super::{case, files, key, me};
@@ -194,4 +194,16 @@ fn they_are_not_released_while_the_last_sweep_saw_their_data() {
     store.show(&mut scan).unwrap();
     assert!(scan.finish_after(|| Ok(())).unwrap().is_empty());
     assert!(keyring.release_earlier_deks().unwrap());
+}
+
+#[test]
+fn a_backup_does_not_have_them() {
+    let (temp, dir) = case("locked");
+    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+    let store = Store::create(temp.path().join("log"), &keyring, Options::new("store")).unwrap();
+    let path = temp.path().join("backup");
+    store.backup_with(&path, Protector::none()).unwrap();
+    let backup = StoreBackup::open(&path).unwrap().read_unlocked().unwrap();
+    assert!(backup.keyring().attachment("tls-key").is_some());
+    assert!(EarlierKeys::of(backup.keyring()).is_err());
 }
