@@ -40,11 +40,12 @@ impl Next {
                 }
             }
         }
-        if fresh.is_none() || set.lifecycle.queued.contains(Reason::UnlockKeyChanged) {
+        let rekeys = fresh.is_none() || set.lifecycle.queued.contains(Reason::UnlockKeyChanged);
+        if rekeys {
             expose_peers_to_dropped_slots(before, &mut set);
         }
         expose_own_slots_to_dropped_ones(before, &mut set);
-        expose_earlier_deks_to_dropped_slots(before, &mut set);
+        expose_earlier_deks_to_dropped_slots(before, &mut set, rekeys);
         forget_exposed_peers(&mut set);
         set
     }
@@ -84,9 +85,13 @@ fn expose_own_slots_to_dropped_ones(before: &KeySet, set: &mut KeySet) {
 }
 
 /// No rotation replaces the first release's DEKs, and the old key file, which is kept, opens with a withdrawn secret.
-fn expose_earlier_deks_to_dropped_slots(before: &KeySet, set: &mut KeySet) {
-    let is_secret = |old: &Slot| !matches!(old.head.kind, Opener::Provider(_));
-    if dropped(before, set).iter().any(|(old, _)| is_secret(old)) {
+/// Without `rekeys`, a provider's slot was only renewed.
+fn expose_earlier_deks_to_dropped_slots(before: &KeySet, set: &mut KeySet, rekeys: bool) {
+    let is_withdrawn = |old: &Slot| match old.head.kind {
+        Opener::Provider(_) => rekeys && !is_of_peers(old),
+        _ => true,
+    };
+    if dropped(before, set).iter().any(|(old, _)| is_withdrawn(old)) {
         set.lifecycle.attachments.entry(EARLIER_DEKS.to_owned()).and_modify(|it| *it = true);
     }
 }

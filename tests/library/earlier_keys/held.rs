@@ -3,9 +3,12 @@
 use std::fs;
 use std::io::{Cursor, Read};
 use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
 
-use nodeseal::keyring::Exposed;
+use nodeseal::keyring::{Exposed, Provider, SlotKind, WayError};
 use nodeseal::seal::{Era, Log, LogId, LogState, RECORD_OVERHEAD};
+use nodeseal::secret::SecretKey;
 use nodeseal::store::{Options, StoreBackup};
 use nodeseal::upgrade::EarlierKeys;
 use nodeseal::{Error, Keyring, Misuse, Protection, Protector, Reason, Store};
@@ -206,4 +209,28 @@ fn a_backup_does_not_have_them() {
     let backup = StoreBackup::open(&path).unwrap().read_unlocked().unwrap();
     assert!(backup.keyring().attachment("tls-key").is_some());
     assert!(EarlierKeys::of(backup.keyring()).is_err());
+}
+
+#[test]
+fn removing_a_provider_exposes_them_and_renewing_it_does_not() {
+    struct Plain;
+    impl Provider for Plain {
+        fn wrap(&self, _: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+            Ok(secret.expose().to_vec())
+        }
+
+        fn unwrap(&self, _: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+            Ok(SecretKey::init(|key| key.copy_from_slice(blob)))
+        }
+    }
+
+    let (_temp, dir) = case("locked");
+    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+    let (provider, within): (Arc<dyn Provider>, _) = (Arc::new(Plain), Duration::from_secs(60));
+    keyring.add_provider("tpm", &provider, within).unwrap();
+    keyring.renew_provider("tpm", &provider, within).unwrap();
+    assert!(keyring.status().exposed().is_empty());
+    keyring.remove_slots(|slot| slot.kind == SlotKind::Provider).unwrap();
+    sweep(&keyring);
+    assert_eq!(keyring.status().exposed(), [Exposed::EarlierDeks]);
 }
