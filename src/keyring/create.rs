@@ -4,6 +4,7 @@ use core::fmt;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::earlier::not_reserved;
 use super::set::KeySet;
 use super::shared::{Access, KeyFileWriter, Shared, encode, live, now};
 use super::slot::{Opener, Slot};
@@ -94,7 +95,7 @@ impl Keyring {
     /// - [`Error::EarlierRelease`] if that file is the first release's.
     /// - [`Error::Busy`] if another handle holds the lock.
     /// - [`Misuse::Name`] or [`Misuse::TooLarge`] for attachments, like [`Keyring::attach`].
-    /// - [`Misuse::State`] if two attachments have the same name.
+    /// - [`Misuse::State`] if two attachments have the same name, or one has a reserved name.
     /// - [`Error::Io`] or a similar error.
     pub fn create(
         at: impl Into<Location>,
@@ -103,6 +104,7 @@ impl Keyring {
         attachments: &[(&str, &[u8])],
     ) -> Result<Self> {
         let location = at.into();
+        attachments.iter().try_for_each(|(name, _)| not_reserved(name))?;
         let set = first_set(protector, attachments)?;
         location.fs.at(&location.dir).create_dir_all()?;
         let lock = location.lock()?;

@@ -94,3 +94,11 @@ fn old_lock_records_are_recognized() {
         assert!(matches!(decoded, Err(Error::EarlierRelease { .. })), "{name}");
     }
 }
+
+#[test]
+fn a_new_key_file_cannot_claim_to_hold_old_deks() {
+    let dir = tempfile::tempdir().unwrap();
+    let made = Keyring::create(&dir, &me(), Protector::none(), &[("nodeseal.earlier-deks", b"a")]);
+    assert!(matches!(made, Err(Error::Misuse(nodeseal::Misuse::State(_)))));
+    assert!(files(dir.path()).is_empty());
+}
