@@ -118,20 +118,20 @@ pub(crate) mod store {
 impl Keyring {
     /// Opens the log of the keyspace `name`, which then stays open as long as the keyring.
     #[doc(hidden)]
-    #[deprecated = "use `keyspace(name)?.log()`"]
+    #[deprecated = "open `keyspace(name)` once, and replace all calls for that name with its `log()`"]
     pub fn log(&self, name: &str) -> Result<Log> {
         Ok(self.kept_keyspace(name)?.log())
     }
 
     #[doc(hidden)]
-    #[deprecated = "use `keyspace(\"nodeseal.keyring\")?.cells()`"]
+    #[deprecated = "open `keyspace(\"nodeseal.keyring\")` once, and replace all calls of `cells` and `streams` with its own"]
     #[must_use]
     pub fn cells(&self) -> Cells {
         self.common_keyspace().cells()
     }
 
     #[doc(hidden)]
-    #[deprecated = "use `keyspace(\"nodeseal.keyring\")?.streams()`"]
+    #[deprecated = "open `keyspace(\"nodeseal.keyring\")` once, and replace all calls of `cells` and `streams` with its own"]
     #[must_use]
     pub fn streams(&self) -> Streams {
         self.common_keyspace().streams()

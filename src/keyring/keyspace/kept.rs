@@ -56,7 +56,13 @@ impl Keyring {
     pub(crate) fn common_keyspace(&self) -> Keyspace {
         let shared = self.shared();
         let kept = shared.keep(COMMON, COMMON_ID);
-        let keyspace = Keyspace::new(shared, COMMON, *kept.as_ref().unwrap_or(&COMMON_ID), None);
+        // The caller may have it open already, under a random id.
+        let known = || {
+            shared.check_process().ok()?;
+            shared.registered(COMMON).filter(|it| it.owner == Owner::Caller).map(|it| it.id)
+        };
+        let id = kept.as_ref().ok().copied().or_else(known).unwrap_or(COMMON_ID);
+        let keyspace = Keyspace::new(shared, COMMON, id, None);
         keyspace.open.unregistered.store(kept.is_err(), Ordering::Relaxed);
         keyspace
     }

@@ -132,3 +132,12 @@ fn cells_seal_nothing_until_their_keyspace_is_registered() {
     let cells = reopen(dir.path()).existing_keyspace("nodeseal.keyring").unwrap().cells();
     assert_eq!(cells.open("table", b"row", &cell).unwrap().expose(), b"value");
 }
+
+#[test]
+fn the_old_method_opens_what_its_replacement_sealed() {
+    let dir = tempfile::tempdir().unwrap();
+    let keyring = create(dir.path());
+    let cells = keyring.keyspace("nodeseal.keyring").unwrap().cells();
+    let cell = cells.seal("table", b"row", b"value").unwrap().bytes().to_vec();
+    assert_eq!(keyring.cells().open("table", b"row", &cell).unwrap().expose(), b"value");
+}
