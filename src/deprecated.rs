@@ -1,8 +1,8 @@
 //! The names of release ad94381, hidden from the documentation. Each public module re-exports its namesake here.
 //!
 //! A type that only moved is re-exported, without a warning: an alias would be a second item of the same name, and so
-//! ambiguous for a program that imports both modules by glob. For that reason, a name that now means another type
-//! anywhere in the crate is absent. `tests/library/earlier_api.rs` holds the names, and lists the absent ones.
+//! ambiguous for a program that imports both modules by glob. `tests/library/earlier_api.rs` holds the names, and lists
+//! the absent ones.
 
 use crate::error::{ErrorKind, ErrorLocation, Result};
 use crate::key::Passphrase;
@@ -12,10 +12,10 @@ use crate::store::{Accept, Corruption, Options, Store};
 
 /// Declares the old names of types.
 macro_rules! renamed {
-    ($($old:ident = $new:ty;)*) => {$(
+    ($($old:ident $(<$life:lifetime>)? = $new:ty;)*) => {$(
         #[doc(hidden)]
         #[deprecated = concat!("use `", stringify!($new), "`")]
-        pub type $old = $new;
+        pub type $old $(<$life>)? = $new;
     )*};
 }
 
@@ -40,7 +40,10 @@ renamed! { Place = ErrorLocation; }
 variants!(ErrorKind { Damaged = Corrupted, });
 
 pub(crate) mod audit {
+    use crate::audit_file::AuditAnchor;
     pub use crate::audit_file::{AuditKey, FileSink, Verified};
+
+    renamed! { Anchor = AuditAnchor; }
 }
 
 #[cfg(feature = "cluster")]
@@ -82,14 +85,20 @@ pub(crate) mod cluster {
 
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 pub(crate) mod delivery {
-    use crate::delivery::DeliveryReport;
+    use crate::delivery::{DeliveryOptions, DeliveryReport};
 
-    renamed! { Report = DeliveryReport; }
+    renamed! {
+        Options = DeliveryOptions;
+        Report = DeliveryReport;
+    }
 }
 
 pub(crate) mod grant {
+    use crate::grant::AssignmentChange;
     pub use crate::id::{NodeId, SecretId, ServiceId, TaskId};
     pub use crate::time::Time;
+
+    renamed! { Change = AssignmentChange; }
 }
 
 pub(crate) mod keyring {

@@ -9,19 +9,26 @@ use crate::error::Result;
 use crate::fs::{Fs, RealFs};
 use crate::key::UnlockKey;
 use crate::keyring::Location;
+// An alias would lack the constructor.
+pub use crate::swarm::objects::SwarmTaskState as TaskState;
 pub use crate::swarm::objects::{
     ClusterFacts, ClusterUnlockKey, Driver, FileTarget, Meta, Node, NodeRole, Secret, SecretFacts,
     SecretReference, Service, Task, Timestamp,
 };
+use crate::swarm::objects::{SwarmCluster, SwarmObjectKind};
 use crate::swarm::{
-    self as new, ChangeReport, ChangeStage, Diagnosis, FileDiagnosis, FindingKind, Health,
-    Leftover, ManagerChange, ManagerInspection, ManagerState, Manifest, Migrated, Plan,
+    self as new, ChangeReport, ChangeStage, DataLoss, Diagnosis, FileDiagnosis, FindingKind,
+    Health, Leftover, ManagerChange, ManagerInspection, ManagerState, Manifest, Migrated, Plan,
     RecordReport, Redacted, SalvageReport, Verification,
 };
 
 renamed! {
+    Change<'a> = ManagerChange<'a>;
+    Cluster = SwarmCluster;
     FileVerdict = FileDiagnosis;
     Inspection = ManagerInspection;
+    Loss = DataLoss;
+    ObjectKind = SwarmObjectKind;
     Progress = ChangeStage;
     RecordVerdict = RecordReport;
     Report = ChangeReport;

@@ -4,7 +4,7 @@ use std::fs;
 
 use nodeseal::Error;
 use nodeseal::fs::RealFs;
-use nodeseal::swarm::{self, FindingKind, Manager, ManagerChange, Salvage, State, objects};
+use nodeseal::swarm::{self, FindingKind, Manager, Salvage, State, objects};
 use nodeseal_testkit::capture::Capture;
 
 use super::same;
@@ -16,6 +16,11 @@ fn old_names_mean_the_present_types() {
     }
     moved!(ClusterFacts ClusterUnlockKey Driver FileTarget Meta Node NodeRole Secret SecretFacts);
     moved!(SecretReference Service Task Timestamp);
+    same::<swarm::Change<'static>, swarm::ManagerChange<'static>>();
+    same::<swarm::Cluster, objects::SwarmCluster>();
+    same::<swarm::Loss, swarm::DataLoss>();
+    same::<swarm::ObjectKind, objects::SwarmObjectKind>();
+    assert_eq!(swarm::TaskState(512), objects::SwarmTaskState(512));
     same::<swarm::FileVerdict, swarm::FileDiagnosis>();
     same::<swarm::Inspection, swarm::ManagerInspection>();
     same::<swarm::Progress, swarm::ChangeStage>();
@@ -97,8 +102,8 @@ fn the_old_functions_copy_and_change_a_manager() {
     assert!(!leftover.exists());
 
     let manager = Manager::open(&dir, None).unwrap();
-    assert_eq!(manager.plan(ManagerChange::FinishRotation).unwrap().entries_discarded, 0);
-    assert!(manager.apply(ManagerChange::RotateDek, &mut |_| {}).unwrap().new_dek);
+    assert_eq!(manager.plan(swarm::Change::FinishRotation).unwrap().entries_discarded, 0);
+    assert!(manager.apply(swarm::Change::RotateDek, &mut |_| {}).unwrap().new_dek);
     for dir in [dir, at("imported"), at("redacted"), at("salvaged")] {
         assert_eq!(State::read(dir, None).unwrap().objects.secrets.len(), secrets);
     }
