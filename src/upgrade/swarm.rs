@@ -66,13 +66,14 @@ pub fn import_swarm_export<'a>(
 }
 
 /// Converts an export of the first release in place: its key file, and then its store. After a crash or an error, run
-/// it again.
+/// it again: until then, the export may not import.
 ///
 /// The key file holds the old DEKs until [`Keyring::release_earlier_deks`].
 ///
 /// # Errors
 ///
-/// Fails like [`KeyFileUpgrade::run`] or [`StoreUpgrade::run_with`].
+/// Fails like [`KeyFileUpgrade::run`] or [`StoreUpgrade::run_with`]. A store that is missing or damaged is found before
+/// anything is written.
 ///
 /// # Examples
 ///
@@ -89,7 +90,14 @@ pub fn convert_swarm_export(
     let at = at.into();
     let identity = match Keyring::inspect(at.clone()) {
         Err(Error::EarlierRelease { .. }) => {
-            let file = OldKeyFile::read(&at)?;
+            let (file, upgrade) = (OldKeyFile::read(&at)?, with(key));
+            let old = upgrade.open(&file)?;
+            // No release reads a new key file with an old store.
+            let store = OldStore::open(log(at.clone()), &old.keys, LOG)?;
+            store.read(|_, _| Ok(()))?;
+            if let Some(mut snapshot) = store.snapshot()? {
+                snapshot.verify()?;
+            }
             Identity::new(&file.cluster, &file.node)?
         }
         current => current?.identity,

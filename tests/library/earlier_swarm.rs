@@ -45,6 +45,7 @@ fn every_build_recognizes_attestations_and_exports() {
 #[cfg(feature = "upgrade")]
 mod converted {
     use nodeseal::UnlockKey;
+    use nodeseal::fs::{Fs, RealFs};
     use nodeseal::swarm::FindingKind;
     use nodeseal::upgrade::{convert_swarm_export, import_swarm_export, read_attestation};
     use sha2::{Digest, Sha256};
@@ -133,6 +134,39 @@ mod converted {
             assert_is_the_capture(&to, &capture);
             assert_eq!(fs::read(from.join("node.keys")).unwrap(), before);
         }
+    }
+
+    #[test]
+    fn an_export_with_a_bad_store_keeps_its_key_file() {
+        use std::os::unix::fs::FileExt;
+        for (name, part) in [("3-unlocked", "wal"), ("4-dek-rotated", "snap")] {
+            let capture = Capture::unpack(name);
+            let ((from, _), key) = (export(&capture, name), capture.key());
+            let before = fs::read(from.join("node.keys")).unwrap();
+            let assert_refused = || {
+                assert!(convert_swarm_export(&from, key.as_ref()).is_err(), "{name}");
+                assert!(fs::read(from.join("node.keys")).unwrap() == before, "{name}");
+            };
+            let mut paths = fs::read_dir(from.join("raft")).unwrap().map(|it| it.unwrap().path());
+            let path = paths.find(|path| path.extension().is_some_and(|it| it == part)).unwrap();
+            let file = fs::File::options().write(true).open(path).unwrap();
+            file.write_all_at(&[0xaa; 16], 7000).unwrap();
+            assert_refused();
+            fs::remove_dir_all(from.join("raft")).unwrap();
+            assert_refused();
+        }
+    }
+
+    #[test]
+    fn a_conversion_that_stopped_after_the_key_file_finishes() {
+        let capture = Capture::unpack("3-unlocked");
+        let ((from, to), key) = (export(&capture, "3-unlocked"), capture.key());
+        let lock = RealFs::default().try_lock(&from.join("raft/store.lock")).unwrap();
+        assert!(matches!(convert_swarm_export(&from, key.as_ref()), Err(Error::Busy(_))));
+        drop(lock);
+        convert_swarm_export(&from, key.as_ref()).unwrap();
+        Directory::import(&from, &to, key.as_ref()).unwrap().apply().unwrap();
+        assert_is_the_capture(&to, &capture);
     }
 
     #[test]
