@@ -160,7 +160,7 @@ impl Exported for OldExport<'_> {
 }
 
 /// Reads `data` as an attestation, with and without a first line of its own.
-#[cfg(any(test, nodeseal_fuzzing))]
+#[cfg(all(any(test, nodeseal_fuzzing), feature = "cluster"))]
 pub(super) fn fuzz(data: &[u8]) {
     for text in [data, &[EARLIER_HEAD.as_bytes(), data].concat()] {
         if let Ok(read) = read_attestation(text) {
