@@ -106,14 +106,14 @@ impl OldKeyFile {
         both.extend_from_slice(auth.expose());
         let context = [&place[..], &[&slot.ephemeral, &slot.recipient, &costs]].concat();
         let key = hkdf::derive(both.expose(), "nodeseal/v1/slot", &context);
-        let opened = xchacha::open_from(key.expose(), &[], &slot.wrapped)?;
+        let opened = xchacha::cold::open_from(key.expose(), &[], &slot.wrapped)?;
         Ok(opened.expose().first_chunk().map(secret_key))
     }
 
     /// Authenticates the file, and returns its contents.
     pub(super) fn set(&self, file_key: &SecretKey) -> Result<OldKeySet> {
         let header = self.bytes.expose().get(..self.header_len).ok_or_else(malformed)?;
-        let body = xchacha::open_from(file_key.expose(), header, &self.sealed)?;
+        let body = xchacha::cold::open_from(file_key.expose(), header, &self.sealed)?;
         let set = OldKeySet::decode(body.expose())?;
         if self.is_locked() == (set.mode == Some(Mode::Clear)) {
             return Err(Error::corrupted("the key set does not match its slots"));

@@ -157,7 +157,8 @@ impl EarlierKeys {
     fn open(&self, label: &str, format: u8, place: &[&[u8]], sealed: &[u8]) -> Result<SecretBytes> {
         let key = self.key(named(format, sealed)?, label, format, None)?;
         let message = sealed.get(NAME_LEN..).unwrap_or_default();
-        xchacha::open_from(key.expose(), &hkdf::encode(place), message)
+        let open = if format == STREAM { xchacha::cold::open_from } else { xchacha::open_from };
+        open(key.expose(), &hkdf::encode(place), message)
     }
 
     fn key(&self, id: DekId, label: &str, format: u8, log: Option<&str>) -> Result<SecretKey> {
