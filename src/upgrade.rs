@@ -1,7 +1,9 @@
 //! Converts what the first release stored.
 //!
 //! Every other part of the crate refuses those formats with [`Error::EarlierRelease`](crate::Error::EarlierRelease).
-//! Start with the key file: [`KeyFileUpgrade`] converts it, and [`EarlierKeys`] then opens what was sealed under it.
+//!
+//! `DataDirUpgrade` converts its own key file. For everything else, start with the key file: [`KeyFileUpgrade`]
+//! converts it, and [`EarlierKeys`] then opens what was sealed under it.
 
 mod audit;
 #[cfg(feature = "cluster")]

@@ -12,7 +12,7 @@ const PASSPHRASE_LEFT: Misuse = Misuse::State(
      give it up with KeyFileUpgrade::drop_other_passphrases",
 );
 
-/// The conversion of a key file that the first release wrote.
+/// The conversion of a key file that the first release wrote. Leave a data directory's to `DataDirUpgrade`.
 ///
 /// The new file has the same unlock key, passphrases, lock record version and attachments, and a new DEK. A slot can be
 /// converted only with its secret, so give the unlock key and every passphrase.

@@ -61,6 +61,9 @@ impl EarlierKeys {
     }
 
     /// Returns what [`Era::of_leader`] returned in the first release, and its records are bound to.
+    ///
+    /// Open with this era, and seal again with that of [`Era::of_leader`]: also for `prev`, in a [`LogState`], and for
+    /// a stream's `at`. Otherwise the running program computes other eras, and nothing opens.
     #[must_use]
     pub fn era_of_leader(encoded_leader_id: &[u8]) -> Era {
         let hash = sha256::digest(&[b"era", encoded_leader_id]);

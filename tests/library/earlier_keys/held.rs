@@ -25,6 +25,11 @@ fn id(index: u64) -> LogId {
     LogId::new(index, era)
 }
 
+/// Returns the id that a program computes today.
+fn new_id(index: u64) -> LogId {
+    if index > 3 { LogId::new(index, Era::of_leader(b"leader 2")) } else { id(index) }
+}
+
 /// Drops every retiring DEK of a key file without keyspaces.
 fn sweep(keyring: &Keyring) {
     assert!(keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap().is_empty());
@@ -53,6 +58,10 @@ fn old_records_open_in_their_place_and_can_be_sealed_again() {
     }
     let mut batch: Vec<_> = (1..).map(id).zip(stored.iter_mut().map(Vec::as_mut_slice)).collect();
     old.open_batch("raft", LogId::START, &mut batch).unwrap();
+    assert_ne!(id(6), new_id(6));
+    for (at, _) in &mut batch {
+        *at = new_id(at.index);
+    }
     log.seal_batch(LogId::START, &mut batch).unwrap().durable();
     assert!(keyring.release_earlier_deks().unwrap());
     assert!(!batch.iter().any(|(_, record)| old.opens(record)));
