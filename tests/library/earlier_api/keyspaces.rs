@@ -1,6 +1,7 @@
 //! `Keyring::{log, cells, streams}`, and the limits of the waiver in `Sweep::finish`.
 
 use std::io::{Cursor, Read, Write};
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
@@ -106,6 +107,27 @@ fn only_the_callers_old_sweep_has_the_waiver() {
     assert_eq!(with_record.finish().unwrap().len(), 1);
     assert_eq!(keyring.status().deks.len(), 2);
     assert!(sweep().finish().unwrap().is_empty());
+    assert_eq!(keyring.status().deks.len(), 1);
+}
+
+#[test]
+fn cells_and_streams_have_the_waiver_and_a_rotation_must_name_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let keyring = create(dir.path());
+    drop((keyring.cells(), keyring.streams()));
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    assert!(keyring.sweep().unwrap().finish().unwrap().is_empty());
+    assert_eq!(keyring.status().deks.len(), 1);
+
+    let store = Store::create(dir.path().join("log"), &keyring, Options::new("store")).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    let refused = store.rotation().run(|_| ControlFlow::Continue(()));
+    assert_eq!(not_shown(refused), ["nodeseal.keyring"]);
+    let mut rotation = store.rotation().also(|sweep| {
+        sweep.shown("nodeseal.keyring");
+        Ok(())
+    });
+    assert!(rotation.run(|_| ControlFlow::Continue(())).unwrap());
     assert_eq!(keyring.status().deks.len(), 1);
 }
 

@@ -4,12 +4,15 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use base64ct::{Base64Unpadded, Encoding};
+use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 use nodeseal::fs::{Fault, Fs, SimFs};
 use nodeseal::key::Reconciled;
 use nodeseal::keyring::{Exposed, Location, SlotInfo};
 use nodeseal::secret::SecretBytes;
 use nodeseal::upgrade::{EarlierKeys, KeyFileUpgrade, lock_record};
 use nodeseal::{Costs, Error, Keyring, LockRecord, Misuse, Passphrase, Protection, UnlockKey};
+use sha2::{Digest, Sha256};
 
 use super::{case, files, key, me, unpack};
 
@@ -26,6 +29,28 @@ pub(super) fn assert_whole(keyring: &Keyring, dir: &Path) {
         let opened = old.open_cell("rows", row.as_bytes(), &sealed).unwrap();
         assert_eq!(opened.expose(), format!("{name} {row}").as_bytes());
     }
+}
+
+pub(super) fn disk_with(key_file: &[u8]) -> SimFs {
+    let disk = SimFs::new();
+    disk.write_file(Path::new("/node.keys"), key_file).unwrap();
+    disk
+}
+
+pub(super) fn at(disk: &SimFs) -> Location {
+    Location::on(Arc::new(disk.clone()), "/")
+}
+
+/// Returns the error of a conversion of these lines with their checksum. It must have changed nothing.
+fn refused_text(upgrade: &KeyFileUpgrade<'_>, above: &str) -> Error {
+    let mut hex = [0; 64];
+    let check = base16ct::lower::encode_str(&Sha256::digest(above), &mut hex).unwrap();
+    let text = format!("{above}check {check}\n");
+    let disk = disk_with(text.as_bytes());
+    let error = upgrade.run(at(&disk), &me()).unwrap_err();
+    assert_eq!(disk.paths().len(), 1);
+    assert!(disk.read_file(Path::new("/node.keys")).unwrap() == text.as_bytes());
+    error
 }
 
 fn phrases() -> [Passphrase; 3] {
@@ -107,18 +132,54 @@ fn a_refusal_changes_nothing() {
 
 #[test]
 fn a_header_that_was_altered_does_not_convert() {
-    use sha2::{Digest, Sha256};
-
     let (_temp, dir) = case("passphrases");
     let text = fs::read_to_string(dir.join("node.keys")).unwrap();
     let kept = |line: &&str| !line.starts_with("slot passphrase") && !line.starts_with("check");
     let above: String = text.split_inclusive('\n').filter(kept).collect();
-    let mut hex = [0; 64];
-    let check = base16ct::lower::encode_str(&Sha256::digest(&above), &mut hex).unwrap();
-    let disk = SimFs::new();
-    disk.write_file(Path::new("/node.keys"), format!("{above}check {check}\n").as_bytes()).unwrap();
-    let converted = with(&key(1)).run(Location::on(Arc::new(disk), "/"), &me());
-    assert!(matches!(converted, Err(Error::Unauthentic)), "{converted:?}");
+    let error = refused_text(&with(&key(1)), &above);
+    assert!(matches!(error, Error::Unauthentic), "{error:?}");
+}
+
+#[test]
+fn a_slot_above_the_ceiling_is_not_tried() {
+    let ((_temp, dir), [pin, ..]) = (case("passphrases"), phrases());
+    let text = fs::read_to_string(dir.join("node.keys")).unwrap();
+    let above = text.split_once("check ").unwrap().0.replace(" 8192,1,1 ", " 8192,1,5 ");
+    let upgrade = KeyFileUpgrade::new().passphrase(&pin);
+    assert!(matches!(refused_text(&upgrade, &above), Error::TooCostly { .. }));
+    // The slot was made with other costs.
+    let raised = upgrade.ceiling(Costs::new(8192, 1, 5).unwrap());
+    assert!(matches!(refused_text(&raised, &above), Error::WrongKey));
+}
+
+#[test]
+fn attachments_that_leave_no_room_for_the_old_deks_are_refused() {
+    let (_temp, dir) = case("clear");
+    let text = fs::read_to_string(dir.join("node.keys")).unwrap();
+    let decode = |name: &str| {
+        let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        Base64Unpadded::decode_vec(line).unwrap()
+    };
+    let cipher = XChaCha20Poly1305::new_from_slice(&decode("slot none ")).unwrap();
+    let (header, sealed) = (&text[..=text.find("\nsealed ").unwrap()], decode("sealed "));
+    let (nonce, rest) = sealed.split_first_chunk::<24>().unwrap();
+    let (tag, set) = rest.split_first_chunk::<16>().unwrap();
+    let (aad, mut set) = (header.as_bytes(), set.to_vec());
+    cipher
+        .decrypt_inout_detached(&(*nonce).into(), aad, set.as_mut_slice().into(), &(*tag).into())
+        .unwrap();
+    // With `tls-key`, they are 9 bytes short of 1 MiB.
+    for name in b'a'..=b'p' {
+        set.push(5);
+        set.extend((3 + 65_535_u32).to_le_bytes());
+        set.extend([0, 1, name]);
+        set.resize(set.len() + 65_535, 7);
+    }
+    let tag =
+        cipher.encrypt_inout_detached(&(*nonce).into(), aad, set.as_mut_slice().into()).unwrap();
+    let sealed = Base64Unpadded::encode_string(&[&nonce[..], &tag[..], &set[..]].concat());
+    let error = refused_text(&KeyFileUpgrade::new(), &format!("{header}sealed {sealed}\n"));
+    assert!(matches!(error, Error::Misuse(Misuse::TooLarge { .. })), "{error:?}");
 }
 
 #[test]
@@ -172,27 +233,25 @@ fn names_that_are_no_longer_valid_are_changed_on_request() {
 
 #[test]
 fn any_fault_leaves_a_whole_file_and_another_run_finishes() {
-    let (_temp, dir) = case("clear");
-    let old = fs::read(dir.join("node.keys")).unwrap();
-    let fresh = || {
-        let disk = SimFs::new();
-        disk.write_file(Path::new("/node.keys"), &old).unwrap();
-        disk
-    };
-    let at = |disk: &SimFs| Location::on(Arc::new(disk.clone()), "/");
-    let run = |disk: &SimFs| KeyFileUpgrade::new().run(at(disk), &me());
-    let calm = fresh();
-    run(&calm).unwrap();
-    for n in 0..calm.operations() {
-        for fault in [Fault::CrashAmid, Fault::Full] {
-            let disk = fresh();
-            disk.inject(n, fault);
-            let succeeded = run(&disk).is_ok();
-            for (loss, up) in disk.power_cuts(0..2) {
-                let what = format!("{fault:?} at {n}, {loss}");
-                assert!(!succeeded || Keyring::inspect(at(&up)).is_ok(), "{what}");
-                assert_whole(&run(&up).expect(&what), &dir);
-                assert!(up.read_file(Path::new("/node.keys.earlier")).unwrap() == old, "{what}");
+    let key = key(1);
+    for (name, upgrade) in [("clear", KeyFileUpgrade::new()), ("locked", with(&key))] {
+        let (_temp, dir) = case(name);
+        let old = fs::read(dir.join("node.keys")).unwrap();
+        let run = |disk: &SimFs| upgrade.run(at(disk), &me());
+        let calm = disk_with(&old);
+        run(&calm).unwrap();
+        for n in 0..calm.operations() {
+            for fault in [Fault::CrashAmid, Fault::Full, Fault::ShortWrite, Fault::Broken] {
+                let disk = disk_with(&old);
+                disk.inject(n, fault);
+                let succeeded = run(&disk).is_ok();
+                for (loss, up) in disk.power_cuts(0..2) {
+                    let what = format!("{name}: {fault:?} at {n}, {loss}");
+                    assert!(!succeeded || Keyring::inspect(at(&up)).is_ok(), "{what}");
+                    assert_whole(&run(&up).expect(&what), &dir);
+                    let kept = up.read_file(Path::new("/node.keys.earlier")).unwrap();
+                    assert!(kept == old, "{what}");
+                }
             }
         }
     }

@@ -3,17 +3,19 @@
 use std::fs;
 use std::io::{Cursor, Read};
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodeseal::fs::{Fault, SimFs};
 use nodeseal::keyring::{Exposed, Provider, SlotKind, WayError};
-use nodeseal::seal::{Era, Log, LogId, LogState, RECORD_OVERHEAD};
+use nodeseal::seal::{Era, Log, LogId, LogState, RECORD_OVERHEAD, STREAM_HEADER_LEN};
 use nodeseal::secret::SecretKey;
 use nodeseal::store::{Options, StoreBackup};
-use nodeseal::upgrade::EarlierKeys;
+use nodeseal::upgrade::{EarlierKeys, KeyFileUpgrade};
 use nodeseal::{Error, Keyring, Misuse, Protection, Protector, Reason, Store};
 
-use super::convert::{assert_whole, with};
+use super::convert::{assert_whole, at, disk_with, with};
 use super::{case, files, key, me};
 
 fn id(index: u64) -> LogId {
@@ -69,6 +71,49 @@ fn old_records_open_in_their_place_and_can_be_sealed_again() {
     for (id, record) in batch {
         assert_eq!(&record[RECORD_OVERHEAD..], format!("entry {}", id.index).as_bytes());
     }
+}
+
+#[test]
+fn old_cells_and_streams_are_recognized_and_can_be_sealed_again() {
+    let (_temp, dir) = case("rotating-dek");
+    let keyring = with(&key(1)).run(&dir, &me()).unwrap();
+    let (old, raft) = (EarlierKeys::of(&keyring).unwrap(), keyring.keyspace("raft").unwrap());
+    let (log, cells, streams) = (raft.log(), raft.cells(), raft.streams());
+    let [mut record, cell, state, stream] =
+        ["1.record", "before.cell", "state.cell", "snapshot.stream"]
+            .map(|name| fs::read(dir.join(name)).unwrap());
+    let mut header = *stream.first_chunk::<STREAM_HEADER_LEN>().unwrap();
+    let in_batch = log.open_batch(LogId::START, &mut [(id(1), &mut record[..])]);
+    let refusals = [
+        in_batch.err().map(|(_, error)| error),
+        log.reseal(id(1), Era::NONE, &mut record).err(),
+        cells.open("rows", b"before", &cell).err(),
+        cells.reseal("rows", b"before", &cell).err(),
+        cells.open_state(&state).err(),
+        streams.open("snapshot", Cursor::new(&stream)).err(),
+        streams.reseal_header("snapshot", &mut header).err(),
+    ];
+    for (n, refusal) in refusals.iter().enumerate() {
+        assert!(matches!(refusal, Some(Error::EarlierRelease { .. })), "call {n}: {refusal:?}");
+    }
+
+    let plain = old.open_cell("rows", b"before", &cell).unwrap();
+    let cell = cells.seal("rows", b"before", plain.expose()).unwrap().bytes().to_vec();
+    let mut reader = old.open_stream("snapshot", Cursor::new(&stream)).unwrap();
+    let mut writer = streams.create("snapshot", Cursor::new(Vec::new())).unwrap();
+    std::io::copy(&mut reader, &mut writer).unwrap();
+    let stream = writer.finish(new_id(2), b"meta").unwrap().0.into_inner();
+    let snapshot = Some(streams.open("snapshot", Cursor::new(&stream)).unwrap().info().id);
+    let state = old.open_state("raft", &state).unwrap();
+    let state = LogState { last: new_id(6), committed: new_id(5), snapshot, ..state };
+    let sealed = cells.seal_state(&state).unwrap().bytes().to_vec();
+    assert!(keyring.release_earlier_deks().unwrap());
+
+    assert_eq!(cells.open("rows", b"before", &cell).unwrap().expose(), b"rotating-dek before");
+    assert_eq!(cells.open_state(&sealed).unwrap(), state);
+    let mut bytes = Vec::new();
+    streams.open("snapshot", Cursor::new(stream)).unwrap().read_to_end(&mut bytes).unwrap();
+    assert!(bytes.into_iter().eq((0..251).cycle().take(65_636)));
 }
 
 #[test]
@@ -242,4 +287,32 @@ fn removing_a_provider_exposes_them_and_renewing_it_does_not() {
     keyring.remove_slots(|slot| slot.kind == SlotKind::Provider).unwrap();
     sweep(&keyring);
     assert_eq!(keyring.status().exposed(), [Exposed::EarlierDeks]);
+}
+
+#[test]
+fn a_fault_in_their_release_never_hides_them_and_another_call_finishes() {
+    let (_temp, dir) = case("clear");
+    let old = fs::read(dir.join("node.keys")).unwrap();
+    let open = |disk: &SimFs| KeyFileUpgrade::new().run(at(disk), &me());
+    let is_kept = |disk: &SimFs| disk.read_file(Path::new("/node.keys.earlier")).is_some();
+    let calm = disk_with(&old);
+    let (keyring, before) = (open(&calm).unwrap(), calm.operations());
+    assert!(keyring.release_earlier_deks().unwrap());
+    for (n, fault) in Fault::at_each(0..calm.operations() - before) {
+        let disk = disk_with(&old);
+        let keyring = open(&disk).unwrap();
+        disk.inject(n, fault);
+        let succeeded = keyring.release_earlier_deks().is_ok();
+        for (loss, up) in disk.power_cuts(0..2) {
+            let what = format!("{fault:?} at {n}, {loss}");
+            let keyring = open(&up).expect(&what);
+            let holds = keyring.status().holds_earlier_deks();
+            if holds {
+                assert!(!succeeded, "{what}");
+                assert_whole(&keyring, &dir);
+            }
+            assert_eq!(keyring.release_earlier_deks().expect(&what), holds, "{what}");
+            assert!(!is_kept(&up), "{what}");
+        }
+    }
 }
