@@ -72,13 +72,14 @@ impl Keyring {
     /// Call this right after unlocking: every write before it brings an older file closer to the anchor, except those
     /// by which unlocking renews a slot.
     ///
-    /// Each write of the key file also records the position of each store, so keys, log and high-water mark that are
-    /// rolled back together to before that write are rejected too.
+    /// Each raise also records the position of each open store, so keys, log and high-water mark that are rolled back
+    /// together to before it are rejected too.
     ///
-    /// A start makes one [checkpoint](Keyring::checkpoint), unless nothing has changed since the last. This call makes
-    /// it if the file is ahead of the anchor, a store is open, or the file has a [keyspace](Keyring::keyspace) for your
-    /// own storage. Otherwise it is left to the opening of a store that has changed, which can then fail with
-    /// [`Error::Unanchored`], or to the next write.
+    /// A start makes one [checkpoint](Keyring::checkpoint), which outdates all earlier copies of the disk. This call
+    /// makes it if the file is ahead of the anchor, a store is open, or the file has a [keyspace](Keyring::keyspace)
+    /// for your own storage. Otherwise it waits until a store opens that changed in the previous run, or until just
+    /// before the first change of the keys or of a store. That call can then fail like this one, except for a purge.
+    /// So a restart loop that stores nothing does not raise the anchor.
     ///
     /// The write that reserves more uses of the DEK raises the anchor too, and the seal that needs it waits, along with
     /// every other write to its store. If the anchor fails then, sealing continues, and the next write tries again.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -34,6 +35,8 @@ pub(crate) struct Shared {
     process: Process,
     /// The epoch of the file when it was opened.
     opened_at: u64,
+    /// The checkpoint of the start was put off, and has not reached the anchor yet.
+    owes_anchor: AtomicBool,
     followers: Followers,
     /// The keyspaces that are open.
     names: Names,
@@ -119,6 +122,7 @@ impl Shared {
             poison: Poison::default(),
             process,
             opened_at,
+            owes_anchor: AtomicBool::new(false),
             followers: Followers::default(),
             names: Names::default(),
             pools: Arc::default(),

@@ -44,6 +44,7 @@ impl Store {
     /// - [`Error::UnknownDek`] if the keyring does not hold the store's keys.
     /// - [`Error::RolledBack`] if the log, key file, metadata or snapshot was rolled back.
     /// - [`Error::Corrupted`], with the location, for corruption or a segment from another keyspace.
+    /// - [`Error::Unanchored`] if the [anchor](Keyring::set_anchor) had to be raised, and does not answer.
     /// - [`Error::Busy`], [`Misuse::KeyspaceOpen`](crate::Misuse::KeyspaceOpen),
     ///   [`Error::Unauthentic`], [`Error::Unsupported`] or [`Error::Io`].
     ///

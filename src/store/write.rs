@@ -13,6 +13,8 @@ use super::log_writer::LogWriter;
 use super::table::Part;
 use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
+use crate::fs;
+use crate::keyring::Follower;
 use crate::length::wide;
 use crate::seal::{Era, InFlight, LogId, LogState, SealedCell, StreamId};
 use crate::secret::SecretBytes;
@@ -76,6 +78,9 @@ impl Store {
     /// full. In both cases nothing changes and the store remains usable. Purges, truncations and
     /// votes may still succeed on a full disk.
     ///
+    /// The first change after [`Keyring::set_anchor`](crate::Keyring::set_anchor) may write the key file, and fail with
+    /// [`Error::Unanchored`] or for lack of space. Nothing changes then either, and the next one tries again.
+    ///
     /// For [`Error::Poisoned`] and other cases of [`Error::Io`], see [`Pending::wait`].
     pub fn apply(&self, change: Change) -> Result<()> {
         self.write(change)?.wait_here()
@@ -101,6 +106,7 @@ impl Store {
 impl Inner {
     pub(super) fn write(&self, change: Change, snapshot: Option<Installed>) -> Result<u64> {
         self.writable()?;
+        self.outdate_copies(snapshot.is_none() && at_most_purges(&change))?;
         let mut rolled = false;
         let (mut guard, plan) = loop {
             let guard = self.writer();
@@ -122,6 +128,19 @@ impl Inner {
         let sequence = self.write_planned(&mut guard, change, snapshot, plan, Some(&gone))?;
         self.index_mut().missing.clear();
         Ok(sequence)
+    }
+
+    /// Makes the checkpoint of the start, if it was put off. Otherwise a copy of the stopped node could undo the run.
+    fn outdate_copies(&self, is_harmless_to_undo: bool) -> Result<()> {
+        let keys = self.keyring.shared();
+        match keys.checkpoint_if_owed() {
+            // A purge makes space, and a key change is recorded whatever the anchor does.
+            _ if is_harmless_to_undo => Ok(()),
+            Err(Error::Io { source, .. }) if fs::is_full(&source) && self.free_space(u64::MAX) => {
+                keys.checkpoint_if_owed()
+            }
+            done => done,
+        }
     }
 
     /// Refuses a purge at a lost entry if the next entry names another era for it. The log would not open again.
@@ -310,6 +329,16 @@ impl Inner {
             stats.sealed(dek, wide(change.entries.len()), wide(bytes));
         }
     }
+}
+
+/// Returns `true` if `change` is empty, or a purge and nothing else.
+fn at_most_purges(change: &Change) -> bool {
+    change.entries.is_empty()
+        && change.meta.is_empty()
+        && change.vote.is_none()
+        && change.truncate.is_none()
+        && change.restart.or(change.committed).is_none()
+        && !change.clear_accepted
 }
 
 /// Returns the metadata after `change`, if it changes it.

@@ -90,6 +90,22 @@ fn a_restart_loop_costs_nothing_and_its_uses_are_counted() {
 }
 
 #[test]
+fn a_change_of_a_store_outdates_the_copy_from_before_the_start_and_costs_one() {
+    let machine = Machine::new(&["log"]);
+    let epoch = machine.epoch();
+    for run in 1..=3 {
+        let cold = format!("cold-{run}");
+        machine.copy(&cold);
+        let (_keyring, stores) = machine.start("node", &["log"]).unwrap();
+        for _ in 0..2 {
+            put(&stores[0]);
+            assert!(machine.refuses(&cold));
+            assert_eq!(machine.epoch(), epoch + run);
+        }
+    }
+}
+
+#[test]
 fn a_start_after_a_change_of_a_store_costs_one_and_outdates_the_copy() {
     let machine = Machine::new(&["log"]);
     let (keyring, stores) = machine.start("node", &["log"]).unwrap();
@@ -142,6 +158,32 @@ fn starts_that_fail_at_the_anchor_run_up_no_debt() {
     let failed = machine.open("node").set_anchor(Arc::new(Throttled(epoch - 1)), PATIENCE);
     assert!(matches!(failed, Err(Error::Unanchored(_))), "{failed:?}");
     assert_eq!(machine.open("node").epoch(), epoch);
+}
+
+#[test]
+fn no_store_changes_or_opens_changed_until_the_anchor_is_raised() {
+    let machine = Machine::new(&["log"]);
+    let log = machine.dir.path().join("node/log");
+    let open = |keyring: &Keyring| Store::open(log.as_path(), keyring, Options::new("log"));
+    let throttled = || {
+        let keyring = machine.open("node");
+        keyring.set_anchor(Arc::new(Throttled(machine.epoch())), PATIENCE).unwrap();
+        keyring
+    };
+    let store = open(&throttled()).unwrap();
+    for _ in 0..2 {
+        let mut change = Change::new();
+        change.vote(b"vote");
+        assert!(matches!(store.apply(change), Err(Error::Unanchored(_))));
+        assert!(store.state().vote.is_empty());
+    }
+    drop(store);
+
+    put(&machine.start("node", &["log"]).unwrap().1[0]);
+    let keyring = throttled();
+    for _ in 0..2 {
+        assert!(matches!(open(&keyring), Err(Error::Unanchored(_))));
+    }
 }
 
 #[test]

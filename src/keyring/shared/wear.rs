@@ -2,15 +2,18 @@
 //!
 //! The checkpoint of a start does two things, and is put off until one of them is needed:
 //!
-//! - It outdates the copies of the disk from before the start. That is needed once a store opens that is ahead of its
-//!   floor. A caller's own database may always be ahead, so its key file is written at every start.
+//! - It outdates the copies of the disk from before the start. That is needed once they may differ from it: when a
+//!   store opens that is ahead of its floor, and before a store changes. A caller's own database may always be ahead,
+//!   so its key file is written at every start.
 //! - It uses up the next epoch, which a write that missed the anchor may have too. That is needed before the next
 //!   change, or that write's file would pass for the changed one.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::{KeyFileWriter, Shared};
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::fs;
 use crate::keyring::registry::Owner;
 use crate::keyring::set::KeySet;
 use crate::keyring::transition::RESERVE;
@@ -53,6 +56,7 @@ impl Shared {
             && self.followers.floors().is_empty()
             && writer.set.keyspaces.values().all(|found| found.owner != Owner::Caller);
         writer.wear = Wear { is_anchored: true, is_owed, ..Wear::default() };
+        self.owes_anchor.store(is_owed, Ordering::Release);
         drop(writer);
         if anchored < epoch {
             // First, or each start that fails here would leave the anchor further behind.
@@ -66,23 +70,42 @@ impl Shared {
         if writer.wear.is_owed && !writer.wear.keeps_epoch {
             self.write_owed(writer)?;
             // If this fails, so does the next call, whose error is reported.
-            let _ = self.followers.raise_anchor(self.epoch());
+            let _ = self.raise_owed();
         }
         Ok(())
     }
 
+    /// Makes the checkpoint that was put off, or what is left of it after a failure.
+    pub(crate) fn checkpoint_if_owed(&self) -> Result<()> {
+        if !self.owes_anchor.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let mut writer = self.writer();
+        if writer.wear.is_owed {
+            self.write_owed(&mut writer)?;
+        }
+        drop(writer);
+        self.raise_owed()
+    }
+
     /// Makes the checkpoint that was put off, if an open store is ahead of its floor. The caller holds off changes.
     pub(super) fn checkpoint_if_ahead(&self) -> Result<()> {
-        let mut writer = self.writer();
+        if !self.owes_anchor.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let writer = self.writer();
         let is_ahead = |(id, sequence)| {
             writer.set.keyspaces.values().any(|found| found.id == id && found.floor < sequence)
         };
-        if !writer.wear.is_owed || !self.followers.floors().into_iter().any(is_ahead) {
+        if writer.wear.is_owed && !self.followers.floors().into_iter().any(is_ahead) {
             return Ok(());
         }
-        self.write_owed(&mut writer)?;
         drop(writer);
-        self.followers.raise_anchor(self.epoch())?;
+        match self.checkpoint_if_owed() {
+            // Opening needs no space. The store's first change tries again.
+            Err(Error::Io { source, .. }) if fs::is_full(&source) => return self.intact(),
+            done => done?,
+        }
         if self.followers.open().iter().any(|(_, store)| store.record().is_err()) {
             // The opening store tries again, and knows which failures it can bear.
             self.followers.changed();
@@ -108,6 +131,12 @@ impl Shared {
         writer.wear.is_owed = false;
         let set = writer.set.clone();
         self.write(writer, set).inspect_err(|_| writer.wear.is_owed = true)
+    }
+
+    fn raise_owed(&self) -> Result<()> {
+        self.followers.raise_anchor(self.epoch())?;
+        self.owes_anchor.store(false, Ordering::Release);
+        Ok(())
     }
 
     fn write_in_epoch(&self, writer: &mut KeyFileWriter, set: KeySet) -> Result<()> {

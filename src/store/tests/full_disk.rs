@@ -1,10 +1,13 @@
 //! A full disk leaves the store usable, and other failures are not mistaken for one.
 
+use std::time::Duration;
+
 use super::faulty::{BROKEN, FULL, Faulty, io_kind, size};
 use super::gate::returns;
 use super::*;
 use crate::fs::Loss;
 use crate::key::LockRecord;
+use crate::keyring::{Anchor as _, FileAnchor};
 use crate::wal::RESERVE;
 
 const NEXT: &str = "/raft/store.next.tmp";
@@ -227,6 +230,37 @@ fn opening_needs_no_space_to_record_a_newer_key_file() {
     let fs = Faulty::new(&disk);
     fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
     Store::open(fs.place(), &keyring, options()).unwrap();
+}
+
+/// Otherwise an attacker who fills the disk could undo a run with a copy from before it.
+#[test]
+fn without_space_for_the_checkpoint_of_a_start_a_store_opens_and_only_purges() {
+    let dir = tempfile::tempdir().unwrap();
+    let anchor = Arc::new(FileAnchor::create(dir.path().join("anchor")).unwrap());
+    let hold = |keyring: &Keyring| {
+        keyring.set_anchor(Arc::<FileAnchor>::clone(&anchor), Duration::from_secs(60)).unwrap();
+    };
+    let (disk, keyring, store) = fresh();
+    hold(&keyring);
+    store.apply(entries(1..=2, 1)).unwrap();
+    store.apply(change(|c| c.committed(id(2, 1)))).unwrap();
+
+    let (fs, epoch) = (Faulty::new(&disk.after_kill()), anchor.epoch().unwrap());
+    let keyring = fs.keyring();
+    fs.rule(|op, path| (op == "create" && path.ends_with("keys.tmp")).then_some(FULL));
+    hold(&keyring);
+    let store = Store::open(fs.place(), &keyring, options()).unwrap();
+    store.apply(change(|c| c.purge(id(1, 1)))).unwrap();
+    assert_eq!(io_kind(store.apply(change(|c| c.vote(b"vote")))), Some(FULL));
+
+    // The space of the prepared segment is enough.
+    store.inner.next.as_ref().unwrap().prepare().unwrap();
+    let disk = fs.disk.clone();
+    fs.rule(move |op, _| {
+        (op == "create" && disk.read_file(Path::new(NEXT)).is_some()).then_some(FULL)
+    });
+    store.apply(change(|c| c.vote(b"vote"))).unwrap();
+    assert!(anchor.epoch().unwrap() > epoch);
 }
 
 /// The uses can run out at any seal, also at one that follows a durable write.
