@@ -16,7 +16,7 @@ use crate::key::{Costs, Identity};
 pub struct KeyFileInspection {
     /// The cluster and node that the file claims to belong to.
     pub identity: Identity,
-    /// The epoch, which increases by one with every write of the key file.
+    /// The epoch, which increases with every change of the keys and every checkpoint.
     pub epoch: u64,
     /// The version of the lock record that it follows.
     pub kek_version: u64,

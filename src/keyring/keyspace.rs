@@ -85,9 +85,10 @@ impl Keyspace {
     /// Reserves at least `uses` uses of the active DEK now, so that no seal in this keyspace writes the key file.
     ///
     /// The key file counts a DEK's uses ahead of time; each record, cell and stream is one. By default the seal that
-    /// finds none left writes and syncs the file: the first after an unlock, and then one in 2²⁰. From this call on,
-    /// until the keyspace is closed, such a seal fails with [`Misuse::Unreserved`] instead. Call this again then, or
-    /// earlier when [`Keyspace::reserved`] runs low. It writes nothing while enough uses are left.
+    /// finds none left writes and syncs the file: the first after an unlock, and then one in 2²⁰, or fewer under an
+    /// [anchor](crate::Keyring::set_anchor). From this call on, until the keyspace is closed, such a seal fails with
+    /// [`Misuse::Unreserved`] instead. Call this again then, or earlier when [`Keyspace::reserved`] runs low. It writes
+    /// nothing while enough uses are left.
     ///
     /// Leave a margin: all keyspaces draw on the same uses, each thread takes up to 1,024 ahead, and a new DEK starts
     /// with 2²⁰. At the next start, reserved uses count as consumed.
