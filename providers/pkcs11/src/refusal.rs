@@ -52,18 +52,18 @@ impl fmt::Display for PinRefusal {
 impl std::error::Error for PinRefusal {}
 
 /// A file that is empty until a PIN is refused. It is locked until this is dropped, so processes try one at a time.
-pub(crate) struct Record(File);
+pub(crate) struct Record<'a>(File, &'a Path);
 
-impl Record {
+impl<'a> Record<'a> {
     /// Returns `None` if the file records a refusal.
-    pub(crate) fn open(path: &Path) -> Result<Option<Self>, WayError> {
+    pub(crate) fn open(path: &'a Path) -> Result<Option<Self>, WayError> {
         let open = || -> io::Result<_> {
             let mut options = OpenOptions::new();
             #[cfg(unix)]
             std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
             let file = options.write(true).create(true).truncate(false).open(path)?;
             file.lock()?;
-            Ok((file.metadata()?.len() == 0).then_some(Self(file)))
+            Ok((file.metadata()?.len() == 0).then_some(Self(file, path)))
         };
         open().map_err(|error| {
             let why = "no PIN is tried, because a refusal could not be recorded";
@@ -74,6 +74,8 @@ impl Record {
     /// Records a refusal as a length alone, which needs no space on a full disk.
     pub(crate) fn refuse(&self) -> io::Result<()> {
         self.0.set_len(1)?;
-        self.0.sync_all()
+        self.0.sync_all()?;
+        // The file may be new.
+        if cfg!(unix) { File::open(self.1.with_file_name("."))?.sync_all() } else { Ok(()) }
     }
 }
