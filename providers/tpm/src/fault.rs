@@ -4,8 +4,8 @@ use nodeseal::keyring::WayError;
 use tss_esapi::constants::response_code::{Tss2ResponseCode as Code, Tss2ResponseCodeKind as Kind};
 use tss_esapi::{Error, WrapperErrorKind};
 
-const PASSWORD: &str = "the TPM's owner hierarchy has a password: a new anchor needs none, \
-    and everything else needs none or its storage key at 0x81000001";
+const PASSWORD: &str = "the TPM's owner hierarchy has a password: remove it to create an anchor; \
+    for everything else, a storage key at 0x81000001 is enough";
 
 pub(crate) type Result<T, E = Fault> = core::result::Result<T, E>;
 
