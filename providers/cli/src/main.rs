@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::mpsc::channel;
+use std::thread;
 
 use nodeseal::keyring::{Provider, WayError};
 use nodeseal_cli::{Connection, Device};
@@ -14,11 +16,15 @@ fn connect(to: Connection) -> Result<Arc<dyn Provider>, WayError> {
         Device::Tpm(chip) => Arc::new(TpmProvider::new(&chip.tcti, Policy::Measured(chip.pcrs))),
         Device::Pkcs11(it) => {
             let token = Pkcs11Provider::new(it.module, &it.token, to.pin, &it.key_label);
-            let token = token.recording_refusal_in(to.refusal);
+            let token = Arc::new(token.recording_refusal_in(to.refusal));
             if to.generate_key {
-                token.generate_key()?;
+                // The store is held, so a token that hangs would keep out every change.
+                let (asked, (sender, answer)) = (Arc::clone(&token), channel());
+                let ask = move || drop(sender.send(asked.generate_key()));
+                thread::Builder::new().spawn(ask).map_err(|it| WayError::Gone(it.to_string()))?;
+                answer.recv_timeout(to.timeout).unwrap_or(Err(WayError::TimedOut))?;
             }
-            Arc::new(token)
+            token
         }
         Device::Kms(plugin) => {
             let ids: Vec<_> = plugin.key_ids.iter().map(String::as_str).collect();
