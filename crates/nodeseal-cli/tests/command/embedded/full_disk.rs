@@ -57,10 +57,18 @@ fn a_leak_is_dealt_with_when_nothing_else_fits() {
         rm /mnt/fill
         export NODESEAL_UNLOCK_KEY_FILE=new
         $N node add w2 && $N status && $N audit verify";
-    let data = Data::locked();
-    data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
-    let output = on_full_disk(&data, 0, SCRIPT);
-    assert!(!out(&output).contains("exposed   "), "{}", out(&output));
+    for has_method in [false, true] {
+        let data = Data::locked();
+        data.ok_with(&["secret", "create", "password", "-"], PAYLOAD);
+        if has_method {
+            data.ok_with(&["unlock-method", "add", "passphrase"], "a long phrase");
+        }
+        let output = on_full_disk(&data, 0, SCRIPT);
+        assert!(!out(&output).contains("exposed   "), "{}", out(&output));
+        assert!(
+            !out(&output).lines().any(|it| it.starts_with("method") && it.contains("passphrase"))
+        );
+    }
 }
 
 /// Their events fill several blocks, and another writer takes all space that becomes free.
