@@ -13,6 +13,7 @@ use nodeseal::{Error, Keyring, LockPolicy, Opened};
 
 use crate::fail::{Failure, Result};
 use crate::key::Key;
+use crate::method::settings;
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -142,6 +143,11 @@ fn unlock(
         Access::Read => Keyring::open_read_only(dir, &identity, policy)?,
     };
     match opened {
+        // With a device, no key is passed that would show a substituted store.
+        Opened::Unlocked(_) if settings::dir().is_ok() => Err(Failure::Refused(format!(
+            "the key file is not locked, so it may be forged: if it has no lock on purpose, unset {}",
+            settings::VARIABLE
+        ))),
         Opened::Unlocked(keyring) => Ok(keyring),
         Opened::Locked(locked) => {
             let key = key.ok_or(Error::KeyRequired)?;

@@ -125,7 +125,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<Method>> {
         let (kind, settings, problem) = if name == PASSPHRASE {
             (PASSPHRASE, String::new(), None)
         } else {
-            match Saved::read(dir, &name) {
+            match Saved::read(&name) {
                 Ok(saved) => {
                     let usable = device::hardware().and_then(|_| saved.check_pin());
                     (saved.device.kind(), saved.device.to_string(), usable.err())

@@ -7,7 +7,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 
 /// The variables that the command reads.
-const VARIABLES: [&str; 2] = ["NODESEAL_DATA_DIR", "NODESEAL_UNLOCK_KEY_FILE"];
+const VARIABLES: [&str; 3] =
+    ["NODESEAL_DATA_DIR", "NODESEAL_METHODS_DIR", "NODESEAL_UNLOCK_KEY_FILE"];
 
 /// Returns `true` if the text contains a key or a key share.
 pub(crate) fn is_secret(text: &str) -> bool {

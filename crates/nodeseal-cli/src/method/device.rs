@@ -90,7 +90,8 @@ pub struct KmsPlugin {
     /// The path of the plugin's Unix socket.
     #[arg(long, value_name = "FILE")]
     pub socket: PathBuf,
-    /// The start of the key IDs to accept: the key's name without its version. Can be repeated.
+    /// The start of the key IDs to accept. Google: the key's name and `/`. Vault: an empty string. AWS and Azure: the
+    /// whole ID. Can be repeated.
     #[arg(long = "key-id", required = true, value_name = "PREFIX")]
     pub key_ids: Vec<String>,
 }
@@ -110,9 +111,13 @@ impl Device {
             Self::Tpm(_) => Vec::new(),
             Self::Pkcs11(token) => vec![&mut token.module, &mut token.pin_file],
             Self::Kms(plugin) => {
-                // The provider knows the other forms of an address.
-                let text = plugin.socket.to_string_lossy();
-                let is_path = !text.starts_with("unix:") && !text.starts_with('@');
+                let text = plugin.socket.to_string_lossy().into_owned();
+                let path = text.strip_prefix("unix://").unwrap_or(&text);
+                // The provider refuses an abstract socket, and says why.
+                let is_path = !path.starts_with('@') && !text.starts_with("unix:///@");
+                if is_path && path != text {
+                    plugin.socket = path.into();
+                }
                 is_path.then_some(&mut plugin.socket).into_iter().collect()
             }
         };

@@ -74,8 +74,17 @@ fn unusable(error: io::Error) -> WayError {
 }
 
 /// Returns the provider for these settings. With `generate_key`, a token first gets a new key.
-pub(crate) fn connect(saved: &Saved, generate_key: bool) -> Result<Arc<dyn Provider>, WayError> {
+pub(crate) fn connect(
+    saved: &Saved,
+    retry_pin: bool,
+    generate_key: bool,
+) -> Result<Arc<dyn Provider>, WayError> {
     let hardware = device::hardware().map_err(unusable)?;
+    if retry_pin {
+        // The check fails if the record stays.
+        let _ = fs::remove_file(&saved.refusal);
+    }
+    saved.check_pin().map_err(unusable)?;
     let (mut device, mut pin) = (saved.device.clone(), SecretBytes::new());
     if let Device::Pkcs11(token) = &mut device {
         token.module = trust::library(&token.module).map_err(unusable)?;
@@ -88,13 +97,8 @@ pub(crate) fn connect(saved: &Saved, generate_key: bool) -> Result<Arc<dyn Provi
 
 /// Asks the device of a method, and checks that its answer opens the key file in `dir`.
 pub(crate) fn ask(dir: &Path, name: &str, retry_pin: bool) -> Result<Linked, WayError> {
-    let saved = Saved::read(dir, name).map_err(unusable)?;
-    if retry_pin && device::hardware().is_ok() {
-        // The check fails if the record stays.
-        let _ = fs::remove_file(&saved.refusal);
-    }
-    saved.check_pin().map_err(unusable)?;
-    let (timeout, provider) = (saved.timeout, connect(&saved, false)?);
+    let saved = Saved::read(name).map_err(unusable)?;
+    let (timeout, provider) = (saved.timeout, connect(&saved, retry_pin, false)?);
     let linked = |provider| Linked { name: name.to_owned(), provider, timeout };
     let (relay, relayed) = channel();
     let failed = try_on(dir, &linked(Arc::new(Relay(relay)))).err();
@@ -116,5 +120,20 @@ fn try_on(dir: &Path, device: &Linked) -> Result<(), WayError> {
     match Keyring::open_read_only(dir, &keys::inspect(dir)?.identity, LockPolicy::Locked)? {
         Opened::Locked(locked) => device.unlock(locked).map(drop),
         Opened::Unlocked(_) => Err(WayError::NoSlot),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Existing slots open only with this context.
+    #[test]
+    fn the_device_gets_the_context_and_then_the_digest() {
+        let (relay, relayed) = channel();
+        let bound =
+            Bound { provider: Arc::new(Relay(relay)), settings: [7; 32], known: OnceLock::new() };
+        assert!(bound.unwrap(b"context", b"blob").is_err());
+        assert_eq!(relayed.recv().unwrap().0, [&b"context"[..], &[7; 32]].concat());
     }
 }

@@ -1,5 +1,8 @@
-//! A device's files beside the key file: `NAME.method` with its settings in JSON, and for a token `NAME.refused`, which
-//! is empty until it refuses the PIN.
+//! A device's files: `NAME.method` with its settings in JSON, and for a token `NAME.refused`, which is empty until it
+//! refuses the PIN.
+//!
+//! They name code to load, files to read and the device to believe, all before anything is authenticated. So they are
+//! never in the data directory, where an attacker with the disk would choose them.
 
 use std::fs;
 use std::io::{self, ErrorKind, Read};
@@ -14,6 +17,7 @@ use super::trust;
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
+pub(crate) const VARIABLE: &str = "NODESEAL_METHODS_DIR";
 const VERSION: u32 = 1;
 /// The size limit of the settings, in bytes.
 const MAX: u64 = 64 << 10;
@@ -35,6 +39,24 @@ pub(crate) struct Saved {
     pub(super) refusal: PathBuf,
 }
 
+/// Returns the directory that the operator has named for these files.
+pub(crate) fn dir() -> io::Result<PathBuf> {
+    let named = std::env::var_os(VARIABLE).filter(|dir| !dir.is_empty()).map(PathBuf::from);
+    let why = "to this store's directory for device settings, on another volume than its data";
+    named.ok_or_else(|| io::Error::other(format!("set {VARIABLE} {why}")))
+}
+
+/// Like [`dir`], for new settings. Refuses a directory inside `data`.
+pub(crate) fn dir_outside(data: &Path) -> Result<PathBuf> {
+    let dir = dir().map_err(|error| Failure::Refused(error.to_string()))?;
+    let resolved = fs::canonicalize(&dir).map_err(Failure::io(&dir))?;
+    if fs::canonicalize(data).is_ok_and(|data| resolved.starts_with(data)) {
+        let why = "is inside the data directory: move it to another volume";
+        return Err(Failure::Refused(format!("{VARIABLE} {why}")));
+    }
+    Ok(dir)
+}
+
 fn paths(dir: &Path, name: &str) -> [PathBuf; 2] {
     ["method", "refused"].map(|end| dir.join(format!("{name}.{end}")))
 }
@@ -45,23 +67,34 @@ pub(crate) fn write(dir: &Path, name: &str, device: Device, timeout: u16) -> Res
     let device = device.absolute().map_err(Failure::io(&path))?;
     let text = serde_json::to_vec(&Stored { version: VERSION, timeout, device });
     let text = text.map_err(|error| Failure::Io(path.clone(), error.into()))?;
-    remove(dir, name)?;
+    discard(dir, name)?;
     stdio::write_new(&path, &[&text, b"\n"])
 }
 
-/// Removes the files of a method that has no slot.
-pub(crate) fn remove(dir: &Path, name: &str) -> Result<()> {
-    paths(dir, name).into_iter().try_for_each(|path| match fs::remove_file(&path) {
+/// Removes settings that got no slot. A refusal stays, or each repetition would cost the token a try.
+pub(crate) fn discard(dir: &Path, name: &str) -> Result<()> {
+    let [path, _] = paths(dir, name);
+    remove_file(path)
+}
+
+/// Removes the files of a method whose slot was removed.
+pub(crate) fn remove(name: &str) -> Result<()> {
+    dir().map_or(Ok(()), |dir| paths(&dir, name).into_iter().try_for_each(remove_file))
+}
+
+fn remove_file(path: PathBuf) -> Result<()> {
+    match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::Io(path, error)),
         _ => Ok(()),
-    })
+    }
 }
 
 impl Saved {
-    pub(crate) fn read(dir: &Path, name: &str) -> io::Result<Self> {
-        let [path, refusal] = paths(dir, name);
+    pub(crate) fn read(name: &str) -> io::Result<Self> {
+        let dir = dir()?;
+        let [path, refusal] = paths(&dir, name);
         let unusable = |why: &str| io::Error::other(format!("{} {why}", path.display()));
-        let file = match trust::open(dir, &format!("{name}.method")) {
+        let file = match trust::open(&dir, &format!("{name}.method")) {
             Err(error) if error.kind() == ErrorKind::NotFound => Err(unusable("is missing")),
             Err(error) if error.raw_os_error().is_some() => {
                 Err(unusable(&format!("cannot be opened: {error}")))
@@ -70,20 +103,52 @@ impl Saved {
         }?;
         let mut text = Vec::new();
         file.take(MAX).read_to_end(&mut text)?;
-        let stored =
-            serde_json::from_slice::<Stored>(&text).ok().filter(|it| it.version == VERSION);
+        Self::parse(&text, refusal).ok_or_else(|| unusable("is corrupted, or from a later version"))
+    }
+
+    fn parse(text: &[u8], refusal: PathBuf) -> Option<Self> {
         let Stored { timeout, device, .. } =
-            stored.ok_or_else(|| unusable("is corrupted, or from a later version"))?;
-        let (timeout, digest) = (Duration::from_secs(timeout.into()), Sha256::digest(&text).into());
-        Ok(Self { device, timeout, digest, refusal })
+            serde_json::from_slice::<Stored>(text).ok().filter(|it| it.version == VERSION)?;
+        let (timeout, digest) = (Duration::from_secs(timeout.into()), Sha256::digest(text).into());
+        Some(Self { device, timeout, digest, refusal })
     }
 
     /// Fails if a token has refused the PIN. Its provider does not try it again, because the token would lock itself.
     pub(super) fn check_pin(&self) -> io::Result<()> {
-        if fs::metadata(&self.refusal).is_ok_and(|found| found.len() > 0) {
-            let why = "the token has refused the PIN: correct its file, then run `unlock-method test --retry-pin`";
+        let is_token = matches!(self.device, Device::Pkcs11(_));
+        if is_token && fs::metadata(&self.refusal).is_ok_and(|found| found.len() > 0) {
+            let why = "the token has refused the PIN: correct its file, then pass --retry-pin to `unlock-method test` or `add`";
             return Err(io::Error::other(why));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KMS: &str =
+        r#"{"version":1,"timeout":10,"device":{"kms":{"socket":"/s","key_ids":[""]}}}"#;
+
+    fn parse(text: &str) -> Option<Saved> {
+        Saved::parse(text.as_bytes(), PathBuf::new())
+    }
+
+    #[test]
+    fn the_digest_is_that_of_the_whole_file() {
+        let digest = parse(&format!("{KMS}\n")).unwrap().digest;
+        // From sha256sum.
+        let expected = "1eb8ebced0498f2319be2199ee1681853e2685fd4f7cffaf33e5c9bcc85bf81c";
+        assert_eq!(digest.map(|byte| format!("{byte:02x}")).concat(), expected);
+    }
+
+    #[test]
+    fn other_versions_and_fields_are_refused() {
+        for (from, to) in
+            [(":1,", ":2,"), (":10,", ":65536,"), (":10,", ":10,\"a\":1,"), ("kms", "other")]
+        {
+            assert!(parse(&KMS.replace(from, to)).is_none(), "{to}");
+        }
     }
 }

@@ -73,7 +73,6 @@ impl Home<'_> {
                 is(&["keys", "log", "deliveries", "init.lock", "init.unfinished"])
                     || is(&["unlock-key.unfinished", "unlock-failures"])
                     || begins(&["audit.log", "keys/node.keys", "log/store.", "deliveries/"])
-                    || begins(&["keys/"]) && ends(&[".method", ".refused"])
                     || begins(&["log/"]) && ends(&[".wal", ".snap", ".spare", ".tmp", ".broken"])
             }
         }

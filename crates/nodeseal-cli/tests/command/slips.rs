@@ -48,6 +48,8 @@ impl Place {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("exec \"$0\" {line}"), env!("CARGO_BIN_EXE_nodeseal")]);
         command.env("NODESEAL_DATA_DIR", "data").env_remove("NODESEAL_UNLOCK_KEY_FILE");
+        let methods = if self.path("methods").exists() { "methods" } else { "" };
+        command.env("NODESEAL_METHODS_DIR", methods);
         command.current_dir(&self.0).stdin(Stdio::null());
         command
     }

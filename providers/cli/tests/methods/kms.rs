@@ -59,3 +59,14 @@ fn a_service_that_hangs_is_reported_and_holds_up_nobody_else() {
     place.ok("unlock-method rm a");
     assert_eq!(place.ok("unlock-method ls -q"), "b");
 }
+
+#[test]
+#[ignore = "needs python3 with venv, and PyPI"]
+fn the_next_method_opens_after_a_timeout_and_from_any_directory() {
+    let place = Place::new();
+    let [(_a, add_a), (_b, add_b)] = ["a", "b"].map(|name| plugin(&place, name));
+    place.ok(&format!("{add_a} --timeout 3 {KEY}"));
+    place.ok(&add_b.replace("--socket ", "--socket unix://"));
+    place.write("a/fault", "Decrypt hang -");
+    assert!(place.nodeseal("node add w1").current_dir("/").status().unwrap().success());
+}

@@ -7,6 +7,7 @@ mod tpm;
 
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::thread::sleep;
@@ -14,12 +15,13 @@ use std::time::Duration;
 
 const KEY: &str = "--unlock-key-file key";
 
-/// A working directory with a store in `data`, and its unlock key in `key`.
+/// A working directory with a store in `data`, its devices' settings in `methods`, and its unlock key in `key`.
 struct Place(tempfile::TempDir);
 
 impl Place {
     fn new() -> Self {
         let place = Self(tempfile::tempdir().unwrap());
+        fs::DirBuilder::new().mode(0o700).create(place.path("methods")).unwrap();
         place.ok(&format!("init {KEY}"));
         place
     }
@@ -32,6 +34,7 @@ impl Place {
         let mut command = Command::new(program);
         command.args(line.split(' ')).current_dir(&self.0).stdin(Stdio::null());
         command.env("NODESEAL_DATA_DIR", self.path("data")).env_remove("NODESEAL_UNLOCK_KEY_FILE");
+        command.env("NODESEAL_METHODS_DIR", self.path("methods"));
         command.env("SOFTHSM2_CONF", self.path("softhsm.conf"));
         command
     }

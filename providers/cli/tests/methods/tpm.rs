@@ -71,10 +71,10 @@ fn a_tpm_opens_the_store_for_every_kind_of_command() {
 fn neither_other_settings_nor_other_software_inherit_the_slot() {
     let place = Place::new();
     let (_tpm, port) = with_tpm(&place);
-    let settings = place.read("data/keys/tpm.method");
-    place.write("data/keys/tpm.method", &settings.replace("[11]", "[23]"));
+    let settings = place.read("methods/tpm.method");
+    place.write("methods/tpm.method", &settings.replace("[11]", "[23]"));
     assert_eq!(place.code("node add w1"), 3);
-    place.write("data/keys/tpm.method", &settings);
+    place.write("methods/tpm.method", &settings);
     place.ok("node add w1");
 
     boot_other_software(port);
@@ -82,7 +82,7 @@ fn neither_other_settings_nor_other_software_inherit_the_slot() {
     assert_eq!(place.code("node ls"), 3);
     place.ok(&format!("unlock-method rm tpm {KEY}"));
     // As an interrupted `add` or `rm` leaves them.
-    place.write("data/keys/tpm.method", "stale");
+    place.write("methods/tpm.method", "stale");
     assert_eq!(place.ok("unlock-method ls -q"), "");
     place.ok(&add(port));
     place.ok("node ls");

@@ -12,6 +12,9 @@ use crate::method::{PASSPHRASE, PEERS};
 #[derive(Subcommand)]
 pub(crate) enum UnlockMethod {
     /// Adds a way to open the store, once it has proven to work. Backups still need the unlock key.
+    ///
+    /// A device's settings go into the directory that NODESEAL_METHODS_DIR names. Create one for each store, on another
+    /// volume than its data, and set the variable for every command. While it is set, a store must be locked.
     #[command(subcommand)]
     Add(NewMethod),
     /// Lists the methods. Needs no key, and asks no device.
@@ -67,6 +70,9 @@ pub(crate) enum NewMethod {
         /// Generates a key on the token first. All stores that use this label move to the new key.
         #[arg(long)]
         generate_key: bool,
+        /// Tries a PIN although the token has refused it before. Never use it in a script: the token may lock itself.
+        #[arg(long)]
+        retry_pin: bool,
         #[command(flatten)]
         new: NewDevice,
     },

@@ -21,19 +21,22 @@ use crate::method::settings::{self, Saved};
 use crate::method::{self, Allowed, Method, PASSPHRASE, PEERS, link};
 use crate::{confirm, stdio};
 
+/// The number of providers that a key file holds at most.
+const MAX_DEVICES: usize = 4;
+
 pub(in crate::cluster) fn run(command: UnlockMethod) -> Result<ExitCode> {
     match command {
         UnlockMethod::Add(NewMethod::Passphrase { new_passphrase_file, data }) => {
             add_passphrase(&new_passphrase_file, &data)
         }
         UnlockMethod::Add(NewMethod::Tpm { chip, new }) => {
-            add_device(Device::Tpm(chip), &new, false)
+            add_device(Device::Tpm(chip), &new, false, false)
         }
-        UnlockMethod::Add(NewMethod::Pkcs11 { token, generate_key, new }) => {
-            add_device(Device::Pkcs11(token), &new, generate_key)
+        UnlockMethod::Add(NewMethod::Pkcs11 { token, generate_key, retry_pin, new }) => {
+            add_device(Device::Pkcs11(token), &new, retry_pin, generate_key)
         }
         UnlockMethod::Add(NewMethod::Kms { plugin, new }) => {
-            add_device(Device::Kms(plugin), &new, false)
+            add_device(Device::Kms(plugin), &new, false, false)
         }
         UnlockMethod::Ls { list, data } => show(&list, &data),
         UnlockMethod::Test { names, retry_pin, data } => test(names, retry_pin, &data),
@@ -52,24 +55,34 @@ fn add_passphrase(file: &Path, data: &Data) -> Result<ExitCode> {
     })
 }
 
-fn add_device(device: Device, new: &NewDevice, generate_key: bool) -> Result<ExitCode> {
+fn add_device(
+    device: Device,
+    new: &NewDevice,
+    retry_pin: bool,
+    generate_key: bool,
+) -> Result<ExitCode> {
     device::hardware().map_err(|error| Failure::Refused(error.to_string()))?;
-    let (name, dir) =
-        (new.name.as_deref().unwrap_or(device.kind()), Files::of(&new.data.data_dir).keys);
+    let name = new.name.as_deref().unwrap_or(device.kind());
+    let dir = settings::dir_outside(&new.data.data_dir)?;
     add(&new.data, name, &format!("{name}: {device}"), |keyring| {
+        // Before a token gets a new key, to which other stores would move.
+        if keyring.status().slots.iter().filter(|it| it.provider.is_some()).count() >= MAX_DEVICES {
+            let why = format!("a store has at most {MAX_DEVICES} devices: remove one first");
+            return Err(Failure::Refused(why));
+        }
         settings::write(&dir, name, device, new.timeout)?;
         // From the file, as every later command reads them.
-        let saved = Saved::read(&dir, name).map_err(|error| WayError::Gone(error.to_string()));
+        let saved = Saved::read(name).map_err(|error| WayError::Gone(error.to_string()));
         tell!("asking the device");
         let added = saved.and_then(|saved| {
-            let provider = link::connect(&saved, generate_key)?;
+            let provider = link::connect(&saved, retry_pin, generate_key)?;
             // It wraps the secret, and then proves that it can unwrap it.
             keyring.add_provider(name, &provider, saved.timeout * 2)
         });
         added.map_err(|error| {
             // After a failed write, the key file may have the slot.
             if !matches!(error, WayError::File(_)) {
-                let _ = settings::remove(&dir, name);
+                let _ = settings::discard(&dir, name);
             }
             failed(name, error)
         })
@@ -177,12 +190,12 @@ pub(super) fn removing(
 ) -> Result<ExitCode> {
     let before = names(session);
     let done = change(session);
-    let (after, dir) = (names(session), Files::of(session.dir()).keys);
+    let after = names(session);
     for name in before.iter().filter(|name| !after.contains(name)) {
         tell!("removed the unlock method {name}");
         // A revocation does not wait for the audit file.
         let recorded = record(session, Action::UnlockMethodChanged, format!("remove {name}"));
-        if let Err(failure) = recorded.and(settings::remove(&dir, name)) {
+        if let Err(failure) = recorded.and(settings::remove(name)) {
             tell!("warning: {failure}");
         }
     }

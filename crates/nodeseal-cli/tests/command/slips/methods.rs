@@ -45,8 +45,10 @@ fn add_tpm(place: &Place) {
     let provider: Arc<dyn Provider> = Arc::new(Bare);
     keyring(place).add_provider("tpm", &provider, Duration::from_secs(60)).unwrap();
     let settings = br#"{"version":1,"timeout":10,"device":{"tpm":{"pcrs":[7],"tcti":"none"}}}"#;
-    place.write("data/keys/tpm.method", settings);
-    chmod(place, "data/keys/tpm.method", 0o600);
+    fs::create_dir(place.path("methods")).unwrap();
+    chmod(place, "methods", 0o700);
+    place.write("methods/tpm.method", settings);
+    chmod(place, "methods/tpm.method", 0o600);
 }
 
 fn chmod(place: &Place, name: &str, mode: u32) {
@@ -150,7 +152,7 @@ fn a_leak_removes_every_method_and_replaces_the_payload_key() {
     let status = place.json("status --json --unlock-key-file new");
     assert!(status["methods"][0].is_null() && status["exposed"][0].is_null(), "{status}");
     assert_eq!(status["payload_keys"][0]["version"], 2);
-    assert!(changes(&place) == 2 && !place.path("data/keys/tpm.method").exists());
+    assert!(changes(&place) == 2 && !place.path("methods/tpm.method").exists());
 }
 
 #[test]
@@ -165,17 +167,48 @@ fn this_build_lists_and_removes_a_device_but_does_not_use_it() {
         1
     );
     assert_eq!(place.code("unlock-method add tpm --name ../b --pcrs 7 --tcti none"), 2);
-    for (name, open, closed) in
-        [("data/keys/tpm.method", 0o620, 0o600), ("data/keys", 0o777, 0o700)]
-    {
+    for (name, open, closed) in [("methods/tpm.method", 0o620, 0o600), ("methods", 0o777, 0o700)] {
         chmod(&place, name, open);
         assert_eq!(kind(), "unknown", "{name}");
         chmod(&place, name, closed);
     }
-    place.write("data/keys/tpm.method", b"{");
+    place.write("methods/tpm.method", b"{");
     assert_eq!(kind(), "unknown");
     place.ok(&format!("unlock-method rm tpm {KEY}"));
-    assert!(kind().is_empty() && !place.path("data/keys/tpm.method").exists());
+    assert!(kind().is_empty() && !place.path("methods/tpm.method").exists());
+}
+
+#[test]
+fn a_key_or_passphrase_is_typed_after_a_device_has_failed() {
+    // The first message is the device's error, and the second one the prompt.
+    let place = Place::locked();
+    add_tpm(&place);
+    assert_eq!(typed(&place, "secret ls", [b"", &place.read("key")]), 0);
+    let place = with_passphrase();
+    add_tpm(&place);
+    assert_eq!(typed(&place, "secret ls", [b"", format!("{PHRASE}\n").as_bytes()]), 0);
+}
+
+#[test]
+fn removing_the_lock_removes_every_method() {
+    let place = with_passphrase();
+    add_tpm(&place);
+    place.ok(&format!("remove-lock {KEY}"));
+    assert_eq!(place.ok("unlock-method ls -q"), "");
+    assert!(changes(&place) == 2 && !place.path("methods/tpm.method").exists());
+}
+
+#[test]
+fn a_store_without_a_lock_is_refused_where_devices_are_used() {
+    let place = Place::open();
+    fs::create_dir(place.path("methods")).unwrap();
+    for line in
+        ["node add w1", "secret ls", "store verify --dir data/log --keys data/keys --name cluster"]
+    {
+        assert_eq!(place.code(line), 1, "{line}");
+    }
+    fs::remove_dir(place.path("methods")).unwrap();
+    assert_eq!(place.ok("node ls -q").matches("w1").count(), 0);
 }
 
 #[test]
@@ -184,6 +217,6 @@ fn root_does_not_trust_the_settings_of_another_user() {
     let place = Place::locked();
     add_tpm(&place);
     assert_eq!(place.ok("unlock-method ls --format {{.Kind}}"), "tpm");
-    std::os::unix::fs::chown(place.path("data/keys/tpm.method"), Some(1000), None).unwrap();
+    std::os::unix::fs::chown(place.path("methods/tpm.method"), Some(1000), None).unwrap();
     assert_eq!(place.ok("unlock-method ls --format {{.Kind}}"), "unknown");
 }
