@@ -76,6 +76,9 @@ impl KeyIntent {
 
     /// Declares a leak, and makes `new` the only unlock key at once. Every manager replaces its DEK, and the payload
     /// key follows when all of them have.
+    ///
+    /// This node's passphrases and providers stay, and open the new keys. If the attacker could have added one, use
+    /// [`KeyIntent::slot_leak`].
     pub fn leak(new: &UnlockKey) -> Self {
         Self::of(Goal::Leak { new: NewKey::of(new), slots: None })
     }

@@ -3,7 +3,8 @@
 use super::Replica;
 use crate::cluster::procedure::{self, Facts};
 use crate::cluster::{Cluster, KeyIntent, KeyRefusal, KeyStep, Request, Unopened};
-use crate::error::{Misuse, Result};
+use crate::error::{Error, Misuse, Result};
+use crate::fs;
 use crate::store::Store;
 
 /// The number of consecutive rounds of maintenance that concurrent changes can explain.
@@ -64,7 +65,14 @@ impl<L> Replica<L> {
         };
         let step = procedure::next_step(&view, &facts, intent)?;
         match (&step, intent.leaked_slots()) {
-            (Ok(KeyStep::Propose(_)), Some(which)) => self.keyring.remove_slots(which)?,
+            (Ok(KeyStep::Propose(_)), Some(which)) => match self.keyring.remove_slots(which) {
+                // This is a part of the leak, so it may take the leak's space.
+                Err(Error::Io { source, .. }) if fs::is_full(&source) => {
+                    store.free_reserve();
+                    self.keyring.remove_slots(which)?;
+                }
+                removed => removed?,
+            },
             (Ok(KeyStep::Upkeep), _) if facts.is_held_back => self.order().skipped = None,
             _ => {}
         }
