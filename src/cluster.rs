@@ -75,6 +75,7 @@ mod apply;
 mod backup;
 mod command;
 mod dispatch;
+mod earlier;
 mod info;
 mod keys;
 mod leak;

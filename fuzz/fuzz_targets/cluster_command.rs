@@ -50,7 +50,12 @@ fuzz_target!(|data: &[u8]| {
                 }
             }
             Err(error) => {
-                assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
+                assert!(matches!(
+                    error,
+                    Error::Corrupted { .. }
+                        | Error::Unsupported { .. }
+                        | Error::EarlierRelease { .. }
+                ));
             }
         }
     }

@@ -13,7 +13,10 @@ fuzz_target!(|data: &[u8]| {
     let mut cluster = match Cluster::decode(data) {
         Ok(cluster) => cluster,
         Err(error) => {
-            assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
+            assert!(matches!(
+                error,
+                Error::Corrupted { .. } | Error::Unsupported { .. } | Error::EarlierRelease { .. }
+            ));
             return;
         }
     };

@@ -1,5 +1,6 @@
 //! The replicated command and its encoding.
 
+use super::earlier;
 use super::request::Request;
 use crate::error::Result;
 use crate::key::LockRecord;
@@ -50,10 +51,12 @@ impl Command {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) for malformed input, or
-    /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
+    /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) for malformed input,
+    /// [`Error::Unsupported`](crate::Error::Unsupported) for a newer format, or
+    /// [`Error::EarlierRelease`](crate::Error::EarlierRelease).
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("a command", FORMAT, bytes)
+            .map_err(|error| earlier::command(bytes).unwrap_or(error))
     }
 }
 

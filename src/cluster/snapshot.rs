@@ -7,12 +7,12 @@ use core::hash::{BuildHasherDefault, Hash, Hasher};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::Cluster;
 use super::keys::{HeldKey, Keys, MAX_FORMER, MAX_KEYS, StoredKey};
 use super::map::{Builder, Key, Map};
 use super::node::{Journal, Node};
 use super::object::{Referrer, Secret, Service, Task, TaskState};
 use super::small_map::SmallMap;
+use super::{Cluster, earlier};
 use crate::error::Result;
 use crate::grant::{Follow, Incarnation};
 use crate::id::{Folded, NodeId, SecretId, ServiceId, TaskId};
@@ -44,9 +44,11 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) for malformed input, or if the objects contradict each
-    /// other, or [`Error::Unsupported`](crate::Error::Unsupported) for a newer format.
+    /// other, [`Error::Unsupported`](crate::Error::Unsupported) for a newer format, or
+    /// [`Error::EarlierRelease`](crate::Error::EarlierRelease).
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         wire::decode("the cluster's state", FORMAT, bytes)
+            .map_err(|error| earlier::state(bytes).unwrap_or(error))
     }
 }
 
