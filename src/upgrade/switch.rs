@@ -3,16 +3,17 @@
 //! 1. The caller builds and verifies the new files in `upgrade.new`. The old ones are untouched, and the old release may
 //!    still use them between two attempts, so every attempt starts over.
 //! 2. The old files get a second name in `before-upgrade`.
-//! 3. The guard is written into the store's directory. From here on no release opens or creates the store, and every
-//!    attempt continues with the next step.
+//! 3. The guard, with a digest of the names in each of those two, is written into the store's directory. From here on no
+//!    release opens or creates the store, and every attempt continues with the next step.
 //! 4. Each new file is renamed over the old one, so that a key file is never absent. The other old files are removed.
 //! 5. The guard records that, `upgrade.new` is removed, and then the guard.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::crypto::sha256;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Lock, not_plain};
 pub(super) use crate::store::earlier::Stage;
@@ -78,6 +79,10 @@ impl Part {
         Self { dir, lock: "store.lock", owns }
     }
 
+    fn has(&self, name: &OsStr) -> bool {
+        name != self.lock && name.to_str().is_some_and(self.owns)
+    }
+
     fn below(&self, root: &Path) -> PathBuf {
         if self.dir.is_empty() { root.to_owned() } else { root.join(self.dir) }
     }
@@ -107,19 +112,34 @@ impl Switch {
         }
         let (mut stage, mut locks) = (earlier::stage(&*fs, &store)?, Vec::new());
         if stage != Stage::Current {
+            if !is_dry_run {
+                parts.iter().try_for_each(|part| refuse_foreign(&*fs, &part.below(root)))?;
+            }
             for part in parts {
                 locks.extend(lock(&*fs, &part.below(root).join(part.lock), is_dry_run)?);
             }
             stage = earlier::stage(&*fs, &store)?;
         }
-        Ok(Self {
-            fs,
-            root: root.to_owned(),
-            parts,
-            guard: store.join(GUARD),
-            stage,
-            _locks: locks,
-        })
+        let (root, guard) = (root.to_owned(), store.join(GUARD));
+        let switch = Self { fs, root, parts, guard, stage, _locks: locks };
+        if stage == Stage::Old && !switch.may_replace_old_copy()? {
+            let why = "the conversion needs the name `before-upgrade` for the old files: move that directory away";
+            return Err(Misuse::State(why).into());
+        }
+        Ok(switch)
+    }
+
+    /// An earlier attempt leaves only old files there, and only beside its new ones. Anything else is the operator's.
+    fn may_replace_old_copy(&self) -> Result<bool> {
+        let (fs, copy) = (&*self.fs, self.root.join(OLD_COPY));
+        if files(fs, &copy)?.is_none() {
+            return Ok(true);
+        }
+        let mut is_ours = files(fs, &self.staging())?.is_some();
+        for part in self.parts {
+            is_ours &= files(fs, &part.below(&copy))?.iter().flatten().all(|name| part.has(name));
+        }
+        Ok(is_ours)
     }
 
     pub(super) const fn stage(&self) -> Stage {
@@ -130,10 +150,10 @@ impl Switch {
         self.root.join(STAGING)
     }
 
-    /// Returns the directory with the old files, once it is complete.
+    /// Returns the directory with the old files, once the switch no longer needs it.
     pub(super) fn old_copy(&self) -> Result<Option<PathBuf>> {
         let path = self.root.join(OLD_COPY);
-        if earlier::stage(&*self.fs, fs::parent_dir(&self.guard))? == Stage::Old {
+        if earlier::stage(&*self.fs, fs::parent_dir(&self.guard))? != Stage::Current {
             return Ok(None);
         }
         Ok(files(&*self.fs, &path)?.map(|_| path))
@@ -141,6 +161,7 @@ impl Switch {
 
     /// Returns an empty directory for the new files, with the subdirectories of the parts.
     pub(super) fn prepare(&self) -> Result<PathBuf> {
+        self.clear(&self.root.join(OLD_COPY))?;
         self.renew(&self.staging()).map(|()| self.staging())
     }
 
@@ -169,28 +190,52 @@ impl Switch {
             }
             fs.at(&new).sync_dir()?;
         }
-        self.switch(false)
+        self.switch(&guard(&[COMMITTED, &self.digest(STAGING)?, &self.digest(OLD_COPY)?])?)
     }
 
     /// Completes a switch that was interrupted after its commit.
     pub(super) fn finish(&self) -> Result<()> {
-        self.switch(fs::read(&*self.fs, &self.guard, 512)? == guard(PLACED)?)
+        self.switch(&fs::read(&*self.fs, &self.guard, 512)?)
     }
 
     /// Repeats every write that it relies on, because what an earlier attempt left need not be durable.
-    fn switch(&self, is_placed: bool) -> Result<()> {
-        let fs = &*self.fs;
-        if !is_placed {
-            fs::replace(fs, &self.guard, &guard(COMMITTED)?)?;
-            self.parts.iter().try_for_each(|part| self.place(part))?;
+    fn switch(&self, guarded: &[u8]) -> Result<()> {
+        let (fs, placed) = (&*self.fs, guard(&[PLACED])?);
+        if guarded != placed {
+            // An operator may have made room on a full disk.
+            let is_whole = |dir: &str| {
+                self.digest(dir).map(|digest| guarded.windows(digest.len()).any(|it| it == digest))
+            };
+            if !is_whole(STAGING)? {
+                let why = "`upgrade.new` was changed, so the conversion cannot finish: move `before-upgrade`, \
+                           which has the old files, elsewhere and convert it there";
+                return Err(Misuse::State(why).into());
+            }
+            // The old copy still lists a file whose removal is not durable, and no file that has arrived since.
+            let old =
+                if is_whole(OLD_COPY)? { self.root.join(OLD_COPY) } else { self.root.clone() };
+            fs::replace(fs, &self.guard, guarded)?;
+            self.parts.iter().try_for_each(|part| self.place(part, &old))?;
         }
-        fs::replace(fs, &self.guard, &guard(PLACED)?)?;
+        fs::replace(fs, &self.guard, &placed)?;
         self.clear(&self.staging())?;
         fs::remove_if_there(fs, &self.guard)?;
         fs.at(fs::parent_dir(&self.guard)).sync_dir()
     }
 
-    fn place(&self, part: &Part) -> Result<()> {
+    /// Returns a digest of the names in `STAGING` or `OLD_COPY`.
+    fn digest(&self, dir: &str) -> Result<[u8; 32]> {
+        let (root, mut names) = (self.root.join(dir), Vec::new());
+        for part in self.parts {
+            for name in files(&*self.fs, &part.below(&root))?.unwrap_or_default() {
+                names.extend([part.dir.as_bytes(), b"/", name.as_encoded_bytes(), b"\0"].concat());
+            }
+        }
+        Ok(sha256::digest(&[dir.as_bytes(), &names]))
+    }
+
+    /// Puts the new files in place, and removes the other files that `old` has.
+    fn place(&self, part: &Part, old: &Path) -> Result<()> {
         let (fs, live, new) = (&*self.fs, part.below(&self.root), self.staged(part)?);
         let incoming = live.join(INCOMING);
         for name in &new {
@@ -200,8 +245,7 @@ impl Switch {
         }
         // A rename between two names of one file leaves both.
         fs::remove_if_there(fs, &incoming)?;
-        // By the old copy, so that nothing is removed that is not in it.
-        let old = self.owned(part, &part.below(&self.root.join(OLD_COPY)))?;
+        let old = self.owned(part, &part.below(old))?;
         for path in old.iter().filter(|name| !new.contains(name)).map(|name| live.join(name)) {
             // After a failed sync, only another removal becomes durable.
             let _ = fs.create_new(&path);
@@ -218,7 +262,7 @@ impl Switch {
 
     fn owned(&self, part: &Part, dir: &Path) -> Result<Vec<OsString>> {
         let mut names = self.fs.at(dir).list()?;
-        names.retain(|name| name != part.lock && name.to_str().is_some_and(part.owns));
+        names.retain(|name| part.has(name));
         Ok(names)
     }
 
@@ -257,18 +301,19 @@ fn files(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<OsString>>> {
     }
 }
 
+/// The directory's owner could replace its entries by links while root writes through them.
+fn refuse_foreign(fs: &dyn Fs, dir: &Path) -> Result<()> {
+    let failed = |error| Error::io("stat", dir, error);
+    let owner = fs.owner_of(&dir.join(".")).map_err(failed)?;
+    if matches!(owner, Some((1.., _))) && fs::own_user().map_err(failed)? == 0 {
+        let why = "the directory belongs to another user: convert it as that user";
+        return Err(Misuse::State(why).into());
+    }
+    Ok(())
+}
+
 fn lock(fs: &dyn Fs, path: &Path, is_shared: bool) -> Result<Option<Box<dyn Lock>>> {
     if !is_shared {
-        // The directory's owner could replace its entries by links while root writes through them.
-        let dir = fs::parent_dir(path).join(".");
-        let is_foreign = matches!(fs.owner_of(&dir), Ok(Some((1.., _))));
-        if is_foreign
-            && !matches!(fs.owner_of(path), Ok(Some((0, _))))
-            && fs::own_user().map_err(|e| Error::io("stat", &dir, e))? == 0
-        {
-            let why = "the directory belongs to another user: convert it as that user";
-            return Err(Misuse::State(why).into());
-        }
         // Locking would create a missing file for root.
         let _ = fs::create_in_dir(fs, path);
         return fs.at(path).lock().map(Some);
@@ -293,9 +338,9 @@ fn adopt(fs: &dyn Fs, path: &Path, like: &Path) -> Result<()> {
 }
 
 /// Returns a segment that is whole, or the old release would take it for a torn write and open the store.
-fn guard(record: &[u8]) -> Result<Vec<u8>> {
+fn guard(record: &[&[u8]]) -> Result<Vec<u8>> {
     let mut frames = Frames::new(0);
     frames.put_crc()?;
-    frames.put(RecordType::Metadata, &[record])?;
+    frames.put(RecordType::Metadata, record)?;
     Ok(frames.into_bytes())
 }
