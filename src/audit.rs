@@ -161,7 +161,7 @@ actions! {
     25 NodeUpdated "node.update" "A node's card or labels were changed. The detail says which, without the values.";
     26 NodeRemoved "node.remove" "A node was removed.";
     27 ServiceLabeled "service.label" "A service's labels were set, changed or removed. The detail lists their keys.";
-    28 Upgraded "upgrade" "The first release's files were converted. The detail says if a data directory is locked.";
+    28 Upgraded "upgrade" "The first release's files were converted. The detail is a warning, or the lock's state.";
     29 UnlockMethodChanged "unlock-method.change" "A passphrase or provider is being added, or was removed.";
 }
 

@@ -278,6 +278,11 @@ impl FileId {
     pub const fn new(device: u64, number: u64) -> Self {
         Self { device, number }
     }
+
+    #[cfg(all(feature = "upgrade", feature = "cluster"))]
+    pub(crate) const fn device(self) -> u64 {
+        self.device
+    }
 }
 
 /// An open directory.

@@ -117,22 +117,24 @@ impl OldCluster {
     /// Returns today's state, after authenticating every payload. Also returns the payloads that did not open in the
     /// first release either. They stay in the state.
     ///
-    /// `key` is needed if the state has a lock record that locks, unless the key can be retrieved from it.
+    /// `key` is needed if the state has a lock record that locks, unless the key can be retrieved from it. If such a
+    /// record has ever changed, the payload keys count as [exposed](crate::cluster::PayloadKeyInfo::exposed).
     ///
     /// # Errors
     ///
     /// Fails with [`Error::KeyRequired`] or [`Error::WrongKey`] without the lock record's key.
     pub fn convert(self, key: Option<&UnlockKey>) -> Result<(Cluster, Vec<Unopened>)> {
         let lock = self.lock.as_ref().map(|record| super::lock_record(record.expose(), key));
-        self.locked_with(lock.transpose()?, false)
+        self.locked_with(lock.transpose()?)
     }
 
-    /// Like [`OldCluster::convert`], with another lock record. `exposed` marks the payload keys.
+    /// Like [`OldCluster::convert`], with another lock record.
     pub(super) fn locked_with(
         mut self,
         lock: Option<LockRecord>,
-        exposed: bool,
     ) -> Result<(Cluster, Vec<Unopened>)> {
+        // The first release kept the payload key when a cluster was locked, and after a leak.
+        let exposed = lock.as_ref().is_some_and(|it| it.is_locked() && it.version() > 0);
         self.state.adopt_lock(lock, exposed);
         let state = Cluster::decode(self.state.encode().expose())?;
         let failed = state.unauthentic();

@@ -10,7 +10,9 @@ use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs};
 use crate::id::is_name;
 use crate::key::{Identity, Mode, Passphrase, UnlockKey};
+use crate::keyring::format::MAX_FILE;
 use crate::keyring::{Keyring, Location};
+use crate::secret::SecretBytes;
 
 mod read;
 mod report;
@@ -43,7 +45,7 @@ const PARTS: &[Part] = &[
 ///
 /// It keeps every object with its id and versions, the audit history, and the unlock key. The new files are written
 /// beside the old ones and verified before they replace them. After an error or a crash either are whole, and running
-/// it again finishes.
+/// it again finishes. Remove nothing from the directory until then.
 ///
 /// # Security
 ///
@@ -56,12 +58,12 @@ const PARTS: &[Part] = &[
 /// use nodeseal::upgrade::DataDirUpgrade;
 ///
 /// # let key = nodeseal::UnlockKey::generate()?;
-/// let upgraded = DataDirUpgrade::new("data").unlock_key(&key).run(|_| ())?;
-/// upgraded.notes.iter().for_each(|note| eprintln!("{note}"));
+/// let upgrade = DataDirUpgrade::new("data").unlock_key(&key);
+/// let upgraded = upgrade.run_with_notes(|_| (), |note| eprintln!("{note}"))?;
 /// if let Some(copy) = upgraded.old_copy {
-///     std::fs::remove_dir_all(copy)?;
+///     println!("once all is well, remove {}", copy.display());
 /// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// # Ok::<(), nodeseal::Error>(())
 /// ```
 #[derive(Debug)]
 #[must_use]
@@ -115,22 +117,35 @@ impl<'a> DataDirUpgrade<'a> {
     /// - [`Error::KeyRequired`], [`Error::WrongKey`] or [`Error::ExpectedLocked`] without the right key.
     /// - [`Error::Busy`] if another process has the directory open.
     /// - [`Error::Corrupted`], [`Error::Missing`] or [`Error::RolledBack`] if the old files are not intact.
-    /// - [`Misuse::State`] if root runs it on another user's directory, or a passphrase was not given.
+    /// - [`Misuse::State`] if root runs it on another user's directory, a passphrase was not given, the name
+    ///   `before-upgrade` is taken, or the new files of an interrupted run were removed.
     /// - [`Error::Io`] if reading or writing fails.
-    pub fn run(self, mut progress: impl FnMut(UpgradeProgress)) -> Result<DataDirUpgraded> {
-        let is_foreign = self.is_foreign_to_root()?;
-        let switch =
-            Switch::begin(Arc::clone(&self.fs), &self.dir, PARTS, self.is_dry_run || is_foreign)?;
+    pub fn run(self, progress: impl FnMut(UpgradeProgress)) -> Result<DataDirUpgraded> {
+        self.run_with_notes(progress, |_| ())
+    }
+
+    /// Like [`DataDirUpgrade::run`], and passes each of the [notes](DataDirUpgraded::notes) to `note` before the switch.
+    /// A run that finishes an interrupted switch no longer has them.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`DataDirUpgrade::run`].
+    ///
+    /// # Examples
+    ///
+    /// The [type's example](DataDirUpgrade#examples) prints them.
+    pub fn run_with_notes(
+        self,
+        mut progress: impl FnMut(UpgradeProgress),
+        mut note: impl FnMut(&UpgradeNote),
+    ) -> Result<DataDirUpgraded> {
+        let switch = Switch::begin(Arc::clone(&self.fs), &self.dir, PARTS, self.is_dry_run)?;
         let is_needed = !matches!(switch.stage(), Stage::Current);
-        if is_needed && is_foreign && !self.is_dry_run {
-            let why = "the data directory belongs to another user: run the upgrade as that user";
-            return Err(Misuse::State(why).into());
-        }
         let found = match switch.stage() {
             Stage::Current => Keyring::inspect(self.at(&self.dir, KEYS)).map(|_| None)?,
             Stage::Switching if self.is_dry_run => None,
             Stage::Switching => switch.finish().map(|()| None)?,
-            Stage::Old => Some(self.convert(&switch, &mut progress)?),
+            Stage::Old => Some(self.convert(&switch, &mut progress, &mut note)?),
         };
         Ok(DataDirUpgraded { is_needed, old_copy: switch.old_copy()?, ..found.unwrap_or_default() })
     }
@@ -139,13 +154,18 @@ impl<'a> DataDirUpgrade<'a> {
         mut self,
         switch: &Switch,
         progress: &mut dyn FnMut(UpgradeProgress),
+        note: &mut dyn FnMut(&UpgradeNote),
     ) -> Result<DataDirUpgraded> {
-        let file = OldKeyFile::read(&self.at(&self.dir, KEYS))?;
+        let (file, replaced) = self.key_file()?;
         let me = Identity::new(&valid(&file.cluster), &valid(&file.node))?;
         let keys = core::mem::take(&mut self.keys);
         let keyring = keys.open(&file)?;
         keyring.check(&me, false)?;
         let mut old = Old::read(&self, &keyring.keys, progress)?;
+        old.notes.extend(replaced);
+        if !matches!(keyring.mode, Mode::Locked) && self.has_keys_apart() {
+            old.notes.push(UpgradeNote::KeysCopied);
+        }
         if (me.cluster(), me.node()) != (&*file.cluster, &*file.node) {
             old.notes.push(UpgradeNote::Renamed(me.clone()));
         }
@@ -157,14 +177,17 @@ impl<'a> DataDirUpgrade<'a> {
         let later = old.cluster.lock().filter(|(later, _)| *later > version);
         old.notes.extend(later.map(|_| UpgradeNote::KeyChangeDropped));
         if self.is_dry_run {
-            let (state, unopened) = old.cluster.locked_with(None, false)?;
-            return Ok(DataDirUpgraded::of(&state, unopened, old.audit.as_ref(), old.notes));
+            let (state, unopened) = old.cluster.locked_with(None)?;
+            let report = DataDirUpgraded::of(&state, unopened, old.audit.as_ref(), old.notes);
+            report.notes.iter().for_each(note);
+            return Ok(report);
         }
         let new = New { of: &self, dir: switch.prepare()? };
         progress(step(UpgradeStep::Write));
         let created = keyring.create(self.at(&new.dir, KEYS), &me, false);
         let report = created.and_then(|keyring| new.fill(keyring, old, progress));
         let report = report.inspect_err(|_| switch.discard())?;
+        report.notes.iter().for_each(note);
         progress(step(UpgradeStep::Switch));
         switch.commit().map(|()| report)
     }
@@ -173,11 +196,22 @@ impl<'a> DataDirUpgrade<'a> {
         Location::on(Arc::clone(&self.fs), root.join(part))
     }
 
-    /// The owner of a directory can replace its entries while root writes there.
-    fn is_foreign_to_root(&self) -> Result<bool> {
-        let failed = |error| Error::io("stat", &self.dir, error);
-        let owner = self.fs.owner_of(&self.dir.join(".")).map_err(failed)?;
-        Ok(owner.is_some_and(|(user, _)| user != 0) && fs::own_user().map_err(failed)? == 0)
+    /// Reads the old key file, which a [`KeyFileUpgrade`] may have set aside.
+    fn key_file(&self) -> Result<(OldKeyFile, Option<UpgradeNote>)> {
+        match OldKeyFile::read(&self.at(&self.dir, KEYS)) {
+            Err(Error::Misuse(Misuse::State(_))) => {}
+            read => return read.map(|file| (file, None)),
+        }
+        let kept = self.dir.join(KEYS).join("node.keys.earlier");
+        let bytes = SecretBytes::from_vec(fs::read(&*self.fs, &kept, MAX_FILE)?);
+        let file = OldKeyFile::parse(bytes).map_err(|error| error.in_file(&kept))?;
+        Ok((file, Some(UpgradeNote::KeyFileReplaced)))
+    }
+
+    /// Returns `true` if the key file has a volume of its own.
+    fn has_keys_apart(&self) -> bool {
+        let id = |part: &str| self.fs.id_of(&self.dir.join(part).join(".")).ok().flatten();
+        id("").zip(id(KEYS)).is_some_and(|(dir, keys)| dir.device() != keys.device())
     }
 }
 

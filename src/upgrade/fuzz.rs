@@ -39,7 +39,7 @@ fn cluster(state: &[u8], mut commands: &[u8]) {
         drop(old.apply(old.applied().saturating_add(1), command));
         commands = rest;
     }
-    assert!(old.locked_with(None, false).is_ok() || !state.is_empty());
+    assert!(old.locked_with(None).is_ok() || !state.is_empty());
 }
 
 /// Authenticates the input's lines, which a fuzzer cannot. The last one stays as it is.

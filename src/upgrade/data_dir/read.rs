@@ -14,6 +14,9 @@ use crate::upgrade::store::OldStore;
 use crate::upgrade::switch::{UpgradeProgress, UpgradeStep};
 
 const AUDIT_ANCHOR: &str = "audit-anchor";
+const NOT_OF_INIT: Misuse = Misuse::State(
+    "no finished `init` has made this directory: convert a program's store with the library's StoreUpgrade",
+);
 
 pub(super) struct Old {
     pub(super) cluster: OldCluster,
@@ -32,7 +35,14 @@ impl Old {
         keys: &EarlierKeys,
         progress: &mut dyn FnMut(UpgradeProgress),
     ) -> Result<Self> {
-        let store = OldStore::open(of.at(&of.dir, LOG), keys, NAME)?;
+        let store =
+            OldStore::open(of.at(&of.dir, LOG), keys, NAME).map_err(|error| match error {
+                // Its store has another name.
+                Error::Unauthentic if of.fs.open_read(&of.dir.join(AUDIT)).is_err() => {
+                    NOT_OF_INIT.into()
+                }
+                other => other,
+            })?;
         let last = store.state().last.index;
         let (audit, notes) = match read_audit(of, &store) {
             Ok(audit) => (Some(audit), Vec::new()),
@@ -71,13 +81,13 @@ impl Old {
 
 fn read_audit(of: &DataDirUpgrade<'_>, store: &OldStore) -> Result<OldAudit> {
     let meta = |wanted| store.meta().find_map(|(name, value)| (name == wanted).then_some(value));
-    let key = meta(AUDIT_KEY).ok_or(Misuse::State("no finished `init` has made this directory"))?;
+    let key = meta(AUDIT_KEY).ok_or(NOT_OF_INIT)?;
     let anchor = meta(AUDIT_ANCHOR).map(TryInto::try_into).transpose();
     let anchor = anchor.map_err(|_| Error::corrupted("the audit anchor is not 48 bytes long"))?;
     let audit = OldAudit::read(&*of.fs, &of.dir.join(AUDIT), &AuditKey::from_bytes(key)?, anchor)?;
     let found = store.state().last.index;
     match audit.last_index.filter(|expected| *expected > found) {
-        Some(expected) => Err(Error::RolledBack { what: "log", found, expected }),
+        Some(expected) => Err(Error::RolledBack { what: "audited log", found, expected }),
         None => Ok(audit),
     }
 }

@@ -15,13 +15,13 @@ use crate::upgrade::audit::OldAudit;
 pub struct DataDirUpgraded {
     /// `false` if the directory was in today's format already.
     pub is_needed: bool,
-    /// The directory with the old files, if it exists.
+    /// The directory with the old files, if it exists and the conversion has finished.
     pub old_copy: Option<PathBuf>,
     /// The contents of the old files, or `None` if an earlier run has converted them.
     pub contents: Option<ClusterStats>,
     /// The number of old audit lines that were verified and kept.
     pub audit_lines: u64,
-    /// Warnings for the operator.
+    /// Warnings for the operator, unless an earlier run has converted the files.
     pub notes: Vec<UpgradeNote>,
 }
 
@@ -47,6 +47,11 @@ pub enum UpgradeNote {
     LockRemoved,
     /// The audit file did not verify, and a new one was started.
     AuditRestarted,
+    /// The key file had been converted on its own, and is converted again from `node.keys.earlier`. Changes since then
+    /// are only in the old copy.
+    KeyFileReplaced,
+    /// The key file has a volume of its own and no lock, and the conversion copies it to the directory's volume.
+    KeysCopied,
 }
 
 impl fmt::Display for UpgradeNote {
@@ -68,6 +73,13 @@ impl fmt::Display for UpgradeNote {
             }
             Self::AuditRestarted => f.write_str(
                 "the audit file does not verify, so a new one begins: nothing vouches for the old lines",
+            ),
+            Self::KeyFileReplaced => f.write_str(
+                "the key file was converted without its store, so the upgrade starts from node.keys.earlier: repeat \
+                 any later change of it",
+            ),
+            Self::KeysCopied => f.write_str(
+                "the key file is not locked, and the upgrade copies it from its own volume to the data directory's",
             ),
         }
     }

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::read::Old;
-use super::{AUDIT, AUDIT_KEY, DataDirUpgrade, DataDirUpgraded, KEYS, LOG, NAME, step};
+use super::{
+    AUDIT, AUDIT_KEY, DataDirUpgrade, DataDirUpgraded, KEYS, LOG, NAME, UpgradeNote, step,
+};
 use crate::audit::{Action, Event, Sink};
 use crate::audit_file::{AuditKey, FileSink};
 use crate::cluster::{Cluster, Replica};
@@ -34,11 +36,8 @@ impl New<'_> {
         progress: &mut dyn FnMut(UpgradeProgress),
     ) -> Result<DataDirUpgraded> {
         let (record, me) = (keyring.lock_record(), keyring.identity().clone());
-        let (is_locked, has_changed) = (record.is_locked(), record.version() > 0);
-        // The first release kept the payload key when a store was locked, and after a leak.
-        let exposed = is_locked && has_changed;
-        let record = (is_locked || has_changed).then_some(record);
-        let (state, unopened) = old.cluster.locked_with(record, exposed)?;
+        let record = (record.is_locked() || record.version() > 0).then_some(record);
+        let (state, unopened) = old.cluster.locked_with(record)?;
         let report = DataDirUpgraded::of(&state, unopened, old.audit.as_ref(), old.notes);
 
         let store = Store::create(self.of.at(&self.dir, LOG), &keyring, Options::new(NAME))?;
@@ -51,7 +50,7 @@ impl New<'_> {
             Replica::note_loss(&store, &mut change);
         }
         store.apply(change)?;
-        self.continue_audit(&keyring, old.audit, old.untold)?;
+        self.continue_audit(&keyring, old.audit, old.untold, &report.notes)?;
         drop((store, keyring));
 
         progress(step(UpgradeStep::Verify));
@@ -64,16 +63,25 @@ impl New<'_> {
         keyring: &Keyring,
         old: Option<OldAudit>,
         mut events: Vec<Event>,
+        notes: &[UpgradeNote],
     ) -> Result<()> {
         let (fs, path) = (&self.of.fs, self.dir.join(AUDIT));
         let node = Some(keyring.identity().node_id().clone());
         let event = |action| Event { node: node.clone(), ..Event::new(action, Time::now()) };
         let lock = if keyring.lock_record().is_locked() { "locked" } else { "off" };
-        let upgraded = || Event { detail: Some(lock.to_owned()), ..event(Action::Upgraded) };
+        // The state shows these for as long as they matter, and there may be many.
+        let is_shown = |note: &UpgradeNote| {
+            matches!(note, UpgradeNote::Unopened(_) | UpgradeNote::Undeliverable { .. })
+        };
+        let notes = notes.iter().filter(|note| !is_shown(note)).map(ToString::to_string);
+        // A leak's assessment takes the lock from the last one.
+        let details = notes.chain([lock.to_owned()]).map(Some);
+        let upgraded =
+            Vec::from_iter(details.map(|detail| Event { detail, ..event(Action::Upgraded) }));
         let keep = |key: &AuditKey| keyring.attach(AUDIT_KEY, key.expose());
         if let Some(old) = old {
             let key = AuditKey::generate()?;
-            events.push(upgraded());
+            events.extend(upgraded);
             old.continue_in(&**fs, &path, &key, &events)?;
             return keep(&key);
         }
@@ -82,7 +90,8 @@ impl New<'_> {
             Err(error) => return Err(error),
         }
         let first = event(Action::AuditRestarted);
-        FileSink::restart_on(Arc::clone(fs), path, &first, keep)?.0.record(&upgraded())
+        let sink = FileSink::restart_on(Arc::clone(fs), path, &first, keep)?.0;
+        upgraded.iter().try_for_each(|event| sink.record(event))
     }
 
     /// Opens the new files as a command would, and finishes any rotation of the payload key.

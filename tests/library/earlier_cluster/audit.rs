@@ -1,11 +1,14 @@
 //! The release's audit files: recognized, continued, and not vouched for once altered.
+#![expect(clippy::disallowed_methods, reason = "a test's own files")]
 
 use std::fs;
 use std::path::Path;
 
 use nodeseal::audit_file::{AuditKey, FileSink};
 use nodeseal::cluster::Replica;
-use nodeseal::upgrade::{DataDirUpgrade, KeyFileUpgrade, OldStore, convert_audit_file};
+use nodeseal::upgrade::{
+    DataDirUpgrade, KeyFileUpgrade, OldStore, UpgradeNote, convert_audit_file,
+};
 use nodeseal::{Error, ErrorKind, Identity};
 
 use super::{files, store, unpack};
@@ -63,6 +66,7 @@ fn an_altered_history_is_not_vouched_for() {
 
         let done = DataDirUpgrade::new(&dir).restart_audit().run(|_| ()).unwrap();
         assert_eq!((done.audit_lines, done.contents.unwrap().secrets), (0, 3));
+        assert!(matches!(done.notes[..], [UpgradeNote::AuditRestarted]));
         let new = fs::read_to_string(&file).unwrap();
         assert_eq!(verified_lines(&dir).unwrap(), new.lines().count() as u64);
         assert_eq!(fs::read_to_string(dir.join("audit.log.1")).ok(), change(&text));

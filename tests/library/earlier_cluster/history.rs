@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use nodeseal::cluster::Filter;
+use nodeseal::cluster::{Cluster, Command, Filter};
 use nodeseal::upgrade::OldCluster;
 use nodeseal::{Error, UnlockKey};
 
@@ -70,4 +70,37 @@ fn the_lock_record_converts_only_with_its_key() {
     assert!(matches!(convert(None), Err(Error::KeyRequired)));
     assert!(matches!(convert(Some(&other)), Err(Error::WrongKey)));
     assert!(convert(Some(&key)).unwrap().0.lock_record().unwrap().is_for(&key));
+}
+
+#[test]
+fn payload_keys_from_before_a_change_of_the_lock_are_exposed() {
+    let (lines, key) = history();
+    let convert = |bytes: &[u8]| OldCluster::decode(bytes).unwrap().convert(Some(&key)).unwrap().0;
+    let locked = &lines.last().unwrap().1;
+    let exposed = |state: Cluster| Vec::from_iter(state.payload_keys().iter().map(|it| it.exposed));
+    assert_eq!(exposed(convert(&without_lock(locked))), [false]);
+    assert_eq!(exposed(convert(locked)), [true]);
+}
+
+/// The record follows `format 1 · applied 2`, as `1 · length 1 · record 74`.
+fn without_lock(state: &[u8]) -> Vec<u8> {
+    assert_eq!(state[3..5], [1, 74]);
+    [&state[..3], &[0], &state[79..]].concat()
+}
+
+#[test]
+fn no_state_or_command_is_called_corrupted() {
+    let mut refused = 0;
+    for (word, bytes) in history().0 {
+        if word == "state" {
+            for result in [Cluster::decode(&without_lock(&bytes)), Cluster::decode(&bytes)] {
+                assert!(matches!(result, Err(Error::EarlierRelease { .. })), "{result:?}");
+            }
+        } else if let Err(error) = Command::decode(&bytes) {
+            assert!(matches!(error, Error::EarlierRelease { .. }), "{error}");
+            refused += 1;
+        }
+    }
+    // The history has that many reports of keys, lock records and re-sealings.
+    assert!(refused >= 45 + 36 + 17, "{refused}");
 }

@@ -8,8 +8,8 @@ use nodeseal::audit_file::FileSink;
 use nodeseal::cluster::{Filter, Found, Leak, LeakFinding, Replica, Request, TaskState};
 use nodeseal::id::{NodeId, TaskId};
 use nodeseal::time::Time;
-use nodeseal::upgrade::{DataDirUpgrade, UpgradeNote};
-use nodeseal::{Error, UnlockKey};
+use nodeseal::upgrade::{DataDirUpgrade, KeyFileUpgrade, UpgradeNote};
+use nodeseal::{Error, Identity, Misuse, UnlockKey};
 use serde_json::Value;
 
 use super::{DATA, delivered, files, key_in, store, unpack};
@@ -165,6 +165,64 @@ fn a_snapshot_and_later_entries_convert_with_every_version() {
         let again = upgrade(&dir, None).run(|_| ()).unwrap();
         assert!(!again.is_needed && again.old_copy == done.old_copy && files(&dir) == before);
     }
+}
+
+#[test]
+fn a_directory_converts_after_its_key_file_was_converted_alone() {
+    let (root, fixture) = (unpack("rotated/state.tar.xz"), Path::new(DATA).join("rotated"));
+    let (dir, key) = (root.path().join("data"), key_in(&fixture.join("unlock.key")).unwrap());
+    let me = Identity::new("default", "node").unwrap();
+    drop(KeyFileUpgrade::new().unlock_key(&key).run(dir.join("keys"), &me).unwrap());
+    let before = files(&dir);
+    let done = upgrade(&dir, Some(&key)).run(|_| ()).unwrap();
+    assert!(matches!(done.notes[..], [UpgradeNote::KeyFileReplaced]));
+    assert!(files(&done.old_copy.unwrap()) == before);
+    assert!(!dir.join("keys/node.keys.earlier").exists());
+    assert_eq!(delivered(&open(&dir, Some(&key)).view(), "w1").len(), 7);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn an_unlocked_key_file_on_its_own_volume_is_reported() {
+    use std::os::unix::fs::{MetadataExt, symlink};
+
+    let (root, volume) =
+        (unpack("unlocked/state.tar.xz"), tempfile::tempdir_in("/dev/shm").unwrap());
+    let (dir, keys) = (root.path().join("data"), root.path().join("data/keys"));
+    let before = files(&dir);
+    fs::copy(keys.join("node.keys"), volume.path().join("node.keys")).unwrap();
+    fs::remove_dir_all(&keys).unwrap();
+    symlink(volume.path(), &keys).unwrap();
+    let is_apart = dir.metadata().unwrap().dev() != keys.metadata().unwrap().dev();
+    let planned = upgrade(&dir, None).dry_run().run(|_| ()).unwrap();
+    assert_eq!(matches!(planned.notes[..], [UpgradeNote::KeysCopied]), is_apart);
+    let done = upgrade(&dir, None).run(|_| ()).unwrap();
+    assert!(files(&done.old_copy.unwrap()) == before && keys.is_symlink());
+    assert_eq!(delivered(&open(&dir, None).view(), "w1").len(), 7);
+}
+
+#[cfg(unix)]
+#[test]
+fn root_does_not_convert_another_users_directory() {
+    let root = unpack("unlocked/state.tar.xz");
+    let (dir, before) = (root.path().join("data"), files(root.path()));
+    // Only root can give it away. The lock files stay root's.
+    if std::os::unix::fs::chown(&dir, Some(4321), None).is_ok() {
+        assert!(matches!(upgrade(&dir, None).run(|_| ()), Err(Error::Misuse(Misuse::State(_)))));
+        upgrade(&dir, None).dry_run().run(|_| ()).unwrap();
+        assert!(files(root.path()) == before);
+    }
+}
+
+#[test]
+fn a_programs_store_is_not_called_corrupted() {
+    let root = unpack("store/stores.tar.xz");
+    let dir = root.path().join("zero");
+    fs::create_dir(dir.join("log")).unwrap();
+    for name in files(&dir.join("raft")).into_keys() {
+        fs::copy(dir.join("raft").join(&name), dir.join("log").join(name)).unwrap();
+    }
+    assert!(matches!(upgrade(&dir, None).run(|_| ()), Err(Error::Misuse(Misuse::State(_)))));
 }
 
 #[test]
