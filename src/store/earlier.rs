@@ -71,10 +71,10 @@ fn is_old_segment(fs: &dyn Fs, path: &Path) -> Option<bool> {
 
 #[cfg(feature = "upgrade")]
 impl super::Options<'_> {
-    /// Returns the store's name, and the least sequence that its anchor allows.
-    pub(crate) fn expectation(&self) -> Result<(&str, u64)> {
+    /// Returns the store's name, and its anchor.
+    pub(crate) fn expectation(&self) -> Result<(&str, super::StoreAnchor)> {
         self.check()?;
-        Ok((&self.name, self.not_before.unwrap_or_default().sequence))
+        Ok((&self.name, self.not_before.unwrap_or_default()))
     }
 
     /// Returns the options for building a store that continues at `sequence`, so that anchors stay valid.

@@ -32,6 +32,9 @@ use crate::wal::{self, SegmentItem, SegmentReader};
 /// The length of each of the witness's two cells, and the distance between them.
 const CELL: usize = 57;
 const SECTOR: usize = 512;
+/// The longest head that an embedder is expected to put before a command or a state of the cluster, in bytes.
+#[cfg(feature = "cluster")]
+const WRAPPER: usize = 16;
 
 /// A store of the first release, open for reading. It takes no lock and writes nothing.
 ///
@@ -199,6 +202,35 @@ impl<'a> OldStore<'a> {
         }
         Ok(Some(reader))
     }
+
+    /// Returns `true` if a cluster's state begins within the snapshot's first 16 bytes. Only an
+    /// [`OldCluster`](super::OldCluster) reads such a state.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`OldStore::snapshot`] and [`StreamReader::verify`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use nodeseal::upgrade::{EarlierKeys, OldStore};
+    /// # fn check(keys: &EarlierKeys) -> nodeseal::Result<()> {
+    /// assert!(OldStore::open("data/log", keys, "cluster")?.has_cluster_state()?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[cfg(feature = "cluster")]
+    pub fn has_cluster_state(&self) -> Result<bool> {
+        let Some(mut reader) = self.snapshot()? else { return Ok(false) };
+        let mut decoded = unwrapped(reader.next_chunk()?).map(crate::cluster::Cluster::decode);
+        Ok(decoded.any(|it| matches!(it, Err(Error::EarlierRelease { .. }))))
+    }
+}
+
+/// Returns the ends of `bytes` that may be a command or a state, by their format byte.
+#[cfg(feature = "cluster")]
+fn unwrapped(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    (0..WRAPPER).filter_map(move |at| bytes.get(at..)).filter(|rest| rest.starts_with(&[1]))
 }
 
 /// Returns the greater of the witness's two sequence numbers. One that opens is enough.

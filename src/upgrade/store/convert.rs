@@ -9,7 +9,7 @@ use super::new_store::NewStore;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::Fs;
 use crate::keyring::{Keyring, Location};
-use crate::seal::LogId;
+use crate::seal::Era;
 use crate::store::{Options, Store};
 use crate::upgrade::records::EarlierKeys;
 use crate::upgrade::switch::{Part, Stage, Switch, UpgradeProgress, UpgradeStep};
@@ -61,7 +61,7 @@ pub struct StoreUpgraded {
 
 impl<'a> StoreUpgrade<'a> {
     /// Prepares the conversion of the store at `location`. `keyring` is the converted key file, which must still hold
-    /// the earlier DEKs. Of `options`, the name, the segment size, the spare and the anchor's sequence count.
+    /// the earlier DEKs. Of `options`, the name, the segment size, the spare and the anchor count.
     pub fn new(location: impl Into<Location>, keyring: &'a Keyring, options: Options<'a>) -> Self {
         let (location, progress) = (location.into(), Box::new(drop::<UpgradeProgress>));
         Self { location, keyring, options, is_dry_run: false, progress }
@@ -85,11 +85,29 @@ impl<'a> StoreUpgrade<'a> {
     ///
     /// # Errors
     ///
-    /// Fails like [`StoreUpgrade::run_with`], and with [`Misuse::State`] for entries that would mean something else
-    /// today: those of the openraft adapter, which has its own conversion, and commands of a cluster.
+    /// Fails like [`StoreUpgrade::run_with`], and with [`Misuse::State`] for contents that would mean something else
+    /// today: those of the openraft adapter, which has its own conversion, and the commands or state of a cluster. If
+    /// yours only resemble them, use [`NewStore::copy`].
     pub fn run(self) -> Result<StoreUpgraded> {
         self.run_with(|old, new| {
-            new.copy_checked(old, |id, entry| keeps_its_meaning(id, entry, id == old.state().last))
+            // A compacted log has no entry to judge by. The adapter's `meta` began with an optional id.
+            if let Some(reader) = old.snapshot()? {
+                let info = reader.info();
+                refuse_leader(info.at.era, info.meta.get(1..).unwrap_or_default())?;
+            }
+            #[cfg(feature = "cluster")]
+            if old.has_cluster_state()? {
+                let why = "the snapshot is the state of a cluster: replay it with `OldCluster`";
+                return Err(Misuse::State(why).into());
+            }
+            new.copy_checked(old, |id, entry| {
+                if id == old.state().last {
+                    refuse_leader(id.era, entry)?;
+                }
+                #[cfg(feature = "cluster")]
+                refuse_command(entry)?;
+                Ok(())
+            })
         })
     }
 
@@ -98,9 +116,11 @@ impl<'a> StoreUpgrade<'a> {
     /// # Errors
     ///
     /// - [`Error::Busy`] while a program of any release has the old store open.
-    /// - [`Misuse::KeyspaceRegistered`] if the name belongs to another keyspace.
-    /// - [`Misuse::State`] if root runs it on another user's directory.
-    /// - [`Error::RolledBack`] if the log is older than the anchor.
+    /// - [`Misuse::KeyspaceRegistered`] if the name belongs to another keyspace. If that is an interrupted
+    ///   attempt's, whose `upgrade.new` was removed, call [`Keyring::forget`].
+    /// - [`Misuse::State`] if root runs it on another user's directory, the name `before-upgrade` is taken, or the new
+    ///   files of an interrupted switch were removed.
+    /// - [`Error::RolledBack`] if the log or the old key file is older than the anchor.
     /// - Any error of `fill`, [`EarlierKeys::of`], [`OldStore::open`], [`Store::create`] or [`Store::apply`].
     ///
     /// # Examples
@@ -145,12 +165,17 @@ impl<'a> StoreUpgrade<'a> {
         switch: &Switch,
         fill: impl FnOnce(&OldStore<'_>, &mut NewStore<'_>) -> Result<()>,
     ) -> Result<u64> {
-        let (keyring, (name, anchored)) = (self.keyring, self.options.expectation()?);
+        let (keyring, (name, anchor)) = (self.keyring, self.options.expectation()?);
         let keys = EarlierKeys::of(keyring)?;
         let old = OldStore::open(self.location.clone(), &keys, name)?;
         let sequence = old.state().sequence;
-        if sequence < anchored {
-            return Err(Error::RolledBack { what: "log", found: sequence, expected: anchored });
+        // The converted key file's own epoch has been raised since.
+        for (what, found, expected) in
+            [("log", sequence, anchor.sequence), ("old key file", keys.0.epoch, anchor.epoch)]
+        {
+            if found < expected {
+                return Err(Error::RolledBack { what, found, expected });
+            }
         }
         let write = |store, progress: &mut dyn FnMut(UpgradeProgress)| {
             let mut new = NewStore::new(store, &old, progress);
@@ -178,17 +203,21 @@ impl<'a> StoreUpgrade<'a> {
     }
 }
 
-fn keeps_its_meaning(id: LogId, entry: &[u8], is_last: bool) -> Result<()> {
-    // The adapter began each entry with its leader's id.
-    let is_leader = |len| entry.get(..len).map(EarlierKeys::era_of_leader) == Some(id.era);
-    if is_last && (1..=LEADER).any(is_leader) {
-        let what = "the store's eras come from `Era::of_leader`: convert it with its raft adapter";
-        return Err(Misuse::State(what).into());
+/// The adapter began each id, and so each entry, with its leader's id.
+fn refuse_leader(era: Era, bytes: &[u8]) -> Result<()> {
+    if (1..=LEADER).any(|len| bytes.get(..len).map(EarlierKeys::era_of_leader) == Some(era)) {
+        let why = "the store's eras come from `Era::of_leader`: convert it with its raft adapter";
+        return Err(Misuse::State(why).into());
     }
-    #[cfg(feature = "cluster")]
-    if crate::cluster::Command::decode(entry).is_ok() {
-        let what = "the store holds commands of a cluster: replay them with `OldCluster`";
-        return Err(Misuse::State(what).into());
+    Ok(())
+}
+
+#[cfg(feature = "cluster")]
+fn refuse_command(entry: &[u8]) -> Result<()> {
+    let mut decoded = super::unwrapped(entry).map(crate::cluster::Command::decode);
+    if decoded.any(|it| matches!(it, Ok(_) | Err(Error::EarlierRelease { .. }))) {
+        let why = "the store holds commands of a cluster: replay them with `OldCluster`";
+        return Err(Misuse::State(why).into());
     }
     Ok(())
 }

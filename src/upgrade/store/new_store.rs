@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, Write};
 use sha2::{Digest, Sha256};
 
 use super::OldStore;
-use crate::error::{Error, Result};
+use crate::error::{Error, Misuse, Result};
 use crate::length::wide;
 use crate::seal::{LogId, StreamReader};
 use crate::store::{Change, SnapshotWriter, Store};
@@ -148,17 +148,17 @@ impl<'a> NewStore<'a> {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::RolledBack`] if entries after `at` are purged, with the error of `write`, or like
+    /// Fails with [`Misuse::State`] if entries after `at` are purged, with the error of `write`, or like
     /// [`Store::install`].
     pub fn snapshot(
         &mut self,
         at: LogId,
         write: impl FnOnce(&mut dyn Write) -> Result<Vec<u8>>,
     ) -> Result<()> {
-        let expected = self.given.purged;
-        if at.position() < expected.position() {
-            let (found, expected) = (at.index, expected.index);
-            return Err(Error::RolledBack { what: "snapshot", found, expected });
+        if at.position() < self.given.purged.position() {
+            let why = "the snapshot covers less than was purged: leave it out, or give a newer one, with \
+                       StoreUpgrade::run_with";
+            return Err(Misuse::State(why).into());
         }
         self.flush()?;
         let writer = self.store.as_ref().map(Store::write_snapshot).transpose()?;

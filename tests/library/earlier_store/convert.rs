@@ -166,7 +166,7 @@ fn a_refusal_leaves_the_directory_and_the_name_as_they_were() {
     let old = |disk: &SimFs| files(disk).split_off(Path::new("/raft"));
     let (disk, keyring) = fixture("gap");
     let before = old(&disk);
-    assert!(matches!(convert(&disk, &keyring), Err(Error::RolledBack { what: "snapshot", .. })));
+    assert!(matches!(convert(&disk, &keyring), Err(Error::Misuse(Misuse::State(_)))));
     assert!(old(&disk) == before);
     assert!(!keyring.forget("raft").unwrap());
 
@@ -179,6 +179,10 @@ fn a_refusal_leaves_the_directory_and_the_name_as_they_were() {
     let anchored = options().not_before(StoreAnchor { epoch: 1, sequence: 25 });
     let refused = StoreUpgrade::new(at(&disk, "/raft"), &keyring, anchored).run();
     assert!(matches!(refused, Err(Error::RolledBack { what: "log", found: 24, .. })));
+    // The conversion of the key file has raised its epoch to that.
+    let anchored = options().not_before(StoreAnchor { epoch: 3, sequence: 24 });
+    let refused = StoreUpgrade::new(at(&disk, "/raft"), &keyring, anchored).run();
+    assert!(matches!(refused, Err(Error::RolledBack { found: 2, expected: 3, .. })));
 
     let other = keyring.keyspace("raft").unwrap().id();
     let refused = convert(&disk, &keyring);
@@ -190,17 +194,24 @@ fn a_refusal_leaves_the_directory_and_the_name_as_they_were() {
 #[cfg(feature = "cluster")]
 #[test]
 fn a_log_of_commands_is_not_merely_sealed_again() {
-    let archive = "tests/data/releases/ad94381/unlocked/state.tar.xz";
-    let (dir, mut tar) = (tempfile::tempdir().unwrap(), std::process::Command::new("tar"));
-    tar.args(["--no-same-owner", "-xpJf"]).arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(archive));
-    assert!(tar.arg("-C").arg(dir.path()).status().unwrap().success());
-    let text = std::fs::read_to_string(dir.path().join("data/keys/node.keys")).unwrap();
-    let fact = |name| text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
-    let me = nodeseal::Identity::new(fact("cluster "), fact("node ")).unwrap();
-    let keyring = KeyFileUpgrade::new().run(dir.path().join("data/keys"), &me).unwrap();
-    let options = nodeseal::store::Options::new("cluster");
-    let refused = StoreUpgrade::new(dir.path().join("data/log"), &keyring, options).dry_run().run();
-    assert!(matches!(refused, Err(Error::Misuse(Misuse::State(_)))), "{refused:?}");
+    // The second is refused by its snapshot, as a compacted log must be.
+    for (name, reason) in [("unlocked", "commands"), ("rotated", "snapshot")] {
+        let fixture =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/releases/ad94381").join(name);
+        let (dir, mut tar) = (tempfile::tempdir().unwrap(), std::process::Command::new("tar"));
+        tar.args(["--no-same-owner", "-xpJf"]).arg(fixture.join("state.tar.xz"));
+        assert!(tar.arg("-C").arg(dir.path()).status().unwrap().success());
+        let saved = std::fs::read(fixture.join("unlock.key")).ok();
+        let key = saved.map(|saved| nodeseal::UnlockKey::from_saved(&saved).unwrap());
+        let keys = key.iter().fold(KeyFileUpgrade::new(), KeyFileUpgrade::unlock_key);
+        let me = nodeseal::Identity::new("default", "node").unwrap();
+        let keyring = keys.run(dir.path().join("data/keys"), &me).unwrap();
+        let options = nodeseal::store::Options::new("cluster");
+        let refused =
+            StoreUpgrade::new(dir.path().join("data/log"), &keyring, options).dry_run().run();
+        let Err(Error::Misuse(Misuse::State(why))) = refused else { panic!("{refused:?}") };
+        assert!(why.contains(reason), "{why}");
+    }
 }
 
 #[cfg(unix)]
