@@ -3,4 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|data: &[u8]| nodeseal::fuzzing::upgrade(data));
+fuzz_target!(|data: &[u8]| {
+    nodeseal::fuzzing::upgrade(data);
+    let _ = nodeseal_raft::upgrade::ends_with_command(data);
+});

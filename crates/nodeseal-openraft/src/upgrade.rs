@@ -24,7 +24,7 @@ use crate::entry::{EntryData, stored};
 /// # Errors
 ///
 /// Fails like [`StoreUpgrade::run_with`], with [`Error::Stream`] if the stored values are not of the types of `C`, or
-/// with [`Misuse::State`] if an entry ends with a command of the cluster.
+/// with [`Misuse::State`] if an entry ends with a command of the cluster, or the snapshot is its state.
 ///
 /// # Examples
 ///
@@ -46,6 +46,10 @@ where
     C::Entry: EntryData<C> + Data,
 {
     upgrade.run_with(|old, new| {
+        if old.has_cluster_state()? {
+            let what = "the snapshot is the state of a cluster: convert it with `fold`";
+            return Err(Misuse::State(what).into());
+        }
         let (state, purged) = (hard_state::<C>(old)?, old.state().purged);
         // A log that began at a later index has a start that no leader wrote.
         let start = state.purged.as_ref().filter(|id| id.index == purged.index);
@@ -71,24 +75,25 @@ where
     })
 }
 
-/// Returns the id of the last entry in an old log or its snapshot, for [`fold`].
+/// Returns the id of the last entry in an old log or its snapshot, and the membership there, for [`fold`].
 ///
 /// # Errors
 ///
 /// Fails like [`OldStore::read`], with [`Error::Stream`] if the stored values are not of the types of `C`, or with
 /// [`Misuse::State`] if the store has no snapshot of what was purged.
-pub fn log_end<C>(old: &OldStore<'_>) -> Result<Option<LogId<C::NodeId>>, Error>
+pub fn log_end<C>(old: &OldStore<'_>) -> Result<SnapshotMeta<C::NodeId, C::Node>, Error>
 where
     C: RaftTypeConfig,
     C::Entry: EntryData<C> + Data,
 {
-    Ok(walk::<C>(old, |_, _| Ok(()))?.last_log_id)
+    walk::<C>(old, |_, _| Ok(()))
 }
 
 /// Converts one manager of a stopped cluster whose entries mean something else today.
 ///
-/// 1. Get the [`log_end`] of each manager. A majority of the voters is enough.
-/// 2. Call this on every manager, with the same `ends`.
+/// 1. Get the [`log_end`] of each voter. A majority is enough.
+/// 2. Call this on every manager, with its `id` and the same `ends`. Begin with a voter that has the newest log: only
+///    it can confirm that end.
 /// 3. Start them, with their ids and without `initialize`. Each needs a new path for its audit file.
 ///
 /// The managers with the newest log replay all of it into one snapshot, as if one of them had won an election. That
@@ -98,7 +103,8 @@ where
 /// # Errors
 ///
 /// Fails like [`StoreUpgrade::run_with`], [`log_end`] and `machine`. Fails with [`Misuse::State`] if `ends` lacks a
-/// majority, or if this log is newer than all of them. Once the others run, replace such a manager by a new one.
+/// majority, if only learners have the newest log, or if this manager's end is not the one given for it. Also fails so
+/// if this log is newer than all of them: once the others run, replace such a manager by a new one.
 ///
 /// # Examples
 ///
@@ -116,13 +122,14 @@ where
 /// let end = log_end::<Types>(&OldStore::open("data/raft", &EarlierKeys::of(keyring)?, "raft")?)?;
 /// let ends = BTreeMap::from([(1, end)]); // and those of the other managers
 /// let upgrade = StoreUpgrade::new("data/raft", keyring, Options::new("raft"));
-/// fold::<Types>(upgrade, &ends, ClusterReplay::new(Some(key)))?;
+/// fold::<Types>(upgrade, &1, &ends, ClusterReplay::new(Some(key)))?;
 /// # Ok(())
 /// # }
 /// ```
 pub fn fold<C>(
     upgrade: StoreUpgrade<'_>,
-    ends: &BTreeMap<C::NodeId, Option<LogId<C::NodeId>>>,
+    id: &C::NodeId,
+    ends: &BTreeMap<C::NodeId, SnapshotMeta<C::NodeId, C::Node>>,
     mut machine: impl Replay<C::D>,
 ) -> Result<StoreUpgraded, Error>
 where
@@ -130,7 +137,10 @@ where
     C::Entry: EntryData<C> + Data,
 {
     upgrade.run_with(|old, new| {
-        let (own, newest) = (log_end::<C>(old)?, ends.values().flatten().max());
+        let (own, newest) = (log_end::<C>(old)?.last_log_id, newest_end::<C>(ends)?);
+        if ends.get(id).is_some_and(|given| given.last_log_id != own) {
+            return Err(Misuse::State("this manager's log does not end where `ends` says").into());
+        }
         if own.as_ref() > newest {
             return Err(
                 Misuse::State("this manager's log is newer than all that were given").into()
@@ -140,13 +150,6 @@ where
         if let Some(last) = own.as_ref().filter(|own| Some(*own) == newest).map(log_id) {
             load_snapshot(old, &mut machine)?;
             let mut covers = meta(&walk::<C>(old, |index, data| machine.apply(index, data))?);
-            // Any majority has every entry that was acknowledged.
-            let is_given = |voters: &BTreeSet<_>| {
-                2 * ends.keys().filter(|id| voters.contains(*id)).count() > voters.len()
-            };
-            if !covers.membership.configs.iter().all(is_given) {
-                return Err(Misuse::State("the log ends of a majority of voters are needed").into());
-            }
             covers.id.clear();
             new.start_after(last.sealed()?)?;
             write_snapshot(new, &covers, |out| machine.save(out))?;
@@ -155,6 +158,32 @@ where
         new.vote(&state.encode()?);
         Ok(())
     })
+}
+
+/// Returns the newest of `ends`, if a voter that has it would win an election. Every manager reaches the same verdict,
+/// also one whose own membership is out of date.
+fn newest_end<C: RaftTypeConfig>(
+    ends: &BTreeMap<C::NodeId, SnapshotMeta<C::NodeId, C::Node>>,
+) -> Result<Option<&LogId<C::NodeId>>, Error> {
+    let too_few = || Misuse::State("the log ends of a majority of voters are needed");
+    let newest = ends.values().max_by(|a, b| a.last_log_id.cmp(&b.last_log_id));
+    let newest = newest.ok_or_else(too_few)?;
+    let Some(last) = &newest.last_log_id else { return Ok(None) };
+    let members = newest.last_membership.membership();
+    // Any majority has every entry that was acknowledged.
+    let is_given = |voters: &BTreeSet<C::NodeId>| {
+        2 * ends.keys().filter(|id| voters.contains(*id)).count() > voters.len()
+    };
+    if !members.get_joint_config().iter().all(is_given) {
+        return Err(too_few().into());
+    }
+    let mut of_voters = members.voter_ids().filter_map(|id| ends.get(&id));
+    if !of_voters.any(|end| end.last_log_id == newest.last_log_id) {
+        return Err(
+            Misuse::State("no voter has the newest log: leave out the learners' ends").into()
+        );
+    }
+    Ok(Some(last))
 }
 
 /// Passes the application's data after the snapshot to `each`. Returns what a snapshot of the whole log would cover.

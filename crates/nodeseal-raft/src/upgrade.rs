@@ -4,7 +4,7 @@
 
 use std::io::{self, Read, Write};
 
-use nodeseal::cluster::Command;
+use nodeseal::cluster::{Command, Unopened};
 use nodeseal::secret::SecretBytes;
 use nodeseal::upgrade::{NewStore, OldCluster, OldStore};
 use nodeseal::{Error, UnlockKey};
@@ -65,13 +65,31 @@ pub trait Replay<D> {
 pub struct ClusterReplay<'a> {
     state: OldCluster,
     key: Option<&'a UnlockKey>,
+    unopened: Option<&'a mut Vec<Unopened>>,
 }
 
 impl<'a> ClusterReplay<'a> {
     /// Starts with an empty state. A locked cluster needs its newest unlock key.
     #[must_use]
     pub fn new(key: Option<&'a UnlockKey>) -> Self {
-        Self { state: OldCluster::new(), key }
+        Self { state: OldCluster::new(), key, unopened: None }
+    }
+
+    /// Lists in `unopened` the payloads that did not open in the first release either. They stay in the saved state.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal_raft::upgrade::{ClusterReplay, Replay};
+    ///
+    /// let mut unopened = Vec::new();
+    /// ClusterReplay::new(None).report_to(&mut unopened).save(&mut std::io::sink())?;
+    /// unopened.iter().for_each(|payload| eprintln!("{payload}"));
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    #[must_use]
+    pub fn report_to(self, unopened: &'a mut Vec<Unopened>) -> Self {
+        Self { unopened: Some(unopened), ..self }
     }
 }
 
@@ -86,7 +104,11 @@ impl Replay<ClusterCommand> for ClusterReplay<'_> {
     }
 
     fn save(self, out: &mut dyn Write) -> Result<(), Error> {
-        out.write_all(self.state.convert(self.key)?.0.encode().expose()).map_err(Error::Stream)
+        let (state, found) = self.state.convert(self.key)?;
+        if let Some(unopened) = self.unopened {
+            unopened.extend(found);
+        }
+        out.write_all(state.encode().expose()).map_err(Error::Stream)
     }
 }
 
@@ -113,7 +135,8 @@ pub fn decode<T: Data>(bytes: &[u8]) -> Result<T, Error> {
 /// Returns `true` if an old entry ends with a command of the cluster, which means something else today.
 #[must_use]
 pub fn ends_with_command(entry: &[u8]) -> bool {
-    (0..HEAD).filter_map(|at| unwrapped(entry.get(at..)?)).any(|it| Command::decode(it).is_ok())
+    let mut decoded = (0..HEAD).filter_map(|at| unwrapped(entry.get(at..)?)).map(Command::decode);
+    decoded.any(|it| matches!(it, Ok(_) | Err(Error::EarlierRelease { .. })))
 }
 
 /// Gives the old snapshot to `machine`, if there is one.

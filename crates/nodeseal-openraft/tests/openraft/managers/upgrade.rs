@@ -11,7 +11,7 @@ use nodeseal::store::Options;
 use nodeseal::time::Time;
 use nodeseal::upgrade::{EarlierKeys, KeyFileUpgrade, OldStore, StoreUpgrade};
 use nodeseal::{Error, Keyring, Misuse, Store, UnlockKey};
-use nodeseal_openraft::upgrade::{ClusterReplay, convert, fold, log_end};
+use nodeseal_openraft::upgrade::{ClusterReplay, Replay, convert, fold, log_end};
 use nodeseal_openraft::{LogStore, SnapshotData};
 use openraft::storage::RaftLogStorage;
 use openraft::{CommittedLeaderId, EntryPayload, LogId, RaftLogReader, Vote};
@@ -44,7 +44,11 @@ impl Node {
 }
 
 fn unpack() -> tempfile::TempDir {
-    let archive = format!("{}/tests/data/ad94381/nodes.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    unpack_from("tests/data/ad94381/nodes.tar.xz")
+}
+
+fn unpack_from(archive: &str) -> tempfile::TempDir {
+    let archive = format!("{}/{archive}", env!("CARGO_MANIFEST_DIR"));
     let (dir, mut tar) = (tempfile::tempdir().unwrap(), std::process::Command::new("tar"));
     tar.args(["--no-same-owner", "-xJf", &archive, "-C"]).arg(dir.path());
     assert!(tar.status().unwrap().success());
@@ -100,16 +104,33 @@ async fn fold_and_elect() {
     };
     let ends: BTreeMap<u64, _> = (1..).zip(nodes.iter().map(end)).collect();
     let (newest, lost) = (Some(id(3, 1, 9)), Some(id(2, 3, 11)));
-    assert_eq!(ends, BTreeMap::from([(1, newest), (2, newest), (3, lost)]));
-    let run = |upgrade, ends: &_| fold::<Types>(upgrade, ends, ClusterReplay::new(Some(&key)));
-    let alone = BTreeMap::from([(3, lost)]);
-    assert_misuse(&convert::<Types>(nodes[0].upgrade().dry_run()));
-    assert_misuse(&run(nodes[0].upgrade().dry_run(), &alone));
-    assert_misuse(&run(nodes[2].upgrade().dry_run(), &alone));
+    assert_eq!(Vec::from_iter(ends.values().map(|end| end.last_log_id)), [newest, newest, lost]);
+    let run = |upgrade, n: u64, ends: &_| {
+        fold::<Types>(upgrade, &n, ends, ClusterReplay::new(Some(&key)))
+    };
+    for (node, reason) in [(&nodes[0], "snapshot"), (&nodes[1], "commands")] {
+        let refused = convert::<Types>(node.upgrade().dry_run());
+        assert_misuse(&refused);
+        assert!(refused.unwrap_err().to_string().contains(reason));
+    }
+    // Each pair is a manager, and the one whose end is given for it.
+    let given = |pairs: &[(u64, u64)]| {
+        BTreeMap::from_iter(pairs.iter().map(|(n, like)| (*n, ends[like].clone())))
+    };
+    let (alone, ahead_alone) = (given(&[(3, 3)]), given(&[(1, 1)]));
+    let (behind, learner) = (given(&[(2, 3), (3, 3)]), given(&[(2, 3), (3, 3), (4, 1)]));
+    let mut mistyped = ends.clone();
+    mistyped.get_mut(&1).unwrap().last_log_id = Some(id(3, 1, 90));
+    for wrong in [&alone, &behind, &mistyped] {
+        assert_misuse(&run(nodes[0].upgrade().dry_run(), 1, wrong));
+    }
+    for wrong in [&alone, &ahead_alone, &learner] {
+        assert_misuse(&run(nodes[2].upgrade(), 3, wrong));
+    }
 
     let (network, mut managers) = (Network::default(), Vec::new());
-    for node in &nodes {
-        run(node.upgrade(), &ends).unwrap();
+    for (n, node) in (1..).zip(&nodes) {
+        assert!(run(node.upgrade(), n, &ends).unwrap().was_needed);
     }
     let stores = nodes.each_ref().map(Node::open);
     let mut emptied = LogStore::<Types>::new(stores[2].clone()).unwrap();
@@ -129,6 +150,8 @@ async fn fold_and_elect() {
         while manager.sync().await.is_err() {}
         assert!(manager.view().encode().expose() == managers[0].view().encode().expose());
         assert!(manager.view().lock_record().unwrap().is_locked());
+        // It is older than the lock.
+        assert!(manager.view().payload_keys()[0].exposed);
         let secrets = manager.view().secrets(&Filter::all());
         assert_eq!(secrets.len(), 4);
         for (secret, payload) in secrets.into_iter().zip([b"a2", b"b1", b"c1", b"d1"]) {
@@ -144,4 +167,19 @@ async fn fold_and_elect() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_cluster_elects_a_leader_and_serves_its_secrets() {
     tokio::time::timeout(Duration::from_secs(180), fold_and_elect()).await.unwrap();
+}
+
+#[test]
+fn a_replay_reports_the_payloads_that_never_opened() {
+    let dir = unpack_from("../../tests/data/releases/ad94381/cluster/history.tar.xz");
+    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+    let (key, history) =
+        (UnlockKey::from_text(read("history.key").trim()).unwrap(), read("history.txt"));
+    let hex = history.trim_end().rsplit(' ').next().unwrap();
+    let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    let mut unopened = Vec::new();
+    let mut replay = ClusterReplay::new(Some(&key)).report_to(&mut unopened);
+    replay.load(&Vec::from_iter((0..hex.len()).step_by(2).map(byte))).unwrap();
+    replay.save(&mut std::io::sink()).unwrap();
+    assert_eq!(unopened.len(), 1);
 }
