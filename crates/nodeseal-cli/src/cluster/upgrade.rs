@@ -1,18 +1,18 @@
 //! The `upgrade` command.
 
 use std::io::{self, IsTerminal};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use nodeseal::audit::{Action, Event, Sink};
 use nodeseal::time::Time;
 use nodeseal::upgrade::{DataDirUpgrade, DataDirUpgraded, UpgradeProgress, UpgradeStep};
-use nodeseal::{Error, UnlockKey};
+use nodeseal::{Error, Misuse, Passphrase, UnlockKey};
 use serde::Serialize;
 
-use super::args::Data;
 use super::files::Files;
+use super::wait::Wait;
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
@@ -22,9 +22,21 @@ const EVERY: Duration = Duration::from_secs(1);
 #[derive(clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(crate) struct Upgrade {
-    #[command(flatten)]
-    data: Data,
-    /// Reads and checks everything, without changing anything.
+    /// The directory that the earlier release's `init` created.
+    #[arg(long, value_name = "DIR", env = "NODESEAL_DATA_DIR")]
+    data_dir: PathBuf,
+    /// The file that holds the unlock key (SWMKEY-1-…), `-` for standard input.
+    ///
+    /// Without this option, a locked store prompts on a terminal.
+    #[arg(long, value_name = "FILE|-", env = "NODESEAL_UNLOCK_KEY_FILE", hide_env_values = true)]
+    unlock_key_file: Option<PathBuf>,
+    /// The file that holds a passphrase of the key file, `-` for standard input. Repeat it for each.
+    #[arg(long, value_name = "FILE|-")]
+    passphrase_file: Vec<PathBuf>,
+    /// The time to wait for other commands to release the store: 500ms, 10s, 2m, or 0 to fail immediately.
+    #[arg(long, value_name = "TIME", default_value = "10s")]
+    wait: Wait,
+    /// Reads and checks everything, and converts nothing.
     #[arg(long)]
     dry_run: bool,
     /// Shows progress even if standard error is not a terminal.
@@ -36,7 +48,7 @@ pub(crate) struct Upgrade {
     /// Accepts an audit file that does not verify, like `audit restart`.
     #[arg(long)]
     restart_audit: bool,
-    /// Drops any passphrases that a program added to the key file.
+    /// Drops the passphrases that were not given.
     #[arg(long)]
     drop_passphrases: bool,
 }
@@ -61,12 +73,15 @@ struct Contents {
 }
 
 pub(super) fn run(command: &Upgrade) -> Result<ExitCode> {
-    let (data, files) = (&command.data, Files::of(&command.data.data_dir));
+    let files = Files::of(&command.data_dir);
     files.check_exists()?;
+    let key = command.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()?;
+    let phrases = command.passphrase_file.iter().map(|file| stdio::passphrase(file, "passphrase"));
+    let phrases = phrases.collect::<Result<Vec<_>>>()?;
     let attempt = |key: Option<&UnlockKey>| {
-        data.wait.in_turn(&files.dir, || command.attempt(key)).map(|(upgraded, _)| upgraded)
+        let done = command.wait.in_turn(&files.dir, || command.attempt(key, &phrases));
+        done.map(|(upgraded, _)| upgraded)
     };
-    let key = data.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()?;
     let upgraded = match (attempt(key.as_ref()), stdio::terminal()) {
         (Err(Failure::Library(Error::KeyRequired)), Some(terminal)) => {
             attempt(Some(&stdio::unlock_key(terminal)?))
@@ -82,15 +97,19 @@ pub(super) fn run(command: &Upgrade) -> Result<ExitCode> {
         }
     })?;
     let report = Report::of(&upgraded, command.dry_run);
-    report.notes.iter().for_each(|note| tell!("warning: {note}"));
-    remind(&data.data_dir);
+    if upgraded.old_copy.is_some() {
+        remind(&files.dir);
+    }
     if command.json { stdio::write_json(&report) } else { say!("{}", report.text()) }?;
     Ok(ExitCode::SUCCESS)
 }
 
 impl Upgrade {
-    fn attempt(&self, key: Option<&UnlockKey>) -> Result<DataDirUpgraded> {
-        let mut upgrade = DataDirUpgrade::new(&self.data.data_dir);
+    fn attempt(&self, key: Option<&UnlockKey>, phrases: &[Passphrase]) -> Result<DataDirUpgraded> {
+        let mut upgrade = DataDirUpgrade::new(&self.data_dir);
+        for phrase in phrases {
+            upgrade = upgrade.passphrase(phrase);
+        }
         if let Some(key) = key {
             upgrade = upgrade.unlock_key(key);
         }
@@ -116,16 +135,17 @@ impl Upgrade {
                 }
             }
         };
-        upgrade.run(show).map_err(|error| self.explain(error))
+        let done = upgrade.run_with_notes(show, |note| tell!("warning: {note}"));
+        done.map_err(|error| self.explain(error))
     }
 
     /// The usual advice names commands that refuse an old directory.
     fn explain(&self, error: Error) -> Failure {
         let is_audit = |path: &Path| {
-            ["audit.log", "audit.log.end"].iter().any(|name| path == self.data.data_dir.join(name))
+            ["audit.log", "audit.log.end"].iter().any(|name| path == self.data_dir.join(name))
         };
         let is_audit = match &error {
-            Error::RolledBack { what, .. } => matches!(*what, "log" | "audit file"),
+            Error::RolledBack { what, .. } => matches!(*what, "audited log" | "audit file"),
             Error::Missing(path) => is_audit(path),
             Error::Corrupted { location, .. } => location.file.as_deref().is_some_and(is_audit),
             _ => false,
@@ -135,6 +155,10 @@ impl Upgrade {
             Failure::NotUpgraded(error, advice)
         } else if error.kind() == nodeseal::ErrorKind::Corrupted {
             Failure::NotUpgraded(error, "upgrade an intact copy of the directory")
+        } else if matches!(error, Error::Misuse(Misuse::State(why)) if why.contains("drop_other_passphrases"))
+        {
+            let why = "the key file has a passphrase that was not given: pass --passphrase-file or --drop-passphrases";
+            Failure::Refused(why.to_owned())
         } else {
             error.into()
         }
@@ -177,9 +201,19 @@ pub(super) fn old_copy(dir: &Path) -> Option<String> {
         format!(
             "the store from before the upgrade keeps its secrets and its unlock key, or lack of one, whatever is \
              changed later: remove it with `rm -r {}`",
-            copy.display()
+            shell_word(&copy)
         )
     })
+}
+
+/// Returns a path in a form that is safe to paste as an argument.
+fn shell_word(path: &Path) -> String {
+    let text = path.display().to_string();
+    let text = if text.starts_with('-') { format!("./{text}") } else { text };
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_./-".contains(&byte)) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 pub(super) fn remind(dir: &Path) {

@@ -14,6 +14,7 @@ mod interrupted;
 mod refusals;
 mod strace;
 mod swarm;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,5 @@
 //! The command on the data directories of release ad94381.
+#![expect(clippy::disallowed_methods, reason = "a test's own files")]
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -104,7 +105,11 @@ fn an_upgraded_store_serves_every_command() {
         (&2.into(), &4.into())
     );
     let copy = done["old_copy"].as_str().unwrap();
-    assert!(text(&output.stderr).contains(&format!("rm -r {copy}")));
+    for said in
+        ["reading entry 1 of", "writing", "verifying", "switching", &format!("rm -r {copy}")]
+    {
+        assert!(text(&output.stderr).contains(said), "{said}");
+    }
     assert!(tree(&old.path("rotating")).iter().all(|(_, mode, _)| mode.trailing_zeros() >= 6));
     assert_eq!(json(&old.run("upgrade --json"))["needed"], false);
 
@@ -165,6 +170,72 @@ fn an_altered_audit_file_needs_consent() {
     fs::write(old.path("odd/audit.log"), lines.replacen("gone", "went", 1)).unwrap();
     let refused = old.run("upgrade");
     assert!(code(&refused) == 4 && text(&refused.stderr).contains("--restart-audit"));
-    old.ok("upgrade --restart-audit");
+    let output = old.run("upgrade --restart-audit");
+    assert_eq!((code(&output), text(&output.stderr).matches("nothing vouches").count()), (0, 1));
     old.ok("audit verify");
+}
+
+#[test]
+fn the_advised_removal_removes_only_the_old_copy() {
+    let old = Old::new("");
+    fs::rename(old.path("odd"), old.path("-behind it's")).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_nodeseal"));
+    command.env_remove("NODESEAL_UNLOCK_KEY_FILE").args(["upgrade", "--data-dir=-behind it's"]);
+    let said = text(&command.current_dir(&old.0).output().unwrap().stderr);
+    let mut expected = tree(old.0.path());
+    expected.retain(|(path, ..)| !path.starts_with(old.path("-behind it's/before-upgrade")));
+    let line = said.split('`').find(|it| it.starts_with("rm -r ")).unwrap();
+    assert!(Command::new("sh").args(["-c", line]).current_dir(&old.0).status().unwrap().success());
+    assert!(tree(old.0.path()) == expected);
+}
+
+#[test]
+fn a_passphrase_is_given_or_dropped() {
+    // No data directory has one. This key file has two, and once it is accepted, lacks the log's DEK.
+    let old = Old::new("--data-dir behind --unlock-key-file key --dry-run");
+    let mut tar = Command::new("tar");
+    tar.args(["--no-same-owner", "-xJf", &STORES.replace("cluster/stores", "keys/files")]);
+    assert!(tar.current_dir(&old.0).status().unwrap().success());
+    fs::copy(old.path("passphrases/node.keys"), old.path("behind/keys/node.keys")).unwrap();
+    let key = format!("SWMKEY-1-{}AQE", "AQEB".repeat(10));
+    for (name, secret) in [("key", &*key), ("one", "pin"), ("two", "cafe\u{301} cr\u{e8}me")] {
+        fs::write(old.path(name), secret).unwrap();
+    }
+    for (line, expected) in [
+        ("upgrade --passphrase-file one", "--passphrase-file or --drop-passphrases"),
+        ("upgrade --passphrase-file one --passphrase-file two", "sealed under DEK"),
+        ("upgrade --drop-passphrases", "sealed under DEK"),
+    ] {
+        let said = text(&old.run(line).stderr);
+        assert!(said.contains(expected), "{line}: {said}");
+    }
+}
+
+#[test]
+fn a_log_that_was_cut_is_not_blamed_on_the_audit_file() {
+    let old = Old::new("--data-dir odd");
+    let segment = old.path("odd/log/0000000000000001-0000000000000001.wal");
+    let bytes = fs::read(&segment).unwrap();
+    // A frame is `length 8 · record`, padded to 8 bytes. The length's last byte is not a part of it.
+    let mut end = 0;
+    while end < 8192 {
+        let len = u32::from_le_bytes(bytes[end..end + 4].try_into().unwrap());
+        assert!(len > 0);
+        end += 8 + (len as usize).next_multiple_of(8);
+    }
+    fs::write(&segment, &bytes[..end]).unwrap();
+    let said = text(&old.run("upgrade").stderr);
+    assert!(said.contains("intact copy") && !said.contains("--restart-audit"), "{said}");
+}
+
+#[test]
+fn a_failed_unlock_from_before_the_upgrade_is_audited() {
+    let old = Old::new("--data-dir odd");
+    // `length 2 · format · time · no index · by · unlock.fail · six absent fields`
+    let noted = [&[14, 0, 1, 1, 0, 3][..], b"eve", &[16], &[0; 6]].concat();
+    fs::write(old.path("odd/unlock-failures"), noted).unwrap();
+    old.ok("upgrade");
+    old.ok("node add w9");
+    let lines = fs::read_to_string(old.path("odd/audit.log")).unwrap();
+    assert!(lines.lines().any(|it| it.contains("\"unlock.fail\"") && it.contains("\"eve\"")));
 }
