@@ -153,6 +153,24 @@ fn a_rename_replaces() {
 }
 
 #[test]
+fn a_hard_link_is_a_second_name() {
+    on_both(|fs, dir| {
+        let at = |name: &str| dir.join(name);
+        create(fs, &at("a"), b"a");
+        fs.create_dir(&at("sub")).unwrap();
+        fs.hard_link(&at("a"), &at("sub/b")).unwrap();
+        fs.hard_link(&at("a"), &at("c")).unwrap();
+        fails(fs.hard_link(&at("a"), &at("c")), io::ErrorKind::AlreadyExists);
+        fails(fs.hard_link(&at("none"), &at("d")), io::ErrorKind::NotFound);
+        fs.rename(&at("c"), &at("a")).unwrap();
+        assert_eq!(fs.list(dir).unwrap(), ["a", "c"]);
+        fs.open_write(&at("a")).unwrap().write_all_at(b"z", 0).unwrap();
+        fs.remove(&at("a")).unwrap();
+        assert_eq!(read(fs, &at("sub/b"), 1).unwrap(), b"z");
+    });
+}
+
+#[test]
 fn files_alone_are_listed_in_order() {
     on_both(|fs, dir| {
         for name in ["b", "a.tmp", "C", "a"] {
