@@ -93,7 +93,7 @@ fn other_directories_made_of_it_are_sealed_with_it_too() {
     check(&fixture, "/saved", key);
     let shared: Arc<dyn Fs> = Arc::new(disk.clone());
     export(&shared, at(DIR), at("/native"), key).unwrap();
-    let native = crate::fs::Location::on(shared, at("/native"));
+    let native = crate::keyring::Location::on(shared, at("/native"));
     crate::swarm::Directory::import(native, at("/back"), key).unwrap().apply().unwrap();
     check(&fixture, "/back", key);
     // The cipher does not matter under an unencrypted DEK.
