@@ -2,7 +2,6 @@
 //!
 //! `cargo run --example sealed_records`
 
-// ANCHOR: all
 use nodeseal::seal::{Era, LogId};
 use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 
@@ -57,4 +56,3 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert!(left.is_empty(), "nothing uses the old DEK");
     Ok(())
 }
-// ANCHOR_END: all

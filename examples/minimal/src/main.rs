@@ -36,7 +36,6 @@ async fn main() -> Result<()> {
         manager.maintain().await?;
     }
 
-    // ANCHOR: propose
     // A secret, a service that uses it, and a task of the service on the worker w1.
     let (secret, service, worker) = (SecretId::random()?, ServiceId::random()?, NodeId::new("w1")?);
     let any = &managers[1]; // it need not be the leader
@@ -50,7 +49,6 @@ async fn main() -> Result<()> {
     let (task, state) = (TaskId::random()?, TaskState::Assigned);
     let run = Request::create_task(task.clone(), service, Some(worker.clone()), state);
     any.propose("alice", run).await?;
-    // ANCHOR_END: propose
     for manager in &managers {
         check(manager, &worker, b"correct horse").await?;
     }
@@ -68,7 +66,6 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-// ANCHOR: start
 /// Creates a manager's keys and store for its first start.
 fn create(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
     let dir = dir.join(format!("m{id}"));
@@ -105,7 +102,6 @@ async fn start(dir: &Path, id: u64, store: Store, network: &Network) -> Result<M
     network.join(id, manager.raft().clone());
     Ok(manager)
 }
-// ANCHOR_END: start
 
 /// Restarts a manager that was stopped in this process. Its file locks take a moment to be released.
 async fn restart(dir: &Path, id: u64, key: &UnlockKey, network: &Network) -> Result<Manager> {

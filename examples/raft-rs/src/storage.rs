@@ -74,7 +74,6 @@ impl SealedStorage {
         })
     }
 
-    // ANCHOR: save
     /// Persists the state that raft needs before it continues, in one write with one fsync. A snapshot
     /// from the leader is written separately, before the entries that follow it.
     ///
@@ -110,7 +109,6 @@ impl SealedStorage {
         // A commit index alone may be lost: raft recovers it.
         if ready.must_sync() { written.wait() } else { Ok(()) }
     }
-    // ANCHOR_END: save
 
     /// Replaces the log with a leader's snapshot.
     fn receive(&self, snapshot: &Snapshot, hard_state: Option<&HardState>) -> Result<()> {
