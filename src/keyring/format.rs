@@ -172,12 +172,19 @@ impl KeyFile {
     }
 }
 
-/// Returns `true` for the first release's lines, which have the same version: `sealed` follows a slot, and there is no
-/// `commit`.
+/// Returns `true` for the first release's lines, which have the same version: `sealed` follows a slot with a short
+/// public key or none, and there is no `commit`.
 fn is_earlier(above: &str) -> bool {
-    let mut words = above.lines().rev().map(|line| line.split(' ').next());
-    words.by_ref().take(2).eq([Some("sealed"), Some("slot")])
-        && words.all(|word| word != Some("commit"))
+    let mut lines = above.lines().rev().map(|line| line.splitn(9, ' ').collect::<Vec<_>>());
+    let (last, slot) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let is_old_slot = match slot[..] {
+        ["slot", "none", _] => true,
+        ["slot", _, _, _, x25519, _, _, _] => x25519.len() == 43,
+        _ => false,
+    };
+    last.first() == Some(&"sealed")
+        && is_old_slot
+        && lines.all(|words| words.first() != Some(&"commit"))
 }
 
 /// Returns the lines above the checksum, if that is right.
