@@ -71,7 +71,9 @@ impl fmt::Display for Error {
                     "the entries from {from} on were replaced while they were read: read again"
                 )
             }
-            Self::Unprotected(report) => write!(f, "keys are not fully protected: {report}"),
+            Self::Unprotected(report) => {
+                write!(f, "keys are not fully protected: {}", report.replace('\n', "; "))
+            }
             Self::Poisoned => f.write_str("an earlier write failed: reopen before continuing"),
             Self::Unrecorded { store, source } => write!(
                 f,
