@@ -13,7 +13,6 @@ use nodeseal::{Error, Keyring, LockPolicy, Opened};
 
 use crate::fail::{Failure, Result};
 use crate::key::Key;
-use crate::method::settings;
 use crate::shown::Shown;
 use crate::stdio;
 
@@ -85,6 +84,13 @@ pub(crate) enum Access {
     Read,
 }
 
+/// The variable that names the directory of the devices' settings.
+pub(crate) const METHODS_DIR: &str = "NODESEAL_METHODS_DIR";
+
+pub(crate) fn methods_dir() -> Option<PathBuf> {
+    std::env::var_os(METHODS_DIR).filter(|dir| !dir.is_empty()).map(PathBuf::from)
+}
+
 /// Reads the public part of the key file in `dir`.
 pub(crate) fn inspect(dir: &Path) -> nodeseal::Result<KeyFileInspection> {
     Keyring::inspect(at(dir))
@@ -144,9 +150,8 @@ fn unlock(
     };
     match opened {
         // With a device, no key is passed that would show a substituted store.
-        Opened::Unlocked(_) if settings::dir().is_ok() => Err(Failure::Refused(format!(
-            "the key file is not locked, so it may be forged: if it has no lock on purpose, unset {}",
-            settings::VARIABLE
+        Opened::Unlocked(_) if methods_dir().is_some() => Err(Failure::Refused(format!(
+            "the key file is not locked, so it may be forged: if it has no lock on purpose, unset {METHODS_DIR}"
         ))),
         Opened::Unlocked(keyring) => Ok(keyring),
         Opened::Locked(locked) => {

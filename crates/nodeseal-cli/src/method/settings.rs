@@ -15,9 +15,9 @@ use sha2::{Digest, Sha256};
 use super::device::Device;
 use super::trust;
 use crate::fail::{Failure, Result};
+use crate::keys::{METHODS_DIR, methods_dir};
 use crate::stdio;
 
-pub(crate) const VARIABLE: &str = "NODESEAL_METHODS_DIR";
 const VERSION: u32 = 1;
 /// The size limit of the settings, in bytes.
 const MAX: u64 = 64 << 10;
@@ -41,9 +41,8 @@ pub(crate) struct Saved {
 
 /// Returns the directory that the operator has named for these files.
 pub(crate) fn dir() -> io::Result<PathBuf> {
-    let named = std::env::var_os(VARIABLE).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let why = "to this store's directory for device settings, on another volume than its data";
-    named.ok_or_else(|| io::Error::other(format!("set {VARIABLE} {why}")))
+    methods_dir().ok_or_else(|| io::Error::other(format!("set {METHODS_DIR} {why}")))
 }
 
 /// Like [`dir`], for new settings. Refuses a directory inside `data`.
@@ -52,7 +51,7 @@ pub(crate) fn dir_outside(data: &Path) -> Result<PathBuf> {
     let resolved = fs::canonicalize(&dir).map_err(Failure::io(&dir))?;
     if fs::canonicalize(data).is_ok_and(|data| resolved.starts_with(data)) {
         let why = "is inside the data directory: move it to another volume";
-        return Err(Failure::Refused(format!("{VARIABLE} {why}")));
+        return Err(Failure::Refused(format!("{METHODS_DIR} {why}")));
     }
     Ok(dir)
 }
