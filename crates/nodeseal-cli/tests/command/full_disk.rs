@@ -58,6 +58,10 @@ const COMMANDS: &[(&str, &str)] = &[
     ("unlock-key rotate --to @/new-key", ""),
     ("unlock-key confirm --new-key-file @/pending", ""),
     ("unlock-key withdraw", ""),
+    ("unlock-method add passphrase", "a long phrase"),
+    ("unlock-method ls", ""),
+    ("unlock-method test --passphrase-file -", "a long phrase"),
+    ("unlock-method rm passphrase", ""),
     ("lock --to @/new-key", ""),
     ("remove-lock", ""),
     ("payload-key rotate", ""),
@@ -218,6 +222,8 @@ impl Made {
             self.ok(&dir, "unlock", "");
         } else if line.starts_with("unlock-key rotate --to") {
             self.ok(&dir, "unlock-key withdraw", "");
+        } else if line.starts_with("unlock-method") && !line.contains(" add ") {
+            self.ok(&dir, "unlock-method add passphrase", "a long phrase");
         }
         dir
     }
