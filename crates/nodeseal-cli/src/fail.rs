@@ -146,8 +146,8 @@ impl fmt::Display for Failure {
                  `-` to type it",
             ),
             Self::Library(Error::WrongKey) => f.write_str(
-                "wrong key: use this cluster's current key or, for a backup, the key that was \
-                 current when it was made",
+                "wrong key: use this cluster's current key or passphrase, or for a backup, the key \
+                 that was current when it was made",
             ),
             Self::Library(Error::ExpectedLocked) => write!(
                 f,

@@ -57,7 +57,13 @@ impl Old {
         let mut cluster = OldCluster::new();
         if let Some(mut snapshot) = store.snapshot()? {
             let mut bytes = SecretBytes::new();
-            snapshot.copy_to(&mut bytes, NonZeroUsize::MIN)?;
+            snapshot.copy_to(&mut bytes, NonZeroUsize::MIN).map_err(|error| match error {
+                Error::Unauthentic => {
+                    let file = of.dir.join(LOG).join(format!("{}.snap", snapshot.info().id));
+                    Error::corrupted("the snapshot does not authenticate").in_file(&file)
+                }
+                other => other,
+            })?;
             cluster = OldCluster::decode(bytes.expose())?;
         }
         let told = audit.as_ref().map_or(Some(last), |audit| audit.last_index);

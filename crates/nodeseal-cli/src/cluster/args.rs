@@ -138,9 +138,12 @@ pub(crate) struct Deliver {
     #[arg(long)]
     pub(crate) require_no_swap: bool,
     /// Refuses to deliver if the mounts would not reach the host, as in a hardened systemd unit.
+    ///
+    /// If the host's own mounts are private, that cannot be detected.
     #[arg(long)]
     pub(crate) require_propagation: bool,
-    /// Adds this number to each file's uid, for containers in a user namespace (`userns-remap`).
+    /// Adds this number to each file's uid, for containers in a user namespace (`userns-remap`). Needs
+    /// --gid-offset.
     #[arg(long, value_name = "UID", requires = "gid_offset")]
     pub(crate) uid_offset: Option<u32>,
     /// Adds this number to each file's gid.

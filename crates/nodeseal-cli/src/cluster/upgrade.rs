@@ -18,6 +18,8 @@ use crate::stdio;
 
 /// The interval between progress lines within a step.
 const EVERY: Duration = Duration::from_secs(1);
+const NO_DATA_DIR: &str = "this is no data directory: `swarm import` takes an old Swarm export as it is, and \
+                           the library's `upgrade` module converts a program's own key file";
 
 #[derive(clap::Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -74,7 +76,10 @@ struct Contents {
 
 pub(super) fn run(command: &Upgrade) -> Result<ExitCode> {
     let files = Files::of(&command.data_dir);
-    files.check_exists()?;
+    files.check_exists().map_err(|failure| match files.dir.join("node.keys").exists() {
+        true => Failure::Refused(NO_DATA_DIR.to_owned()),
+        false => failure,
+    })?;
     let key = command.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()?;
     let phrases = command.passphrase_file.iter().map(|file| stdio::passphrase(file, "passphrase"));
     let phrases = phrases.collect::<Result<Vec<_>>>()?;
@@ -136,14 +141,13 @@ impl Upgrade {
             }
         };
         let done = upgrade.run_with_notes(show, |note| tell!("warning: {note}"));
-        done.map_err(|error| self.explain(error))
+        done.map_err(|error| Self::explain(error))
     }
 
     /// The usual advice names commands that refuse an old directory.
-    fn explain(&self, error: Error) -> Failure {
-        let is_audit = |path: &Path| {
-            ["audit.log", "audit.log.end"].iter().any(|name| path == self.data_dir.join(name))
-        };
+    fn explain(error: Error) -> Failure {
+        let is_audit =
+            |path: &Path| ["audit.log", "audit.log.end"].iter().any(|name| path.ends_with(name));
         let is_audit = match &error {
             Error::RolledBack { what, .. } => matches!(*what, "audited log" | "audit file"),
             Error::Missing(path) => is_audit(path),
@@ -184,8 +188,8 @@ impl Report {
         let verb = if self.dry_run { "would convert" } else { "converted" };
         match &self.contents {
             Some(Contents { secrets, versions, services, tasks, nodes, audit_lines }) => format!(
-                "{verb} {secrets} secrets with {versions} versions, {services} services, {tasks} tasks, \
-                 {nodes} nodes and {audit_lines} audit lines"
+                "{verb} secrets: {secrets}, versions: {versions}, services: {services}, tasks: {tasks}, \
+                 nodes: {nodes}, audit lines: {audit_lines}"
             ),
             None if !self.needed => "the store needs no upgrade".to_owned(),
             None if self.dry_run => "would finish an interrupted upgrade".to_owned(),
@@ -196,20 +200,20 @@ impl Report {
 
 /// Returns the warning about the files from before an upgrade, if the data directory still has them.
 pub(super) fn old_copy(dir: &Path) -> Option<String> {
-    let copy = dir.join("before-upgrade");
+    // The advice may be pasted in another directory.
+    let copy = std::path::absolute(dir.join("before-upgrade")).ok()?;
     copy.symlink_metadata().is_ok().then(|| {
         format!(
-            "the store from before the upgrade keeps its secrets and its unlock key, or lack of one, whatever is \
-             changed later: remove it with `rm -r {}`",
+            "the copy from before the upgrade still opens as it did then, with every secret that it had: \
+             remove it with `rm -r {}`",
             shell_word(&copy)
         )
     })
 }
 
-/// Returns a path in a form that is safe to paste as an argument.
+/// Returns an absolute path in a form that is safe to paste as an argument.
 fn shell_word(path: &Path) -> String {
     let text = path.display().to_string();
-    let text = if text.starts_with('-') { format!("./{text}") } else { text };
     if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_./-".contains(&byte)) {
         return text;
     }

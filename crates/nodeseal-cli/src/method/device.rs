@@ -33,7 +33,7 @@ pub struct Connection {
 }
 
 pub(crate) fn hardware() -> io::Result<Hardware> {
-    let why = "this build has no hardware providers: use the one from `cargo install --path providers/cli`";
+    let why = "this build has no hardware providers: use the one from `cargo install --locked --path providers/cli`";
     HARDWARE.get().copied().ok_or_else(|| io::Error::other(why))
 }
 

@@ -176,6 +176,23 @@ fn an_altered_audit_file_needs_consent() {
 }
 
 #[test]
+fn a_corrupted_snapshot_is_named() {
+    let (old, mut tar) = (Old::new("--data-dir data --unlock-key-file key"), Command::new("tar"));
+    let rotated = |name| STORES.replace("cluster/stores.tar.xz", &format!("rotated/{name}"));
+    tar.args(["--no-same-owner", "-xJf", &rotated("state.tar.xz")]);
+    assert!(tar.current_dir(&old.0).status().unwrap().success());
+    fs::copy(rotated("unlock.key"), old.path("key")).unwrap();
+    let is_snapshot =
+        |(path, ..): &(PathBuf, u32, Vec<u8>)| path.extension() == Some("snap".as_ref());
+    let (path, _, mut bytes) = tree(&old.path("data")).into_iter().find(is_snapshot).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&path, bytes).unwrap();
+    let refused = old.run("upgrade");
+    assert_eq!(code(&refused), 4);
+    assert!(text(&refused.stderr).contains(path.file_name().unwrap().to_str().unwrap()));
+}
+
+#[test]
 fn the_advised_removal_removes_only_the_old_copy() {
     let old = Old::new("");
     fs::rename(old.path("odd"), old.path("-behind it's")).unwrap();
