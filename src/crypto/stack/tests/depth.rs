@@ -78,7 +78,7 @@ pub(super) const RETURN: usize = if UNOPTIMIZED { 128 } else { 16 };
 fn what_goes_deeper_than_it_is_wiped_is_seen() {
     #[inline(never)]
     fn use_some() {
-        black_box([1_u8; 32]);
+        black_box([1_u8; 2 * RETURN]);
     }
     assert!(left_below(|| wiped::<1024, _>(|| deeper(use_some))) > RETURN);
     assert!(left_below(|| wiped::<1024, _>(use_some)) <= RETURN);
