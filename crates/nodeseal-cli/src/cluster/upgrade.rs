@@ -141,7 +141,7 @@ impl Upgrade {
             }
         };
         let done = upgrade.run_with_notes(show, |note| tell!("warning: {note}"));
-        done.map_err(|error| Self::explain(error))
+        done.map_err(Self::explain)
     }
 
     /// The usual advice names commands that refuse an old directory.
