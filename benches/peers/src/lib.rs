@@ -115,7 +115,7 @@ pub fn peers(key: &[u8; KEY_LEN]) -> Vec<Box<dyn Peer>> {
 }
 
 fn others(key: &[u8; KEY_LEN]) -> Vec<Box<dyn Peer>> {
-    vec![
+    let mut all: Vec<Box<dyn Peer>> = vec![
         Box::new(dryoc::Dryoc(*key)),
         #[cfg(dryoc_avx2)]
         Box::new(dryoc::DryocAvx2(*key)),
@@ -128,7 +128,9 @@ fn others(key: &[u8; KEY_LEN]) -> Vec<Box<dyn Peer>> {
         Box::new(others::Ring::new(key)),
         #[cfg(feature = "aws-lc-rs")]
         Box::new(aws_lc::AwsLc::new(key)),
-    ]
+    ];
+    all.retain(|peer| peer.kernel().is_none_or(|held| hazmat::kernels().any(|ours| ours == held)));
+    all
 }
 
 struct Nodeseal {
