@@ -5,15 +5,15 @@ use std::fmt::Write;
 use crate::measure::{Figure, Path, SIZES};
 use crate::{bytes, label};
 
-const WIDTH: f64 = 860.0;
+const WIDTH: f64 = 920.0;
 const HEIGHT: f64 = 470.0;
 const LEFT: f64 = 60.0;
 const RIGHT: f64 = 650.0;
 const TOP: f64 = 50.0;
 const BOTTOM: f64 = 410.0;
-const COLORS: [&str; 10] = [
+const COLORS: [&str; 13] = [
     "#c0392b", "#e67e22", "#f1b467", "#1f5fa8", "#6fa8dc", "#7f8c8d", "#27ae60", "#8e44ad",
-    "#16a085", "#795548",
+    "#16a085", "#795548", "#000000", "#d81b9c", "#a0a000",
 ];
 
 /// One line of the picture.
