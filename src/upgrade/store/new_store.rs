@@ -21,7 +21,7 @@ const BATCH: usize = 1 << 20;
 ///
 /// # Examples
 ///
-/// The [`run_with` example](super::StoreUpgrade::run_with#examples) fills one.
+/// The [`run_with` example](super::StoreUpgrade::run_with) fills one.
 pub struct NewStore<'a> {
     store: Option<Store>,
     change: Change,
