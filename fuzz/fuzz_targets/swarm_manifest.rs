@@ -11,6 +11,9 @@ fuzz_target!(|data: &[u8]| match Manifest::parse(data) {
         let lines = data.iter().filter(|byte| **byte == b'\n').count();
         assert!(manifest.records() <= lines as u64);
     }
+    Err(Error::EarlierRelease { .. }) => {
+        assert!(data.starts_with(b"nodeseal-swarm-attestation 1\n"));
+    }
     Err(error) => {
         assert!(matches!(error, Error::Corrupted { .. } | Error::Unsupported { .. }));
     }
