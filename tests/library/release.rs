@@ -1,4 +1,4 @@
-//! Opens what release 964e6d2f stored. `tests/data/releases/README.md` describes the fixtures.
+//! Opens what the releases since 964e6d2f stored. `tests/data/releases/README.md` describes the fixtures.
 
 mod audit;
 #[cfg(feature = "cluster")]
@@ -23,10 +23,10 @@ use serde_json::Value;
 
 /// Returns the path of a fixture, which must only be read.
 fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/releases/964e6d2f").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/releases").join(name)
 }
 
-/// Unpacks an archive, such as `store/stores.tar.xz`, with its modes whatever the umask is.
+/// Unpacks an archive, such as `964e6d2f/store/stores.tar.xz`, with its modes whatever the umask is.
 fn unpack(name: &str) -> tempfile::TempDir {
     let temp = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
@@ -35,7 +35,7 @@ fn unpack(name: &str) -> tempfile::TempDir {
     temp
 }
 
-/// Reads a JSON fixture, such as `store/stores.json`.
+/// Reads a JSON fixture, such as `964e6d2f/store/stores.json`.
 fn expected(name: &str) -> Value {
     serde_json::from_slice(&std::fs::read(fixture(name)).unwrap()).unwrap()
 }

@@ -28,7 +28,8 @@ fn parse(line: &str) -> Value {
 }
 
 fn check(name: &str) {
-    let (temp, all) = (unpack("audit/files.tar.xz"), expected("audit/files.json"));
+    let (temp, all) =
+        (unpack("964e6d2f/audit/files.tar.xz"), expected("964e6d2f/audit/files.json"));
     let case = &all["cases"][name];
     let path = temp.path().join(text(&case["directory"])).join("audit.log");
     let key = AuditKey::from_bytes(&unhex(&case["key"])).unwrap();
@@ -97,7 +98,7 @@ fn a_file_that_replaced_a_corrupted_one() {
 
 #[test]
 fn an_encoded_event_of_every_action() {
-    for item in items(&expected("audit/files.json")["events"]) {
+    for item in items(&expected("964e6d2f/audit/files.json")["events"]) {
         assert_eq!(describe(&Event::decode(&unhex(&item["encoded"])).unwrap()), item["event"]);
     }
 }

@@ -10,7 +10,7 @@ use super::{expected, fixture};
 
 /// Opens a backup and compares its header.
 fn open(name: &str, expected: &Value) -> Backup {
-    let backup = Backup::open(fixture(&format!("backup/{name}.backup"))).unwrap();
+    let backup = Backup::open(fixture(&format!("964e6d2f/backup/{name}.backup"))).unwrap();
     let info = backup.info();
     assert_eq!(info.identity, me());
     assert_eq!(info.index, expected["cluster"]["applied"]);
@@ -56,13 +56,13 @@ fn restores(state: &Cluster, expected: &Value, key: Option<u8>) {
 
 #[test]
 fn a_backup_of_an_unlocked_cluster_is_restored() {
-    let expected = expected("backup/unlocked.json");
+    let expected = expected("964e6d2f/backup/unlocked.json");
     restores(&open("unlocked", &expected).read_unlocked().unwrap(), &expected, None);
 }
 
 #[test]
 fn a_backup_with_a_key_of_its_own_opens_with_that_key() {
-    let expected = expected("backup/unlocked.json");
+    let expected = expected("964e6d2f/backup/unlocked.json");
     assert!(matches!(open("own-key", &expected).read_unlocked(), Err(Error::KeyRequired)));
     let state = open("own-key", &expected).unlock(&unlock_key(9)).unwrap();
     assert_eq!(contents::cluster(&state), expected["cluster"]);
@@ -70,7 +70,7 @@ fn a_backup_with_a_key_of_its_own_opens_with_that_key() {
 
 #[test]
 fn a_backup_of_a_locked_cluster_opens_with_each_of_its_keys_and_is_restored() {
-    let expected = expected("backup/locked.json");
+    let expected = expected("964e6d2f/backup/locked.json");
     let backup = || open("locked", &expected);
     assert!(matches!(backup().unlock(&unlock_key(2)), Err(Error::WrongKey)), "it was withdrawn");
     let pending = backup().unlock(&unlock_key(3)).unwrap();

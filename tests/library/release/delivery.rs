@@ -133,24 +133,28 @@ fn in_place() -> DeliveryOptions {
 
 #[test]
 fn linked_files_in_place_are_taken_over() {
-    takes_over(unpack("delivery/in-place-linked.tar.xz").path(), &in_place(), false);
+    takes_over(unpack("964e6d2f/delivery/in-place-linked.tar.xz").path(), &in_place(), false);
 }
 
 #[test]
 fn plain_files_in_place_are_taken_over() {
-    takes_over(unpack("delivery/in-place-plain.tar.xz").path(), &in_place().plain_files(), true);
+    takes_over(
+        unpack("964e6d2f/delivery/in-place-plain.tar.xz").path(),
+        &in_place().plain_files(),
+        true,
+    );
 }
 
 #[test]
 fn an_interrupted_update_of_plain_files_is_finished() {
-    let dir = unpack("delivery/interrupted-plain.tar.xz");
+    let dir = unpack("964e6d2f/delivery/interrupted-plain.tar.xz");
     assert_eq!(fs::read(dir.path().join("secrets/t1/db_password")).unwrap(), b"db version 1");
     takes_over(dir.path(), &in_place().plain_files(), true);
 }
 
 #[test]
 fn mounts_that_a_reboot_took_are_reported_as_lost() {
-    let dir = unpack("delivery/rebooted.tar.xz");
+    let dir = unpack("964e6d2f/delivery/rebooted.tar.xz");
     let deliveries = open(dir.path(), &DeliveryOptions::new(), &Arc::default());
     let found = deliveries.recover([task("t1")]).unwrap();
     assert!(found.failed.is_empty() && found.kept.is_empty(), "{found:?}");
@@ -165,8 +169,10 @@ fn run(command: &mut Command) {
 
 /// Unpacks a directory, and moves each task's files into a tmpfs like the one they were in.
 fn mounted(name: &str) -> tempfile::TempDir {
-    let (dir, mounts) =
-        (unpack(&format!("delivery/{name}.tar.xz")), expected("delivery/mounts.json"));
+    let (dir, mounts) = (
+        unpack(&format!("964e6d2f/delivery/{name}.tar.xz")),
+        expected("964e6d2f/delivery/mounts.json"),
+    );
     for (task, mount) in mounts[name].as_object().unwrap() {
         let (at, files) = (dir.path().join("secrets").join(task), dir.path().join(task));
         let [source, options, flags] =

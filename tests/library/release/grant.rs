@@ -15,7 +15,7 @@ use super::{expected, fixture};
 const KEY: [u8; 32] = [8; 32];
 
 fn read(name: &str) -> Vec<u8> {
-    std::fs::read(fixture(&format!("grant/{name}"))).unwrap()
+    std::fs::read(fixture(&format!("964e6d2f/grant/{name}"))).unwrap()
 }
 
 /// Reads the messages of one kind from the session's four exchanges.
@@ -93,7 +93,7 @@ fn me() -> Identity {
 
 #[test]
 fn assignments_and_progress_decode() {
-    let expected = expected("grant/session.json");
+    let expected = expected("964e6d2f/grant/session.json");
     assert_eq!(assignments(&all("assignment")), expected["assignments"]);
     let progress = |bytes: &Vec<u8>| contents::progress(&NodeProgress::decode(bytes).unwrap());
     assert_eq!(all("progress").iter().map(progress).collect::<Value>(), expected["progress"]);
@@ -107,7 +107,7 @@ fn a_node_opens_what_a_manager_of_the_release_seals() {
     let mut inbox = NodeKey::from_bytes(&KEY).unwrap().inbox(&me()).unwrap();
     let sealed = Session::new(&inbox.session()).seal(&plain);
     let opened = sealed.iter().map(|message| contents::assignment(&inbox.open(message).unwrap()));
-    assert_eq!(opened.collect::<Value>(), expected("grant/session.json")["assignments"]);
+    assert_eq!(opened.collect::<Value>(), expected("964e6d2f/grant/session.json")["assignments"]);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_manager_seals_for_the_card_and_session_of_a_node_of_the_release() {
     let seal = |bytes: &Vec<u8>| outbox.seal(&Assignment::decode(bytes).unwrap()).unwrap();
     let sealed: Vec<_> = all("assignment").iter().map(seal).collect();
     let opened = assignments(&Session::new(&id).open(&sealed));
-    assert_eq!(opened, expected("grant/session.json")["assignments"]);
+    assert_eq!(opened, expected("964e6d2f/grant/session.json")["assignments"]);
 }
 
 #[cfg(all(feature = "delivery", target_os = "linux"))]
@@ -129,7 +129,7 @@ fn a_node_follows_the_assignments_and_resumes_from_stored_progress() {
     use nodeseal::delivery::{Assigned, DeliveryError};
 
     let node = || nodeseal::id::NodeId::new("w1").unwrap();
-    let (expected, sent) = (expected("grant/session.json"), all("assignment"));
+    let (expected, sent) = (expected("964e6d2f/grant/session.json"), all("assignment"));
     let mut assigned = Assigned::new(node());
     for (n, bytes) in sent.iter().enumerate() {
         assert_eq!(contents::progress(&assigned.progress()), expected["progress"][n]);

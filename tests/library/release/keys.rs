@@ -34,7 +34,7 @@ impl Provider for Token {
 }
 
 fn secret(name: &str) -> Value {
-    expected("keys/secrets.json")[name].take()
+    expected("964e6d2f/keys/secrets.json")[name].take()
 }
 
 fn key(name: &str) -> SecretKey {
@@ -143,7 +143,8 @@ fn finish_rotation(keyring: &Keyring, sealed: &mut [Vec<u8>]) {
 }
 
 fn check(name: &str) {
-    let (temp, case) = (unpack("keys/files.tar.xz"), &expected("keys/files.json")[name]);
+    let (temp, case) =
+        (unpack("964e6d2f/keys/files.tar.xz"), &expected("964e6d2f/keys/files.json")[name]);
     let (dir, ways) = (temp.path().join(name), items(&case["opens_with"]));
     let mut sealed: Vec<_> = items(&case["cells"]).iter().map(|c| unhex(&c["sealed"])).collect();
     let made = number(&case["made_between"][0])..=number(&case["made_between"][1]);
@@ -210,9 +211,9 @@ fn a_file_whose_exposed_slot_was_dropped() {
 
 #[test]
 fn an_anchor_refuses_the_older_file_and_follows_the_current_one() {
-    let temp = unpack("keys/files.tar.xz");
+    let temp = unpack("964e6d2f/keys/files.tar.xz");
     let anchor = || Arc::new(FileAnchor::open(temp.path().join("slots.anchor")));
-    let epoch = number(&expected("keys/files.json")["slots"]["epoch"]);
+    let epoch = number(&expected("964e6d2f/keys/files.json")["slots"]["epoch"]);
     assert_eq!(anchor().epoch().unwrap(), epoch);
     let older = open(&temp.path().join("slots-older"), "first").set_anchor(anchor(), PATIENCE);
     assert!(matches!(older, Err(Error::RolledBack { .. })), "{older:?}");
@@ -222,7 +223,8 @@ fn an_anchor_refuses_the_older_file_and_follows_the_current_one() {
 
 #[test]
 fn lock_records_decode_and_lock_a_new_file() {
-    let (temp, records) = (unpack("keys/files.tar.xz"), expected("keys/lock-records.json"));
+    let (temp, records) =
+        (unpack("964e6d2f/keys/files.tar.xz"), expected("964e6d2f/keys/lock-records.json"));
     for (name, ways) in [
         ("off", &["nothing"][..]),
         ("locked", &["first"]),
@@ -246,7 +248,7 @@ fn lock_records_decode_and_lock_a_new_file() {
 
 #[test]
 fn cards_belong_to_their_keys() {
-    let temp = unpack("keys/files.tar.xz");
+    let temp = unpack("964e6d2f/keys/files.tar.xz");
     let read = |name| fs::read(temp.path().join(name)).unwrap();
     let card = RecoveryCard::from_bytes(&read("cluster.recovery-card")).unwrap();
     let record = LockRecord::locked(1, &UnlockKey::from_key(key("first"))).with_recovery(&card);

@@ -55,7 +55,8 @@ impl Link for Managers {
 impl Managers {
     /// Starts the holders with the release's key files, or with new ones that hold no share.
     fn start(stored: bool) -> Arc<Self> {
-        let (temp, expected) = (unpack("peers/managers.tar.xz"), expected("peers/managers.json"));
+        let (temp, expected) =
+            (unpack("964e6d2f/peers/managers.tar.xz"), expected("964e6d2f/peers/managers.json"));
         let given = Arc::new(Given::default());
         let holders = HOLDERS.map(|node| {
             let keyring = if stored {

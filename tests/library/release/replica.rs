@@ -90,7 +90,8 @@ fn opens_and_continues(dir: &Path, expected: &Value) {
 
 #[test]
 fn a_log_with_every_kind_of_command_is_replayed() {
-    let (dir, expected) = (unpack("replica/log.tar.xz"), expected("replica/log.json"));
+    let (dir, expected) =
+        (unpack("964e6d2f/replica/log.tar.xz"), expected("964e6d2f/replica/log.json"));
     let (store, mut kinds) = (store(dir.path()), BTreeSet::new());
     assert_eq!(store.snapshot_at(), None);
     let read = store.read(1.., |_, entry| {
@@ -108,7 +109,8 @@ fn a_log_with_every_kind_of_command_is_replayed() {
 /// The replica was not closed, and its audit file lacks the events of the last command.
 #[test]
 fn a_snapshot_and_the_entries_after_it_are_replayed() {
-    let (dir, expected) = (unpack("replica/snapshot.tar.xz"), expected("replica/snapshot.json"));
+    let (dir, expected) =
+        (unpack("964e6d2f/replica/snapshot.tar.xz"), expected("964e6d2f/replica/snapshot.json"));
     let store = store(dir.path());
     assert_eq!(store.snapshot_at().unwrap().index, expected["snapshot"]);
     assert_eq!(store.state().purged.index, expected["snapshot"]);

@@ -95,7 +95,8 @@ fn reseal(keyspace: &Keyspace, files: &mut Files<'_>, all: &Value) {
 
 #[test]
 fn sealed_data_opens_and_outlives_its_deks() {
-    let (temp, all) = (unpack("seal/sealed.tar.xz"), expected("seal/sealed.json"));
+    let (temp, all) =
+        (unpack("964e6d2f/seal/sealed.tar.xz"), expected("964e6d2f/seal/sealed.json"));
     let names = ["records", "cells", "states", "streams"].map(|kind| items(&all[kind]));
     let names = names.into_iter().flatten().map(|item| text(&item["file"]));
     let mut files: Files<'_> =
@@ -119,6 +120,6 @@ fn sealed_data_opens_and_outlives_its_deks() {
 
 #[test]
 fn a_leader_keeps_its_era() {
-    let leader = &expected("seal/sealed.json")["leader"];
+    let leader = &expected("964e6d2f/seal/sealed.json")["leader"];
     assert_eq!(Era::of_leader(text(&leader["id"]).as_bytes()).get(), leader["era"]);
 }

@@ -52,7 +52,8 @@ fn describe(store: &Store) -> Value {
 }
 
 fn check(name: &str) {
-    let (temp, all) = (unpack("store/stores.tar.xz"), expected("store/stores.json"));
+    let (temp, all) =
+        (unpack("964e6d2f/store/stores.tar.xz"), expected("964e6d2f/store/stores.json"));
     let (dir, case) = (temp.path().join(name), &all["stores"][name]);
     let mut contents = case["contents"].clone();
     assert_eq!(describe(&open(&dir, &all, options().read_only())), contents);
@@ -133,7 +134,8 @@ fn a_store_that_accepted_a_loss() {
 
 #[test]
 fn the_floor_in_a_key_file_refuses_an_older_log() {
-    let (temp, all) = (unpack("store/stores.tar.xz"), expected("store/stores.json"));
+    let (temp, all) =
+        (unpack("964e6d2f/store/stores.tar.xz"), expected("964e6d2f/store/stores.json"));
     let keyring = unlock(&temp.path().join("rotating/keys"), "m1", &all);
     let older = Store::open(temp.path().join("closed/raft"), &keyring, options());
     assert!(matches!(older, Err(Error::RolledBack { .. })), "{older:?}");

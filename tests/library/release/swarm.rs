@@ -12,7 +12,7 @@ use super::{fixture, items, text, unhex, unpack};
 fn check_manifest(name: &str, tags: usize) {
     let capture = Capture::unpack(name);
     let directory = Directory::open(capture.dir(), capture.key().as_ref()).unwrap();
-    let whole = fs::read_to_string(fixture(&format!("swarm/{name}.manifest"))).unwrap();
+    let whole = fs::read_to_string(fixture(&format!("964e6d2f/swarm/{name}.manifest"))).unwrap();
     let kinds = ["entry ", "metadata ", "state ", "snapshot-point "];
     let records = whole.lines().filter(|line| kinds.iter().any(|kind| line.starts_with(kind)));
     let records = u64::try_from(records.count()).unwrap();
@@ -42,7 +42,7 @@ fn the_manifest_of_a_locked_manager_with_a_snapshot() {
 #[test]
 fn an_export_imports_as_the_manager_that_it_was() {
     let (capture, temp) =
-        (Capture::unpack("4-dek-rotated"), unpack("swarm/4-dek-rotated.export.tar.xz"));
+        (Capture::unpack("4-dek-rotated"), unpack("964e6d2f/swarm/4-dek-rotated.export.tar.xz"));
     let (key, to) = (capture.key(), temp.path().join("swarm"));
     Directory::import(temp.path().join("native"), &to, key.as_ref()).unwrap().apply().unwrap();
     for file in [

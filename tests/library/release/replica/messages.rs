@@ -51,7 +51,7 @@ fn follow(dir: &Path, mut cluster: Cluster, steps: &[Value], from: usize) {
 
 #[test]
 fn commands_have_the_outcomes_that_they_had() {
-    let dir = unpack("replica/messages.tar.xz");
+    let dir = unpack("964e6d2f/replica/messages.tar.xz");
     let steps = steps(dir.path());
     assert!(steps.last().unwrap().get("state").is_some());
     follow(dir.path(), Cluster::new(), &steps, 0);
@@ -60,7 +60,7 @@ fn commands_have_the_outcomes_that_they_had() {
 /// Some fields of a state show only in the effect of later commands.
 #[test]
 fn each_state_decodes_and_follows_the_later_commands() {
-    let dir = unpack("replica/messages.tar.xz");
+    let dir = unpack("964e6d2f/replica/messages.tar.xz");
     let (steps, mut states) = (steps(dir.path()), 0);
     for (n, step) in steps.iter().enumerate().filter(|(_, step)| step.get("state").is_some()) {
         let cluster = Cluster::decode(&read(dir.path(), n, "state")).unwrap();
@@ -76,7 +76,7 @@ fn each_state_decodes_and_follows_the_later_commands() {
 #[test]
 fn the_serde_forms_deserialize() {
     type Sent = (Vec<(Command, Outcome)>, Cluster);
-    let dir = unpack("replica/messages.tar.xz");
+    let dir = unpack("964e6d2f/replica/messages.tar.xz");
     let (steps, read) = (steps(dir.path()), |name| fs::read(dir.path().join(name)).unwrap());
     let text: Sent = serde_json::from_slice(&read("serde.json")).unwrap();
     let binary: Sent = postcard::from_bytes(&read("serde.postcard")).unwrap();
