@@ -9,8 +9,13 @@ use clap::{Arg, Command, FromArgMatches};
 use crate::args::Args;
 use crate::help;
 
+/// Returns the lines that the releases since 964e6d2f have in their file of this name.
 fn frozen(name: &str) -> String {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases/964e6d2f/command");
+    ["964e6d2f", "5043cca3"].map(|release| read(&format!("{release}/command/{name}"))).concat()
+}
+
+fn read(name: &str) -> String {
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases");
     let text = fs::read_to_string(format!("{dir}/{name}")).unwrap();
     assert!(!text.is_empty());
     text
@@ -53,8 +58,8 @@ fn every_released_argument_keeps_its_names_default_and_variable() {
     assert!(gone.is_empty(), "{gone:#?}");
 }
 
-/// The file has each argument with as few others as the release allowed, and with as many. So a new requirement or
-/// conflict refuses one of its lines.
+/// The files have each argument with as few others as a release allowed, and with as many. So a new requirement or
+/// conflict refuses one of their lines.
 #[test]
 fn every_released_command_line_is_accepted() {
     let mut command = help::command();
@@ -68,7 +73,7 @@ fn every_released_command_line_is_accepted() {
 #[test]
 fn every_subcommand_and_flag_of_the_first_release_is_known() {
     let mut root = help::command();
-    let released = frozen("../../ad94381/cli-flags.txt");
+    let released = read("ad94381/cli-flags.txt");
     for line in released.lines() {
         // Without its value, a known flag is a different error.
         let words = ["nodeseal"].into_iter().chain(line.split(' '));

@@ -1,24 +1,24 @@
-//! Tests against what the command of release 964e6d2f wrote and printed. The README beside the data describes it.
+//! Tests against what the released commands wrote and printed. The READMEs beside the data describe it.
 
 mod earlier_swarm;
 #[cfg(target_os = "linux")]
 mod stores;
 mod transcript;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
-const DATA: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases/964e6d2f/command");
+const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases");
+const RELEASES: [&str; 2] = ["964e6d2f", "5043cca3"];
 
-/// An archive of the release, unpacked into the directory in which commands run.
+/// An archive of a release, unpacked into the directory in which commands run.
 struct Unpacked(tempfile::TempDir);
 
 impl Unpacked {
-    fn new(archive: &str) -> Self {
+    fn new(release: &str, archive: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut tar = Command::new("tar");
-        tar.args(["--no-same-owner", "-xpmJf"]).arg(Path::new(DATA).join(archive));
+        tar.args(["--no-same-owner", "-xpmJf"]).arg(format!("{DATA}/{release}/command/{archive}"));
         assert!(tar.current_dir(&dir).status().unwrap().success());
         Self(dir)
     }
@@ -31,6 +31,7 @@ impl Unpacked {
     fn run(&self, line: &str) -> Output {
         let mut command = Command::new(env!("CARGO_BIN_EXE_nodeseal"));
         command.env_remove("NODESEAL_DATA_DIR").env_remove("NODESEAL_UNLOCK_KEY_FILE");
+        command.env_remove("NODESEAL_METHODS_DIR");
         let variables: Vec<_> = line.split(' ').map_while(|word| word.split_once('=')).collect();
         command.args(line.split(' ').skip(variables.len())).envs(variables);
         command.current_dir(&self.0).output().unwrap()
@@ -39,15 +40,24 @@ impl Unpacked {
 
 #[test]
 fn the_released_stores_answer_queries_as_they_did() {
-    transcript::replay(&Unpacked::new("stores.tar.xz"), "contents.txt");
+    for release in RELEASES {
+        let dir = Unpacked::new(release, "stores.tar.xz");
+        transcript::replay(&dir, &format!("{release}/command/contents.txt"));
+    }
 }
 
 #[test]
 fn the_store_commands_keep_their_exit_codes_and_json_keys() {
-    transcript::replay(&Unpacked::new("stores.tar.xz"), "stores.txt");
+    for release in RELEASES {
+        let dir = Unpacked::new("964e6d2f", "stores.tar.xz");
+        transcript::replay(&dir, &format!("{release}/command/stores.txt"));
+    }
 }
 
 #[test]
 fn the_swarm_commands_keep_their_exit_codes_and_json_keys() {
-    transcript::replay(&Unpacked::new("swarm.tar.xz"), "swarm.txt");
+    for release in RELEASES {
+        let dir = Unpacked::new("964e6d2f", "swarm.tar.xz");
+        transcript::replay(&dir, &format!("{release}/command/swarm.txt"));
+    }
 }

@@ -13,7 +13,7 @@ const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releas
 
 #[test]
 fn the_swarm_commands_keep_their_flags_exit_codes_and_json_keys() {
-    transcript::replay(&Unpacked::new("swarm.tar.xz"), &format!("{DATA}/swarm.txt"));
+    transcript::replay(&Unpacked::new("964e6d2f", "swarm.tar.xz"), &format!("{DATA}/swarm.txt"));
 }
 
 #[test]
@@ -44,7 +44,8 @@ fn an_attestation_verifies_and_an_export_imports() {
 fn a_verdict_keeps_its_old_word() {
     let line = "swarm doctor --json --state-dir damaged --unlock-key-file unlock.key";
     let found: Value =
-        serde_json::from_slice(&Unpacked::new("swarm.tar.xz").run(line).stdout).unwrap();
+        serde_json::from_slice(&Unpacked::new("964e6d2f", "swarm.tar.xz").run(line).stdout)
+            .unwrap();
     let mut files = found["files"].as_array().unwrap().iter();
     assert_eq!(files.find(|file| file["status"] == "corrupted").unwrap()["verdict"], "damaged");
 }

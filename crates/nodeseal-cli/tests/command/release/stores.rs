@@ -54,7 +54,7 @@ impl Store<'_> {
 }
 
 fn unpacked() -> Unpacked {
-    Unpacked::new("stores.tar.xz")
+    Unpacked::new("964e6d2f", "stores.tar.xz")
 }
 
 #[test]
@@ -170,4 +170,34 @@ fn an_init_that_was_interrupted_finishes_with_the_key_that_it_wrote() {
     assert_eq!(fs::read(dir.path("unfinished-init.key")).unwrap(), key);
     store.ok("secret create db payloads/db.1");
     store.assert_holds("after", &["db.1"]);
+}
+
+#[test]
+fn a_passphrase_a_backup_of_version_2_and_interrupted_upgrades_give_the_payload() {
+    let dir = Unpacked::new("5043cca3", "stores.tar.xz");
+    for (name, key, first) in [
+        ("locked", " --passphrase-file passphrase", "status"),
+        ("restored", " --unlock-key-file unlock.key", "restore locked.backup"),
+    ] {
+        let store = Store(&dir, &format!("--data-dir {name}{key}"));
+        store.ok(first);
+        store.assert_holds(&format!("from-{name}"), &["db.1", "db.2"]);
+    }
+    for name in ["upgrade-committed", "upgrade-placed"] {
+        let store = Store(&dir, &format!("--data-dir {name}"));
+        store.ok("upgrade");
+        store.assert_holds(&format!("from-{name}"), &["late.1"]);
+    }
+}
+
+#[test]
+fn a_noted_use_of_the_recovery_key_reaches_the_audit_file() {
+    let dir = Unpacked::new("5043cca3", "stores.tar.xz");
+    let uses = || {
+        let lines = fs::read_to_string(dir.path("locked/audit.log")).unwrap();
+        lines.matches("\"detail\":\"recovery key").count()
+    };
+    let before = uses();
+    Store(&dir, LOCKED).ok("node add w9");
+    assert_eq!(uses(), before + 1);
 }
