@@ -3,6 +3,7 @@
 mod audit;
 #[cfg(feature = "cluster")]
 mod backup;
+mod data_keys;
 #[cfg(all(feature = "delivery", target_os = "linux"))]
 mod delivery;
 mod grant;

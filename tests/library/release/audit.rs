@@ -27,9 +27,11 @@ fn parse(line: &str) -> Value {
     line
 }
 
-fn check(name: &str) {
-    let (temp, all) =
-        (unpack("964e6d2f/audit/files.tar.xz"), expected("964e6d2f/audit/files.json"));
+fn check(release: &str, name: &str) {
+    let (temp, all) = (
+        unpack(&format!("{release}/audit/files.tar.xz")),
+        expected(&format!("{release}/audit/files.json")),
+    );
     let case = &all["cases"][name];
     let path = temp.path().join(text(&case["directory"])).join("audit.log");
     let key = AuditKey::from_bytes(&unhex(&case["key"])).unwrap();
@@ -72,33 +74,40 @@ fn check(name: &str) {
 
 #[test]
 fn rotated_files_with_a_renewed_key() {
-    check("rotated");
+    check("964e6d2f", "rotated");
 }
 
 #[test]
 fn files_whose_oldest_was_deleted() {
-    check("pruned");
+    check("964e6d2f", "pruned");
 }
 
 #[test]
 fn a_file_with_a_torn_line() {
-    check("torn");
+    check("964e6d2f", "torn");
 }
 
 #[test]
 fn a_file_killed_during_a_renewal_opens_with_either_key() {
-    check("rekeying with the old key");
-    check("rekeying with the new key");
+    check("964e6d2f", "rekeying with the old key");
+    check("964e6d2f", "rekeying with the new key");
 }
 
 #[test]
 fn a_file_that_replaced_a_corrupted_one() {
-    check("restarted");
+    check("964e6d2f", "restarted");
+}
+
+#[test]
+fn a_file_with_the_later_actions() {
+    check("5043cca3", "actions");
 }
 
 #[test]
 fn an_encoded_event_of_every_action() {
-    for item in items(&expected("964e6d2f/audit/files.json")["events"]) {
-        assert_eq!(describe(&Event::decode(&unhex(&item["encoded"])).unwrap()), item["event"]);
+    for release in ["964e6d2f", "5043cca3"] {
+        for item in items(&expected(&format!("{release}/audit/files.json"))["events"]) {
+            assert_eq!(describe(&Event::decode(&unhex(&item["encoded"])).unwrap()), item["event"]);
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod contents;
 
+use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 use hpke::aead::ChaCha20Poly1305;
 use hpke::kdf::HkdfSha256;
 use hpke::kem::{Kem, XWing};
@@ -13,32 +14,35 @@ use serde_json::Value;
 use super::{expected, fixture};
 
 const KEY: [u8; 32] = [8; 32];
+/// Each release, and the version in which it sealed the same assignments.
+const VERSIONS: [(&str, u8); 2] = [("964e6d2f", 1), ("5043cca3", 2)];
 
-fn read(name: &str) -> Vec<u8> {
-    std::fs::read(fixture(&format!("964e6d2f/grant/{name}"))).unwrap()
+fn read(release: &str, name: &str) -> Vec<u8> {
+    std::fs::read(fixture(&format!("{release}/grant/{name}"))).unwrap()
 }
 
 /// Reads the messages of one kind from the session's four exchanges.
-fn all(kind: &str) -> Vec<Vec<u8>> {
-    (0..4).map(|n| read(&format!("{n}.{kind}"))).collect()
+fn all(release: &str, kind: &str) -> Vec<Vec<u8>> {
+    (0..4).map(|n| read(release, &format!("{n}.{kind}"))).collect()
 }
 
 fn assignments(encoded: &[Vec<u8>]) -> Value {
     encoded.iter().map(|bytes| contents::assignment(&Assignment::decode(bytes).unwrap())).collect()
 }
 
-/// A session in the release's format, on another implementation of HPKE.
+/// A session in a released format, on another implementation of HPKE.
 ///
 /// An `Inbox` draws its own session id, so none opens stored messages. This type opens them, and
 /// then stands in for the release on either side.
 struct Session {
+    version: u8,
     key: <XWing as Kem>::PrivateKey,
     psk: [u8; 32],
     info: Vec<u8>,
 }
 
 impl Session {
-    fn new(id: &[u8]) -> Self {
+    fn new(version: u8, id: &[u8]) -> Self {
         let join = |parts: &[&[u8]]| -> Vec<u8> {
             let framed = |part: &&[u8]| [&(part.len() as u64).to_le_bytes()[..], part].concat();
             parts.iter().flat_map(framed).collect()
@@ -49,11 +53,18 @@ impl Session {
             key
         };
         let seed = derive(&KEY, &[b"nodeseal/v1/seed", b"node"]);
+        let label = format!("nodeseal/v{version}/box");
         Self {
+            version,
             key: Deserializable::from_bytes(&seed).unwrap(),
             psk: derive(&derive(&KEY, &[b"nodeseal/v1/auth", b"node"]), &[b"nodeseal/v1/psk"]),
-            info: join(&[b"nodeseal/v1/box", b"HPKE\x64\x7a\x00\x01\x00\x03", b"prod", b"w1", id]),
+            info: join(&[label.as_bytes(), b"HPKE\x64\x7a\x00\x01\x00\x03", b"prod", b"w1", id]),
         }
+    }
+
+    /// Returns the first eight bytes of message `n`.
+    fn head(&self, n: u8) -> [u8; 8] {
+        [n, 0, 0, 0, 0, 0, 0, if self.version == 1 { 0 } else { self.version }]
     }
 
     fn open(&self, sealed: &[Vec<u8>]) -> Vec<Vec<u8>> {
@@ -64,9 +75,22 @@ impl Session {
             &self.info,
         )
         .unwrap();
-        let open = |(n, message): (u64, &Vec<u8>)| {
-            assert_eq!(message[..8], n.to_le_bytes());
-            receiver.open(&message[if n == 0 { 1128 } else { 8 }..], b"").unwrap()
+        let mut key = [0; 32];
+        receiver.export(b"", &mut key).unwrap();
+        let cipher = XChaCha20Poly1305::new(&key.into());
+        let open = |(n, message): (u8, &Vec<u8>)| {
+            assert_eq!(message[..8], self.head(n));
+            let sealed = &message[if n == 0 { 1128 } else { 8 }..];
+            if self.version == 1 {
+                return receiver.open(sealed, b"").unwrap();
+            }
+            let (nonce, tag) =
+                (sealed[..24].try_into().unwrap(), sealed[24..40].try_into().unwrap());
+            let mut plain = sealed[40..].to_vec();
+            cipher
+                .decrypt_inout_detached(nonce, &self.head(n), (&mut plain[..]).into(), tag)
+                .unwrap();
+            plain
         };
         (0..).zip(sealed).map(open).collect()
     }
@@ -79,9 +103,19 @@ impl Session {
         )
         .unwrap();
         let mut share = share.to_bytes().to_vec();
-        let seal = |(n, plain): (u64, &Vec<u8>)| {
-            let sealed = sender.seal(plain, b"").unwrap();
-            [n.to_le_bytes().to_vec(), std::mem::take(&mut share), sealed].concat()
+        let mut key = [0; 32];
+        sender.export(b"", &mut key).unwrap();
+        let cipher = XChaCha20Poly1305::new(&key.into());
+        let seal = |(n, plain): (u8, &Vec<u8>)| {
+            let sealed = if self.version == 1 {
+                sender.seal(plain, b"").unwrap()
+            } else {
+                let (nonce, mut bytes) = ([n; 24].into(), plain.clone());
+                let tag =
+                    cipher.encrypt_inout_detached(&nonce, &self.head(n), (&mut bytes[..]).into());
+                [&nonce[..], &tag.unwrap(), &bytes].concat()
+            };
+            [self.head(n).to_vec(), std::mem::take(&mut share), sealed].concat()
         };
         (0..).zip(plain).map(seal).collect()
     }
@@ -94,33 +128,45 @@ fn me() -> Identity {
 #[test]
 fn assignments_and_progress_decode() {
     let expected = expected("964e6d2f/grant/session.json");
-    assert_eq!(assignments(&all("assignment")), expected["assignments"]);
+    assert_eq!(assignments(&all("964e6d2f", "assignment")), expected["assignments"]);
     let progress = |bytes: &Vec<u8>| contents::progress(&NodeProgress::decode(bytes).unwrap());
-    assert_eq!(all("progress").iter().map(progress).collect::<Value>(), expected["progress"]);
+    assert_eq!(
+        all("964e6d2f", "progress").iter().map(progress).collect::<Value>(),
+        expected["progress"]
+    );
 }
 
 #[test]
-fn a_node_opens_what_a_manager_of_the_release_seals() {
-    let plain = Session::new(&read("session")).open(&all("sealed"));
-    assert_eq!(plain, all("assignment"));
+fn a_node_opens_what_a_manager_of_each_release_seals() {
+    for (release, version) in VERSIONS {
+        let plain = Session::new(version, &read(release, "session")).open(&all(release, "sealed"));
+        assert_eq!(plain, all("964e6d2f", "assignment"));
 
-    let mut inbox = NodeKey::from_bytes(&KEY).unwrap().inbox(&me()).unwrap();
-    let sealed = Session::new(&inbox.session()).seal(&plain);
-    let opened = sealed.iter().map(|message| contents::assignment(&inbox.open(message).unwrap()));
-    assert_eq!(opened.collect::<Value>(), expected("964e6d2f/grant/session.json")["assignments"]);
+        let mut inbox = NodeKey::from_bytes(&KEY).unwrap().inbox(&me()).unwrap();
+        let sealed = Session::new(version, &inbox.session()).seal(&plain);
+        let opened =
+            sealed.iter().map(|message| contents::assignment(&inbox.open(message).unwrap()));
+        assert_eq!(
+            opened.collect::<Value>(),
+            expected("964e6d2f/grant/session.json")["assignments"]
+        );
+    }
 }
 
 #[test]
 #[expect(deprecated, reason = "the call for a mixed cluster")]
-fn a_manager_seals_for_the_card_and_session_of_a_node_of_the_release() {
-    let (card, id) = (NodeCard::from_bytes(&read("card")).unwrap(), read("session"));
-    let mut outbox = card.outbox(&me(), id[..].try_into().unwrap()).unwrap();
-    assert!(NodeKey::from_bytes(&KEY).unwrap().card().is_for(&outbox));
-    assert_eq!(outbox.version(), 1);
-    let seal = |bytes: &Vec<u8>| outbox.seal(&Assignment::decode(bytes).unwrap()).unwrap();
-    let sealed: Vec<_> = all("assignment").iter().map(seal).collect();
-    let opened = assignments(&Session::new(&id).open(&sealed));
-    assert_eq!(opened, expected("964e6d2f/grant/session.json")["assignments"]);
+fn a_manager_seals_for_the_card_and_session_of_a_node_of_each_release() {
+    for (release, version) in VERSIONS {
+        let (card, id) =
+            (NodeCard::from_bytes(&read("964e6d2f", "card")).unwrap(), read(release, "session"));
+        let mut outbox = card.outbox(&me(), id[..].try_into().unwrap()).unwrap();
+        assert!(NodeKey::from_bytes(&KEY).unwrap().card().is_for(&outbox));
+        assert_eq!(outbox.version(), version);
+        let seal = |bytes: &Vec<u8>| outbox.seal(&Assignment::decode(bytes).unwrap()).unwrap();
+        let sealed: Vec<_> = all("964e6d2f", "assignment").iter().map(seal).collect();
+        let opened = assignments(&Session::new(version, &id).open(&sealed));
+        assert_eq!(opened, expected("964e6d2f/grant/session.json")["assignments"]);
+    }
 }
 
 #[cfg(all(feature = "delivery", target_os = "linux"))]
@@ -129,14 +175,15 @@ fn a_node_follows_the_assignments_and_resumes_from_stored_progress() {
     use nodeseal::delivery::{Assigned, DeliveryError};
 
     let node = || nodeseal::id::NodeId::new("w1").unwrap();
-    let (expected, sent) = (expected("964e6d2f/grant/session.json"), all("assignment"));
+    let (expected, sent) = (expected("964e6d2f/grant/session.json"), all("964e6d2f", "assignment"));
     let mut assigned = Assigned::new(node());
     for (n, bytes) in sent.iter().enumerate() {
         assert_eq!(contents::progress(&assigned.progress()), expected["progress"][n]);
         assigned.take(Assignment::decode(bytes).unwrap()).unwrap();
     }
 
-    let mut resumed = Assigned::resume(node(), &NodeProgress::decode(&read("3.progress")).unwrap());
+    let mut resumed =
+        Assigned::resume(node(), &NodeProgress::decode(&read("964e6d2f", "3.progress")).unwrap());
     let older = resumed.take(Assignment::decode(&sent[0]).unwrap());
     assert!(matches!(older, Err(DeliveryError::Stale { .. })), "{older:?}");
     resumed.take(Assignment::decode(&sent[3]).unwrap()).unwrap();

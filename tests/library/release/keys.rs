@@ -20,7 +20,7 @@ use super::{expected, identity, items, number, text, unhex, unpack, utf8};
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// A provider whose blob is the context followed by the secret, so it notices another context.
-struct Token;
+pub(super) struct Token;
 
 impl Provider for Token {
     fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
@@ -278,4 +278,17 @@ fn texts_and_shares_give_their_keys() {
     for three in shares.windows(3) {
         assert_eq!(RecoveryKey::combine(three).unwrap().to_text(), recovery);
     }
+}
+
+#[cfg(feature = "upgrade")]
+#[test]
+fn a_converted_key_file_holds_the_deks_of_the_first_release() {
+    let (temp, old) =
+        (unpack("5043cca3/keys/converted.tar.xz"), unpack("ad94381/keys/files.tar.xz"));
+    let keyring = super::unlock(temp.path(), "m1", &expected("5043cca3/keys/converted.json"));
+    let cell = fs::read(old.path().join("rotating-dek/before.cell")).unwrap();
+    let held = nodeseal::upgrade::EarlierKeys::of(&keyring).unwrap();
+    assert_eq!(held.open_cell("rows", b"before", &cell).unwrap().expose(), b"rotating-dek before");
+    assert!(keyring.release_earlier_deks().unwrap());
+    assert!(!temp.path().join("node.keys.earlier").exists());
 }

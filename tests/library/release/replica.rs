@@ -8,8 +8,8 @@ use std::fs;
 use std::path::Path;
 
 use nodeseal::audit_file::FileSink;
-use nodeseal::cluster::{Command, NewSecret, Replica, Request};
-use nodeseal::id::{SecretId, TaskId};
+use nodeseal::cluster::{Command, Duty, KeyIntent, KeyRefusal, NewSecret, Replica, Request};
+use nodeseal::id::{NodeId, SecretId, TaskId};
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Store};
 use serde_json::Value;
@@ -25,7 +25,7 @@ pub(super) fn options() -> Options<'static> {
     Options::new("cluster").segment_size(16 << 10)
 }
 
-fn store(dir: &Path) -> Store {
+pub(super) fn store(dir: &Path) -> Store {
     let keyring = Keyring::unlock(dir.join("keys"), &me(), &unlock_key(4)).unwrap();
     Store::open(dir.join("log"), &keyring, options()).unwrap()
 }
@@ -116,4 +116,24 @@ fn a_snapshot_and_the_entries_after_it_are_replayed() {
     assert_eq!(store.state().purged.index, expected["snapshot"]);
     drop(store);
     opens_and_continues(dir.path(), &expected);
+}
+
+/// Checks that a replica knows the keys that were in use at the leak in the log of 964e6d2f.
+pub(super) fn assert_recalls_the_leak(replica: &Replica) {
+    let step = replica.next_step(replica.store(), &KeyIntent::rotate(&unlock_key(3))).unwrap();
+    assert!(matches!(step, Err(KeyRefusal::LeakedKey)), "{step:?}");
+    let nodes = ["w1", "w2"].map(|id| NodeId::new(id).unwrap());
+    assert!(replica.duties(replica.store()).contains(&Duty::ReplaceNodeKeys(nodes.into())));
+}
+
+#[test]
+fn notes_of_a_leak_a_loss_and_an_unrecorded_restore_are_read() {
+    let (dir, given) =
+        (unpack("5043cca3/replica/notes.tar.xz"), expected("964e6d2f/replica/log.json"));
+    let replica = Replica::open(store(dir.path()), dir.path().join("audit.log")).unwrap();
+    assert_recalls_the_leak(&replica);
+    assert!(replica.view().needs_next_incarnation());
+    let history = history(&replica, dir.path());
+    let restore = history.iter().find(|event| event["action"] == "restore").unwrap();
+    assert_eq!(restore["detail"], format!("entry {}", given["cluster"]["applied"]));
 }

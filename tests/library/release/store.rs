@@ -1,5 +1,7 @@
 //! Stores: closed, in the middle of a rotation or a leak, and as crashes left them.
 
+mod copies;
+
 use std::io::Read;
 use std::path::Path;
 
