@@ -8,7 +8,7 @@ use super::*;
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../kms/tests/kms/plugin.py");
 
 /// Starts a plugin in the directory `name`, and returns the command that adds it under that name.
-fn plugin(place: &Place, name: &str) -> (Server, String) {
+pub(super) fn plugin(place: &Place, name: &str) -> (Server, String) {
     fs::create_dir(place.path(name)).unwrap();
     place.write(&format!("{name}/keys"), &"11".repeat(16));
     let mut python = Command::new(nodeseal_provider_testing::python(env!("CARGO_TARGET_TMPDIR")));

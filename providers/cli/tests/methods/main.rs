@@ -3,6 +3,7 @@
 
 mod kms;
 mod pkcs11;
+mod release;
 mod tpm;
 
 use std::fs::{self, File};
