@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use super::{Cluster, Command, Outcome, Replica, audit};
+use super::{Cluster, Command, Order, Outcome, Replica, audit};
 use crate::audit_file::AuditAnchor;
 use crate::cluster::notes::last_index;
 use crate::error::{Misuse, Result};
@@ -98,7 +98,12 @@ impl Replica<Engine> {
         entries: impl IntoIterator<Item = (u64, &'a [u8])>,
         mut each: impl FnMut(Outcome),
     ) -> Result<()> {
-        let entries: Vec<_> = entries.into_iter().filter(|(_, bytes)| !bytes.is_empty()).collect();
+        let mut entries: Vec<_> = entries.into_iter().collect();
+        // Before all else: a state with a gap would lead the key file to records that the cluster has refused.
+        if let Some((first, _)) = entries.first() {
+            self.check_none_missed(&self.order(), *first)?;
+        }
+        entries.retain(|(_, bytes)| !bytes.is_empty());
         let applied =
             entries.iter().try_for_each(|&(index, bytes)| self.apply(index, bytes).map(&mut each));
         let _ = self.follow_lock();
@@ -125,11 +130,24 @@ impl Replica<Engine> {
     /// # Errors
     ///
     /// Fails with [`Error::Corrupted`](crate::Error::Corrupted) or [`Error::Unsupported`](crate::Error::Unsupported) if
-    /// this version cannot decode the command, or with an audit file error. The engine must then stop, or the replicas
-    /// would diverge. A refused command is not an error (see [`Outcome::result`]).
+    /// this version cannot decode the command, with [`Misuse::State`] if the audit file shows an earlier command that
+    /// the state lacks, or with an audit file error. The engine must then stop, or the replicas would diverge. A
+    /// refused command is not an error (see [`Outcome::result`]).
     pub fn apply(&self, index: u64, command: &[u8]) -> Result<Outcome> {
         let mut order = self.changing()?;
+        self.check_none_missed(&order, index)?;
         self.take(&mut order, index, Command::decode(command)?)
+    }
+
+    /// Fails if the engine continues at `next`, after a command that only an earlier process has applied.
+    fn check_none_missed(&self, _order: &Order, next: u64) -> Result<()> {
+        let applied = self.cluster().applied();
+        if self.recorded.is_some_and(|recorded| applied < recorded && recorded < next) {
+            let why = "the replica has missed entries: at each start, install the snapshot and apply \
+                       every entry after it, as `WithKeys` does";
+            return Err(Misuse::State(why).into());
+        }
+        Ok(())
     }
 
     /// Replaces the state with a snapshot, produced by calling [`Cluster::encode`] on a [`Replica::view`]. The key file

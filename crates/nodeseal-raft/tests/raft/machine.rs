@@ -394,3 +394,18 @@ async fn a_leak_is_handled_although_the_audit_file_fails_before_it() {
     let keyring = Keyring::unlock(keys, &Identity::new("prod", "m1").unwrap(), &new_key).unwrap();
     assert_eq!(keyring.status().deks.len(), 1);
 }
+
+#[tokio::test]
+async fn a_replica_whose_audit_file_shows_a_missed_entry_applies_nothing() {
+    let disk = SimFs::new();
+    let mut node = begin(&disk).await;
+    node.create("a").await.unwrap();
+    let (keyring, store) = open_in(Arc::new(disk.after_kill()), Path::new("/"), 4096);
+    let machine = Machine::<u64, ()>::start(&Log::new(store).unwrap(), AUDIT).await.unwrap();
+    let record = keyring.lock_record().with_key(&UnlockKey::generate().unwrap()).unwrap();
+    let change = ClusterCommand::new("alice", Request::set_lock(record)).unwrap();
+    for command in [ClusterCommand::default(), change] {
+        assert!(machine.replica().apply(vec![(node.next, command)]).await.is_err());
+        assert_eq!((machine.replica().view().applied(), keyring.lock_record().version()), (0, 0));
+    }
+}
