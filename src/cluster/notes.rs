@@ -26,8 +26,10 @@ const MAX_CARDS: usize = 8192;
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Notes {
-    keys: Leaked<MAX_KEYS>,
-    cards: Leaked<MAX_CARDS>,
+    keys: Newest<MAX_KEYS>,
+    cards: Newest<MAX_CARDS>,
+    /// The lock records that the state has had. They are not saved.
+    records: Newest<MAX_KEYS>,
     /// For each loss of entries, the first index that may have been used twice.
     lost: BTreeSet<u64>,
     /// The current incarnation began at this index or later.
@@ -38,14 +40,14 @@ pub(super) struct Notes {
     pub(super) is_partial: bool,
 }
 
-/// The newest `MAX` fingerprints, each with the version of the lock record that exposed it.
+/// The newest `MAX` fingerprints, each with the version of the lock record that added it.
 #[derive(Clone, Default, PartialEq, Eq)]
-struct Leaked<const MAX: usize>(BTreeMap<Fingerprint, u32>);
+struct Newest<const MAX: usize>(BTreeMap<Fingerprint, u32>);
 
 /// A collision only makes an operator replace a good key.
-type Fingerprint = [u8; 4];
+pub(super) type Fingerprint = [u8; 4];
 
-impl<const MAX: usize> Leaked<MAX> {
+impl<const MAX: usize> Newest<MAX> {
     fn add(&mut self, more: impl Iterator<Item = (Fingerprint, u32)>) {
         for (print, version) in more {
             let known = self.0.entry(print).or_default();
@@ -80,6 +82,14 @@ fn fingerprint(bytes: &[u8]) -> Fingerprint {
 
 fn of_node(card: &NodeCard) -> Fingerprint {
     fingerprint(card.to_bytes().expose())
+}
+
+/// Identifies a change of the unlock keys by its result.
+pub(super) fn of_record(record: &LockRecord) -> Fingerprint {
+    let mut bytes = record.version().to_le_bytes().to_vec();
+    bytes.push(u8::from(record.leaked() == record.version()));
+    unlock_cards(record).iter().for_each(|card| bytes.extend_from_slice(&*card.recipient));
+    fingerprint(&bytes)
 }
 
 /// Returns the cards of the current unlock key and of a pending one.
@@ -164,6 +174,11 @@ impl Cluster {
         self.notes.keys.0.contains_key(&fingerprint(&*card.recipient))
     }
 
+    /// Returns `true` if this node has seen the state with that [record](of_record), as one of the last 64.
+    pub(super) fn has_had(&self, record: Fingerprint) -> bool {
+        self.notes.records.0.contains_key(&record)
+    }
+
     /// Returns `true` if the current unlock key was in use at a leak.
     pub(super) fn current_key_has_leaked(&self) -> bool {
         self.keys.lock.as_deref().is_some_and(|lock| {
@@ -234,6 +249,9 @@ impl Cluster {
         let off = LockRecord::off(0);
         let [old, new] = [before, after].map(|facts| facts.lock.as_deref().unwrap_or(&off));
         let version = u32::try_from(new.version()).unwrap_or(u32::MAX);
+        if new.version() != old.version() {
+            Arc::make_mut(&mut self.notes).records.add([(of_record(new), version)].into_iter());
+        }
         let declared = new.leaked() > old.leaked();
         if declared {
             let keys = unlock_cards(old).into_iter();
@@ -255,7 +273,7 @@ mod tests {
     #[test]
     fn the_newest_fingerprints_are_kept_in_whatever_order_they_come() {
         let entry = |n: u8| ([n.wrapping_mul(77); 4], u32::from(n));
-        let (mut forward, mut backward) = (Leaked::<3>::default(), Leaked::<3>::default());
+        let (mut forward, mut backward) = (Newest::<3>::default(), Newest::<3>::default());
         (1..=9).for_each(|n| forward.add([entry(n)].into_iter()));
         backward.read(&[forward.to_bytes(), vec![1, 2, 3]].concat());
         (1..=9).rev().for_each(|n| backward.add([entry(n)].into_iter()));

@@ -1,7 +1,9 @@
 //! The procedure that changes the cluster's keys.
 //!
-//! It keeps no progress of its own: each step follows from the state, so asking again resumes an interrupted change.
+//! Each step follows from the state, so asking again resumes an interrupted change. An intent remembers only the record
+//! that it has proposed, because a later change can hide that this one was committed.
 
+use super::notes::{Fingerprint, of_record};
 use super::{Cluster, ObjectKind, PayloadKey, Refusal, Request};
 use crate::error::{Error, Result};
 use crate::id::NodeId;
@@ -76,20 +78,50 @@ pub(super) fn next_step(
     if cluster.is_behind(facts.held) {
         return Ok(Ok(KeyStep::Upkeep));
     }
-    Ok(match toward(cluster, facts, intent.goal()) {
+    let new = intent.goal().new_key();
+    let proposed = new.and_then(|new| *new.proposed());
+    let is_committed = !facts.is_held_back && proposed.is_some_and(|it| cluster.has_had(it));
+    Ok(match toward(cluster, facts, intent.goal(), is_committed) {
         Ok(KeyStep::Propose(request)) => {
+            if let Some((new, record)) = new.zip(record_after(cluster, &request)) {
+                *new.proposed() = Some(record);
+            }
             check(cluster, &request).map(|()| KeyStep::Propose(request))
         }
         Ok(KeyStep::Done) if facts.is_unsettled => Ok(KeyStep::Upkeep),
+        Ok(KeyStep::Done) => new.map_or(Ok(KeyStep::Done), |new| finish(cluster, new)),
         Ok(step) => Ok(step),
         Err(Stop::Refused(refusal)) => Err(refusal),
         Err(Stop::Failed(error)) => return Err(error),
     })
 }
 
-fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal) -> Step {
+fn record_after(cluster: &Cluster, request: &Request) -> Option<Fingerprint> {
+    match request {
+        Request::SetLock { record, .. } => Some(of_record(record)),
+        Request::ConfirmUnlockKey { .. } => {
+            Some(of_record(&cluster.lock_record()?.confirm().ok()?))
+        }
+        _ => None,
+    }
+}
+
+/// Ends a change. A superseded one stays so, or a caller's retry would undo the later change.
+fn finish(cluster: &Cluster, new: &NewKey) -> Result<KeyStep, KeyRefusal> {
+    if !cluster.lock_record().is_some_and(|it| new.is(current(it)) || new.is(pending(it))) {
+        return Err(KeyRefusal::Superseded);
+    }
+    *new.proposed() = None;
+    Ok(KeyStep::Done)
+}
+
+fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal, is_committed: bool) -> Step {
     let record = cluster.lock_record().map(|record| &**record).filter(|it| it.is_locked());
     match (goal, record) {
+        (Goal::Evict { node, payload_key, .. }, _) if is_committed => {
+            remove(cluster, node, payload_key)
+        }
+        _ if is_committed => Ok(KeyStep::Done),
         (Goal::Lock(new), None) => {
             let last = cluster.lock_record().map_or(0, |record| record.version());
             Ok(set(LockRecord::locked(last.saturating_add(1), &new.key)))
@@ -204,10 +236,9 @@ fn evict(
     new: Option<&NewKey>,
     payload_key: &PayloadKey,
 ) -> Step {
-    let has_payload_key = cluster.keys.payload.iter().any(|held| held.key.is_same(payload_key));
     let (declaration, has_begun) = match (record, new) {
         (Some(record), Some(new)) => (leak(record, new)?, new.is(current(record))),
-        (None, None) => (KeyStep::Done, has_payload_key),
+        (None, None) => (KeyStep::Done, holds(cluster, payload_key)),
         (Some(_), None) => return Err(KeyRefusal::NewKeyNeeded.into()),
         (None, Some(_)) => return Err(KeyRefusal::NotLocked.into()),
     };
@@ -222,7 +253,17 @@ fn evict(
     if record.zip(node.keys).is_some_and(|(record, keys)| keys.kek_version == record.version()) {
         return Err(KeyRefusal::KeyInUse.into());
     }
-    Ok(KeyStep::Propose(if !has_payload_key {
+    remove(cluster, id, payload_key)
+}
+
+fn holds(cluster: &Cluster, payload_key: &PayloadKey) -> bool {
+    cluster.keys.payload.iter().any(|held| held.key.is_same(payload_key))
+}
+
+/// The steps of an eviction after its leak.
+fn remove(cluster: &Cluster, id: &NodeId, payload_key: &PayloadKey) -> Step {
+    let Some(node) = cluster.nodes.get(id) else { return Ok(KeyStep::Done) };
+    Ok(KeyStep::Propose(if !holds(cluster, payload_key) {
         // At once: the one that follows a leak waits for managers that are down.
         let key = payload_key.as_version(cluster.next_payload_version()?);
         Request::AddPayloadKey { key, exposed: true }

@@ -291,3 +291,41 @@ fn a_first_lock_whose_key_may_be_lost_is_confirmed_or_replaced() {
         assert_eq!(node.opens([&first, &second]), [!is_lost, is_lost]);
     }
 }
+
+#[test]
+fn a_committed_change_that_another_overtakes_says_if_its_key_opens_and_is_not_made_again() {
+    for case in 0..10 {
+        let ([first, own, other], is_leak) = (keys(), case % 2 == 0);
+        let node = Node::new((case / 2 != 0).then_some(&first));
+        let intent = match case / 2 {
+            0 => KeyIntent::lock(&own),
+            1 => KeyIntent::leak(&own),
+            2 => KeyIntent::rotate(&own),
+            3 => KeyIntent::evict(&node.add_manager("m2"), Some(&own), &[]).unwrap(),
+            _ => {
+                node.change(&KeyIntent::rotate(&own));
+                KeyIntent::confirm(&own)
+            }
+        };
+        let KeyStep::Propose(request) = node.step(&intent) else { panic!("{intent:?}") };
+        node.propose(request);
+        let overtakes = if is_leak { KeyIntent::leak } else { KeyIntent::replace_pending };
+        node.change(&overtakes(&other));
+
+        let before = node.opens([&first, &own, &other]);
+        let finished = node.replica.change_keys("alice", &intent).unwrap();
+        assert_eq!(finished.err(), (!before[1]).then_some(KeyRefusal::Superseded), "{intent:?}");
+        assert_eq!(node.opens([&first, &own, &other]), before, "{intent:?}");
+        assert_eq!(node.replica.view().nodes().len(), 1);
+    }
+}
+
+#[test]
+fn a_change_that_lost_the_race_does_not_pass_for_committed() {
+    let [first, own] = keys();
+    let (node, intent) = (Node::new(Some(&first)), KeyIntent::leak(&own));
+    assert!(matches!(node.step(&intent), KeyStep::Propose(_)));
+    // The same key at the same version, but no leak.
+    node.propose(Request::set_lock(node.record().with_key(&own).unwrap()));
+    assert_eq!(node.refused(&intent), KeyRefusal::KeyInUse);
+}

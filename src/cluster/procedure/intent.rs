@@ -1,11 +1,12 @@
 //! The changes of the keys that an operator can ask for.
 
 use core::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::guard::{current, pending, recovery};
 use super::refusal::KeyRefusal;
 use crate::cluster::PayloadKey;
+use crate::cluster::notes::Fingerprint;
 use crate::crypto::verdict;
 use crate::error::Result;
 use crate::id::NodeId;
@@ -17,6 +18,10 @@ use crate::keyring::SlotStatus;
 ///
 /// An intent names a result. Repeating it with the same keys resumes an interrupted change, and changes nothing after a
 /// complete one. Generate a new unlock key for each change, and have the operator save it first.
+///
+/// If another change follows before this one has finished, this one is not made again. It succeeds if its key is still
+/// current or pending, and otherwise ends with [`KeyRefusal::Superseded`]. Resume with the same value or a clone: a new
+/// intent does not know what an earlier one has proposed.
 ///
 /// A change that takes a key away demands `held`, a key that the operator has presented, and is refused unless that one
 /// stays. A passphrase does not count, because it opens only one node.
@@ -40,6 +45,18 @@ pub(super) enum Goal {
     Recovery { card: Option<RecoveryCard>, held: Held },
     // The state shows by `payload_key` that this eviction has replaced the previous one.
     Evict { node: NodeId, is_member: bool, new: Option<NewKey>, payload_key: PayloadKey },
+}
+
+impl Goal {
+    /// Returns the unlock key that the change brings or confirms.
+    pub(super) const fn new_key(&self) -> Option<&NewKey> {
+        match self {
+            Self::Lock(new) | Self::Confirm(new) => Some(new),
+            Self::Rotate { new, .. } | Self::Leak { new, .. } => Some(new),
+            Self::Evict { new, .. } => new.as_ref(),
+            Self::Unlock | Self::Withdraw(_) | Self::Recovery { .. } => None,
+        }
+    }
 }
 
 impl KeyIntent {
@@ -163,12 +180,22 @@ impl fmt::Debug for KeyIntent {
 pub(super) struct NewKey {
     pub(super) key: UnlockKey,
     card: Card,
+    proposed: Mutex<Option<Fingerprint>>,
 }
 
 impl NewKey {
     fn of(key: &UnlockKey) -> Self {
         let card = Card::of_unlock_key(key.secret());
-        Self { key: UnlockKey::from_key(key.secret().duplicate()), card }
+        Self {
+            key: UnlockKey::from_key(key.secret().duplicate()),
+            card,
+            proposed: Mutex::default(),
+        }
+    }
+
+    /// Returns the lock record that an unfinished change has last proposed for this key.
+    pub(super) fn proposed(&self) -> MutexGuard<'_, Option<Fingerprint>> {
+        self.proposed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn is(&self, card: Option<&Card>) -> bool {

@@ -46,6 +46,9 @@ pub enum KeyRefusal {
     Lagging(Vec<NodeId>),
     /// The cluster refused a step.
     Cluster(Refusal),
+    /// The change was committed, but a later one has already replaced its unlock key. Keep that key until no duties are
+    /// left, because a manager that is down may need it.
+    Superseded,
 }
 
 impl fmt::Display for KeyRefusal {
@@ -56,7 +59,13 @@ impl fmt::Display for KeyRefusal {
             Self::Pending => "a new unlock key is already pending",
             Self::NonePending => "no unlock key is pending",
             Self::WrongKey => "wrong key",
-            Self::KeyInUse => "the new unlock key is already in use: make another one",
+            Self::KeyInUse => {
+                "the new unlock key is already in use: keep it, and make another one for a further change"
+            }
+            Self::Superseded => {
+                "the change was made, but a later one has replaced its unlock key: get that one, and \
+                 keep both until no duties are left"
+            }
             Self::LeakedKey => "this unlock key has leaked: make a new one",
             Self::KeepsLeakedKey => {
                 "the current unlock key has leaked: confirm the pending one, or replace it"

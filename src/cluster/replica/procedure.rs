@@ -196,9 +196,8 @@ impl Replica {
                     return Err(Misuse::State("the keys keep changing: try again").into());
                 }
                 // The payloads can need maintenance although this node's keys do not.
-                Ok(KeyStep::Upkeep | KeyStep::Done) => {
-                    (unopened, rounds) = (self.maintain()?, rounds + 1);
-                }
+                Ok(KeyStep::Done) => return self.maintain().map(Ok),
+                Ok(KeyStep::Upkeep) => (unopened, rounds) = (self.maintain()?, rounds + 1),
                 Ok(KeyStep::Wait(nodes)) => return Ok(Err(KeyRefusal::Lagging(nodes))),
                 Err(refusal) => return Ok(Err(refusal)),
             }

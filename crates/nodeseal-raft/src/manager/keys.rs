@@ -56,7 +56,11 @@ impl<E: Consensus> Manager<E> {
                 }
                 KeyStep::Upkeep if upkeeps < UPKEEPS => {
                     upkeeps += 1;
-                    unopened = self.maintain_synced().await?;
+                    unopened = self.maintain_synced().await.map_err(|error| match error {
+                        // A refusal would tell the caller that nothing has changed.
+                        ManagerError::Refused(refusal) => io::Error::other(refusal).into(),
+                        error => error,
+                    })?;
                 }
                 _ => return Err(io::Error::other("the key change makes no progress").into()),
             }
