@@ -18,6 +18,7 @@ mod earlier_keys;
 mod earlier_store;
 mod earlier_swarm;
 mod exposed_locks;
+mod first_start;
 mod forged_log;
 mod fuzz_regressions;
 mod key_changes;
