@@ -437,6 +437,17 @@ impl From<Misuse> for Error {
     }
 }
 
+/// Keeps the kind of an I/O error, for traits that return [`std::io::Error`], such as a raft engine's.
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Stream(error) => error,
+            Error::Io { ref source, .. } => Self::new(source.kind(), error),
+            error => Self::other(error),
+        }
+    }
+}
+
 impl From<DataKeysError> for Error {
     fn from(refusal: DataKeysError) -> Self {
         Self::DataKeys(refusal)
