@@ -201,7 +201,11 @@ impl Keyring {
 
     /// Brings the key file in line with the cluster's lock record, with a new DEK if the unlock
     /// key changed or a recovery key was removed. Idempotent: call it at every start, once the stores are open, and
-    /// after every change of the record.
+    /// after every change of the record, including one that arrives in a snapshot. It re-seals nothing: run
+    /// [`Store::rotation`](crate::Store::rotation) afterward.
+    ///
+    /// This is a low-level call. With the raft adapters, `WithKeys` and a `Manager` do all of this for you. Otherwise,
+    /// follow the example, and the rules under "Replicating it yourself" in the manual.
     ///
     /// With a pending unlock key in the record the file opens with either key until a later record confirms or
     /// withdraws it. A leak that the record declares ([`LockRecord::leaked`]) is acted on once, like [`Rekey::Leaked`],
@@ -215,6 +219,49 @@ impl Keyring {
     ///   contents.
     /// - [`Misuse::OutOfBounds`] if its version is `u64::MAX` or more than 2^32 beyond the one applied.
     /// - Any error of [`Keyring::rotate_dek`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::ops::ControlFlow;
+    ///
+    /// use nodeseal::{Keyring, LockRecord, Store, UnlockKey};
+    ///
+    /// /// Call this in your state machine's `apply`, and send the result to the proposer. It touches no file.
+    /// fn accept(current: &mut LockRecord, proposed: LockRecord) -> bool {
+    ///     let follows = current.version().checked_add(1) == Some(proposed.version());
+    ///     if follows {
+    ///         *current = proposed;
+    ///     }
+    ///     follows
+    /// }
+    ///
+    /// /// Call this outside `apply`: at the start, after a new record or a received snapshot, and on a timer.
+    /// fn maintain(store: &Store, current: &LockRecord) -> nodeseal::Result<()> {
+    ///     let followed = store.keyring().reconcile(current);
+    ///     // Also after an error, because this makes room for the next DEK.
+    ///     store.rotation().run(|_| ControlFlow::Continue(()))?;
+    ///     followed.map(drop)
+    /// }
+    ///
+    /// # let (dir, me) = (tempfile::tempdir()?, nodeseal::Identity::new("prod", "m1")?);
+    /// let [old, first, second] = [UnlockKey::generate()?, UnlockKey::generate()?, UnlockKey::generate()?];
+    /// # let keyring = Keyring::create(dir.path(), &me, nodeseal::Protector::unlock_key(&old), &[])?;
+    /// # let store = Store::create(dir.path().join("raft"), &keyring, nodeseal::store::Options::new("raft"))?;
+    /// let mut current = keyring.lock_record(); // the first record in the log
+    ///
+    /// // Two requests overlap, and raft commits both.
+    /// let (leak, rotation) = (current.with_key(&first)?.with_leak(), current.with_key(&second)?);
+    /// assert!(accept(&mut current, leak));
+    /// assert!(!accept(&mut current, rotation));
+    ///
+    /// maintain(&store, &current)?;
+    /// assert_eq!(keyring.status().deks.len(), 1);
+    /// drop((store, keyring));
+    /// let opens = [old, first, second].map(|key| Keyring::unlock(dir.path(), &me, &key).is_ok());
+    /// assert_eq!(opens, [false, true, false]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn reconcile(&self, record: &LockRecord) -> Result<Reconciled> {
         self.reconcile_with(record, Rekey::default())
     }
@@ -225,7 +272,8 @@ impl Keyring {
     /// holds are dropped too.
     ///
     /// [`Rekey::Leaked`] takes effect on every call, even if the record was already applied. It affects only this node:
-    /// [`LockRecord::with_leak`] declares a leak to every node.
+    /// [`LockRecord::with_leak`] declares a leak to every node. Never use it for a replicated record, whose replay would
+    /// fail.
     ///
     /// # Errors
     ///

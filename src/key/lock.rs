@@ -267,6 +267,9 @@ impl LockRecord {
     /// Combine it with a record that introduces a new key, current or pending. A leak does not wait for the pending
     /// key: the new DEK is made at once, and the node reports [`Protection::Locking`](super::Protection::Locking) until
     /// the leaked key's slot is gone.
+    ///
+    /// This record reaches each log under the leaked DEK, so the attacker may read the new key's card and forge key files
+    /// for it. No status shows that. Once every node has applied the record, change the key again.
     #[must_use]
     pub fn with_leak(mut self) -> Self {
         self.leaked = self.version;

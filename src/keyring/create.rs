@@ -34,7 +34,10 @@ pub struct Protector {
 }
 
 impl Protector {
-    /// Locks the file with the unlock key, as version 0. Use this for the first node of a cluster.
+    /// Locks the file with the unlock key, as version 0. Use this only for the nodes that found a cluster.
+    ///
+    /// A node that joins or is restored needs [`Protector::lock_record`]. At version 0 it would follow the older records
+    /// in the log, whose keys may have leaked.
     #[must_use]
     pub fn unlock_key(key: &UnlockKey) -> Self {
         let cards = vec![(Opener::Unlock, Card::of_unlock_key(key.secret()))];
