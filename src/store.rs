@@ -229,6 +229,12 @@ impl Store {
         &self.inner.keyring
     }
 
+    /// Returns the id of the store's keyspace, which a restored store does not share.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn id(&self) -> crate::keyring::KeyspaceId {
+        self.inner.keyspace.id()
+    }
+
     /// Returns the metadata saved under `name`.
     #[must_use]
     pub fn meta(&self, name: &str) -> Option<Arc<SecretBytes>> {

@@ -15,6 +15,7 @@ use crate::seal::Era;
 use crate::store::Store;
 use crate::time::Time;
 
+mod application;
 mod audit;
 mod backup;
 mod due;
@@ -106,6 +107,8 @@ pub struct Replica<L = Store> {
     /// The audit file was restarted, and [`Replica::note_audit`] has yet to note a loss.
     restarted: AtomicBool,
     payload_limit: AtomicUsize,
+    /// The engine's store, if it also holds an application's state.
+    shared: Option<Store>,
 }
 
 /// Locked by [`Replica::changing`].
@@ -139,6 +142,7 @@ impl<L> Replica<L> {
             cluster: RwLock::new(cluster),
             restarted,
             payload_limit: AtomicUsize::new(usize::MAX),
+            shared: None,
         }
     }
 

@@ -178,7 +178,8 @@ impl Store {
 /// println!("made {}, for key version {}", backup.info().time, backup.keys().kek_version);
 /// let verified = backup.unlock(&key)?;
 ///
-/// let keyring = Keyring::create(dir.join("keys"), &me, Protector::unlock_key(&key), &[])?;
+/// let protector = Protector::lock_record(&verified.keyring().lock_record());
+/// let keyring = Keyring::create(dir.join("keys"), &me, protector, &[])?;
 /// let restored = verified.restore(dir.join("log"), &keyring, Options::new("raft"))?;
 /// assert_eq!(restored.state().last, store.state().last);
 /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -17,6 +17,10 @@ impl<L> Replica<L> {
     /// Writes a [`Backup`] of the current state while the replica stays in use. Behind an engine, first wait until this
     /// node has applied what is committed.
     ///
+    /// It holds the cluster's secrets and keys, and nothing else that the engine replicates. The exception is the
+    /// replica of a raft adapter's `WithKeys`, which calls [`Store::backup`](crate::Store::backup) instead, so that the
+    /// application's state is included.
+    ///
     /// It opens with the unlock keys and the recovery key of the cluster's lock record ([`Backup::lock_record`]). If
     /// the cluster is not locked, anyone can open the backup. [`BackupInfo::exposed`] is set if one of those keys is
     /// exposed, as after a leak: replace it, and back up again.
@@ -30,6 +34,9 @@ impl<L> Replica<L> {
     /// Fails with [`Error::BackupRefused`] if anything else is at `path`, and like [`Backup::write`].
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
         self.keyring.shared().check_process()?;
+        if let Some(store) = &self.shared {
+            return self.back_up_whole(store, path.as_ref());
+        }
         let mut retries = 0..RETRIES;
         loop {
             // In this order, so that a leak declared meanwhile counts.

@@ -16,8 +16,9 @@ const UNRECORDED: &str = "restored";
 impl Replica {
     /// Starts a cluster from the state in a [backup](super::super::Backup).
     ///
-    /// `store` must be empty and its keyring new. To keep the same unlock key, create the keyring with
-    /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record.
+    /// `store` must be empty and its keyring new. Create the keyring with
+    /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record: the key file follows that
+    /// record, whatever key it was created with. If that key has leaked, declare the leak after the restore.
     ///
     /// The log continues after the state's last index, in the [next incarnation](Cluster::next_incarnation), so nodes
     /// treat its assignments as newer than any of the backup's incarnation.
@@ -74,13 +75,25 @@ impl Replica {
         state: &Cluster,
         finish: impl FnOnce(u64, SnapshotWriter, u64) -> Result<(Snapshot, Change)>,
     ) -> Result<()> {
+        Self::restore_as(store, state, |restored| {
+            let (bytes, mut writer) = (restored.encode(), store.write_snapshot()?);
+            writer.write_all(bytes.expose()).map_err(Error::Stream)?;
+            finish(restored.applied(), writer, wide(bytes.len()))
+        })
+    }
+
+    /// Like [`Replica::restore_into`], for `nodeseal-raft`, which writes the whole snapshot of the restored state.
+    #[doc(hidden)]
+    pub fn restore_as(
+        store: &Store,
+        state: &Cluster,
+        write: impl FnOnce(&Cluster) -> Result<(Snapshot, Change)>,
+    ) -> Result<()> {
         if store.state().last != LogId::START || store.snapshot_at().is_some() {
             return Err(Misuse::State("restoring a backup requires an empty store").into());
         }
         let restored = state.restored()?;
-        let (bytes, mut writer) = (restored.encode(), store.write_snapshot()?);
-        writer.write_all(bytes.expose()).map_err(Error::Stream)?;
-        let (snapshot, mut change) = finish(restored.applied(), writer, wide(bytes.len()))?;
+        let (snapshot, mut change) = write(&restored)?;
         let detail = format!("entry {}", state.applied());
         change.purge(snapshot.info().at).put_meta(UNRECORDED, detail.as_bytes());
         restored.notes.save(store, &mut change);

@@ -18,7 +18,7 @@ use crate::seal::{Era, LogId, STREAM_HEADER_LEN, StreamWriter};
 use crate::secret::SecretBytes;
 use crate::store::accept::{Accept, Accepted};
 use crate::store::change::{Change, MAX_ENTRY, MAX_META};
-use crate::store::format::{decode_meta, encode_meta};
+use crate::store::format::{Meta, decode_meta, encode_meta};
 use crate::store::log_writer::LogWriter;
 use crate::store::view::Seen;
 use crate::store::{Cursor, SnapshotReader, Store};
@@ -113,12 +113,43 @@ impl Output<'_> {
     }
 }
 
-struct Input<R> {
-    from: R,
+/// All that comes before the entries.
+pub(crate) struct Head {
+    pub(crate) purged: LogId,
+    committed: LogId,
+    pub(crate) accepted: u64,
+    vote: Vec<u8>,
+    pub(crate) meta: Meta,
+}
+
+/// A reader of the head, then of each entry, and then of the snapshot.
+pub(crate) struct Input<R> {
+    pub(crate) from: R,
     buffer: SecretBytes,
 }
 
 impl<R: Read> Input<R> {
+    pub(super) fn begin(from: R) -> Result<(Head, Self)> {
+        let mut input = Self { from, buffer: SecretBytes::new() };
+        let (purged, committed, accepted) = (input.id()?, input.id()?, input.number()?);
+        let vote = input.bytes(STREAM_HEADER_LEN)?.to_vec();
+        // A value with a name of one byte takes five more.
+        let meta = decode_meta(input.bytes(6 * MAX_META + 5)?)?;
+        Ok((Head { purged, committed, accepted, vote, meta }, input))
+    }
+
+    pub(crate) fn entry(&mut self) -> Result<Option<(LogId, &[u8])>> {
+        if self.flag()? { Ok(Some((self.id()?, self.bytes(MAX_ENTRY)?))) } else { Ok(None) }
+    }
+
+    /// Returns the snapshot's last entry, metadata and length. Its bytes follow.
+    pub(crate) fn snapshot(&mut self) -> Result<Option<(LogId, Vec<u8>, u64)>> {
+        if !self.flag()? {
+            return Ok(None);
+        }
+        Ok(Some((self.id()?, self.bytes(STREAM_HEADER_LEN)?.to_vec(), self.number()?)))
+    }
+
     fn number(&mut self) -> Result<u64> {
         let mut bytes = [0; 8];
         self.from.read_exact(&mut bytes).map_err(cut_short)?;
@@ -149,13 +180,11 @@ impl<R: Read> Input<R> {
 impl Store {
     /// Fills this empty store with the plaintext of a backup, in many changes.
     pub(crate) fn fill(&self, from: impl Read) -> Result<()> {
-        let mut input = Input { from, buffer: SecretBytes::new() };
-        let (purged, committed) = (input.id()?, input.id()?);
-        self.inherit(input.number()?);
+        let (Head { purged, committed, accepted, vote, meta }, mut input) = Input::begin(from)?;
+        self.inherit(accepted);
         let mut change = Change::new();
-        change.vote(input.bytes(STREAM_HEADER_LEN)?);
-        // A value with a name of one byte takes five more.
-        for (name, value) in decode_meta(input.bytes(6 * MAX_META + 5)?)? {
+        change.vote(&vote);
+        for (name, value) in meta {
             change.put_meta(&name, value.expose());
         }
         if committed.position() < purged.position() {
@@ -170,8 +199,7 @@ impl Store {
         self.apply(change)?;
 
         let mut change = self.change();
-        while input.flag()? {
-            let (id, entry) = (input.id()?, input.bytes(MAX_ENTRY)?);
+        while let Some((id, entry)) = input.entry()? {
             change.push(id, |out| out.extend_from_slice(entry))?;
             if change.len() >= BATCH {
                 self.apply(change)?;
@@ -181,9 +209,8 @@ impl Store {
         change.committed(committed);
         self.apply(change)?;
 
-        if input.flag()? {
-            let (at, meta) = (input.id()?, input.bytes(STREAM_HEADER_LEN)?.to_vec());
-            let (mut left, mut snapshot) = (input.number()?, self.write_snapshot()?);
+        if let Some((at, meta, mut left)) = input.snapshot()? {
+            let mut snapshot = self.write_snapshot()?;
             while left > 0 {
                 let part = input.take(usize::try_from(left).unwrap_or(BATCH).min(BATCH))?;
                 let written = snapshot.write_all(part);

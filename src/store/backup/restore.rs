@@ -1,14 +1,16 @@
 //! Creating a store from a backup.
 
 use core::fmt;
+use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::contents::{Head, Input};
 use super::file::named;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Positioned};
 use crate::keyring::{Keyring, Location};
-use crate::seal::StreamReader;
+use crate::seal::{LogId, StreamReader};
 use crate::store::high_water::HighWater;
 use crate::store::open::lock;
 use crate::store::{Options, Store, earlier, names};
@@ -39,11 +41,50 @@ impl VerifiedBackup {
         &self.keyring
     }
 
+    /// Reads the contents from their beginning.
+    pub(crate) fn contents(&mut self) -> Result<(Head, Input<impl Read>)> {
+        self.stream.rewind().map_err(Error::Stream)?;
+        Input::begin(&mut self.stream)
+    }
+
+    /// Returns the snapshot's last entry, metadata and bytes, for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn snapshot(&mut self) -> Result<Option<(LogId, Vec<u8>, impl Read)>> {
+        let (_, mut input) = self.contents()?;
+        while input.entry()?.is_some() {}
+        Ok(input.snapshot()?.map(|(at, meta, len)| (at, meta, input.from.take(len))))
+    }
+
+    /// Passes `each` the entries after the snapshot at `after`, for `nodeseal-raft`. Fails if some are missing.
+    #[doc(hidden)]
+    pub fn entries(
+        &mut self,
+        after: Option<u64>,
+        mut each: impl FnMut(u64, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let (head, mut input) = self.contents()?;
+        if head.accepted != 0 || head.purged.index > after.unwrap_or(0) {
+            let why = "the backup lacks entries, because its store had accepted a loss or kept its \
+                       snapshots elsewhere: use another backup";
+            return Err(Misuse::State(why).into());
+        }
+        while let Some((id, entry)) = input.entry()? {
+            if Some(id.index) > after {
+                each(id.index, entry)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Creates a store with the backup's contents in a new or empty directory, under the DEK of `keyring`.
     ///
-    /// Create the keyring for it, with any identity and protector. It gets the backup's attachments, except where it
-    /// has one of that name, and those that were exposed stay so. No DEK or slot comes back: enroll passphrases and
-    /// providers again.
+    /// Create the keyring for it, with any identity. It gets the backup's attachments, except where it has one of that
+    /// name, so give each node its own TLS key there. Those that were exposed stay so. No DEK or slot comes back: enroll
+    /// passphrases and providers again.
+    ///
+    /// **If the store holds a replicated lock record, the key file follows that one, whatever key you create it with.**
+    /// Use [`Protector::lock_record`](crate::Protector::lock_record) with the record of [`VerifiedBackup::keyring`],
+    /// and then declare later leaks again. For a wrapped state machine, call the raft adapter's `restore_with` instead.
     ///
     /// The store lacks whatever came after the backup, so [`Store::accepted`] lists
     /// [`Accept::HighWater`](crate::store::Accept::HighWater), and a raft member must not vote from it. The list
@@ -72,6 +113,7 @@ impl VerifiedBackup {
         let building = building.prepare_ahead(false).snapshot_spare(options.snapshot_spare);
         let at = Location::on(Arc::clone(&fs), &dir);
         let store = Store::create_marked(at, keyring, building, true)?;
+        self.stream.rewind().map_err(Error::Stream)?;
         store.fill(&mut self.stream).map_err(|error| named("read", &self.path, error))?;
         keyring.restore_attachments(&self.keyring)?;
         // Under the store's lock, or another restore could clear the directory first.
