@@ -1,8 +1,9 @@
 //! The secrets of a cluster on openraft 0.9, and openraft's storage on nodeseal's [`Store`](nodeseal::Store).
 //!
-//! [`Manager`] provides everything except the network. Applications that replicate more than
-//! secrets can use its parts: [`LogStore`], [`StateMachine`], and [`AsyncReplica`] for a custom
-//! state machine ([`LogStore::replica`]).
+//! [`Manager`] provides everything except the network. If you have a state machine of your own, implement
+//! [`Application`] and call [`Manager::start_with`]. For the cluster's secrets alone, call [`Manager::start`].
+//!
+//! Commands are stored with postcard, which has [limits](nodeseal_raft::Data). A value in a [`Json`] has none of them.
 //!
 //! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
 //! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the
@@ -31,6 +32,7 @@ mod restore;
 mod snapshot;
 #[cfg(feature = "upgrade")]
 pub mod upgrade;
+mod with_keys;
 
 pub use diverged::check_leader;
 pub use entry::EntryData;
@@ -38,12 +40,15 @@ pub use log::{LogReader, LogStore};
 pub use machine::{SnapshotBuilder, StateMachine};
 pub use manager::{ClusterTypes, Forward, Manager, write_as_leader};
 pub use nodeseal_raft::format::MAX_SNAPSHOT_META;
-pub use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome, restart_audit};
+pub use nodeseal_raft::machine::{
+    Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply, restart_audit,
+};
 pub use nodeseal_raft::manager::ManagerError;
-pub use nodeseal_raft::{Settings, SnapshotReader, accept_loss};
+pub use nodeseal_raft::{Json, Settings, SnapshotReader, accept_loss};
 pub use rejoin::Rejoin;
-pub use restore::restore;
+pub use restore::{restore, restore_with};
 pub use snapshot::{SnapshotData, Snapshots};
+pub use with_keys::WithKeys;
 
 use nodeseal::seal::Era;
 use openraft::{AnyError, CommittedLeaderId, RaftTypeConfig};

@@ -36,8 +36,9 @@ pub struct LogReader<C: RaftTypeConfig> {
 }
 
 impl<C: RaftTypeConfig> LogStore<C> {
-    /// Wraps a store that only openraft uses. Snapshots must go through [`LogStore::snapshots`], or
-    /// nothing is ever purged.
+    /// Wraps a store that only openraft uses. Snapshots must go through [`LogStore::snapshots`], unless you
+    /// declare [`Settings::snapshots_elsewhere`]. Otherwise a follower that has received a snapshot stops at its next
+    /// write.
     ///
     /// # Errors
     ///
@@ -69,64 +70,10 @@ impl<C: RaftTypeConfig> LogStore<C> {
         Snapshots::new(self.reader.log.snapshots())
     }
 
-    /// Opens the cluster's replica for a state machine that also holds application state. `audit`
-    /// is the path of the node's audit file. [`StateMachine`](crate::StateMachine) is for the
-    /// cluster alone.
+    /// Opens the cluster's replica, for a state machine that drives it by hand. `audit` is the path of the node's audit
+    /// file. This is a low-level call: [`WithKeys`](crate::WithKeys) is the safe way to have a state machine of your own.
     ///
-    /// [`AsyncReplica`] lists what the state machine has to do. Its `apply` can be:
-    ///
-    /// ```
-    /// use nodeseal_openraft::{AsyncReplica, ClusterCommand, ClusterOutcome, Manager, SnapshotData};
-    /// use openraft::{Entry, EntryPayload};
-    /// use serde::{Deserialize, Serialize};
-    ///
-    /// openraft::declare_raft_types!(Types: D = Command, R = Reply, SnapshotData = SnapshotData);
-    ///
-    /// #[derive(Debug, Clone, Serialize, Deserialize)]
-    /// enum Command {
-    ///     Secrets(ClusterCommand),
-    ///     Count,
-    /// }
-    ///
-    /// #[derive(Debug, Serialize, Deserialize)]
-    /// struct Reply(ClusterOutcome);
-    ///
-    /// async fn apply(
-    ///     replica: &AsyncReplica,
-    ///     count: &mut u64,
-    ///     entries: impl IntoIterator<Item = Entry<Types>>,
-    /// ) -> std::io::Result<Vec<Reply>> {
-    ///     let mut commands = Vec::new();
-    ///     for entry in entries {
-    ///         let command = match entry.payload {
-    ///             EntryPayload::Normal(Command::Secrets(command)) => command,
-    ///             EntryPayload::Normal(Command::Count) => {
-    ///                 *count += 1;
-    ///                 ClusterCommand::default()
-    ///             }
-    ///             _ => ClusterCommand::default(),
-    ///         };
-    ///         commands.push((entry.log_id.index, command));
-    ///     }
-    ///     Ok(replica.apply(commands).await?.into_iter().map(Reply).collect())
-    /// }
-    ///
-    /// // With these, `Manager::new(raft, replica, network)` does the rest.
-    /// impl From<ClusterCommand> for Command {
-    ///     fn from(command: ClusterCommand) -> Self {
-    ///         Self::Secrets(command)
-    ///     }
-    /// }
-    ///
-    /// impl From<Reply> for Option<ClusterOutcome> {
-    ///     fn from(reply: Reply) -> Self {
-    ///         Some(reply.0)
-    ///     }
-    /// }
-    /// # fn maintains<F: nodeseal_openraft::Forward<Types>>(manager: &Manager<Types, F>) {
-    /// #     drop(manager.maintain());
-    /// # }
-    /// ```
+    /// [`AsyncReplica`] lists what the state machine has to do.
     ///
     /// # Errors
     ///

@@ -45,7 +45,7 @@ pub struct StateMachine<C: RaftTypeConfig> {
 /// A builder for a point-in-time snapshot of the state.
 pub struct SnapshotBuilder<C: RaftTypeConfig> {
     /// `None` once it is built.
-    builder: Option<nodeseal_raft::machine::SnapshotBuilder<C::NodeId, C::Node>>,
+    pub(crate) builder: Option<nodeseal_raft::machine::SnapshotBuilder<C::NodeId, C::Node>>,
 }
 
 impl<C: RaftTypeConfig> StateMachine<C> {

@@ -1,7 +1,9 @@
 //! The secrets of a cluster on openraft 0.10, and openraft's storage on nodeseal's [`Store`](nodeseal::Store).
 //!
-//! [`Manager`] provides everything except the network. Applications that replicate more than secrets can use its
-//! parts: [`LogStore`], [`StateMachine`], and [`AsyncReplica`] for a custom state machine ([`LogStore::replica`]).
+//! [`Manager`] provides everything except the network. If you have a state machine of your own, implement
+//! [`Application`] and call [`Manager::start_with`]. For the cluster's secrets alone, call [`Manager::start`].
+//!
+//! Commands are stored with postcard, which has [limits](nodeseal_raft::Data). A value in a [`Json`] has none of them.
 //!
 //! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
 //! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the
@@ -28,6 +30,7 @@ mod restore;
 mod snapshot;
 mod types;
 mod version;
+mod with_keys;
 
 pub use diverged::check_leader;
 pub use entry::EntryData;
@@ -36,14 +39,17 @@ pub use log::{LogReader, LogStore};
 pub use machine::{SnapshotBuilder, StateMachine};
 pub use manager::{ClusterTypes, Forward, Manager, write_as_leader};
 pub use nodeseal_raft::format::MAX_SNAPSHOT_META;
-pub use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome, restart_audit};
+pub use nodeseal_raft::machine::{
+    Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply, restart_audit,
+};
 pub use nodeseal_raft::manager::ManagerError;
-pub use nodeseal_raft::{Settings, SnapshotReader, Transfer, accept_loss};
+pub use nodeseal_raft::{Json, Settings, SnapshotReader, Transfer, accept_loss};
 pub use rejoin::Rejoin;
-pub use restore::restore;
+pub use restore::{restore, restore_with};
 pub use snapshot::Snapshots;
 pub use types::Types;
 pub use version::AppendReply;
+pub use with_keys::WithKeys;
 
 use std::io;
 

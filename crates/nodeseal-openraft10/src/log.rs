@@ -44,8 +44,9 @@ pub struct LogReader<C: RaftTypeConfig> {
 }
 
 impl<C: Types> LogStore<C> {
-    /// Wraps a store that only openraft uses. Snapshots must go through [`LogStore::snapshots`], or
-    /// nothing is ever purged.
+    /// Wraps a store that only openraft uses. Snapshots must go through [`LogStore::snapshots`], unless you
+    /// declare [`Settings::snapshots_elsewhere`]. Otherwise a follower that has received a snapshot stops at its next
+    /// write.
     ///
     /// # Errors
     ///
@@ -84,8 +85,8 @@ impl<C: Types> LogStore<C> {
         Snapshots::new(self.reader.log.snapshots())
     }
 
-    /// Opens the cluster's replica for a state machine that also holds application state. `audit` is the path of the
-    /// node's audit file. [`StateMachine`](crate::StateMachine) is for the cluster alone.
+    /// Opens the cluster's replica, for a state machine that drives it by hand. `audit` is the path of the node's audit
+    /// file. This is a low-level call: [`WithKeys`](crate::WithKeys) is the safe way to have a state machine of your own.
     ///
     /// [`AsyncReplica`] lists what the state machine has to do. openraft 0.10 applies entries before they are durable
     /// on this node, so await [`AsyncReplica::sync_log`] before each [`AsyncReplica::apply`].

@@ -15,7 +15,7 @@ use crate::convert::{meta, stored, to_meta, to_snapshot};
 use crate::{LogStore, Types};
 
 /// The most entries that are applied together, after one sync of the log.
-const TOGETHER: usize = 1024;
+pub(crate) const TOGETHER: usize = 1024;
 
 /// The secrets of a cluster as openraft's state machine, for types with `D = `[`ClusterCommand`] and
 /// `R = `[`ClusterOutcome`]. Its snapshots are in the log's store, and its `SnapshotData` is [`Transfer`].
@@ -40,7 +40,7 @@ pub struct StateMachine<C: RaftTypeConfig> {
 /// A builder for a point-in-time snapshot of the state.
 pub struct SnapshotBuilder<C: RaftTypeConfig> {
     /// `None` once it is built.
-    builder: Option<nodeseal_raft::machine::SnapshotBuilder<C::NodeId, C::Node>>,
+    pub(crate) builder: Option<nodeseal_raft::machine::SnapshotBuilder<C::NodeId, C::Node>>,
 }
 
 impl<C: Types> StateMachine<C> {

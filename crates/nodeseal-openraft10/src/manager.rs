@@ -14,13 +14,13 @@ use nodeseal::cluster::{
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::id::NodeId;
 use nodeseal_raft::Transfer;
-use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
+use nodeseal_raft::machine::{Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply};
 use nodeseal_raft::manager::{Manager as Shared, ManagerError};
 use openraft::network::{NetSnapshot, RaftNetworkFactory};
 use openraft::storage::RaftStateMachine;
 use openraft::{Config, Raft, RaftTypeConfig};
 
-use crate::{LogStore, Snapshots, StateMachine, Types};
+use crate::{LogStore, Snapshots, StateMachine, Types, WithKeys};
 
 mod engine;
 
@@ -90,9 +90,37 @@ where
     }
 }
 
+impl<C, F, A> Manager<C, F, WithKeys<C, A>>
+where
+    C: Types<D = A::Command, R = Reply<A::Reply>>,
+    F: RaftNetworkFactory<C, Network: NetSnapshot<C, SnapshotData = Transfer>> + Forward<C> + Clone,
+    A: Application,
+{
+    /// Like [`Manager::start`], with your own state machine inside a [`WithKeys`]. `examples/own-state-machine` is a
+    /// complete program.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`LogStore::new`], [`WithKeys::start`] and [`Raft::new`].
+    pub async fn start_with(
+        id: C::NodeId,
+        config: Arc<Config>,
+        network: F,
+        store: Store,
+        audit: impl Into<PathBuf>,
+        application: A,
+    ) -> io::Result<Self> {
+        let log = LogStore::new(store)?;
+        let machine = WithKeys::start(&log, audit, application).await?;
+        let replica = machine.replica().clone();
+        let raft = Raft::new(id, config, network.clone(), log, machine).await;
+        Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))
+    }
+}
+
 impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// Creates a manager from an openraft instance with a custom state machine, and that state
-    /// machine's replica from [`LogStore::replica`].
+    /// machine's replica from [`WithKeys::replica`] or [`LogStore::replica`].
     #[must_use]
     pub const fn new(raft: Raft<C, S>, replica: AsyncReplica, network: F) -> Self {
         Self { shared: Shared::new(Openraft { raft, network }, replica) }
@@ -202,7 +230,10 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
         self.shared.duties().await
     }
 
-    /// Writes a backup of everything that was acknowledged before the call. It replaces only an older backup.
+    /// Writes a backup, with the changes that were acknowledged before the call. It replaces only an older backup.
+    ///
+    /// With a [`WithKeys`], it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
+    /// With a state machine that drives [`LogStore::replica`] by hand, it holds **none of that machine's own state**.
     ///
     /// # Errors
     ///

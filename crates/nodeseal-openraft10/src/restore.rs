@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nodeseal::cluster::Cluster;
-use nodeseal::{Error, Store};
-use nodeseal_raft::format::Membership;
+use nodeseal::store::VerifiedBackup;
+use nodeseal::{Error, Protector, Store, UnlockKey};
+use nodeseal_raft::format::{LeaderId, Membership};
+use nodeseal_raft::machine::Application;
 use openraft::vote::RaftLeaderId;
 
 use crate::{Types, convert};
@@ -24,9 +26,55 @@ pub fn restore<C: Types>(
     node: C::Node,
     state: &Cluster,
 ) -> Result<(), Error> {
+    let (leader, membership) = alone::<C>(id, node)?;
+    nodeseal_raft::machine::restore(store, leader, membership, state)
+}
+
+/// Creates the node `id`, as the only member of a new cluster, from the backup of a [`WithKeys`](crate::WithKeys).
+///
+/// Pass the result to [`Manager::start_with`](crate::Manager::start_with), and let the other nodes join with empty
+/// directories. With a `new_key`, only that key opens the new cluster. With `None`, the backup's keys do.
+/// [`nodeseal_raft::machine::restore_with`] has the details.
+///
+/// # Errors
+///
+/// Fails like [`nodeseal_raft::machine::restore_with`].
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::store::{Options, StoreBackup};
+/// # use nodeseal::{Identity, Keyring, Store, UnlockKey};
+/// # use nodeseal_openraft10::{Application, restore_with};
+/// # fn restore<C: nodeseal_openraft10::Types<NodeId = u64>>(
+/// #     old_key: UnlockKey, new_key: UnlockKey, address: C::Node, empty: impl Application<Command = C::D>,
+/// # ) -> nodeseal::Result<()> {
+/// let backup = StoreBackup::open("m1.backup")?.unlock(&old_key)?;
+/// let (store, rows) = restore_with::<C, _>(backup, Some(&new_key), 7, address, |protector| {
+///     let keyring = Keyring::create("keys", &Identity::new("prod", "m7")?, protector, &[])?;
+///     Ok((Store::create("raft", &keyring, Options::new("raft"))?, empty))
+/// })?;
+/// # Ok(())
+/// # }
+/// ```
+pub fn restore_with<C: Types, A: Application<Command = C::D>>(
+    backup: VerifiedBackup,
+    new_key: Option<&UnlockKey>,
+    id: C::NodeId,
+    node: C::Node,
+    create: impl FnOnce(Protector) -> Result<(Store, A), Error>,
+) -> Result<(Store, A), Error> {
+    let (leader, membership) = alone::<C>(id, node)?;
+    nodeseal_raft::machine::restore_with(backup, new_key, leader, membership, create)
+}
+
+/// The first leader and the members of a cluster.
+type Founded<N, M> = (LeaderId<N>, Membership<N, M>);
+
+fn alone<C: Types>(id: C::NodeId, node: C::Node) -> Result<Founded<C::NodeId, C::Node>, Error> {
     let leader = C::LeaderId::new(convert::to_term::<C>(1).map_err(Error::Stream)?, id.clone());
     let leader = convert::leader::<C>(&leader.to_committed()).map_err(Error::Stream)?;
     let configs = vec![BTreeSet::from([id.clone()])];
     let membership = Membership { configs, nodes: BTreeMap::from([(id, node)]) };
-    nodeseal_raft::machine::restore(store, leader, membership, state)
+    Ok((leader, membership))
 }

@@ -12,6 +12,8 @@ use crate::{EntryData, LeaderParts};
 /// Node ids, node data and the application's data are stored as their `serde` implementation writes
 /// them. For a directory that openraft 0.9 wrote, these must stay unchanged. `Membership` must be openraft's own, as
 /// it is by default.
+///
+/// The encoding is postcard, which has [limits](Data). A value in a [`Json`](crate::Json) has none of them.
 pub trait Types:
     RaftTypeConfig<
         NodeId: NodeId,

@@ -31,6 +31,8 @@
 //! [`LeaderId`]. Those bytes can never change.
 
 mod error;
+#[doc(hidden)]
+pub mod parts;
 mod record;
 
 use core::fmt;

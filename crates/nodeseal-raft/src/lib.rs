@@ -11,6 +11,7 @@
 
 mod diverged;
 pub mod format;
+mod json;
 mod log;
 pub mod machine;
 pub mod manager;
@@ -23,6 +24,7 @@ mod threads;
 #[cfg(feature = "upgrade")]
 pub mod upgrade;
 
+pub use json::Json;
 pub use log::{Ends, Log};
 pub use rejoin::{Rejoin, accept_loss};
 pub use settings::Settings;
@@ -40,6 +42,7 @@ use serde::de::DeserializeOwned;
 /// format: one that uses `skip_serializing_if`, `untagged`, `tag` or `flatten`, or holds a
 /// `serde_json::Value`. A value whose bytes do not decode is refused before it is stored, which
 /// stops the node. With a skipped field, they can also decode as another value, which goes unnoticed.
+/// A new field makes the stored values unreadable, even with `#[serde(default)]`. Put such types in a [`Json`].
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}
@@ -56,9 +59,5 @@ fn stream(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> nodesea
 
 /// Returns a store's error as engines take it.
 fn io_error(error: nodeseal::Error) -> io::Error {
-    match error {
-        nodeseal::Error::Stream(error) => error,
-        nodeseal::Error::Io { ref source, .. } => io::Error::new(source.kind(), error),
-        error => io::Error::other(error),
-    }
+    error.into()
 }

@@ -46,7 +46,7 @@ use crate::{Data, NodeId, Settings, Snapshots, io_error, read, snapshot, state};
 /// ```
 pub struct Log<N> {
     pub(crate) threads: Threads,
-    settings: Settings,
+    pub(crate) settings: Settings,
     /// The engine's purge point, including a purge that is still waiting for a snapshot.
     purged: Arc<Mutex<Option<LogId<N>>>>,
     /// A vote was saved since the store was opened.
@@ -67,8 +67,9 @@ pub struct Ends<N> {
 }
 
 impl<N: NodeId> Log<N> {
-    /// Wraps a store that only this engine uses. Snapshots must go through [`Log::snapshots`], or
-    /// nothing is ever purged.
+    /// Wraps a store that only this engine uses. Snapshots must go through [`Log::snapshots`], unless you
+    /// declare [`Settings::snapshots_elsewhere`]. Otherwise a follower that has received a snapshot stops at its next
+    /// write.
     ///
     /// If a crash came between a received snapshot and the purge that follows it, this does the purge
     /// and waits for the disk.
@@ -177,7 +178,7 @@ impl<N: NodeId> Log<N> {
         Ok(entries)
     }
 
-    async fn entries<M: Data, D: Data>(
+    pub(crate) async fn entries<M: Data, D: Data>(
         &self,
         from: u64,
         end: u64,

@@ -1,28 +1,35 @@
 //! The cluster of `nodeseal` as the state machine of a raft engine.
 //!
 //! An adapter implements its engine's trait with a [`Machine`], and proposes what
-//! [`AsyncReplica::due`] returns. An application with its own state machine embeds an
-//! [`AsyncReplica`] in it.
+//! [`AsyncReplica::due`] returns. An application with its own state machine implements
+//! [`Application`], and the adapter uses a [`WithKeys`] instead.
 
+mod application;
 mod command;
 mod dispatch;
 mod replica;
 mod restore;
+mod with_keys;
 
-use std::io::{self, Read};
+use core::fmt;
+use std::io::{self, Read, Write};
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 
 use nodeseal::cluster::{Cluster, Replica};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
+pub use application::{Application, Reply};
 pub use command::{ClusterCommand, ClusterOutcome};
 pub use replica::AsyncReplica;
-pub use restore::restore;
+pub use restore::{restore, restore_with};
+pub use with_keys::WithKeys;
 
 use crate::diverged::diverged;
 use crate::format::{Entry, LogId, Membership, Payload, SnapshotMeta};
+use crate::snapshot::Check;
 use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Snapshots, Transfer};
 
 /// Starts a new audit file on a stopped node, replacing one that is corrupted, missing, or ahead of
@@ -83,13 +90,16 @@ pub struct Machine<N, M> {
 }
 
 /// A builder for a point-in-time snapshot. The state machine keeps running during the build.
-#[derive(Debug)]
 pub struct SnapshotBuilder<N, M> {
     replica: AsyncReplica,
     snapshots: Snapshots,
     covers: SnapshotMeta<N, M>,
-    state: Cluster,
+    /// The lock only makes the builder `Sync`.
+    write: Mutex<Contents>,
 }
+
+/// Writes the state that was captured.
+type Contents = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     /// Starts from the snapshot in the store of `log`, or with an empty state. `audit` is the path
@@ -100,13 +110,15 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     ///
     /// Fails like [`AsyncReplica::open`] and [`AsyncReplica::install`].
     pub async fn start(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
-        let replica = AsyncReplica::open(log, audit).await?;
-        let mut machine =
-            Self { replica, snapshots: log.snapshots(), covers: nothing(), begins_blank: false };
+        let mut machine = Self::empty(AsyncReplica::open(log, audit).await?);
         if let Some(snapshot) = machine.snapshots.current().await? {
             machine.load(snapshot).await?;
         }
         Ok(machine)
+    }
+
+    fn empty(replica: AsyncReplica) -> Self {
+        Self { snapshots: replica.snapshots(), replica, covers: nothing(), begins_blank: false }
     }
 
     /// Returns the cluster's replica, which can be used concurrently with the engine.
@@ -175,11 +187,16 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     /// Captures the current state for building a snapshot.
     #[must_use]
     pub fn snapshot_builder(&self) -> SnapshotBuilder<N, M> {
+        let state = self.replica.view();
+        self.builder_of(Box::new(move |out| out.write_all(state.encode().expose())))
+    }
+
+    fn builder_of(&self, write: Contents) -> SnapshotBuilder<N, M> {
         SnapshotBuilder {
             replica: self.replica.clone(),
             snapshots: self.snapshots.clone(),
             covers: self.covers.clone(),
-            state: self.replica.view(),
+            write: Mutex::new(write),
         }
     }
 
@@ -190,28 +207,38 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
     /// Fails like [`Snapshots::install`], [`AsyncReplica::install`], and
     /// [`LogId::check_kept`] of the entry that was applied last.
     pub async fn install(&mut self, meta: &SnapshotMeta<N, M>, data: Transfer) -> io::Result<()> {
-        if let Some((applied, last)) = self.covers.last.as_ref().zip(meta.last.as_ref()) {
-            applied.check_kept(last)?;
-        }
         let decodes = |reader: &mut SnapshotReader| {
             Cluster::decode(read_state(reader).map_err(Error::Stream)?.expose()).map(drop)
         };
-        let installed = self.snapshots.install_checked(meta, data, Some(decodes)).await?;
-        self.load(installed).await
+        match self.store_received(meta, data, decodes).await? {
+            Some(installed) => self.load(installed).await,
+            None => Ok(()),
+        }
     }
 
-    /// Loads the state of a snapshot, unless more than that was applied already.
-    async fn load(&mut self, snapshot: Snapshot<N, M>) -> io::Result<()> {
-        let Snapshot { mut meta, data } = snapshot;
-        let index = |meta: &SnapshotMeta<N, M>| meta.last.as_ref().map(|last| last.index);
-        if index(&meta) < index(&self.covers) {
-            return Ok(());
+    /// Returns the snapshot that the store then holds, unless more than that was applied already.
+    async fn store_received(
+        &mut self,
+        meta: &SnapshotMeta<N, M>,
+        data: Transfer,
+        check: Check,
+    ) -> io::Result<Option<Snapshot<N, M>>> {
+        if let Some((applied, last)) = self.covers.last.as_ref().zip(meta.last.as_ref()) {
+            applied.check_kept(last)?;
         }
+        let installed = self.snapshots.install_checked(meta, data, Some(check)).await?;
+        Ok((last_index(&installed.meta) >= last_index(&self.covers)).then_some(installed))
+    }
+
+    async fn load(&mut self, Snapshot { meta, data }: Snapshot<N, M>) -> io::Result<()> {
         self.replica.install(data.load(read_state).await?).await?;
-        meta.id.clear();
-        self.covers = meta;
+        self.covers = SnapshotMeta { id: String::new(), ..meta };
         Ok(())
     }
+}
+
+fn last_index<N, M>(meta: &SnapshotMeta<N, M>) -> Option<u64> {
+    meta.last.as_ref().map(|last| last.index)
 }
 
 /// Reads a snapshot's state. `io::copy` would leave payload keys in a buffer of its own.
@@ -240,11 +267,12 @@ impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
     /// Otherwise fails like [`Snapshots::build`].
     pub async fn build(self) -> io::Result<Snapshot<N, M>> {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
-        let Self { replica, snapshots, covers, state } = self;
+        let Self { replica, snapshots, covers, write } = self;
+        let write = write.into_inner().unwrap_or_else(PoisonError::into_inner);
         if !replica.puts_off_snapshots() {
             let built = async {
                 replica.note_audit().await?;
-                snapshots.build(&covers, move |out| out.write_all(state.encode().expose())).await
+                snapshots.build(&covers, write).await
             };
             match built.await {
                 Err(e) if matches!(e.kind(), StorageFull | QuotaExceeded | FileTooLarge) => {
@@ -255,5 +283,11 @@ impl<N: NodeId, M: Data> SnapshotBuilder<N, M> {
         }
         let none = || Snapshot { meta: nothing(), data: snapshots.empty() };
         Ok(snapshots.current().await?.unwrap_or_else(none))
+    }
+}
+
+impl<N: fmt::Debug, M: fmt::Debug> fmt::Debug for SnapshotBuilder<N, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SnapshotBuilder").field("covers", &self.covers).finish_non_exhaustive()
     }
 }

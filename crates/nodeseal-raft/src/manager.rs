@@ -5,6 +5,7 @@
 mod consensus;
 mod error;
 mod keys;
+mod members;
 
 use core::future::Future;
 use core::pin::pin;
@@ -17,6 +18,7 @@ use nodeseal::cluster::{Outcome, Request, Unopened};
 
 pub use consensus::{Consensus, Written};
 pub use error::ManagerError;
+use members::Members;
 
 use crate::machine::{AsyncReplica, ClusterCommand, ClusterOutcome};
 
@@ -211,7 +213,10 @@ impl<E: Consensus> Manager<E> {
         let mut overtaken = 0;
         loop {
             let leads = self.engine.leads().await?;
-            let (request, unopened) = self.replica.due(leads).await?;
+            let (request, unopened) = match self.due_for_members(false)? {
+                None => self.replica.due(leads).await?,
+                request => (request, Vec::new()),
+            };
             let Some(request) = request else { return Ok(unopened) };
             match self.propose_with_following(request).await {
                 Ok(()) => overtaken = 0,
@@ -220,6 +225,14 @@ impl<E: Consensus> Manager<E> {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Only a wrapped cluster gets labels and stand-ins: other programs do not expect them among their nodes.
+    fn due_for_members(&self, is_changing: bool) -> io::Result<Option<Request>> {
+        if !self.replica.is_wrapped {
+            return Ok(None);
+        }
+        Members::of(&self.engine, &self.replica)?.due(is_changing)
     }
 
     /// Proposes a request that is due, and those that follow it while it is being committed.

@@ -14,7 +14,7 @@ mod slot;
 mod transfer;
 
 pub use reader::SnapshotReader;
-pub(crate) use reader::header;
+pub(crate) use reader::{header, state_len};
 pub use transfer::Transfer;
 
 use crate::format::{HardState, LogId, SnapshotMeta};
@@ -24,7 +24,7 @@ use incoming::Incoming;
 use reader::Found;
 
 /// Fails if the state machine cannot load a snapshot.
-type Check = fn(&mut SnapshotReader) -> Result<(), Error>;
+pub(crate) type Check = fn(&mut SnapshotReader) -> Result<(), Error>;
 
 /// Storage for a state machine's snapshot in the log's store. Created by
 /// [`Log::snapshots`](crate::Log::snapshots).

@@ -54,6 +54,10 @@ pub trait Driver {
     fn restart(&mut self, home: Home) -> Result<(), Failed>;
     /// Starts a manager on an empty store, and adds it to the group. Managers 1 and 2 run.
     fn join(&mut self, home: Home) -> Result<(), Failed>;
+    /// Makes a backup that `key` opens, if [`Driver::restore`] needs more than the cluster's state.
+    fn back_up(&mut self, _id: u64, _key: &Arc<UnlockKey>) -> Result<(), Failed> {
+        Ok(())
+    }
     /// Starts a cluster of one manager from a backup's state. All others are stopped.
     fn restore(&mut self, home: Home, state: &Cluster) -> Result<(), Failed>;
     /// Stops a manager if it runs. It may keep its locks, because the scenario continues on a copy of its disk.
@@ -301,6 +305,7 @@ impl<D: Driver> Scenario<D> {
 
     /// Returns the state in a new backup, which the thief opens too.
     fn backup(&mut self) -> Cluster {
+        self.driver.back_up(1, self.keys.last().unwrap()).unwrap();
         let (dir, state) = (tempfile::tempdir().unwrap(), self.driver.view(1).unwrap());
         let (path, lock) = (dir.path().join("backup"), state.lock_record().unwrap());
         Backup::write(&path, &state, &disks::identity(1), Protector::lock_record(lock)).unwrap();

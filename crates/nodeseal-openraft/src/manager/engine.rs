@@ -71,6 +71,12 @@ impl<C: ClusterTypes, F: Forward<C>> Consensus for Openraft<C, F> {
         begun.map_err(io::Error::other)
     }
 
+    fn members(&self) -> Option<(String, Vec<String>)> {
+        let metrics = self.raft.metrics().borrow().clone();
+        let all = metrics.membership_config.membership().nodes().map(|(id, _)| id.to_string());
+        Some((metrics.id.to_string(), all.collect()))
+    }
+
     async fn sleep(&self, time: Duration) {
         C::AsyncRuntime::sleep(time).await;
     }

@@ -3,6 +3,10 @@
 use core::fmt;
 use std::io;
 
+pub(super) const ENTRY: &str = "an entry";
+const ADVICE: &str = "Leave the command's stored variants as they were, and put a changed or \
+                      self-describing type in a `Json`, in a new, last variant";
+
 /// An error from encoding or decoding a stored value. It contains no part of the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -44,7 +48,7 @@ impl FormatError {
         Self::Corrupted { what, why: why.to_string() }
     }
 
-    pub(super) fn not_encoded(what: &'static str, why: impl ToString) -> Self {
+    pub(crate) fn not_encoded(what: &'static str, why: impl ToString) -> Self {
         Self::NotEncoded { what, why: why.to_string() }
     }
 
@@ -60,6 +64,13 @@ impl fmt::Display for FormatError {
         match self {
             Self::Version { what, found } => {
                 write!(f, "{what} has format {found}, which this version cannot read")
+            }
+            Self::Corrupted { what: ENTRY, why } => write!(
+                f,
+                "{ENTRY} is corrupted or does not match the application's types: {why}. {ADVICE}"
+            ),
+            Self::NotEncoded { what: ENTRY, why } => {
+                write!(f, "{ENTRY} cannot be encoded: {why}. {ADVICE}")
             }
             Self::Corrupted { what, why } => {
                 write!(f, "{what} is corrupted or does not match the application's types: {why}")

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::error::ENTRY;
 use super::{Entry, FormatError, HardState, LeaderId, LogId, Payload, SnapshotMeta};
 
 /// First byte of every value that is stored on its own.
@@ -12,7 +13,6 @@ const VERSION: u8 = 1;
 /// The maximum size of a snapshot's metadata, in bytes. This allows 80 KiB per node for 200 nodes.
 pub const MAX_SNAPSHOT_META: usize = 16 << 20;
 
-const ENTRY: &str = "an entry";
 const STATE: &str = "the vote";
 const META: &str = "a snapshot's metadata";
 

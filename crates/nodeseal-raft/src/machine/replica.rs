@@ -35,19 +35,24 @@ const BACK_OFF: Duration = Duration::from_secs(60);
 ///
 /// Everything that may wait for the disk runs on the store's threads.
 ///
-/// [`Machine`](super::Machine) is a complete state machine built on it. A state machine that also
-/// holds application state uses it directly:
+/// This is a low-level part. [`Machine`](super::Machine) is a complete state machine built on it, and
+/// [`WithKeys`](super::WithKeys) puts it beside an application's state. A state machine that uses it directly must back
+/// up its own state, and take these steps:
 ///
 /// 1. It opens the replica, and gives [`AsyncReplica::install`] the cluster's part of the snapshot that the store has.
-/// 2. It passes each command to [`AsyncReplica::apply`], in the order and with the indices of the log.
+/// 2. It passes each command after that snapshot to [`AsyncReplica::apply`], in the order and with the indices of the
+///    log. That includes those which its own state on disk already covers.
 /// 3. It writes the bytes of [`Cluster::encode`], of a [view](AsyncReplica::view) taken between two calls of `apply`,
 ///    into its own snapshot, and calls [`AsyncReplica::note_audit`].
 /// 4. It proposes what [`AsyncReplica::due`] returns, and calls [`AsyncReplica::maintain`]. A
 ///    [`Manager`](crate::manager::Manager) does both.
 #[derive(Clone)]
 pub struct AsyncReplica {
-    threads: Threads,
+    /// It may hold the store, so it is dropped before the threads, which close that.
     replica: Arc<Replica<Engine>>,
+    pub(super) threads: Threads,
+    /// It belongs to a [`WithKeys`](super::WithKeys).
+    pub(crate) is_wrapped: bool,
     turns: Turns,
     asking: Asking,
     /// The time at which a snapshot last did not fit on the disk.
@@ -62,11 +67,21 @@ impl AsyncReplica {
     ///
     /// Fails like [`Replica::for_store`].
     pub async fn open<N: NodeId>(log: &Log<N>, audit: impl Into<PathBuf>) -> io::Result<Self> {
-        let (threads, audit) = (log.threads.clone(), audit.into());
-        let opened = threads.run(move |store| Replica::for_store(store, audit));
+        Self::open_as(log.threads.clone(), audit.into(), false).await
+    }
+
+    pub(super) async fn open_as(
+        threads: Threads,
+        audit: PathBuf,
+        is_wrapped: bool,
+    ) -> io::Result<Self> {
+        let opened = threads.run(move |store| match is_wrapped {
+            true => Replica::beside_application(store, audit),
+            false => Replica::for_store(store, audit),
+        });
         let replica = Arc::new(opened.await?.map_err(io_error)?);
         let (turns, asking) = (Turns::new(AT_ONCE), Asking::default());
-        Ok(Self { threads, replica, turns, asking, full_at: Arc::default() })
+        Ok(Self { replica, threads, is_wrapped, turns, asking, full_at: Arc::default() })
     }
 
     /// Returns this node's current cluster state without waiting.
@@ -79,6 +94,11 @@ impl AsyncReplica {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.threads.clone())
+    }
+
+    /// Returns this node's name in the cluster.
+    pub(crate) fn node(&self) -> &id::NodeId {
+        self.replica.keyring().identity().node_id()
     }
 
     pub(super) fn put_off_snapshots(&self) {

@@ -1,11 +1,22 @@
 //! Restoring a backup into an empty store.
 
-use nodeseal::cluster::{Cluster, Replica};
-use nodeseal::store::Change;
-use nodeseal::{Error, Store};
+use core::mem;
+use std::io::Read;
 
-use crate::format::{HardState, LeaderId, LogId, Membership, SnapshotMeta, Vote};
+use nodeseal::cluster::{Cluster, Command, Replica};
+use nodeseal::store::{Change, Snapshot, SnapshotWriter, VerifiedBackup};
+use nodeseal::{Error, LockRecord, Misuse, Protector, Store, UnlockKey};
+
+use super::application::cluster_part;
+use super::{Application, with_keys};
+use crate::format::{
+    Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote, parts,
+};
+use crate::snapshot::Counted;
 use crate::{Data, NodeId, snapshot, stream};
+
+/// The bytes of entries that the application gets at a time.
+const BATCH: usize = 1 << 20;
 
 /// Fills an empty store with the state of a [backup](nodeseal::cluster::Backup), in one write.
 ///
@@ -29,16 +40,149 @@ pub fn restore<N: NodeId, M: Data>(
     state: &Cluster,
 ) -> Result<(), Error> {
     Replica::restore_into(store, state, |index, writer, len| {
-        let last = LogId { leader: leader.clone(), index };
-        // A vote names a node, even where the ids of entries do not.
-        let node = leader.node.or_else(|| membership.nodes.keys().next().cloned());
-        let vote = Some(Vote { leader: LeaderId { term: leader.term, node }, committed: false });
-        let at = last.sealed().map_err(stream)?;
-        let hard = HardState { vote, committed: Some(last.clone()), purged: Some(last.clone()) };
-        let membership_at = Some(last.clone());
-        let meta = SnapshotMeta { last: Some(last), membership_at, membership, id: String::new() };
-        let mut change = Change::new();
-        change.vote(&hard.encode()?);
-        Ok((snapshot::finish(at, &meta.encode()?, (writer, len))?, change))
+        found(LogId { leader, index }, membership, (writer, len))
     })
+}
+
+/// Creates the first node of a new cluster from the backup of a [`WithKeys`](super::WithKeys). Start the engine on the
+/// store and the application that this returns, and let the other nodes join with empty ones. The call waits for the
+/// disk. If it is interrupted, remove what `create` has made, and repeat it.
+///
+/// `create` makes a keyring with the given protector and this node's own attachments, an empty store on it, and an empty
+/// application. No DEK, attachment or audit key of the backup comes back.
+///
+/// With a `new_key`, the cluster starts from a lock record that is newer than any in the backup, declares a leak, and
+/// has no recovery key. With `None`, it keeps the backup's keys, including those that have leaked since.
+///
+/// The backup's whole log is applied, including writes that were still unanswered. The new log continues after it, as
+/// with [`restore`].
+///
+/// # Errors
+///
+/// Fails like `create` and the application, or with [`Misuse::State`]:
+///
+/// - before `create` is called, if the backup shows that `new_key` was used before, if there is no `new_key` although
+///   the backup's key file lagged behind its log, or if the backup lacks entries;
+/// - if `create` has used another protector, or its store or application is not empty.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::store::{Options, StoreBackup};
+/// # use nodeseal::{Identity, Keyring, Store, UnlockKey};
+/// use nodeseal_raft::format::{LeaderId, Membership};
+/// use nodeseal_raft::machine::{Application, restore_with};
+///
+/// # fn restore(old_key: UnlockKey, new_key: UnlockKey, empty: impl Application) -> nodeseal::Result<()> {
+/// let backup = StoreBackup::open("m1.backup")?.unlock(&old_key)?;
+/// let leader = LeaderId { term: 1, node: Some(7_u64) };
+/// let alone = Membership { configs: vec![[7].into()], nodes: [(7, ())].into() };
+/// let (store, rows) = restore_with(backup, Some(&new_key), leader, alone, |protector| {
+///     let keyring = Keyring::create("keys", &Identity::new("prod", "m7")?, protector, &[])?;
+///     Ok((Store::create("raft", &keyring, Options::new("raft"))?, empty))
+/// })?;
+/// # Ok(())
+/// # }
+/// ```
+pub fn restore_with<N: NodeId, M: Data, A: Application>(
+    mut backup: VerifiedBackup,
+    new_key: Option<&UnlockKey>,
+    leader: LeaderId<N>,
+    membership: Membership<N, M>,
+    create: impl FnOnce(Protector) -> Result<(Store, A), Error>,
+) -> Result<(Store, A), Error> {
+    let state = read_cluster::<N, M, A>(&mut backup, new_key)?;
+    let off = LockRecord::off(0);
+    let record = state.lock_record().map_or(&off, |record| record);
+    let (store, mut application) = create(Protector::lock_record(record))?;
+    if !state.is_followed_by(store.keyring()) {
+        return Err(Misuse::State("create the keyring with the protector that is passed in").into());
+    }
+    if application.applied().map_err(Error::Stream)?.is_some() {
+        return Err(Misuse::State("restoring a backup requires an empty application").into());
+    }
+    Replica::restore_as(&store, &state, |restored| {
+        let index = restored.applied();
+        fill::<N, M, A>(&mut application, &mut backup, index)?;
+        let mut out = Counted { to: store.write_snapshot()?, len: 0 };
+        let own = application.snapshot().map_err(Error::Stream)?;
+        with_keys::save::<A>(restored, own, &mut out).map_err(Error::Stream)?;
+        found(LogId { leader, index }, membership, (out.to, out.len))
+    })?;
+    Ok((store, application))
+}
+
+fn read_cluster<N: NodeId, M: Data, A: Application>(
+    backup: &mut VerifiedBackup,
+    new_key: Option<&UnlockKey>,
+) -> Result<Cluster, Error> {
+    let (after, encoded) = match snapshot_in(backup)? {
+        Some((at, from)) => (Some(at), cluster_part::<A>(from).map_err(Error::Stream)?),
+        None => (None, None),
+    };
+    let state = encoded.map(|encoded| Cluster::decode(encoded.expose())).transpose()?;
+    let command = |index, entry: &[u8]| {
+        let command = command_in::<N, M, A>(index, entry)?;
+        let encoded = command.as_ref().and_then(A::cluster_command).map(|it| it.encoded());
+        encoded.filter(|bytes| !bytes.is_empty()).map(Command::decode).transpose()
+    };
+    state.unwrap_or_default().replay_backup(backup, after, command, new_key)
+}
+
+/// Brings an empty application to the end of the backup's log, and then to the index `last`.
+fn fill<N: NodeId, M: Data, A: Application>(
+    application: &mut A,
+    backup: &mut VerifiedBackup,
+    last: u64,
+) -> Result<(), Error> {
+    let (mut after, mut batch, mut bytes) = (None, Vec::new(), 0);
+    if let Some((at, from)) = snapshot_in(backup)? {
+        let loaded = parts::split(from).and_then(|(_, mut own)| application.load(&mut own, at));
+        loaded.map_err(Error::Stream)?;
+        after = Some(at);
+    }
+    backup.entries(after, |index, entry| {
+        let own =
+            command_in::<N, M, A>(index, entry)?.filter(|it| A::cluster_command(it).is_none());
+        batch.extend(own.map(|command| (index, command)));
+        bytes += entry.len();
+        if bytes >= BATCH {
+            bytes = 0;
+            application.apply(mem::take(&mut batch), index).map_err(Error::Stream)?;
+        }
+        Ok(())
+    })?;
+    application.apply(batch, last).map(drop).map_err(Error::Stream)
+}
+
+/// Returns the index of the backup's snapshot, and what the state machine wrote to it.
+fn snapshot_in(backup: &mut VerifiedBackup) -> Result<Option<(u64, impl Read)>, Error> {
+    let Some((at, header, from)) = backup.snapshot()? else { return Ok(None) };
+    Ok(Some((at.index, from.take(snapshot::state_len(&header)?))))
+}
+
+fn command_in<N: NodeId, M: Data, A: Application>(
+    index: u64,
+    entry: &[u8],
+) -> Result<Option<A::Command>, Error> {
+    let payload = Entry::<N, M, A::Command>::decode(index, entry)?.payload;
+    Ok(if let Payload::Normal(command) = payload { Some(command) } else { None })
+}
+
+/// Returns the first snapshot and the vote of a cluster whose log continues after `last`.
+fn found<N: NodeId, M: Data>(
+    last: LogId<N>,
+    membership: Membership<N, M>,
+    written: (SnapshotWriter, u64),
+) -> Result<(Snapshot, Change), Error> {
+    // A vote names a node, even where the ids of entries do not.
+    let node = last.leader.node.clone().or_else(|| membership.nodes.keys().next().cloned());
+    let vote = Some(Vote { leader: LeaderId { term: last.leader.term, node }, committed: false });
+    let at = last.sealed().map_err(stream)?;
+    let hard = HardState { vote, committed: Some(last.clone()), purged: Some(last.clone()) };
+    let membership_at = Some(last.clone());
+    let meta = SnapshotMeta { last: Some(last), membership_at, membership, id: String::new() };
+    let mut change = Change::new();
+    change.vote(&hard.encode()?);
+    Ok((snapshot::finish(at, &meta.encode()?, written)?, change))
 }

@@ -37,6 +37,14 @@ pub trait Consensus: Sync {
     /// Returns an error if the engine has stopped.
     fn compact(&self, index: u64) -> impl Future<Output = io::Result<()>> + Send;
 
+    /// Returns this node's raft id, and those of all voters and learners, each as a text that stays the same.
+    ///
+    /// A key change then waits for members that have never reported their keys. The default is `None`, for an engine
+    /// that cannot tell. The manager of a [`WithKeys`](crate::machine::WithKeys) refuses that.
+    fn members(&self) -> Option<(String, Vec<String>)> {
+        None
+    }
+
     /// Waits on the timer of the engine's runtime.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send;
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use nodeseal::cluster::{BackupInfo, Duty, KeyIntent, KeyRefusal, KeyStep, Refusal, Unopened};
 
-use super::{Again, Consensus, Manager, ManagerError, OVERTAKEN};
+use super::{Again, Consensus, Manager, ManagerError, Members, OVERTAKEN};
 use crate::io_error;
 
 /// The number of times in a row that the maintenance may leave a key change where it was.
@@ -31,6 +31,14 @@ impl<E: Consensus> Manager<E> {
         self.in_time(self.sync()).await?;
         let (mut unopened, mut overtaken, mut upkeeps) = (Vec::new(), 0, 0);
         loop {
+            // First, because the cluster judges each new key by the managers that lag at that moment.
+            if let Some(request) = self.due_for_members(true)? {
+                match self.in_time(self.ask("", request, Again::IfUnknown)).await {
+                    Err(ManagerError::Refused(_)) if overtaken < OVERTAKEN => overtaken += 1,
+                    asked => drop(asked.map_err(not_refused)?),
+                }
+                continue;
+            }
             let intent = intent.clone();
             match self
                 .replica
@@ -56,11 +64,7 @@ impl<E: Consensus> Manager<E> {
                 }
                 KeyStep::Upkeep if upkeeps < UPKEEPS => {
                     upkeeps += 1;
-                    unopened = self.maintain_synced().await.map_err(|error| match error {
-                        // A refusal would tell the caller that nothing has changed.
-                        ManagerError::Refused(refusal) => io::Error::other(refusal).into(),
-                        error => error,
-                    })?;
+                    unopened = self.maintain_synced().await.map_err(not_refused)?;
                 }
                 _ => return Err(io::Error::other("the key change makes no progress").into()),
             }
@@ -70,14 +74,28 @@ impl<E: Consensus> Manager<E> {
     /// Returns what the operator still has to do, as far as this node knows. It needs no leader: call
     /// [`Manager::sync`] first for a current answer.
     ///
+    /// Once the keys have changed, [`Duty::AwaitManagers`] also lists each [member](Consensus::members) that has never
+    /// run its maintenance, as `unreported-raft-id.<id>`. Without a [`WithKeys`](crate::machine::WithKeys), the manager
+    /// can only count the reports, and lists all other members if one is missing.
+    ///
     /// # Errors
     ///
     /// Fails with [`ManagerError::Failed`] if a thread of the store panics.
     pub async fn duties(&self) -> Result<Vec<Duty>, ManagerError> {
-        Ok(self.replica.on_store(|replica, store| Ok(replica.duties(store))).await?)
+        // In this order, so that a report which arrives in between is judged by one of the two.
+        let members = Members::of(&self.engine, &self.replica)?;
+        let mut duties = self.replica.on_store(|replica, store| Ok(replica.duties(store))).await?;
+        members.add_to(&mut duties)?;
+        Ok(duties)
     }
 
-    /// Writes a backup of everything that any manager acknowledged before the call.
+    /// Writes a backup, with the changes that any manager acknowledged before the call.
+    ///
+    /// | The state machine | The backup holds | Restore it with |
+    /// |---|---|---|
+    /// | [`Machine`](crate::machine::Machine) | the cluster's secrets and keys | [`restore`](crate::machine::restore) |
+    /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state, as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
+    /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
     ///
     /// # Errors
     ///
@@ -88,5 +106,13 @@ impl<E: Consensus> Manager<E> {
         let path = path.into();
         self.in_time(self.sync()).await?;
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
+    }
+}
+
+/// Turns a refusal of the maintenance into a failure. It would tell the caller that the keys have not changed.
+fn not_refused(error: ManagerError) -> ManagerError {
+    match error {
+        ManagerError::Refused(refusal) => io::Error::other(refusal).into(),
+        error => error,
     }
 }

@@ -30,6 +30,12 @@ pub(crate) fn header(len: u64) -> [u8; 9] {
     header
 }
 
+/// Returns the length in a [`header`].
+pub(crate) fn state_len(header: &[u8]) -> Result<u64, Error> {
+    let len = header.strip_prefix(&[FORM]).and_then(|len| len.try_into().ok());
+    len.map(u64::from_le_bytes).ok_or_else(stream_of_another_form)
+}
+
 /// Opens the snapshot of a store.
 pub(super) fn current(store: &Store) -> Result<Option<Found>, Error> {
     store.snapshot()?.map(open).transpose()
@@ -37,12 +43,9 @@ pub(super) fn current(store: &Store) -> Result<Option<Found>, Error> {
 
 pub(super) fn open(mut stream: nodeseal::store::SnapshotReader) -> Result<Found, Error> {
     let info = stream.info();
-    let rest = info.meta.split_first().filter(|(form, _)| **form == FORM).map(|(_, rest)| rest);
-    let len = rest.and_then(|len| Some(u64::from_le_bytes(len.try_into().ok()?)));
-    let size = len.and_then(|len| usize::try_from(info.len.checked_sub(len)?).ok());
-    let (Some(len), Some(size)) = (len, size.filter(|size| *size <= MAX_SNAPSHOT_META)) else {
-        return Err(stream_of_another_form());
-    };
+    let len = state_len(&info.meta)?;
+    let size = info.len.checked_sub(len).and_then(|size| usize::try_from(size).ok());
+    let size = size.filter(|size| *size <= MAX_SNAPSHOT_META).ok_or_else(stream_of_another_form)?;
     let mut meta = vec![0; size];
     stream.seek(SeekFrom::Start(len)).map_err(Error::Stream)?;
     stream.read_exact(&mut meta).map_err(Error::Stream)?;

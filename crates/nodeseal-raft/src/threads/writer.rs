@@ -146,7 +146,8 @@ impl Hold {
             Some(error) => error.clone(),
             None if self.coming > 0 => return,
             None => format!(
-                "the log cannot be purged up to {}: no snapshot covers that entry",
+                "the log cannot be purged up to {}: no snapshot covers that entry. Store snapshots \
+                 through `Snapshots`, or declare `Settings::snapshots_elsewhere`",
                 to.index
             ),
         };

@@ -1,0 +1,175 @@
+//! An application's own state machine, as the wrapper sees it.
+
+use std::io::{self, Read, Write};
+
+use nodeseal::secret::SecretBytes;
+use serde::{Deserialize, Serialize};
+
+use super::{ClusterCommand, ClusterOutcome};
+use crate::Data;
+use crate::format::parts;
+
+/// An application's own state machine, in memory or on disk, which a [`WithKeys`](super::WithKeys) wraps.
+///
+/// The state must follow from the commands and the snapshots alone, in the same way on every node. The wrapper keeps
+/// the membership and the leaders' ids, and does not pass them on. Methods run on the store's threads, where they may
+/// block. **An error stops the node**, so put the refusal of a command in its reply.
+///
+/// The wrapper seals the log and the snapshots, but not the application's own files: use [`nodeseal::DataKeys`] for
+/// those. The manual's page "With your own state machine" covers a cluster's whole life.
+///
+/// # Examples
+///
+/// ```
+/// use std::io::{self, Read, Write};
+///
+/// use nodeseal_raft::machine::{Application, ClusterCommand};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// enum Command {
+///     Count,
+///     Keys(ClusterCommand),
+/// }
+///
+/// impl From<ClusterCommand> for Command {
+///     fn from(command: ClusterCommand) -> Self {
+///         Self::Keys(command)
+///     }
+/// }
+///
+/// struct Counter(usize);
+///
+/// impl Application for Counter {
+///     type Command = Command;
+///     type Reply = ();
+///     type Snapshot = usize;
+///
+///     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
+///         if let Command::Keys(command) = command { Some(command) } else { None }
+///     }
+///
+///     fn applied(&mut self) -> io::Result<Option<u64>> {
+///         Ok(None)
+///     }
+///
+///     fn apply(&mut self, commands: Vec<(u64, Command)>, _last: u64) -> io::Result<Vec<()>> {
+///         self.0 += commands.len();
+///         Ok(vec![(); commands.len()])
+///     }
+///
+///     fn snapshot(&mut self) -> io::Result<usize> {
+///         Ok(self.0)
+///     }
+///
+///     fn save(count: usize, to: &mut dyn Write) -> io::Result<()> {
+///         write!(to, "{count}")
+///     }
+///
+///     fn load(&mut self, from: &mut dyn Read, _last: u64) -> io::Result<()> {
+///         self.0 = io::read_to_string(from)?.parse().map_err(io::Error::other)?;
+///         Ok(())
+///     }
+/// }
+/// ```
+pub trait Application: Send + 'static {
+    /// The engine's command, with one variant for a [`ClusterCommand`]. That one controls the keys, so never take this
+    /// type from a client.
+    type Command: Data + From<ClusterCommand>;
+    /// The answer to one of the application's own commands.
+    type Reply: Send + 'static;
+    /// The state at one moment, such as a clone, a checkpoint or an owned read transaction.
+    type Snapshot: Send + 'static;
+
+    /// Returns the content of the cluster's variant, and `None` for every other.
+    fn cluster_command(command: &Self::Command) -> Option<&ClusterCommand>;
+
+    /// Returns the `last` that was stored with the state, or `None` if the state is empty, as one in memory is at a
+    /// start. It is called once, before any other method.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the state cannot be read.
+    fn applied(&mut self) -> io::Result<Option<u64>>;
+
+    /// Applies the application's own commands among the entries up to the index `last`, and returns one reply for each.
+    /// Each comes with its index, and there may be none.
+    ///
+    /// A state on disk stores `last` atomically with the changes. It need not sync them: what a crash takes comes again.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the state cannot be written.
+    fn apply(
+        &mut self,
+        commands: Vec<(u64, Self::Command)>,
+        last: u64,
+    ) -> io::Result<Vec<Self::Reply>>;
+
+    /// Captures the state. Later commands must not change the result, and wait until this returns.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the state cannot be read. A full disk only puts the snapshot off.
+    fn snapshot(&mut self) -> io::Result<Self::Snapshot>;
+
+    /// Writes the whole captured state, in a form that every node loads. Commands continue meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// Returns the errors of `to`. If the disk is full, the snapshot is only put off.
+    fn save(snapshot: Self::Snapshot, to: &mut dyn Write) -> io::Result<()>;
+
+    /// Replaces the whole state with what [`Application::save`] wrote. A state on disk stores `last` atomically with
+    /// the end of that, so that an interrupted call is repeated at the next start.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bytes do not decode, or the state cannot be written.
+    fn load(&mut self, from: &mut dyn Read, last: u64) -> io::Result<()>;
+
+    /// Returns the cluster's encoded state in a snapshot from before the wrapper. Implement it only if you embedded an
+    /// [`AsyncReplica`](super::AsyncReplica) then.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the bytes do not decode.
+    fn embedded_cluster(_snapshot: &mut dyn Read) -> io::Result<Option<SecretBytes>> {
+        Ok(None)
+    }
+}
+
+/// The result of an entry in a wrapped state machine, for the engine's type of replies.
+///
+/// # Examples
+///
+/// ```
+/// assert_eq!(nodeseal_raft::machine::Reply::Own(7).into_own(), Some(7));
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply<T> {
+    /// The application's answer to its own command.
+    Own(T),
+    /// The result of any other entry.
+    Cluster(ClusterOutcome),
+}
+
+impl<T> Reply<T> {
+    /// Returns the application's answer, which every command of its own has.
+    pub fn into_own(self) -> Option<T> {
+        if let Self::Own(reply) = self { Some(reply) } else { None }
+    }
+}
+
+impl<T> From<Reply<T>> for Option<ClusterOutcome> {
+    fn from(reply: Reply<T>) -> Self {
+        if let Reply::Cluster(outcome) = reply { Some(outcome) } else { None }
+    }
+}
+
+/// Returns the cluster's encoded state in a snapshot, if it has one.
+pub(super) fn cluster_part<A: Application>(from: impl Read) -> io::Result<Option<SecretBytes>> {
+    match parts::split(from)? {
+        (None, mut own) => A::embedded_cluster(&mut own),
+        (cluster, _) => Ok(cluster),
+    }
+}

@@ -1,0 +1,291 @@
+//! An application's state machine, with the cluster's keys beside it.
+
+use core::fmt;
+use std::io::{self, Seek, Write};
+use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+
+use nodeseal::Error;
+use nodeseal::cluster::Cluster;
+use nodeseal::time::Time;
+
+use super::application::cluster_part;
+use super::{
+    Application, AsyncReplica, ClusterCommand, Machine, Reply, SnapshotBuilder, last_index,
+};
+use crate::format::{Entry, Payload, SnapshotMeta, parts};
+use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Transfer, stream};
+
+/// An [`Application`] and the cluster's keys as one state machine, for any engine. The openraft adapters have a type of
+/// this name that implements openraft's trait with it.
+///
+/// Neither part skips an entry or applies one twice. Snapshots and backups hold both. After an error of `apply` or
+/// `install`, the engine must stop.
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal_raft::Log;
+/// use nodeseal_raft::machine::{Application, WithKeys};
+/// use nodeseal_raft::manager::{Consensus, Manager};
+///
+/// # async fn start(store: nodeseal::Store, rows: impl Application, engine: impl Consensus) -> std::io::Result<()> {
+/// let log = Log::<u64>::new(store)?;
+/// let mut machine = WithKeys::<_, (), _>::start(&log, "audit.log", rows).await?;
+/// let manager = Manager::new(engine, machine.replica().clone());
+///
+/// // Whenever the engine has committed more:
+/// # let committed = 0;
+/// let next = machine.covers().last.as_ref().map_or(0, |last| last.index + 1);
+/// let replies = machine.apply(log.read(next..=committed).await?).await?;
+/// # Ok(())
+/// # }
+/// ```
+pub struct WithKeys<N, M, A> {
+    keys: Machine<N, M>,
+    /// A call that fails or is dropped does not put it back, because the two parts may differ then. The lock only makes
+    /// the type `Sync`.
+    application: Option<Mutex<A>>,
+}
+
+/// The application's commands, each with its index.
+type Own<A> = Vec<(u64, <A as Application>::Command)>;
+
+impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
+    /// Brings both parts to the same entry: that of the store's snapshot, or the application's if it is further. The
+    /// engine continues after [`WithKeys::covers`]. `audit` is the path of the node's audit file.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidData` if the application's state is ahead of the log, or if the log's snapshots are
+    /// [elsewhere](crate::Settings::snapshots_elsewhere). Otherwise fails like [`Machine::start`] and the application.
+    pub async fn start(
+        log: &Log<N>,
+        audit: impl Into<PathBuf>,
+        mut application: A,
+    ) -> io::Result<Self> {
+        if A::cluster_command(&ClusterCommand::default().into()).is_none() {
+            return Err(invalid(
+                "`Application::cluster_command` must return what `From` has wrapped",
+            ));
+        }
+        let snapshot = log.snapshots().current().await?;
+        let (covered, ends) =
+            (snapshot.as_ref().and_then(|it| last_index(&it.meta)), log.ends().await?);
+        if !log.settings.snapshots_here || ends.purged.map(|id| id.index) > covered {
+            return Err(invalid(
+                "the log's snapshots are not in its store: build one through `Snapshots` with the \
+                 previous version, and remove `Settings::snapshots_elsewhere`",
+            ));
+        }
+        let asked = log.threads.run(move |_| application.applied().map(|it| (application, it)));
+        let (application, applied) = asked.await??;
+        if applied > covered.max(ends.last.map(|id| id.index)) {
+            return Err(invalid(
+                "the application's state is ahead of the log, which has lost entries or is another \
+                 node's: move the application's files aside, and the next start rebuilds them",
+            ));
+        }
+        let replica = AsyncReplica::open_as(log.threads.clone(), audit.into(), true).await?;
+        let application = Some(Mutex::new(application));
+        let mut machine = Self { keys: Machine::empty(replica), application };
+        if let Some(snapshot) = snapshot {
+            machine.load(snapshot, applied < covered).await?;
+        }
+        // The application got these entries only once they were committed and durable here.
+        while let Some(last) = applied.filter(|_| last_index(machine.covers()) < applied) {
+            let next = last_index(machine.covers()).map_or(0, |last| last + 1);
+            let limit = Some(log.settings.read_limit);
+            let gap = log.entries(next, last.saturating_add(1), limit).await?;
+            if gap.is_empty() {
+                return Err(invalid("the log lacks entries that the application has applied"));
+            }
+            let (keys, _) = machine.divide(gap)?;
+            machine.keys.apply(keys).await?;
+        }
+        Ok(machine)
+    }
+
+    /// Returns the cluster's replica, for a [`Manager`](crate::manager::Manager) and for the store's snapshots.
+    #[must_use]
+    pub const fn replica(&self) -> &AsyncReplica {
+        self.keys.replica()
+    }
+
+    /// Returns the last entry that was applied, and the last membership.
+    #[must_use]
+    pub const fn covers(&self) -> &SnapshotMeta<N, M> {
+        self.keys.covers()
+    }
+
+    /// Declares that every leader's first entry is blank. See [`Machine::expect_blank_first_entries`].
+    pub const fn expect_blank_first_entries(&mut self) {
+        self.keys.expect_blank_first_entries();
+    }
+
+    /// Applies the next committed entries, which must be in this node's log, and returns one reply for each.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `InvalidData` if an entry is left out or repeated, and like [`Machine::apply`] and the application.
+    pub async fn apply(
+        &mut self,
+        entries: Vec<Entry<N, M, A::Command>>,
+    ) -> io::Result<Vec<Reply<A::Reply>>> {
+        let Some(last) = entries.last().map(|entry| entry.id.index) else { return Ok(Vec::new()) };
+        let ((keys, own), mut application) = (self.divide(entries)?, self.take()?);
+        // Neither the audit file nor the application's state may be ahead of the log after a power cut.
+        self.replica().sync_log().await?;
+        let outcomes = self.keys.apply(keys).await?;
+        let indices: Vec<u64> = own.iter().map(|(index, _)| *index).collect();
+        let apply = move |_: &_| application.apply(own, last).map(|replies| (application, replies));
+        let (application, replies) = self.replica().threads.run(apply).await??;
+        if replies.len() != indices.len() {
+            return Err(invalid("`Application::apply` must return one reply for each command"));
+        }
+        self.application = Some(Mutex::new(application));
+        let mut replies = indices.into_iter().zip(replies).peekable();
+        let merged = outcomes.into_iter().map(|outcome| {
+            let own = replies.next_if(|(index, _)| *index == outcome.index);
+            own.map_or(Reply::Cluster(outcome), |(_, reply)| Reply::Own(reply))
+        });
+        Ok(merged.collect())
+    }
+
+    /// Returns every entry for the cluster, and the application's commands.
+    #[allow(clippy::type_complexity, reason = "a pair of two lists")]
+    fn divide(
+        &self,
+        entries: Vec<Entry<N, M, A::Command>>,
+    ) -> io::Result<(Vec<Entry<N, M, ClusterCommand>>, Own<A>)> {
+        let (mut keys, mut own, mut last) = (Vec::new(), Vec::new(), last_index(self.covers()));
+        for Entry { id, payload } in entries {
+            // An engine's log begins at 0 or at 1.
+            if last.map_or(id.index > 1, |last| last.checked_add(1) != Some(id.index)) {
+                return Err(invalid("the engine has left out or repeated an entry"));
+            }
+            last = Some(id.index);
+            let payload = match payload {
+                Payload::Blank => Payload::Blank,
+                Payload::Membership(members) => Payload::Membership(members),
+                Payload::Normal(command) => {
+                    Payload::Normal(A::cluster_command(&command).cloned().unwrap_or_else(|| {
+                        own.push((id.index, command));
+                        ClusterCommand::default()
+                    }))
+                }
+            };
+            keys.push(Entry { id, payload });
+        }
+        Ok((keys, own))
+    }
+
+    /// Captures both parts for building a snapshot. The build reports it if that has failed.
+    pub async fn snapshot_builder(&mut self) -> SnapshotBuilder<N, M> {
+        let (own, cluster) = (self.capture().await, self.replica().view());
+        let mut builder = self.keys.builder_of(Box::new(move |to| save::<A>(&cluster, own?, to)));
+        // Two snapshots of one state can differ, as those of a hash map do.
+        builder.covers.id = Time::now().nanos().to_string();
+        builder
+    }
+
+    async fn capture(&mut self) -> io::Result<A::Snapshot> {
+        let mut application = self.take()?;
+        let captured = self.replica().threads.run(move |_| (application.snapshot(), application));
+        let (own, application) = captured.await?;
+        self.application = Some(Mutex::new(application));
+        own
+    }
+
+    /// Installs a received snapshot and loads both parts. One whose cluster's part is invalid replaces nothing.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Machine::install`] and [`Application::load`], which the next start then repeats.
+    pub async fn install(&mut self, meta: &SnapshotMeta<N, M>, data: Transfer) -> io::Result<()> {
+        let applied = self.replica().view().applied();
+        let needs_keys = applied != 0 && last_index(meta) >= Some(applied);
+        let check = if needs_keys { check::<A, true> } else { check::<A, false> };
+        match self.keys.store_received(meta, data, check).await? {
+            Some(installed) => self.load(installed, true).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn load(&mut self, snapshot: Snapshot<N, M>, both: bool) -> io::Result<()> {
+        let Some(last) = last_index(&snapshot.meta) else { return Ok(()) };
+        let mut application = self.take()?;
+        let loaded = snapshot.data.load(move |reader| {
+            let cluster = cluster_part::<A>(&mut *reader)?;
+            if both {
+                reader.rewind()?;
+                application.load(&mut parts::split(reader)?.1, last)?;
+            }
+            Ok((application, cluster))
+        });
+        let (application, cluster) = loaded.await?;
+        if let Some(cluster) = cluster {
+            self.replica().install(cluster).await?;
+        }
+        (self.keys.covers, self.application) = (snapshot.meta, Some(Mutex::new(application)));
+        Ok(())
+    }
+
+    fn take(&mut self) -> io::Result<A> {
+        let failed = || io::Error::other("the state machine has failed before: restart the node");
+        let application = self.application.take().ok_or_else(failed)?;
+        Ok(application.into_inner().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// Writes both parts of a snapshot.
+pub(super) fn save<A: Application>(
+    cluster: &Cluster,
+    own: A::Snapshot,
+    to: &mut dyn Write,
+) -> io::Result<()> {
+    // Until the cluster's first command, the snapshot may go to a node without the wrapper.
+    if cluster.applied() != 0 {
+        parts::write(cluster.encode().expose(), to)?;
+    }
+    let mut to = Watched { to, failed: None };
+    let saved = A::save(own, &mut to);
+    to.failed.map_or(saved, Err)
+}
+
+/// A writer that keeps its first error. An encoder may hide that the disk is full, and a dropped `BufWriter` hides that
+/// the snapshot is incomplete.
+struct Watched<'a> {
+    to: &'a mut dyn Write,
+    failed: Option<io::Error>,
+}
+
+impl Write for Watched<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.to.write(bytes).map_err(|error| self.failed.get_or_insert(error).kind().into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush().map_err(|error| self.failed.get_or_insert(error).kind().into())
+    }
+}
+
+fn check<A: Application, const NEEDS_KEYS: bool>(from: &mut SnapshotReader) -> Result<(), Error> {
+    match cluster_part::<A>(from).map_err(Error::Stream)? {
+        Some(cluster) => Cluster::decode(cluster.expose()).map(drop),
+        None if NEEDS_KEYS => Err(stream(
+            "the snapshot lacks the cluster's keys: replace its sender, which ran without `WithKeys`",
+        )),
+        None => Ok(()),
+    }
+}
+
+fn invalid(text: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, text)
+}
+
+impl<N: fmt::Debug, M: fmt::Debug, A> fmt::Debug for WithKeys<N, M, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WithKeys").field("keys", &self.keys).finish_non_exhaustive()
+    }
+}
