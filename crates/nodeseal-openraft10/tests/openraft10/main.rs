@@ -10,6 +10,7 @@
 
 mod cluster;
 mod managers;
+mod own;
 mod release;
 mod suite;
 mod support;

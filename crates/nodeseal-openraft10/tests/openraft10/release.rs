@@ -17,8 +17,8 @@ use openraft::{
 use crate::support::machine::{App, Machine, Several, Single, Value};
 
 /// Unpacks a node's directory onto a simulated disk, on which it can be killed and started again.
-fn unpack(name: &str) -> SimFs {
-    let archive = format!("{}/tests/data/964e6d2f/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+pub fn unpack(release: &str, name: &str) -> SimFs {
+    let archive = format!("{}/tests/data/{release}/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
     let (dir, disk) = (tempfile::tempdir().unwrap(), SimFs::new());
     let mut tar = std::process::Command::new("tar");
     tar.args(["--no-same-owner", "-xJf", &archive, "-C"]).arg(dir.path());
@@ -53,7 +53,7 @@ where
     C: App<Term = u64, Vote = Vote<<C as RaftTypeConfig>::LeaderId>>,
     C: RaftTypeConfig<Membership = Membership<u64, BasicNode>>,
 {
-    let (disk, id) = (unpack(name), log_id::<C>);
+    let (disk, id) = (unpack("964e6d2f", name), log_id::<C>);
     let (mut log, mut machine) = start::<C>(&disk).await;
     let mut reader = log.get_log_reader().await;
     assert_eq!(reader.read_vote().await.unwrap(), Some(Vote::new(4, 2)));

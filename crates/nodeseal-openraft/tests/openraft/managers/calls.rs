@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nodeseal::cluster::{KeyIntent, KeyRefusal, Labels, Request};
+use nodeseal::cluster::{Duty, KeyIntent, KeyRefusal, Labels, Request};
 use nodeseal::fs::SimFs;
 use nodeseal::id::NodeId;
 use nodeseal::store::Options;
@@ -68,4 +68,15 @@ async fn no_manager_brings_a_leaked_key_back() {
     assert!(matches!(proposed, Err(ManagerError::Refused(_))), "{proposed:?}");
     let changed = learner.change_keys("eve", &KeyIntent::rotate(&leaked)).await;
     assert!(matches!(changed, Err(ManagerError::Keys(KeyRefusal::LeakedKey))), "{changed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_that_never_ran_its_maintenance_is_awaited() {
+    let [leader, learner] = two().await;
+    leader.change_keys("alice", &KeyIntent::lock(&UnlockKey::generate().unwrap())).await.unwrap();
+    let awaited = Duty::AwaitManagers(vec![NodeId::new("unreported-raft-id.2").unwrap()]);
+    assert!(leader.duties().await.unwrap().contains(&awaited));
+    learner.maintain().await.unwrap();
+    leader.maintain().await.unwrap();
+    assert_eq!(leader.duties().await.unwrap(), [Duty::ChangeUnlockKey]);
 }

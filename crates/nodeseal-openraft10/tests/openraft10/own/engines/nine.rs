@@ -1,0 +1,49 @@
+//! The network for openraft 0.9.
+
+use nodeseal_openraft as adapter;
+use openraft09 as raft;
+use raft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
+use raft::network::{RPCOption, RaftNetwork};
+use raft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+    VoteRequest, VoteResponse,
+};
+
+use super::*;
+
+raft::declare_raft_types!(
+    pub Types: D = Command, R = Reply<String>, SnapshotData = adapter::SnapshotData
+);
+
+type Manager = adapter::Manager<Types, Network>;
+type Sent<T, E = RaftError<u64>> = Result<T, RPCError<u64, raft::BasicNode, E>>;
+
+engine!();
+
+impl Link {
+    fn raft(&self) -> Result<raft::Raft<Types>, Unreachable> {
+        Ok(self.0.peer(self.1).map_err(|error| Unreachable::new(&error))?.raft().clone())
+    }
+}
+
+impl RaftNetwork<Types> for Link {
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Sent<AppendEntriesResponse<u64>> {
+        Ok(self.raft()?.append_entries(request).await.map_err(|e| Unreachable::new(&e))?)
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        request: InstallSnapshotRequest<Types>,
+        _: RPCOption,
+    ) -> Sent<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>> {
+        Ok(self.raft()?.install_snapshot(request).await.map_err(|e| RemoteError::new(self.1, e))?)
+    }
+
+    async fn vote(&mut self, request: VoteRequest<u64>, _: RPCOption) -> Sent<VoteResponse<u64>> {
+        Ok(self.raft()?.vote(request).await.map_err(|e| Unreachable::new(&e))?)
+    }
+}

@@ -1,0 +1,120 @@
+//! A list of rows, which shows a command that is skipped or applied twice.
+
+use std::fmt;
+use std::io::{self, BufWriter, Read, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use nodeseal::fs::SimFs;
+use nodeseal_openraft10::{Application, ClusterCommand, Json};
+use serde::{Deserialize, Serialize};
+
+pub const FILE: &str = "/rows";
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Command {
+    Add(Json<String>),
+    Keys(ClusterCommand),
+}
+
+pub fn add(row: &str) -> Command {
+    Command::Add(Json::new(&row.to_owned()).unwrap())
+}
+
+impl From<ClusterCommand> for Command {
+    fn from(command: ClusterCommand) -> Self {
+        Self::Keys(command)
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+#[derive(Clone, Default)]
+pub struct Rows {
+    rows: Arc<Mutex<Vec<String>>>,
+    /// Its file is durable at once, so it is as far ahead of the log as the wrapper lets it be.
+    disk: Option<SimFs>,
+}
+
+impl Rows {
+    pub fn new(disk: &SimFs, is_on_disk: bool) -> Self {
+        Self { disk: is_on_disk.then(|| disk.clone()), ..Self::default() }
+    }
+
+    pub fn all(&self) -> Vec<String> {
+        self.rows.lock().unwrap().clone()
+    }
+
+    fn store(&self, last: u64) -> io::Result<()> {
+        let Some(disk) = &self.disk else { return Ok(()) };
+        disk.write_file(Path::new(FILE), &serde_json::to_vec(&(last, self.all()))?)
+    }
+}
+
+impl Application for Rows {
+    type Command = Command;
+    type Reply = String;
+    type Snapshot = Vec<String>;
+
+    fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
+        if let Command::Keys(command) = command { Some(command) } else { None }
+    }
+
+    fn applied(&mut self) -> io::Result<Option<u64>> {
+        let file = self.disk.as_ref().and_then(|disk| disk.read_file(Path::new(FILE)));
+        let Some(file) = file else { return Ok(None) };
+        let (last, rows) = serde_json::from_slice(&file)?;
+        *self.rows.lock().unwrap() = rows;
+        Ok(Some(last))
+    }
+
+    fn apply(&mut self, commands: Vec<(u64, Command)>, last: u64) -> io::Result<Vec<String>> {
+        let added = commands.into_iter().map(|(_, command)| match command {
+            Command::Add(row) if *row == "fails" => Err(io::Error::other("a planted failure")),
+            Command::Add(row) => Ok(row.into_inner()),
+            Command::Keys(_) => panic!("the application has got the cluster's keys"),
+        });
+        let added = added.collect::<io::Result<Vec<_>>>()?;
+        self.rows.lock().unwrap().extend_from_slice(&added);
+        self.store(last).map(|()| added)
+    }
+
+    fn snapshot(&mut self) -> io::Result<Vec<String>> {
+        Ok(self.all())
+    }
+
+    /// Like many programs, this loses the kind of an error, and the error of its last write.
+    fn save(rows: Vec<String>, to: &mut dyn Write) -> io::Result<()> {
+        serde_json::to_writer(BufWriter::new(to), &rows).map_err(io::Error::other)
+    }
+
+    fn load(&mut self, from: &mut dyn Read, last: u64) -> io::Result<()> {
+        *self.rows.lock().unwrap() = serde_json::from_str(&io::read_to_string(from)?)?;
+        self.store(last)
+    }
+}
+
+/// The rows that a client has sent.
+#[derive(Clone, Default)]
+pub struct Sent {
+    count: u64,
+    pub acknowledged: Vec<String>,
+}
+
+impl Sent {
+    pub fn next_row(&mut self) -> String {
+        self.count += 1;
+        format!("private row {}", self.count)
+    }
+
+    /// A row without an answer may be there too.
+    pub fn assert_in(&self, rows: &Rows) {
+        let mut found = rows.all();
+        found.retain(|row| self.acknowledged.contains(row));
+        assert_eq!(found, self.acknowledged);
+    }
+}
