@@ -1,9 +1,12 @@
 //! The values that the raft adapters store, against a decoder that is written from the tables in their documentation.
 #![no_main]
 
+use std::io::Read;
+
 use libfuzzer_sys::fuzz_target;
+use nodeseal_raft::Json;
 use nodeseal_raft::format::{
-    Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote,
+    Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote, parts,
 };
 
 const INDEX: u64 = 7;
@@ -109,7 +112,44 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Returns the cluster's and the application's part of a wrapped state machine's snapshot.
+fn parts_of(bytes: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
+    let Some(rest) = bytes.strip_prefix(b"\xffnodeseal-with-keys\0") else {
+        return Some((None, bytes));
+    };
+    let (len, rest) = rest.strip_prefix(&[1])?.split_first_chunk()?;
+    let (cluster, own) = rest.split_at_checked(u64::from_le_bytes(*len).try_into().ok()?)?;
+    Some((Some(cluster), own))
+}
+
+fn check_parts(data: &[u8]) {
+    // A sealed stream returns short reads at the ends of its chunks.
+    let (first, second) = data.split_at(data.last().map_or(0, |at| usize::from(*at) % data.len()));
+    let (mut split, mut own) = (parts::split(first.chain(second)).ok(), Vec::new());
+    if let Some((_, rest)) = &mut split {
+        rest.read_to_end(&mut own).expect("it is in memory");
+    }
+    let found =
+        split.as_ref().map(|(cluster, _)| (cluster.as_ref().map(|it| it.expose()), &own[..]));
+    assert_eq!(found, parts_of(data));
+}
+
+fn check_json(data: &[u8]) {
+    let decoded = Entry::<u64, String, Json<serde_json::Value>>::decode(INDEX, data);
+    let Ok(Entry { payload: Payload::Normal(json), .. }) = decoded else { return };
+    let Some(Entry { payload: Payload::Normal(text), .. }) = Reader::whole(data, Reader::entry)
+    else {
+        panic!("a `Json` is not stored as a string");
+    };
+    let text = text.strip_prefix(b"json1:").expect("it has no prefix");
+    assert_eq!(serde_json::from_slice(text).ok().as_ref(), Some(&*json));
+    assert_eq!(*Json::new(&*json).expect("it was decoded"), *json);
+}
+
 fuzz_target!(|data: &[u8]| {
+    check_parts(data);
+    check_json(data);
+
     let leader = Reader::new(data).and_then(|mut reader| reader.leader());
     let id = leader.map(|leader| LogId { leader, index: INDEX });
     assert_eq!(id, LogId::<u64>::of_entry(INDEX, data).ok());

@@ -283,6 +283,8 @@ fn parsers(seeds: &mut Seeds) {
     seeds.add("raft_format", "vote", [1_u8, 1, 5, 1, 1, 1, 1, 4, 1, 3, 200, 1, 0]);
     let meta = [&[1, 1, 5, 1, 1, 9, 1, 4, 1, 3, 2][..], members, &[1, b's'][..]].concat();
     seeds.add("raft_format", "snapshot", meta);
+    seeds.add("raft_format", "parts", b"\xffnodeseal-with-keys\0\x01\x04\0\0\0\0\0\0\0keysrows");
+    seeds.add("raft_format", "json", b"\x01\x05\0\x01\x11json1:{\"a\":[1.5]}");
 }
 
 /// Adds histories for the stateful targets, which define the numbers of their actions.
