@@ -3,9 +3,13 @@
 //! A node's data encryption keys (DEKs) are stored in a key file, wrapped for the cluster's unlock key. Its raft log,
 //! snapshots and votes are sealed under them. There is no daemon, no socket and no async runtime.
 //!
-//! If you have a database, seal its values with [`DataKeys`], which it stores too. If you need a log, create or unlock a
-//! [`Keyring`], then open a [`Store`] with it. The [glossary] defines the terms. The manual, in `docs/book` in the
-//! repository, has a tutorial and guides.
+//! | You have | Use |
+//! |---|---|
+//! | a raft cluster with its own state machine | a [`Keyring`] and a [`Store`] on each node, and `WithKeys` from a raft adapter |
+//! | a database | [`DataKeys`], stored beside the rows |
+//! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter |
+//!
+//! The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a page for each of these.
 //!
 //! # Examples
 //!

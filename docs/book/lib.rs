@@ -9,6 +9,10 @@ mod engine_free {}
 mod own_database {}
 
 #[cfg(doctest)]
+#[doc = include_str!("src/embed/own-state-machine.md")]
+mod own_state_machine {}
+
+#[cfg(doctest)]
 #[doc = include_str!("src/life/first-start.md")]
 mod first_start {}
 
