@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -120,6 +121,9 @@ pub struct FileSink {
     inner: Option<Mutex<Inner>>,
     /// The process that may write.
     process: Process,
+    /// The commands that the current file showed when it was opened.
+    #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only a replica asks"))]
+    indices: BTreeSet<u64>,
     _lock: Option<Box<dyn Lock>>,
 }
 
@@ -288,13 +292,18 @@ impl FileSink {
     ) -> Result<Self> {
         let lock = lock(&*fs, &path)?;
         let marked = End::read(&*fs, &path, &key.for_end()?)?;
-        let found = read::check(&*fs, &path, &key.for_lines()?, &marked, anchor, &mut |_| ())?;
+        let mut indices = BTreeSet::new();
+        let mut note = |line: &Line<'_>| {
+            let earlier = line.before.as_ref().and_then(|before| before.applied.last_index());
+            indices.extend(earlier.into_iter().chain(line.index));
+        };
+        let found = read::check(&*fs, &path, &key.for_lines()?, &marked, anchor, &mut note)?;
         if let Some(anchor) = anchor {
             earlier::check(&*fs, &path, &found, anchor.file, Some(anchor), &mut |_| ())?;
         }
         let (file, tail) = (settle(&*fs, &path, &marked, &found)?, found.tail);
         let end = End::reopen(&*fs, &path, key.for_end()?, &tail.at)?;
-        Self::new(fs, path, lock, key, file, end, tail)
+        Ok(Self { indices, ..Self::new(fs, path, lock, key, file, end, tail)? })
     }
 
     fn new(
@@ -315,6 +324,7 @@ impl FileSink {
             age: None,
             inner: Some(inner),
             process,
+            indices: BTreeSet::new(),
             _lock: Some(lock),
         })
     }
@@ -323,7 +333,16 @@ impl FileSink {
     #[cfg(feature = "cluster")]
     pub(crate) fn closed(fs: Arc<dyn Fs>, path: PathBuf) -> Self {
         let process = Process::current();
-        Self { fs, path, size: rotate::SIZE, age: None, inner: None, process, _lock: None }
+        Self {
+            fs,
+            path,
+            size: rotate::SIZE,
+            age: None,
+            inner: None,
+            process,
+            indices: BTreeSet::new(),
+            _lock: None,
+        }
     }
 
     #[cfg(feature = "cluster")]

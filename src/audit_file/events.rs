@@ -53,6 +53,11 @@ impl FileSink {
         self.inner()?.tail.lock_behind
     }
 
+    /// Returns the first command after `index` that the current file showed when it was opened.
+    pub(crate) fn opened_with_after(&self, index: u64) -> Option<u64> {
+        self.indices.range(index.checked_add(1)?..).next().copied()
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

@@ -99,8 +99,6 @@ pub struct Replica<L = Store> {
     log: L,
     keyring: Keyring,
     audit: Arc<FileSink>,
-    /// The index of the last command in the audit file when that was opened.
-    recorded: Option<u64>,
     /// Held while a command is written, applied and recorded, so that all three happen in the same order.
     order: Mutex<Order>,
     cluster: RwLock<Cluster>,
@@ -136,7 +134,6 @@ impl<L> Replica<L> {
         Self {
             log,
             keyring,
-            recorded: audit.last_index(),
             audit: Arc::new(audit),
             order,
             cluster: RwLock::new(cluster),

@@ -142,9 +142,10 @@ impl Replica<Engine> {
     /// Fails if the engine continues at `next`, after a command that only an earlier process has applied.
     fn check_none_missed(&self, _order: &Order, next: u64) -> Result<()> {
         let applied = self.cluster().applied();
-        if self.recorded.is_some_and(|recorded| applied < recorded && recorded < next) {
+        if self.audit.opened_with_after(applied).is_some_and(|recorded| recorded < next) {
             let why = "the replica has missed entries: at each start, install the snapshot and apply \
-                       every entry after it, as `WithKeys` does";
+                       every entry after it. `WithKeys` does, but needs \
+                       `Application::embedded_cluster` for a snapshot that you framed yourself";
             return Err(Misuse::State(why).into());
         }
         Ok(())
