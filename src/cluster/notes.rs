@@ -174,9 +174,10 @@ impl Cluster {
         self.notes.keys.0.contains_key(&fingerprint(&*card.recipient))
     }
 
-    /// Returns `true` if this node has seen the state with that [record](of_record), as one of the last 64.
-    pub(super) fn has_had(&self, record: Fingerprint) -> bool {
-        self.notes.records.0.contains_key(&record)
+    /// Returns the [lock record](of_record) of that version, if it is among the last 64 that this node has seen.
+    pub(super) fn record_seen(&self, version: u64) -> Option<Fingerprint> {
+        let seen = self.notes.records.0.iter().find(|(_, seen)| u64::from(**seen) == version);
+        seen.map(|(record, _)| *record)
     }
 
     /// Returns `true` if the current unlock key was in use at a leak.

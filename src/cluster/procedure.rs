@@ -3,7 +3,6 @@
 //! Each step follows from the state, so asking again resumes an interrupted change. An intent remembers only the record
 //! that it has proposed, because a later change can hide that this one was committed.
 
-use super::notes::{Fingerprint, of_record};
 use super::{Cluster, ObjectKind, PayloadKey, Refusal, Request};
 use crate::error::{Error, Result};
 use crate::id::NodeId;
@@ -11,6 +10,7 @@ use crate::key::{LockRecord, RecoveryCard};
 
 mod guard;
 mod intent;
+mod overtaken;
 mod refusal;
 
 pub(super) use guard::check;
@@ -78,41 +78,19 @@ pub(super) fn next_step(
     if cluster.is_behind(facts.held) {
         return Ok(Ok(KeyStep::Upkeep));
     }
-    let new = intent.goal().new_key();
-    let proposed = new.and_then(|new| *new.proposed());
-    let is_committed = !facts.is_held_back && proposed.is_some_and(|it| cluster.has_had(it));
-    Ok(match toward(cluster, facts, intent.goal(), is_committed) {
-        Ok(KeyStep::Propose(request)) => {
-            if let Some((new, record)) = new.zip(record_after(cluster, &request)) {
-                *new.proposed() = Some(record);
-            }
-            check(cluster, &request).map(|()| KeyStep::Propose(request))
-        }
+    let goal = intent.goal();
+    let is_committed = !facts.is_held_back && overtaken::is_committed(cluster, goal);
+    Ok(match toward(cluster, facts, goal, is_committed) {
+        Ok(KeyStep::Propose(request)) => check(cluster, &request).map(|()| {
+            overtaken::remember(cluster, goal, &request);
+            KeyStep::Propose(request)
+        }),
         Ok(KeyStep::Done) if facts.is_unsettled => Ok(KeyStep::Upkeep),
-        Ok(KeyStep::Done) => new.map_or(Ok(KeyStep::Done), |new| finish(cluster, new)),
+        Ok(KeyStep::Done) => overtaken::finish(cluster, goal).map(|()| KeyStep::Done),
         Ok(step) => Ok(step),
         Err(Stop::Refused(refusal)) => Err(refusal),
         Err(Stop::Failed(error)) => return Err(error),
     })
-}
-
-fn record_after(cluster: &Cluster, request: &Request) -> Option<Fingerprint> {
-    match request {
-        Request::SetLock { record, .. } => Some(of_record(record)),
-        Request::ConfirmUnlockKey { .. } => {
-            Some(of_record(&cluster.lock_record()?.confirm().ok()?))
-        }
-        _ => None,
-    }
-}
-
-/// Ends a change. A superseded one stays so, or a caller's retry would undo the later change.
-fn finish(cluster: &Cluster, new: &NewKey) -> Result<KeyStep, KeyRefusal> {
-    if !cluster.lock_record().is_some_and(|it| new.is(current(it)) || new.is(pending(it))) {
-        return Err(KeyRefusal::Superseded);
-    }
-    *new.proposed() = None;
-    Ok(KeyStep::Done)
 }
 
 fn toward(cluster: &Cluster, facts: &Facts<'_>, goal: &Goal, is_committed: bool) -> Step {

@@ -329,3 +329,37 @@ fn a_change_that_lost_the_race_does_not_pass_for_committed() {
     node.propose(Request::set_lock(node.record().with_key(&own).unwrap()));
     assert_eq!(node.refused(&intent), KeyRefusal::KeyInUse);
 }
+
+#[test]
+fn a_repeated_leak_does_not_undo_a_later_rotation_that_a_snapshot_covers() {
+    for is_finished in [false, true] {
+        let [first, own, later] = keys();
+        let (node, intent) = (Node::new(Some(&first)), KeyIntent::leak(&own));
+        let KeyStep::Propose(request) = node.step(&intent) else { panic!("no request") };
+        if is_finished {
+            node.change(&intent)
+        } else {
+            node.propose(request)
+        }
+        node.change(&KeyIntent::rotate(&later));
+        node.change(&KeyIntent::confirm(&later));
+        let node = node.restart(Some(&later), Replica::open);
+        assert_eq!(node.refused(&intent), KeyRefusal::Superseded);
+        assert_eq!(node.opens([&own, &later]), [false, true]);
+    }
+}
+
+#[test]
+fn an_interrupted_change_that_was_taken_back_is_made_again() {
+    let (node, [first, second]) = (Node::new(None), keys());
+    for (intent, back) in [
+        (KeyIntent::lock(&first), KeyIntent::unlock()),
+        (KeyIntent::rotate(&second), KeyIntent::withdraw(&first)),
+    ] {
+        let KeyStep::Propose(request) = node.step(&intent) else { panic!("{intent:?}") };
+        node.propose(request);
+        node.change(&back);
+        node.change(&intent);
+    }
+    assert_eq!(node.opens([&first, &second]), [true, true]);
+}

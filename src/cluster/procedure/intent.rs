@@ -19,9 +19,9 @@ use crate::keyring::SlotStatus;
 /// An intent names a result. Repeating it with the same keys resumes an interrupted change, and changes nothing after a
 /// complete one. Generate a new unlock key for each change, and have the operator save it first.
 ///
-/// If another change follows before this one has finished, this one is not made again. It succeeds if its key is still
-/// current or pending, and otherwise ends with [`KeyRefusal::Superseded`]. Resume with the same value or a clone: a new
-/// intent does not know what an earlier one has proposed.
+/// Another change may follow before this one has finished. This one then succeeds if its key is still current or
+/// pending, and ends with [`KeyRefusal::Superseded`] if another key has replaced it. Only the same value or a clone
+/// can tell, so after a restart, check the lock record before you repeat a change that others may have overtaken.
 ///
 /// A change that takes a key away demands `held`, a key that the operator has presented, and is refused unless that one
 /// stays. A passphrase does not count, because it opens only one node.
@@ -142,6 +142,13 @@ impl KeyIntent {
         }))
     }
 
+    /// Returns the node of an eviction, which `nodeseal-raft` compares with the engine's members.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn evicted(&self) -> Option<&NodeId> {
+        if let Goal::Evict { node, .. } = self.goal() { Some(node) } else { None }
+    }
+
     fn of(goal: Goal) -> Self {
         Self(Arc::new(goal))
     }
@@ -179,8 +186,8 @@ impl fmt::Debug for KeyIntent {
 /// An unlock key with its card, which is slow to derive.
 pub(super) struct NewKey {
     pub(super) key: UnlockKey,
-    card: Card,
-    proposed: Mutex<Option<Fingerprint>>,
+    pub(super) card: Card,
+    proposed: Mutex<Option<(u64, Fingerprint)>>,
 }
 
 impl NewKey {
@@ -193,8 +200,8 @@ impl NewKey {
         }
     }
 
-    /// Returns the lock record that an unfinished change has last proposed for this key.
-    pub(super) fn proposed(&self) -> MutexGuard<'_, Option<Fingerprint>> {
+    /// Returns the version and the lock record that the change has last proposed for this key.
+    pub(super) fn proposed(&self) -> MutexGuard<'_, Option<(u64, Fingerprint)>> {
         self.proposed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

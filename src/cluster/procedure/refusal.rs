@@ -46,8 +46,8 @@ pub enum KeyRefusal {
     Lagging(Vec<NodeId>),
     /// The cluster refused a step.
     Cluster(Refusal),
-    /// The change was committed, but a later one has already replaced its unlock key. Keep that key until no duties are
-    /// left, because a manager that is down may need it.
+    /// A later change has replaced this one, which was committed unless a snapshot hides that it was not. Keep its unlock
+    /// key until no duties are left, because a manager that is down may need it.
     Superseded,
 }
 
@@ -63,7 +63,7 @@ impl fmt::Display for KeyRefusal {
                 "the new unlock key is already in use: keep it, and make another one for a further change"
             }
             Self::Superseded => {
-                "the change was made, but a later one has replaced its unlock key: get that one, and \
+                "a later change has already replaced this one: get its unlock key, and \
                  keep both until no duties are left"
             }
             Self::LeakedKey => "this unlock key has leaked: make a new one",

@@ -17,9 +17,7 @@ impl<L> Replica<L> {
     /// Writes a [`Backup`] of the current state while the replica stays in use. Behind an engine, first wait until this
     /// node has applied what is committed.
     ///
-    /// It holds the cluster's secrets and keys, and nothing else that the engine replicates. The exception is the
-    /// replica of a raft adapter's `WithKeys`, which calls [`Store::backup`](crate::Store::backup) instead, so that the
-    /// application's state is included.
+    /// It holds the cluster's secrets and keys, and nothing else that the engine replicates.
     ///
     /// It opens with the unlock keys and the recovery key of the cluster's lock record ([`Backup::lock_record`]). If
     /// the cluster is not locked, anyone can open the backup. [`BackupInfo::exposed`] is set if one of those keys is
@@ -28,6 +26,9 @@ impl<L> Replica<L> {
     /// `path` may hold an empty file, or a backup of the same incarnation and no later index. That must be this
     /// store's, or another manager's from a time when the cluster had one of its present managers or payload keys. A
     /// backup that names no store needs only the same cluster name.
+    ///
+    /// The replica of a raft adapter's `WithKeys` calls [`Store::backup`](crate::Store::backup) instead, whose rules then
+    /// apply, so that the application's state is included. It fails if the key file cannot follow the lock record.
     ///
     /// # Errors
     ///

@@ -54,7 +54,9 @@ impl fmt::Display for Duty {
             Self::ConfirmUnlockKey => ("confirm the pending unlock key", &[]),
             Self::ReplaceRecoveryKey => ("replace the recovery key, which is exposed", &[]),
             Self::Maintain => ("run this manager's maintenance", &[]),
-            Self::AwaitManagers(nodes) => ("start or remove the managers whose keys lag:", nodes),
+            Self::AwaitManagers(nodes) => {
+                ("start these managers and see to their duties, or remove them:", nodes)
+            }
             Self::ChangeUnlockKey => ("change the unlock key once more", &[]),
             Self::Replace(exposed) => return write!(f, "{exposed}"),
             Self::ReplaceNodeKeys(nodes) => ("replace the node keys whose cards leaked:", nodes),
