@@ -3,7 +3,8 @@
 //! [`Manager`] provides everything except the network. If you have a state machine of your own, implement
 //! [`Application`] and call [`Manager::start_with`]. For the cluster's secrets alone, call [`Manager::start`].
 //!
-//! Commands are stored with postcard, which has [limits](nodeseal_raft::Data). A value in a [`Json`] has none of them.
+//! Commands are stored with postcard, which has [limits](nodeseal_raft::Data). A value in a `Json` (feature `json`)
+//! has none of them.
 //!
 //! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
 //! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the
@@ -38,12 +39,14 @@ pub use leader::LeaderParts;
 pub use log::{LogReader, LogStore};
 pub use machine::{SnapshotBuilder, StateMachine};
 pub use manager::{ClusterTypes, Forward, Manager, write_as_leader};
+#[cfg(feature = "json")]
+pub use nodeseal_raft::Json;
 pub use nodeseal_raft::format::MAX_SNAPSHOT_META;
 pub use nodeseal_raft::machine::{
     Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply, restart_audit,
 };
 pub use nodeseal_raft::manager::ManagerError;
-pub use nodeseal_raft::{Json, Settings, SnapshotReader, Transfer, accept_loss};
+pub use nodeseal_raft::{Settings, SnapshotReader, Transfer, accept_loss};
 pub use rejoin::Rejoin;
 pub use restore::{restore, restore_with};
 pub use snapshot::Snapshots;

@@ -1,6 +1,7 @@
 //! Restoring a backup into an empty store.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use nodeseal::cluster::Cluster;
 use nodeseal::store::VerifiedBackup;
@@ -62,7 +63,7 @@ pub fn restore_with<C: Types, A: Application<Command = C::D>>(
     new_key: Option<&UnlockKey>,
     id: C::NodeId,
     node: C::Node,
-    create: impl FnOnce(Protector) -> Result<(Store, A), Error>,
+    create: impl FnOnce(Protector) -> io::Result<(Store, A)>,
 ) -> Result<(Store, A), Error> {
     let (leader, membership) = alone::<C>(id, node)?;
     nodeseal_raft::machine::restore_with(backup, new_key, leader, membership, create)

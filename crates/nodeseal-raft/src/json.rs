@@ -49,7 +49,7 @@ pub struct Json<T> {
 
 impl<T: DeserializeOwned> Json<T> {
     /// Encodes `value`, and holds what every node will decode from that. A bad value thus fails here, and does not stop
-    /// the leader.
+    /// the leader. As always in JSON, `Some(None)` and a NaN or an infinity inside `Some` come back as `None`.
     ///
     /// # Errors
     ///

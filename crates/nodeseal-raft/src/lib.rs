@@ -11,6 +11,7 @@
 
 mod diverged;
 pub mod format;
+#[cfg(feature = "json")]
 mod json;
 mod log;
 pub mod machine;
@@ -24,6 +25,7 @@ mod threads;
 #[cfg(feature = "upgrade")]
 pub mod upgrade;
 
+#[cfg(feature = "json")]
 pub use json::Json;
 pub use log::{Ends, Log};
 pub use rejoin::{Rejoin, accept_loss};
@@ -42,7 +44,8 @@ use serde::de::DeserializeOwned;
 /// format: one that uses `skip_serializing_if`, `untagged`, `tag` or `flatten`, or holds a
 /// `serde_json::Value`. A value whose bytes do not decode is refused before it is stored, which
 /// stops the node. With a skipped field, they can also decode as another value, which goes unnoticed.
-/// A new field makes the stored values unreadable, even with `#[serde(default)]`. Put such types in a [`Json`].
+/// A new field makes the stored values unreadable, even with `#[serde(default)]`. Put such types in a `Json`
+/// (feature `json`).
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}

@@ -5,6 +5,7 @@
 //! [`Application`], and the adapter uses a [`WithKeys`] instead.
 
 mod application;
+mod both_parts;
 mod command;
 mod dispatch;
 mod replica;

@@ -5,7 +5,7 @@ use std::io;
 
 pub(super) const ENTRY: &str = "an entry";
 const ADVICE: &str = "Leave the command's stored variants as they were, and put a changed or \
-                      self-describing type in a `Json`, in a new, last variant";
+                      self-describing type in a `Json` (feature `json`), in a new, last variant";
 
 /// An error from encoding or decoding a stored value. It contains no part of the value.
 #[derive(Debug, Clone, PartialEq, Eq)]

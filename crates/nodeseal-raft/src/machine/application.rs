@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterCommand, ClusterOutcome};
 use crate::Data;
-use crate::format::parts;
 
 /// An application's own state machine, in memory or on disk, which a [`WithKeys`](super::WithKeys) wraps.
 ///
@@ -163,13 +162,5 @@ impl<T> Reply<T> {
 impl<T> From<Reply<T>> for Option<ClusterOutcome> {
     fn from(reply: Reply<T>) -> Self {
         if let Reply::Cluster(outcome) = reply { Some(outcome) } else { None }
-    }
-}
-
-/// Returns the cluster's encoded state in a snapshot, if it has one.
-pub(super) fn cluster_part<A: Application>(from: impl Read) -> io::Result<Option<SecretBytes>> {
-    match parts::split(from)? {
-        (None, mut own) => A::embedded_cluster(&mut own),
-        (cluster, _) => Ok(cluster),
     }
 }

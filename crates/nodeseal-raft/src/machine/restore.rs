@@ -1,13 +1,13 @@
 //! Restoring a backup into an empty store.
 
 use core::mem;
-use std::io::Read;
+use std::io::{self, Read};
 
 use nodeseal::cluster::{Cluster, Command, Replica};
 use nodeseal::store::{Change, Snapshot, SnapshotWriter, VerifiedBackup};
 use nodeseal::{Error, LockRecord, Misuse, Protector, Store, UnlockKey};
 
-use super::application::cluster_part;
+use super::both_parts::{cluster_part, save};
 use super::{Application, with_keys};
 use crate::format::{
     Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote, parts,
@@ -89,12 +89,13 @@ pub fn restore_with<N: NodeId, M: Data, A: Application>(
     new_key: Option<&UnlockKey>,
     leader: LeaderId<N>,
     membership: Membership<N, M>,
-    create: impl FnOnce(Protector) -> Result<(Store, A), Error>,
+    create: impl FnOnce(Protector) -> io::Result<(Store, A)>,
 ) -> Result<(Store, A), Error> {
     let state = read_cluster::<N, M, A>(&mut backup, new_key)?;
     let off = LockRecord::off(0);
     let record = state.lock_record().map_or(&off, |record| record);
-    let (store, mut application) = create(Protector::lock_record(record))?;
+    let (store, mut application) = create(Protector::lock_record(record))
+        .map_err(|error| error.downcast().unwrap_or_else(Error::Stream))?;
     if !state.is_followed_by(store.keyring()) {
         return Err(Misuse::State("create the keyring with the protector that is passed in").into());
     }
@@ -102,12 +103,16 @@ pub fn restore_with<N: NodeId, M: Data, A: Application>(
         return Err(Misuse::State("restoring a backup requires an empty application").into());
     }
     Replica::restore_as(&store, &state, |restored| {
-        let index = restored.applied();
+        let (index, mut begun) = (restored.applied(), Change::new());
+        begun.put_meta(with_keys::RESTORING, &[1]);
+        store.apply(begun)?;
         fill::<N, M, A>(&mut application, &mut backup, index)?;
         let mut out = Counted { to: store.write_snapshot()?, len: 0 };
         let own = application.snapshot().map_err(Error::Stream)?;
-        with_keys::save::<A>(restored, own, &mut out).map_err(Error::Stream)?;
-        found(LogId { leader, index }, membership, (out.to, out.len))
+        save::<A>(restored, own, &mut out).map_err(Error::Stream)?;
+        let (snapshot, mut change) = found(LogId { leader, index }, membership, (out.to, out.len))?;
+        change.remove_meta(with_keys::RESTORING);
+        Ok((snapshot, change))
     })?;
     Ok((store, application))
 }

@@ -1,20 +1,21 @@
 //! An application's state machine, with the cluster's keys beside it.
 
 use core::fmt;
-use std::io::{self, Seek, Write};
+use std::io::{self, Seek};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use nodeseal::Error;
-use nodeseal::cluster::Cluster;
 use nodeseal::time::Time;
 
-use super::application::cluster_part;
+use super::both_parts::{check, cluster_part, save};
 use super::{
     Application, AsyncReplica, ClusterCommand, Machine, Reply, SnapshotBuilder, last_index,
 };
 use crate::format::{Entry, Payload, SnapshotMeta, parts};
-use crate::{Data, Log, NodeId, Snapshot, SnapshotReader, Transfer, stream};
+use crate::{Data, Log, NodeId, Snapshot, Transfer};
+
+/// The name in a store's metadata that marks an unfinished restore.
+pub(super) const RESTORING: &str = "application-restoring";
 
 /// An [`Application`] and the cluster's keys as one state machine, for any engine. The openraft adapters have a type of
 /// this name that implements openraft's trait with it.
@@ -57,8 +58,9 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     ///
     /// # Errors
     ///
-    /// Fails with `InvalidData` if the application's state is ahead of the log, or if the log's snapshots are
-    /// [elsewhere](crate::Settings::snapshots_elsewhere). Otherwise fails like [`Machine::start`] and the application.
+    /// Fails with `InvalidData` after an interrupted restore, if the application's state is ahead of the log, or if the
+    /// log's snapshots are [elsewhere](crate::Settings::snapshots_elsewhere).
+    /// Otherwise fails like [`Machine::start`] and the application.
     pub async fn start(
         log: &Log<N>,
         audit: impl Into<PathBuf>,
@@ -67,6 +69,11 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         if A::cluster_command(&ClusterCommand::default().into()).is_none() {
             return Err(invalid(
                 "`Application::cluster_command` must return what `From` has wrapped",
+            ));
+        }
+        if log.threads.store().meta(RESTORING).is_some() {
+            return Err(invalid(
+                "the restore was interrupted: remove this node's files, and repeat it",
             ));
         }
         let snapshot = log.snapshots().current().await?;
@@ -91,7 +98,13 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         let mut machine = Self { keys: Machine::empty(replica), application };
         if let Some(snapshot) = snapshot {
             machine.load(snapshot, applied < covered).await?;
+            // This fails if the snapshot has a replica's state that was not found, before a new one can replace it.
+            let next = covered.map_or(0, |last| last.saturating_add(1));
+            machine.replica().apply(vec![(next, ClusterCommand::default())]).await?;
         }
+        // Backups and other nodes rely on the snapshot, and nothing has shown that one from before the wrapper loads.
+        let is_unproven =
+            covered.is_some() && applied >= covered && machine.replica().view().applied() == 0;
         // The application got these entries only once they were committed and durable here.
         while let Some(last) = applied.filter(|_| last_index(machine.covers()) < applied) {
             let next = last_index(machine.covers()).map_or(0, |last| last + 1);
@@ -102,6 +115,9 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             }
             let (keys, _) = machine.divide(gap)?;
             machine.keys.apply(keys).await?;
+        }
+        if is_unproven {
+            machine.snapshot_builder().await.build().await?;
         }
         Ok(machine)
     }
@@ -235,48 +251,6 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         let failed = || io::Error::other("the state machine has failed before: restart the node");
         let application = self.application.take().ok_or_else(failed)?;
         Ok(application.into_inner().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-/// Writes both parts of a snapshot.
-pub(super) fn save<A: Application>(
-    cluster: &Cluster,
-    own: A::Snapshot,
-    to: &mut dyn Write,
-) -> io::Result<()> {
-    // Until the cluster's first command, the snapshot may go to a node without the wrapper.
-    if cluster.applied() != 0 {
-        parts::write(cluster.encode().expose(), to)?;
-    }
-    let mut to = Watched { to, failed: None };
-    let saved = A::save(own, &mut to);
-    to.failed.map_or(saved, Err)
-}
-
-/// A writer that keeps its first error. An encoder may hide that the disk is full, and a dropped `BufWriter` hides that
-/// the snapshot is incomplete.
-struct Watched<'a> {
-    to: &'a mut dyn Write,
-    failed: Option<io::Error>,
-}
-
-impl Write for Watched<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.to.write(bytes).map_err(|error| self.failed.get_or_insert(error).kind().into())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.to.flush().map_err(|error| self.failed.get_or_insert(error).kind().into())
-    }
-}
-
-fn check<A: Application, const NEEDS_KEYS: bool>(from: &mut SnapshotReader) -> Result<(), Error> {
-    match cluster_part::<A>(from).map_err(Error::Stream)? {
-        Some(cluster) => Cluster::decode(cluster.expose()).map(drop),
-        None if NEEDS_KEYS => Err(stream(
-            "the snapshot lacks the cluster's keys: replace its sender, which ran without `WithKeys`",
-        )),
-        None => Ok(()),
     }
 }
 

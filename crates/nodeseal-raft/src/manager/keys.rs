@@ -39,6 +39,11 @@ impl<E: Consensus> Manager<E> {
                 }
                 continue;
             }
+            if let Some(node) = intent.evicted()
+                && Members::of(&self.engine, &self.replica)?.include(node)
+            {
+                return Err(KeyRefusal::StillMember(node.clone()).into());
+            }
             let intent = intent.clone();
             match self
                 .replica
@@ -51,9 +56,9 @@ impl<E: Consensus> Manager<E> {
                     // Each step may come twice: the second one is refused, or changes nothing.
                     match self.in_time(self.ask(by, request, Again::IfUnknown)).await {
                         Ok(_) => (overtaken, upkeeps) = (0, 0),
-                        Err(ManagerError::Refused(Refusal::OutOfSequence { .. }))
-                            if overtaken < OVERTAKEN =>
-                        {
+                        Err(ManagerError::Refused(
+                            Refusal::OutOfSequence { .. } | Refusal::NotFound { .. },
+                        )) if overtaken < OVERTAKEN => {
                             overtaken += 1;
                         }
                         Err(ManagerError::Refused(refusal)) => {
@@ -76,7 +81,8 @@ impl<E: Consensus> Manager<E> {
     ///
     /// Once the keys have changed, [`Duty::AwaitManagers`] also lists each [member](Consensus::members) that has never
     /// run its maintenance, as `unreported-raft-id.<id>`. Without a [`WithKeys`](crate::machine::WithKeys), the manager
-    /// can only count the reports, and lists all other members if one is missing.
+    /// can only count the reports: the id is then `unknown`, and the report of a manager that has left the raft group
+    /// counts until you remove its node.
     ///
     /// # Errors
     ///

@@ -34,17 +34,25 @@ impl<'a> Members<'a> {
         Ok(Self { replica, nodes: view.nodes(), view, me, all })
     }
 
-    /// Returns the other members that may not have reported. Without labels, only their number is known.
-    fn silent(&self) -> Vec<&String> {
-        let reports = || self.nodes.iter().filter(|node| node.keys.is_some());
-        let others = self.all.iter().filter(|id| **id != self.me);
-        let is_short = reports().filter(|node| node.id != *self.replica.node()).count()
-            < others.clone().count();
-        let is_silent = |id: &&String| match self.replica.is_wrapped {
-            true => !reports().any(|node| node.labels.get(MEMBER) == Some(id)),
-            false => is_short,
-        };
-        others.filter(is_silent).collect()
+    fn reports(&self) -> impl Iterator<Item = &NodeInfo> {
+        self.nodes.iter().filter(|node| node.keys.is_some())
+    }
+
+    fn has_reported(&self, id: &String) -> bool {
+        self.reports().any(|node| node.labels.get(MEMBER) == Some(id))
+    }
+
+    /// Returns the other members that have not reported.
+    fn silent(&self) -> impl Iterator<Item = &String> {
+        self.all.iter().filter(|id| **id != self.me && !self.has_reported(id))
+    }
+
+    /// Returns `true` if `node` is a member, or stands in for one.
+    pub(super) fn include(&self, node: &NodeId) -> bool {
+        let labels = self.view.node(node).map(|node| node.labels).unwrap_or_default();
+        [MEMBER, STAND_IN]
+            .iter()
+            .any(|label| labels.get(*label).is_some_and(|id| self.all.contains(id)))
     }
 
     /// Returns `false` while the cluster has its first keys, behind which no member can lag.
@@ -54,25 +62,37 @@ impl<'a> Members<'a> {
 
     /// Returns this node, once it has reported.
     fn own(&self) -> Option<&NodeInfo> {
-        self.nodes.iter().find(|node| node.id == *self.replica.node() && node.keys.is_some())
+        self.reports().find(|node| node.id == *self.replica.node())
     }
 
     /// Returns the next request for this node's label or a stand-in. `is_changing` announces a key change.
     pub(super) fn due(&self, is_changing: bool) -> io::Result<Option<Request>> {
-        if let Some(own) = self.own().filter(|own| own.labels.get(MEMBER) != Some(&self.me)) {
+        // A restore leaves the labels of the old members, whose ids and names may be paired differently now.
+        if let Some(old) =
+            self.nodes.iter().find(|it| it.keys.is_none() && it.labels.contains_key(MEMBER))
+        {
+            let mut labels = old.labels.clone();
+            labels.remove(MEMBER);
+            return Ok(Some(Request::put_node(old.id.clone(), labels, None)));
+        }
+        // Of two members with one name, the second stays silent until the first has left.
+        let is_free =
+            |own: &&NodeInfo| own.labels.get(MEMBER) != Some(&self.me) && !self.include(&own.id);
+        if let Some(own) = self.own().filter(is_free) {
             let mut labels = own.labels.clone();
             labels.insert(MEMBER.to_owned(), self.me.clone());
             return Ok(Some(Request::put_node(own.id.clone(), labels, None)));
         }
-        let silent = self.silent();
+        // The stand-in of a member that left stays until it is evicted, like a manager: its disk has the keys.
         let is_over = |node: &&NodeInfo| {
-            let is_awaited = |id| silent.contains(&id) || *id == self.me && self.own().is_none();
-            node.labels.get(STAND_IN).is_some_and(|id| !is_awaited(id))
+            // A restore removes every report.
+            let is_void = |id| node.keys.is_none() && !self.all.contains(id);
+            node.labels.get(STAND_IN).is_some_and(|id| self.has_reported(id) || is_void(id))
         };
         if let Some(over) = self.nodes.iter().find(is_over) {
             return Ok(Some(Request::remove_node(over.id.clone())));
         }
-        for id in silent.into_iter().filter(|_| is_changing || self.has_changed()) {
+        for id in self.silent().filter(|_| is_changing || self.has_changed()) {
             let name = stand_in(id)?;
             let Some(node) = self.view.node(&name) else {
                 let labels = Labels::from([(STAND_IN.to_owned(), id.clone())]);
@@ -81,7 +101,7 @@ impl<'a> Members<'a> {
             if node.keys.is_none() {
                 // Its version is that of the first keys.
                 let mut report = KeyReport::default();
-                report.locked = true;
+                report.locked = self.view.lock_record().is_some_and(|record| record.is_locked());
                 return Ok(Some(Request::report_keys(name, report)));
             }
         }
@@ -97,7 +117,14 @@ impl<'a> Members<'a> {
         {
             duties.push(Duty::Maintain);
         }
-        for id in self.silent() {
+        let mut silent = Vec::new();
+        if self.replica.is_wrapped {
+            silent.extend(self.silent().map(String::as_str));
+        } else if self.reports().count() + usize::from(self.own().is_none()) < self.all.len() {
+            // Without labels, only the number of reports is known.
+            silent.push("unknown");
+        }
+        for id in silent {
             let name = stand_in(id)?;
             match duties.iter_mut().find(|duty| matches!(duty, Duty::AwaitManagers(_))) {
                 Some(Duty::AwaitManagers(nodes)) if nodes.contains(&name) => {}

@@ -8,6 +8,7 @@
 #![allow(unreachable_pub, reason = "a program of several files")]
 
 mod format;
+#[cfg(feature = "json")]
 mod json;
 mod machine;
 mod manager;

@@ -74,7 +74,7 @@ async fn no_manager_brings_a_leaked_key_back() {
 async fn a_learner_that_never_ran_its_maintenance_is_awaited() {
     let [leader, learner] = two().await;
     leader.change_keys("alice", &KeyIntent::lock(&UnlockKey::generate().unwrap())).await.unwrap();
-    let awaited = Duty::AwaitManagers(vec![NodeId::new("unreported-raft-id.2").unwrap()]);
+    let awaited = Duty::AwaitManagers(vec![NodeId::new("unreported-raft-id.unknown").unwrap()]);
     assert!(leader.duties().await.unwrap().contains(&awaited));
     learner.maintain().await.unwrap();
     leader.maintain().await.unwrap();

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use nodeseal::secret::SecretBytes;
-use nodeseal_openraft10::{Application, ClusterCommand, Json};
+use nodeseal_openraft10::{Application, ClusterCommand};
+use nodeseal_raft::Json;
 use openraft::BasicNode;
 use serde::{Deserialize, Serialize};
 
 use super::alone::{Alone, log_on, put_node};
 use super::group::Group;
+use super::rows::{Rows, add};
 use super::*;
 use crate::release::unpack;
 
@@ -109,11 +111,11 @@ async fn a_replica_that_was_embedded_by_hand_is_taken_over_or_missed() {
     node.write(put_node("w1")).await.unwrap();
     let old = [b"{}", node.machine.replica().view().encode().expose()].concat();
     node.log.snapshots().build(node.machine.covers(), move |to| to.write_all(&old)).await.unwrap();
-    node.write(ClusterCommand::default()).await.unwrap();
+    node.write(put_node("w2")).await.unwrap();
 
     assert!(Alone::start(&disk.after_kill(), Table::<false>::default()).await.is_err());
     let node = Alone::start(&disk.after_kill(), Table::<true>::default()).await.unwrap();
-    assert_eq!(node.nodes(), 1);
+    assert_eq!(node.nodes(), 2);
 }
 
 #[test]
@@ -131,4 +133,15 @@ fn a_lock_record_that_was_replicated_by_hand_is_adopted_through_the_log() {
         group.start(3);
         group.judge();
     });
+}
+
+#[tokio::test]
+async fn an_old_snapshot_that_only_points_to_a_state_on_disk_is_replaced() {
+    let disk = SimFs::new();
+    let mut node = Alone::start(&disk, Rows::new(&disk, true)).await.unwrap();
+    node.write(add("a")).await.unwrap();
+    node.log.snapshots().build(node.machine.covers(), |to| to.write_all(b"/rows")).await.unwrap();
+    let disk = disk.after_kill();
+    let node = Alone::start(&disk, Rows::new(&disk, true)).await.unwrap();
+    assert_eq!(node.snapshot().await, br#"["a"]"#);
 }

@@ -23,11 +23,16 @@ pub struct Group {
 }
 
 impl Group {
-    /// Founds a cluster with one row, in which no node has run its maintenance.
-    pub(super) fn unmaintained(setup: Setup, voters: u64) -> Self {
+    /// Returns a cluster without nodes.
+    pub(super) fn of(setup: Setup) -> Self {
         let (disks, up, sent, stolen) = Default::default();
         let (engine, keys) = (engines::new(setup, false), vec![new_key()]);
-        let mut group = Self { setup, engine, disks, up, keys, sent, stolen };
+        Self { setup, engine, disks, up, keys, sent, stolen }
+    }
+
+    /// Founds a cluster with one row, in which no node has run its maintenance.
+    pub(super) fn unmaintained(setup: Setup, voters: u64) -> Self {
+        let mut group = Self::of(setup);
         (1..=voters).for_each(|id| group.create(id, Protector::unlock_key(&group.keys[0])));
         group.engine.node(1).initialize((1..=voters).collect()).unwrap();
         group.write();
@@ -61,7 +66,7 @@ impl Group {
     /// Cuts the power.
     pub fn stop(&mut self, id: u64) {
         let (disk, seed) = (&self.disks[&id], self.sent.acknowledged.len());
-        disk.cut_at(disk.operations());
+        disk.cut_at(0);
         self.engine.stop(id);
         self.up.remove(&id);
         self.disks.insert(id, disk.after_power_cut(Loss::ALL[seed % Loss::ALL.len()], seed as u64));

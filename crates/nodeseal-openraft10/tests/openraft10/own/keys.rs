@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::thread;
 
 use nodeseal::cluster::{KeyIntent, KeyRefusal};
+use nodeseal::id::NodeId;
 use nodeseal_openraft10::ManagerError;
 use nodeseal_testkit::Random;
 use nodeseal_testkit::sample::extent;
@@ -69,19 +70,26 @@ fn a_leak_waits_for_a_voter_and_a_learner_that_never_ran_their_maintenance() {
         assert_eq!(group.do_duties().len(), 3);
         assert_eq!(group.opened_by(&group.keys[0]), [3, 4, 5]);
 
+        let (key, fifth) = (group.next_key(), NodeId::new("unreported-raft-id.5").unwrap());
+        let evict = KeyIntent::evict(&fifth, Some(&key), &[]).unwrap();
+        let early = group.engine.node(1).change(&evict);
+        assert!(matches!(early, Err(ManagerError::Keys(KeyRefusal::StillMember(_)))), "{early:?}");
         again(|| group.engine.leader(1)?.dismiss_learner(5)).unwrap();
+        assert_eq!(group.do_duties().len(), 3, "its disk still has the cluster's keys");
+        group.change(&evict);
         group.disks.remove(&5);
+
         group.start(3);
         assert_eq!(group.do_duties(), named("unreported-raft-id.4"));
-        assert_eq!(group.keys.len(), 3);
+        assert_eq!(group.keys.len(), 4);
         group.start(4);
         group.judge();
-        assert_eq!((group.keys.len(), group.on(1, |node| node.synced()).nodes().len()), (4, 4));
+        assert_eq!((group.keys.len(), group.on(1, |node| node.synced()).nodes().len()), (5, 4));
     });
 }
 
 #[test]
-fn racing_key_changes_stop_no_node_and_each_caller_learns_if_its_key_opens() {
+fn racing_key_changes_stop_no_node_and_refuse_no_key_that_opens() {
     in_every_setup(|setup| {
         let mut group = Group::new(setup, 3);
         for other in [KeyIntent::rotate, KeyIntent::leak] {
@@ -115,6 +123,7 @@ fn seeded_power_cuts_amid_key_changes_lose_no_row_and_leave_no_old_key() {
     in_every_setup(|setup| {
         let mut random = Random::new(2 * u64::from(setup.is_nine) + u64::from(setup.is_on_disk));
         let mut group = Group::new(setup, 3);
+        let mut hits = 0;
         for _ in 0..extent(3, 20) {
             let key = group.next_key();
             let intents = match random.percent(50) {
@@ -123,15 +132,25 @@ fn seeded_power_cuts_amid_key_changes_lose_no_row_and_leave_no_old_key() {
             };
             for intent in intents {
                 let victim = 1 + random.below(3);
-                group.disks[&victim].cut_at(group.disks[&victim].operations() + random.below(150));
+                group.disks[&victim].cut_at(random.below(80));
                 let node = group.engine.node(victim);
-                // Any of these may meet the cut.
-                let _ = node.change(&intent).and_then(|()| group.try_write());
+                hits += usize::from(node.change(&intent).and_then(|()| group.try_write()).is_err());
                 group.stop(victim);
                 group.start(victim);
                 group.change(&intent);
             }
         }
+        assert_ne!(hits, 0);
         group.judge();
     });
+}
+
+#[test]
+fn a_first_lock_before_any_maintenance_asks_for_another_key() {
+    let mut group = Group::of(Setup { is_nine: false, is_on_disk: false });
+    (1..=2).for_each(|id| group.create(id, Protector::none()));
+    group.engine.node(1).initialize([1, 2].into()).unwrap();
+    group.change(&KeyIntent::lock(&group.keys[0]));
+    group.judge();
+    assert_eq!(group.keys.len(), 2, "the first key's card was logged under open DEKs");
 }

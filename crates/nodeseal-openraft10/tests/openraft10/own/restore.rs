@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use nodeseal::cluster::{KeyIntent, KeyRefusal};
+use nodeseal::fs::Fs;
 use nodeseal::store::{StoreBackup, VerifiedBackup};
 use nodeseal::{Misuse, RecoveryKey};
 use nodeseal_openraft10::{ManagerError, accept_loss, restart_audit};
 
 use super::engines::again;
 use super::group::Group;
-use super::rows::Rows;
+use super::rows::{FILE, Rows};
 use super::*;
 
 pub fn open(disk: &SimFs, key: &impl Credential) -> VerifiedBackup {
@@ -112,5 +113,15 @@ fn no_other_way_to_restore_a_young_cluster_starts_a_node() {
     assert!(group.engine.restore(open(&old, &first), Some(&key), 9, &own_protector).is_err());
     let old_rows = |protector| (create(&SimFs::new(), 9, protector), Rows::new(&old, true));
     assert!(group.engine.restore(open(&old, &first), Some(&key), 9, &old_rows).is_err());
+
+    // The application fails amid the restore.
+    let (disk, broken) = (SimFs::new(), SimFs::new());
+    broken.create_dir(Path::new(FILE)).unwrap();
+    let failing = |protector| (create(&disk, 9, protector), Rows::new(&broken, true));
+    assert!(group.engine.restore(open(&old, &first), Some(&key), 9, &failing).is_err());
+    let disk = disk.after_kill();
+    let unfinished = store(&disk, &unlock(&disk, 9, &key).unwrap());
+    assert!(group.engine.start(9, unfinished, Rows::default()).is_err());
+
     restore(&mut group, open(&old, &first));
 }

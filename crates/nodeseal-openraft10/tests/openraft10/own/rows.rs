@@ -5,8 +5,9 @@ use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use nodeseal::fs::SimFs;
-use nodeseal_openraft10::{Application, ClusterCommand, Json};
+use nodeseal::fs::{Fault, SimFs};
+use nodeseal_openraft10::{Application, ClusterCommand};
+use nodeseal_raft::Json;
 use serde::{Deserialize, Serialize};
 
 pub const FILE: &str = "/rows";
@@ -58,7 +59,7 @@ impl Rows {
 impl Application for Rows {
     type Command = Command;
     type Reply = String;
-    type Snapshot = Vec<String>;
+    type Snapshot = (Vec<String>, Option<SimFs>);
 
     fn cluster_command(command: &Command) -> Option<&ClusterCommand> {
         if let Command::Keys(command) = command { Some(command) } else { None }
@@ -83,12 +84,15 @@ impl Application for Rows {
         self.store(last).map(|()| added)
     }
 
-    fn snapshot(&mut self) -> io::Result<Vec<String>> {
-        Ok(self.all())
+    fn snapshot(&mut self) -> io::Result<Self::Snapshot> {
+        Ok((self.all(), self.disk.clone()))
     }
 
     /// Like many programs, this loses the kind of an error, and the error of its last write.
-    fn save(rows: Vec<String>, to: &mut dyn Write) -> io::Result<()> {
+    fn save((rows, disk): Self::Snapshot, to: &mut dyn Write) -> io::Result<()> {
+        if rows.iter().any(|row| row == "fills the disk") {
+            disk.unwrap().inject(0, Fault::Full);
+        }
         serde_json::to_writer(BufWriter::new(to), &rows).map_err(io::Error::other)
     }
 
