@@ -157,18 +157,26 @@ async fn a_snapshot_has_the_documented_bytes_and_a_bad_one_replaces_nothing() {
 }
 
 #[tokio::test]
-#[ignore = "by hand: it fails, and whether the test or the wrapper is at fault is not known"]
 async fn a_full_disk_under_the_applications_part_only_puts_the_snapshot_off() {
-    let disk = SimFs::new();
-    let log = Log::new(create(&disk, 1, Protector::none())).unwrap();
-    let machine = WithKeys::start(&log, AUDIT, Rows::new(&disk, true)).await.unwrap();
-    let mut node = Alone { log, machine };
-    node.write(add(&"x".repeat(2 << 20))).await.unwrap();
-    node.compact().await.unwrap();
-    node.write(add("fills the disk")).await.unwrap();
-    let built = node.machine.snapshot_builder().await.build().await.unwrap();
-    assert_eq!(built.meta.last.unwrap().index, 1);
-    node.write(add("b")).await.unwrap();
+    // A spare gives its space to the snapshot, which then fits.
+    for (has_spare, covered) in [(false, 1), (true, 2)] {
+        let disk = SimFs::new();
+        let options = || nodeseal::store::Options::new("raft").snapshot_spare(has_spare);
+        let (_, store) = nodeseal_testkit::open_with(Arc::new(disk.clone()), "/".as_ref(), options);
+        let log = Log::new(store).unwrap();
+        let machine = WithKeys::start(&log, AUDIT, Rows::new(&disk, true)).await.unwrap();
+        let mut node = Alone { log, machine };
+        node.write(add(&"x".repeat(2 << 20))).await.unwrap();
+        node.compact().await.unwrap();
+        node.write(add("fills the disk")).await.unwrap();
+        let built = node.machine.snapshot_builder().await.build().await.unwrap();
+        assert_eq!(built.meta.last.unwrap().index, covered);
+        node.write(add("b")).await.unwrap();
+
+        let rows = Rows::default();
+        Alone::start(&disk.after_power_cut(Loss::Dropped, 0), rows.clone()).await.unwrap();
+        assert_eq!(rows.all()[1..], ["fills the disk", "b"]);
+    }
 }
 
 #[tokio::test]
