@@ -16,7 +16,9 @@ use crate::secret;
 mod census;
 mod change;
 mod dek;
+mod encoded;
 mod entry;
+mod follow;
 #[cfg(nodeseal_fuzzing)]
 mod forge;
 mod head;
@@ -57,11 +59,11 @@ pub use crate::error::DataKeysError;
 /// use nodeseal::{DataKeys, UnlockKey};
 ///
 /// let unlock_key = UnlockKey::generate()?;
-/// // Insert these bytes if the database has none, then read back the ones that it has.
+/// // Insert these bytes if the database has neither keys nor sealed rows, then read back the ones that it has.
 /// let stored = DataKeys::create("prod", &["secrets"], &unlock_key)?;
 /// let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
 ///
-/// let sealed = keys.seal("secrets", "db-password", b"hunter2")?;
+/// let sealed = keys.check(&stored)?.seal("secrets", "db-password", b"hunter2")?;
 /// assert_eq!(keys.open("secrets", "db-password", &sealed)?.expose(), b"hunter2");
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
@@ -75,13 +77,16 @@ pub struct DataKeys {
     names: Arc<Names>,
     /// `None` for a tenant.
     slots: Option<Slots>,
+    /// The bytes that it was loaded from.
+    stored: Vec<u8>,
     /// The number of leaks that the parent has loaded. It shares this with its tenants' handles.
     leaks: Arc<AtomicU64>,
 }
 
 impl DataKeys {
-    /// Generates a set with one DEK, and returns the bytes to store. Store them only if the database has none: other
-    /// bytes hold other keys.
+    /// Generates a set with one DEK, and returns the bytes to store. Store them only if the database has neither keys
+    /// nor sealed rows: other bytes hold other keys. A cluster that unlocks only by a provider generates `key`, and
+    /// discards it once the provider is set.
     ///
     /// `names` declares the tables, logs and streams, as [`KeyChange::Declare`] does.
     ///
@@ -123,11 +128,17 @@ impl DataKeys {
         Ok(Self::load(&stored, way.ask_for(&stored.file)?.with())?)
     }
 
-    fn load(stored: &Stored, with: With<'_>) -> Result<Self> {
+    fn load(stored: &Stored<'_>, with: With<'_>) -> Result<Self> {
         let (set, names, slots) = stored.open(with)?;
         secret::check()?;
         let leaks = Arc::new(AtomicU64::new(set.leaks));
-        Ok(Self { set, names: Arc::new(names), slots: Some(slots), leaks })
+        Ok(Self {
+            set,
+            names: Arc::new(names),
+            slots: Some(slots),
+            stored: stored.bytes.into(),
+            leaks,
+        })
     }
 
     /// Loads newer stored keys, and returns `true`. If they are the ones that are loaded, it returns `false`, and costs
@@ -155,51 +166,6 @@ impl DataKeys {
         self.advance(Self::load(&stored, With::Secret(credential.secret()))?).map(|()| true)
     }
 
-    /// Makes this handle match the stored keys, and returns it: what a write does when its [check](DataKeys::check)
-    /// fails. Unlike [`DataKeys::reload`], it also follows a restore or a change that was rolled back.
-    ///
-    /// Call it only inside a write transaction, where the stored keys are the truth. A replica may lag: there, reload.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use nodeseal::{DataKeys, UnlockKey};
-    /// # use nodeseal::data_keys::KeyChange;
-    /// # let unlock_key = UnlockKey::generate()?;
-    /// # let backup = DataKeys::create("prod", &["secrets"], &unlock_key)?;
-    /// let mut keys = DataKeys::unlock(&backup, "prod", &unlock_key)?;
-    /// keys.reload(&keys.change(&backup, KeyChange::Rotate)?, &unlock_key)?;
-    ///
-    /// // The backup was restored under the handle.
-    /// let sealed = keys.follow(&backup, &unlock_key)?.seal("secrets", "row", b"value")?;
-    /// DataKeys::unlock(&backup, "prod", &unlock_key)?.open("secrets", "row", &sealed)?;
-    /// # Ok::<(), nodeseal::Error>(())
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`DataKeys::unlock`], with [`DataKeysError::Foreign`], with [`Error::RolledBack`] for keys from before
-    /// a leak that this handle knows of, or with [`Misuse::State`] for a tenant. The handle is then unchanged.
-    pub fn follow(
-        &mut self,
-        stored: &[u8],
-        credential: &(impl Credential + ?Sized),
-    ) -> Result<&Self> {
-        match self.reload(stored, credential) {
-            Err(Error::DataKeys(DataKeysError::Older | DataKeysError::Diverged)) => {
-                let other = Self::unlock(stored, self.slots()?.identity.cluster(), credential)?;
-                let (found, expected) = (other.set.leaks, self.set.leaks);
-                if found < expected {
-                    return Err(Error::RolledBack { what: "count of leaks", found, expected });
-                }
-                self.replace(other);
-            }
-            Err(error) => return Err(error),
-            Ok(_) => {}
-        }
-        Ok(self)
-    }
-
     /// Replaces this handle with one that continues it. This reloads a [tenant](DataKeys::tenant), or keys that a
     /// [provider](DataKeys::unlock_by) opens.
     ///
@@ -217,8 +183,16 @@ impl DataKeys {
         Ok(())
     }
 
+    /// Takes over what the handle that was loaded `before` knows, and the stored keys do not say.
+    fn remember(&mut self, before: &Self) {
+        self.set.keep_attempts(&before.set);
+        if let (Some(slots), Some(earlier)) = (&mut self.slots, &before.slots) {
+            slots.remember(earlier, self.set.continues(&before.set.stamp));
+        }
+    }
+
     fn replace(&mut self, mut other: Self) {
-        other.set.keep_attempts(&self.set);
+        other.remember(self);
         if !self.is_tenant() {
             self.leaks.store(other.set.leaks, Ordering::Release);
             other.leaks = Arc::clone(&self.leaks);

@@ -28,7 +28,7 @@ const MAX_LEN: usize = 16 << 20;
 /// # let unlock_key = UnlockKey::generate()?;
 /// # let stored = DataKeys::create("prod", &["secrets"], &unlock_key)?;
 /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
-/// let rows = [keys.seal("secrets", "a", b"sealed")?, b"plain".to_vec()];
+/// let rows = [keys.check(&stored)?.seal("secrets", "a", b"sealed")?, b"plain".to_vec()];
 /// let mut census = keys.census(&stored)?;
 /// census.scan("secrets", |tally| {
 ///     rows.iter().for_each(|row| tally.see(row));
@@ -91,8 +91,8 @@ impl Tally {
 }
 
 impl DataKeys {
-    /// Begins a census. Read `stored` in the transaction that reads the rows, or before it: a transaction that began
-    /// before the DEK was disabled is then refused.
+    /// Begins a census. **Commit the disabling first**: the transaction that made it may not see every row. Then read
+    /// `stored` in the transaction that reads the rows, or before it.
     ///
     /// # Errors
     ///
@@ -109,6 +109,8 @@ impl DataKeys {
 impl Census {
     /// Counts a table of the database that holds the keys. `rows` shows every row to the tally. Unless it succeeds, the
     /// census is unchanged. Further calls add to the counts, so after re-sealing more rows, take a new census.
+    ///
+    /// The first call marks the table as scanned. If you pass a page at a time, discard the census after any failure.
     ///
     /// # Errors
     ///

@@ -47,7 +47,8 @@ pub enum KeyChange<'a> {
     /// Drops the other unlock key, if there is one. This completes or withdraws a change of the unlock key.
     KeepUnlockKey(&'a UnlockKey),
     /// Answers a leak: this new key replaces the unlock keys, and all other slots and DEKs are flagged as exposed.
-    /// **Every tenant must then rotate**, and refuses to seal until it has.
+    /// **Replace or remove the flagged slots, and then rotate every tenant.** Each flagged slot that goes counts as
+    /// another leak, and a tenant refuses to seal until it has rotated after the last one.
     Leaked(&'a UnlockKey),
     /// Adds or replaces the recovery key.
     SetRecovery(&'a RecoveryCard),
@@ -84,7 +85,9 @@ impl DataKeys {
     /// Returns the stored keys after a change. The handle stays as it is, until it [reloads](DataKeys::reload) them.
     ///
     /// `stored` is what the database holds now. Replace it only if it still does: in the same transaction, or by
-    /// compare-and-swap. If another node was faster, reload and decide again.
+    /// compare-and-swap. If another node was faster, reload and decide again. Read the bytes back before you commit, and
+    /// commit each change before the next step. The result is random: under raft, propose it, and do not repeat the call
+    /// on each replica.
     ///
     /// # Examples
     ///
@@ -165,8 +168,14 @@ impl DataKeys {
         let mut slots = self.slots()?.clone();
         let fresh = Fresh::draw()?;
         let (mut set, mut names) = (self.check(stored)?.set.next(&fresh)?, (*self.names).clone());
-        if edit(&mut set, &mut names, &mut slots, &fresh)? {
-            set.rekey(&fresh)?;
+        let exposed = slots.count_exposed();
+        match edit(&mut set, &mut names, &mut slots, &fresh)? {
+            // Its secret may be the one that leaked, and opens every DEK so far, and so every tenant.
+            true if slots.count_exposed() < exposed => {
+                set.leak(set.leaks.saturating_add(1), &fresh)?;
+            }
+            true => set.rekey(&fresh)?,
+            false => {}
         }
         stored::encode(&set, &names, &slots)
     }

@@ -128,7 +128,7 @@ impl DataKeys {
     /// # let unlock_key = UnlockKey::generate()?;
     /// # let stored = DataKeys::create("prod", &["raft@m1"], &unlock_key)?;
     /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
-    /// let sealed = keys.seal_entries("raft@m1", [(7, "one"), (8, "two")])?;
+    /// let sealed = keys.check(&stored)?.seal_entries("raft@m1", [(7, "one"), (8, "two")])?;
     /// let opened = keys.open_entries("raft@m1", sealed.iter())?;
     /// assert_eq!(opened.iter().last(), Some((8, &b"two"[..])));
     /// # Ok::<(), nodeseal::Error>(())
@@ -166,7 +166,8 @@ impl DataKeys {
     ///
     /// # Errors
     ///
-    /// Fails like [`DataKeys::open_entry`] if any entry does not open, or with [`Error::OutOfMemory`].
+    /// Fails like [`DataKeys::open_entry`] if any entry does not open, or with [`Error::OutOfMemory`]. To learn which
+    /// entry it is, open them one by one.
     pub fn open_entries<B: AsRef<[u8]>>(
         &self,
         log: &str,

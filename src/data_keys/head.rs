@@ -7,6 +7,7 @@
 //! a tenant     … · set id 16 · generation 8 · change id 8 · DEK id 8
 //! ```
 
+use super::encoded;
 use crate::error::{DataKeysError, Error, Result};
 use crate::key::DekId;
 use crate::secret::SecretBytes;
@@ -40,6 +41,12 @@ pub(super) fn is_marked(bytes: &[u8]) -> bool {
     right >= MARKER.len() - 1 || bytes.windows(MARKER.len()).take(4).any(|at| at == MARKER)
 }
 
+/// Returns `true` if a migration may take `bytes` for a row from before encryption.
+pub(super) fn is_unsealed(bytes: &[u8]) -> bool {
+    let is_cut_marker = bytes.len() > 2 && MARKER.starts_with(bytes);
+    !is_marked(bytes) && !is_cut_marker && encoded::cause(bytes).is_none()
+}
+
 fn start(kind: u8) -> [u8; START_LEN] {
     let [a, b, c, d, e, f] = MARKER;
     [a, b, c, d, e, f, VERSION, kind]
@@ -48,7 +55,10 @@ fn start(kind: u8) -> [u8; START_LEN] {
 /// Returns the kind of `bytes`, and whether a tenant sealed them.
 pub(super) fn kind(bytes: &[u8]) -> Result<(Kind, bool)> {
     let Some(&[version, kind]) = bytes.strip_prefix(&MARKER).and_then(<[u8]>::first_chunk) else {
-        return Err(if is_marked(bytes) { damaged() } else { DataKeysError::Unsealed.into() });
+        if is_marked(bytes) {
+            return Err(damaged());
+        }
+        return Err(encoded::cause(bytes).map_or(DataKeysError::Unsealed.into(), Error::corrupted));
     };
     if version != VERSION {
         return Err(Error::unsupported("version of sealed data", version));
@@ -64,7 +74,7 @@ pub(super) fn kind(bytes: &[u8]) -> Result<(Kind, bool)> {
     }
 }
 
-fn damaged() -> Error {
+pub(super) fn damaged() -> Error {
     Error::corrupted("the sealed bytes are truncated, or do not begin with their marker")
 }
 

@@ -2,8 +2,8 @@
 
 use core::fmt;
 
-use super::DataKeys;
 use super::head::{self, Head, Kind};
+use super::{DataKeys, stored};
 use crate::error::{DataKeysError, Error, ErrorKind, Result};
 use crate::secret::SecretBytes;
 
@@ -18,7 +18,7 @@ type Migration<'a> = Box<dyn FnMut(&[u8], &[u8]) -> Option<SecretBytes> + Send +
 /// One pass over a table or a log that brings each row under the active DEK, and its counts.
 ///
 /// It holds no rows and no keys. Read the table in pages, and pass each page with a [checked](DataKeys::check) handle.
-/// After an interruption, begin again: rows that are done cost no cryptography and no write.
+/// After an interruption, begin again: rows that are done cost no write.
 ///
 /// # Examples
 ///
@@ -31,7 +31,7 @@ type Migration<'a> = Box<dyn FnMut(&[u8], &[u8]) -> Option<SecretBytes> + Send +
 /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
 /// let mut row = b"hunter2".to_vec();
 /// let mut resealer = Resealer::new("secrets").migrate(|_row, plain| Some(plain.into()));
-/// resealer.value(&keys, "password", &row.clone(), |old, new| {
+/// resealer.value(keys.check(&stored)?, "password", &row.clone(), |old, new| {
 ///     // UPDATE secrets SET value = new WHERE id = 'password' AND value = old
 ///     let unchanged = row == old;
 ///     if unchanged {
@@ -49,7 +49,7 @@ pub struct Resealer<'a> {
     /// The number of rows that were re-sealed or migrated.
     pub replaced: u64,
     /// The number of rows that need nothing: they are under the active DEK, or a tenant or its parent sealed them and
-    /// the handle is the other's. They were not opened.
+    /// the handle is the other's. Only a migration opens them, and only its handle's own.
     pub current: u64,
     /// The number of rows that changed after they were read, and were left.
     pub raced: u64,
@@ -80,7 +80,10 @@ impl<'a> Resealer<'a> {
 
     /// Also seals the rows that are not [sealed](DataKeys::is_sealed). `unsealed` gets a row's name and bytes, and
     /// returns its value: a copy of plaintext, or what your old cipher opens. If it returns `None`, the row is listed
-    /// and left.
+    /// and left. So is a row whose sealed bytes were turned into text.
+    ///
+    /// A migration also opens the rows that are already sealed, so a second pass lists those that a column cut or
+    /// padded. Their plaintext is gone by then: widen the column first, and let `swap` read each row back.
     #[must_use]
     pub fn migrate(
         self,
@@ -169,16 +172,29 @@ impl<'a> Resealer<'a> {
         stored: &[u8],
         open: impl FnOnce() -> Result<SecretBytes>,
     ) -> Result<Option<SecretBytes>> {
-        let is_current = |head: Head| {
-            head.kind == Kind::Keys
-                || head.of_tenant != keys.is_tenant()
-                || head.dek == keys.set.active().id()
+        let is_foreign = |head: &Head| head.of_tenant != keys.is_tenant();
+        let is_current = |head: &Head| {
+            head.kind == Kind::Keys || is_foreign(head) || head.dek == keys.set.active().id()
         };
-        let opened = if Head::parse(stored).is_ok_and(is_current) {
-            self.current += 1;
-            return Ok(None);
-        } else if head::is_marked(stored) {
-            open()
+        let opened = if let Some(head) = Head::parse(stored).ok().filter(is_current) {
+            // A column may have cut or padded what an earlier pass wrote.
+            let whole = match head.kind {
+                _ if self.migration.is_none() => Ok(()),
+                Kind::Keys => stored::key_file(stored).map(drop),
+                Kind::Stream => Ok(()),
+                _ if is_foreign(&head) => Ok(()),
+                _ => open().map(drop),
+            };
+            let Err(error) = whole else {
+                self.current += 1;
+                return Ok(None);
+            };
+            Err(error)
+        } else if !head::is_unsealed(stored) {
+            open().map_err(|error| match error {
+                Error::DataKeys(DataKeysError::Unsealed) => head::damaged(),
+                error => error,
+            })
         } else if let Some(migration) = &mut self.migration {
             migration(row, stored).ok_or(Error::Unauthentic)
         } else {

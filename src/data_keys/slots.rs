@@ -1,5 +1,6 @@
 //! The slots that open a set, and the rules for changing them. The slots themselves are the key file's.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
@@ -29,6 +30,8 @@ pub(super) struct Slots {
     pub(super) opened: SlotId,
     /// The stored keys have slots that only a later version can write.
     pub(super) later: bool,
+    /// The ids and fingerprints of slots that were dropped in keys that this handle had loaded before. Not stored.
+    pub(super) dropped: BTreeSet<[u8; 16]>,
 }
 
 fn fingerprint(card: &Card) -> [u8; 16] {
@@ -45,7 +48,14 @@ impl Slots {
     pub(super) fn new(cluster: &str, stamp: &Stamp, key: &UnlockKey) -> Result<Self> {
         let (identity, slot) = (Identity::new(cluster, &stamp.node())?, unlock_slot(key)?);
         let (opened, held) = (slot.head.id, vec![(Arc::new(slot), false)]);
-        Ok(Self { identity, held, spent: Vec::new(), opened, later: false })
+        Ok(Self {
+            identity,
+            held,
+            spent: Vec::new(),
+            opened,
+            later: false,
+            dropped: BTreeSet::new(),
+        })
     }
 
     fn iter(&self) -> impl Iterator<Item = &Slot> {
@@ -59,6 +69,26 @@ impl Slots {
     pub(super) fn status(&self) -> impl Iterator<Item = SlotStatus> {
         let current = self.unlock_keys().next().map(|slot| slot.head.id);
         self.held.iter().map(move |(slot, exposed)| slot.status(current, *exposed))
+    }
+
+    pub(super) fn count_exposed(&self) -> usize {
+        self.held.iter().filter(|(_, exposed)| *exposed).count()
+    }
+
+    /// Takes over what the slots that were loaded `before` know of dropped ones. A slot that is missing was dropped
+    /// only if these keys continue the others: otherwise a restore took it.
+    pub(super) fn remember(&mut self, before: &Self, continues: bool) {
+        let is_gone = |id: &SlotId| continues && self.iter().all(|slot| slot.head.id != *id);
+        let gone: Vec<_> = before.iter().map(|slot| slot.head.id).filter(is_gone).collect();
+        self.dropped.extend(before.dropped.iter().chain(&before.spent).chain(&gone));
+    }
+
+    /// Returns the slots that were dropped, and are back.
+    pub(super) fn returned(&self) -> impl Iterator<Item = SlotStatus> {
+        let is_back = |slot: &Slot| {
+            [slot.head.id, fingerprint(&slot.card)].iter().any(|it| self.dropped.contains(it))
+        };
+        self.iter().zip(self.status()).filter_map(move |(slot, it)| is_back(slot).then_some(it))
     }
 
     fn push(&mut self, slot: Slot) -> Result<()> {
@@ -140,7 +170,9 @@ impl Slots {
             slot.head.kind != Opener::Unlock && slot.status(None, which.exposed) == *which
         };
         self.spare_opened(removed)?;
-        if self.drop_if(removed) { Ok(()) } else { Err(NONE.into()) }
+        let is_replaced =
+            which.exposed && self.held.iter().any(|(slot, exposed)| removed(slot) && !exposed);
+        if !is_replaced && self.drop_if(removed) { Ok(()) } else { Err(NONE.into()) }
     }
 
     fn spare_opened(&self, dropped: impl Fn(&Slot) -> bool) -> Result<()> {

@@ -26,6 +26,9 @@ pub struct DataKeysStatus {
     pub slots: Vec<SlotStatus>,
     /// The number of leaks that were declared. After each, every tenant must rotate.
     pub leaks: u64,
+    /// The slots that this handle saw dropped, and that a restore has brought back. Their secrets open what it seals
+    /// now, so drop them again. A new handle, as after a restart, does not know of them.
+    pub returned: Vec<SlotStatus>,
 }
 
 /// The state of one DEK in [`DataKeysStatus`].
@@ -77,6 +80,7 @@ impl DataKeys {
             names: self.names.iter().cloned().collect(),
             slots: self.slots.iter().flat_map(Slots::status).collect(),
             leaks: self.leaks.load(Ordering::Acquire),
+            returned: self.slots.iter().flat_map(Slots::returned).collect(),
         }
     }
 

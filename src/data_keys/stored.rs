@@ -18,7 +18,8 @@ use crate::wire::{self, Wire};
 const VERSION: u8 = 0x81;
 
 /// Stored keys that are still locked.
-pub(super) struct Stored {
+pub(super) struct Stored<'a> {
+    pub(super) bytes: &'a [u8],
     stamp: Stamp,
     pub(super) file: KeyFile,
 }
@@ -53,16 +54,21 @@ pub(super) fn seal(stamp: &Stamp, slots: &Slots, body: SecretBytes) -> Result<Ve
     Ok([&stamp.to_bytes(), file.expose()].concat())
 }
 
-impl Stored {
-    pub(super) fn parse(bytes: &[u8], cluster: &str) -> Result<Self> {
+/// Returns the key file behind the stamp, whatever the stamp is.
+pub(super) fn key_file(bytes: &[u8]) -> Result<KeyFile> {
+    let text = bytes.get(STAMP_LEN..).filter(|text| (1..=MAX_FILE).contains(&text.len()));
+    let text = text.ok_or(Error::corrupted("the stored keys are truncated or too long"))?;
+    KeyFile::parse(&SecretBytes::from(text))
+}
+
+impl<'a> Stored<'a> {
+    pub(super) fn parse(bytes: &'a [u8], cluster: &str) -> Result<Self> {
         valid_name("cluster", cluster)?;
         let stamp = Stamp::parse(bytes)?;
         if stamp.kind == Kind::Tenant {
             return Err(Misuse::State("these are a tenant's keys: use DataKeys::tenant").into());
         }
-        let text = bytes.get(STAMP_LEN..).filter(|text| (1..=MAX_FILE).contains(&text.len()));
-        let text = text.ok_or(Error::corrupted("the stored keys are truncated or too long"))?;
-        let file = KeyFile::parse(&SecretBytes::from(text))?;
+        let file = key_file(bytes)?;
         let header = &file.header;
         let change = header.kek_version.to_le_bytes();
         if (header.identity.node(), header.epoch, change)
@@ -74,7 +80,7 @@ impl Stored {
             let (expected, found) = (cluster.to_owned(), header.identity.cluster().to_owned());
             return Err(Error::OtherIdentity { what: "cluster", expected, found });
         }
-        Ok(Self { stamp, file })
+        Ok(Self { bytes, stamp, file })
     }
 
     pub(super) fn open(&self, with: With<'_>) -> Result<(Set, Names, Slots)> {
@@ -87,7 +93,11 @@ impl Stored {
             let (exposed, cards): (Vec<_>, _) = cards.collect::<Result<_>>()?;
             let held = self.file.slots(cards)?.into_iter().zip(exposed).collect();
             let (identity, later) = (self.file.header.identity.clone(), self.file.is_later());
-            Ok((set, names, Slots { identity, held, spent, opened, later }))
+            Ok((
+                set,
+                names,
+                Slots { identity, held, spent, opened, later, dropped: Default::default() },
+            ))
         })
     }
 }

@@ -19,6 +19,7 @@ impl DataKeys {
     /// Seals what `write` writes, to `out`, in constant memory. The stream is complete only if this succeeds.
     ///
     /// `name` is a declared name with a place, such as `state@m1`. The stream opens under any name with this label.
+    /// **Keep the stored keys outside the stream**, or a sealed backup locks them in.
     ///
     /// # Examples
     ///
@@ -28,8 +29,11 @@ impl DataKeys {
     /// # let stored = DataKeys::create("prod", &["state@m1", "state@m2"], &unlock_key)?;
     /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
     /// let mut sent = Vec::new();
-    /// keys.seal_stream("state@m1", &mut sent, |out| out.write_all(b"the whole state"))?;
-    /// let state = keys.open_stream("state@m2", &sent[..], |input| std::io::read_to_string(input))?;
+    /// keys.check(&stored)?.seal_stream("state@m1", &mut sent, |out| out.write_all(b"the whole state"))?;
+    /// let backup = (stored, sent);
+    ///
+    /// let keys = DataKeys::unlock(&backup.0, "prod", &unlock_key)?;
+    /// let state = keys.open_stream("state@m2", &backup.1[..], |input| std::io::read_to_string(input))?;
     /// assert_eq!(state, "the whole state");
     /// # Ok::<(), nodeseal::Error>(())
     /// ```
@@ -57,7 +61,8 @@ impl DataKeys {
     /// Lets `read` read the plaintext of the stream that fills the rest of `input`, in constant memory.
     ///
     /// `read` gets only authentic bytes, but the stream may turn out to be truncated. Its result is returned once the
-    /// whole stream has opened: install nothing before that.
+    /// whole stream has opened: install nothing before that. Reload the keys first, because a call that fails has already
+    /// consumed the stream's header.
     ///
     /// # Errors
     ///

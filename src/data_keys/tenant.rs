@@ -33,7 +33,7 @@ impl DataKeys {
     /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
     /// let row = keys.create_tenant(&stored, "tenants", "acme")?;
     /// let mut acme = keys.tenant("tenants", "acme", &row)?;
-    /// let sealed = acme.seal("secrets", "token", b"value")?;
+    /// let sealed = acme.check(&row)?.seal("secrets", "token", b"value")?;
     ///
     /// let row = keys.change_tenant(&stored, "tenants", "acme", &row, KeyChange::Rotate)?;
     /// acme.advance(keys.tenant("tenants", "acme", &row)?)?;
@@ -58,8 +58,9 @@ impl DataKeys {
 
     /// Loads the tenant that is stored as `row` of `table`. It has the names that this handle has now.
     ///
-    /// Load it in each write transaction, from a checked parent. If you keep it instead, check both: it hears of a leak
-    /// only when this very handle reloads.
+    /// Load it in each write transaction, from a checked parent, and **lock its row as you lock the parent's**: a change
+    /// of the tenant touches only that row. If you keep the handle instead, check both. It hears of a leak only when
+    /// this very parent reloads.
     ///
     /// # Errors
     ///
@@ -74,6 +75,7 @@ impl DataKeys {
             set,
             names: Arc::clone(&self.names),
             slots: None,
+            stored: stored.into(),
             leaks: Arc::clone(&self.leaks),
         })
     }

@@ -44,7 +44,8 @@ impl DataKeys {
     }
 
     /// Like [`DataKeys::open`], during a migration: bytes that are not [sealed](DataKeys::is_sealed) go to `unsealed`,
-    /// which copies them or opens them with your old cipher. Sealed bytes that fail to open never do.
+    /// which copies them or opens them with your old cipher. Sealed bytes that fail to open never do, and neither do
+    /// those that were turned into hexadecimal or base64, or went through a character set.
     ///
     /// # Examples
     ///
@@ -94,8 +95,8 @@ impl DataKeys {
     /// # let unlock_key = UnlockKey::generate()?;
     /// # let stored = DataKeys::create("prod", &["secrets", "archive"], &unlock_key)?;
     /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
-    /// let sealed = keys.seal("secrets", "token", b"value")?;
-    /// let moved = keys.rebind(("secrets", "token"), ("archive", "token-1"), &sealed)?;
+    /// let sealed = keys.check(&stored)?.seal("secrets", "token", b"value")?;
+    /// let moved = keys.check(&stored)?.rebind(("secrets", "token"), ("archive", "token-1"), &sealed)?;
     /// assert_eq!(keys.open("archive", "token-1", &moved)?.expose(), b"value");
     /// # Ok::<(), nodeseal::Error>(())
     /// ```

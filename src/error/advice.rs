@@ -36,6 +36,12 @@ impl Error {
             Self::KeyText(_) => "copy the key again",
             Self::Saved(_) => "check which file you passed",
             Self::Recovery(fault) => return fault.advice(),
+            // These messages name their own remedy.
+            Self::Corrupted { what, .. }
+                if what.contains("do not restart") || what.ends_with("a binary column") =>
+            {
+                return None;
+            }
             Self::Unauthentic | Self::Corrupted { .. } => {
                 "keep a copy of the data, then repair it or use an intact backup"
             }

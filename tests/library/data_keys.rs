@@ -1,6 +1,7 @@
 //! Keys that live in the caller's database. `examples/own-database` tests them on real ones.
 
 mod census;
+mod columns;
 mod loading;
 mod migration;
 mod model;

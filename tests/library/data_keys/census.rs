@@ -89,7 +89,7 @@ fn bytes_that_may_hide_sealed_data_hold_off_a_destruction() {
     let mut census = node.census(&[("t", &rows)]);
     census.ignore_strays();
     let tally = census.tally("t").unwrap();
-    assert_eq!((tally.under(dek_of(&row)), tally.unknown(), tally.plaintext()), (0, 3, 2));
+    assert_eq!((tally.under(dek_of(&row)), tally.unknown(), tally.plaintext()), (0, 4, 1));
     node.change(KeyChange::Destroy(&old, &census));
 }
 

@@ -162,3 +162,77 @@ fn a_passphrase_unlocks_within_its_limits() {
     node.change(KeyChange::SetPassphrase(&good, Costs::FLOOR));
     DataKeys::unlock(&node.stored, "prod", &good).unwrap().check(&node.stored).unwrap();
 }
+
+/// Returns a node that has declared a leak, and the recovery key that it still has.
+fn after_a_leak() -> (Node, RecoveryKey) {
+    let (mut node, recovery) = (Node::new(&["t"]), RecoveryKey::generate().unwrap());
+    node.change(KeyChange::SetRecovery(&recovery.card()));
+    node.unlock_key = key(2);
+    node.change(KeyChange::Leaked(&key(2)));
+    (node, recovery)
+}
+
+#[test]
+fn a_leaked_recovery_key_is_shut_out_of_tenants() {
+    for is_replaced in [false, true] {
+        let (mut node, leaked) = after_a_leak();
+        let row = node.keys.create_tenant(&node.stored, "t", "acme").unwrap();
+        let copy = DataKeys::unlock(&node.stored, "prod", &leaked).unwrap();
+        let (card, slots) = (RecoveryKey::generate().unwrap().card(), node.keys.status().slots);
+        node.change(match is_replaced {
+            true => KeyChange::SetRecovery(&card),
+            false => KeyChange::RemoveSlot(&slots[0]),
+        });
+
+        let seal = |row: &[u8]| node.keys.tenant("t", "acme", row).unwrap().seal("t", "r", b"v");
+        refused!(seal(&row), DataKeys(TenantExposed));
+        let rotated = node.keys.change_tenant(&node.stored, "t", "acme", &row, KeyChange::Rotate);
+        let sealed = seal(&rotated.unwrap()).unwrap();
+        assert!(copy.tenant("t", "acme", &row).unwrap().open("t", "r", &sealed).is_err());
+        let exposed: Vec<_> = node.keys.status().deks.iter().map(|dek| dek.exposed).collect();
+        assert_eq!(exposed, [true, true, false]);
+    }
+}
+
+#[test]
+fn the_status_of_an_exposed_slot_does_not_remove_its_replacement() {
+    let (mut node, _) = after_a_leak();
+    let (exposed, good) = (node.keys.status().slots.remove(0), RecoveryKey::generate().unwrap());
+    node.change(KeyChange::SetRecovery(&good.card()));
+    refused!(node.try_change(KeyChange::RemoveSlot(&exposed)), Misuse(State(_)));
+    DataKeys::unlock(&node.stored, "prod", &good).unwrap();
+}
+
+#[test]
+fn a_provider_follows_a_restore_but_not_to_before_a_leak() {
+    let mut node = Node::new(&["t"]);
+    set_provider(&mut node, "kms", 7).unwrap();
+    let way = |byte| Way::provider("kms", Arc::new(Token(byte))).within(WITHIN);
+    let backup = node.stored.clone();
+    node.change(KeyChange::Rotate);
+    node.keys.follow_by(&node.stored, way(0)).unwrap();
+    node.keys.follow_by(&backup, way(7)).unwrap().check(&backup).unwrap();
+
+    let leaked = node.keys.change(&backup, KeyChange::Leaked(&key(2))).unwrap();
+    node.keys.follow_by(&leaked, way(7)).unwrap();
+    refused!(node.keys.follow_by(&backup, way(7)), WayError::File(RolledBack { .. }));
+    node.keys.check(&leaked).unwrap();
+}
+
+#[test]
+fn the_status_lists_dropped_slots_that_a_restore_brought_back() {
+    let mut node = Node::new(&["t"]);
+    set_provider(&mut node, "kms", 7).unwrap();
+    node.unlock_key = key(2);
+    node.change(KeyChange::AddUnlockKey(&key(2)));
+    let backup = node.stored.clone();
+    node.change(KeyChange::KeepUnlockKey(&key(2)));
+    set_provider(&mut node, "kms", 8).unwrap();
+    let mut returned = |stored: &[u8]| {
+        let status = node.keys.follow(stored, &key(2)).unwrap().status();
+        status.returned.iter().map(|slot| slot.kind).collect::<Vec<_>>()
+    };
+    assert_eq!(returned(&backup), [SlotKind::UnlockKey, SlotKind::Provider]);
+    assert_eq!(returned(&node.stored), []);
+    assert_eq!(unlock(&backup).status().returned, []);
+}

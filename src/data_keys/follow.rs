@@ -1,0 +1,109 @@
+//! Making a handle match the stored keys, even if they are older.
+
+use super::DataKeys;
+use super::head::{STAMP_LEN, Stamp};
+use super::stored::Stored;
+use crate::error::{DataKeysError, Error, ErrorKind, Result};
+use crate::key::Credential;
+use crate::keyring::{Way, WayError};
+
+const DAMAGED: &str = "the stored keys are damaged: do not restart, because running nodes may hold the last copy; \
+                       on the newest one, store the result of change(&keys.stamp(), KeyChange::Declare(&[]))";
+
+impl DataKeys {
+    /// Makes this handle match the stored keys, and returns it: what a write does when its [check](DataKeys::check)
+    /// fails. Unlike [`DataKeys::reload`], it also follows a restore or a change that was rolled back.
+    ///
+    /// Call it only inside a write transaction, where the stored keys are the truth. A replica may lag: there, reload.
+    ///
+    /// After a restore, [`DataKeys::status`] lists the slots that were dropped and are back. Never restore the keys
+    /// without the rows: this call then discards the newer DEKs, of which it may have the last copy.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{DataKeys, UnlockKey};
+    /// # use nodeseal::data_keys::KeyChange;
+    /// # let unlock_key = UnlockKey::generate()?;
+    /// # let backup = DataKeys::create("prod", &["secrets"], &unlock_key)?;
+    /// let mut keys = DataKeys::unlock(&backup, "prod", &unlock_key)?;
+    /// keys.reload(&keys.change(&backup, KeyChange::Rotate)?, &unlock_key)?;
+    ///
+    /// // The backup was restored under the handle.
+    /// let sealed = keys.follow(&backup, &unlock_key)?.seal("secrets", "row", b"value")?;
+    /// DataKeys::unlock(&backup, "prod", &unlock_key)?.open("secrets", "row", &sealed)?;
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`DataKeys::unlock`], with [`DataKeysError::Foreign`], with [`Error::RolledBack`] for keys from before
+    /// a leak that this handle knows of, or with [`Misuse::State`] for a tenant. The handle is then unchanged.
+    ///
+    /// Given more than a stamp, it fails with [`Error::Corrupted`] if the bytes are damaged. **Do not restart then**: no
+    /// node could unlock them. On the node with the highest generation, store the result of
+    /// `keys.change(&keys.stamp(), KeyChange::Declare(&[]))`.
+    pub fn follow(
+        &mut self,
+        stored: &[u8],
+        credential: &(impl Credential + ?Sized),
+    ) -> Result<&Self> {
+        self.follow_with(stored, |cluster| Self::unlock(stored, cluster, credential))
+    }
+
+    /// Like [`DataKeys::follow`], by a provider or another way. It is asked only if the keys differ, and the call then
+    /// blocks.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::keyring::{Provider, Way, WayError};
+    /// # fn write(keys: &mut nodeseal::DataKeys, stored: &[u8], kms: std::sync::Arc<dyn Provider>) -> Result<(), WayError> {
+    /// let sealed = keys.follow_by(stored, Way::provider("kms", kms))?.seal("secrets", "row", b"value")?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`DataKeys::unlock_by`]. [`WayError::File`] holds the errors of [`DataKeys::follow`].
+    pub fn follow_by(&mut self, stored: &[u8], way: Way) -> Result<&Self, WayError> {
+        self.follow_with(stored, |cluster| Self::unlock_by(stored, cluster, way))
+    }
+
+    fn follow_with<E: From<Error>>(
+        &mut self,
+        stored: &[u8],
+        unlock: impl FnOnce(&str) -> Result<Self, E>,
+    ) -> Result<&Self, E> {
+        let cluster = self.slots()?.identity.cluster();
+        if stored == self.stored || stored == self.stamp() {
+            return Ok(self);
+        }
+        if let Err(error) = Stored::parse(stored, cluster) {
+            let is_bare_stamp = stored.len() == STAMP_LEN && Stamp::parse(stored).is_ok();
+            let is_damage = error.kind() == ErrorKind::Corrupted || self.is_source_of(stored);
+            return Err(if is_damage && !is_bare_stamp {
+                Error::corrupted(DAMAGED)
+            } else {
+                error
+            }
+            .into());
+        }
+        if let Err(foreign @ Error::DataKeys(DataKeysError::Foreign)) = self.check(stored) {
+            return Err(foreign.into());
+        }
+        let other = unlock(cluster)?;
+        let (found, expected) = (other.set.leaks, self.set.leaks);
+        if found < expected {
+            return Err(Error::RolledBack { what: "count of leaks", found, expected }.into());
+        }
+        self.replace(other);
+        Ok(self)
+    }
+
+    /// Returns `true` if `damaged` has this handle's stamp, or all that follows its stamp.
+    pub(super) fn is_source_of(&self, damaged: &[u8]) -> bool {
+        damaged.starts_with(&self.stamp())
+            || damaged.get(STAMP_LEN..) == self.stored.get(STAMP_LEN..)
+    }
+}
