@@ -238,13 +238,24 @@ impl Switch {
     fn place(&self, part: &Part, old: &Path) -> Result<()> {
         let (fs, live, new) = (&*self.fs, part.below(&self.root), self.staged(part)?);
         let incoming = live.join(INCOMING);
+        // If an earlier attempt placed a file and its sync failed, only another change of that name becomes durable. A
+        // rename between two names of one file is none, and leaves both.
+        let is_guarded = live == fs::parent_dir(&self.guard);
         for name in &new {
+            let (staged, target) = (part.below(&self.staging()).join(name), live.join(name));
             fs::remove_if_there(fs, &incoming)?;
-            duplicate(fs, &part.below(&self.staging()).join(name), &incoming)?;
-            fs.at(&incoming).rename(&live.join(name))?;
+            duplicate(fs, &staged, &incoming)?;
+            if is_guarded {
+                fs::remove_if_there(fs, &target)?;
+            }
+            fs.at(&incoming).rename(&target)?;
+            // A key file must never be absent, so it is copied.
+            if !is_guarded && fs.at(&live).list()?.iter().any(|name| name == INCOMING) {
+                fs::remove_if_there(fs, &incoming)?;
+                fs::copy(fs, &staged, &incoming).and_then(|()| adopt(fs, &incoming, &staged))?;
+                fs.at(&incoming).rename(&target)?;
+            }
         }
-        // A rename between two names of one file leaves both.
-        fs::remove_if_there(fs, &incoming)?;
         let old = self.owned(part, &part.below(old))?;
         for path in old.iter().filter(|name| !new.contains(name)).map(|name| live.join(name)) {
             // After a failed sync, only another removal becomes durable.

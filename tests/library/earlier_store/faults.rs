@@ -68,7 +68,9 @@ fn a_fault_leaves_the_old_store_or_the_new_one_and_the_next_attempt_finishes() {
     let (mut sample, mut stages) = (Sample::one_in(48), [0; 3]);
     for n in 0..count {
         for fault in [Fault::CrashAmid, Fault::Full, Fault::Broken] {
-            if !sample.takes() && n + 1 < count {
+            // These include the sync that makes the new files' names durable.
+            let is_near_the_end = fault == Fault::Full && n + 50 > count;
+            if !sample.takes() && n + 1 < count && !is_near_the_end {
                 continue;
             }
             let (_, result, disk) = attempt(Some((n, fault)));
