@@ -1,7 +1,7 @@
 //! Keys that live in the caller's database: DEKs, wrapped into bytes that are stored beside the rows.
 //!
-//! Start at [`DataKeys`]. The manual's page "In your own database" has the procedures: rotation, destruction, a new
-//! unlock key, migration and tenants.
+//! Start at [`SharedKeys`], which runs their whole life cycle on a [`Database`]. [`DataKeys`] has the calls beneath it,
+//! which do no I/O and leave the rules to the caller. They also seal logs and streams.
 
 use core::fmt;
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -25,6 +25,7 @@ mod head;
 mod names;
 mod reseal;
 mod set;
+mod shared;
 mod slots;
 mod status;
 mod stored;
@@ -41,13 +42,19 @@ use names::Names;
 pub use reseal::Resealer;
 pub use set::DekState;
 use set::{Fresh, Set};
+#[cfg(nodeseal_fuzzing)]
+pub(crate) use shared::parse_record;
+pub use shared::{
+    Database, DatabaseDuty, DatabaseResult, GuardedWrite, KEYS, PassReport, Permit, RECORDS,
+    RowChange, RowGuard, SharedKeys, StartOptions, Transaction, block_on,
+};
 use slots::Slots;
 pub use status::{DataKeysStatus, DekReport};
 use stored::Stored;
 
 pub use crate::error::DataKeysError;
 
-/// A loaded set of DEKs, which seals values, log entries and streams.
+/// A loaded set of DEKs, which seals values, log entries and streams. For values in a database, use [`SharedKeys`].
 ///
 /// A handle comes only from stored bytes, and changes only when newer ones are loaded. Sealing and opening do no I/O. It is
 /// `Send + Sync` and cannot be cloned, so that no copy misses a [reload](DataKeys::reload): share it in an `RwLock`, and

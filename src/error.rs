@@ -174,6 +174,8 @@ pub enum Error {
         /// Its file or directory, if it has one.
         path: Option<PathBuf>,
     },
+    /// The caller's [database](crate::data_keys::Database) failed. This holds its error, which can be downcast.
+    Database(Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// The location of corruption. Unknown parts are `None`.
@@ -374,6 +376,7 @@ impl Error {
             | Self::Io { .. }
             | Self::Stream(_)
             | Self::Unsynced(_)
+            | Self::Database(_)
             | Self::Random
             | Self::OutOfMemory => ErrorKind::Io,
             Self::Misuse(_) => ErrorKind::Misuse,
@@ -459,7 +462,7 @@ impl std::error::Error for Error {
         match self {
             Self::Io { source, .. } | Self::Stream(source) => Some(source),
             Self::Unrecorded { source, .. } => Some(source),
-            Self::Unsynced(source) => Some(&**source),
+            Self::Unsynced(source) | Self::Database(source) => Some(&**source),
             _ => None,
         }
     }

@@ -26,6 +26,11 @@ pub fn forge_data_keys(
     keys.forge(tenant, edit)
 }
 
+/// Parses a record of disabled DEKs, given without its checksum.
+pub fn disabled_record(body: &[u8]) {
+    crate::data_keys::parse_record(body);
+}
+
 /// Opens a Swarm record.
 ///
 /// # Errors

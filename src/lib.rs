@@ -6,7 +6,7 @@
 //! | You have | Use |
 //! |---|---|
 //! | a raft cluster with its own state machine | a [`Keyring`] and a [`Store`] on each node, and `WithKeys` from a raft adapter |
-//! | a database | [`DataKeys`], stored beside the rows |
+//! | a database | [`data_keys::SharedKeys`], whose keys are stored beside the rows |
 //! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter |
 //!
 //! The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a page for each of these.

@@ -71,6 +71,8 @@ fuzz_target!(|data: &[u8]| {
         3 => keys.open_entry("log@a", 1, &edited).is_ok(),
         4 => keys.open_stream("log@a", &edited[..], |_| Ok(())).is_ok(),
         5 => {
+            let record = [&[1][..], &keys.stamp(), &[1], &[7; 8], &[2, 3, 4]].concat();
+            nodeseal::fuzzing::disabled_record(&edit(&record));
             let mut census = keys.census(&bytes[0]).unwrap();
             let sent = [&edited[..], &Sha256::digest(&edited)].concat();
             if census.merge(&sent).is_ok() {

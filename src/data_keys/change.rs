@@ -119,16 +119,15 @@ impl DataKeys {
     /// - [`NotScanned`](super::DataKeysError::NotScanned), [`InUse`](super::DataKeysError::InUse) or
     ///   [`Strays`](super::DataKeysError::Strays) if the census does not allow a destruction.
     pub fn change(&self, stored: &[u8], change: KeyChange<'_>) -> Result<Vec<u8>> {
+        if let KeyChange::Leaked(key) = change {
+            return self.leaked(stored, key, 0);
+        }
         self.changed(stored, |set, names, slots, fresh| {
             match change {
                 KeyChange::Declare(new) => names.declare(new)?,
                 KeyChange::Forget(old) => names.forget(old)?,
                 KeyChange::AddUnlockKey(key) => slots.add_unlock_key(key)?,
                 KeyChange::KeepUnlockKey(key) => return slots.keep_unlock_key(key),
-                KeyChange::Leaked(key) => {
-                    slots.leak(key)?;
-                    set.leak(set.leaks.saturating_add(1), fresh)?;
-                }
                 KeyChange::SetRecovery(card) => return slots.set(recovery_slot(card)?),
                 KeyChange::SetPassphrase(passphrase, costs) => {
                     return slots.set(passphrase_slot(slots, passphrase, costs)?);
@@ -157,6 +156,14 @@ impl DataKeys {
         valid_name("provider", name)?;
         let slot = Slot::enroll(&self.check(stored)?.slots()?.identity, name, provider, within)?;
         Ok(self.changed(stored, |_, _, slots, _| slots.set(slot))?)
+    }
+
+    /// Declares a leak, whose number is also above the `known` one.
+    pub(super) fn leaked(&self, stored: &[u8], key: &UnlockKey, known: u64) -> Result<Vec<u8>> {
+        self.changed(stored, |set, _, slots, fresh| {
+            slots.leak(key)?;
+            set.leak(set.leaks.max(known).saturating_add(1), fresh).map(|()| false)
+        })
     }
 
     /// `edit` returns `true` if it dropped a slot.

@@ -32,3 +32,9 @@ fn is_converted(bytes: &[u8]) -> bool {
     // A double-byte character set swallows the first letter. Random bytes would match the rest too often.
     kept(5).eq(b"nsea\x01") || (kept(4).eq(b"sea\x01") && str::from_utf8(bytes).is_ok())
 }
+
+/// Returns `true` if sealed bytes occur anywhere in `bytes`, as they are or in base64.
+pub(super) fn contains_sealed(bytes: &[u8]) -> bool {
+    let occurs = |start: &[u8]| bytes.windows(start.len()).any(|at| at == start);
+    occurs(b"\xc1nsea\xff\x01") || occurs(BASE64)
+}

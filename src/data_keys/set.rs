@@ -153,6 +153,10 @@ impl Set {
         })
     }
 
+    pub(super) fn holds(&self, id: DekId) -> bool {
+        self.position(id).is_ok()
+    }
+
     /// Returns the DEK that opens data under `id`, and counts the attempts at old ones.
     pub(super) fn opener(&self, id: DekId, attempts: u64) -> Result<&Dek> {
         let at = self.position(id)?;

@@ -13,7 +13,7 @@ use crate::keyring::{Opener, Slot, SlotStatus};
 /// The number of spent keys that are remembered.
 const MAX_SPENT: usize = 1024;
 
-const SPENT: Misuse =
+pub(super) const SPENT: Misuse =
     Misuse::State("this key is in use, or was dropped earlier: generate a new one");
 const OPENED: Misuse = Misuse::State(
     "this slot opened the keys, and no other is known to: unlock them with another first",
@@ -34,7 +34,7 @@ pub(super) struct Slots {
     pub(super) dropped: BTreeSet<[u8; 16]>,
 }
 
-fn fingerprint(card: &Card) -> [u8; 16] {
+pub(super) fn fingerprint(card: &Card) -> [u8; 16] {
     let hash = Sha256::digest(*card.recipient);
     core::array::from_fn(|at| hash[at])
 }
@@ -89,6 +89,13 @@ impl Slots {
             [slot.head.id, fingerprint(&slot.card)].iter().any(|it| self.dropped.contains(it))
         };
         self.iter().zip(self.status()).filter_map(move |(slot, it)| is_back(slot).then_some(it))
+    }
+
+    pub(super) fn accept_returned(&mut self) {
+        for (slot, _) in &self.held {
+            self.dropped.remove(&slot.head.id);
+            self.dropped.remove(&fingerprint(&slot.card));
+        }
     }
 
     fn push(&mut self, slot: Slot) -> Result<()> {

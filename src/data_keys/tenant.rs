@@ -105,7 +105,7 @@ impl DataKeys {
         self.seal_tenant(table, row.as_ref(), &set)
     }
 
-    fn seal_tenant(&self, table: &str, row: &[u8], set: &Set) -> Result<Vec<u8>> {
+    pub(super) fn seal_tenant(&self, table: &str, row: &[u8], set: &Set) -> Result<Vec<u8>> {
         let mut body = SecretBytes::from(&[VERSION][..]);
         set.put(&mut body);
         self.seal_stamped(&set.stamp.to_bytes(), self.names.get(table)?, row, body.expose())

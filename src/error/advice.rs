@@ -97,6 +97,7 @@ impl Error {
             | Self::Truncated { .. }
             | Self::Poisoned
             | Self::DataKeys(_)
+            | Self::Database(_)
             | Self::Misuse(_) => return None,
         })
     }

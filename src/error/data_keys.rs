@@ -1,6 +1,7 @@
 //! The refusals of keys that live in the caller's database.
 
 use core::fmt;
+use core::time::Duration;
 
 use super::ErrorKind;
 
@@ -58,21 +59,66 @@ pub enum DataKeysError {
         /// The number of values, entries or streams.
         count: u64,
     },
+    /// The stored keys are damaged, or missing although rows are sealed. Do not restart the running nodes.
+    NeedsRepair,
+    /// The database holds another set of keys than this running node. Do not restart it.
+    Replaced,
+    /// The stored keys bring back a slot that was dropped, or are from before a leak.
+    Restored,
+    /// The row needs a DEK that a restore removed, and that this running node may still have.
+    Abandoned,
+    /// This node has no key that unlocks the newer stored keys.
+    NewUnlockKey,
+    /// A provider failed, for this reason.
+    Provider(String),
+    /// A first start found unsealed rows, and could open none of them.
+    NoRowOpens,
+    /// The database has no table for this label.
+    Unmapped(String),
+    /// The tenant was never created, or was erased.
+    NoTenant,
+    /// The keys or the row kept changing. Try again.
+    Contended,
+    /// A disabled DEK may be destroyed only after this time.
+    TooEarly(Duration),
+    /// The database must be compacted up to this revision before a DEK is destroyed.
+    NotCompacted(u64),
+    /// The census found no sealed value at all.
+    NoRows,
+    /// The census found values under this label that no tenant's keys open.
+    Orphans(String),
+    /// The database shows newer keys than those of the node that was to repair it.
+    Outdated,
+    /// The keys of a rescue are from before a leak.
+    BeforeLeak,
 }
 
 impl DataKeysError {
     pub(super) const fn kind(&self) -> ErrorKind {
         match self {
-            Self::Disabled(_) => ErrorKind::Key,
-            Self::Unsealed => ErrorKind::Corrupted,
-            Self::Undeclared(_) | Self::NotScanned(_) => ErrorKind::Misuse,
+            Self::Disabled(_) | Self::Abandoned | Self::NewUnlockKey | Self::NoRowOpens => {
+                ErrorKind::Key
+            }
+            Self::Provider(_) => ErrorKind::Io,
+            Self::NoTenant => ErrorKind::Missing,
+            Self::Contended => ErrorKind::Busy,
+            Self::Unsealed | Self::NeedsRepair => ErrorKind::Corrupted,
+            Self::Undeclared(_) | Self::NotScanned(_) | Self::Unmapped(_) => ErrorKind::Misuse,
             Self::Reload
             | Self::Older
             | Self::Diverged
             | Self::Foreign
             | Self::TenantExposed
             | Self::InUse { .. }
-            | Self::Strays { .. } => ErrorKind::Expectation,
+            | Self::Strays { .. }
+            | Self::Replaced
+            | Self::Restored
+            | Self::TooEarly(_)
+            | Self::NotCompacted(_)
+            | Self::NoRows
+            | Self::Orphans(_)
+            | Self::Outdated
+            | Self::BeforeLeak => ErrorKind::Expectation,
         }
     }
 }
@@ -101,10 +147,12 @@ impl fmt::Display for DataKeysError {
                 write!(f, "sealed under DEK {id}, which is disabled: enable it, then re-seal")
             }
             Self::TenantExposed => f.write_str(
-                "a leak exposed this tenant's DEKs: rotate it with DataKeys::change_tenant",
+                "a leak exposed this tenant's DEKs: rotate it with SharedKeys::maintain or \
+                 DataKeys::change_tenant",
             ),
             Self::Unsealed => f.write_str(
-                "the bytes are not sealed: during a migration, read them with DataKeys::open_or",
+                "the bytes are not sealed: during a migration, use StartOptions::unsealed or \
+                 DataKeys::open_or",
             ),
             Self::Undeclared(name) => write!(
                 f,
@@ -123,7 +171,74 @@ impl fmt::Display for DataKeysError {
                 f,
                 "no DEK was destroyed: {count} of the items in {name} are not sealed, are damaged or \
                  name an unknown DEK; show the census exactly what seal returned and no other \
-                 tenant's rows, finish the migration, or call Census::ignore_strays"
+                 tenant's rows, finish the migration, or use Permit::Strays or Census::ignore_strays"
+            ),
+            Self::NeedsRepair => f.write_str(
+                "the stored keys are damaged or missing: do not restart the running nodes, and \
+                 call SharedKeys::repair on one; if none is running, take the keys from the \
+                 newest backup",
+            ),
+            Self::Replaced => f.write_str(
+                "the database holds another set of keys: do not restart this node before you have \
+                 saved SharedKeys::stored_keys, with which a new node can rescue the rows",
+            ),
+            Self::Restored => f.write_str(
+                "a restore brought back a key that was dropped or leaked: give this node the \
+                 backup's unlock key, then repeat the key change, or call \
+                 SharedKeys::accept_restore",
+            ),
+            Self::Abandoned => f.write_str(
+                "the row is newer than the restored keys: do not restart this node, and call \
+                 SharedKeys::repair on it",
+            ),
+            Self::NewUnlockKey => f.write_str(
+                "no key of this node unlocks the changed keys: give it the new unlock key with \
+                 SharedKeys::accept",
+            ),
+            Self::Provider(why) => write!(
+                f,
+                "cannot use the provider {why}"
+            ),
+            Self::NoRowOpens => f.write_str(
+                "no keys were created, because none of the existing rows opens: set \
+                 StartOptions::unsealed, and check the old key that it uses",
+            ),
+            Self::Unmapped(label) => write!(
+                f,
+                "this node has no table for the label {label:?}: add it to the database's labels"
+            ),
+            Self::NoTenant => f.write_str(
+                "the tenant has no keys: it was erased, or must be created first",
+            ),
+            Self::Contended => f.write_str(
+                "the keys or the row kept changing: try again",
+            ),
+            Self::TooEarly(left) => write!(
+                f,
+                "no DEK was destroyed: the wait after the disabling ends in {} h",
+                left.as_secs().div_ceil(3600)
+            ),
+            Self::NotCompacted(revision) => write!(
+                f,
+                "no DEK was destroyed: past revisions still need one; compact the database up to \
+                 revision {revision}"
+            ),
+            Self::NoRows => f.write_str(
+                "no DEK was destroyed: the tables show no sealed value; check their names and the \
+                 role, or pass Permit::NoRows",
+            ),
+            Self::Orphans(label) => write!(
+                f,
+                "no DEK was destroyed: {label} has values that no tenant's keys open; delete \
+                 those of erased tenants, or pass Permit::Orphans"
+            ),
+            Self::Outdated => f.write_str(
+                "nothing was repaired: the database shows newer keys than this node has; try the \
+                 other running nodes, and only then Permit::Outdated",
+            ),
+            Self::BeforeLeak => f.write_str(
+                "the other keys are from before a leak, so the rows that they open may be forged: \
+                 if you trust those rows, pass Permit::BeforeLeak",
             ),
         }
     }

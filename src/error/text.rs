@@ -86,6 +86,7 @@ impl fmt::Display for Error {
             Self::Unsynced(source) => {
                 write!(f, "no DEK was dropped because the sync failed: {source}")
             }
+            Self::Database(source) => write!(f, "the database failed: {source}"),
             Self::Random => f.write_str("the system's random generator failed"),
             Self::OutOfMemory => f.write_str("not enough memory"),
             Self::Misuse(misuse) => misuse.fmt(f),

@@ -66,6 +66,11 @@ impl Passphrase {
         Ok(Self { given, others, is_mixed })
     }
 
+    pub(crate) fn duplicate(&self) -> Result<Self> {
+        self.given.check()?;
+        Self::new(self.given.expose().into())
+    }
+
     /// Rejects a passphrase, or costs, that are too weak for a new slot.
     pub(crate) fn check_new(&self, costs: Costs) -> Result<()> {
         const LEAST: usize = 8;

@@ -6,6 +6,7 @@ mod loading;
 mod migration;
 mod model;
 mod sealing;
+mod shared;
 mod slots;
 mod tenants;
 mod vectors;

@@ -1,7 +1,8 @@
 //! Test utilities shared by the nodeseal packages: a linearizability checker, seeded random numbers, a node's store
 //! on any disk, a model of the store, and fixtures for Swarm state and mounts. They panic if setup fails.
 //!
-//! Embedders with storage of their own can check it against the [`rotation`] model.
+//! Embedders with storage of their own can check it against the [`rotation`] model, or against the rules for a
+//! [`database`].
 #![allow(
     clippy::unwrap_used,
     clippy::unwrap_in_result,
@@ -11,6 +12,7 @@
 )]
 
 pub mod capture;
+pub mod database;
 #[cfg(feature = "cluster")]
 pub mod incident;
 pub mod model;

@@ -13,7 +13,7 @@ use super::{Node, dek_of, key, refused, unlock};
 const WITHIN: Duration = Duration::from_secs(600);
 
 /// Masks the secret with its byte. Like a real one, it refuses a blob of another context.
-struct Token(u8);
+pub(super) struct Token(pub(super) u8);
 
 impl Provider for Token {
     fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {

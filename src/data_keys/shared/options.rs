@@ -1,0 +1,149 @@
+//! The caller's choices.
+
+use core::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::report::PassReport;
+use super::unlocker::Unlockers;
+use crate::data_keys::encoded;
+use crate::error::{DataKeysError, Error, Result};
+use crate::key::Credential;
+use crate::keyring::Provider;
+use crate::secret::SecretBytes;
+
+pub(super) const DEFAULT_MAX_AGE: Duration = Duration::from_secs(2);
+
+type Unsealed = dyn Fn(&str, &[u8], &[u8]) -> Option<SecretBytes> + Send + Sync;
+
+/// The options of [`SharedKeys::start`](super::SharedKeys::start).
+///
+/// # Examples
+///
+/// ```
+/// # let unlock_key = nodeseal::UnlockKey::generate()?;
+/// let options = nodeseal::data_keys::StartOptions::new("prod")
+///     .key(unlock_key)
+///     .tenants("tenants")
+///     .max_age(std::time::Duration::from_secs(10))
+///     .unsealed(|_label, _id, plaintext| Some(plaintext.into()))
+///     .progress(|so_far| eprintln!("{} of {} rows", so_far.seen, so_far.total));
+/// # Ok::<(), nodeseal::Error>(())
+/// ```
+#[must_use]
+pub struct StartOptions {
+    pub(super) cluster: String,
+    pub(super) unlockers: Unlockers,
+    pub(super) tenants: Option<String>,
+    pub(super) max_age: Duration,
+    pub(super) unsealed: Option<Box<Unsealed>>,
+    pub(super) progress: Box<dyn Fn(&PassReport) + Send + Sync>,
+}
+
+impl StartOptions {
+    /// Creates the options for the cluster with this name, which follows the rules of [`Identity`](crate::Identity).
+    pub fn new(cluster: &str) -> Self {
+        Self {
+            cluster: cluster.to_owned(),
+            unlockers: Unlockers::default(),
+            tenants: None,
+            max_age: DEFAULT_MAX_AGE,
+            unsealed: None,
+            progress: Box::new(|_| {}),
+        }
+    }
+
+    /// Adds an unlock key, a recovery key or a passphrase. Each is tried. A first start creates the keys for the unlock
+    /// key that was added last.
+    pub fn key(mut self, credential: impl Credential + 'static) -> Self {
+        self.unlockers.add(Arc::new(credential));
+        self
+    }
+
+    /// Adds the provider that was [set](super::SharedKeys::set_provider) under this name. It is asked after each key
+    /// change if no key opens, and must answer `within` this time.
+    pub fn provider(mut self, name: &str, provider: Arc<dyn Provider>, within: Duration) -> Self {
+        self.unlockers.providers.push((name.to_owned(), provider, within));
+        self
+    }
+
+    /// Names the label that holds the keys of tenants. No value can be written under it.
+    pub fn tenants(mut self, label: &str) -> Self {
+        self.tenants = Some(label.to_owned());
+        self
+    }
+
+    /// Sets the time after which a call reads all of the stored keys again; two seconds by default. A reader hears of a
+    /// disabled DEK or a leak within this time, and a writer of damage. Writes are guarded regardless.
+    pub const fn max_age(mut self, age: Duration) -> Self {
+        self.max_age = age;
+        self
+    }
+
+    /// Accepts rows from before encryption. `open` gets a row's label, id and bytes, and returns its value: a copy of
+    /// plaintext, or what your old cipher opens. It returns `None` for a row that does not open.
+    ///
+    /// # Security
+    ///
+    /// Anyone who can write a row can plant a value. Remove this option when the migration is done.
+    pub fn unsealed(
+        mut self,
+        open: impl Fn(&str, &[u8], &[u8]) -> Option<SecretBytes> + Send + Sync + 'static,
+    ) -> Self {
+        self.unsealed = Some(Box::new(open));
+        self
+    }
+
+    /// Calls `report` after each page of a migration, a re-sealing or a rescue.
+    pub fn progress(mut self, report: impl Fn(&PassReport) + Send + Sync + 'static) -> Self {
+        self.progress = Box::new(report);
+        self
+    }
+
+    pub(super) fn open_unsealed(
+        &self,
+        label: &str,
+        id: &[u8],
+        stored: &[u8],
+    ) -> Result<SecretBytes> {
+        let open = self.unsealed.as_ref().ok_or(DataKeysError::Unsealed)?;
+        let value = open(label, id, stored).ok_or(Error::Unauthentic)?;
+        // Sealed again, they would be hidden from every count.
+        if encoded::contains_sealed(value.expose()) {
+            return Err(Error::corrupted(
+                "the row has sealed bytes inside other data: store them alone in a binary column",
+            ));
+        }
+        Ok(value)
+    }
+}
+
+impl fmt::Debug for StartOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StartOptions").field("cluster", &self.cluster).finish_non_exhaustive()
+    }
+}
+
+/// The operator's answer to a refusal of [`destroy`](super::SharedKeys::destroy), [`repair`](super::SharedKeys::repair)
+/// or [`rescue`](super::SharedKeys::rescue). One that is not needed has no effect. `destroy` has an example.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Permit<'a> {
+    /// Destroys DEKs that have been disabled for this long, and not for a week.
+    After(Duration),
+    /// Destroys although the tables show no sealed value. If their rows are only hidden, they are lost.
+    NoRows,
+    /// Destroys although rows are unsealed, damaged or under unknown DEKs. Sealed data inside them is lost.
+    Strays,
+    /// Destroys although values belong to no tenant. If a tenant's row is only hidden, the tenant is lost.
+    Orphans,
+    /// The [encoded census](crate::data_keys::Census::to_bytes) of a place, taken after the disabling. Each tenant needs
+    /// its own.
+    Census(&'a [u8]),
+    /// Repairs although the database shows newer keys. Rows under their DEKs stay unreadable.
+    Outdated,
+    /// Rescues with keys from before a leak. The rows that they open may be forged.
+    BeforeLeak,
+    /// Also rescues the keys of the tenant with this id, which was not erased.
+    Tenant(&'a [u8]),
+}

@@ -1,0 +1,131 @@
+//! What was done, and what is left.
+
+use core::fmt;
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::key::DekId;
+use crate::keyring::SlotStatus;
+
+/// The result of a migration, a re-sealing, a repair or a rescue. [`SharedKeys::maintain`](super::SharedKeys::maintain)
+/// has an example.
+#[derive(Debug, Default)]
+#[must_use = "rows or duties may be left"]
+#[non_exhaustive]
+pub struct PassReport {
+    /// The number of rows that the pass expects to read.
+    pub total: u64,
+    /// The number of rows that it has read.
+    pub seen: u64,
+    /// The number of rows that it sealed or re-sealed.
+    pub replaced: u64,
+    /// The number of rows that it had to leave unchanged.
+    pub left: u64,
+    /// The label and id of the first 1,000 rows that it left, and why.
+    pub listed: Vec<(String, Vec<u8>, Error)>,
+    /// What is left to do. It is filled in at the end.
+    pub duties: Vec<DatabaseDuty>,
+}
+
+/// A step that is left to the operator. Its text says what to do.
+/// [`SharedKeys::maintain`](super::SharedKeys::maintain) has an example.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "kebab-case"))]
+#[non_exhaustive]
+pub enum DatabaseDuty {
+    /// Rows need DEKs that a restore removed. Do not restart this node, and call `repair` on it.
+    Repair,
+    /// Replace or remove this slot, which a leak exposed.
+    ReplaceSlot(SlotStatus),
+    /// Two unlock keys are valid: keep one.
+    KeepUnlockKey,
+    /// The stored keys were repaired. Repeat later key changes, and [dismiss](super::SharedKeys::dismiss) this record.
+    ReviewRepair(String),
+    /// Call `maintain`, which has tenants to rotate, rows to re-seal or DEKs to disable.
+    Maintain,
+    /// This label has so many unsealed rows.
+    Migrate(String, u64),
+    /// This label has so many rows that are damaged or under unknown DEKs.
+    Unreadable(String, u64),
+    /// This label has so many values of tenants whose keys are gone.
+    Orphans(String, u64),
+    /// Rows need this disabled DEK, of the parent or of the tenant with this id.
+    Enable(DekId, Option<Vec<u8>>),
+    /// Re-seal these logs and streams, and then disable the retired DEKs.
+    ResealPlaces(Vec<String>),
+    /// Compact the database up to this revision.
+    Compact(u64),
+    /// Call `destroy` after this time.
+    Destroy(Duration),
+}
+
+impl fmt::Display for DatabaseDuty {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Repair => f.write_str(
+                "rows are newer than the restored keys: do not restart this node, and call repair on it",
+            ),
+            Self::ReplaceSlot(slot) => {
+                let name = slot.provider.clone().unwrap_or_else(|| format!("{:?}", slot.kind));
+                write!(f, "a leak exposed the slot {name}: replace or remove it")
+            }
+            Self::KeepUnlockKey => f.write_str(
+                "two unlock keys are valid: give every node the new one, then apply \
+                 KeyChange::KeepUnlockKey",
+            ),
+            Self::ReviewRepair(record) => write!(
+                f,
+                "the stored keys were repaired from one node's copy: repeat the key changes that it \
+                 never saw, above all a leak, then dismiss the record {}",
+                record.escape_debug()
+            ),
+            Self::Maintain => f.write_str(
+                "older DEKs are still in use: call maintain, and deal with the rows that it leaves",
+            ),
+            Self::Migrate(label, count) => {
+                write!(f, "{label} has unsealed rows ({count}): call migrate")
+            }
+            Self::Unreadable(label, count) => write!(
+                f,
+                "{label} has rows that are damaged or under unknown DEKs ({count}): maintain lists \
+                 them; rescue, overwrite or delete them"
+            ),
+            Self::Orphans(label, count) => write!(
+                f,
+                "{label} has values that no tenant's keys open ({count}): delete them if their tenant \
+                 was erased, or else rescue them"
+            ),
+            Self::Enable(dek, tenant) => {
+                write!(f, "rows need the disabled DEK {dek}")?;
+                tenant.iter().try_for_each(|id| write!(f, " of tenant {}", id.escape_ascii()))?;
+                f.write_str(": unless they may be forged, enable it and call maintain")
+            }
+            Self::ResealPlaces(names) => {
+                write!(f, "re-seal {}, then disable the retired DEKs", names.join(", "))
+            }
+            Self::Compact(revision) => write!(
+                f,
+                "past revisions still hold old keys and rows: compact the database up to revision \
+                 {revision}"
+            ),
+            Self::Destroy(Duration::ZERO) => f.write_str("DEKs are disabled: call destroy"),
+            Self::Destroy(wait) => {
+                write!(f, "DEKs are disabled: call destroy in {} h", wait.as_secs().div_ceil(3600))
+            }
+        }
+    }
+}
+
+/// Writes the counts, and then a line for each listed row and each duty.
+impl fmt::Display for PassReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "sealed {} of {} rows", self.replaced, self.seen)?;
+        if self.left != 0 {
+            write!(f, ", and had to leave {}", self.left)?;
+        }
+        for (label, id, why) in &self.listed {
+            write!(f, "\n  left {} in {label}: {why}", id.escape_ascii())?;
+        }
+        self.duties.iter().try_for_each(|duty| write!(f, "\n  duty: {duty}"))
+    }
+}

@@ -1,0 +1,80 @@
+//! Creating and erasing tenants.
+
+use super::access::{Pages, swap};
+use super::database::{Database, RECORDS, RowChange};
+use super::{ATTEMPTS, SharedKeys};
+use crate::data_keys::head::Stamp;
+use crate::error::{DataKeysError, Error, Result};
+
+/// Returns the id of the empty record which says that the tenant with these keys was erased.
+pub(super) fn erasure(stored: &[u8]) -> Option<Vec<u8>> {
+    Stamp::parse(stored).ok().map(|stamp| format!("erased-{}", stamp.node()).into())
+}
+
+impl<D: Database> SharedKeys<D> {
+    /// Returns a handle that writes, reads and changes DEKs as the tenant `id`. It reads the tenant's row in each call.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::{Database, SharedKeys};
+    /// # async fn example(keys: &SharedKeys<impl Database>) -> nodeseal::Result<()> {
+    /// keys.create_tenant("acme").await?;
+    /// keys.tenant("acme").put("secrets", "acme/token", b"value").await?;
+    /// keys.erase_tenant("acme").await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn tenant(&self, id: impl AsRef<[u8]>) -> Self {
+        Self { tenant: Some(id.as_ref().to_owned()), ..self.clone() }
+    }
+
+    /// Creates the keys of a [tenant](SharedKeys::tenant). Returns `false` if its row already has a value.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`Misuse::State`](crate::Misuse::State) unless
+    /// [`StartOptions::tenants`](super::StartOptions::tenants) is set.
+    pub async fn create_tenant(&self, id: impl AsRef<[u8]>) -> Result<bool> {
+        self.set_tenant(id.as_ref(), true).await
+    }
+
+    /// Deletes the keys of a [tenant](SharedKeys::tenant), so that **none of its values opens again**, except from a
+    /// backup. Returns `false` if it has none.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`SharedKeys::create_tenant`].
+    pub async fn erase_tenant(&self, id: impl AsRef<[u8]>) -> Result<bool> {
+        self.set_tenant(id.as_ref(), false).await
+    }
+
+    async fn set_tenant(&self, id: &[u8], exists: bool) -> Result<bool> {
+        let label = self.check_parent().and_then(|()| self.tenants_label())?;
+        for attempt in 0..ATTEMPTS {
+            let (parent, mut old) = (self.parent().await?, self.row(label, id).await?);
+            // Row-level security may hide the row from a read, but not from a page.
+            let mut pages = Pages::of(label);
+            while old.is_none() && (!exists || attempt > 0) && pages.next(&*self.db).await? {
+                old = pages.rows.iter().find(|row| row.0 == id).map(|row| row.1.clone());
+            }
+            if old.is_some() == exists {
+                return Ok(false);
+            }
+            let create = || parent.keys.create_tenant(&parent.keys.stored, label, id);
+            let new = exists.then(create).transpose()?;
+            self.db
+                .accepts(label, id, new.as_ref().map_or(0, Vec::len))
+                .map_err(Error::Database)?;
+            if let Some(id) = old.as_deref().and_then(erasure) {
+                let record = RowChange { id, old: None, new: Some(Vec::new()) };
+                swap(&*self.db, Vec::new(), RECORDS, vec![record]).await?;
+            }
+            let rows = vec![RowChange { id: id.to_owned(), old, new }];
+            if swap(&*self.db, parent.guards(&parent), label, rows).await? != 0 {
+                return Ok(true);
+            }
+        }
+        Err(DataKeysError::Contended.into())
+    }
+}

@@ -1,0 +1,102 @@
+//! Repairs and rescues.
+
+use super::super::unlock;
+use super::*;
+
+#[test]
+fn a_running_node_repairs_the_keys_and_keeps_the_damaged_bytes() {
+    let (db, keys) = filled();
+    let stored = row(&db, KEYS, "");
+    let flips = [0, 6, 7, 10, 26, 35, 100, stored.len() - 1].map(|at| flipped(&stored, at));
+    let cuts = [0, 20, 40, 255].map(|len| stored[..len].to_vec());
+    for damaged in flips.into_iter().chain(cuts).map(Some).chain([None]) {
+        db.rows().remove(&at(KEYS, ""));
+        damaged.iter().for_each(|bytes| set(&db, KEYS, "", bytes));
+        assert!(ok(keys.get("secrets", "0")).is_some());
+        refused!(block_on(keys.put("secrets", "0", b"lost")), DataKeys(NeedsRepair));
+        assert!(block_on(SharedKeys::start(db.clone(), options(1))).is_err());
+
+        let duties = ok(keys.repair(&[])).duties;
+        let [DatabaseDuty::ReviewRepair(record)] = &duties[..] else { panic!("{duties:?}") };
+        assert_eq!(ok(start(&db, options(1)).dismiss(record)), damaged.unwrap_or_default());
+        assert_whole(&db, 1);
+    }
+}
+
+#[test]
+fn a_node_that_missed_a_change_does_not_repair() {
+    for shown_by in ["the stamp", "the key file", "a row"] {
+        let (db, keys) = filled();
+        let stale = start(&db, options(1));
+        ok(keys.change(KeyChange::Rotate));
+        let damaged = match shown_by {
+            "the stamp" => row(&db, KEYS, "")[..255].into(),
+            "the key file" => flipped(&row(&db, KEYS, ""), 0),
+            _ => block_on(keys.put("secrets", "0", b"0")).map(|()| Vec::new()).unwrap(),
+        };
+        set(&db, KEYS, "", &damaged);
+        let before = backup(&db);
+        refused!(block_on(stale.repair(&[])), DataKeys(Outdated));
+        assert_eq!(backup(&db), before);
+
+        // Even after the override, the newer node has what is missing.
+        let _ = (ok(stale.repair(&[Permit::Outdated])), ok(keys.repair(&[])));
+        assert_whole(&db, 1);
+    }
+}
+
+#[test]
+fn rows_survive_a_restore_of_the_keys_alone() {
+    let (db, keys) = filled();
+    let stored = row(&db, KEYS, "");
+    retire(&keys);
+    set(&db, KEYS, "", &stored);
+    refused!(block_on(keys.get("secrets", "0")), DataKeys(Abandoned));
+    assert_eq!(retire(&keys)[0], DatabaseDuty::Repair);
+    assert_eq!(ok(keys.repair(&[])).replaced, 7);
+    assert_whole(&db, 1);
+}
+
+#[test]
+fn a_set_that_was_made_by_accident_takes_over_the_rows() {
+    let (db, first) = filled();
+    set(&db, KEYS, "", &DataKeys::create("prod", &["secrets"], &key(1)).unwrap());
+    refused!(block_on(first.put("secrets", "0", b"lost")), DataKeys(Replaced));
+    refused!(block_on(first.repair(&[])), DataKeys(Replaced));
+    let second = start(&db, options(1));
+    ok(second.put("secrets", "0", b"0"));
+
+    let report = ok(second.rescue(&unlock(&first.stored_keys()), &[]));
+    assert_eq!((report.replaced, report.left), (5, 1));
+    assert_eq!(
+        ok(second.rescue(&unlock(&first.stored_keys()), &[Permit::Tenant(b"acme")])).left,
+        0
+    );
+    assert_whole(&db, 1);
+}
+
+#[test]
+fn a_backups_keys_rescue_its_rows_but_not_an_erased_tenant() {
+    let (db, keys) = filled();
+    let (parent, its_row) = (unlock(&row(&db, KEYS, "")), row(&db, "tenants", "acme"));
+    let (tenant, before) = (parent.tenant("tenants", "acme", &its_row).unwrap(), backup(&db));
+    let restore_rows =
+        || db.rows().extend(before.clone().into_iter().filter(|(at, _)| at.0 == "secrets"));
+    ok(keys.change(KeyChange::Leaked(&key(2))));
+    retire(&keys);
+    ok(keys.destroy(&[NOW]));
+    restore_rows();
+    for (other, rows) in [(&parent, 6), (&tenant, 3)] {
+        refused!(block_on(keys.rescue(other, &[])), DataKeys(BeforeLeak));
+        assert_eq!(ok(keys.rescue(other, &[Permit::BeforeLeak])).replaced, rows);
+    }
+    assert_whole(&db, 2);
+
+    assert!(ok(keys.erase_tenant("acme")) && !ok(keys.erase_tenant("acme")));
+    restore_rows();
+    set(&db, "tenants", "acme", &its_row);
+    let permits = [Permit::BeforeLeak, Permit::Tenant(b"acme")];
+    assert_eq!(ok(keys.rescue(&parent, &permits)).left, 1);
+    refused!(block_on(keys.rescue(&tenant, &permits)), DataKeys(NoTenant));
+    assert_eq!(opened(&db, &backup(&db), 2), 6);
+}
