@@ -2,15 +2,17 @@
 //!
 //! The files are in `TMPDIR`. On a tmpfs, syncs cost nothing and the cipher's share is largest.
 
-use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use nodeseal::UnlockKey;
-use nodeseal::data_keys::{DekState, KeyChange};
-use own_database::{Database, Keys, PAGE, Redb, Result, Sqlite, Transaction};
+use nodeseal::data_keys::{
+    DatabaseResult as Result, KeyChange, SharedKeys, StartOptions, block_on,
+};
+use own_database::{Embedded, Redb, Sqlite};
 
 const VALUE: [u8; 100] = [b'v'; 100];
+const PAGE: usize = 1000;
 const ROUNDS: usize = 3;
 
 fn main() -> Result<()> {
@@ -20,63 +22,51 @@ fn main() -> Result<()> {
         VALUE.len()
     );
     // The peak is the whole process's, so the database with the smaller cache comes first.
-    measure("SQLite", Sqlite::open, rows)?;
-    measure("redb", Redb::open, rows)
+    measure::<Sqlite>("SQLite", rows)?;
+    measure::<Redb>("redb", rows)
 }
 
-fn measure<D: Database>(name: &str, open: fn(&Path) -> Result<D>, rows: u32) -> Result<()> {
+fn measure<D: Embedded>(name: &str, rows: u32) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (plain, sealed) =
-        (open(&directory.path().join("plain"))?, open(&directory.path().join("sealed"))?);
-    let mut keys = Keys::start(&sealed, UnlockKey::generate()?)?;
+        (D::open(&directory.path().join("plain"))?, D::open(&directory.path().join("sealed"))?);
     for first in (0..rows).step_by(PAGE) {
-        let ids = || (first..rows).take(PAGE).map(|n| format!("row/{n:010}"));
-        plain.write(|tx| ids().try_for_each(|id| tx.put(&id, &VALUE)))?;
-        sealed.write(|tx| ids().try_for_each(|id| keys.put(tx, &id, &VALUE)))?;
+        let page: Vec<_> =
+            (first..rows).take(PAGE).map(|n| (format!("row/{n:010}"), &VALUE[..])).collect();
+        [&plain, &sealed].iter().try_for_each(|db| db.transaction(|tx| D::put(tx, &page)))?;
     }
+    // There is no reader for `maintain` to wait for.
+    let options = StartOptions::new("prod").key(UnlockKey::generate()?).max_age(Duration::ZERO);
+    let keys = block_on(SharedKeys::start(sealed, options.unsealed(|_, _, it| Some(it.into()))))?;
+    rate(rows, || Ok(block_on(keys.migrate(|_, _| None))?.replaced))?;
 
-    // The three take turns, so that a busy machine slows them alike.
-    let mut rates = [const { Vec::new() }; 3];
+    // The two take turns, so that a busy machine slows them alike.
+    let mut rates = [const { Vec::new() }; 2];
     for _ in 0..ROUNDS {
-        rates[0]
-            .push(rate(rows, || rewrite(&plain, |tx, id, _, new| tx.put(id, new).map(|()| true)))?);
-        rates[1].push(rate(rows, || rewrite(&plain, |tx, id, old, new| tx.swap(id, old, new)))?);
-        sealed.write(|tx| keys.change(tx, KeyChange::Rotate))?;
-        rates[2].push(rate(rows, || Ok(keys.reseal(&sealed)?.replaced))?);
+        rates[0].push(rate(rows, || rewrite(&plain))?);
+        block_on(keys.change(KeyChange::Rotate))?;
+        rates[1].push(rate(rows, || Ok(block_on(keys.maintain())?.replaced))?);
     }
-    // This fails if a row was left out.
-    let old = sealed.read(|tx| Ok(keys.reload(&tx.keys()?)?.deks(DekState::Retired)))?;
-    keys.destroy(&sealed, &old)?;
-
-    let [put, swap, reseal] = rates.map(|mut rates| {
+    let [put, reseal] = rates.map(|mut rates| {
         rates.sort_by(f64::total_cmp);
         rates[ROUNDS / 2]
     });
     println!("{name}");
-    println!("  unsealed, overwritten     {put:9.0} rows/s");
-    println!("  unsealed, compared first  {swap:9.0} rows/s");
-    println!(
-        "  re-sealed                 {reseal:9.0} rows/s, {:.2} of the faster",
-        reseal / put.max(swap)
-    );
-    println!("  peak memory so far        {}", peak_memory().as_deref().unwrap_or("unknown"));
+    println!("  unsealed, overwritten  {put:9.0} rows/s");
+    println!("  re-sealed and counted  {reseal:9.0} rows/s, {:.2}×", reseal / put);
+    println!("  peak memory so far     {}", peak_memory().as_deref().unwrap_or("unknown"));
     Ok(())
 }
 
-/// Pages through the rows as `Keys::reseal` does. Each changes, since SQLite skips a write of equal bytes.
-fn rewrite(
-    db: &impl Database,
-    store: impl Fn(&mut dyn Transaction, &str, &[u8], &[u8]) -> Result<bool>,
-) -> Result<u64> {
-    let (mut page, mut replaced) = (db.read(|tx| tx.page(None))?, 0);
-    while let Some((last, _)) = page.last() {
-        db.write(|tx| {
-            page.iter().try_for_each(|(id, old)| {
-                replaced += u64::from(store(tx, id, old, &[!old[0]; VALUE.len()])?);
-                Ok(())
-            })
-        })?;
-        page = db.read(|tx| tx.page(Some(last)))?;
+/// Pages through the rows. Each changes, since SQLite skips a write of equal bytes.
+fn rewrite<D: Embedded>(db: &D) -> Result<u64> {
+    let (mut page, mut replaced) = (block_on(db.page("secrets", None))?, 0);
+    while let Some((last, old)) = page.last() {
+        let new = [!old[0]; VALUE.len()];
+        let rows: Vec<_> = page.iter().map(|(id, _)| (id, &new[..])).collect();
+        db.transaction(|tx| D::put(tx, &rows))?;
+        replaced += u64::try_from(rows.len())?;
+        page = block_on(db.page("secrets", Some(last)))?;
     }
     Ok(replaced)
 }

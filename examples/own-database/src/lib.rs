@@ -1,19 +1,39 @@
-//! Rows of redb and of SQLite, sealed under keys that live beside them. Begin with [`Keys`].
+//! redb and SQLite as the database of `SharedKeys`. Both admit one writer at a time, and need no runtime.
 
-#![expect(
-    clippy::missing_errors_doc,
-    reason = "each call passes on the errors of the database and of nodeseal"
-)]
+#![expect(clippy::missing_errors_doc, reason = "each call passes on the errors of the database")]
 
-mod database;
-mod keys;
+use std::path::Path;
+
+use nodeseal::data_keys::{Database, DatabaseResult, Transaction};
+
 mod on_redb;
 mod on_sqlite;
 
-pub use database::{Database, PAGE, Snapshot, Transaction};
-pub use keys::{CLUSTER, Keys, TABLE};
 pub use on_redb::Redb;
 pub use on_sqlite::Sqlite;
 
-/// A value, or an error of the database or of nodeseal.
-pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+/// The labels, which are also the names of their tables.
+const LABELS: [&str; 2] = ["secrets", "tenants"];
+/// The number of rows in a page.
+const PAGE: usize = 1000;
+
+/// What the program does with its database besides encryption.
+pub trait Embedded: Database + Clone {
+    /// A write transaction.
+    type Transaction<'a>: Transaction<Self>;
+
+    /// Opens or creates the file.
+    fn open(path: &Path) -> DatabaseResult<Self>;
+
+    /// Runs `body`, and commits if it returns `Ok`.
+    fn transaction<T>(
+        &self,
+        body: impl FnOnce(&mut Self::Transaction<'_>) -> DatabaseResult<T>,
+    ) -> DatabaseResult<T>;
+
+    /// Inserts or replaces rows of `secrets`.
+    fn put(tx: &Self::Transaction<'_>, rows: &[(impl AsRef<[u8]>, &[u8])]) -> DatabaseResult<()>;
+
+    /// Removes the free space, which holds replaced rows.
+    fn compact(&self) -> DatabaseResult<()>;
+}

@@ -1,116 +1,134 @@
-//! The database traits for redb, which admits one writer at a time.
+//! redb, which admits one writer at a time.
 
+use std::ops::Bound::{Excluded, Unbounded};
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use redb::{Durability, ReadableDatabase, ReadableTable, Table, TableDefinition};
+use nodeseal::data_keys::{Database, DatabaseResult, GuardedWrite, KEYS, RECORDS, Transaction};
+use redb::{ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
-use crate::{Database, Result, Snapshot, Transaction};
+use crate::{Embedded, LABELS, PAGE};
 
-type Id = &'static str;
-type Bytes = &'static [u8];
+const STORED_KEYS: TableDefinition<'_, (), &[u8]> = TableDefinition::new("keys");
 
-const KEYS: TableDefinition<'_, (), Bytes> = TableDefinition::new("keys");
-const ROWS: TableDefinition<'_, Id, Bytes> = TableDefinition::new("secrets");
-
-/// A redb file. Its clones serve the threads of one process.
+/// A redb file, with a cache of 16 MiB. Only compaction needs the lock.
 #[derive(Debug, Clone)]
-pub struct Redb {
-    /// Only compaction needs the lock.
-    db: Arc<RwLock<redb::Database>>,
-    durability: Durability,
+pub struct Redb(Arc<RwLock<redb::Database>>);
+
+const fn table(label: &str) -> TableDefinition<'_, &'static str, &'static [u8]> {
+    TableDefinition::new(label)
+}
+
+fn get(tx: &WriteTransaction, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+    Ok(match label {
+        KEYS => tx.open_table(STORED_KEYS)?.get(())?.map(|row| row.value().into()),
+        _ => tx.open_table(table(label))?.get(str::from_utf8(id)?)?.map(|row| row.value().into()),
+    })
 }
 
 impl Redb {
-    /// Opens or creates the file, with a cache of 16 MiB.
-    pub fn open(path: &Path) -> Result<Self> {
-        let db = redb::Builder::new().set_cache_size(16 << 20).create(path)?;
-        let db = Self { db: Arc::new(RwLock::new(db)), durability: Durability::Immediate };
-        db.write(|_| Ok(()))?; // creates the tables
-        Ok(db)
-    }
-
-    /// Returns a clone whose commits last only once a durable one follows. The keys need no more care than the rows:
-    /// a crash takes both back to the same commit.
-    #[must_use]
-    pub fn deferred(&self) -> Self {
-        Self { durability: Durability::None, ..self.clone() }
-    }
-
-    /// Removes the free pages, which hold replaced rows.
-    pub fn compact(&self) -> Result<()> {
-        self.db.write().unwrap_or_else(PoisonError::into_inner).compact()?;
-        Ok(())
+    fn db(&self) -> RwLockReadGuard<'_, redb::Database> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Database for Redb {
-    fn read<T>(&self, body: impl FnOnce(&dyn Snapshot) -> Result<T>) -> Result<T> {
-        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
-        let tx = db.begin_read()?;
-        body(&Tables { keys: tx.open_table(KEYS)?, rows: tx.open_table(ROWS)? })
+    fn labels(&self) -> Vec<String> {
+        LABELS.map(String::from).into()
     }
 
-    fn write<T>(&self, body: impl FnOnce(&mut dyn Transaction) -> Result<T>) -> Result<T> {
-        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+    async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        let db = self.db();
+        let tx = db.begin_read()?;
+        Ok(match label {
+            KEYS => tx.open_table(STORED_KEYS)?.get(())?.map(|row| row.value().into()),
+            _ => {
+                tx.open_table(table(label))?.get(str::from_utf8(id)?)?.map(|row| row.value().into())
+            }
+        })
+    }
+
+    async fn page(
+        &self,
+        label: &str,
+        after: Option<&[u8]>,
+    ) -> DatabaseResult<Vec<(Vec<u8>, Vec<u8>)>> {
+        let (db, from) =
+            (self.db(), after.map(str::from_utf8).transpose()?.map_or(Unbounded, Excluded));
+        let table = db.begin_read()?.open_table(table(label))?;
+        let rows = table.range::<&str>((from, Unbounded))?.take(PAGE);
+        rows.map(|row| Ok(row.map(|(id, value)| (id.value().into(), value.value().into()))?))
+            .collect()
+    }
+
+    async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        self.transaction(|tx| {
+            // Opening a table is slow, so that of the rows stays open.
+            let open = if write.label == KEYS { RECORDS } else { &write.label };
+            write.apply(
+                &mut tx.open_table(table(open))?,
+                |rows, label, id| match label == open {
+                    true => Ok(rows.get(str::from_utf8(id)?)?.map(|row| row.value().into())),
+                    false => get(tx, label, id),
+                },
+                |rows, label, id, value| {
+                    match (label, value) {
+                        (KEYS, Some(value)) => drop(tx.open_table(STORED_KEYS)?.insert((), value)?),
+                        (KEYS, None) => drop(tx.open_table(STORED_KEYS)?.remove(())?),
+                        (_, Some(value)) => drop(rows.insert(str::from_utf8(id)?, value)?),
+                        (_, None) => drop(rows.remove(str::from_utf8(id)?)?),
+                    }
+                    Ok(())
+                },
+            )
+        })
+    }
+}
+
+impl Transaction<Redb> for WriteTransaction {
+    async fn guard(
+        &mut self,
+        _: &Redb,
+        label: &str,
+        id: &[u8],
+        _: Option<&[u8]>,
+    ) -> DatabaseResult<Option<Vec<u8>>> {
+        get(self, label, id)
+    }
+}
+
+impl Embedded for Redb {
+    type Transaction<'a> = WriteTransaction;
+
+    fn open(path: &Path) -> DatabaseResult<Self> {
+        let db = Self(Arc::new(redb::Builder::new().set_cache_size(16 << 20).create(path)?.into()));
+        // A write transaction creates the tables that it reads.
+        let mut labels = [KEYS, RECORDS].into_iter().chain(LABELS);
+        db.transaction(|tx| labels.try_for_each(|label| get(tx, label, b"").map(drop)))?;
+        Ok(db)
+    }
+
+    fn transaction<T>(
+        &self,
+        body: impl FnOnce(&mut WriteTransaction) -> DatabaseResult<T>,
+    ) -> DatabaseResult<T> {
+        let db = self.db();
         let mut tx = db.begin_write()?;
-        tx.set_durability(self.durability)?;
-        let result = body(&mut Tables { keys: tx.open_table(KEYS)?, rows: tx.open_table(ROWS)? })?;
+        let result = body(&mut tx)?;
         tx.commit()?;
         Ok(result)
     }
-}
 
-struct Tables<K, R> {
-    keys: K,
-    rows: R,
-}
-
-impl<K: ReadableTable<(), Bytes>, R: ReadableTable<Id, Bytes>> Snapshot for Tables<K, R> {
-    fn keys(&self) -> Result<Vec<u8>> {
-        Ok(self.keys.get(())?.ok_or("the database has no keys")?.value().to_vec())
-    }
-
-    fn get(&self, id: &str) -> Result<Option<Vec<u8>>> {
-        Ok(self.rows.get(id)?.map(|row| row.value().to_vec()))
-    }
-
-    fn scan(&self, from: &str, visit: &mut dyn FnMut(&str, &[u8]) -> bool) -> Result<()> {
-        for entry in self.rows.range(from..)? {
-            let (id, row) = entry?;
-            if !visit(id.value(), row.value()) {
-                break;
-            }
+    fn put(tx: &WriteTransaction, rows: &[(impl AsRef<[u8]>, &[u8])]) -> DatabaseResult<()> {
+        let mut table = tx.open_table(table("secrets"))?;
+        for (id, value) in rows {
+            table.insert(str::from_utf8(id.as_ref())?, value)?;
         }
         Ok(())
     }
-}
 
-impl Transaction for Tables<Table<'_, (), Bytes>, Table<'_, Id, Bytes>> {
-    fn insert_keys_if_absent(&mut self, stored: &[u8]) -> Result<()> {
-        if self.keys.get(())?.is_some() { Ok(()) } else { self.set_keys(stored) }
-    }
-
-    fn set_keys(&mut self, stored: &[u8]) -> Result<()> {
-        self.keys.insert((), stored)?;
-        Ok(())
-    }
-
-    fn put(&mut self, id: &str, row: &[u8]) -> Result<()> {
-        self.rows.insert(id, row)?;
-        Ok(())
-    }
-
-    fn swap(&mut self, id: &str, old: &[u8], new: &[u8]) -> Result<bool> {
-        let Some(mut row) = self.rows.get_mut(id)?.filter(|row| row.value() == old) else {
-            return Ok(false);
-        };
-        row.insert(new)?;
-        Ok(true)
-    }
-
-    fn delete(&mut self, id: &str) -> Result<()> {
-        self.rows.remove(id)?;
+    fn compact(&self) -> DatabaseResult<()> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).compact()?;
         Ok(())
     }
 }

@@ -1,116 +1,136 @@
-//! The database traits for SQLite, where `BEGIN IMMEDIATE` admits one writer at a time.
+//! SQLite, where `BEGIN IMMEDIATE` admits one writer at a time.
 
+use std::future::ready;
 use std::path::Path;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use rusqlite::TransactionBehavior::{Deferred, Immediate};
-use rusqlite::{Connection, ErrorCode, OptionalExtension};
+use nodeseal::data_keys::{Database, DatabaseResult, GuardedWrite, KEYS, RECORDS, Transaction};
+use rusqlite::{Connection, OptionalExtension, TransactionBehavior};
 
-use crate::{Database, Result, Snapshot, Transaction};
+use crate::{Embedded, LABELS, PAGE};
 
-const PATIENCE: Duration = Duration::from_secs(60);
 const SCHEMA: &str = "
     PRAGMA journal_mode = WAL;
     CREATE TABLE IF NOT EXISTS keys (id INTEGER PRIMARY KEY, stored BLOB NOT NULL);
-    CREATE TABLE IF NOT EXISTS secrets (id TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;";
+    CREATE TABLE IF NOT EXISTS records (id TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS secrets (id TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
+    CREATE TABLE IF NOT EXISTS tenants (id TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;";
 
 /// A connection to an SQLite file, which other processes may share.
-#[derive(Debug)]
-pub struct Sqlite(Connection);
+#[derive(Debug, Clone)]
+pub struct Sqlite(Arc<Mutex<Connection>>);
+
+/// Returns the table, the column and the id of a row.
+fn place<'a>(label: &'a str, id: &'a [u8]) -> DatabaseResult<(&'a str, &'a str, &'a str)> {
+    match label {
+        KEYS => Ok(("keys", "stored", "1")),
+        RECORDS => Ok(("records", "value", str::from_utf8(id)?)),
+        _ if LABELS.contains(&label) => Ok((label, "value", str::from_utf8(id)?)),
+        _ => Err("there is no such table".into()),
+    }
+}
+
+fn get(db: &Connection, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+    let (table, column, id) = place(label, id)?;
+    let mut query = db.prepare_cached(&format!("SELECT {column} FROM {table} WHERE id = ?1"))?;
+    Ok(query.query_row([id], |row| row.get(0)).optional()?)
+}
+
+fn set(db: &Connection, label: &str, id: &[u8], value: Option<&[u8]>) -> DatabaseResult<()> {
+    let (table, column, id) = place(label, id)?;
+    let upsert =
+        format!("INSERT INTO {table} VALUES (?1, ?2) ON CONFLICT DO UPDATE SET {column} = ?2");
+    match value {
+        Some(value) => db.prepare_cached(&upsert)?.execute((id, value))?,
+        None => db.execute(&format!("DELETE FROM {table} WHERE id = ?1"), [id])?,
+    };
+    Ok(())
+}
 
 impl Sqlite {
-    /// Opens or creates the file.
-    pub fn open(path: &Path) -> Result<Self> {
-        let (db, start) = (Connection::open(path)?, Instant::now());
-        db.busy_timeout(PATIENCE)?;
-        // Of processes that switch to the WAL at once, SQLite refuses some without waiting.
-        while let Err(error) = db.execute_batch(SCHEMA) {
-            if error.sqlite_error_code() != Some(ErrorCode::DatabaseBusy)
-                || start.elapsed() > PATIENCE
-            {
-                return Err(error.into());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        Ok(Self(db))
-    }
-
-    /// Removes the free pages and empties the WAL. Both hold replaced rows.
-    pub fn compact(&self) -> Result<()> {
-        self.0.execute_batch("VACUUM")?;
-        let start = Instant::now();
-        // The first column is true if another process's checkpoint was in the way.
-        while self.0.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))? {
-            if start.elapsed() > PATIENCE {
-                return Err("the WAL is still in use: compact again".into());
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        Ok(())
+    fn connection(&self) -> MutexGuard<'_, Connection> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Database for Sqlite {
-    fn read<T>(&self, body: impl FnOnce(&dyn Snapshot) -> Result<T>) -> Result<T> {
-        body(&rusqlite::Transaction::new_unchecked(&self.0, Deferred)?)
+    fn labels(&self) -> Vec<String> {
+        LABELS.map(String::from).into()
     }
 
-    fn write<T>(&self, body: impl FnOnce(&mut dyn Transaction) -> Result<T>) -> Result<T> {
-        let mut tx = rusqlite::Transaction::new_unchecked(&self.0, Immediate)?;
+    async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        get(&self.connection(), label, id)
+    }
+
+    async fn page(
+        &self,
+        label: &str,
+        after: Option<&[u8]>,
+    ) -> DatabaseResult<Vec<(Vec<u8>, Vec<u8>)>> {
+        let (db, (table, _, id)) = (self.connection(), place(label, after.unwrap_or_default())?);
+        let follows = if after.is_some() { ">" } else { ">=" };
+        let sql =
+            format!("SELECT id, value FROM {table} WHERE id {follows} ?1 ORDER BY id LIMIT {PAGE}");
+        let mut query = db.prepare_cached(&sql)?;
+        let rows =
+            query.query_map([id], |row| Ok((String::into_bytes(row.get(0)?), row.get(1)?)))?;
+        Ok(rows.collect::<Result<_, _>>()?)
+    }
+
+    async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        self.transaction(|tx| {
+            write.apply(
+                tx,
+                |tx, label, id| get(tx, label, id),
+                |tx, label, id, value| set(tx, label, id, value),
+            )
+        })
+    }
+}
+
+impl Transaction<Sqlite> for rusqlite::Transaction<'_> {
+    /// The transaction is not `Send`, so the read is done before the future is made.
+    fn guard(
+        &mut self,
+        _: &Sqlite,
+        label: &str,
+        id: &[u8],
+        _: Option<&[u8]>,
+    ) -> impl Future<Output = DatabaseResult<Option<Vec<u8>>>> + Send {
+        ready(get(self, label, id))
+    }
+}
+
+impl Embedded for Sqlite {
+    type Transaction<'a> = rusqlite::Transaction<'a>;
+
+    fn open(path: &Path) -> DatabaseResult<Self> {
+        let db = Connection::open(path)?;
+        db.busy_timeout(Duration::from_secs(60))?;
+        db.execute_batch(SCHEMA)?;
+        Ok(Self(Arc::new(Mutex::new(db))))
+    }
+
+    fn transaction<T>(
+        &self,
+        body: impl FnOnce(&mut Self::Transaction<'_>) -> DatabaseResult<T>,
+    ) -> DatabaseResult<T> {
+        let mut db = self.connection();
+        let mut tx = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let result = body(&mut tx)?;
         tx.commit()?;
         Ok(result)
     }
-}
 
-impl Snapshot for rusqlite::Transaction<'_> {
-    fn keys(&self) -> Result<Vec<u8>> {
-        Ok(self.prepare_cached("SELECT stored FROM keys")?.query_row([], |row| row.get(0))?)
+    fn put(tx: &Self::Transaction<'_>, rows: &[(impl AsRef<[u8]>, &[u8])]) -> DatabaseResult<()> {
+        rows.iter().try_for_each(|(id, value)| set(tx, "secrets", id.as_ref(), Some(value)))
     }
 
-    fn get(&self, id: &str) -> Result<Option<Vec<u8>>> {
-        let sql = "SELECT value FROM secrets WHERE id = ?1";
-        Ok(self.prepare_cached(sql)?.query_row([id], |row| row.get(0)).optional()?)
-    }
-
-    fn scan(&self, from: &str, visit: &mut dyn FnMut(&str, &[u8]) -> bool) -> Result<()> {
-        let sql = "SELECT id, value FROM secrets WHERE id >= ?1 ORDER BY id";
-        let mut query = self.prepare_cached(sql)?;
-        let mut rows = query.query([from])?;
-        while let Some(row) = rows.next()? {
-            if !visit(row.get_ref(0)?.as_str()?, row.get_ref(1)?.as_blob()?) {
-                break;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Transaction for rusqlite::Transaction<'_> {
-    fn insert_keys_if_absent(&mut self, stored: &[u8]) -> Result<()> {
-        self.execute("INSERT INTO keys VALUES (1, ?1) ON CONFLICT DO NOTHING", [stored])?;
-        Ok(())
-    }
-
-    fn set_keys(&mut self, stored: &[u8]) -> Result<()> {
-        self.execute("INSERT OR REPLACE INTO keys VALUES (1, ?1)", [stored])?;
-        Ok(())
-    }
-
-    fn put(&mut self, id: &str, row: &[u8]) -> Result<()> {
-        let sql = "INSERT INTO secrets VALUES (?1, ?2) ON CONFLICT DO UPDATE SET value = ?2";
-        self.prepare_cached(sql)?.execute((id, row))?;
-        Ok(())
-    }
-
-    fn swap(&mut self, id: &str, old: &[u8], new: &[u8]) -> Result<bool> {
-        let sql = "UPDATE secrets SET value = ?3 WHERE id = ?1 AND value = ?2";
-        Ok(self.prepare_cached(sql)?.execute((id, old, new))? == 1)
-    }
-
-    fn delete(&mut self, id: &str) -> Result<()> {
-        self.prepare_cached("DELETE FROM secrets WHERE id = ?1")?.execute([id])?;
-        Ok(())
+    fn compact(&self) -> DatabaseResult<()> {
+        let db = self.connection();
+        db.execute_batch("VACUUM")?;
+        let is_busy = db.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))?;
+        if is_busy { Err("the WAL is still in use: compact again".into()) } else { Ok(()) }
     }
 }

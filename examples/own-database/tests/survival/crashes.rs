@@ -1,8 +1,8 @@
 //! Kills of a process that defers redb's syncs.
 
+use crate::released::{Database, Keys, Redb};
 use fastrand::Rng;
 use nodeseal::data_keys::DekState;
-use own_database::{Database, Keys, Redb};
 
 use crate::child::{Child, Role, say, wait};
 use crate::oracle::Oracle;

@@ -1,4 +1,4 @@
-//! No ordinary use of the example's key handling loses or reverts a row.
+//! No ordinary use of the example, or of the released program before it, loses or reverts a row.
 
 #![expect(clippy::unwrap_used, reason = "a test says that it failed by panicking")]
 
@@ -6,6 +6,8 @@ mod child;
 mod crashes;
 mod oracle;
 mod races;
+mod released;
+mod shared;
 mod site;
 mod slips;
 mod stale;

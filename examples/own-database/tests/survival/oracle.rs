@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use own_database::{Database, Keys};
+use crate::released::{Database, Keys};
 
 /// For each row, its last acknowledged value and then the later ones. `None` is an absent row.
 #[derive(Default)]

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::{Barrier, mpsc};
 use std::thread;
 
+use crate::released::{Database, PAGE, Sqlite};
 use nodeseal::data_keys::{DekState, KeyChange};
-use own_database::{Database, PAGE, Sqlite};
 
 use crate::child::{Child, Role, say, wait};
 use crate::oracle::Oracle;

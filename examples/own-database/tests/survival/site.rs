@@ -3,9 +3,9 @@
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 
+use crate::released::{CLUSTER, Database, Keys, Redb, Result, Snapshot, Sqlite, Transaction};
 use nodeseal::data_keys::{DataKeysError, DekState, KeyChange};
 use nodeseal::{DataKeys, DekId, Error, UnlockKey};
-use own_database::{CLUSTER, Database, Keys, Redb, Result, Snapshot, Sqlite, Transaction};
 use tempfile::TempDir;
 
 use crate::oracle::Oracle;
@@ -16,12 +16,12 @@ macro_rules! on_both {
         mod $test {
             #[test]
             fn redb() {
-                super::$test::<own_database::Redb>();
+                super::$test::<$crate::released::Redb>();
             }
 
             #[test]
             fn sqlite() {
-                super::$test::<own_database::Sqlite>();
+                super::$test::<$crate::released::Sqlite>();
             }
         }
     )+};

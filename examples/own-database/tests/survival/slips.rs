@@ -1,7 +1,7 @@
 //! Slips of the caller, after which a destruction must be refused.
 
+use crate::released::{Database, Result, Snapshot, Sqlite, TABLE, Transaction};
 use nodeseal::data_keys::{DataKeysError, KeyChange};
-use own_database::{Database, Result, Snapshot, Sqlite, TABLE, Transaction};
 
 use crate::site::{Engine, Site, id, on_both, refusal, renew, rotate};
 

@@ -1,8 +1,8 @@
 //! Nodes whose loaded keys are no longer the stored ones.
 
+use crate::released::{CLUSTER, Database, Result, TABLE};
 use nodeseal::data_keys::{DataKeysError, KeyChange};
 use nodeseal::{DataKeys, Error, ErrorKind, UnlockKey};
-use own_database::{CLUSTER, Database, Result, TABLE};
 
 use crate::site::{Engine, Site, id, on_both, refusal, renew, rotate, stored};
 

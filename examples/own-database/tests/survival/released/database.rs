@@ -1,6 +1,6 @@
-//! The little that [`Keys`](crate::Keys) asks of a database: transactions over the stored keys and a table of rows.
+//! The little that [`Keys`](super::Keys) asks of a database: transactions over the stored keys and a table of rows.
 
-use crate::Result;
+use super::Result;
 
 /// The number of rows that re-sealing holds in memory, and replaces in one transaction.
 pub const PAGE: usize = 1000;

@@ -4,7 +4,7 @@ use nodeseal::data_keys::{DekState, KeyChange, Resealer};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{DataKeys, DekId, UnlockKey};
 
-use crate::{Database, Result, Snapshot, Transaction};
+use super::{Database, Result, Snapshot, Transaction};
 
 /// The name of the cluster, to which the stored keys are bound.
 pub const CLUSTER: &str = "prod";
