@@ -27,6 +27,7 @@ jobs:
           - format dependencies
           - lint providers api
           - test databases docs root live nemesis
+          - servers
           - fuzz
     steps:
       - uses: actions/checkout@v6
@@ -62,6 +63,7 @@ jobs:
           - dist
           - reproducible
           - faults
+          - servers
           - fuzz
           - schedules
           - miri

@@ -1,0 +1,253 @@
+//! The requests, for the version of the client that the parent module names.
+
+use std::fmt;
+use std::sync::Arc;
+
+use nodeseal::data_keys::{
+    DataKeysError, Database, DatabaseResult, GuardedWrite, KEYS, RowChange, RowGuard, Transaction,
+};
+
+use super::client::CompareOp::{Equal, Greater, Less};
+use super::client::{
+    Client, Compare, Error, GetOptions, KeyValue, KvClient, PutOptions, Txn, TxnOp, TxnOpResponse,
+    TxnResponse,
+};
+use crate::prefixes::{Prefixes, end_of};
+
+const PAGE_ROWS: i64 = 256;
+/// The length of the longest key, in bytes.
+const MAX_KEY: usize = 2 << 10;
+/// The part of a request that is kept for guards, keys and comparisons, in bytes.
+const RESERVE: usize = 24 << 10;
+/// The length of a sealed value's start that is compared, in bytes. It includes the nonce and the tag.
+const COMPARED: usize = 128;
+/// gRPC's code for a response that is too large, and for a revision that is compacted or in the future.
+const OUT_OF_RANGE: i32 = 11;
+
+/// A client, and the prefixes in its cluster. It never compacts, and its writes keep a key's lease.
+///
+/// A key has at most 2 KiB, and a sealed value 24 KiB less than a request.
+#[derive(Clone)]
+pub struct Etcd {
+    kv: KvClient,
+    prefixes: Arc<Prefixes>,
+}
+
+/// The guards of the values that were [sealed in](nodeseal::data_keys::SharedKeys::seal_in) it.
+#[derive(Debug)]
+#[must_use = "sealed values must be stored through `commit`"]
+pub struct GuardedTxn {
+    db: Etcd,
+    guards: Vec<RowGuard>,
+}
+
+/// Tests the value itself, because a restore makes etcd use the same revisions again.
+fn continues(key: &[u8], start: &[u8]) -> [Compare; 2] {
+    [Compare::value(key, Greater, start), Compare::value(key, Less, end_of(start))]
+}
+
+fn is_out_of_range(error: &Error) -> bool {
+    matches!(error, Error::GRpcStatus(status) if status.code() as i32 == OUT_OF_RANGE)
+}
+
+impl Etcd {
+    /// Uses the connection of `client`. It sends no request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if prefixes overlap, a label is named twice, or the limits are too low.
+    pub fn new(client: &Client, prefixes: Prefixes) -> DatabaseResult<Self> {
+        prefixes.check()?;
+        let kv = client
+            .kv_client()
+            .max_decoding_message_size(prefixes.max_request_bytes.saturating_add(4 << 20));
+        Ok(Self { kv, prefixes: Arc::new(prefixes) })
+    }
+
+    /// Begins a transaction for your own comparisons and operations.
+    pub fn transaction(&self) -> GuardedTxn {
+        GuardedTxn { db: self.clone(), guards: Vec::new() }
+    }
+
+    /// Runs the transactions in one step. Returns no response if a guard fails.
+    async fn guarded(
+        &self,
+        guards: &[RowGuard],
+        txns: Vec<Txn>,
+    ) -> DatabaseResult<Vec<TxnResponse>> {
+        let mut compares = Vec::new();
+        for guard in guards {
+            compares.extend(continues(&self.prefixes.key(&guard.label, &guard.id)?, &guard.stamp));
+        }
+        let txn =
+            Txn::new().when(compares).and_then(Vec::from_iter(txns.into_iter().map(TxnOp::txn)));
+        let responses = self.kv.clone().txn(txn).await?.op_responses().into_iter();
+        Ok(responses
+            .filter_map(|it| if let TxnOpResponse::Txn(it) = it { Some(it) } else { None })
+            .collect())
+    }
+
+    async fn read(&self, key: &[u8], options: GetOptions) -> Result<Option<KeyValue>, Error> {
+        Ok(self.kv.clone().get(key, Some(options)).await?.take_kvs().pop())
+    }
+
+    /// Returns the transaction that changes one row, or `None` if the row has changed already.
+    async fn change(
+        &self,
+        key: &[u8],
+        row: &RowChange,
+        overwrites: bool,
+    ) -> Result<Option<Txn>, Error> {
+        let exists = match overwrites {
+            true => self.read(key, GetOptions::new().with_keys_only()).await?.is_some(),
+            false => row.old.is_some(),
+        };
+        let compares = match row.old.as_deref().filter(|_| !overwrites) {
+            None => vec![Compare::version(key, if exists { Greater } else { Equal }, 0)],
+            Some(old) if old.len() <= COMPARED && nodeseal::DataKeys::is_sealed(old) => {
+                vec![Compare::value(key, Equal, old)]
+            }
+            Some(old) if nodeseal::DataKeys::is_sealed(old) => {
+                continues(key, &old[..COMPARED]).into()
+            }
+            // Comparing plaintext would double the request, and copy it into etcd's write-ahead log.
+            Some(old) => match self.read(key, GetOptions::new()).await? {
+                Some(found) if found.value() == old => {
+                    vec![Compare::mod_revision(key, Equal, found.mod_revision())]
+                }
+                _ => return Ok(None),
+            },
+        };
+        let operation = match row.new.as_deref() {
+            Some(new) => {
+                TxnOp::put(key, new, exists.then(|| PutOptions::new().with_ignore_lease()))
+            }
+            None => TxnOp::delete(key, None),
+        };
+        Ok(Some(Txn::new().when(compares).and_then([operation])))
+    }
+}
+
+impl Database for Etcd {
+    fn labels(&self) -> Vec<String> {
+        self.prefixes.labels()
+    }
+
+    async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        let found = self.read(&self.prefixes.key(label, id)?, GetOptions::new()).await?;
+        Ok(found.map(|found| found.into_key_value().1))
+    }
+
+    async fn page(
+        &self,
+        label: &str,
+        after: Option<&[u8]>,
+    ) -> DatabaseResult<Vec<(Vec<u8>, Vec<u8>)>> {
+        let (prefix, omitted) = self.prefixes.prefix(label)?;
+        let from =
+            after.map_or(Ok(prefix.into()), |id| self.prefixes.key(label, &[id, &[0]].concat()))?;
+        let mut limit = PAGE_ROWS;
+        let mut page = loop {
+            let options = GetOptions::new().with_range(end_of(prefix)).with_limit(limit);
+            match self.kv.clone().get(&from[..], Some(options)).await {
+                Err(error) if is_out_of_range(&error) && limit > 1 => limit /= 4,
+                page => break page?,
+            }
+        };
+        let rows = page.take_kvs().into_iter().map(KeyValue::into_key_value);
+        Ok(rows.map(|(key, value)| (key.into_iter().skip(omitted).collect(), value)).collect())
+    }
+
+    async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        let Prefixes { max_request_bytes, max_txn_ops, .. } = *self.prefixes;
+        let (mut txns, mut size, mut responses) = (Vec::new(), RESERVE, Vec::new());
+        for row in &write.rows {
+            let key = self.prefixes.key(&write.label, &row.id)?;
+            let more = 3 * (key.len() + COMPARED) + row.new.as_ref().map_or(0, Vec::len);
+            // The operations of a nested transaction count against what the outer one leaves.
+            if !txns.is_empty()
+                && (size + more > max_request_bytes || txns.len() == max_txn_ops / 2)
+            {
+                responses.extend(self.guarded(&write.guards, std::mem::take(&mut txns)).await?);
+                size = RESERVE;
+            }
+            txns.extend(self.change(&key, row, write.overwrites).await?);
+            size += more;
+        }
+        responses.extend(self.guarded(&write.guards, txns).await?);
+        Ok(responses.iter().filter(|response| response.succeeded()).count())
+    }
+
+    fn accepts(&self, label: &str, id: &[u8], len: usize) -> DatabaseResult<()> {
+        let limit = self.prefixes.max_request_bytes - RESERVE;
+        if self.prefixes.key(label, id)?.len() > MAX_KEY || len > limit {
+            return Err(
+                format!("a key may have {MAX_KEY} bytes, and a sealed value {limit}").into()
+            );
+        }
+        Ok(())
+    }
+
+    async fn revision(&self) -> DatabaseResult<u64> {
+        let options = Some(GetOptions::new().with_count_only());
+        let response = self.kv.clone().get(self.prefixes.key(KEYS, &[])?, options).await?;
+        Ok(response.header().ok_or("etcd sent no revision")?.revision().try_into()?)
+    }
+
+    async fn is_compacted(&self, revision: u64) -> DatabaseResult<bool> {
+        let before =
+            GetOptions::new().with_count_only().with_revision(i64::try_from(revision)? - 1);
+        match self.read(&self.prefixes.key(KEYS, &[])?, before).await {
+            Err(error) if is_out_of_range(&error) => Ok(revision <= self.revision().await?),
+            read => Ok(read.map(|_| false)?),
+        }
+    }
+}
+
+impl fmt::Debug for Etcd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Etcd").field("prefixes", &self.prefixes).finish_non_exhaustive()
+    }
+}
+
+impl GuardedTxn {
+    /// Runs `txn` if the keys are still those that sealed its values, and returns its response. etcd leaves the header
+    /// of that response empty, so take the revision from the responses of its operations.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`DataKeysError::Contended`], whose kind is `Busy`, if the keys have changed. Nothing was written then:
+    /// seal again in a new transaction. The client's errors arrive as [`nodeseal::Error::Database`].
+    pub async fn commit(self, txn: Txn) -> nodeseal::Result<TxnResponse> {
+        let responses = self.db.guarded(&self.guards, vec![txn]).await;
+        responses.map_err(nodeseal::Error::Database)?.pop().ok_or(DataKeysError::Contended.into())
+    }
+}
+
+impl Transaction<Etcd> for GuardedTxn {
+    async fn guard(
+        &mut self,
+        db: &Etcd,
+        label: &str,
+        id: &[u8],
+        stamp: Option<&[u8]>,
+    ) -> DatabaseResult<Option<Vec<u8>>> {
+        let key = db.prefixes.key(label, id)?;
+        let stored = match stamp {
+            Some(stamp)
+                if db
+                    .kv
+                    .clone()
+                    .txn(Txn::new().when(continues(&key, stamp)))
+                    .await?
+                    .succeeded() =>
+            {
+                Some(stamp.to_owned())
+            }
+            _ => db.get(label, id).await?,
+        };
+        let guard = stored.as_ref().map(|stored| RowGuard::new(label, id, stored));
+        self.guards.extend(guard.filter(|guard| !self.guards.contains(guard)));
+        Ok(stored)
+    }
+}

@@ -1,0 +1,260 @@
+//! The database for `sqlx` 0.9.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nodeseal::data_keys::{
+    Database, DatabaseResult, GuardedWrite, KEYS, RECORDS, RowChange, Transaction,
+};
+use sha2::{Digest, Sha256};
+use sqlx::postgres::PgArguments;
+use sqlx::{Arguments, AssertSqlSafe, PgPool, PgTransaction};
+
+use crate::id::IdType;
+use crate::sql::{self, Table, quote};
+use crate::tables::Tables;
+
+const FIRST_STALL: Duration = Duration::from_millis(100);
+const TRIES: usize = 20;
+
+/// A pool of connections to the primary, and the tables in it. Its transactions work with
+/// [`SharedKeys::seal_in`](nodeseal::data_keys::SharedKeys::seal_in).
+///
+/// The client's errors arrive as [`nodeseal::Error::Database`], and downcast to [`sqlx::Error`].
+///
+/// # Examples
+///
+/// ```
+/// use nodeseal::data_keys::{DatabaseResult, SharedKeys, StartOptions};
+/// use nodeseal_postgres::{Column, IdBytes, Tables, sqlx_0_9::Postgres};
+///
+/// async fn start(pool: sqlx::PgPool, key: nodeseal::UnlockKey) -> DatabaseResult<SharedKeys<Postgres>> {
+///     let column = Column::new("secrets", "value", "name", IdBytes::Text);
+///     let db = Postgres::new(pool, Tables::new().label("secrets", column)).await?;
+///     Ok(SharedKeys::start(db, StartOptions::new("prod").key(key)).await?)
+/// }
+/// ```
+#[derive(Debug, Clone)]
+pub struct Postgres {
+    pool: PgPool,
+    tables: Arc<BTreeMap<String, Table>>,
+    keys_id: String,
+    begin: String,
+    max_stall: Duration,
+}
+
+fn has_code(error: &sqlx::Error, codes: &[&str]) -> bool {
+    error
+        .as_database_error()
+        .and_then(|error| error.code())
+        .is_some_and(|code| codes.contains(&&*code))
+}
+
+fn altered(table: &Table) -> String {
+    format!("{} did not store a row as it was given: check its triggers", table.name)
+}
+
+impl Postgres {
+    /// Looks the columns up in the catalog. It creates nothing. Call it again after you change their types.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a column is missing or is not as [`Column::new`](crate::Column::new) demands, or if a label or a column
+    /// is named twice.
+    pub async fn new(pool: PgPool, tables: Tables) -> DatabaseResult<Self> {
+        let Tables { keys: (keys, keys_id), records, mut labels, role, max_stall } = tables;
+        labels.extend([(RECORDS.into(), records), (KEYS.into(), keys)]);
+        let mut tables = BTreeMap::new();
+        for (label, column) in labels {
+            let schema = column.schema.as_ref().map(|schema| quote(schema) + ".");
+            let name = schema.unwrap_or_default() + &quote(&column.table);
+            let query =
+                sqlx::query_as(sql::DESCRIBE).bind(name).bind(&column.id).bind(&column.value);
+            let table = Table::new(&column, query.fetch_optional(&pool).await?)?;
+            let is_same =
+                |other: &Table| (&other.name, &other.value) == (&table.name, &table.value);
+            if tables.contains_key(&label) || tables.values().any(is_same) {
+                return Err(format!("the label {label:?} or its column is named twice").into());
+            }
+            if label == RECORDS && (table.is_text || table.id_type != IdType::Text) {
+                return Err(format!("{} needs text ids and bytea values", table.name).into());
+            }
+            tables.insert(label, table);
+        }
+        let begin = sql::begin(role.as_deref());
+        Ok(Self { pool, tables: Arc::new(tables), keys_id, begin, max_stall })
+    }
+
+    fn table(&self, label: &str) -> DatabaseResult<&Table> {
+        self.tables.get(label).ok_or_else(|| format!("no column has the label {label:?}").into())
+    }
+
+    fn id(&self, label: &str, id: &[u8]) -> DatabaseResult<String> {
+        if label == KEYS { Ok(self.keys_id.clone()) } else { self.table(label)?.id_text(id) }
+    }
+
+    async fn begin(&self, more: &str) -> sqlx::Result<PgTransaction<'static>> {
+        self.pool.begin_with(AssertSqlSafe(format!("{}{more}", self.begin))).await
+    }
+
+    /// Adds the guards' parameters, and returns their conditions.
+    fn guards(&self, write: &GuardedWrite, arguments: &mut PgArguments) -> DatabaseResult<String> {
+        let mut conditions = String::new();
+        for guard in &write.guards {
+            conditions += &self.table(&guard.label)?.guard(arguments.len() + 1);
+            arguments.add(self.id(&guard.label, &guard.id)?)?;
+            arguments.add(&guard.stamp)?;
+        }
+        Ok(conditions)
+    }
+
+    async fn put(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        let (table, mut changed) = (self.table(&write.label)?, 0);
+        for row in &write.rows {
+            let mut arguments = PgArguments::default();
+            arguments.add(self.id(&write.label, &row.id)?)?;
+            arguments.add(&row.new)?;
+            let sql = AssertSqlSafe(table.put(&self.guards(write, &mut arguments)?));
+            changed += match sqlx::query_with(sql, arguments).execute(&self.pool).await {
+                Err(error) if has_code(&error, &["22012"]) => return Err(altered(table).into()),
+                done => usize::try_from(done?.rows_affected())?,
+            };
+        }
+        Ok(changed)
+    }
+
+    /// Waits for locks only briefly, and then lets the writers through for as long. A transaction of the caller is thus
+    /// neither stalled nor, as a rule, made the victim of a deadlock.
+    async fn swap(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        let mut stall = FIRST_STALL.min(self.max_stall);
+        for _ in 0..TRIES {
+            match self.try_swap(write, stall).await {
+                Err(error)
+                    if error.downcast_ref().is_some_and(|it| has_code(it, &["55P03", "40P01"])) => {
+                }
+                done => return done,
+            }
+            // The server sleeps, because this package has no runtime of its own.
+            sqlx::query("SELECT pg_sleep($1)")
+                .bind(stall.as_secs_f64())
+                .execute(&self.pool)
+                .await?;
+            stall = self.max_stall.min(stall * 2);
+        }
+        Err("open transactions kept their locks: end them, or raise Tables::max_stall, and try again".into())
+    }
+
+    async fn try_swap(&self, write: &GuardedWrite, stall: Duration) -> DatabaseResult<usize> {
+        // The second limit frees the locks of a node that hangs.
+        let mut start = format!(
+            "; SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = '10s'",
+            stall.as_millis()
+        );
+        if write.changes_keys() {
+            // New FOR SHARE locks overtake an update that waits for a row, but they queue behind a table's lock.
+            start += &format!("; LOCK TABLE {} IN EXCLUSIVE MODE", self.table(KEYS)?.name);
+        }
+        let mut by_kind: BTreeMap<_, (Vec<_>, Vec<_>, Vec<_>)> = BTreeMap::new();
+        for RowChange { id, old, new } in &write.rows {
+            let row = (
+                self.id(&write.label, id)?,
+                old.as_ref().map(|old| Sha256::digest(old).0),
+                new.as_deref(),
+            );
+            by_kind.entry((old.is_some(), new.is_some())).or_default().extend([row]);
+        }
+        let (table, mut changed) = (self.table(&write.label)?, 0);
+        let mut tx = self.begin(&start).await?;
+        for ((had_value, gets_value), (ids, old, new)) in by_kind {
+            let mut arguments = PgArguments::default();
+            arguments.add(ids)?;
+            arguments.add(old)?;
+            arguments.add(new)?;
+            let sql = table.swap(had_value, gets_value, &self.guards(write, &mut arguments)?);
+            let query = sqlx::query_as_with(AssertSqlSafe(sql), arguments);
+            let (count, is_whole): (i64, bool) = query.fetch_one(&mut *tx).await?;
+            if !is_whole {
+                return Err(altered(table).into());
+            }
+            changed += usize::try_from(count)?;
+        }
+        tx.commit().await?;
+        Ok(changed)
+    }
+
+    /// Returns `Some(None)` for NULL.
+    async fn row(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Option<Vec<u8>>>> {
+        let query = sqlx::query_scalar(AssertSqlSafe(self.table(label)?.get()));
+        let query = query.bind(self.id(label, id)?);
+        if label != KEYS && label != RECORDS {
+            return Ok(query.fetch_optional(&self.pool).await?);
+        }
+        let mut tx = self.begin("").await?;
+        let row = query.fetch_optional(&mut *tx).await?;
+        tx.commit().await?;
+        Ok(row)
+    }
+}
+
+impl Database for Postgres {
+    fn labels(&self) -> Vec<String> {
+        self.tables.keys().filter(|label| *label != KEYS && *label != RECORDS).cloned().collect()
+    }
+
+    async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        Ok(self.row(label, id).await?.flatten())
+    }
+
+    async fn page(
+        &self,
+        label: &str,
+        after: Option<&[u8]>,
+    ) -> DatabaseResult<Vec<(Vec<u8>, Vec<u8>)>> {
+        let table = self.table(label)?;
+        let query = sqlx::query_as(AssertSqlSafe(table.page(after.is_none())));
+        let query = query.bind(after.map(|id| table.id_text(id)).transpose()?);
+        // Without statistics, as after a restore, the planner would sort the whole table for each page.
+        let mut tx = self.begin("; SET LOCAL enable_sort = off").await?;
+        let rows: Vec<(String, Vec<u8>)> = query.fetch_all(&mut *tx).await?;
+        tx.commit().await?;
+        rows.into_iter().map(|(id, value)| Ok((table.id_bytes(id)?, value))).collect()
+    }
+
+    async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        let table = self.table(&write.label)?;
+        let changed =
+            if write.overwrites { self.put(write).await? } else { self.swap(write).await? };
+        if let [RowChange { id, old: None, .. }] = &write.rows[..]
+            && changed == 0
+            && !table.is_insertable
+            && self.row(&write.label, id).await?.is_none()
+        {
+            return Err(format!(
+                "a new row of {} needs more columns: insert it yourself",
+                table.name
+            )
+            .into());
+        }
+        Ok(changed)
+    }
+
+    fn accepts(&self, label: &str, id: &[u8], len: usize) -> DatabaseResult<()> {
+        self.id(label, id)?;
+        self.table(label)?.check_len(len)
+    }
+}
+
+impl Transaction<Postgres> for PgTransaction<'_> {
+    async fn guard(
+        &mut self,
+        db: &Postgres,
+        label: &str,
+        id: &[u8],
+        stamp: Option<&[u8]>,
+    ) -> DatabaseResult<Option<Vec<u8>>> {
+        let query = sqlx::query_scalar(AssertSqlSafe(db.table(label)?.lock()));
+        let query = query.bind(db.id(label, id)?).bind(stamp);
+        Ok(query.fetch_optional(&mut **self).await?.flatten())
+    }
+}

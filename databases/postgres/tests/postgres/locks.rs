@@ -1,0 +1,74 @@
+//! Key changes among the caller's transactions.
+
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_changes_get_past_transactions_that_always_overlap() {
+    let (site, keys) = Site::with_rows(1).await;
+    keys.create_tenant("acme").await.unwrap();
+    let mut writers = JoinSet::<()>::new();
+    for n in 0..16 {
+        let (pool, acme) = (site.pool.clone(), keys.tenant("acme"));
+        writers.spawn(async move {
+            loop {
+                let mut tx = pool.begin().await.unwrap();
+                acme.seal_in(&mut tx, "secrets", "a", b"").await.unwrap();
+                sleep(Duration::from_millis(150 + 7 * n)).await;
+                tx.commit().await.unwrap();
+            }
+        });
+    }
+    sleep(Duration::from_secs(1)).await;
+    let mut changes = JoinSet::new();
+    for keys in [site.node().await, site.node().await, keys.tenant("acme")] {
+        changes.spawn(async move { keys.change(KeyChange::Rotate).await.unwrap() });
+    }
+    changes.join_all().await;
+    assert!(writers.try_join_next().is_none());
+    assert_eq!(site.stored_keys(1).await.status().deks.len(), 3);
+}
+
+#[tokio::test]
+async fn a_transaction_that_stays_open_stops_the_change_but_no_writer() {
+    let (site, keys) = Site::with_rows(1).await;
+    let mut open = site.pool.begin().await.unwrap();
+    keys.seal_in(&mut open, "secrets", "a", b"").await.unwrap();
+    let hasty = start(&site.pool, tables().max_stall(Duration::from_millis(50))).await.unwrap();
+    let change = tokio::spawn(async move { hasty.change(KeyChange::Rotate).await });
+    while !change.is_finished() {
+        keys.put("secrets", "1", b"1").await.unwrap();
+    }
+    assert!(matches!(change.await.unwrap(), Err(Error::Database(_))));
+    assert_eq!(site.stored_keys(1).await.status().generation, 1);
+}
+
+#[tokio::test]
+async fn a_snapshot_from_before_a_key_change_gets_a_serialization_failure() {
+    let (site, keys) = Site::with_rows(1).await;
+    let mut tx =
+        site.pool.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+    renew(&site.node().await).await;
+    assert_eq!(sql_state(keys.seal_in(&mut tx, "secrets", "a", b"").await), "40001");
+}
+
+#[tokio::test]
+async fn one_connection_suffices_and_survives_timeouts() {
+    let (site, other) = Site::with_rows(30).await;
+    let pool = PgPoolOptions::new().max_connections(1).connect(&site.server.url()).await.unwrap();
+    let keys = start(&pool, tables()).await.unwrap();
+    for millis in 0..60 {
+        _ = timeout(Duration::from_millis(millis * 3), renew(&keys)).await;
+        let mut tx = pool.begin().await.unwrap();
+        let query = sqlx::query_as(
+            "SELECT current_setting('row_security'), value FROM secrets WHERE id = '1'",
+        );
+        let (row_security, stored): (String, Vec<u8>) = query.fetch_one(&mut *tx).await.unwrap();
+        assert_eq!(row_security, "on");
+        assert_eq!(keys.open_in(&mut tx, "secrets", "1", &stored).await.unwrap().expose(), b"1");
+    }
+    renew(&other).await;
+    assert_eq!(site.whole_rows(1).await, 30);
+}

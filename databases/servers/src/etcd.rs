@@ -1,0 +1,103 @@
+//! etcd.
+
+use std::fs;
+use std::process::{Child, Command};
+
+use tempfile::TempDir;
+
+use crate::{free_port, run, spawn, wait_until};
+
+/// A running etcd cluster.
+#[derive(Debug)]
+pub struct EtcdCluster {
+    directory: TempDir,
+    /// The members' URLs for clients.
+    pub endpoints: Vec<String>,
+    peers: Vec<String>,
+    processes: Vec<Option<Child>>,
+}
+
+impl EtcdCluster {
+    /// Starts an empty cluster, and waits until it answers.
+    #[must_use]
+    pub fn start(members: usize) -> Self {
+        let urls = || (0..members).map(|_| format!("http://127.0.0.1:{}", free_port())).collect();
+        let (directory, processes) =
+            (tempfile::tempdir().unwrap(), (0..members).map(|_| None).collect());
+        let mut cluster = Self { directory, endpoints: urls(), peers: urls(), processes };
+        cluster.resume();
+        cluster
+    }
+
+    /// Runs `etcdctl` against this cluster, in its directory, and returns the output.
+    pub fn etcdctl(&self, args: &[&str]) -> String {
+        run(self.client().args(args)).unwrap()
+    }
+
+    /// Kills the leader.
+    pub fn kill_leader(&mut self) {
+        let status = self.etcdctl(&["endpoint", "status"]);
+        let leader = status.lines().find(|line| line.contains("true")).unwrap();
+        self.kill(self.endpoints.iter().position(|url| leader.starts_with(url)).unwrap());
+    }
+
+    /// Replaces all members' data with a file that `snapshot save` wrote.
+    pub fn restore(&mut self, file: &str) {
+        for member in 0..self.peers.len() {
+            self.kill(member);
+            fs::remove_dir_all(self.directory.path().join(format!("m{member}"))).unwrap();
+            run(self.client().args(["snapshot", "restore", file]).args(self.identity(member)))
+                .unwrap();
+        }
+        self.resume();
+    }
+
+    /// Starts the members that are not running.
+    pub fn resume(&mut self) {
+        let log = self.directory.path().join("log");
+        for member in 0..self.peers.len() {
+            let (mut command, url) = (self.command("etcd"), &self.endpoints[member]);
+            command.args(self.identity(member)).args(["--listen-peer-urls", &self.peers[member]]);
+            command.args(["--listen-client-urls", url, "--advertise-client-urls", url]);
+            self.processes[member].get_or_insert_with(|| spawn(&mut command, &log));
+        }
+        wait_until(&log, || run(self.client().args(["endpoint", "health"])));
+    }
+
+    fn identity(&self, member: usize) -> [String; 4] {
+        let all: Vec<_> =
+            self.peers.iter().enumerate().map(|(n, url)| format!("m{n}={url}")).collect();
+        [
+            format!("--name=m{member}"),
+            format!("--data-dir=m{member}"),
+            format!("--initial-cluster={}", all.join(",")),
+            format!("--initial-advertise-peer-urls={}", self.peers[member]),
+        ]
+    }
+
+    fn kill(&mut self, member: usize) {
+        if let Some(mut process) = self.processes[member].take() {
+            _ = process.kill();
+            _ = process.wait();
+        }
+    }
+
+    fn client(&self) -> Command {
+        let mut command = self.command("etcdctl");
+        command.args(["--command-timeout=60s", "--endpoints", &self.endpoints.join(",")]);
+        command
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(&self.directory).env_clear();
+        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command
+    }
+}
+
+impl Drop for EtcdCluster {
+    fn drop(&mut self) {
+        (0..self.peers.len()).for_each(|member| self.kill(member));
+    }
+}
