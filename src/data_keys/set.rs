@@ -37,7 +37,7 @@ pub(super) struct Fresh {
     key: SecretKey,
     id: [u8; 4],
     change: [u8; 8],
-    now: u64,
+    pub(super) now: u64,
 }
 
 impl Fresh {

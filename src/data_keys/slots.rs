@@ -91,6 +91,16 @@ impl Slots {
         self.iter().zip(self.status()).filter_map(move |(slot, it)| is_back(slot).then_some(it))
     }
 
+    /// Returns `true` if a key that `other` has dropped has a slot here.
+    pub(super) fn has_spent(&self, other: &Self) -> bool {
+        self.iter().any(|slot| other.spent.contains(&fingerprint(&slot.card)))
+    }
+
+    /// Returns `true` if a slot was dropped since `before`, which these keys continue.
+    pub(super) fn has_dropped_since(&self, before: &Self) -> bool {
+        self.spent != before.spent || before.iter().any(|slot| self.dropped.contains(&slot.head.id))
+    }
+
     pub(super) fn accept_returned(&mut self) {
         for (slot, _) in &self.held {
             self.dropped.remove(&slot.head.id);

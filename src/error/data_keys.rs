@@ -63,7 +63,7 @@ pub enum DataKeysError {
     NeedsRepair,
     /// The database holds another set of keys than this running node. Do not restart it.
     Replaced,
-    /// The stored keys bring back a slot that was dropped, or are from before a leak.
+    /// The stored keys bring back a slot that was dropped, or an active DEK that it opened, or are from before a leak.
     Restored,
     /// The row needs a DEK that a restore removed, and that this running node may still have.
     Abandoned,
@@ -183,9 +183,9 @@ impl fmt::Display for DataKeysError {
                  saved SharedKeys::stored_keys, with which a new node can rescue the rows",
             ),
             Self::Restored => f.write_str(
-                "a restore brought back a key that was dropped or leaked: give this node the \
-                 backup's unlock key, then repeat the key change, or call \
-                 SharedKeys::accept_restore",
+                "a dropped or leaked key opens the restored keys: do not restart this node; give it \
+                 the backup's unlock key with SharedKeys::accept, repeat the key change or call \
+                 accept_restore, and then do the duties",
             ),
             Self::Abandoned => f.write_str(
                 "the row is newer than the restored keys: do not restart this node, and call \

@@ -233,17 +233,11 @@ impl Transaction<Etcd> for GuardedTxn {
         stamp: Option<&[u8]>,
     ) -> DatabaseResult<Option<Vec<u8>>> {
         let key = db.prefixes.key(label, id)?;
+        // Without a read in it, etcd would answer the comparisons from a member that lags.
+        let read = TxnOp::get(&key[..], Some(GetOptions::new().with_count_only()));
+        let test = Txn::new().when(continues(&key, stamp.unwrap_or_default())).and_then([read]);
         let stored = match stamp {
-            Some(stamp)
-                if db
-                    .kv
-                    .clone()
-                    .txn(Txn::new().when(continues(&key, stamp)))
-                    .await?
-                    .succeeded() =>
-            {
-                Some(stamp.to_owned())
-            }
+            Some(stamp) if db.kv.clone().txn(test).await?.succeeded() => Some(stamp.to_owned()),
             _ => db.get(label, id).await?,
         };
         let guard = stored.as_ref().map(|stored| RowGuard::new(label, id, stored));

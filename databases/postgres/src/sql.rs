@@ -45,6 +45,15 @@ pub(crate) fn begin(role: Option<&str>) -> String {
     format!("BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL row_security = off{role}")
 }
 
+/// How a swap names a row's old bytes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Old {
+    Absent,
+    Bytes,
+    /// For plaintext, which must stay out of the server's log.
+    Hash,
+}
+
 /// A column as the catalog describes it. Names are quoted.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -202,17 +211,16 @@ impl Table {
         )
     }
 
-    /// Takes arrays of ids, of the old bytes' hashes and of new bytes. Returns the number of changed rows, and whether
-    /// all hold their new bytes. Hashes keep plaintext out of the server's log.
-    pub(crate) fn swap(&self, had_value: bool, gets_value: bool, guards: &str) -> String {
+    /// Takes arrays of ids, of old and of new bytes. Returns the number of changed rows, and whether
+    /// all hold their new bytes.
+    pub(crate) fn swap(&self, old: Old, gets_value: bool, guards: &str) -> String {
         let Self { name, id, value, .. } = self;
         let (new, bytes) = (self.encoded("n.new"), self.bytes());
+        let compared = if old == Old::Hash { &format!("sha256({bytes})") } else { &bytes };
         let rows = "unnest($1, $2, $3) n (id, old, new)";
-        let matches = format!(
-            "{} AND sha256({bytes}) IS NOT DISTINCT FROM n.old{guards}",
-            self.has_id("n.id")
-        );
-        let write = if !had_value && self.is_insertable {
+        let matches =
+            format!("{} AND {compared} IS NOT DISTINCT FROM n.old{guards}", self.has_id("n.id"));
+        let write = if old == Old::Absent && self.is_insertable {
             format!(
                 "INSERT INTO {name} AS t ({id}, {value}) SELECT n.id::{}, {new} FROM {rows} WHERE true{guards}
                 ON CONFLICT ({id}) DO UPDATE SET {value} = excluded.{value} WHERE t.{value} IS NULL

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodeseal::DataKeys;
 use nodeseal::data_keys::{
     Database, DatabaseResult, GuardedWrite, KEYS, RECORDS, RowChange, Transaction,
 };
@@ -12,7 +13,7 @@ use sqlx::postgres::PgArguments;
 use sqlx::{Arguments, AssertSqlSafe, PgPool, PgTransaction};
 
 use crate::id::IdType;
-use crate::sql::{self, Table, quote};
+use crate::sql::{self, Old, Table, quote};
 use crate::tables::Tables;
 
 const FIRST_STALL: Duration = Duration::from_millis(100);
@@ -157,21 +158,22 @@ impl Postgres {
         }
         let mut by_kind: BTreeMap<_, (Vec<_>, Vec<_>, Vec<_>)> = BTreeMap::new();
         for RowChange { id, old, new } in &write.rows {
-            let row = (
-                self.id(&write.label, id)?,
-                old.as_ref().map(|old| Sha256::digest(old).0),
-                new.as_deref(),
-            );
-            by_kind.entry((old.is_some(), new.is_some())).or_default().extend([row]);
+            let (kind, old) = match old {
+                None => (Old::Absent, None),
+                Some(old) if DataKeys::is_sealed(old) => (Old::Bytes, Some(old.clone())),
+                Some(old) => (Old::Hash, Some(Sha256::digest(old).to_vec())),
+            };
+            let row = (self.id(&write.label, id)?, old, new.as_deref());
+            by_kind.entry((kind, new.is_some())).or_default().extend([row]);
         }
         let (table, mut changed) = (self.table(&write.label)?, 0);
         let mut tx = self.begin(&start).await?;
-        for ((had_value, gets_value), (ids, old, new)) in by_kind {
+        for ((kind, gets_value), (ids, old, new)) in by_kind {
             let mut arguments = PgArguments::default();
             arguments.add(ids)?;
             arguments.add(old)?;
             arguments.add(new)?;
-            let sql = table.swap(had_value, gets_value, &self.guards(write, &mut arguments)?);
+            let sql = table.swap(kind, gets_value, &self.guards(write, &mut arguments)?);
             let query = sqlx::query_as_with(AssertSqlSafe(sql), arguments);
             let (count, is_whole): (i64, bool) = query.fetch_one(&mut *tx).await?;
             if !is_whole {
@@ -184,10 +186,15 @@ impl Postgres {
     }
 
     /// Returns `Some(None)` for NULL.
-    async fn row(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Option<Vec<u8>>>> {
+    async fn row(
+        &self,
+        label: &str,
+        id: &[u8],
+        as_caller: bool,
+    ) -> DatabaseResult<Option<Option<Vec<u8>>>> {
         let query = sqlx::query_scalar(AssertSqlSafe(self.table(label)?.get()));
         let query = query.bind(self.id(label, id)?);
-        if label != KEYS && label != RECORDS {
+        if as_caller {
             return Ok(query.fetch_optional(&self.pool).await?);
         }
         let mut tx = self.begin("").await?;
@@ -203,7 +210,11 @@ impl Database for Postgres {
     }
 
     async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
-        Ok(self.row(label, id).await?.flatten())
+        Ok(self.row(label, id, true).await?.flatten())
+    }
+
+    async fn get_unfiltered(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        Ok(self.row(label, id, false).await?.flatten())
     }
 
     async fn page(
@@ -228,7 +239,7 @@ impl Database for Postgres {
         if let [RowChange { id, old: None, .. }] = &write.rows[..]
             && changed == 0
             && !table.is_insertable
-            && self.row(&write.label, id).await?.is_none()
+            && self.row(&write.label, id, write.overwrites).await?.is_none()
         {
             return Err(format!(
                 "a new row of {} needs more columns: insert it yourself",

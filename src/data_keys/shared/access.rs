@@ -14,7 +14,10 @@ use crate::data_keys::{DataKeys, encoded, head};
 use crate::error::{DataKeysError, Error, Misuse, Result};
 
 /// Reads outside any transaction.
-pub(super) struct Direct;
+pub(super) enum Direct {
+    AsCaller,
+    Unfiltered,
+}
 
 impl<D: Database> Transaction<D> for Direct {
     async fn guard(
@@ -24,7 +27,10 @@ impl<D: Database> Transaction<D> for Direct {
         id: &[u8],
         _: Option<&[u8]>,
     ) -> DatabaseResult<Option<Vec<u8>>> {
-        db.get(label, id).await
+        match self {
+            Self::AsCaller if label != KEYS => db.get(label, id).await,
+            _ => db.get_unfiltered(label, id).await,
+        }
     }
 }
 
@@ -129,7 +135,7 @@ pub(super) async fn swap(
 /// Returns the row's bytes if they are its new ones, but cut, padded or encoded.
 async fn altered(db: &impl Database, label: &str, row: &RowChange) -> Result<Option<Vec<u8>>> {
     let Some(new) = &row.new else { return Ok(None) };
-    let found = db.get(label, &row.id).await.map_err(Error::Database)?;
+    let found = db.get_unfiltered(label, &row.id).await.map_err(Error::Database)?;
     Ok(found.filter(|found| {
         let is_resized = new.starts_with(found) || found.starts_with(new);
         let is_encoded = !head::is_marked(found) && encoded::cause(found).is_some();
@@ -139,12 +145,12 @@ async fn altered(db: &impl Database, label: &str, row: &RowChange) -> Result<Opt
 
 impl<D: Database> SharedKeys<D> {
     pub(super) async fn row(&self, label: &str, id: &[u8]) -> Result<Option<Vec<u8>>> {
-        self.db.get(label, id).await.map_err(Error::Database)
+        self.db.get_unfiltered(label, id).await.map_err(Error::Database)
     }
 
     /// Returns the parent's keys as they are stored now.
     pub(super) async fn parent(&self) -> Result<Owner> {
-        self.load(&mut Direct, false, OnRestore::Refuse).await
+        self.load(&mut Direct::Unfiltered, false, OnRestore::Refuse).await
     }
 
     /// Like [`SharedKeys::parent`], as `tx` sees them.
@@ -179,7 +185,11 @@ impl<D: Database> SharedKeys<D> {
         let Some(id) = &self.tenant else { return Ok(parent.clone()) };
         let label = self.tenants_label()?;
         let stored = tx.guard(&self.db, label, id, None).await.map_err(Error::Database)?;
-        parent.tenant(label, id, &stored.ok_or(DataKeysError::NoTenant)?)
+        let stored = stored.ok_or(DataKeysError::NoTenant)?;
+        if self.node.has_abandoned(&stored) {
+            return Err(DataKeysError::Abandoned.into());
+        }
+        parent.tenant(label, id, &stored)
     }
 
     /// Returns `true` if a step may have failed only because the stored keys are no longer `parent`.

@@ -33,6 +33,8 @@ impl Owner {
         let is_earlier = |head: Head| head.dek != self.keys.set.active().id();
         owner.keys.is_tenant()
             && (owner.keys.set.leaks != self.keys.set.leaks
+                // A `Resealer` moves the row without rotating it.
+                || owner.keys.set.active().made_at < self.keys.set.active().made_at
                 || Head::parse(&owner.keys.stored).is_ok_and(is_earlier))
     }
 
@@ -42,7 +44,8 @@ impl Owner {
             return owner.keys.change(&owner.keys.stored, change);
         }
         // Any change moves the row under the parent's active DEK, which would hide that it must rotate.
-        let (fresh, rotates) = (Fresh::draw()?, self.must_rotate(owner));
+        let (mut fresh, rotates) = (Fresh::draw()?, self.must_rotate(owner));
+        fresh.now = fresh.now.max(self.keys.set.active().made_at);
         let mut set = owner.keys.set.next(&fresh)?;
         if set.leaks != self.keys.set.leaks {
             set.leak(self.keys.set.leaks, &fresh)?;
@@ -61,7 +64,8 @@ impl<D: Database> SharedKeys<D> {
     /// [`SharedKeys::maintain`]. This node [accepts](SharedKeys::accept) the unlock key that the change names: **save
     /// that key first**. [`SharedKeys`] has an example.
     ///
-    /// Changes of slots also work after [`DataKeysError::Restored`], which they end by dropping the slots again.
+    /// Rotations and changes of slots also work after [`DataKeysError::Restored`], which ends once no dropped key opens
+    /// the active DEK.
     ///
     /// # Errors
     ///
@@ -92,6 +96,7 @@ impl<D: Database> SharedKeys<D> {
                 self.accept(UnlockKey::from_key(key.secret().duplicate()));
             }
             KeyChange::SetRecovery(_) | KeyChange::RemoveSlot(_) => {}
+            KeyChange::Rotate if self.tenant.is_none() => {}
             KeyChange::Disable(deks) => {
                 self.check_resealed(deks).await?;
                 on_restore = OnRestore::Refuse;
@@ -99,8 +104,8 @@ impl<D: Database> SharedKeys<D> {
             _ => on_restore = OnRestore::Refuse,
         }
         for _ in 0..ATTEMPTS {
-            let parent = self.load(&mut Direct, false, on_restore).await?;
-            let owner = self.owner(&mut Direct, &parent).await;
+            let parent = self.load(&mut Direct::Unfiltered, false, on_restore).await?;
+            let owner = self.owner(&mut Direct::Unfiltered, &parent).await;
             if owner.is_err() && self.is_outdated(&parent).await? {
                 continue;
             }
@@ -127,7 +132,7 @@ impl<D: Database> SharedKeys<D> {
 
     async fn check_resealed(&self, deks: &[DekId]) -> Result<()> {
         let parent = self.parent().await?;
-        let keys = self.owner(&mut Direct, &parent).await?.keys;
+        let keys = self.owner(&mut Direct::Unfiltered, &parent).await?.keys;
         let tables = self.count(&parent.keys).await?;
         let is_needed = |dek: &DekId| {
             number(*dek) >= keys.set.exposed_below
@@ -173,7 +178,7 @@ impl<D: Database> SharedKeys<D> {
     ) -> Result<()> {
         self.check_parent()?;
         for _ in 0..ATTEMPTS {
-            let parent = self.load(&mut Direct, false, OnRestore::Lend).await?;
+            let parent = self.load(&mut Direct::Unfiltered, false, OnRestore::Lend).await?;
             let (change, keys) = (change.clone(), Arc::clone(&parent.keys));
             let new = Worker::start()?.run(move || change(&keys)).await?;
             if self.replace(&parent, vec![(&parent, new)]).await? {
@@ -222,7 +227,7 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// Fails with [`DataKeysError::Restored`] if this node has no key that unlocks them.
     pub async fn accept_restore(&self) -> Result<()> {
-        self.load(&mut Direct, false, OnRestore::Accept).await.map(drop)
+        self.load(&mut Direct::Unfiltered, false, OnRestore::Accept).await.map(drop)
     }
 
     /// Reads the state of the stored keys, or of the tenant that this handle stands for. After
@@ -232,7 +237,7 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// Fails like any call of [`SharedKeys`], or with [`DataKeysError::NoTenant`].
     pub async fn status(&self) -> Result<DataKeysStatus> {
-        let parent = self.load(&mut Direct, false, OnRestore::Lend).await?;
-        Ok(self.owner(&mut Direct, &parent).await?.keys.status())
+        let parent = self.load(&mut Direct::Unfiltered, false, OnRestore::Lend).await?;
+        Ok(self.owner(&mut Direct::Unfiltered, &parent).await?.keys.status())
     }
 }

@@ -89,6 +89,16 @@ pub trait Database: Send + Sync {
     /// returns once the write was applied. After an error, the write may or may not commit.
     fn write(&self, write: &GuardedWrite) -> impl Future<Output = DatabaseResult<usize>> + Send;
 
+    /// Like [`Database::get`], for the library's own reads. Where row-level security applies, it sees what
+    /// [`Database::page`] sees. By default, it calls `get`.
+    fn get_unfiltered(
+        &self,
+        label: &str,
+        id: &[u8],
+    ) -> impl Future<Output = DatabaseResult<Option<Vec<u8>>>> + Send {
+        self.get(label, id)
+    }
+
     /// Checks that a row with this id can hold `len` bytes. By default, every row can.
     ///
     /// # Errors

@@ -110,7 +110,7 @@ impl<D: Database> SharedKeys<D> {
 
     /// Begins the wait for the DEKs that this handle has just disabled.
     pub(super) async fn start_waiting(&self) -> Result<()> {
-        let owner = self.owner(&mut Direct, &self.parent().await?).await?;
+        let owner = self.owner(&mut Direct::Unfiltered, &self.parent().await?).await?;
         let id = id_of(&owner.keys);
         let stored = self.row(RECORDS, &id).await?.map(|bytes| (id, bytes)).into_iter().collect();
         self.record(Records { stored, revision: 0 }, &[owner]).await

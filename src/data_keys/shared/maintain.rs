@@ -12,6 +12,7 @@ use super::pass::{Row, Step};
 use super::repair::REPAIRED;
 use super::report::{DatabaseDuty, PassReport};
 use super::survey::Survey;
+use super::tenants::erasure;
 use super::worker::Worker;
 use crate::data_keys::head::{self, Head, Kind};
 use crate::data_keys::{DekState, KeyChange};
@@ -179,6 +180,9 @@ impl<D: Database> SharedKeys<D> {
             .any(|(owner, dek)| places.is_empty() || survey.need_of(owner, dek).is_some());
         for owner in &survey.owners {
             has_work |= parent.must_rotate(owner);
+            if erasure(&owner.keys.stored).is_some_and(|id| records.stored.contains_key(&id)) {
+                duties.push(DatabaseDuty::Erase(owner.id.clone()));
+            }
             for (dek, since) in records.of(&owner.keys) {
                 if survey.need_of(owner, dek).is_some() {
                     duties.push(DatabaseDuty::Enable(
@@ -209,7 +213,9 @@ impl<D: Database> SharedKeys<D> {
 fn reseal(survey: &Survey, row: Row<'_>) -> Result<Step> {
     let is_current = |head: Head| {
         let holders = survey.holders((head.of_tenant, head.dek));
-        !holders.is_empty() && holders.iter().all(|(_, state)| *state == DekState::Active)
+        head.kind != Kind::Tenant
+            && !holders.is_empty()
+            && holders.iter().all(|(_, state)| *state == DekState::Active)
     };
     if head::is_unsealed(row.stored) || Head::parse(row.stored).is_ok_and(is_current) {
         return Ok(Step::Keep);

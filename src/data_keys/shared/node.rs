@@ -1,5 +1,6 @@
 //! The keys that a node has loaded, and the rules for replacing them. Nothing here uses the database.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -7,6 +8,8 @@ use super::options::StartOptions;
 use super::unlocker::Unlockers;
 use super::worker::{Worker, lock};
 use crate::data_keys::DataKeys;
+use crate::data_keys::head::Head;
+use crate::data_keys::slots::Slots;
 use crate::data_keys::stored::Stored;
 use crate::error::{DataKeysError, Error, ErrorKind, Result};
 use crate::key::DekId;
@@ -31,6 +34,10 @@ struct State {
     checked: Instant,
     refused: Option<(Vec<u8>, Instant, DataKeysError)>,
     abandoned: Vec<Abandoned>,
+    /// The DEKs that were loaded since a slot was last dropped.
+    recent: BTreeSet<DekId>,
+    /// The earlier ones. A dropped key may open them, even if a backup from before its slot makes them active again.
+    opened_by_dropped: BTreeSet<DekId>,
 }
 
 /// What to do with stored keys that bring back a dropped slot, or are from before a leak.
@@ -58,7 +65,9 @@ impl Node {
         let unlockers = Arc::new(core::mem::take(&mut options.unlockers));
         let (cluster, with) = (options.cluster.clone(), Arc::clone(&unlockers));
         let keys = Arc::new(worker.run(move || with.unlock(&stored, &cluster)).await?.0);
-        let state = State { keys, unlockers, checked, refused: None, abandoned: Vec::new() };
+        let (refused, abandoned, recent, opened_by_dropped) = Default::default();
+        let state =
+            State { keys, unlockers, checked, refused, abandoned, recent, opened_by_dropped };
         Ok(Self { options, labels, worker, state: Mutex::new(state) })
     }
 
@@ -83,6 +92,14 @@ impl Node {
 
     pub(super) fn abandoned(&self) -> Vec<Abandoned> {
         lock(&self.state).abandoned.clone()
+    }
+
+    /// Returns `true` if a restore has removed the DEK of this row, and this node still has it.
+    pub(super) fn has_abandoned(&self, stored: &[u8]) -> bool {
+        let head = Head::parse(stored).ok().filter(|head| !head.of_tenant);
+        head.is_some_and(|head| {
+            lock(&self.state).abandoned.iter().any(|it| it.1.contains(&head.dek))
+        })
     }
 
     /// Returns the keys that match `stored`, whose read `began` after `before` was loaded. Returns `None` if other keys
@@ -132,11 +149,22 @@ impl Node {
             return Err(why.clone().into());
         }
         let unlockers = Arc::clone(&lock(&self.state).unlockers);
-        let unlocked = unlock(before, &unlockers, &stored, on_restore);
+        let unlocked = unlock(before, &unlockers, &stored);
         let mut state = lock(&self.state);
+        let unlocked = unlocked.and_then(|(keys, undoes)| {
+            match undoes || state.opened_by_dropped.contains(&keys.set.active().id()) {
+                true if on_restore == OnRestore::Refuse => Err(DataKeysError::Restored.into()),
+                undoes => Ok((keys, undoes)),
+            }
+        });
         let keys = match unlocked {
             Ok((keys, true)) if on_restore == OnRestore::Lend => return Ok(Arc::new(keys)),
-            Ok((keys, _)) => Arc::new(keys),
+            Ok((mut keys, true)) => {
+                keys.slots.iter_mut().for_each(Slots::accept_returned);
+                state.opened_by_dropped.remove(&keys.set.active().id());
+                Arc::new(keys)
+            }
+            Ok((keys, false)) => Arc::new(keys),
             Err(error) => {
                 if spares_reads(&error) {
                     state.checked = began;
@@ -151,9 +179,13 @@ impl Node {
                 return Err(error);
             }
         };
+        let deks: Vec<_> = before.set.iter().map(|(dek, _)| dek.id()).collect();
+        state.recent.extend(&deks);
         if !keys.set.continues(&before.set.stamp) {
-            let deks = before.set.iter().map(|(dek, _)| dek.id()).collect();
             state.abandoned.push((Arc::clone(before), deks));
+        } else if keys.slots()?.has_dropped_since(before.slots()?) {
+            let earlier = core::mem::take(&mut state.recent);
+            state.opened_by_dropped.extend(earlier);
         }
         state.abandoned.retain_mut(|(_, deks)| {
             deks.retain(|dek| !keys.set.holds(*dek));
@@ -165,12 +197,7 @@ impl Node {
 }
 
 /// Unlocks other keys than `before`, and returns whether they undo a leak or the dropping of a slot.
-fn unlock(
-    before: &DataKeys,
-    unlockers: &Unlockers,
-    stored: &[u8],
-    on_restore: OnRestore,
-) -> Result<(DataKeys, bool)> {
+fn unlock(before: &DataKeys, unlockers: &Unlockers, stored: &[u8]) -> Result<(DataKeys, bool)> {
     let cluster = before.slots()?.identity.cluster();
     let explain = |error: Error| match (error, before.check(stored)) {
         (error, _) if error.kind() == ErrorKind::Corrupted || before.is_source_of(stored) => {
@@ -193,10 +220,5 @@ fn unlock(
     // Keys that were forged for a leaked key need not list its true card.
     let is_by_dropped = opened_by.is_some_and(|key| slots.dropped.contains(&key));
     let undoes = keys.set.leaks < before.set.leaks || is_by_dropped || slots.returned().count() > 0;
-    match on_restore {
-        OnRestore::Refuse if undoes => return Err(DataKeysError::Restored.into()),
-        OnRestore::Accept if undoes => keys.slots.iter_mut().for_each(|it| it.accept_returned()),
-        _ => {}
-    }
     Ok((keys, undoes))
 }

@@ -142,7 +142,8 @@ pub enum Permit<'a> {
     Census(&'a [u8]),
     /// Repairs although the database shows newer keys. Rows under their DEKs stay unreadable.
     Outdated,
-    /// Rescues with keys from before a leak. The rows that they open may be forged.
+    /// Rescues although either keys may be from before a leak. Rows that such keys open may be forged, and rows that
+    /// they seal are exposed.
     BeforeLeak,
     /// Also rescues the keys of the tenant with this id, which was not erased.
     Tenant(&'a [u8]),

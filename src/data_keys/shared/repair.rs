@@ -143,7 +143,8 @@ impl<D: Database> SharedKeys<D> {
     /// # Errors
     ///
     /// Fails with [`DataKeysError::BeforeLeak`] unless `other` is known to be from after the last leak, with
-    /// [`DataKeysError::NoTenant`] for an erased tenant, or like [`SharedKeys::maintain`].
+    /// [`DataKeysError::NoTenant`] for an erased tenant, with [`Misuse::State`] if the stored keys miss a leak or
+    /// the dropping of a key that `other` shows, or like [`SharedKeys::maintain`].
     pub async fn rescue(&self, other: &DataKeys, permits: &[Permit<'_>]) -> Result<PassReport> {
         let mut report = PassReport::default();
         self.rescue_rows(&mut self.survey().await?, other, None, permits, &mut report).await?;
@@ -163,6 +164,10 @@ impl<D: Database> SharedKeys<D> {
         const UNNAMED: Misuse = Misuse::State(
             "these are a tenant's keys: unless it was erased, name it with Permit::Tenant",
         );
+        const DROPPED: Misuse = Misuse::State(
+            "the stored keys open with a key that the other keys have dropped, or miss a leak: repeat \
+             that change first; if you have, pass Permit::BeforeLeak",
+        );
         let is_same = |owner: &&Owner| owner.keys.set.stamp.set == other.set.stamp.set;
         let same = survey.owners.iter().find(is_same);
         let target = same.or((!other.is_tenant()).then(|| survey.parent()));
@@ -173,6 +178,16 @@ impl<D: Database> SharedKeys<D> {
         let trusts_all = permits.contains(&Permit::BeforeLeak);
         if leaks < survey.parent().keys.set.leaks && !trusts_all {
             return Err(DataKeysError::BeforeLeak.into());
+        }
+        // A running node has been through this with `Restored`.
+        let ours = &survey.parent().keys;
+        let is_dropped = ours
+            .slots
+            .as_ref()
+            .zip(other.slots.as_ref())
+            .is_some_and(|(ours, its)| ours.has_spent(its));
+        if (is_dropped || leaks > ours.set.leaks) && abandoned.is_none() && !trusts_all {
+            return Err(DROPPED.into());
         }
         let records = self.records().await?.stored;
         let plan = |survey: &Survey, Row { label, id, stored }: Row<'_>| {

@@ -49,6 +49,8 @@ pub enum DatabaseDuty {
     Unreadable(String, u64),
     /// This label has so many values of tenants whose keys are gone.
     Orphans(String, u64),
+    /// The tenant with this id was erased, and its keys are back.
+    Erase(Vec<u8>),
     /// Rows need this disabled DEK, of the parent or of the tenant with this id.
     Enable(DekId, Option<Vec<u8>>),
     /// Re-seal these logs and streams, and then disable the retired DEKs.
@@ -88,13 +90,14 @@ impl fmt::Display for DatabaseDuty {
             Self::Unreadable(label, count) => write!(
                 f,
                 "{label} has rows that are damaged or under unknown DEKs ({count}): maintain lists \
-                 them; rescue, overwrite or delete them"
+                 them; rescue them, take them from a backup, or delete them"
             ),
             Self::Orphans(label, count) => write!(
                 f,
                 "{label} has values that no tenant's keys open ({count}): delete them if their tenant \
-                 was erased, or else rescue them"
+                 was erased, or else take its keys from a backup"
             ),
+            Self::Erase(id) => write!(f, "the erased tenant {} is back: erase it again", id.escape_ascii()),
             Self::Enable(dek, tenant) => {
                 write!(f, "rows need the disabled DEK {dek}")?;
                 tenant.iter().try_for_each(|id| write!(f, " of tenant {}", id.escape_ascii()))?;

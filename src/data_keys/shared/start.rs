@@ -30,12 +30,12 @@ impl<D: Database> SharedKeys<D> {
             return Err(DataKeysError::Unmapped(label.clone()).into());
         }
         let names: Vec<_> = labels.iter().map(String::as_str).collect();
-        let stored = match db.get(KEYS, &[]).await.map_err(Error::Database)? {
+        let stored = match db.get_unfiltered(KEYS, &[]).await.map_err(Error::Database)? {
             Some(stored) => stored,
             None => {
                 // Another node may have been faster, and may have sealed rows already.
                 let refusal = create(&db, &options, &names).await.err();
-                let stored = db.get(KEYS, &[]).await.map_err(Error::Database)?;
+                let stored = db.get_unfiltered(KEYS, &[]).await.map_err(Error::Database)?;
                 stored.ok_or_else(|| refusal.unwrap_or(DataKeysError::Contended.into()))?
             }
         };

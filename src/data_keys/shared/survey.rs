@@ -22,6 +22,8 @@ pub(super) struct Counts {
     pub(super) values: u64,
     pub(super) unsealed: u64,
     damaged: u64,
+    /// Those whose start is intact, so that only loading them shows it.
+    damaged_tenants: u64,
     has_tenants: bool,
 }
 
@@ -68,7 +70,7 @@ impl Survey {
 
     /// Returns the number of rows that are damaged, or under a DEK that the parent lacks.
     pub(super) fn unreadable(&self, counts: &Counts) -> u64 {
-        counts.damaged + self.unknown(counts, false)
+        counts.damaged + counts.damaged_tenants + self.unknown(counts, false)
     }
 
     /// Returns the number of values under a DEK that no tenant has.
@@ -139,7 +141,8 @@ impl<D: Database> SharedKeys<D> {
     /// Loads the parent and the tenants again, and keeps the counts.
     pub(super) async fn load_owners(&self, survey: &mut Survey) -> Result<()> {
         let mut owners = vec![self.parent().await?];
-        for (label, counts) in &survey.tables {
+        for (label, counts) in &mut survey.tables {
+            counts.damaged_tenants = 0;
             let has_tenants =
                 counts.has_tenants || self.node.options.tenants.as_ref() == Some(label);
             let mut pages = Pages::of(label);
@@ -148,7 +151,12 @@ impl<D: Database> SharedKeys<D> {
                     match owners[0].tenant(label, id, stored) {
                         Ok(tenant) => owners.push(tenant),
                         Err(error) if error.kind() == ErrorKind::Io => return Err(error),
-                        // The counts show the row, and its values as orphans.
+                        Err(error) if error.kind() == ErrorKind::Corrupted => {
+                            let is_tenant =
+                                Head::parse(stored).is_ok_and(|it| it.kind == Kind::Tenant);
+                            counts.damaged_tenants += u64::from(is_tenant);
+                        }
+                        // Its DEK is unknown or disabled, which the counts show.
                         Err(_) => {}
                     }
                 }

@@ -1,6 +1,6 @@
 //! Creating and erasing tenants.
 
-use super::access::{Pages, swap};
+use super::access::swap;
 use super::database::{Database, RECORDS, RowChange};
 use super::{ATTEMPTS, SharedKeys};
 use crate::data_keys::head::Stamp;
@@ -51,13 +51,8 @@ impl<D: Database> SharedKeys<D> {
 
     async fn set_tenant(&self, id: &[u8], exists: bool) -> Result<bool> {
         let label = self.check_parent().and_then(|()| self.tenants_label())?;
-        for attempt in 0..ATTEMPTS {
-            let (parent, mut old) = (self.parent().await?, self.row(label, id).await?);
-            // Row-level security may hide the row from a read, but not from a page.
-            let mut pages = Pages::of(label);
-            while old.is_none() && (!exists || attempt > 0) && pages.next(&*self.db).await? {
-                old = pages.rows.iter().find(|row| row.0 == id).map(|row| row.1.clone());
-            }
+        for _ in 0..ATTEMPTS {
+            let (parent, old) = (self.parent().await?, self.row(label, id).await?);
             if old.is_some() == exists {
                 return Ok(false);
             }
@@ -66,12 +61,14 @@ impl<D: Database> SharedKeys<D> {
             self.db
                 .accepts(label, id, new.as_ref().map_or(0, Vec::len))
                 .map_err(Error::Database)?;
-            if let Some(id) = old.as_deref().and_then(erasure) {
-                let record = RowChange { id, old: None, new: Some(Vec::new()) };
-                swap(&*self.db, Vec::new(), RECORDS, vec![record]).await?;
-            }
+            let record = old.as_deref().and_then(erasure);
             let rows = vec![RowChange { id: id.to_owned(), old, new }];
             if swap(&*self.db, parent.guards(&parent), label, rows).await? != 0 {
+                // In this order, no tenant that lives on is barred from a rescue.
+                if let Some(id) = record {
+                    let record = RowChange { id, old: None, new: Some(Vec::new()) };
+                    swap(&*self.db, Vec::new(), RECORDS, vec![record]).await?;
+                }
                 return Ok(true);
             }
         }

@@ -23,7 +23,7 @@ impl<D: Database> SharedKeys<D> {
             let is_fresh = attempt == 0 && self.node.may_write();
             let parent =
                 if is_fresh { Owner::parent(self.node.keys()) } else { self.parent().await? };
-            let write = self.owner(&mut Direct, &parent).await.and_then(|owner| {
+            let write = self.owner(&mut Direct::AsCaller, &parent).await.and_then(|owner| {
                 let new = Some(self.seal(&owner, label, id, value)?);
                 let rows = vec![RowChange { id: id.to_owned(), old: None, new }];
                 let (guards, label) = (parent.guards(&owner), label.to_owned());
@@ -95,7 +95,8 @@ impl<D: Database> SharedKeys<D> {
         self.check_mapped(label)?;
         let (id, mut failed) = (id.as_ref(), None);
         for _ in 0..ATTEMPTS {
-            let Some(stored) = self.row(label, id).await?.map(Zeroizing::new) else {
+            let stored = self.db.get(label, id).await.map_err(Error::Database)?;
+            let Some(stored) = stored.map(Zeroizing::new) else {
                 return Ok(None);
             };
             // The row may have been re-sealed, and its DEK disabled, since it was read.
@@ -123,7 +124,7 @@ impl<D: Database> SharedKeys<D> {
         id: impl AsRef<[u8]>,
         stored: &[u8],
     ) -> Result<SecretBytes> {
-        self.open_in(&mut Direct, label, id, stored).await
+        self.open_in(&mut Direct::AsCaller, label, id, stored).await
     }
 
     /// Like [`SharedKeys::open`], but reads keys through the caller's write transaction, and so never waits for a second
@@ -172,9 +173,7 @@ impl<D: Database> SharedKeys<D> {
         else {
             return error;
         };
-        let abandoned = self.node.abandoned();
-        // For a tenant's value, it is the tenant's row that may need such a DEK.
-        if abandoned.iter().any(|(_, deks)| head.of_tenant || deks.contains(&head.dek)) {
+        if self.node.has_abandoned(stored) {
             return DataKeysError::Abandoned.into();
         }
         head.dek.unknown()

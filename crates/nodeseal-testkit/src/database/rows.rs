@@ -85,8 +85,10 @@ pub(super) fn swaps(subject: &impl Subject) {
             assert_eq!(db.write(&unguarded(label, vec![change(id, old, new)])), 1, "{label}");
             assert_eq!(other.get(label, id).as_deref(), new, "{label}: another node's read");
         }
-        for new in [200, 70_000].map(sealed) {
-            let write = unguarded(label, vec![change(id, None, Some(&new))]);
+        for (len, is_put) in [(200, false), (200, true), (70_000, false), (70_000, true)] {
+            let (new, overwrites) = (sealed(len), is_put && label == SECRETS);
+            let write =
+                GuardedWrite { overwrites, ..unguarded(label, vec![change(id, None, Some(&new))]) };
             let is_stored = subject.block_on(db.1.write(&write)).is_ok();
             assert!(db.get(label, id) == is_stored.then_some(new), "{label}: a value was cut");
             db.set(label, id, None);

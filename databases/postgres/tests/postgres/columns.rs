@@ -105,3 +105,13 @@ async fn a_page_of_large_values_is_short() {
     let db = Postgres::new(site.pool.clone(), tables()).await.unwrap();
     assert_eq!(db.page("secrets", None).await.unwrap().len(), 2);
 }
+
+#[tokio::test]
+async fn an_erasure_that_fails_is_not_recorded() {
+    let site = Site::new("CREATE TABLE users (tenant text REFERENCES tenants)").await;
+    let keys = site.node().await;
+    keys.create_tenant("acme").await.unwrap();
+    site.run("INSERT INTO users VALUES ('acme')").await;
+    assert_eq!(sql_state(keys.erase_tenant("acme").await), "23503");
+    assert_eq!(site.psql("TABLE nodeseal_records"), "");
+}

@@ -30,6 +30,19 @@ async fn row_level_security_fails_a_scan_unless_its_role_sees_all() {
     assert_eq!(sql_state(keeper.put("secrets", "101", b"").await), "42501");
     assert_eq!(site.whole_rows(1).await, 300);
 
+    // The usual policy raises an error on a connection without its setting.
+    site.run(
+        "ALTER POLICY some_rows ON secrets USING (id = current_setting('app.tenant'));
+        CREATE POLICY own_row ON tenants USING (id = current_setting('app.tenant'))",
+    )
+    .await;
+    assert!(keeper.create_tenant("acme").await.unwrap());
+    keeper.tenant("acme").change(KeyChange::Rotate).await.unwrap();
+    renew(&keeper).await;
+    let mut tx = pool.begin_with("BEGIN; SET LOCAL app.tenant = 'acme'").await.unwrap();
+    keeper.tenant("acme").seal_in(&mut tx, "secrets", "acme", b"").await.unwrap();
+    drop(tx);
+
     site.run("DELETE FROM nodeseal_keys; DROP POLICY some_rows ON secrets").await;
     assert_eq!(sql_state(start(&pool, tables()).await), "42501");
 }

@@ -18,6 +18,7 @@ pub(super) enum Flaw {
     SamePage,
     /// It cuts or pads the values of this label.
     Width(&'static str, usize),
+    PutCuts,
     /// Only its transactions are wrong: they take no lock.
     NoLock,
 }
@@ -61,6 +62,7 @@ impl Database for Flawed {
         let mut write = write.clone();
         match self.1 {
             Flaw::Guards(count) => write.guards.truncate(count),
+            Flaw::PutCuts if write.overwrites => write.rows[0].new.as_mut().unwrap().truncate(255),
             Flaw::Width(label, len) if label == write.label => {
                 write
                     .rows
@@ -121,6 +123,7 @@ fn the_suite_fails_each_flaw() {
         (Flaw::OnePage, Rule::Pages),
         (Flaw::SamePage, Rule::Pages),
         (Flaw::Width("secrets", 64), Rule::Swaps),
+        (Flaw::PutCuts, Rule::Swaps),
         (Flaw::NoLock, Rule::Transactions),
     ] {
         assert_eq!(check(&flawed(&Memory::default(), flaw)), Err(rule));

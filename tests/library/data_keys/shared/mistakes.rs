@@ -52,6 +52,7 @@ fn rows_survive_a_restore_of_the_keys_alone() {
     retire(&keys);
     set(&db, KEYS, "", &stored);
     refused!(block_on(keys.get("secrets", "0")), DataKeys(Abandoned));
+    refused!(block_on(keys.tenant("acme").get("secrets", "acme/0")), DataKeys(Abandoned));
     assert_eq!(retire(&keys)[0], DatabaseDuty::Repair);
     assert_eq!(ok(keys.repair(&[])).replaced, 7);
     assert_whole(&db, 1);
@@ -99,4 +100,49 @@ fn a_backups_keys_rescue_its_rows_but_not_an_erased_tenant() {
     assert_eq!(ok(keys.rescue(&parent, &permits)).left, 1);
     refused!(block_on(keys.rescue(&tenant, &permits)), DataKeys(NoTenant));
     assert_eq!(opened(&db, &backup(&db), 2), 6);
+}
+
+#[test]
+fn no_row_is_rescued_for_a_key_that_was_dropped() {
+    let (db, keys) = filled();
+    let restored = row(&db, KEYS, "");
+    ok(keys.change(KeyChange::Leaked(&key(2))));
+    retire(&keys);
+    let newer = DataKeys::unlock(&keys.stored_keys(), "prod", &key(2)).unwrap();
+    for stored in [DataKeys::create("prod", &[], &key(1)).unwrap(), restored] {
+        set(&db, KEYS, "", &stored);
+        refused!(block_on(start(&db, options(1)).rescue(&newer, &[])), Misuse(_));
+    }
+    // The manual's order for a node that kept running.
+    ok(keys.change(KeyChange::Leaked(&key(2))));
+    assert_eq!(ok(keys.repair(&[Permit::BeforeLeak])).left, 0);
+    assert_whole(&db, 2);
+}
+
+#[test]
+fn a_damaged_tenant_is_listed() {
+    let (db, keys) = filled();
+    set(&db, "tenants", "acme", &flipped(&row(&db, "tenants", "acme"), 100));
+    let report = ok(keys.maintain());
+    assert!(report.duties.contains(&DatabaseDuty::Unreadable("tenants".into(), 1)));
+    assert_eq!(report.listed[0].1, b"acme");
+}
+
+#[test]
+fn an_erased_tenant_that_comes_back_is_a_duty() {
+    let (db, keys) = filled();
+    let its_row = row(&db, "tenants", "acme");
+    ok(keys.erase_tenant("acme"));
+    set(&db, "tenants", "acme", &its_row);
+    assert_eq!(ok(keys.duties()).len(), 1);
+}
+
+#[test]
+fn after_a_whole_restore_no_error_asks_for_a_repair() {
+    let (db, keys) = filled();
+    let before = backup(&db);
+    retire(&keys);
+    *db.rows() = before;
+    ok(keys.create_tenant("other"));
+    refused!(block_on(keys.tenant("other").get("secrets", "acme/0")), UnknownDek(_));
 }

@@ -163,3 +163,35 @@ fn a_node_replaces_its_own_passphrase_and_notices_its_return() {
     *db.rows() = before;
     refused!(put(&node), DataKeys(Restored));
 }
+
+#[test]
+fn a_dek_that_a_withdrawn_key_has_seen_does_not_become_active_again() {
+    let (db, keys) = filled();
+    let before = backup(&db);
+    ok(keys.change(KeyChange::AddUnlockKey(&key(2))));
+    let copy = backup(&db);
+    ok(keys.change(KeyChange::KeepUnlockKey(&key(1))));
+    *db.rows() = before;
+    refused!(put(&keys), DataKeys(Restored));
+    retire(&keys);
+    assert_eq!(opened(&db, &copy, 2), 0);
+    assert_whole(&db, 1);
+}
+
+#[test]
+fn a_tenant_rotates_although_a_released_program_has_resealed_its_row() {
+    let (db, keys) = filled();
+    let (before, place) = (backup(&db), ("tenants", "acme"));
+    // A DEK's time is in whole seconds.
+    thread::sleep(Duration::from_secs(1));
+    ok(keys.change(KeyChange::Rotate));
+    let parent = super::super::unlock(&row(&db, KEYS, ""));
+    set(
+        &db,
+        "tenants",
+        "acme",
+        &parent.rebind(place, place, &before[&at("tenants", "acme")]).unwrap(),
+    );
+    assert_eq!(ok(keys.maintain()).replaced, 9);
+    assert_eq!(opened(&db, &before, 1), 0);
+}
