@@ -161,7 +161,7 @@ async fn a_full_disk_under_the_applications_part_only_puts_the_snapshot_off() {
     // A spare gives its space to the snapshot, which then fits.
     for (has_spare, covered) in [(false, 1), (true, 2)] {
         let disk = SimFs::new();
-        let options = || nodeseal::store::Options::new("raft").snapshot_spare(has_spare);
+        let options = || Options::new("raft").snapshot_spare(has_spare);
         let (_, store) = nodeseal_testkit::open_with(Arc::new(disk.clone()), "/".as_ref(), options);
         let log = Log::new(store).unwrap();
         let machine = WithKeys::start(&log, AUDIT, Rows::new(&disk, true)).await.unwrap();
