@@ -31,7 +31,7 @@ pub use options::{Permit, StartOptions};
 pub use report::{DatabaseDuty, PassReport};
 pub use worker::block_on;
 
-/// How often a step is tried while it loses races against other nodes.
+/// The number of times that a step is tried while it loses races against other nodes.
 const ATTEMPTS: usize = 64;
 
 /// One node's use of the keys in a [`Database`]: guarded writes, reads, key changes, re-sealing and repairs. The

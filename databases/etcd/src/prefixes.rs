@@ -1,4 +1,4 @@
-//! Where the stored keys and the values are.
+//! The locations of the stored keys and the values.
 
 use nodeseal::data_keys::{DatabaseResult, KEYS, RECORDS};
 

@@ -45,7 +45,7 @@ pub(crate) fn begin(role: Option<&str>) -> String {
     format!("BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL row_security = off{role}")
 }
 
-/// How a swap names a row's old bytes.
+/// The form in which a swap names a row's old bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Old {
     Absent,

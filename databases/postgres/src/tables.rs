@@ -1,4 +1,4 @@
-//! Where the keys and the values are.
+//! The locations of the stored keys and the values.
 
 use std::time::Duration;
 

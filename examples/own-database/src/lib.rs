@@ -17,7 +17,7 @@ const LABELS: [&str; 2] = ["secrets", "tenants"];
 /// The number of rows in a page.
 const PAGE: usize = 1000;
 
-/// What the program does with its database besides encryption.
+/// The program's use of its database, besides encryption.
 pub trait Embedded: Database + Clone {
     /// A write transaction.
     type Transaction<'a>: Transaction<Self>;

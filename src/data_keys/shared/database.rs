@@ -1,4 +1,4 @@
-//! What [`SharedKeys`](super::SharedKeys) asks of a database.
+//! The traits through which [`SharedKeys`](super::SharedKeys) uses a database.
 
 use core::fmt;
 

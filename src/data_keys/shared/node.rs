@@ -40,7 +40,7 @@ struct State {
     opened_by_dropped: BTreeSet<DekId>,
 }
 
-/// What to do with stored keys that bring back a dropped slot, or are from before a leak.
+/// The treatment of stored keys that bring back a dropped slot, or are from before a leak.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum OnRestore {
     Refuse,

@@ -15,7 +15,7 @@ use crate::secret::SecretBytes;
 const LISTED: usize = 1000;
 /// The number of rows that are open at a time.
 const GROUP: usize = 64;
-/// How often a page is written while its rows keep changing.
+/// The number of times that a page is written while its rows keep changing.
 const ROUNDS: usize = 8;
 
 #[derive(Clone, Copy)]

@@ -1,4 +1,4 @@
-//! What was done, and what is left.
+//! Reports and duties.
 
 use core::fmt;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct PassReport {
     pub left: u64,
     /// The label and id of the first 1,000 rows that it left, and why.
     pub listed: Vec<(String, Vec<u8>, Error)>,
-    /// What is left to do. It is filled in at the end.
+    /// The steps that are left. They are filled in at the end.
     pub duties: Vec<DatabaseDuty>,
 }
 

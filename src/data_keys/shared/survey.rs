@@ -11,7 +11,7 @@ use crate::data_keys::{DataKeys, DekState};
 use crate::error::{DataKeysError, ErrorKind, Result};
 use crate::key::DekId;
 
-/// Whether a DEK is a tenant's, and its id. That is all that a row says of its keys.
+/// A DEK as a row names it: whether it is a tenant's, and its id. The row does not say which tenant.
 pub(super) type Named = (bool, DekId);
 
 /// The rows of one label.

@@ -1,4 +1,4 @@
-//! What real columns do to sealed bytes and to stored keys.
+//! Sealed bytes and stored keys in columns that alter them.
 
 use base64ct::{Base64, Base64UrlUnpadded, Encoding};
 use nodeseal::data_keys::{KeyChange, Resealer, STAMP_LEN};

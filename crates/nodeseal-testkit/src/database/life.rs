@@ -144,7 +144,7 @@ fn write<S: Subject>(
 struct Operator<'a, S: Subject> {
     subject: &'a S,
     keys: SharedKeys<S::Database>,
-    /// How often a step may fail with an error of the database.
+    /// The number of times that a step may fail with an error of the database.
     repeats: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What holds off a destruction.
+//! The refusals of a destruction.
 
 use nodeseal::data_keys::DekState;
 use sha2::{Digest, Sha256};
