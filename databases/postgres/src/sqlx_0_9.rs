@@ -152,6 +152,8 @@ impl Postgres {
             "; SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = '10s'",
             stall.as_millis()
         );
+        // Planning for the very arrays takes as long as the update.
+        start += "; SET LOCAL plan_cache_mode = force_generic_plan";
         if write.changes_keys() {
             // New FOR SHARE locks overtake an update that waits for a row, but they queue behind a table's lock.
             start += &format!("; LOCK TABLE {} IN EXCLUSIVE MODE", self.table(KEYS)?.name);
