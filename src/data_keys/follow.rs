@@ -38,7 +38,8 @@ impl DataKeys {
     /// # Errors
     ///
     /// Fails like [`DataKeys::unlock`], with [`DataKeysError::Foreign`], with [`Error::RolledBack`] for keys from before
-    /// a leak that this handle knows of, or with [`Misuse::State`] for a tenant. The handle is then unchanged.
+    /// a leak that this handle knows of, or with [`Misuse::State`](crate::Misuse::State) for a tenant. The handle is then
+    /// unchanged.
     ///
     /// Given more than a stamp, it fails with [`Error::Corrupted`] if the bytes are damaged. **Do not restart then**: no
     /// node could unlock them. On the node with the highest generation, store the result of

@@ -150,6 +150,15 @@ impl<D: Database> SharedKeys<D> {
 
     /// Adds or replaces the provider `name`, as [`DataKeys::set_provider`] does, but without blocking.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::*;
+    /// # async fn example(keys: &SharedKeys<impl Database>, kms: std::sync::Arc<dyn nodeseal::keyring::Provider>) -> nodeseal::Result<()> {
+    /// keys.set_provider("kms", kms, std::time::Duration::from_secs(30)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     ///
     /// Fails like [`SharedKeys::change`], or with [`DataKeysError::Provider`].
@@ -215,13 +224,24 @@ impl<D: Database> SharedKeys<D> {
     }
 
     /// Adds a key or passphrase to those of [`StartOptions::key`](super::StartOptions::key), until this node restarts.
-    /// It may get its slot later.
+    /// It may get its slot later. [`SharedKeys::accept_restore`] has an example.
     pub fn accept(&self, credential: impl Credential + 'static) {
         self.node.edit_unlockers(|unlockers| unlockers.add(Arc::new(credential)));
     }
 
     /// Ends [`DataKeysError::Restored`] on this node by loading the restored keys as they are. The keys that were
     /// dropped or leaked since the backup then open all that it seals.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::*;
+    /// # async fn example(keys: &SharedKeys<impl Database>, key_of_backup: nodeseal::UnlockKey) -> nodeseal::Result<()> {
+    /// keys.accept(key_of_backup);
+    /// println!("these slots are back: {:?}", keys.status().await?.returned);
+    /// keys.accept_restore().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     ///
@@ -231,7 +251,7 @@ impl<D: Database> SharedKeys<D> {
     }
 
     /// Reads the state of the stored keys, or of the tenant that this handle stands for. After
-    /// [`DataKeysError::Restored`], it lists the slots that came back.
+    /// [`DataKeysError::Restored`], it lists the slots that came back. [`SharedKeys::accept_restore`] has an example.
     ///
     /// # Errors
     ///

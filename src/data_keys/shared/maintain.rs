@@ -142,6 +142,7 @@ impl<D: Database> SharedKeys<D> {
     }
 
     /// Counts every row, and returns what is left to do. It changes nothing, and opens no value.
+    /// [`SharedKeys::dismiss`] has an example.
     ///
     /// # Errors
     ///

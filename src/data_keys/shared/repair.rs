@@ -106,6 +106,19 @@ impl<D: Database> SharedKeys<D> {
     /// Deletes the record that [`DatabaseDuty::ReviewRepair`](super::DatabaseDuty::ReviewRepair) names, and returns the
     /// damaged bytes in it. As long as they exist, the unlock key of their day may open their DEKs.
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::*;
+    /// # async fn example(keys: &SharedKeys<impl Database>) -> nodeseal::Result<()> {
+    /// for duty in keys.duties().await? {
+    ///     if let DatabaseDuty::ReviewRepair(record) = duty {
+    ///         let damaged = keys.dismiss(&record).await?;
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     ///
     /// Fails with [`Misuse::State`] if there is no such record.
@@ -119,6 +132,15 @@ impl<D: Database> SharedKeys<D> {
     }
 
     /// Returns this node's copy of the stored keys, which is wrapped as it was in the database.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::*;
+    /// # async fn example(keys: &SharedKeys<impl Database>, unlock_key: &nodeseal::UnlockKey) -> nodeseal::Result<()> {
+    /// let for_a_rescue = nodeseal::DataKeys::unlock(&keys.stored_keys(), "prod", unlock_key)?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn stored_keys(&self) -> Vec<u8> {
         self.node.keys().stored.clone()

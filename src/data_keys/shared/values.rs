@@ -114,6 +114,17 @@ impl<D: Database> SharedKeys<D> {
     /// Opens bytes that the caller has just read, as in a query or a watch. It may read keys from the database, so
     /// inside a transaction use [`SharedKeys::open_in`].
     ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::*;
+    /// # async fn example(keys: &SharedKeys<impl Database>, rows: Vec<(String, Vec<u8>)>) -> nodeseal::Result<()> {
+    /// for (id, stored) in rows {
+    ///     let value = keys.open("secrets", id, &stored).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     ///
     /// Fails like [`DataKeys::open`](crate::DataKeys::open), or with [`DataKeysError::NoTenant`] or
