@@ -184,8 +184,8 @@ impl fmt::Display for DataKeysError {
             ),
             Self::Restored => f.write_str(
                 "a dropped or leaked key opens the restored keys: do not restart this node; give it \
-                 the backup's unlock key with SharedKeys::accept, repeat the key change or call \
-                 accept_restore, and then do the duties",
+                 the backup's unlock key with SharedKeys::accept, repeat the key change (after a leak, \
+                 only KeyChange::Leaked will do) or call accept_restore, and then do the duties",
             ),
             Self::Abandoned => f.write_str(
                 "the row is newer than the restored keys: do not restart this node, and call \

@@ -161,7 +161,9 @@ impl<D: Database> SharedKeys<D> {
                 }
             }));
         let abandoned = self.node.abandoned();
-        if abandoned.iter().flat_map(|it| &it.1).any(|dek| survey.need_of(parent, *dek).is_some()) {
+        let needs_repair =
+            abandoned.iter().flat_map(|it| &it.1).any(|dek| survey.need_of(parent, *dek).is_some());
+        if needs_repair {
             duties.insert(0, DatabaseDuty::Repair);
         }
         for id in records.stored.keys().filter(|id| id.starts_with(REPAIRED.as_bytes())) {
@@ -172,8 +174,11 @@ impl<D: Database> SharedKeys<D> {
                 duties.extend((count != 0).then(|| duty(label.clone(), count)));
             };
             add(DatabaseDuty::Migrate, counts.unsealed);
-            add(DatabaseDuty::Unreadable, survey.unreadable(counts));
-            add(DatabaseDuty::Orphans, survey.orphans(counts));
+            // These may end in deleting rows that the repair would save.
+            if !needs_repair {
+                add(DatabaseDuty::Unreadable, survey.unreadable(counts));
+                add(DatabaseDuty::Orphans, survey.orphans(counts));
+            }
         }
         let (places, mut waits) = (survey.places(), Vec::new());
         let mut has_work = survey

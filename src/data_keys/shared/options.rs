@@ -131,7 +131,8 @@ impl fmt::Debug for StartOptions {
 pub enum Permit<'a> {
     /// Destroys DEKs that have been disabled for this long, and not for a week.
     After(Duration),
-    /// Destroys although the tables show no sealed value. If their rows are only hidden, they are lost.
+    /// Destroys although the tables show no sealed value. If their rows are only hidden, they are lost. It also
+    /// repairs the keys of an empty database.
     NoRows,
     /// Destroys although rows are unsealed, damaged or under unknown DEKs. Sealed data inside them is lost.
     Strays,

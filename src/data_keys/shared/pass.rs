@@ -51,6 +51,8 @@ impl<D: Database> SharedKeys<D> {
         report: &mut PassReport,
     ) -> Result<()> {
         report.total += survey.tables.values().map(|counts| counts.rows).sum::<u64>();
+        let empty = survey.tables.iter().filter(|(_, counts)| counts.rows == 0);
+        report.empty = empty.map(|(label, _)| label.clone()).collect();
         let labels: Vec<_> = survey.tables.keys().cloned().collect();
         for label in &labels {
             let (mut pages, mut round) = (Pages::of(label), 0);

@@ -23,6 +23,10 @@ use crate::key::DekId;
 /// The start of the id of a record that holds damaged stored keys.
 pub(super) const REPAIRED: &str = "repaired-";
 
+const EMPTY: Misuse = Misuse::State(
+    "the database is empty: wait if a backup is being restored, or else pass Permit::NoRows",
+);
+
 impl<D: Database> SharedKeys<D> {
     /// Gives the database what only this running node still has.
     ///
@@ -43,8 +47,8 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// # Errors
     ///
-    /// Fails with [`DataKeysError::Outdated`] if the damaged bytes or a row show newer keys than this node's, or like
-    /// [`SharedKeys::rescue`].
+    /// Fails with [`DataKeysError::Outdated`] if the damaged bytes or a row show newer keys than this node's, with
+    /// [`Misuse::State`] if the database is empty, as during a restore, or like [`SharedKeys::rescue`].
     pub async fn repair(&self, permits: &[Permit<'_>]) -> Result<PassReport> {
         self.check_parent()?;
         let (keys, began) = (self.node.keys(), Instant::now());
@@ -52,6 +56,12 @@ impl<D: Database> SharedKeys<D> {
         let bytes = found.clone().unwrap_or_default();
         let followed = self.node.follow(Arc::clone(&keys), began, bytes, OnRestore::Refuse).await;
         if matches!(followed, Err(Error::DataKeys(DataKeysError::NeedsRepair))) {
+            if found.is_none()
+                && !permits.contains(&Permit::NoRows)
+                && self.count(&keys).await?.values().all(|counts| counts.rows == 0)
+            {
+                return Err(EMPTY.into());
+            }
             if !permits.contains(&Permit::Outdated) {
                 self.check_newest(&keys, found.as_deref().unwrap_or_default()).await?;
             }

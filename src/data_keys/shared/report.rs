@@ -23,6 +23,8 @@ pub struct PassReport {
     pub left: u64,
     /// The label and id of the first 1,000 rows that it left, and why.
     pub listed: Vec<(String, Vec<u8>, Error)>,
+    /// The labels under which it found no row. If one names the wrong table, the right one's DEKs look unused.
+    pub empty: Vec<String>,
     /// The steps that are left. They are filled in at the end.
     pub duties: Vec<DatabaseDuty>,
 }
@@ -122,9 +124,18 @@ impl fmt::Display for DatabaseDuty {
 /// Writes the counts, and then a line for each listed row and each duty.
 impl fmt::Display for PassReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "sealed {} of {} rows", self.replaced, self.seen)?;
+        write!(f, "sealed {} rows", self.replaced)?;
+        if self.seen < self.total {
+            write!(f, " after reading {} of {}", self.seen, self.total)?;
+        }
         if self.left != 0 {
             write!(f, ", and had to leave {}", self.left)?;
+        }
+        for label in &self.empty {
+            write!(
+                f,
+                "\n  {label} has no rows: if it should, check its table before you call destroy"
+            )?;
         }
         for (label, id, why) in &self.listed {
             write!(f, "\n  left {} in {label}: {why}", id.escape_ascii())?;

@@ -3,7 +3,7 @@
 use zeroize::Zeroizing;
 
 use super::access::{Direct, Owner};
-use super::database::{Database, GuardedWrite, RowChange, Transaction};
+use super::database::{Database, GuardedWrite, KEYS, RowChange, Transaction};
 use super::node::{OnRestore, spares_reads};
 use super::{ATTEMPTS, SharedKeys};
 use crate::data_keys::head::{self, Head};
@@ -97,7 +97,7 @@ impl<D: Database> SharedKeys<D> {
         for _ in 0..ATTEMPTS {
             let stored = self.db.get(label, id).await.map_err(Error::Database)?;
             let Some(stored) = stored.map(Zeroizing::new) else {
-                return Ok(None);
+                return self.check_not_emptied().await.map(|()| None);
             };
             // The row may have been re-sealed, and its DEK disabled, since it was read.
             if let Some((_, error)) = failed.take().filter(|(bytes, _)| *bytes == stored) {
@@ -109,6 +109,15 @@ impl<D: Database> SharedKeys<D> {
             }
         }
         Err(DataKeysError::Contended.into())
+    }
+
+    /// Keeps a database that was emptied for a restore from passing for one whose rows were deleted.
+    async fn check_not_emptied(&self) -> Result<()> {
+        let is_doubted = !self.node.may_write() && self.parent().await.is_err();
+        if is_doubted && self.row(KEYS, &[]).await?.is_none() {
+            return Err(DataKeysError::NeedsRepair.into());
+        }
+        Ok(())
     }
 
     /// Opens bytes that the caller has just read, as in a query or a watch. It may read keys from the database, so

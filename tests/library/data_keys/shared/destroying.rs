@@ -63,6 +63,14 @@ fn the_week_starts_again_without_a_matching_record() {
 }
 
 #[test]
+fn a_pass_names_the_labels_without_rows() {
+    let keys = start(&Memory::default(), options(1));
+    ok(keys.put("secrets", "0", b"0"));
+    ok(keys.change(KeyChange::Rotate));
+    assert_eq!(ok(keys.maintain()).empty, ["tenants"]);
+}
+
+#[test]
 fn a_view_that_hides_all_rows_loses_none() {
     let (db, keys) = filled();
     let blind = start(&flawed(&db, Flaw::NoPage), options(1));

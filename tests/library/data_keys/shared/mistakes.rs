@@ -146,3 +146,23 @@ fn after_a_whole_restore_no_error_asks_for_a_repair() {
     ok(keys.create_tenant("other"));
     refused!(block_on(keys.tenant("other").get("secrets", "acme/0")), UnknownDek(_));
 }
+
+#[test]
+fn a_database_that_was_emptied_for_a_restore_is_not_believed_or_repaired() {
+    let (db, keys) = filled();
+    db.rows().clear();
+    refused!(block_on(keys.repair(&[])), Misuse(_));
+    refused!(block_on(keys.get("secrets", "0")), DataKeys(NeedsRepair));
+    assert!(db.rows().is_empty());
+    let _ = ok(keys.repair(&[Permit::NoRows]));
+    assert!(ok(keys.get("secrets", "0")).is_none());
+}
+
+#[test]
+fn no_duty_gives_up_the_rows_that_a_repair_saves() {
+    let (db, keys) = filled();
+    let stored = row(&db, KEYS, "");
+    retire(&keys);
+    set(&db, KEYS, "", &stored);
+    assert_eq!(ok(keys.duties()), [DatabaseDuty::Repair]);
+}
