@@ -29,6 +29,13 @@ pub trait Anchor: Send + Sync {
     ///
     /// Returns an error if the epoch was not recorded.
     fn raise(&self, epoch: u64) -> Result<(), WayError>;
+
+    /// Returns `true` if the device lasts for only so many raises, as a TPM's flash memory does. A start then
+    /// [puts off its raise](Keyring::set_anchor) until something is stored. An anchor that wraps another must forward
+    /// this method, which must not block.
+    fn wears_out(&self) -> bool {
+        false
+    }
 }
 
 /// The anchor that the keyring raises after each write of the key file.
@@ -76,10 +83,12 @@ impl Keyring {
     /// together to before it are rejected too.
     ///
     /// A start makes one [checkpoint](Keyring::checkpoint), which outdates all earlier copies of the disk. This call
-    /// makes it if the file is ahead of the anchor, a store is open, or the file has a [keyspace](Keyring::keyspace)
-    /// for your own storage. Otherwise it waits until a store opens that changed in the previous run, or until just
-    /// before the first change of the keys or of a store. That call can then fail like this one, except for a purge.
-    /// So a restart loop that stores nothing does not raise the anchor.
+    /// makes it, unless the anchor [wears out](Anchor::wears_out).
+    ///
+    /// For such an anchor, this call makes it only if the file is ahead of the anchor, a store is open, or the file has
+    /// a [keyspace](Keyring::keyspace) for your own storage. Otherwise it waits until a store opens that changed in the
+    /// previous run, or until just before the first change of the keys or of a store. That call can then fail like this
+    /// one, except for a purge. So a restart loop that stores nothing does not raise the anchor.
     ///
     /// The write that reserves more uses of the DEK raises the anchor too, and the seal that needs it waits, along with
     /// every other write to its store. If the anchor fails then, sealing continues, and the next write tries again.
@@ -111,6 +120,7 @@ impl Keyring {
     /// - [`Error::Unanchored`] if the anchor does not answer.
     /// - Any error of [`Keyring::checkpoint`].
     pub fn set_anchor(&self, anchor: Arc<dyn Anchor>, time: Duration) -> Result<()> {
+        let wears_out = anchor.wears_out();
         let held = Held { anchor, time, turn: Arc::default(), calling: Arc::default() };
         // Read the anchor first, so that it is never ahead.
         let (expected, found) = (held.call(|anchor| anchor.epoch())?, self.epoch());
@@ -120,7 +130,7 @@ impl Keyring {
         self.shared().check_process()?;
         if self.shared().is_writable() {
             self.shared().followers().set_anchor(held);
-            self.shared().begin_anchored(expected)?;
+            self.shared().begin_anchored(expected, wears_out)?;
         }
         Ok(())
     }

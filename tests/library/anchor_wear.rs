@@ -11,10 +11,26 @@ use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, Store};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
+struct Flash(FileAnchor);
+
+impl Anchor for Flash {
+    fn wears_out(&self) -> bool {
+        true
+    }
+
+    fn epoch(&self) -> Result<u64, WayError> {
+        self.0.epoch()
+    }
+
+    fn raise(&self, epoch: u64) -> Result<(), WayError> {
+        self.0.raise(epoch)
+    }
+}
+
 /// An anchor, and directories that each hold a key file and its stores.
 struct Machine {
     dir: tempfile::TempDir,
-    anchor: Arc<FileAnchor>,
+    anchor: Arc<Flash>,
 }
 
 fn me() -> Identity {
@@ -31,10 +47,10 @@ impl Machine {
     /// Creates the directory `node` with these stores, and restarts it once for each.
     fn new(stores: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let anchor = Arc::new(FileAnchor::create(dir.path().join("anchor")).unwrap());
+        let anchor = Arc::new(Flash(FileAnchor::create(dir.path().join("anchor")).unwrap()));
         let node = dir.path().join("node");
         let keyring = Keyring::create(node.as_path(), &me(), Protector::none(), &[]).unwrap();
-        keyring.set_anchor(Arc::<FileAnchor>::clone(&anchor), PATIENCE).unwrap();
+        keyring.set_anchor(Arc::<Flash>::clone(&anchor), PATIENCE).unwrap();
         for name in stores {
             put(&Store::create(node.join(name).as_path(), &keyring, Options::new(name)).unwrap());
         }
@@ -54,7 +70,7 @@ impl Machine {
 
     fn start(&self, node: &str, stores: &[&str]) -> nodeseal::Result<(Keyring, Vec<Store>)> {
         let (keyring, node) = (self.open(node), self.dir.path().join(node));
-        keyring.set_anchor(Arc::<FileAnchor>::clone(&self.anchor), PATIENCE)?;
+        keyring.set_anchor(Arc::<Flash>::clone(&self.anchor), PATIENCE)?;
         let open =
             |name: &&str| Store::open(node.join(name).as_path(), &keyring, Options::new(name));
         let stores = stores.iter().map(open).collect::<Result<_, _>>()?;
@@ -142,6 +158,10 @@ fn a_write_that_missed_the_anchor_does_not_pass_for_a_later_change() {
 struct Throttled(u64);
 
 impl Anchor for Throttled {
+    fn wears_out(&self) -> bool {
+        true
+    }
+
     fn epoch(&self) -> Result<u64, WayError> {
         Ok(self.0)
     }
@@ -198,4 +218,15 @@ fn reservations_grow_with_the_rate_under_an_anchor_alone() {
     };
     assert_eq!(after_six(machine.start("node", &[]).unwrap().0), 32);
     assert_eq!(after_six(machine.open("node")), 1);
+}
+
+#[test]
+fn an_append_does_not_need_an_anchor_that_does_not_wear() {
+    let machine = Machine::new(&["log"]);
+    let (keyring, dir) = (machine.open("node"), machine.dir.path());
+    keyring.set_anchor(Arc::new(FileAnchor::open(dir.join("anchor"))), PATIENCE).unwrap();
+    let store = Store::open(dir.join("node/log"), &keyring, Options::new("log")).unwrap();
+    std::fs::remove_file(dir.join("anchor")).unwrap();
+    put(&store);
+    assert!(store.meta("members").is_some());
 }

@@ -185,6 +185,10 @@ impl TpmAnchor {
 }
 
 impl Anchor for TpmAnchor {
+    fn wears_out(&self) -> bool {
+        true
+    }
+
     fn epoch(&self) -> Result<u64, WayError> {
         Ok(self.open()?.read()?.wrapping_sub(self.base))
     }

@@ -1,6 +1,6 @@
 //! Keeps down the number of epochs under an anchor, for which each may be a write to flash memory.
 //!
-//! The checkpoint of a start does two things, and is put off until one of them is needed:
+//! The checkpoint of a start does two things. If the anchor wears out, it is put off until one of them is needed:
 //!
 //! - It outdates the copies of the disk from before the start. That is needed once they may differ from it: when a
 //!   store opens that is ahead of its floor, and before a store changes. A caller's own database may always be ahead,
@@ -48,10 +48,11 @@ fn next_size(size: u64, time: Duration) -> u64 {
 
 impl Shared {
     /// Makes the checkpoint of a start or puts it off, after an anchor was set that holds the epoch `anchored`.
-    pub(in crate::keyring) fn begin_anchored(&self, anchored: u64) -> Result<()> {
+    pub(in crate::keyring) fn begin_anchored(&self, anchored: u64, wears_out: bool) -> Result<()> {
         let mut writer = self.writer();
         let epoch = self.epoch();
-        let is_owed = anchored == epoch
+        let is_owed = wears_out
+            && anchored == epoch
             && writer.set.renewals == 0
             && self.followers.floors().is_empty()
             && writer.set.keyspaces.values().all(|found| found.owner != Owner::Caller);

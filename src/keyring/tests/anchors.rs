@@ -20,6 +20,10 @@ struct Elsewhere {
 }
 
 impl Anchor for Elsewhere {
+    fn wears_out(&self) -> bool {
+        true
+    }
+
     fn epoch(&self) -> Result<u64, WayError> {
         Ok(*self.epoch.lock().unwrap())
     }
