@@ -207,7 +207,7 @@ pub(super) fn first_set(protector: Protector, attachments: &[(&str, &[u8])]) -> 
         renewals: 0,
         kept: Vec::new(),
         proven,
-        needs_earlier: false,
+        needs_earlier: true,
     })
 }
 

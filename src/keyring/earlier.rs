@@ -9,7 +9,7 @@ use crate::error::{Misuse, Result};
 use crate::key::{EARLIER_DEKS, KeyEvent};
 
 const STILL_NEEDED: Misuse = Misuse::State(
-    "the last sweep saw data under an earlier release's DEKs: seal it again, then sweep again",
+    "data may still need an earlier release's DEKs: seal it again, then show all data to a sweep",
 );
 
 impl Status {
@@ -38,16 +38,22 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// Fails with [`Misuse::State`] if the last sweep that this keyring finished saw data under those DEKs, or like
-    /// [`Keyring::rotate_dek`]. The call can be repeated.
+    /// Fails with [`Misuse::State`] unless your last sweep since this keyring was opened saw nothing under those DEKs.
+    /// A store's rotation counts only with [`also`](crate::store::Rotation::also). It also fails like
+    /// [`Keyring::rotate_dek`], and can be repeated.
     ///
     /// # Examples
     ///
     /// ```no_run
-    /// # fn finish(keyring: &nodeseal::Keyring, database: &std::fs::File) -> Result<(), Box<dyn std::error::Error>> {
+    /// # fn finish(keyring: &nodeseal::Keyring, database: &std::fs::File, rows: &[Vec<u8>]) -> Result<(), Box<dyn std::error::Error>> {
     /// if keyring.status().holds_earlier_deks() {
     ///     // … re-seal the old rows …
-    ///     database.sync_all()?;
+    ///     let mut sweep = keyring.sweep()?;
+    ///     for row in rows {
+    ///         sweep.see(row)?;
+    ///     }
+    ///     sweep.shown("db");
+    ///     sweep.finish_after(|| Ok(database.sync_all()?))?;
     ///     keyring.release_earlier_deks()?;
     /// }
     /// # Ok(()) }

@@ -65,7 +65,7 @@ pub(super) struct KeySet {
     pub(super) kept: Vec<(u8, Arc<GuardedBytes>)>,
     /// The slots that this process has opened, or made with what opens them. Not stored.
     pub(super) proven: BTreeSet<SlotId>,
-    /// The last finished sweep saw data under the first release's DEKs. Not stored.
+    /// No sweep by the caller has shown yet that nothing is under the first release's DEKs. Not stored.
     pub(super) needs_earlier: bool,
 }
 
@@ -202,7 +202,7 @@ impl KeySet {
             renewals: parts.renewals,
             kept: parts.kept,
             proven: BTreeSet::new(),
-            needs_earlier: false,
+            needs_earlier: true,
         })
     }
 }

@@ -61,6 +61,8 @@ pub struct Sweep {
     /// The number of references to each DEK that was retiring when the sweep began, or is the first release's.
     named: BTreeMap<DekId, u64>,
     saw_earlier: bool,
+    /// The caller takes part. A store's own sweep cannot know of the first release's rows, which have no keyspace.
+    pub(crate) is_callers: bool,
     /// The other DEKs that the keyring is known to have held since then. Another sweep may drop them.
     held: BTreeSet<DekId>,
     /// The first DEK that was seen and not held, and the number of references to all such DEKs.
@@ -91,6 +93,7 @@ impl Sweep {
             shared: Some(shared),
             named,
             saw_earlier: false,
+            is_callers: true,
             held,
             orphans: None,
             allowed_orphans: 0,
@@ -261,7 +264,9 @@ impl Sweep {
             }
             Ok((KeyEvent::Unreferenced(&unnamed), Edits::default()))
         })?;
-        self.shared()?.writer().set.needs_earlier = self.saw_earlier;
+        if self.is_callers {
+            self.shared()?.writer().set.needs_earlier = self.saw_earlier;
+        }
         self.shared = None;
         Ok(self
             .named

@@ -354,6 +354,7 @@ impl Rotation {
     }
 
     fn finish(&mut self, inner: &Inner, mut sweep: Sweep) -> Result<RotationStep> {
+        sweep.is_callers = self.also.is_some();
         match sweep.drop_unseen(Duration::ZERO) {
             Ok(left) if left.is_empty() => return Ok(RotationStep::Dropped),
             Ok(_) => {}

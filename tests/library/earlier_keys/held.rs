@@ -32,9 +32,11 @@ fn new_id(index: u64) -> LogId {
     if index > 3 { LogId::new(index, Era::of_leader(b"leader 2")) } else { id(index) }
 }
 
-/// Drops every retiring DEK of a key file without keyspaces.
+/// Drops every retiring DEK of a key file whose only keyspace, if any, is `raft`.
 fn sweep(keyring: &Keyring) {
-    assert!(keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap().is_empty());
+    let mut sweep = keyring.sweep().unwrap();
+    sweep.shown("raft");
+    assert!(sweep.finish_after(|| Ok(())).unwrap().is_empty());
 }
 
 #[test]
@@ -65,6 +67,7 @@ fn old_records_open_in_their_place_and_can_be_sealed_again() {
         *at = new_id(at.index);
     }
     log.seal_batch(LogId::START, &mut batch).unwrap().durable();
+    sweep(&keyring);
     assert!(keyring.release_earlier_deks().unwrap());
     assert!(!batch.iter().any(|(_, record)| old.opens(record)));
     log.open_batch(LogId::START, &mut batch).unwrap();
@@ -107,6 +110,7 @@ fn old_cells_and_streams_are_recognized_and_can_be_sealed_again() {
     let state = old.open_state("raft", &state).unwrap();
     let state = LogState { last: new_id(6), committed: new_id(5), snapshot, ..state };
     let sealed = cells.seal_state(&state).unwrap().bytes().to_vec();
+    sweep(&keyring);
     assert!(keyring.release_earlier_deks().unwrap());
 
     assert_eq!(cells.open("rows", b"before", &cell).unwrap().expose(), b"rotating-dek before");
@@ -293,7 +297,7 @@ fn removing_a_provider_exposes_them_and_renewing_it_does_not() {
 fn a_fault_in_their_release_never_hides_them_and_another_call_finishes() {
     let (_temp, dir) = case("clear");
     let old = fs::read(dir.join("node.keys")).unwrap();
-    let open = |disk: &SimFs| KeyFileUpgrade::new().run(at(disk), &me());
+    let open = |disk: &SimFs| KeyFileUpgrade::new().run(at(disk), &me()).inspect(sweep);
     let is_kept = |disk: &SimFs| disk.read_file(Path::new("/node.keys.earlier")).is_some();
     let calm = disk_with(&old);
     let (keyring, before) = (open(&calm).unwrap(), calm.operations());
@@ -315,4 +319,18 @@ fn a_fault_in_their_release_never_hides_them_and_another_call_finishes() {
             assert!(!is_kept(&up), "{what}");
         }
     }
+}
+
+#[test]
+fn they_are_not_released_before_the_caller_has_swept() {
+    let (temp, dir) = case("locked");
+    sweep(&with(&key(1)).run(&dir, &me()).unwrap());
+    let keyring = Keyring::unlock(&dir, &me(), &key(1)).unwrap();
+    assert!(matches!(keyring.release_earlier_deks(), Err(Error::Misuse(Misuse::State(_)))));
+    // A store's own sweep sees none of the caller's rows.
+    let store = Store::create(temp.path().join("log"), &keyring, Options::new("store")).unwrap();
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    assert!(store.rotation().run(|_| ControlFlow::Continue(())).unwrap());
+    assert!(matches!(keyring.release_earlier_deks(), Err(Error::Misuse(Misuse::State(_)))));
+    assert_whole(&keyring, &dir);
 }

@@ -86,6 +86,9 @@ fn a_store_in_the_middle_of_a_rotation_is_converted_whole() {
     }
     assert!(raft.join("mine.tmp").exists() && !raft.join("upgrade.new").exists());
     std::fs::remove_dir_all(copy).unwrap();
+    let mut sweep = keyring.sweep().unwrap();
+    sweep.shown("raft");
+    sweep.finish_after(|| Ok(())).unwrap();
     assert!(keyring.release_earlier_deks().unwrap());
 
     // The old release's last anchor.

@@ -289,6 +289,7 @@ fn a_converted_key_file_holds_the_deks_of_the_first_release() {
     let cell = fs::read(old.path().join("rotating-dek/before.cell")).unwrap();
     let held = nodeseal::upgrade::EarlierKeys::of(&keyring).unwrap();
     assert_eq!(held.open_cell("rows", b"before", &cell).unwrap().expose(), b"rotating-dek before");
+    keyring.sweep().unwrap().finish_after(|| Ok(())).unwrap();
     assert!(keyring.release_earlier_deks().unwrap());
     assert!(!temp.path().join("node.keys.earlier").exists());
 }

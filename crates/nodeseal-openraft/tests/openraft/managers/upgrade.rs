@@ -38,6 +38,9 @@ impl Node {
     }
 
     fn open(&self) -> Store {
+        let mut sweep = self.1.sweep().unwrap();
+        sweep.shown("raft");
+        sweep.finish_after(|| Ok(())).unwrap();
         assert!(self.1.release_earlier_deks().unwrap());
         Store::open(at(&self.0, "/raft"), &self.1, Options::new("raft").segment_size(8192)).unwrap()
     }
