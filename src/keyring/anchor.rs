@@ -83,9 +83,9 @@ impl Keyring {
     /// together to before it are rejected too.
     ///
     /// A start makes one [checkpoint](Keyring::checkpoint), which outdates all earlier copies of the disk. This call
-    /// makes it, unless the anchor [wears out](Anchor::wears_out).
+    /// makes it, unless the anchor [wears out](Anchor::wears_out) or the disk is full.
     ///
-    /// For such an anchor, this call makes it only if the file is ahead of the anchor, a store is open, or the file has
+    /// In those cases, this call makes it only if the file is ahead of the anchor, a store is open, or the file has
     /// a [keyspace](Keyring::keyspace) for your own storage. Otherwise it waits until a store opens that changed in the
     /// previous run, or until just before the first change of the keys or of a store. That call can then fail like this
     /// one, except for a purge. So a restart loop that stores nothing does not raise the anchor.

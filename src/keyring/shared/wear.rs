@@ -51,8 +51,7 @@ impl Shared {
     pub(in crate::keyring) fn begin_anchored(&self, anchored: u64, wears_out: bool) -> Result<()> {
         let mut writer = self.writer();
         let epoch = self.epoch();
-        let is_owed = wears_out
-            && anchored == epoch
+        let is_owed = anchored == epoch
             && writer.set.renewals == 0
             && self.followers.floors().is_empty()
             && writer.set.keyspaces.values().all(|found| found.owner != Owner::Caller);
@@ -63,7 +62,15 @@ impl Shared {
             // First, or each start that fails here would leave the anchor further behind.
             self.followers.raise_anchor(epoch)?;
         }
-        if is_owed { self.intact() } else { self.checkpoint().map(drop) }
+        match (is_owed, wears_out) {
+            (false, _) => self.checkpoint().map(drop),
+            (true, true) => self.intact(),
+            (true, false) => match self.checkpoint_if_owed() {
+                // A start needs no space. The first change tries again.
+                Err(Error::Io { source, .. }) if fs::is_full(&source) => self.intact(),
+                done => done,
+            },
+        }
     }
 
     /// Makes the checkpoint that was put off, before another write.
