@@ -269,10 +269,15 @@ impl File for RealFile {
         let (mine, other) = (self.0.metadata()?, fs::metadata(other)?);
         let (uid, gid) = (other.uid(), other.gid());
         if (mine.uid(), mine.gid()) != (uid, gid) {
-            match fchown(&self.0, Some(uid), Some(gid)) {
+            // `EINVAL` is for an id that this user namespace does not map.
+            let is_unmapped = |e: &io::Error| e.kind() == io::ErrorKind::InvalidInput;
+            let changed = fchown(&self.0, Some(uid), Some(gid)).or_else(|e| {
+                if is_unmapped(&e) { fchown(&self.0, Some(uid), None) } else { Err(e) }
+            });
+            match changed {
                 // The group may be one that the process is not in, and a directory may be shared with it.
                 Err(e)
-                    if e.kind() == io::ErrorKind::PermissionDenied
+                    if (e.kind() == io::ErrorKind::PermissionDenied || is_unmapped(&e))
                         && (mine.uid() == uid || other.is_dir()) => {}
                 changed => changed?,
             }
