@@ -29,7 +29,8 @@ pub(super) fn open(
         return Ok(sink);
     }
     with_room(keyring, || {
-        // An attempt may have replaced the key.
+        // An attempt may have replaced the key. If that write's outcome is unknown, the end mark must keep both.
+        keyring.shared().intact()?;
         let sink = FileSink::open_on(Arc::clone(&fs), path.clone(), &key(keyring)?, anchor)?;
         renew_exposed(keyring, &sink).map(|()| sink)
     })
