@@ -19,6 +19,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 mod at;
+mod lenient;
 mod litter;
 mod position;
 mod real;
@@ -27,6 +28,7 @@ mod sim;
 mod tests;
 mod whole_file;
 
+pub(crate) use lenient::Lenient;
 pub use litter::is_litter;
 pub(crate) use position::Positioned;
 pub use real::RealFs;
@@ -427,6 +429,18 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 pub(crate) fn is_exhausted(error: &io::Error) -> bool {
     // `ENFILE` and `EMFILE` on every unix system.
     matches!(error.raw_os_error(), Some(23 | 24)) || error.kind() == io::ErrorKind::OutOfMemory
+}
+
+/// Returns `true` if this process lacks the permission or the resources for a call, which says nothing about the file.
+pub(crate) fn lacks_means(error: &io::Error) -> bool {
+    is_exhausted(error) || error.kind() == io::ErrorKind::PermissionDenied
+}
+
+/// Returns `true` if the device or the file system reports the data as bad.
+pub(crate) fn is_bad_medium(error: &io::Error) -> bool {
+    /// `EIO`, and Linux's `ENODATA`, `EBADMSG`, `EILSEQ` and `EUCLEAN`.
+    const BAD: &[i32] = if cfg!(target_os = "linux") { &[5, 61, 74, 84, 117] } else { &[5] };
+    error.raw_os_error().is_some_and(|code| BAD.contains(&code))
 }
 
 /// Returns the directory that holds `path`.

@@ -13,11 +13,11 @@ use read::{Opening, Taken, read_best};
 
 use crate::crypto::random;
 use crate::error::{Error, Result};
-use crate::fs::{Fs, Lock};
+use crate::fs::{Fs, Lenient, Lock};
 use crate::key::UnlockKey;
 use crate::secret::SecretKey;
 use crate::swarm::certificate::{self, Ca};
-use crate::swarm::finding::Finding;
+use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
 use crate::swarm::image::Image;
 use crate::swarm::key_file::{Contents, NodeKeys};
 use crate::swarm::layout::Layout;
@@ -25,7 +25,7 @@ use crate::swarm::log::{HardState, RaftMember, SnapshotPoint};
 use crate::swarm::objects::{SwarmObjectKind, with_unlock_key};
 use crate::swarm::record::{Cipher, Sealer};
 use crate::swarm::staging::Staging;
-use crate::swarm::state::{Gathered, PLAUSIBLE_LAG};
+use crate::swarm::state::{Gathered, PLAUSIBLE_LAG, read_key_file};
 
 /// A manager's directory, with its unlock key.
 pub(crate) struct Source<'a> {
@@ -113,6 +113,38 @@ impl Salvage {
     ///
     /// See [`Directory::salvage`](super::Directory::salvage) for the choice of key file and the errors.
     pub(crate) fn read(own: &Source<'_>, others: &[Source<'_>]) -> Result<Self> {
+        let sources = || [own].into_iter().chain(others);
+        let disks: Vec<_> = sources().map(|source| Lenient::new(source.fs)).collect();
+        let mut lenient = sources().zip(&disks).map(|(source, fs)| Source { fs, ..*source });
+        let first = lenient.next().unwrap_or(Source { ..*own });
+        let read = Self::read_from(&first, &lenient.collect::<Vec<_>>(), own.fs);
+        // Without the key file nothing opens, and its read error says more than its zeros do.
+        let mut salvage =
+            read.map_err(|error| match read_key_file(own.fs, &Layout::new(own.dir).key_file()) {
+                Err(unreadable @ Error::Io { .. }) => unreadable,
+                _ => error,
+            })?;
+        let mut findings = Findings::default();
+        for path in disks.iter().flat_map(Lenient::unreadable) {
+            let text = "the disk cannot read all of this file";
+            if path.starts_with(Layout::new(own.dir).log()) {
+                // Zeros in place of the last entries look like the end of the log.
+                findings.error(
+                    FindingKind::FrameCorrupted,
+                    at(&path, None, None),
+                    text,
+                    Some(DataLoss::Unknown),
+                );
+            } else {
+                salvage.report.notes.push(format!("{}: {text}", path.display()));
+            }
+        }
+        salvage.report.findings.extend(findings.finish());
+        Ok(salvage)
+    }
+
+    /// `exact` is the file system of `own` with its read errors, for the files that have no checksum.
+    fn read_from(own: &Source<'_>, others: &[Source<'_>], exact: &dyn Fs) -> Result<Self> {
         let Source { fs, dir, key } = *own;
         let layout = Layout::new(dir);
         let mut locks = own.lock()?;
@@ -149,7 +181,7 @@ impl Salvage {
         }
         let ca = image.cluster().and_then(|cluster| Ca::of(cluster.expose())).ok();
         let (files, startable) =
-            Files::find(fs, dir, &layout, &keys, &member, ca.as_ref(), &mut notes)?;
+            Files::find((fs, exact), dir, &layout, &keys, &member, ca.as_ref(), &mut notes)?;
 
         let before = found.log.hard_state.unwrap_or_default();
         let term = reach.term;

@@ -33,7 +33,7 @@ pub(super) struct Files {
 impl Files {
     /// Collects the files. Also returns `true` if dockerd has the certificates that it needs.
     pub(super) fn find(
-        fs: &dyn Fs,
+        (fs, exact): (&dyn Fs, &dyn Fs),
         dir: &Path,
         layout: &Layout,
         keys: &NodeKeys,
@@ -50,7 +50,7 @@ impl Files {
             let names = spare(Path::new(part), names(fs, &dir.join(part)), notes)?;
             for name in names.flatten().into_iter().flatten().filter(|name| name != LOCK) {
                 let name = Path::new(part).join(name);
-                let read = spare(&name, read_through(fs, &dir.join(&name)), notes)?;
+                let read = spare(&name, read_through(exact, &dir.join(&name)), notes)?;
                 copied.extend(read.map(|()| name));
             }
         }
@@ -138,9 +138,7 @@ impl Files {
 /// Notes the failure to read something that dockerd can do without, unless this process lacks the means to read it.
 fn spare<T>(name: &Path, read: Result<T>, notes: &mut Vec<String>) -> Result<Option<T>> {
     match read {
-        Err(Error::Io { source, .. })
-            if !fs::is_exhausted(&source) && source.kind() != ErrorKind::PermissionDenied =>
-        {
+        Err(Error::Io { source, .. }) if !fs::lacks_means(&source) => {
             notes.push(format!("{} cannot be read, and is left out: {source}", name.display()));
             Ok(None)
         }
