@@ -56,7 +56,7 @@ impl Keyring {
     }
 }
 
-/// Returns a location that is never used, because read-only access refuses every write.
+/// Returns a location that can have no files, and the access that refuses every write.
 fn nowhere() -> (Location, Access) {
-    (Location::on(Arc::new(RealFs), ""), Access::Read { _lock: None })
+    (Location::on(Arc::new(RealFs), "\0"), Access::Read { _lock: None })
 }

@@ -115,7 +115,10 @@ impl Keyring {
         let location = at.into();
         let path = location.file();
         // Before the lock file is created in a directory that may not even be ours.
-        location.fs.at(&path).open_read()?;
+        match location.fs.at(&path).open_read() {
+            Err(error) if !super::spare::is_damage(&error) => return Err(error),
+            _ => {}
+        }
         let lock = location.lock()?;
         let (file, bytes) = location.read()?;
         expect_identity(identity, &file.header.identity)?;

@@ -13,7 +13,7 @@ use super::format::KeyFile;
 use super::live::{DekHandle, Live, OVERDRAFT, Pin, Pins, Poison};
 use super::registry::Names;
 use super::set::KeySet;
-use super::spare::Copies;
+use super::spare::{Copies, is_deliberate};
 use super::striped::Striped;
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Lock, Unreplaced};
@@ -361,8 +361,13 @@ impl Shared {
             .ok_or(Misuse::OutOfBounds("the key file has used up its epochs"))?;
         let next = live(&set, epoch)?;
         let file = encode(&self.identity, epoch, &set)?;
-        match self.location.replace(&file) {
-            Ok(()) => writer.copies.is_spare_kept = false,
+        let changes_keys = is_deliberate(&writer.set, &set);
+        let replaced = match writer.copies.is_spare_kept {
+            true => self.location.replace_beside_kept(&file, changes_keys),
+            false => self.location.replace(&file),
+        };
+        match replaced {
+            Ok(()) => writer.copies.is_spare_kept &= !changes_keys,
             // The file is unchanged, so the keyring remains usable.
             Err(Unreplaced::Kept(error)) => return Err(error),
             Err(Unreplaced::Unknown(error)) => {
@@ -455,6 +460,7 @@ impl Location {
         let path = self.dir.join("node.keys.lock");
         match self.fs.try_lock_shared(&path) {
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => Ok(None),
+            Err(e) if fs::is_bad_medium(&e) => Ok(None),
             locked => locked.map_err(|e| Error::io("lock", &path, e)),
         }
     }

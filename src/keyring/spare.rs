@@ -9,9 +9,12 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::format::{KeyFile, MAX_FILE, SlotLine, Slots, has_checksum};
+use super::set::KeySet;
 use super::{Keyring, Location, are_same};
+use crate::crypto::sha256;
 use crate::error::{Error, Result};
 use crate::fs::{self, Unreplaced};
+use crate::key::Reason;
 use crate::secret::SecretBytes;
 
 /// The state in which opening found the two files.
@@ -77,6 +80,46 @@ impl Location {
         self.write_spare(bytes).map_err(Unreplaced::Unknown)
     }
 
+    /// Like [`Location::replace`], beside a spare that is kept. Only a write that `changes_keys` replaces that, because
+    /// it may hold a key that the change withdraws.
+    pub(super) fn replace_beside_kept(
+        &self,
+        bytes: &SecretBytes,
+        changes_keys: bool,
+    ) -> Result<(), Unreplaced> {
+        if changes_keys {
+            return self.replace(bytes).inspect(|()| self.unmark());
+        }
+        match self.stored(&self.spare()) {
+            // The key file's epoch is about to overtake the spare's.
+            Ok(Stored::Intact(spare)) => {
+                let digest = sha256::digest(&[spare.expose()]);
+                fs::try_replace_as(&*self.fs, &self.mark(), &self.file(), &digest)?;
+            }
+            Ok(Stored::Damaged(..)) | Err(Error::Missing(_)) => {}
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {}
+            Err(error) => return Err(Unreplaced::Kept(error)),
+        }
+        fs::try_replace(&*self.fs, &self.file(), bytes.expose())
+    }
+
+    /// Returns the file with the SHA-256 of a spare that is kept, whatever its epoch.
+    fn mark(&self) -> PathBuf {
+        self.dir.join("node.keys.spare.kept")
+    }
+
+    fn is_marked(&self, spare: &SecretBytes) -> bool {
+        match fs::read(&*self.fs, &self.mark(), 32) {
+            Ok(digest) => digest == sha256::digest(&[spare.expose()]),
+            Err(error) => !matches!(error, Error::Missing(_)),
+        }
+    }
+
+    fn unmark(&self) {
+        // A mark that stays fits no later spare.
+        let _ = self.fs.remove(&self.mark());
+    }
+
     /// A full disk must not block a change of keys. The next write or opening makes up for the spare.
     fn write_spare(&self, bytes: &SecretBytes) -> Result<()> {
         match fs::try_replace_as(&*self.fs, &self.spare(), &self.file(), bytes.expose()) {
@@ -93,26 +136,30 @@ impl Location {
             return Err(Error::io("replace", &path, fs::not_plain()));
         }
         self.fs.rename(&self.spare(), &path).map_err(|e| Error::io("rename", &self.spare(), e))?;
-        self.fs.at(&self.dir).sync_dir()
+        self.fs.at(&self.dir).sync_dir().inspect(|()| self.unmark())
     }
 
     /// Returns the state of the files for a reader, who repairs nothing.
     pub(super) fn copies(&self, file: &KeyFile) -> Copies {
-        Copies { damaged: file.is_spare.then(|| self.file()), is_spare_kept: false }
+        let is_damaged = |path: &PathBuf| matches!(self.stored(path), Ok(Stored::Damaged(..)));
+        let damaged =
+            if file.is_spare { Some(self.file()) } else { Some(self.spare()).filter(is_damaged) };
+        Copies { damaged, is_spare_kept: false }
     }
 
     /// Makes both files hold `file`, which has been authenticated, unless the spare is to be kept.
     pub(super) fn mend(&self, file: &KeyFile) -> Result<Copies> {
         let bytes = KeyFile::encode(&file.header.encode(), &file.sealed);
-        let mut copies = self.copies(file);
+        let mut copies = Copies::default();
         if file.is_spare {
+            copies.damaged = Some(self.file());
             self.promote()?;
         }
         match self.stored(&self.spare()) {
             Ok(Stored::Intact(spare)) if are_same(Some(spare.expose()), Some(bytes.expose())) => {
                 return Ok(copies);
             }
-            Ok(Stored::Intact(spare)) if !is_superseded(&spare, file) => {
+            Ok(Stored::Intact(spare)) if !is_superseded(&spare, file) || self.is_marked(&spare) => {
                 return Ok(Copies { is_spare_kept: true, ..copies });
             }
             // A release that keeps no spare has written the key file since.
@@ -184,14 +231,20 @@ impl Location {
     }
 }
 
+/// Returns `true` for a change of the keys that someone has asked for, unlike a sweep or a scheduled rotation.
+pub(super) fn is_deliberate(before: &KeySet, after: &KeySet) -> bool {
+    let (old, new) = (&before.lifecycle, &after.lifecycle);
+    let is_asked_for =
+        [Reason::Requested, Reason::Leaked].into_iter().any(|it| new.running.contains(it));
+    old.slots != new.slots
+        || old.attachments != new.attachments
+        || old.active.id != new.active.id && is_asked_for
+}
+
 /// Returns `true` for a file that is too large, or that the device or the file system reports as bad.
 pub(super) fn is_damage(error: &Error) -> bool {
-    /// `EIO`, and Linux's `EBADMSG` and `EUCLEAN`.
-    const BAD: &[i32] = if cfg!(target_os = "linux") { &[5, 74, 117] } else { &[5] };
     match error {
-        Error::Io { op: "open" | "read", source, .. } => {
-            source.raw_os_error().is_some_and(|code| BAD.contains(&code))
-        }
+        Error::Io { op: "open" | "read", source, .. } => fs::is_bad_medium(source),
         other => matches!(other, Error::Corrupted { .. }),
     }
 }
@@ -245,8 +298,7 @@ impl Keyring {
     /// Returns the file that was found damaged when this keyring was opened: `node.keys` or its spare. Tell the
     /// operator, because the disk may be failing.
     ///
-    /// The other file was used, and the damaged one replaced. A read-only keyring replaces nothing, and does not check
-    /// a spare that it does not need.
+    /// The other file was used, and the damaged one replaced. A read-only keyring replaces nothing.
     ///
     /// # Examples
     ///
@@ -266,7 +318,10 @@ impl Keyring {
     }
 
     /// Returns the path of the spare if it is intact, and the key file is missing or an older copy. To use the spare,
-    /// move that copy away and call [`Keyring::restore_spare`]. The next write of the key file replaces the spare.
+    /// move that copy away and call [`Keyring::restore_spare`]. Keep the copy if something was sealed with it.
+    ///
+    /// Seals, checkpoints, new keyspaces, sweeps and scheduled rotations leave such a spare. **A change of the slots, a
+    /// leak or a requested rotation replaces it**, and so does adding or removing a secret attachment.
     ///
     /// # Examples
     ///
@@ -274,12 +329,16 @@ impl Keyring {
     #[must_use]
     pub fn newer_spare(at: impl Into<Location>) -> Option<PathBuf> {
         let location = at.into();
-        let epoch = |path| super::format::read(&*location.fs, path).map(|it| it.0.header.epoch);
+        let read = |path| super::format::read(&*location.fs, path);
         let (spare, file) = (location.spare(), location.file());
         // In this order, so that a concurrent write cannot make the spare look newer.
-        let is_newer = match (epoch(&spare).ok()?, epoch(&file)) {
-            (spare, Ok(file)) => spare > file,
-            (_, Err(error)) => matches!(error, Error::Missing(_)),
+        let is_newer = match (read(&spare).ok()?, read(&file)) {
+            ((spare, bytes), Ok((file, other))) => {
+                spare.header.epoch > file.header.epoch
+                    || location.is_marked(&bytes)
+                        && !are_same(Some(bytes.expose()), Some(other.expose()))
+            }
+            (_, Err(error)) => matches!(error, Error::Missing(_) | Error::EarlierRelease { .. }),
         };
         is_newer.then_some(spare)
     }

@@ -40,7 +40,8 @@ fn opening_needs_no_space_but_a_directory_that_syncs() {
 #[test]
 fn a_reader_does_not_continue_without_a_lock_that_failed() {
     let read = |disk: &SimFs| Keyring::open_read_only(place(disk), &me(), LockPolicy::Any);
-    assert!(!tolerated(Other, read).contains(&true));
+    // The last three operations check the spare, which it does not need.
+    assert!(!tolerated(Other, read).iter().rev().skip(3).any(|it| *it));
 }
 
 #[test]

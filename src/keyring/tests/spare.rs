@@ -41,7 +41,7 @@ fn damage_to_either_file_is_healed_and_reported() {
             let read = Keyring::open_read_only(place(&disk), &me(), LockPolicy::Any).unwrap();
             let Opened::Unlocked(read) = read else { panic!("locked") };
             entry.open(&read).unwrap();
-            assert_eq!(read.healed(), (path == FILE).then(|| FILE.into()));
+            assert_eq!(read.healed(), Some(path.into()));
             assert!(disk.read_file(Path::new(path)) == Some(damaged), "a reader writes nothing");
             drop(read);
             assert_eq!(open(&disk, &key(1)).unwrap().healed(), Some(path.into()));
