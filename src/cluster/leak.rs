@@ -11,6 +11,7 @@ use crate::time::Time;
 
 mod ledger;
 mod locks;
+mod methods;
 mod plan;
 
 use ledger::Ledger;

@@ -250,6 +250,20 @@ impl Keyring {
         self.remove(|slot| named.iter().any(|one| is_same(one, slot)), true)
     }
 
+    /// Returns the audit file's names for the slots that `which` selects. Those of the lock record are left out, and
+    /// that of the peers, which every leak drops.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn unlock_methods(&self, which: impl Fn(&SlotStatus) -> bool) -> Vec<String> {
+        let set = self.shared().writer().set.clone();
+        let named = set.own_slots().filter(|slot| which(&set.slot_status(slot)));
+        let names = named.map(|slot| match &slot.head.kind {
+            Opener::Provider(name) => name.as_str(),
+            Opener::Passphrase(_) => "passphrase",
+            _ => "recovery key",
+        });
+        names.filter(|name| *name != super::PEERS).map(str::to_owned).collect()
+    }
+
     /// Removes the slot of a provider that cannot open it any more, if there is one.
     pub(crate) fn remove_lost_provider(&self, name: &str) -> Result<()> {
         self.remove(|slot| matches!(&slot.head.kind, Opener::Provider(n) if n == name), false)

@@ -363,3 +363,18 @@ fn an_interrupted_change_that_was_taken_back_is_made_again() {
     }
     assert_eq!(node.opens([&first, &second]), [true, true]);
 }
+
+#[test]
+fn a_slot_leak_is_not_done_while_the_slot_opens_the_new_keys() {
+    let [old, new, third] = keys();
+    let (node, own) = (Node::new(Some(&old)), RecoveryKey::generate().unwrap());
+    node.replica.keyring().add_recovery(&own.card()).unwrap();
+    node.replica.change_keys("", &KeyIntent::leak(&new)).unwrap().unwrap();
+    let slot_leak = |key| {
+        let intent = KeyIntent::slot_leak(key, |slot| slot.kind != SlotKind::Passphrase);
+        node.replica.change_keys("", &intent).unwrap().map(drop)
+    };
+    assert_eq!(slot_leak(&new), Err(KeyRefusal::KeyInUse));
+    assert_eq!((slot_leak(&third), slot_leak(&third)), (Ok(()), Ok(())));
+    assert_eq!(node.stolen(Some(&own)), []);
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::locks::{Locks, Period};
+use super::methods::Methods;
 use crate::audit::{Action, Event};
 use crate::audit_file::History;
 use crate::cluster::{Backup, Cluster, Filter};
@@ -28,6 +29,7 @@ pub(super) const ACTIONS: &[Action] = &[
     Action::AuditRestarted,
     Action::Restored,
     Action::Upgraded,
+    Action::UnlockMethodChanged,
 ];
 
 /// A version of a secret.
@@ -40,6 +42,7 @@ pub(super) struct Ledger<'a> {
     /// The newer of the state's lock record and the key file's.
     pub(super) record: Arc<LockRecord>,
     pub(super) locks: Locks,
+    pub(super) methods: Methods,
     /// The cluster has other managers, so commands may have reached this one only in a snapshot.
     pub(super) has_peers: bool,
     /// The time of the restore from a backup. Earlier history is in the original store's audit files.
@@ -73,6 +76,7 @@ impl<'a> Ledger<'a> {
             keys: keyring.status(),
             record: Backup::lock_record(state, keyring),
             locks: Locks::default(),
+            methods: Methods::new(keyring.unlock_methods(|_| true)),
             has_peers: false,
             restored: None,
             restarted: None,
@@ -85,6 +89,7 @@ impl<'a> Ledger<'a> {
         };
         for event in history.events {
             ledger.locks.add(&event);
+            ledger.methods.add(&event);
             ledger.add(event);
         }
         ledger.add_objects();

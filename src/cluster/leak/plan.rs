@@ -47,7 +47,7 @@ fn of_manager(ledger: &Ledger<'_>, leak: &Leak, at: Time, first: Vec<Found>) -> 
     // A node may have been compromised at any time since `at`, so an ordinary lock does not end that.
     let renewed = ledger.locks.renewed_after(at, !matches!(leak, Leak::Node(_)));
     let Some((opens, period)) = extent(ledger, leak, at, renewed)? else {
-        return Ok(of_locked_copy(ledger));
+        return Ok(of_locked_copy(ledger, at));
     };
     let mut found =
         vec![Found::Opens(opens), Found::Period { from: period.from, until: period.until }];
@@ -59,6 +59,12 @@ fn of_manager(ledger: &Ledger<'_>, leak: &Leak, at: Time, first: Vec<Found>) -> 
     for (name, removed) in ledger.unrecorded.iter().filter(|(_, at)| *at >= from) {
         found.push(Found::Unseen(format!(
             "the versions of secret {name}, which was removed at {removed}: assume that all were read"
+        )));
+    }
+    for name in period.until.into_iter().flat_map(|until| ledger.methods.at(until)) {
+        found.push(Found::Unseen(format!(
+            "the unlock method {name}, which outlived those keys: if it has leaked, or an attacker added it, assume \
+             that every secret until its removal was read"
         )));
     }
     Ok(found)
@@ -111,13 +117,15 @@ fn extent(
     }))
 }
 
-fn of_locked_copy(ledger: &Ledger<'_>) -> Vec<Found> {
+fn of_locked_copy(ledger: &Ledger<'_>, at: Time) -> Vec<Found> {
     use SlotKind::{PendingUnlockKey, RecoveryKey, UnlockKey};
     let opens = "names, sizes and times; the rest with the unlock key of that time, or another key that opened the \
          store";
     let mut found = vec![Found::Opens(opens.to_owned())];
     let mut kinds = ledger.keys.slots.iter().map(|slot| slot.kind);
-    if kinds.any(|kind| !matches!(kind, UnlockKey | PendingUnlockKey | RecoveryKey)) {
+    if !ledger.methods.at(at).is_empty()
+        || kinds.any(|kind| !matches!(kind, UnlockKey | PendingUnlockKey | RecoveryKey))
+    {
         let what = "passphrases and providers that open the key file: whether they leaked, too";
         found.push(Found::Unseen(what.to_owned()));
     }

@@ -103,7 +103,8 @@ impl KeyIntent {
     /// Like [`KeyIntent::leak`], for a leaked passphrase, provider or recovery key of this node. The slots that `which`
     /// selects are [removed](crate::Keyring::remove_slots) first, so that they never open the new keys.
     ///
-    /// If other managers have slots for the same secret, remove those beforehand.
+    /// If other managers have slots for the same secret, remove those beforehand. If the leak was already declared with
+    /// `new` and a selected slot is left, this ends with [`KeyRefusal::KeyInUse`]: repeat it with another key.
     pub fn slot_leak(
         new: &UnlockKey,
         which: impl Fn(&SlotStatus) -> bool + Send + Sync + 'static,
@@ -155,6 +156,11 @@ impl KeyIntent {
 
     pub(super) fn goal(&self) -> &Goal {
         &self.0
+    }
+
+    /// Returns the unlock key that the change brings or confirms.
+    pub(in crate::cluster) fn new_key(&self) -> Option<UnlockKey> {
+        self.goal().new_key().map(|new| UnlockKey::from_key(new.key.secret().duplicate()))
     }
 
     /// Returns the selection of this node's slots that must go before the first request.

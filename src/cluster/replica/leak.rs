@@ -26,6 +26,10 @@ impl<L> Replica<L> {
     /// it, and a removed secret as still in the log. With several managers, the extent is the union of their
     /// assessments. State changes wait while the audit files are read.
     ///
+    /// A passphrase or provider that outlived the leaked keys is reported as [unseen](LeakFinding::Unseen). Remove a
+    /// suspect one with [`KeyIntent::slot_leak`](crate::cluster::KeyIntent::slot_leak): the audit file does not show
+    /// calls of [`Keyring::remove_slots`].
+    ///
     /// # Errors
     ///
     /// Fails like [`FileSink::verify`], or with [`Misuse::State`](crate::Misuse::State) if `at` is in the future or

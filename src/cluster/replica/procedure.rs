@@ -1,10 +1,12 @@
 //! Changes of the cluster's keys, as one node carries them out.
 
-use super::Replica;
+use super::{Replica, audit};
+use crate::audit::{Action, Sink};
 use crate::cluster::procedure::{self, Facts};
 use crate::cluster::{Cluster, KeyIntent, KeyRefusal, KeyStep, Request, Unopened};
 use crate::error::{Error, Misuse, Result};
 use crate::fs;
+use crate::keyring::{SlotStatus, Way};
 use crate::store::Store;
 
 /// The number of consecutive rounds of maintenance that concurrent changes can explain.
@@ -55,6 +57,15 @@ impl<L> Replica<L> {
         store: &Store,
         intent: &KeyIntent,
     ) -> Result<Result<KeyStep, KeyRefusal>> {
+        self.next_step_by("", store, intent)
+    }
+
+    fn next_step_by(
+        &self,
+        by: &str,
+        store: &Store,
+        intent: &KeyIntent,
+    ) -> Result<Result<KeyStep, KeyRefusal>> {
         // In this order: against an older view, a record that the key file has just followed would look lost.
         let (held, view) = (self.keyring.lock_record(), self.view_with(store));
         let facts = Facts {
@@ -65,18 +76,40 @@ impl<L> Replica<L> {
         };
         let step = procedure::next_step(&view, &facts, intent)?;
         match (&step, intent.leaked_slots()) {
-            (Ok(KeyStep::Propose(_)), Some(which)) => match self.keyring.remove_slots(which) {
-                // This is a part of the leak, so it may take the leak's space.
-                Err(Error::Io { source, .. }) if fs::is_full(&source) => {
-                    store.free_reserve();
-                    self.keyring.remove_slots(which)?;
-                }
-                removed => removed?,
-            },
+            (Ok(KeyStep::Propose(_)), Some(which)) => self.remove_leaked(by, store, which)?,
+            // The leak was declared with the slot in place, which has therefore opened the new keys.
+            (Ok(KeyStep::Done), Some(which)) if !self.keyring.unlock_methods(which).is_empty() => {
+                // The next attempt can remove slots only once a remaining one has been opened. It reports if none has.
+                let _ = intent.new_key().map(|key| self.keyring.drill(Way::key(key)));
+                return Ok(Err(KeyRefusal::KeyInUse));
+            }
             (Ok(KeyStep::Upkeep), _) if facts.is_held_back => self.order().skipped = None,
             _ => {}
         }
         Ok(step)
+    }
+
+    fn remove_leaked(
+        &self,
+        by: &str,
+        store: &Store,
+        which: &dyn Fn(&SlotStatus) -> bool,
+    ) -> Result<()> {
+        // First, so that no interruption hides from an assessment that the slot existed.
+        for name in self.keyring.unlock_methods(which) {
+            let mut event = audit::event(&self.keyring, Action::UnlockMethodChanged);
+            (event.by, event.detail) = (by.to_owned(), Some(format!("remove {name}")));
+            // A revocation does not wait for the audit file.
+            let _ = audit::with_room(&self.keyring, || self.audit.record(&event));
+        }
+        match self.keyring.remove_slots(which) {
+            // This is a part of the leak, so it may take the leak's space.
+            Err(Error::Io { source, .. }) if fs::is_full(&source) => {
+                store.free_reserve();
+                self.keyring.remove_slots(which)
+            }
+            removed => removed,
+        }
     }
 
     /// Checks a request before it is proposed. [`Replica::propose`] does this itself, and the steps of a [`KeyIntent`]
@@ -186,7 +219,7 @@ impl Replica {
     ) -> Result<Result<Vec<Unopened>, KeyRefusal>> {
         let (mut unopened, mut rounds) = (Vec::new(), 0);
         loop {
-            match self.next_step(&self.log, intent)? {
+            match self.next_step_by(by, &self.log, intent)? {
                 Ok(KeyStep::Propose(request)) => match self.propose(by, request)?.result {
                     Ok(()) => rounds = 0,
                     Err(refusal) => return Ok(Err(KeyRefusal::Cluster(refusal))),
