@@ -108,6 +108,7 @@ mod high_water;
 mod index;
 mod inspect;
 mod log_writer;
+pub(crate) mod loss;
 mod lost_header;
 mod names;
 mod open;
@@ -187,6 +188,9 @@ struct Inner {
     streams: Streams,
     segment_size: u64,
     corruptions: Vec<Corruption>,
+    /// This opening needed an override.
+    has_new_loss: bool,
+    opened_at: crate::time::Time,
     /// Held by everything that syncs a segment.
     synced: Mutex<Synced>,
     writer: Mutex<LogWriter>,

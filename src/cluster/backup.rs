@@ -4,7 +4,7 @@
 
 use core::fmt;
 use core::num::NonZeroUsize;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Cluster;
@@ -16,13 +16,14 @@ use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, Protector};
 use crate::seal::{Era, LogId, StreamReader, StreamWriter};
 use crate::secret::SecretBytes;
 use crate::store::backup::file::{self, LockedStream, cut_short, malformed};
+use crate::store::backup::previous::{self, Previous};
 use crate::time::Time;
 
 mod guard;
 #[cfg(test)]
 mod tests;
 
-pub(super) use guard::store_id;
+pub(super) use guard::{join_times, store_id};
 
 const MAGIC: &str = "nodeseal-backup";
 
@@ -44,6 +45,12 @@ pub struct BackupInfo {
     /// `true` if a key that opens the backup was known to be [exposed](crate::glossary#exposed) when it was written, as
     /// after a leak. It is never set without [`BackupInfo::store`].
     pub exposed: bool,
+    /// The earlier backups at this path that were renamed instead of replaced, because they were damaged or may hold
+    /// something that later ones lack. Nothing deletes them, and they open with their old keys: tell the operator.
+    pub kept: Vec<PathBuf>,
+    /// The temporary files of killed or running backups in the same directory. They may open with the keys of their
+    /// time, also after a leak, so delete them when no backup runs.
+    pub temporary: Vec<PathBuf>,
 }
 
 /// The facts that version 2 adds.
@@ -64,7 +71,21 @@ impl BackupInfo {
         origin: Option<Origin>,
     ) -> Self {
         let (store, exposed) = (origin.map(|it| it.store), origin.is_some_and(|it| it.exposed));
-        Self { identity, incarnation, index, time, store, exposed }
+        Self {
+            identity,
+            incarnation,
+            index,
+            time,
+            store,
+            exposed,
+            kept: Vec::new(),
+            temporary: Vec::new(),
+        }
+    }
+
+    fn at(self, (fs, path): (&dyn Fs, &Path)) -> Self {
+        let (kept, temporary) = previous::beside(fs, path);
+        Self { kept, temporary, ..self }
     }
 
     fn encode(&self, origin: Option<Origin>) -> String {
@@ -114,8 +135,8 @@ impl Backup {
     /// Prefer [`Replica::backup`](super::Replica::backup) or [`Backup::replace`], which name the store and check what
     /// they replace.
     ///
-    /// The data is first written to `<path>.<8 digits>.tmp`. A killed process leaves that file behind for you to
-    /// delete.
+    /// The data is first written to `<path>.<8 digits>.tmp`. A killed process leaves that file behind, and later
+    /// backups [list it](BackupInfo::temporary).
     ///
     /// # Errors
     ///
@@ -149,7 +170,7 @@ impl Backup {
         identity: &Identity,
         protector: Protector,
     ) -> Result<BackupInfo> {
-        Self::write_file((fs, path), cluster, identity, protector, None, || Ok(()))
+        Self::write_file((fs, path), cluster, identity, protector, None, || Ok(Previous::Replaced))
     }
 
     fn write_file(
@@ -158,7 +179,7 @@ impl Backup {
         identity: &Identity,
         protector: Protector,
         origin: Option<Origin>,
-        may_replace: impl FnOnce() -> Result<()>,
+        guard: impl FnOnce() -> Result<Previous>,
     ) -> Result<BackupInfo> {
         cluster.payload_key().map(|key| key.check()).transpose()?;
         // The backup gets its own key file, so the same slots and credentials work for it.
@@ -170,8 +191,8 @@ impl Backup {
         let state = |out: &mut StreamWriter<Positioned>| {
             out.put(cluster.encode().expose()).map(|()| LogId::new(info.index, Era::NONE))
         };
-        file::write(to, &info.encode(origin), keys, state, may_replace)?;
-        Ok(info)
+        file::write(to, &info.encode(origin), keys, state, guard)?;
+        Ok(info.at(to))
     }
 
     /// Opens a backup read-only. Its metadata is not authenticated until [`Backup::unlock`].
@@ -207,7 +228,7 @@ impl Backup {
         if identity.cluster() != cluster {
             return Err(malformed().in_file(path));
         }
-        Ok(Self { info: BackupInfo::new(identity, facts, origin), origin, stream })
+        Ok(Self { info: BackupInfo::new(identity, facts, origin).at((fs, path)), origin, stream })
     }
 
     /// Returns the file's unauthenticated metadata.

@@ -13,12 +13,14 @@ use crate::crypto::sha256;
 use crate::grant::{Incarnation, NodeCard};
 use crate::id::NodeId;
 use crate::key::{Card, LockRecord, LockSetting};
+use crate::store::loss::LastLoss;
 use crate::store::{Change, Store};
 
 /// The names in the store's metadata.
 const KEYS: &str = "leaked-unlock-keys";
 const CARDS: &str = "leaked-node-cards";
 const LOSS: &str = "loss";
+pub(super) const ANCESTORS: &str = "restored-managers";
 const MAX_KEYS: usize = 64;
 const MAX_LOSSES: usize = 16;
 /// As many as fit in an attachment of a backup's key file.
@@ -36,6 +38,11 @@ pub(super) struct Notes {
     begun: u64,
     /// The index of the last command that replaced an unlock key or dropped a payload key.
     pub(super) retired: u64,
+    /// The index of the last command that added a payload key.
+    pub(super) keyed: u64,
+    pub(super) last_loss: LastLoss,
+    /// The times at which the managers of the restored backup had joined, by which their other backups are known.
+    pub(super) ancestors: Vec<u64>,
     /// The state was salvaged, and lacks entries below its index.
     pub(super) is_partial: bool,
 }
@@ -131,7 +138,7 @@ impl Notes {
         let mut all = store.meta(LOSS).map(|bytes| bytes.expose().to_vec()).unwrap_or_default();
         all.truncate(8 * (MAX_LOSSES - 1));
         all.extend(last_index(store).saturating_add(1).to_le_bytes());
-        change.put_meta(LOSS, &all);
+        change.put_meta(LOSS, &all).stamp_loss();
     }
 
     /// Returns the first index that may have been used twice in this incarnation.
@@ -152,6 +159,7 @@ struct Facts {
     lock: Option<Arc<LockRecord>>,
     recovery_exposed: bool,
     oldest_payload_key: Option<u64>,
+    newest_payload_key: Option<u64>,
 }
 
 impl Cluster {
@@ -202,6 +210,9 @@ impl Cluster {
         let find = |name: &str| store.meta(name).map(|bytes| bytes.expose().to_vec());
         let notes = Arc::make_mut(&mut self.notes);
         notes.read_leaks(find);
+        notes.last_loss = store.last_loss();
+        let ancestors = find(ANCESTORS).unwrap_or_default();
+        notes.ancestors = ancestors.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
         let lost = find(LOSS).unwrap_or_default();
         notes.lost.extend(lost.as_chunks().0.iter().copied().map(u64::from_le_bytes));
     }
@@ -221,6 +232,9 @@ impl Cluster {
         {
             Arc::make_mut(&mut self.notes).retired = index;
         }
+        if before.newest_payload_key != after.newest_payload_key {
+            Arc::make_mut(&mut self.notes).keyed = index;
+        }
         outcome
     }
 
@@ -239,6 +253,7 @@ impl Cluster {
             lock: self.keys.lock.clone(),
             recovery_exposed: self.keys.recovery_exposed,
             oldest_payload_key: self.keys.payload.first().map(|held| held.key.version()),
+            newest_payload_key: self.keys.payload.last().map(|held| held.key.version()),
         }
     }
 

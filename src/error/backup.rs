@@ -27,7 +27,7 @@ pub enum BackupRefusal {
     NotABackup,
     /// The file is the backup of a cluster with another name.
     OtherCluster,
-    /// The file is from another incarnation. A restored store may lack its changes, however far it has come since.
+    /// The file is from a later incarnation, so a restored store has taken this one's place.
     OtherIncarnation,
     /// The file has later changes than the store, or the state is a salvage that may lack some of the file's.
     Newer,
@@ -51,10 +51,10 @@ impl fmt::Display for BackupRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self {
             Self::NotAFile => "is not a regular file",
-            Self::NotABackup => "is not a backup of this kind",
+            Self::NotABackup => "is not a backup of this kind, or its start cannot be read",
             Self::OtherCluster => "is the backup of another cluster",
             Self::OtherIncarnation => {
-                "is from before or after a restore, and may hold what this store lacks"
+                "is from another incarnation, and may hold what this store lacks"
             }
             Self::Newer => "has later changes than this store",
             Self::OtherStore => "is the backup of another store",

@@ -20,7 +20,7 @@ pub enum Accept {
     Snapshot,
     /// Entries are missing, corrupted or swapped. The remaining entries are served, unless a lost
     /// part of the log may have replaced them. [`Store::corruptions`](super::Store::corruptions) lists the
-    /// rest.
+    /// rest. In a read-only store, blocks that the disk cannot read count as corrupted too.
     ///
     /// This protects only against accidents. An attacker with write access to the disk can restore
     /// replaced entries, but cannot add any that this node did not seal.

@@ -12,12 +12,14 @@ use crate::time::Time;
 
 mod contents;
 pub(crate) mod file;
+pub(crate) mod previous;
 mod restore;
 #[cfg(test)]
 mod tests;
 
 use contents::Moment;
 use file::LockedStream;
+use previous::{Previous, is_within_a_bit};
 pub use restore::VerifiedBackup;
 
 const MAGIC: &str = "nodeseal-store-backup";
@@ -41,6 +43,12 @@ pub struct StoreBackupInfo {
     pub index: u64,
     /// The creation time.
     pub time: Time,
+    /// The earlier backups at this path that were renamed instead of replaced, because they were damaged or may hold
+    /// something that later ones lack. Nothing deletes them, and they open with their old keys: tell the operator.
+    pub kept: Vec<PathBuf>,
+    /// The temporary files of killed or running backups in the same directory. They may open with the keys of their
+    /// time, also after a leak, so delete them when no backup runs.
+    pub temporary: Vec<PathBuf>,
 }
 
 impl Store {
@@ -53,8 +61,9 @@ impl Store {
     /// Memory is needed for one entry. Changes and rotations continue meanwhile. If a purge or a truncation overtakes
     /// the copy twice, changes wait while the entries are copied a third time. The store may be read-only.
     ///
-    /// `path` is on the store's file system. It may hold an empty file, or an earlier backup of this store. A killed
-    /// process leaves `<path>.<8 digits>.tmp` behind for you to delete.
+    /// `path` is on the store's file system. It may hold an empty file, or an earlier backup of this store. One that
+    /// is damaged, or from before an accepted loss, is [kept](StoreBackupInfo::kept) under another name. A killed
+    /// process leaves a [temporary file](StoreBackupInfo::temporary) behind.
     ///
     /// # Errors
     ///
@@ -66,7 +75,7 @@ impl Store {
     ///
     /// See [`StoreBackup`].
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<StoreBackupInfo> {
-        self.back_up(path.as_ref(), None)
+        self.back_up(path.as_ref(), None, false)
     }
 
     /// Like [`Store::backup`], but only `protector` opens the backup. Use it if the key file's slots cannot be trusted.
@@ -94,14 +103,21 @@ impl Store {
         path: impl AsRef<Path>,
         protector: Protector,
     ) -> Result<StoreBackupInfo> {
-        self.back_up(path.as_ref(), Some(&protector))
+        self.back_up(path.as_ref(), Some(&protector), false)
     }
 
-    fn back_up(&self, path: &Path, protector: Option<&Protector>) -> Result<StoreBackupInfo> {
+    /// If the cluster `is_restored`, the backups of its earlier stores are kept instead of refused.
+    pub(crate) fn back_up(
+        &self,
+        path: &Path,
+        protector: Option<&Protector>,
+        is_restored: bool,
+    ) -> Result<StoreBackupInfo> {
         self.inner.process.check()?;
+        let guard = |sequence| self.guard(path, sequence, is_restored);
         for _ in 0..POLITE {
-            self.guard(path, None)?;
-            match self.write_backup(path, protector, false) {
+            guard(None)?;
+            match self.write_backup(path, protector, false, guard) {
                 // Overtaken by a change, or by another thread's backup.
                 Err(
                     Error::Compacted { .. }
@@ -111,7 +127,7 @@ impl Store {
                 done => return done,
             }
         }
-        self.write_backup(path, protector, true)
+        self.write_backup(path, protector, true, guard)
     }
 
     fn write_backup(
@@ -119,6 +135,7 @@ impl Store {
         path: &Path,
         protector: Option<&Protector>,
         pauses: bool,
+        guard: impl FnOnce(Option<u64>) -> Result<Previous>,
     ) -> Result<StoreBackupInfo> {
         let inner = &*self.inner;
         let moment = Moment::of(self, pauses)?;
@@ -135,22 +152,33 @@ impl Store {
             "{MAGIC} {VERSION}\nname {name}\nstore {store}\nsequence {sequence}\nindex {index}\ntime {}\n",
             time.nanos(),
         );
-        let guard = || self.guard(path, Some(sequence));
+        let guard = || guard(Some(sequence));
         file::write((&*inner.fs, path), &facts, keys, |out| moment.write(out), guard)?;
         let identity = inner.keyring.identity().clone();
-        Ok(StoreBackupInfo { identity, name, store, sequence, index, time })
+        let (kept, temporary) = previous::beside(&*inner.fs, path);
+        Ok(StoreBackupInfo { identity, name, store, sequence, index, time, kept, temporary })
     }
 
     /// Checks that a backup at `sequence`, or of the present, may replace what is at `path`.
-    fn guard(&self, path: &Path, sequence: Option<u64>) -> Result<()> {
+    fn guard(&self, path: &Path, sequence: Option<u64>, is_restored: bool) -> Result<Previous> {
         let inner = &*self.inner;
-        file::guard((&*inner.fs, path), || {
-            let earlier = StoreBackup::open_in(&*inner.fs, path)?.info;
-            if earlier.store != inner.keyspace.id() {
-                return Ok(Some(BackupRefusal::OtherStore));
-            }
-            let sequence = sequence.unwrap_or_else(|| inner.view.durable());
-            Ok((earlier.sequence > sequence).then_some(BackupRefusal::Newer))
+        previous::guard((&*inner.fs, path), &[format!("{MAGIC} {VERSION}\n")], || {
+            let (earlier, own) =
+                (StoreBackup::open_in(&*inner.fs, path)?.info, inner.keyspace.id());
+            let predates_loss = self.last_loss().follows(earlier.time);
+            Ok(if earlier.store != own {
+                let is_related = earlier.name == inner.name
+                    && earlier.identity.cluster() == inner.keyring.identity().cluster();
+                let is_kept = is_restored && is_related && predates_loss
+                    || is_within_a_bit(earlier.store.to_string(), own.to_string());
+                is_kept.then_some(Previous::Kept).ok_or(BackupRefusal::OtherStore)
+            } else if predates_loss {
+                Ok(Previous::Kept)
+            } else if earlier.sequence > sequence.unwrap_or_else(|| inner.view.durable()) {
+                Err(BackupRefusal::Newer)
+            } else {
+                Ok(Previous::Replaced)
+            })
         })
     }
 }
@@ -219,7 +247,9 @@ impl StoreBackup {
         })?;
         let (name, store, sequence, index, time) = facts;
         let identity = stream.inspection.identity.clone();
-        let info = StoreBackupInfo { identity, name, store, sequence, index, time };
+        let (kept, temporary) = previous::beside(fs, path);
+        let info =
+            StoreBackupInfo { identity, name, store, sequence, index, time, kept, temporary };
         Ok(Self { info, path: path.to_owned(), stream })
     }
 

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use super::accept::{Accept, Accepted};
 use super::buffer_pool::Spare;
-use super::change::Change;
 use super::examine::{Looked, Verify, is_lost, look, missing_or};
 use super::fence::Standing;
 use super::file_cache::Files;
@@ -26,6 +25,7 @@ use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::keyring::{Follower, Following, Keyring, Keyspace, Location};
 use crate::process::Process;
+use crate::time::Time;
 use crate::wal::{self, Appender, RESERVE};
 
 impl Store {
@@ -56,10 +56,10 @@ impl Store {
     ) -> Result<Self> {
         options.check()?;
         let (fs, dir) = location.into().into_parts();
-        earlier::refuse(&*fs, &dir)?;
         if options.read_only {
             return read_only::open((fs, dir), keyring, options);
         }
+        earlier::refuse(&*fs, &dir)?;
         keyring.shared().wait_for_change()?;
         let lock = lock(&*fs, &dir)?;
         let claim = keyring.claim(&options.name)?;
@@ -214,6 +214,8 @@ impl Inner {
             beside,
             process: Process::current(),
             corruptions: found.corruptions,
+            has_new_loss: !needed.is_empty(),
+            opened_at: Time::now(),
             synced: Mutex::new(synced),
             view: View::of(&writer),
             writer: Mutex::new(writer),
@@ -249,11 +251,7 @@ impl Inner {
             self.view.show(&writer, false, false);
             writer.unsaved || writer.extra.accepted != before
         };
-        if unsaved && self.next.is_some() {
-            let sequence = self.write(Change::new(), None)?;
-            self.sync_keeping(sequence)?;
-        }
-        Ok(())
+        if self.next.is_some() { self.record_loss(unsaved) } else { Ok(()) }
     }
 }
 

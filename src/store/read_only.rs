@@ -1,7 +1,7 @@
 //! Opening without creating, writing or syncing anything.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::accept::Accept;
@@ -9,9 +9,10 @@ use super::examine::{Looked, look, missing_or};
 use super::high_water::HighWater;
 use super::lost_header::snapshot_alone;
 use super::options::Options;
-use super::{Inner, Store};
+use super::replay::Corruption;
+use super::{Inner, Store, earlier};
 use crate::error::{Error, Result};
-use crate::fs::{Fs, Lock};
+use crate::fs::{Fs, Lenient, Lock};
 use crate::keyring::{Keyring, Keyspace};
 use crate::wal::Appender;
 
@@ -29,10 +30,31 @@ enum Others {
 }
 
 pub(super) fn open(
-    (fs, dir): (Arc<dyn Fs>, std::path::PathBuf),
+    (fs, dir): (Arc<dyn Fs>, PathBuf),
+    keyring: &Keyring,
+    options: Options<'_>,
+) -> Result<Store> {
+    if !options.accept.has(Accept::Corruption) {
+        return open_on((fs, dir), keyring, options);
+    }
+    let lenient = Arc::new(Lenient::new(fs));
+    let opened = open_on((Arc::clone(&lenient) as _, dir), keyring, options);
+    let is_whole = opened.as_ref().is_ok_and(|store| !store.inner.has_new_loss);
+    let mut store = lenient.obstacle().filter(|_| !is_whole).map_or(opened, Err)?;
+    if let Some(inner) = Arc::get_mut(&mut store.inner) {
+        let named =
+            |path: &PathBuf| Corruption::in_file("the disk cannot read all of a file", path);
+        inner.corruptions.extend(lenient.unreadable().iter().map(named));
+    }
+    Ok(store)
+}
+
+fn open_on(
+    (fs, dir): (Arc<dyn Fs>, PathBuf),
     keyring: &Keyring,
     mut options: Options<'_>,
 ) -> Result<Store> {
+    earlier::refuse(&*fs, &dir)?;
     let keyspace = keyring.keyspace_to_read(&options.name);
     let keyspace = keyspace.map_err(|e| missing_or(e, &*fs, &dir))?;
     let others = others(&*fs, &dir.join("store.lock"))?;

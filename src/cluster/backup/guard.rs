@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
-use super::{Backup, BackupInfo, Origin};
+use super::{Backup, BackupInfo, MAGIC, Origin};
 use crate::cluster::Cluster;
 use crate::error::{BackupRefusal, Result};
 use crate::fs::RealFs;
 use crate::key::{Identity, LockRecord};
 use crate::keyring::{KeyspaceId, Protector, SlotKind, Status};
-use crate::store::backup::file;
+use crate::store::backup::previous::{self, Previous, is_within_a_bit};
 
 impl Backup {
     /// Like [`Replica::backup`](crate::cluster::Replica::backup), for a state that was
@@ -18,8 +18,8 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::BackupRefused`](crate::Error::BackupRefused) if the file at `path` may hold something that
-    /// the new backup lacks, and like [`Backup::write`].
+    /// Fails with [`Error::BackupRefused`](crate::Error::BackupRefused) if the file at `path` is neither replaced nor
+    /// [kept](BackupInfo::kept), and like [`Backup::write`].
     ///
     /// # Examples
     ///
@@ -44,8 +44,21 @@ impl Backup {
         record: &LockRecord,
         keys: &Status,
     ) -> Result<BackupInfo> {
+        Self::replace_checking(path.as_ref(), cluster, identity, record, keys, &|_| false)
+    }
+
+    /// Like [`Backup::replace`], for the command, whose key can show that the previous backup `is_damaged`.
+    #[doc(hidden)]
+    pub fn replace_checking(
+        path: &Path,
+        cluster: &Cluster,
+        identity: &Identity,
+        record: &LockRecord,
+        keys: &Status,
+        is_damaged: &dyn Fn(Self) -> bool,
+    ) -> Result<BackupInfo> {
         let store = store_id(keys).unwrap_or(KeyspaceId::from_bytes([0; 16]));
-        Self::replace_as(store, path.as_ref(), cluster, identity, record, keys)
+        Self::replace_as(store, path, cluster, identity, record, keys, is_damaged)
     }
 
     pub(in crate::cluster) fn replace_as(
@@ -55,26 +68,33 @@ impl Backup {
         identity: &Identity,
         record: &LockRecord,
         keys: &Status,
+        is_damaged: &dyn Fn(Self) -> bool,
     ) -> Result<BackupInfo> {
         cluster.payload_key().map(|key| key.check()).transpose()?;
         let lineage = cluster.payload_key().map_or(0, |key| key.fingerprint());
         let mut times = join_times(cluster);
         let joined = [(); 8].map(|()| times.next().unwrap_or(0));
         let origin = Origin { store, lineage, joined, exposed: is_exposed(cluster, record, keys) };
-        let objection = || Ok(Self::open(path)?.objection(store, cluster, identity));
-        let guard = || file::guard((&RealFs, path), objection);
+        let first_lines = [1, 2].map(|version| format!("{MAGIC} {version}\n"));
+        let compare = || {
+            let earlier = Self::open(path)?;
+            let fate = earlier.fate(store, cluster, identity);
+            let is_checked = matches!(fate, Ok(Previous::Replaced) | Err(BackupRefusal::Newer));
+            Ok(if is_checked && is_damaged(earlier) { Ok(Previous::Kept) } else { fate })
+        };
+        let guard = || previous::guard((&RealFs, path), &first_lines, compare);
         guard()?;
         let protector = Protector::lock_record(record);
         Self::write_file((&RealFs, path), cluster, identity, protector, Some(origin), guard)
     }
 
-    /// Returns the reason why a backup of `cluster` must not replace this one.
-    fn objection(
+    /// Returns what a backup of `cluster` does with this one.
+    fn fate(
         &self,
         store: KeyspaceId,
         cluster: &Cluster,
         identity: &Identity,
-    ) -> Option<BackupRefusal> {
+    ) -> Result<Previous, BackupRefusal> {
         let (earlier, incarnation) = (&self.info, cluster.incarnation());
         // The managers of one cluster have a store each. They share the payload keys and their own records, and
         // seldom are both replaced between two backups.
@@ -86,20 +106,36 @@ impl Backup {
         let is_own = self
             .origin
             .is_none_or(|origin| earlier.incarnation == incarnation && is_related(origin));
-        if earlier.identity.cluster() != identity.cluster() {
-            Some(BackupRefusal::OtherCluster)
-        } else if earlier.incarnation.number() != incarnation.number() {
-            Some(BackupRefusal::OtherIncarnation)
-        } else if earlier.index > cluster.applied() || cluster.notes.is_partial {
-            Some(BackupRefusal::Newer)
+        // A second restore from one backup repeats the number of the first, so the time counts too.
+        let predates_loss = cluster.notes.last_loss.follows(earlier.time);
+        let is_kept = if earlier.incarnation == incarnation {
+            is_own && predates_loss
         } else {
-            (!is_own).then_some(BackupRefusal::OtherStore)
+            let is_ancestor = |origin: Origin| {
+                cluster.notes.ancestors.iter().any(|it| origin.joined.contains(it))
+            };
+            let is_earlier = earlier.incarnation.number() < incarnation.number() || predates_loss;
+            let is_damaged =
+                is_within_a_bit(earlier.incarnation.to_string(), incarnation.to_string());
+            (is_earlier || is_damaged)
+                && self.origin.is_none_or(|it| is_related(it) || is_ancestor(it))
+        };
+        if earlier.identity.cluster() != identity.cluster() {
+            Err(BackupRefusal::OtherCluster)
+        } else if is_kept && !cluster.notes.is_partial {
+            Ok(Previous::Kept)
+        } else if earlier.incarnation.number() != incarnation.number() {
+            Err(BackupRefusal::OtherIncarnation)
+        } else if earlier.index > cluster.applied() || cluster.notes.is_partial {
+            Err(BackupRefusal::Newer)
+        } else {
+            is_own.then_some(Previous::Replaced).ok_or(BackupRefusal::OtherStore)
         }
     }
 }
 
 /// Returns the time at which each manager joined, in nanoseconds.
-fn join_times(cluster: &Cluster) -> impl Iterator<Item = u64> {
+pub(in crate::cluster) fn join_times(cluster: &Cluster) -> impl Iterator<Item = u64> {
     let managers = cluster.nodes.values().filter(|node| node.keys.is_some());
     managers.map(|node| node.meta.created.nanos()).filter(|time| *time != 0)
 }

@@ -44,8 +44,18 @@ impl<L> Replica<L> {
         // The backup gets the key file's slots, and a key file that lags may have a leaked one.
         self.follow_lock()?;
         let incarnation = self.cluster().incarnation();
-        let StoreBackupInfo { identity, store, index, time, .. } = store.backup(path)?;
-        Ok(BackupInfo { identity, incarnation, index, time, store: Some(store), exposed: false })
+        let StoreBackupInfo { identity, store, index, time, kept, temporary, .. } =
+            store.back_up(path, None, incarnation.number() > 0)?;
+        Ok(BackupInfo {
+            identity,
+            incarnation,
+            index,
+            time,
+            store: Some(store),
+            exposed: false,
+            kept,
+            temporary,
+        })
     }
 }
 

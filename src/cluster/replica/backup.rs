@@ -27,6 +27,9 @@ impl<L> Replica<L> {
     /// store's, or another manager's from a time when the cluster had one of its present managers or payload keys. A
     /// backup that names no store needs only the same cluster name.
     ///
+    /// A backup that is damaged, of an earlier incarnation or from before an accepted loss is
+    /// [kept](BackupInfo::kept) under another name, once the new one is durable.
+    ///
     /// The replica of a raft adapter's `WithKeys` calls [`Store::backup`](crate::Store::backup) instead, whose rules then
     /// apply, so that the application's state is included. It fails if the key file cannot follow the lock record.
     ///
@@ -45,7 +48,8 @@ impl<L> Replica<L> {
             let record = Backup::lock_record(&cluster, &self.keyring);
             let (me, keys) = (self.keyring.identity(), self.keyring.status());
             let store = store_id(&keys).map_or_else(|| self.storage_id(), Ok)?;
-            match Backup::replace_as(store, path.as_ref(), &cluster, me, &record, &keys) {
+            match Backup::replace_as(store, path.as_ref(), &cluster, me, &record, &keys, &|_| false)
+            {
                 Err(Error::BackupRefused { why: BackupRefusal::Newer, .. })
                     if self.cluster().applied() > cluster.applied() && retries.next().is_some() => {
                 }

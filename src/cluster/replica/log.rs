@@ -77,12 +77,15 @@ impl Replica {
         store.meta(ANCHOR).map(|bytes| AuditAnchor::from_bytes(bytes.expose())).transpose()
     }
 
-    /// Compacts a long log into a snapshot. If there is no space for the snapshot, the log keeps growing.
-    pub(super) fn compact_if_due(&self, _order: &Order) -> Result<()> {
+    /// Compacts the log into a snapshot if it is long, or one `is_wanted`. Without space for that, it keeps growing.
+    pub(super) fn compact_if_due(&self, _order: &Order, is_wanted: bool) -> Result<()> {
         let state = self.log.state();
         let entries = state.last.index - state.purged.index;
         let (log, snapshot) = self.log.sizes()?;
-        if entries < ENTRIES.max(snapshot / PER_ENTRY) && log < BYTES.max(2 * snapshot) {
+        if !is_wanted
+            && entries < ENTRIES.max(snapshot / PER_ENTRY)
+            && log < BYTES.max(2 * snapshot)
+        {
             return Ok(());
         }
         match self.compact(state.last) {

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use super::{Cluster, Replica, audit};
 use crate::audit::{Action, Sink};
+use crate::cluster::backup::join_times;
+use crate::cluster::notes::ANCESTORS;
 use crate::error::{Error, Misuse, Result};
 use crate::length::wide;
 use crate::seal::{Era, LogId};
@@ -95,7 +97,11 @@ impl Replica {
         let restored = state.restored()?;
         let (snapshot, mut change) = write(&restored)?;
         let detail = format!("entry {}", state.applied());
-        change.purge(snapshot.info().at).put_meta(UNRECORDED, detail.as_bytes());
+        change.purge(snapshot.info().at).put_meta(UNRECORDED, detail.as_bytes()).stamp_loss();
+        change.put_meta(
+            ANCESTORS,
+            &Vec::from_iter(join_times(state).take(8).flat_map(u64::to_le_bytes)),
+        );
         restored.notes.save(store, &mut change);
         store.install(snapshot, change)
     }

@@ -9,6 +9,7 @@ use super::log::snapshot;
 use super::untrusted::{Trail, Untrusted};
 use super::{Cluster, Command, Replica};
 use crate::error::{Error, ErrorKind, Result};
+use crate::fs;
 use crate::id::{SecretId, ServiceId, TaskId};
 use crate::store::{Accept, Store};
 use crate::time::Time;
@@ -59,7 +60,8 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// Fails like [`Store::read`] and [`Cluster::new_payload_key`], except that lost data is not an error.
+    /// Fails like [`Store::read`] and [`Cluster::new_payload_key`], except that lost data is not an error. A lack of
+    /// permission or resources is one, also for the audit file.
     ///
     /// # Examples
     ///
@@ -98,10 +100,16 @@ impl Replica {
         }
         let (whole, last) = (saved.state.applied, store.state().last.index);
         let has_gap = !lost.is_empty() || whole < last;
-        let trail = trail(store, audit.as_ref(), whole, has_gap).unwrap_or_else(|error| {
-            saved.audit_error = Some(error);
-            Trail::default()
-        });
+        let trail = match trail(store, audit.as_ref(), whole, has_gap) {
+            Ok(trail) => trail,
+            Err(error) if matches!(&error, Error::Io { source, .. } if fs::lacks_means(source)) => {
+                return Err(error);
+            }
+            Err(error) => {
+                saved.audit_error = Some(error);
+                Trail::default()
+            }
+        };
         let cuts = [Accept::HighWater, Accept::Floor, Accept::Log];
         let is_cut = store.accepted().iter().any(|it| cuts.contains(it));
         let is_blind = saved.audit_error.is_some();

@@ -192,7 +192,11 @@ impl Replica {
         }
         // Only the log has the events that the audit file lacks.
         if !order.poisoned {
-            self.compact_if_due(&order)?;
+            let has_payload = matches!(
+                command.request,
+                Request::CreateSecret { .. } | Request::AddVersion { .. }
+            );
+            self.compact_if_due(&order, has_payload && self.payload_key_is_only_in_log(&self.log))?;
         }
         if let Request::SetLock { record, .. } = &command.request
             && record.leaked() == record.version().max(1)
@@ -235,7 +239,7 @@ impl Replica {
     /// - Reports this node's keys to the cluster ([`Cluster::unlock_key_task`](super::Cluster::unlock_key_task)).
     /// - Replaces an exposed payload key once the cluster is locked.
     /// - Re-seals all payloads under the current payload key, and returns those that fail to open.
-    /// - Replaces the log with a snapshot if it [has retired keys](Replica::wants_snapshot) and there is space.
+    /// - Replaces the log with a snapshot if one [is wanted](Replica::wants_snapshot) and there is space.
     ///
     /// # Errors
     ///
@@ -280,7 +284,7 @@ impl Replica {
     /// Fails like [`Store::apply`].
     pub fn close(self) -> Result<()> {
         let order = self.changing()?;
-        self.compact_if_due(&order)?;
+        self.compact_if_due(&order, self.payloads_are_at_risk(&self.log))?;
         let mut change = Change::new();
         if self.note_audit(&self.log, &mut change) { self.log.apply(change) } else { Ok(()) }
     }

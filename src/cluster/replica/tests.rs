@@ -93,6 +93,11 @@ fn add(replica: &Replica, name: &str) -> Result<()> {
     Ok(())
 }
 
+/// Leaves the newest payload key in the log alone, as earlier releases did.
+fn skip_snapshot(replica: &Replica) {
+    Arc::make_mut(&mut replica.cluster_mut().notes).keyed = 0;
+}
+
 fn names(cluster: &Cluster) -> Vec<String> {
     cluster.secrets(&Default::default()).into_iter().map(|secret| secret.name).collect()
 }
@@ -161,6 +166,7 @@ fn no_power_cut_loses_a_command_or_an_event() {
 fn an_event_that_cannot_be_written_stops_the_replica() {
     let disk = SimFs::new();
     let replica = create(&disk, Protector::none()).unwrap();
+    skip_snapshot(&replica);
     let before = disk.operations();
     add(&replica, "a").unwrap();
     let each = disk.operations() - before;

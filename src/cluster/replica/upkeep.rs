@@ -124,10 +124,25 @@ impl<L> Replica<L> {
     /// Returns `true` if the log in `store` has entries from before the unlock key was replaced or a payload key was
     /// dropped. Take a snapshot and purge all that it covers, so that those keys and the payloads under them leave the
     /// disk. [`Replica::maintain`] does that itself.
+    ///
+    /// It is also `true` while one log entry of the only manager is the last copy of the key of stored payloads.
     #[must_use]
     pub fn wants_snapshot(&self, store: &Store) -> bool {
         let retired = self.cluster().notes.retired;
-        store.state().purged.index < retired
+        store.state().purged.index < retired || self.payloads_are_at_risk(store)
+    }
+
+    /// Returns `true` if one bad bit in the log could cost every payload. A snapshot has a spare.
+    pub(super) fn payloads_are_at_risk(&self, store: &Store) -> bool {
+        self.payload_key_is_only_in_log(store) && {
+            let cluster = self.cluster();
+            let mut managers = cluster.nodes.values().filter(|node| node.keys.is_some());
+            cluster.secrets.values().next().is_some() && managers.nth(1).is_none()
+        }
+    }
+
+    pub(super) fn payload_key_is_only_in_log(&self, store: &Store) -> bool {
+        store.snapshot_at().map_or(0, |at| at.index) < self.cluster().notes.keyed
     }
 
     /// Reconciles the key file with the cluster's lock record if necessary, and replaces the audit key if it was

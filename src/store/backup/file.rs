@@ -7,8 +7,9 @@ use core::str::FromStr;
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
+use super::previous::{self, Previous};
 use crate::crypto::{random, sha256};
-use crate::error::{BackupRefusal, Error, Result};
+use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Positioned, with_suffix};
 use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, MAX_FILE, Opened};
 use crate::seal::{LogId, StreamReader, StreamWriter};
@@ -20,14 +21,14 @@ const STREAM: &str = "state";
 /// Maximum length of a line of facts, in bytes.
 const MAX_LINE: usize = 256;
 
-/// Writes a backup durably under a temporary name, and renames it to `path` if `may_replace` still agrees by then.
+/// Writes a backup durably under a temporary name, and renames it to `path` if `guard` still agrees by then.
 /// [`Error::Stream`] from `contents` is taken for a failed write.
 pub(crate) fn write(
     (fs, path): (&dyn Fs, &Path),
     facts: &str,
     (keyring, keys): (Keyring, SecretBytes),
     contents: impl FnOnce(&mut StreamWriter<Positioned>) -> Result<LogId>,
-    may_replace: impl FnOnce() -> Result<()>,
+    guard: impl FnOnce() -> Result<Previous>,
 ) -> Result<()> {
     let streams = keyring.existing_keyspace(KEYSPACE)?.streams();
     let head = format!("{facts}keys {}\n", keys.len());
@@ -43,7 +44,9 @@ pub(crate) fn write(
         let (file, sealed) =
             stream.finish(at, &sha256::digest(&[head.as_bytes(), keys.expose()]))?;
         file.sync().map_err(|e| Error::io("sync", &temp, e))?;
-        may_replace()?;
+        if guard()? == Previous::Kept {
+            previous::keep(fs, path)?;
+        }
         fs.at(&temp).rename(path)?;
         fs.at(fs::parent_dir(path)).sync_dir()?;
         sealed.durable();
@@ -54,31 +57,6 @@ pub(crate) fn write(
         let _ = fs.remove(&temp);
         named("write", &temp, error)
     })
-}
-
-/// Checks that a new backup loses nothing at `path`. `objection` opens the file, and compares it with the new backup.
-pub(crate) fn guard(
-    (fs, path): (&dyn Fs, &Path),
-    objection: impl FnOnce() -> Result<Option<BackupRefusal>>,
-) -> Result<()> {
-    let len = fs.is_symlink(path).and_then(|is_link| match is_link {
-        true => Err(ErrorKind::InvalidInput.into()),
-        false => fs.open_read(path)?.len(),
-    });
-    let why = match len {
-        Err(e) if e.kind() == ErrorKind::NotFound => None,
-        Err(e) if matches!(e.kind(), ErrorKind::InvalidInput | ErrorKind::IsADirectory) => {
-            Some(BackupRefusal::NotAFile)
-        }
-        Err(e) => return Err(Error::io("open", path, e)),
-        // Scripts reserve a name this way. A lock file is empty too, and would no longer keep anyone out.
-        Ok(0) if path.extension().is_none_or(|extension| extension != "lock") => None,
-        Ok(_) => match objection() {
-            Err(error) if error.kind() == crate::error::ErrorKind::Io => return Err(error),
-            found => found.unwrap_or(Some(BackupRefusal::NotABackup)),
-        },
-    };
-    why.map_or(Ok(()), |why| Err(Error::BackupRefused { path: path.to_owned(), why }))
 }
 
 /// The lines at the start of a backup that is being opened.

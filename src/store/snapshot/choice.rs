@@ -139,7 +139,13 @@ impl Inner {
         if two < one && !matches!(second, Err(Error::Missing(_))) {
             self.doubts.report("the spare copy of the snapshot is damaged", &spare);
         }
-        first.map(|first| (first, one == two))
+        match (first, second) {
+            // The spare may be intact.
+            (Err(_), Err(Error::Io { op, path, source })) if fs::lacks_means(&source) => {
+                Err(Error::Io { op, path, source })
+            }
+            (first, _) => first.map(|first| (first, one == two)),
+        }
     }
 
     /// Opens the file that is intact, or else the first one, whose other chunks can still be read.

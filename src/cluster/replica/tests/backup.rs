@@ -82,9 +82,8 @@ fn a_backup_is_replaced_by_its_own_store_and_cluster_alone() {
         let disk = SimFs::new();
         on(&disk, restored(&disk, &replica.view())).unwrap()
     });
-    assert_eq!(refusal(&one, path), BackupRefusal::OtherIncarnation);
-    let path = &dir.path().join("restored");
-    one.backup(path).unwrap();
+    assert_eq!(one.backup(path).unwrap().kept.len(), 1);
+    assert_eq!(refusal(&replica, path), BackupRefusal::OtherIncarnation);
     assert_eq!(refusal(&two, path), BackupRefusal::OtherStore);
 }
 

@@ -6,6 +6,7 @@ use super::*;
 fn an_engine_applies_what_it_has_committed() {
     let disk = SimFs::new();
     let single = create(&disk, Protector::none()).unwrap();
+    skip_snapshot(&single);
     add(&single, "a").unwrap();
     let dir = tempfile::tempdir().unwrap();
     let keyring = Keyring::create(dir.path(), &me(), Protector::none(), &[]).unwrap();

@@ -183,7 +183,9 @@ fn a_lag_is_inferred_for_the_lines_of_an_earlier_release() {
 
 #[test]
 fn a_lock_record_that_came_in_a_snapshot_is_a_gap_in_the_evidence() {
-    let (_, leader) = locked();
+    let leader = create(&SimFs::new(), Protector::unlock_key(&key(1))).unwrap();
+    skip_snapshot(&leader);
+    add(&leader, "a").unwrap();
     let disk = SimFs::new();
     let (me, protector) = (Identity::new("prod", "m2").unwrap(), Protector::unlock_key(&key(1)));
     let keyring = Keyring::create(at(&disk, "/keys"), &me, protector, &[]).unwrap();

@@ -32,6 +32,7 @@ impl Noted {
     }
 
     fn ask(&mut self, request: Request) -> u64 {
+        skip_snapshot(&self.replica);
         let bytes = self.disk.read_file(&self.segment()).unwrap();
         let start = bytes.iter().rposition(|byte| *byte != 0).unwrap();
         let index = self.replica.propose("alice", request).unwrap().index;
@@ -320,5 +321,19 @@ fn the_events_for_nodes_and_labels_follow_those_of_a_release_once() {
         let before = old.into_iter().filter(|(_, index)| *index < from);
         let expected = before.chain(all.iter().filter(|(_, index)| *index >= from).cloned());
         assert_eq!(lines(&disk), expected.collect::<Vec<_>>(), "after {written} events");
+    }
+}
+
+#[test]
+fn an_existing_store_gets_a_snapshot_of_its_payload_key() {
+    let mut noted = Noted::new(Protector::none());
+    noted.add("a");
+    let ends: [fn(Replica); 2] = [|it| it.close().unwrap(), |it| drop(it.maintain().unwrap())];
+    for end in ends {
+        let disk = noted.disk.after_kill();
+        let replica = open(&disk).unwrap();
+        assert!(replica.wants_snapshot(replica.store()));
+        end(replica);
+        assert!(open(&disk).unwrap().store().snapshot_at().is_some());
     }
 }

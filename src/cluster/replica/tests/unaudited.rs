@@ -50,7 +50,8 @@ fn an_audit_file_that_does_not_open_blocks_neither_a_revocation_nor_a_leak() {
         assert_eq!(replica.view().lost_after(), Some(checked));
         let text = std::fs::read_to_string(&audit).unwrap();
         let counts = ["secret.remove", "lock.change"].map(|action| text.matches(action).count());
-        assert_eq!(counts, [1, 2], "{text}");
+        // A new file cannot repeat the first lock, which is in the snapshot.
+        assert_eq!(counts, [1, 2 - usize::from(restarts)], "{text}");
     }
 }
 

@@ -46,6 +46,7 @@ fn exactly_what_changed_from_a_corrupted_entry_on_is_named() {
         // A requester cannot pass a text off as a field.
         replica.propose(r#"x","secret":"quiet"#, request).unwrap().result.unwrap();
     }
+    skip_snapshot(&replica);
     replica.close().unwrap();
     assert_eq!(untrusted(&disk.after_kill()).unwrap(), Untrusted::default());
     for (n, start) in starts.into_iter().enumerate() {

@@ -82,7 +82,7 @@ fn a_backup_is_of_one_moment_during_the_call() {
             let before = done.load(SeqCst);
             // The attempt of last resort is otherwise rare.
             let made = if round % 3 == 0 {
-                store.write_backup(Path::new(PATH), None, true)
+                store.write_backup(Path::new(PATH), None, true, |_| Ok(Previous::Replaced))
             } else {
                 store.backup(PATH)
             };
@@ -105,7 +105,13 @@ fn overtaken_by(change: fn(&Store)) -> Result<bool> {
     change(&store);
     let keys = store.keyring().for_backup(None, file::KEYSPACE)?.ok_or(Error::WrongKey)?;
     let facts = format!("{MAGIC} 1\nname a\nstore {:032}\nsequence 1\nindex 6\ntime 0\n", 0);
-    file::write((&disk, Path::new(PATH)), &facts, keys, |out| moment.write(out), || Ok(()))?;
+    file::write(
+        (&disk, Path::new(PATH)),
+        &facts,
+        keys,
+        |out| moment.write(out),
+        || Ok(Previous::Replaced),
+    )?;
     Ok(restored(&disk) == held)
 }
 

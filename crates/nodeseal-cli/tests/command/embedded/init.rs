@@ -175,7 +175,7 @@ fn a_command_that_aborts_leaves_no_core_dump() {
 }
 
 #[test]
-fn a_store_restored_from_an_older_backup_does_not_replace_a_newer_one() {
+fn a_store_restored_from_an_older_backup_keeps_a_newer_one() {
     let (live, drill) = (Data::new(), Data { dir: tempfile::tempdir().unwrap(), key: None });
     let file = live.dir.path().join("nightly");
     let backup = ["backup", file.to_str().unwrap()];
@@ -184,13 +184,10 @@ fn a_store_restored_from_an_older_backup_does_not_replace_a_newer_one() {
     live.ok_with(&["secret", "create", "db", "-"], PAYLOAD);
     live.ok(&backup);
     let before = fs::read(&file).unwrap();
-    // Its index overtakes that of the backup.
-    for name in ["a", "b", "c"] {
-        assert!(drill.fails(&backup, "").1.contains("a restore"));
-        drill.ok_with(&["secret", "create", name, "-"], PAYLOAD);
-    }
-    assert_eq!(fs::read(&file).unwrap(), before);
-    live.ok(&backup);
+    drill.ok(&backup);
+    let kept = nodeseal::cluster::Backup::open(&file).unwrap().info().kept.clone();
+    assert_eq!(fs::read(&kept[0]).unwrap(), before);
+    assert_eq!(live.fails(&backup, "").0, 1);
 }
 
 #[test]

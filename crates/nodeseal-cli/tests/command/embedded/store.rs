@@ -52,7 +52,12 @@ fn a_whole_store_is_inspected_with_and_without_its_key() {
         assert_eq!(on_log(&data, &[command], other.to_str()).status.code(), Some(3));
     }
     let output = on_log(&data, &["verify"], None);
-    assert_eq!(out(&output), "7 entries verified, the last is 7\n", "{}", err(&output));
+    assert_eq!(
+        out(&output),
+        "3 entries verified, the last is 7\nsnapshot up to entry 4\n",
+        "{}",
+        err(&output)
+    );
     let output = on_log(&data, &["repair", "--accept"], None);
     assert!(out(&output).contains("nothing to repair"), "{}", err(&output));
     assert_eq!(on_log(&data, &["repair"], None).status.code(), Some(2));
@@ -134,8 +139,9 @@ fn lost_entries_are_named_and_not_repaired() {
         .filter(|(path, _)| !path.ends_with("store.high-water"))
         .max_by_key(|(_, bytes)| bytes.iter().filter(|byte| **byte != 0).count())
         .unwrap();
-    let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-    bytes[used * 3 / 4] ^= 1;
+    let frames = out(&on_log(&data, &["inspect", "--frames"], None));
+    let offset = frames.lines().find_map(|line| line.split_once("entry 6 at ")).unwrap().1;
+    bytes[offset.parse::<usize>().unwrap() + 100] ^= 1;
     write(&segment, &bytes);
     let output = on_log(&data, &["inspect"], None);
     assert!(

@@ -1,0 +1,110 @@
+//! The fate of the file at a backup's path, and the other copies that lie beside it.
+
+use std::io::{ErrorKind, Read};
+use std::path::{Path, PathBuf};
+
+use crate::crypto::random;
+use crate::error::{BackupRefusal, Error, Result};
+use crate::fs::{self, Fs, Positioned, with_suffix};
+use crate::time::Time;
+
+/// The fate of the file that a new backup takes the place of.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Previous {
+    Replaced,
+    /// It may hold something that the new backup lacks, and gets another name.
+    Kept,
+}
+
+/// Checks that a new backup loses nothing at `path`. `compare` opens the file, and compares it with the new backup. If it
+/// does not open, one of `first_lines` shows it to be a damaged backup.
+pub(crate) fn guard(
+    (fs, path): (&dyn Fs, &Path),
+    first_lines: &[String],
+    compare: impl FnOnce() -> Result<Result<Previous, BackupRefusal>>,
+) -> Result<Previous> {
+    let len = fs.is_symlink(path).and_then(|is_link| match is_link {
+        true => Err(ErrorKind::InvalidInput.into()),
+        false => fs.open_read(path)?.len(),
+    });
+    let fate = match len {
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(Previous::Replaced),
+        Err(e) if matches!(e.kind(), ErrorKind::InvalidInput | ErrorKind::IsADirectory) => {
+            Err(BackupRefusal::NotAFile)
+        }
+        Err(e) => return Err(Error::io("open", path, e)),
+        // Scripts reserve a name this way. A lock file is empty too, and would no longer keep anyone out.
+        Ok(0) if path.extension().is_none_or(|extension| extension != "lock") => {
+            Ok(Previous::Replaced)
+        }
+        Ok(_) => match compare() {
+            Ok(fate) => fate,
+            Err(error) if matches!(&error, Error::Io { source, .. } if !fs::is_bad_medium(source)) =>
+            {
+                return Err(error);
+            }
+            Err(_) => {
+                let start = match start_of(fs, path) {
+                    Err(Error::Io { source, .. }) if fs::is_bad_medium(&source) => Vec::new(),
+                    start => start?,
+                };
+                let is_first = |line: &String| {
+                    start.get(..line.len()).is_some_and(|it| is_within_a_bit(it, line))
+                };
+                first_lines
+                    .iter()
+                    .any(is_first)
+                    .then_some(Previous::Kept)
+                    .ok_or(BackupRefusal::NotABackup)
+            }
+        },
+    };
+    fate.map_err(|why| Error::BackupRefused { path: path.to_owned(), why })
+}
+
+/// Returns `true` if two texts differ in at most one bit. Nothing authenticates a backup's facts without its key, but
+/// two random ids are never that close.
+pub(crate) fn is_within_a_bit(one: impl AsRef<[u8]>, other: impl AsRef<[u8]>) -> bool {
+    let (one, other) = (one.as_ref(), other.as_ref());
+    one.len() == other.len()
+        && one.iter().zip(other).map(|(a, b)| (a ^ b).count_ones()).sum::<u32>() <= 1
+}
+
+fn start_of(fs: &dyn Fs, path: &Path) -> Result<Vec<u8>> {
+    let mut start = Vec::new();
+    let read = Positioned::new(fs.at(path).open_read()?).take(32).read_to_end(&mut start);
+    read.map(|_| start).map_err(|e| Error::io("read", path, e))
+}
+
+/// Gives the file at `path` a durable name that no later backup uses.
+pub(super) fn keep(fs: &dyn Fs, path: &Path) -> Result<()> {
+    let (time, id) = (Time::now().seconds(), u32::from_le_bytes(random::array()?));
+    let kept = with_suffix(path, &format!(".{time}-{id:08x}.kept"));
+    // With a link, `path` names a backup at every moment.
+    match fs.hard_link(path, &kept) {
+        Err(e) if e.kind() == ErrorKind::AlreadyExists => return Err(Error::Exists(kept)),
+        Err(_) => fs.at(path).rename(&kept)?,
+        Ok(()) => {}
+    }
+    fs.at(fs::parent_dir(path)).sync_dir()
+}
+
+/// Returns the backups that were kept from `path`, and the temporary files of all backups in its directory.
+pub(crate) fn beside(fs: &dyn Fs, path: &Path) -> (Vec<PathBuf>, Vec<PathBuf>) {
+    let names = fs.list(fs::parent_dir(path)).unwrap_or_default();
+    let ending = |end: &'static str| {
+        let files = names.iter().map(|name| path.with_file_name(name));
+        files.filter(move |file| file.extension().is_some_and(|it| it == end))
+    };
+    let is_of_path = |file: &PathBuf| file.with_extension("").file_stem() == path.file_name();
+    let is_backup = |file: &PathBuf| {
+        let kinds = [&b"nodeseal-backup "[..], b"nodeseal-store-backup "];
+        start_of(fs, file).is_ok_and(|start| kinds.iter().any(|kind| start.starts_with(kind)))
+    };
+    let is_temporary = |file: &PathBuf| {
+        file.with_extension("").extension().is_some_and(|id| id.len() == 8)
+            && file != path
+            && (is_of_path(file) || is_backup(file))
+    };
+    (ending("kept").filter(is_of_path).collect(), ending("tmp").filter(is_temporary).collect())
+}

@@ -1,0 +1,73 @@
+//! The time of a store's last loss. A backup from before it may hold what the store lacks, however far that has come
+//! since. Sequence numbers and indices cannot show this, because they are used again.
+
+use super::{Change, Inner, Store};
+use crate::crypto::sha256;
+use crate::error::{Error, Misuse, Result};
+use crate::fs;
+use crate::time::Time;
+
+/// The names in the store's metadata.
+const LOST_AT: &str = "last-loss-time";
+const CORRUPTED: &str = "last-loss-places";
+
+/// The time of the last loss, in nanoseconds.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct LastLoss(Option<u64>);
+
+impl LastLoss {
+    /// Returns `true` if a backup of this time may be from before the loss.
+    pub(crate) fn follows(self, backup: Time) -> bool {
+        // A backup from the future shows that the clock was set back.
+        self.0.is_some_and(|lost| backup.nanos() <= lost || backup > Time::now())
+    }
+}
+
+impl Change {
+    /// Notes that the store may lack something that it had until now.
+    pub(crate) fn stamp_loss(&mut self) -> &mut Self {
+        self.put_meta(LOST_AT, &Time::now().nanos().to_le_bytes())
+    }
+}
+
+impl Store {
+    pub(crate) fn last_loss(&self) -> LastLoss {
+        let stamp = self.meta(LOST_AT).and_then(|it| it.expose().try_into().ok());
+        let is_unstamped = self.inner.has_new_loss && self.inner.next.is_none()
+            || stamp.is_none() && !self.accepted().is_empty();
+        LastLoss(if is_unstamped {
+            Some(self.inner.opened_at.nanos())
+        } else {
+            stamp.map(u64::from_le_bytes)
+        })
+    }
+}
+
+impl Inner {
+    /// Stamps the loss that an opening has accepted, or one that has no stamp yet. If it is `unsaved`, a state is
+    /// written even without room for the stamp.
+    pub(super) fn record_loss(&self, unsaved: bool) -> Result<()> {
+        let seen = self.view.seen().clone();
+        let is_due = !seen.accepted.is_empty() && !seen.meta.contains_key(LOST_AT);
+        // Accepted corruption is found again at every opening, and is a new loss only in another place.
+        let places: Vec<_> = self.corruptions.iter().map(|it| it.location.to_string()).collect();
+        let places = sha256::digest(&[places.concat().as_bytes()]);
+        let is_known = seen.meta.get(CORRUPTED).is_some_and(|it| it.expose() == places);
+        let is_new = self.has_new_loss && (self.corruptions.is_empty() || !is_known);
+        if !(unsaved || is_new || is_due) {
+            return Ok(());
+        }
+        let lacks_room = |error: &Error| match error {
+            Error::Io { source, .. } => fs::is_full(source),
+            other => matches!(other, Error::Misuse(Misuse::TooLarge { .. })),
+        };
+        let mut change = Change::new();
+        change.stamp_loss().put_meta(CORRUPTED, &places).urgent();
+        let sequence = match self.write(change, None) {
+            Err(error) if lacks_room(&error) && unsaved => self.write(Change::new(), None)?,
+            Err(error) if lacks_room(&error) => return Ok(()),
+            written => written?,
+        };
+        self.sync_keeping(sequence).map(drop)
+    }
+}
