@@ -400,7 +400,7 @@ pub(crate) struct NewKey {
     #[arg(long)]
     pub(crate) new_unlock_key_stdout: bool,
     /// Runs this shell command with the new unlock key on its standard input, and continues only if it succeeds.
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", long_help = crate::new_key::RECEIVER_HELP)]
     pub(crate) new_unlock_key_command: Option<String>,
     /// Uses the unlock key in this file instead of generating one, `-` for standard input.
     #[arg(long, value_name = "FILE|-")]

@@ -107,9 +107,12 @@ mod tests {
         let lines = examples().flat_map(|(_, lines)| lines.lines()).map(str::trim);
         for line in lines.filter(|line| !line.starts_with('#')) {
             assert!(line.starts_with("nodeseal "), "{line}");
-            // The only shell syntax in the examples is output redirection and quotes around a single word.
-            let words = line.split(' ').take_while(|word| *word != ">");
-            let parsed = Args::try_parse_from(words.map(|word| word.trim_matches('\'')));
+            // The only shell syntax in the examples is output redirection and single quotes.
+            let parts = line.split('\'').zip([false, true].into_iter().cycle());
+            let words =
+                parts.flat_map(|(part, is_quoted)| part.split(move |it| it == ' ' && !is_quoted));
+            let parsed =
+                Args::try_parse_from(words.filter(|it| !it.is_empty()).take_while(|it| *it != ">"));
             assert_eq!(parsed.err().map(|error| error.to_string()), None, "{line}");
         }
     }

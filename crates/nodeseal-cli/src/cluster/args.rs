@@ -24,6 +24,7 @@ use super::wait::Wait;
 use crate::fail::Result;
 use crate::key::Key;
 use crate::method::{Allowed, Unlock};
+use crate::new_key::RECEIVER_HELP;
 
 /// The location of the store and the options for opening it.
 #[derive(clap::Args, Clone)]
@@ -85,7 +86,9 @@ pub(crate) struct Init {
     pub(crate) unlock_key_file: Option<PathBuf>,
     /// Locks the key file, and runs this shell command with the unlock key on its standard input. Creates the store
     /// only if the command succeeds. NODESEAL_UNLOCK_KEY_FILE does not apply then.
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", long_help = format!(
+        "Locks the key file. NODESEAL_UNLOCK_KEY_FILE does not apply then. {RECEIVER_HELP}"
+    ))]
     pub(crate) to_command: Option<String>,
 }
 

@@ -48,7 +48,10 @@ struct Plan {
 
 pub(super) fn run(command: &Command) -> Result<ExitCode> {
     let Command::Leak { what, at, node, act, to, to_command, json, data } = command;
-    let to = Target::of(to.as_deref(), to_command.as_deref());
+    let to = match Target::of(to.as_deref(), to_command.as_deref()) {
+        Some(Target::Command(command)) if *json => Some(Target::QuietCommand(command)),
+        to => to,
+    };
     if *act && data.secret_file() == Some(Path::new("-")) {
         let why = "--do reads the unlock key several times, so it cannot use standard input: pass \
              --unlock-key-file FILE";
@@ -74,7 +77,7 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
                 && to.symlink_metadata().is_ok()
             {
                 return Err(refused(&format!(
-                    "{} already exists: choose another --to",
+                    "{} already exists, so nothing was changed: keep it, and choose another --to",
                     to.display()
                 )));
             }

@@ -71,7 +71,7 @@ impl Home<'_> {
             Self::NewStore(_) if begins(&["keys/", "log/"]) => true,
             _ => {
                 is(&["keys", "log", "deliveries", "init.lock", "init.unfinished"])
-                    || is(&["unlock-key.unfinished", "unlock-failures"])
+                    || is(&["unlock-key.unfinished", "leak.unfinished", "unlock-failures"])
                     || begins(&["audit.log", "keys/node.keys", "log/store.", "deliveries/"])
                     || begins(&["log/"]) && ends(&[".wal", ".snap", ".spare", ".tmp", ".broken"])
             }

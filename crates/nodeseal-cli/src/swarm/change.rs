@@ -108,8 +108,7 @@ fn after_failure(
 ) {
     let opens = |key| {
         let found = Directory::open(&*of.state.state_dir, key).and_then(|it| it.inspect());
-        let refused = |error: &Error| matches!(error, Error::WrongKey | Error::KeyRequired);
-        found.is_ok_and(|found| !found.key_error.as_ref().is_some_and(refused))
+        found.is_ok_and(|found| found.key_error.is_none())
     };
     let Some(new) = new else {
         tell!("the change did not finish: run the command again");
@@ -123,8 +122,10 @@ fn after_failure(
     } else if opens(Some(new)) {
         tell!(
             "the directory now opens with the NEW unlock key: run `swarm finish-rotation` \
-             with that key before you start dockerd"
+             with that key before you start dockerd, and keep the previous key until then"
         );
+    } else {
+        tell!("it is unknown which key opens the directory: keep both");
     }
 }
 

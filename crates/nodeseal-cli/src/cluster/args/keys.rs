@@ -7,11 +7,13 @@ use nodeseal::time::Time;
 
 use super::Data;
 use crate::fail::Failure;
-use crate::new_key::Destination;
+use crate::new_key::{Destination, RECEIVER_HELP};
 
 #[derive(Subcommand)]
 pub(crate) enum UnlockKey {
     /// Generates a new unlock key. Both the old and the new key open the store until you confirm the new one.
+    ///
+    /// If an unlock method opens the store, the new key replaces one that is pending.
     Rotate {
         #[command(flatten)]
         to: Destination,
@@ -68,7 +70,8 @@ pub(crate) struct Status {
 
 #[derive(clap::Args)]
 pub(crate) struct Backup {
-    /// The file to write. An earlier backup of the same store is replaced.
+    /// The file to write. An earlier backup of the same store is replaced. One that is damaged, or from before a
+    /// restore or a loss, is kept under another name.
     pub(crate) file: PathBuf,
     /// Backs up what is intact in a damaged store, without grants that may be revoked. Never replaces a file.
     #[arg(long)]
@@ -108,7 +111,7 @@ pub(crate) struct Restore {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Leaked {
-    /// The unlock key.
+    /// The unlock key, or an unlock method.
     UnlockKey,
     /// The recovery key, or enough of its shares.
     RecoveryKey,
@@ -145,6 +148,7 @@ pub(crate) enum Plan {
         to: Option<PathBuf>,
         /// Runs this shell command with the new unlock key on its standard input, and continues only if it succeeds.
         #[arg(long, value_name = "COMMAND", requires = "act", conflicts_with = "to")]
+        #[arg(long_help = format!("{RECEIVER_HELP} With --json, its output goes to standard error."))]
         to_command: Option<String>,
         /// Prints JSON.
         #[arg(long)]
