@@ -24,6 +24,7 @@ mod service;
 mod session;
 mod table;
 mod task;
+mod undeclared;
 mod unfinished;
 mod upgrade;
 mod user;
@@ -243,6 +244,7 @@ pub(crate) fn restore(command: &args::Restore) -> Result<ExitCode> {
 
 #[cfg(target_os = "linux")]
 pub(crate) fn deliver(command: &Deliver) -> Result<ExitCode> {
+    deliver::refuse_root(command)?;
     let key = command.data.unlock_key()?;
     let session = Session::open_with(&command.data, key.as_ref(), KeyChange::Waits);
     let session = session.inspect_err(|failure| deliver::withdraw(command, key.as_ref(), failure));

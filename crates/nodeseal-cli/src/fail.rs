@@ -27,6 +27,8 @@ pub(crate) enum Failure {
     Io(PathBuf, io::Error),
     /// No key could be read from the file, for the given reason.
     UnlockKey(PathBuf, String),
+    /// The operator interrupted the prompt for a key.
+    Canceled,
     NoSuchSecret(String),
     /// The request was refused.
     Refused(String),
@@ -106,7 +108,7 @@ impl Failure {
             | Self::NotUpgraded(..)
             | Self::OlderLog { .. } => ExitCode::from(CORRUPTED),
             Self::Usage(_) => ExitCode::from(USAGE),
-            Self::UnlockKey(..) => ExitCode::from(KEY),
+            Self::UnlockKey(..) | Self::Canceled => ExitCode::from(KEY),
             Self::Io(..)
             | Self::NoSuchSecret(_)
             | Self::Refused(_)
@@ -164,6 +166,7 @@ impl fmt::Display for Failure {
             Self::UnlockKey(path, why) => {
                 write!(f, "{}: {why}; check the path and the file's contents", path.display())
             }
+            Self::Canceled => f.write_str("interrupted at the prompt"),
             Self::Refused(why) | Self::Usage(why) => f.write_str(why),
             Self::Log(error, dir) => {
                 let dir = dir.display();

@@ -3,17 +3,17 @@
 use core::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 
 use clap::Subcommand;
 use nodeseal::audit::Sink;
-use nodeseal::fs::RealFs;
-use nodeseal::keyring::{KeyFileInspection, Location, SlotInfo};
+use nodeseal::keyring::{KeyFileInspection, SlotInfo};
 use nodeseal::{Error, Keyring, LockPolicy, Opened};
 
 use crate::fail::{Failure, Result};
 use crate::key::Key;
 use crate::shown::Shown;
+use crate::spare::{self, at};
 use crate::stdio;
 
 #[derive(Subcommand)]
@@ -59,17 +59,28 @@ fn restore(dir: &Path) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Keeps the path as it was typed, for messages.
-fn at(dir: &Path) -> Location {
-    Location::on(Arc::new(RealFs::default()), dir)
+#[derive(serde::Serialize)]
+struct WithSpare<'a> {
+    #[serde(flatten)]
+    file: &'a KeyFileInspection,
+    /// The path of the spare, if it is intact.
+    spare: Option<String>,
 }
 
 fn show(file: &Path, json: bool) -> Result<ExitCode> {
+    let dir = file.parent().filter(|_| file.ends_with("node.keys"));
+    dir.map(|dir| if dir == Path::new("") { Path::new(".") } else { dir })
+        .into_iter()
+        .for_each(spare::report);
     let found = KeyFileInspection::read(file)?;
+    let spare =
+        dir.map(|dir| dir.join("node.keys.spare")).filter(|it| KeyFileInspection::read(it).is_ok());
+    let spare = spare.map(|it| it.display().to_string());
     if json {
-        stdio::write_json(&found)?;
+        stdio::write_json(&WithSpare { file: &found, spare })?;
     } else {
         stdio::write_out(text(&found).as_bytes())?;
+        spare.map_or(Ok(()), |spare| say!("spare        {spare}"))?;
     }
     if !found.is_locked() {
         tell!("this key file is NOT locked: anyone who can read it has all its keys");
@@ -91,8 +102,9 @@ pub(crate) fn methods_dir() -> Option<PathBuf> {
     std::env::var_os(METHODS_DIR).filter(|dir| !dir.is_empty()).map(PathBuf::from)
 }
 
-/// Reads the public part of the key file in `dir`.
+/// Reads the public part of the key file in `dir`, and reports on its spare.
 pub(crate) fn inspect(dir: &Path) -> nodeseal::Result<KeyFileInspection> {
+    spare::report(dir);
     Keyring::inspect(at(dir))
 }
 
@@ -106,36 +118,6 @@ pub(crate) fn key(file: Option<&Path>, dir: &Path) -> Result<Option<Key>> {
 
 /// Opens the key file in `dir`. Attempts to unlock it are reported to `sink`.
 pub(crate) fn open(
-    dir: &Path,
-    key: Option<&Key>,
-    access: Access,
-    sink: Option<Arc<dyn Sink>>,
-) -> Result<Keyring> {
-    // A command may open the key file many times while it waits for another.
-    static SPARE: Once = Once::new();
-    static HEALED: Once = Once::new();
-    if let Some(spare) = Keyring::newer_spare(at(dir)) {
-        SPARE.call_once(|| {
-            tell!(
-                "node.keys is missing or older than {}: unless that is on purpose, move any \
-                 node.keys away and run `keys restore --dir {}`",
-                spare.display(),
-                dir.display()
-            );
-        });
-    }
-    let keyring = unlock(dir, key, access, sink)?;
-    if let Some(file) = keyring.healed() {
-        let done = match access {
-            Access::Write => "was healed from its copy",
-            Access::Read => "the next change heals it from its spare, which was read instead",
-        };
-        HEALED.call_once(|| tell!("{} was damaged, and {done}: check the disk", file.display()));
-    }
-    Ok(keyring)
-}
-
-fn unlock(
     dir: &Path,
     key: Option<&Key>,
     access: Access,

@@ -25,6 +25,7 @@ mod prompt;
 mod recovery;
 #[cfg(test)]
 mod released;
+mod spare;
 mod store;
 mod swarm;
 

@@ -24,6 +24,9 @@ pub(crate) const PASSPHRASE: &str = "passphrase";
 /// The library's provider for peer unlock, which is no method.
 pub(crate) const PEERS: &str = "peers";
 
+const IF_LOST: &str =
+    "if the unlock key is lost, first get a new one with a plain `unlock-key rotate`";
+
 /// The options that open a store.
 #[derive(clap::Args, Clone)]
 pub(crate) struct Unlock {
@@ -57,7 +60,9 @@ impl Unlock {
                 return Err(Failure::Usage(why.to_owned()));
             }
             if !self.allows(PASSPHRASE) {
-                tell!("the passphrase does not count for this command: omit --passphrase-file");
+                tell!(
+                    "the passphrase does not count for this command: omit --passphrase-file; {IF_LOST}"
+                );
                 return Err(nodeseal::Error::KeyRequired.into());
             }
             return stdio::passphrase(file, "passphrase").map(|it| Some(Key::Passphrase(it)));
@@ -73,7 +78,7 @@ impl Unlock {
             }
         }
         if !others.is_empty() {
-            tell!("this command cannot use the unlock method {}", others.join(", or "));
+            tell!("this command cannot use the unlock method {}; {IF_LOST}", others.join(", or "));
         }
         if allowed.iter().any(|name| name == PASSPHRASE) {
             if let Some(terminal) = stdio::terminal() {

@@ -30,7 +30,7 @@ pub(crate) fn hidden(
         };
         let line = buffer.expose().get(..len).unwrap_or_default();
         if line.last() == Some(&quiet.interrupt) {
-            return Err(io::Error::other("interrupted"));
+            return Err(io::Error::new(ErrorKind::Interrupted, "interrupted"));
         }
         if line.strip_suffix(b"\n").unwrap_or(line).len() >= MAX_LINE {
             return Err(io::Error::other("the line is too long for a terminal: use a file"));

@@ -1,6 +1,6 @@
 //! Failed unlock attempts. The audit key is unavailable while the key file is locked, so attempts are kept in a
 //! separate file until the next command that changes the store moves them to the audit file. So are uses of the
-//! recovery key by commands that do not open the audit file.
+//! recovery key by commands that do not open the audit file, and removals of unlock methods while it fails.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
@@ -22,7 +22,7 @@ pub(super) const RECOVERY_KEY: &str = "recovery key";
 const MAX: u64 = 64 << 10;
 
 /// The file: for each attempt, `length 2 (little-endian) · encoded event`. Nothing protects it but
-/// its mode, so nothing but these two kinds of event is taken from it.
+/// its mode, so nothing but these three kinds of event is taken from it.
 pub(super) struct Attempts(PathBuf);
 
 impl Attempts {
@@ -143,7 +143,11 @@ fn open_for_owner(dir: &File) -> io::Result<File> {
     };
     let user = rustix::process::geteuid();
     match file.metadata()?.uid() {
-        uid if uid == owner || (uid == user.as_raw() && !user.is_root()) => Ok(file),
+        uid if uid == owner
+            || (uid == user.as_raw() && super::owner::other_user(dir)?.is_none()) =>
+        {
+            Ok(file)
+        }
         _ => Err(io::Error::other("it does not belong to the directory's owner")),
     }
 }
@@ -183,6 +187,9 @@ fn next(rest: &mut &[u8]) -> Option<Event> {
     *rest = behind;
     let is_known = |event: &Event| match event.action {
         Action::Unlocked => event.detail.as_deref() == Some(RECOVERY_KEY),
+        Action::UnlockMethodChanged => {
+            event.detail.as_ref().is_some_and(|it| it.starts_with("remove "))
+        }
         other => other == Action::UnlockFailed,
     };
     let noted = Event::decode(bytes).ok().filter(is_known)?;

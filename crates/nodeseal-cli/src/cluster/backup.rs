@@ -33,25 +33,63 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         ))),
         _ => Ok(()),
     };
+    let mut key = None;
     let ((cluster, lock_record, identity, keys), whole) = if command.salvage {
         keep_earlier("may hold more than can be salvaged")?;
         salvage::read(&command.data, command.accept_older_key_file)?
     } else {
-        let view = View::of(&command.data)?;
+        key = command.data.unlock_key()?;
+        let view = View::with_key(&command.data, key.as_ref())?.0;
         if view.awaits_new_key {
             keep_earlier("the new backup would need an unlock key that is not confirmed")?;
         }
         ((view.cluster, view.lock_record, view.identity, view.keys), true)
     };
-    let info = Backup::replace(&command.file, &cluster, &identity, &lock_record, &keys)?;
+    let is_damaged = |previous| is_damaged(previous, key.as_ref());
+    let info = Backup::replace_checking(
+        &command.file,
+        &cluster,
+        &identity,
+        &lock_record,
+        &keys,
+        &is_damaged,
+    )?;
     if !lock_record.is_locked() {
         tell!(
             "the backup is NOT locked, so anyone who can read it has every secret: `lock` the \
              store to get locked backups"
         );
     }
+    let opens = |file| match Backup::open(file) {
+        Ok(backup) if !backup.keys().is_locked() => "is NOT locked",
+        _ => "may open with the keys of its time",
+    };
+    for file in &info.kept {
+        tell!(
+            "{} is an earlier backup that was damaged, or may hold what this one lacks; it {}, and \
+             stays until you remove it",
+            file.display(),
+            opens(file)
+        );
+    }
+    for file in &info.temporary {
+        tell!(
+            "{} is from a backup that did not finish, and {}: remove it unless that backup still runs",
+            file.display(),
+            opens(file)
+        );
+    }
     let written = print(&info)?;
     Ok(if whole { written } else { ExitCode::from(CORRUPTED) })
+}
+
+/// Returns `true` if `key` opens the backup, and shows that it was altered.
+fn is_damaged(backup: Backup, key: Option<&Key>) -> bool {
+    let read = match key.and_then(|key| key.credential().ok()) {
+        Some(key) if backup.keys().is_locked() => backup.unlock(key),
+        _ => backup.read_unlocked(),
+    };
+    read.is_err_and(|error| error.kind() == ErrorKind::Corrupted)
 }
 
 const RECOVERY_KEY: &str = "the recovery key";
@@ -140,7 +178,9 @@ fn describe(file: &Path) -> Result<ExitCode> {
 fn needs(keys: &KeyFileInspection) -> String {
     let name = |(at, slot): (usize, &SlotInfo)| match slot {
         SlotInfo::None => "no key".to_owned(),
-        SlotInfo::Unlock if at == 0 => format!("the unlock key of version {}", keys.kek_version),
+        SlotInfo::Unlock if at == 0 => {
+            format!("the unlock key that was current at version {}", keys.kek_version)
+        }
         SlotInfo::Unlock => "the key that was pending".to_owned(),
         SlotInfo::Recovery => "the recovery key of that time".to_owned(),
         SlotInfo::Passphrase(_) => "a passphrase".to_owned(),

@@ -12,6 +12,7 @@ use nodeseal::delivery::{
 use nodeseal::{Error, Identity};
 
 use super::args::Deliver;
+use super::files::Files;
 use super::session::Session;
 use super::view::View;
 use crate::fail::{Failure, Result};
@@ -24,6 +25,21 @@ const MAX_INCARNATIONS: usize = 16;
 
 const TAKE_OVER: &str = "if you are sure that this is the right store, repeat the revocations \
      that it lacks, then run `deliver --new-incarnation` once; any that it still lacks are undone";
+
+/// The capabilities with which a user mounts the tasks' file systems, and gives their files to other users.
+const CAPABILITIES: &str = "+sys_admin,+chown,+fowner,+dac_override";
+
+/// Keeps root out of another user's store, before anything is read or created.
+pub(super) fn refuse_root(command: &Deliver) -> Result<()> {
+    let dir = &command.data.data_dir;
+    let Some((user, group)) = Files::of(dir).other_user() else { return Ok(()) };
+    Err(Failure::Refused(format!(
+        "{} belongs to user {user}, so nothing was delivered or withdrawn: run the command as that user \
+         with --in-place or, to mount and to set other owners, put `setpriv --reuid {user} --regid \
+         {group} --clear-groups --inh-caps {CAPABILITIES} --ambient-caps {CAPABILITIES}` before it",
+        dir.display()
+    )))
+}
 
 pub(super) fn run(session: &mut Session, command: &Deliver) -> Result<ExitCode> {
     let me = Identity::new(session.cluster_name(), &command.node)?;
@@ -56,8 +72,8 @@ pub(super) fn run(session: &mut Session, command: &Deliver) -> Result<ExitCode> 
 /// Withdraws revoked secrets when the store cannot be opened for writing, because its disk is full or its audit file is
 /// corrupted. Delivers nothing new.
 pub(super) fn withdraw(command: &Deliver, key: Option<&Key>, why: &Failure) {
-    // The grants in a rolled-back log are stale.
-    if matches!(why, Failure::OlderLog { .. }) {
+    // The grants in a rolled-back log are stale. A directory that does not exist must not be claimed.
+    if matches!(why, Failure::OlderLog { .. }) || matches!(command.dir.try_exists(), Ok(false)) {
         return;
     }
     // Without the state, the grants are unknown. The caller reports `why`.

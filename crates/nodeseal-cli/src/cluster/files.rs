@@ -1,7 +1,6 @@
 //! The files in a data directory, and how its keys and its log are opened.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -99,10 +98,15 @@ impl Files {
         Ok(())
     }
 
+    /// Returns the store's user and group, if root runs the command on another user's store.
+    pub(super) fn other_user(&self) -> Option<(u32, u32)> {
+        fs::File::open(self.dir.join(".")).and_then(|dir| super::owner::other_user(&dir)).ok()?
+    }
+
     /// Keeps root from writing to another user's store, because the owner could not open the new files.
     fn is_for_root(&self) -> Result<()> {
-        match fs::metadata(&self.dir).map_or(0, |found| found.uid()) {
-            owner @ 1.. if rustix::process::geteuid().is_root() => Err(Failure::Refused(format!(
+        match self.other_user() {
+            Some((owner, _)) => Err(Failure::Refused(format!(
                 "{} belongs to user {owner}, who could not open files written by root: run \
                  the command as that user",
                 self.dir.display()

@@ -13,13 +13,15 @@ use nodeseal::key::{LockRecord, RecoveryCard};
 
 use super::files::Files;
 use super::session::{Session, UNFINISHED};
+use super::undeclared;
 use crate::fail::{Failure, Result};
 use crate::new_key::{Home, Target};
+use crate::stdio;
 pub(super) use status::status;
 
 /// Locks a store that is not locked.
 pub(super) fn lock(session: &mut Session, to: Target<'_>) -> Result<ExitCode> {
-    let (intent, _) = with_new_key(session, to, KeyIntent::lock)?;
+    let (intent, _) = with_new_key(session, to, KeyIntent::lock, false)?;
     change_to(session, to, &intent)
         .inspect(|_| tell!("locked the store: pass the new unlock key from now on"))
 }
@@ -31,7 +33,8 @@ pub(super) fn unlock(session: &mut Session, was_open: bool) -> Result<ExitCode> 
         return Err(KeyRefusal::NotLocked.into());
     }
     let had_recovery = session.had_recovery || has(session, LockRecord::has_recovery);
-    methods::removing(session, |session| change(session, &KeyIntent::unlock()))?;
+    let names = methods::names(session);
+    methods::removing(session, &names, |session| change(session, &KeyIntent::unlock()))?;
     if had_recovery {
         tell!(
             "the recovery key was removed: after the next `lock`, enroll a new one, because the \
@@ -65,15 +68,25 @@ pub(super) fn after_failed_unlock(files: &Files) {
 
 pub(super) fn rotate(session: &mut Session, to: Target<'_>, leaked: bool) -> Result<ExitCode> {
     if leaked {
-        let (mut intent, key) = with_new_key(session, to, KeyIntent::leak)?;
+        let (mut intent, key) = with_new_key(session, to, KeyIntent::leak, true)?;
         // The attacker may have added one. And each would be exposed, and keep the payload key in use until it is used.
         if !methods::names(session).is_empty() {
             intent = KeyIntent::slot_leak(&key, |slot| methods::name_of(slot).is_some());
         }
-        return methods::removing(session, |session| change_to(session, to, &intent));
+        // The library records these removals.
+        return methods::removing(session, &[], |session| change_to(session, to, &intent));
     }
-    let (intent, _) = with_new_key(session, to, KeyIntent::rotate)?;
-    change(session, &intent)
+    // A method cannot withdraw a pending key, and may be all that the operator has left.
+    let replaces = session.is_opened_by_method() && has(session, LockRecord::has_pending);
+    let intent = if replaces { KeyIntent::replace_pending } else { KeyIntent::rotate };
+    let (intent, _) = with_new_key(session, to, intent, false)?;
+    let code = change(session, &intent)?;
+    if replaces {
+        tell!(
+            "the new key has replaced the one that was pending, which now opens only the backups of its time"
+        );
+    }
+    Ok(code)
 }
 
 pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode> {
@@ -165,11 +178,41 @@ fn with_new_key(
     session: &Session,
     to: Target<'_>,
     intent: fn(&UnlockKey) -> KeyIntent,
+    is_leak: bool,
 ) -> Result<(KeyIntent, UnlockKey)> {
     let key = UnlockKey::generate()?;
     let intent = intent(&key);
     session.check(&intent)?;
-    to.save(&key.to_text(), Home::Store(session.dir()))?;
+    Home::Store(session.dir()).check(to)?;
+    let taken =
+        if let Target::File(file) = to { Some(file).filter(|it| it.is_file()) } else { None };
+    let found = taken.and_then(|file| stdio::unlock_key(file).ok());
+    let record = session.cluster.lock_record().zip(found.as_ref());
+    let is_current =
+        record.is_some_and(|(record, key)| record.is_for(key) && !record.is_pending_for(key));
+    // The repetition of a leak that the log has is no new one.
+    let is_declared = has(session, |it| it.leaked() == it.version().max(1))
+        && (is_current || session.key_file_lags());
+    if is_leak && !is_declared {
+        undeclared::mark(session.dir(), session.lock_version().unwrap_or_default());
+    }
+    if let Some(file) = taken.map(Path::display) {
+        // An interrupted attempt may have written it.
+        let is_pending = record.is_some_and(|(record, key)| record.is_pending_for(key));
+        let next = if is_pending && !is_leak || is_current && session.key_file_lags() {
+            format!(
+                "run `unlock-key confirm --new-key-file {file}` to finish the change to its key"
+            )
+        } else if is_current {
+            "it holds the store's unlock key: keep it, and choose another file".to_owned()
+        } else {
+            "keep the key that opens the store now, and choose another file".to_owned()
+        };
+        return Err(Failure::Refused(format!(
+            "{file} already exists, so this command did NOT change the unlock key; {next}"
+        )));
+    }
+    to.write(&key.to_text())?;
     Ok((intent, key))
 }
 

@@ -11,12 +11,33 @@ use rustix::fs::{Dir, Mode, OFlags};
 /// runs the command in another user's directory.
 pub(crate) fn hand_over(dir: &Path, is_made: fn(&str) -> bool) -> io::Result<Option<u32>> {
     let dir = File::open(dir)?;
+    let Some(owner) = other_user(&dir)? else { return Ok(None) };
+    give_entries(&dir, is_made, owner)?;
+    Ok(Some(owner.0))
+}
+
+/// Returns the user and the group of `dir`, if root runs the command in another user's directory.
+pub(super) fn other_user(dir: &File) -> io::Result<Option<(u32, u32)>> {
     let found = dir.metadata()?;
-    if found.uid() == 0 || !rustix::process::geteuid().is_root() {
-        return Ok(None);
-    }
-    give_entries(&dir, is_made, (found.uid(), found.gid()))?;
-    Ok(Some(found.uid()))
+    let is_other =
+        found.uid() != 0 && rustix::process::geteuid().is_root() && !is_unmapped(dir, found.uid());
+    Ok(is_other.then_some((found.uid(), found.gid())))
+}
+
+/// Returns `true` if the owner does not exist in this user namespace. Linux shows such a user as `nobody`, and refuses
+/// even root the flag that only an owner may use.
+#[cfg(target_os = "linux")]
+fn is_unmapped(dir: &File, user: u32) -> bool {
+    let open = || rustix::fs::openat(dir, ".", OFlags::NOATIME | OFlags::CLOEXEC, Mode::empty());
+    let maps_all = || {
+        std::fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| map.contains("4294967295"))
+    };
+    user == 65534 && !maps_all() && open().err() == Some(rustix::io::Errno::PERM)
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn is_unmapped(_: &File, _: u32) -> bool {
+    false
 }
 
 fn give_entries(dir: &File, is_made: fn(&str) -> bool, owner: (u32, u32)) -> io::Result<()> {
@@ -45,6 +66,12 @@ fn give(dir: &File, name: &str, (user, group): (u32, u32)) -> io::Result<()> {
         // First, while the directory is still closed to that user.
         give_entries(&entry, |name| name != "." && name != "..", (user, group))?;
     }
-    fchown(&entry, Some(user), Some(group))?;
+    match fchown(&entry, Some(user), Some(group)) {
+        // The group does not exist in this user namespace.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            fchown(&entry, Some(user), None)?
+        }
+        given => given?,
+    }
     entry.sync_all()
 }

@@ -48,6 +48,7 @@ pub(super) fn read(data: &Data, older_keys: bool) -> Result<(Saved, bool)> {
         salvaged.lost.is_empty() && salvaged.audit_error.is_none() && store.accepted().is_empty();
     report(&salvaged, store.state().last.index);
     let cluster = salvaged.state;
+    super::undeclared::warn(&files.dir, &cluster);
     let lock_record = Backup::lock_record(&cluster, &keyring);
     Ok(((cluster, lock_record, keyring.identity().clone(), keyring.status()), whole))
 }

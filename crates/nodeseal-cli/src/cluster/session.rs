@@ -19,10 +19,10 @@ use nodeseal::{Error, Identity, Keyring, Protector, Status, Store, UnlockKey};
 use super::args::Data;
 use super::attempts::Attempts;
 use super::files::{Files, LOG, exists};
-use super::recovery_use;
 use super::unfinished::Unfinished;
 use super::user::current_user;
 use super::wait::Turn;
+use super::{recovery_use, undeclared};
 use crate::fail::{Failure, Result};
 use crate::key::Key;
 use crate::keys::Access;
@@ -211,6 +211,10 @@ impl Session {
         Ok(self.key.as_ref().ok_or(KeyRefusal::NotLocked)?.credential()?)
     }
 
+    pub(super) const fn is_opened_by_method(&self) -> bool {
+        matches!(self.key, Some(Key::Passphrase(_) | Key::Device(_)))
+    }
+
     /// Returns an error if a change of the keys would be refused.
     pub(super) fn check(&self, intent: &KeyIntent) -> Result<()> {
         Ok(self.replica.next_step(self.replica.store(), intent)?.map(drop)?)
@@ -292,6 +296,10 @@ impl Session {
         }
         if let Some(change) = self.unfinished {
             change.report(&self.replica.keyring().status(), &self.cluster);
+        }
+        undeclared::tidy(self.dir(), &self.cluster);
+        if !self.is_unsure {
+            undeclared::warn(self.dir(), &self.cluster);
         }
         // Last, because anyone can add to them, and on a full disk they would take the space of a revocation.
         if let Err(failure) = self.attempts.take(|events| self.replica.audit().record_all(events)) {

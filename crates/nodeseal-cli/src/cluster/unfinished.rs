@@ -40,8 +40,8 @@ impl Unfinished {
                  or was interrupted: the keys that it replaced no longer open the store"
             ),
             Self::Resealing if !is_resealing(keys, cluster) => tell!(
-                "finished an earlier key change that had failed or was interrupted: everything is \
-                 sealed under the new keys"
+                "finished an earlier re-sealing that had failed or was interrupted: that changes no \
+                 unlock key"
             ),
             _ => {}
         }

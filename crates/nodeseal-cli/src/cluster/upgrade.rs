@@ -80,6 +80,7 @@ pub(super) fn run(command: &Upgrade) -> Result<ExitCode> {
         true => Failure::Refused(NO_DATA_DIR.to_owned()),
         false => failure,
     })?;
+    crate::spare::report(&files.keys);
     let key = command.unlock_key_file.as_deref().map(stdio::unlock_key).transpose()?;
     let phrases = command.passphrase_file.iter().map(|file| stdio::passphrase(file, "passphrase"));
     let phrases = phrases.collect::<Result<Vec<_>>>()?;

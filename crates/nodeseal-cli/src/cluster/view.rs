@@ -11,6 +11,7 @@ use nodeseal::{Identity, LockRecord, Status, Store};
 
 use super::args::Data;
 use super::files::{Files, LOG, exists, lost};
+use super::undeclared;
 use crate::fail::{Failure, Result};
 use crate::key::Key;
 use crate::keys::Access;
@@ -41,13 +42,16 @@ impl View {
 
     /// Also returns the store. Commands that change it wait until that is dropped.
     pub(super) fn with_store(data: &Data) -> Result<(Self, Store)> {
-        let key = data.unlock_key()?;
+        Self::with_key(data, data.unlock_key()?.as_ref())
+    }
+
+    pub(super) fn with_key(data: &Data, key: Option<&Key>) -> Result<(Self, Store)> {
         let mut recorded = None;
         data.wait.until_free(|| {
             let mut attempt = 1;
             loop {
                 let last = attempt == ATTEMPTS;
-                match Self::read(data, key.as_ref(), &mut recorded, last) {
+                match Self::read(data, key, &mut recorded, last) {
                     Err(failure) if attempt < ATTEMPTS && failure.may_pass() => attempt += 1,
                     read => break read,
                 }
@@ -88,7 +92,7 @@ impl View {
         let identity = keyring.identity().clone();
         let awaits_new_key = cluster.key_file_lags(&keys) && exists(&files.key_change)?;
         let view = Self {
-            duties: cluster.duties(&keyring),
+            duties: undeclared::with_duty(&files.dir, &cluster, cluster.duties(&keyring)),
             cluster,
             keys,
             lock_record,
@@ -101,6 +105,7 @@ impl View {
         if let Some(advice) = view.interrupted() {
             tell!("{advice}");
         }
+        undeclared::warn(view.dir(), &view.cluster);
         Ok((view, store))
     }
 

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 
 use nodeseal::cluster::{ObjectKind, Refusal};
 use nodeseal::{Error, Misuse};
+use rustix::io::Errno;
 
 const UNMOUNT: &str = "; unmount it, then try again";
 const OTHER_KEY: &str = "; use a different key";
@@ -63,7 +64,17 @@ pub(super) fn after_error(error: &Error) -> String {
         }
         Error::Compacted { .. } => "; if another process was writing, try again",
         Error::Io { op: "mount a tmpfs for", .. } => {
-            "; run the command as root, or use --in-place with a directory on a tmpfs"
+            "; run the command as root, which names the way for another user's store, or use \
+             --in-place with a directory on a tmpfs"
+        }
+        Error::Io { op: "read", path, source }
+            if Errno::from_io_error(source) == Some(Errno::IO)
+                && path
+                    .extension()
+                    .is_some_and(|it| it == "wal" || it == "snap" || it == "high-water") =>
+        {
+            "; check the disk, and save what is intact with `backup --salvage FILE`, or for a \
+             manager with `swarm salvage`"
         }
         Error::Misuse(Misuse::State(text)) => in_state(text),
         _ => return error.advice().map(|advice| format!("; {advice}")).unwrap_or_default(),
@@ -77,7 +88,10 @@ pub(super) fn after_io(error: &io::Error) -> String {
     if error.raw_os_error().is_none()
         && matches!(
             error.kind(),
-            ErrorKind::Other | ErrorKind::InvalidInput | ErrorKind::InvalidData
+            ErrorKind::Other
+                | ErrorKind::Interrupted
+                | ErrorKind::InvalidInput
+                | ErrorKind::InvalidData
         )
     {
         return String::new();

@@ -43,7 +43,10 @@ pub(crate) fn unlock_key(path: &Path) -> Result<UnlockKey> {
 
 /// Like [`unlock_key`], with a prompt that cannot be mistaken for that of the current key.
 pub(crate) fn new_unlock_key(path: &Path) -> Result<UnlockKey> {
-    secret(path, "NEW unlock key", UnlockKey::from_saved)
+    let key = secret(path, "NEW unlock key", UnlockKey::from_saved)?;
+    // The operator may have saved it just now, and it is about to become the only key.
+    rustix::fs::sync();
+    Ok(key)
 }
 
 /// Like [`unlock_key`], and also reads a recovery key.
@@ -82,7 +85,10 @@ pub(crate) fn secret<T>(
         }
         !continues
     };
-    let bytes = read(path, MAX_SAVED, what, &is_whole).map_err(|error| refused(&error))?;
+    let bytes = read(path, MAX_SAVED, what, &is_whole).map_err(|error| match error.kind() {
+        io::ErrorKind::Interrupted => Failure::Canceled,
+        _ => refused(&error),
+    })?;
     if bytes.is_empty() && was_used_up {
         return Err(refused(&"standard input carries only one input: pass the others as files"));
     }
@@ -143,6 +149,7 @@ pub(crate) fn payload(path: &Path) -> Result<SecretBytes> {
                     .to_owned(),
             )
         }
+        io::ErrorKind::Interrupted => Failure::Refused(Failure::Canceled.to_string()),
         _ => Failure::Io("the payload's file".into(), error),
     })
 }

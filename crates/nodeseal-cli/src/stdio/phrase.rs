@@ -25,6 +25,12 @@ pub(crate) fn new_passphrase(path: &Path, was_typed: bool) -> Result<Passphrase>
     if was_typed && read("NEW passphrase again")?.expose() != new.expose() {
         return Err(Failure::Refused("the passphrases differ: try again".to_owned()));
     }
+    if str::from_utf8(new.expose()).is_err() {
+        tell!(
+            "warning: the passphrase is not UTF-8, so the same words will not work if they are typed \
+             in that encoding: keep these very bytes, or run `unlock-method rm` and add it in UTF-8"
+        );
+    }
     Ok(Passphrase::new(new)?)
 }
 

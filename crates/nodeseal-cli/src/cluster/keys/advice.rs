@@ -47,7 +47,7 @@ pub(super) fn duty(duty: &Duty) -> String {
             "changes may have been lost: repeat their revocations, then run `deliver --new-incarnation`"
         }
         Duty::RepairAudit => "the audit file lacks events: the next change records them, or else run `audit restart`",
-        Duty::Maintain => "the keys need maintenance, which the next change to the store runs",
+        Duty::Maintain => "the keys need maintenance, which the next change to the store runs, such as `payload-key rotate`",
         Duty::Replace(method @ (Exposed::Passphrases(_) | Exposed::Provider(_))) => return exposed(method),
         other => return other.to_string(),
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use nodeseal::audit::{Action, Event, Sink};
-use nodeseal::cluster::KeyRefusal;
+use nodeseal::cluster::{Duty, KeyRefusal};
 use nodeseal::keyring::{Exposed, SlotKind, SlotStatus, Way, WayError};
 use nodeseal::time::Time;
 use nodeseal::{Costs, Keyring};
@@ -173,7 +173,7 @@ fn remove(session: &mut Session, name: &str) -> Result<ExitCode> {
     if !names(session).iter().any(|known| known == name) {
         return Err(not_found());
     }
-    removing(session, |session| {
+    removing(session, &[name.to_owned()], |session| {
         session.keyring().remove_slots(|slot| name_of(slot) == Some(name))?;
         super::maintain(session).inspect_err(|_| {
             tell!(
@@ -183,21 +183,36 @@ fn remove(session: &mut Session, name: &str) -> Result<ExitCode> {
     })
 }
 
-/// Runs a change, and reports and records the methods that it has removed, even if it fails.
+/// Records that the methods in `to_record` go, runs the change, and reports those that it has removed, even if it fails.
 pub(super) fn removing(
     session: &mut Session,
+    to_record: &[String],
     change: impl FnOnce(&mut Session) -> Result<ExitCode>,
 ) -> Result<ExitCode> {
+    let note = |session: &Session, name: &str| {
+        let event = event(session, Action::UnlockMethodChanged, format!("remove {name}"));
+        session.audit().record(&event).or_else(|_| Files::of(session.dir()).attempts().note(&event))
+    };
+    // First, so that no interruption hides a removal. But a revocation does not wait for the audit file.
+    let unrecorded: Vec<_> = to_record.iter().filter(|name| note(session, name).is_err()).collect();
     let before = names(session);
     let done = change(session);
     let after = names(session);
     for name in before.iter().filter(|name| !after.contains(name)) {
         tell!("removed the unlock method {name}");
-        // A revocation does not wait for the audit file.
-        let recorded = record(session, Action::UnlockMethodChanged, format!("remove {name}"));
+        let is_lost = !to_record.contains(name) && session.duties().contains(&Duty::RepairAudit);
+        let recorded =
+            if is_lost || unrecorded.contains(&name) { note(session, name) } else { Ok(()) };
         if let Err(failure) = recorded.and(settings::remove(name)) {
             tell!("warning: {failure}");
         }
+    }
+    for name in to_record.iter().filter(|name| after.contains(name)) {
+        let _ = record(
+            session,
+            Action::Refused,
+            format!("removing the unlock method {name} did not finish"),
+        );
     }
     done
 }
@@ -215,9 +230,13 @@ pub(super) fn names(session: &Session) -> Vec<String> {
 }
 
 fn record(session: &Session, action: Action, detail: String) -> Result<()> {
+    Ok(session.audit().record(&event(session, action, detail))?)
+}
+
+fn event(session: &Session, action: Action, detail: String) -> Event {
     let mut event = Event::new(action, Time::now());
     (event.by, event.detail) = (session.by().to_owned(), Some(detail));
-    Ok(session.audit().record(&event)?)
+    event
 }
 
 fn failed(name: &str, error: WayError) -> Failure {

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use nodeseal::cluster::{Duty, PayloadKeyInfo, SecretInfo, UnlockKeyTask};
-use nodeseal::keyring::Exposed;
+use nodeseal::keyring::{Exposed, SlotKind};
 use nodeseal::secret::{self, ProtectionReport};
 use nodeseal::time::Time;
 use nodeseal::{Status, hazmat};
@@ -65,6 +65,7 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
         _ => Duty::ChangeUnlockKey,
     });
     let mut due: Vec<String> = task.iter().map(advice::duty).collect();
+    due.extend(view.duties.iter().filter(|it| **it == Duty::DeclareLeak).map(advice::duty));
     due.extend(view.interrupted().map(Into::into));
     let named = |what: &str, secrets: Vec<SecretInfo>| -> Vec<String> {
         secrets.iter().map(|secret| format!("secret {} {what}", secret.name)).collect()
@@ -102,6 +103,9 @@ impl Shown<'_> {
         let age = |made: u64| (now.seconds().saturating_sub(made)) / 86_400;
         let mut text = format!("protection   {:?}\n", self.keys.protection).to_lowercase();
         text += &format!("unlock key   version {}\n", self.keys.kek_version);
+        if self.keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey) {
+            text += "recovery key enrolled\n";
+        }
         for dek in &self.keys.deks {
             let state = if dek.active { "active" } else { "retiring" };
             text += &format!("DEK          {} {state}, {} days old\n", dek.id, age(dek.made_at));
