@@ -2,13 +2,21 @@
 
 mod backup;
 mod duties;
+mod faults;
+mod interrupted;
+mod key_spare;
 mod methods;
+mod model;
 mod new_key;
 mod older_keys;
 mod output;
+#[cfg(target_os = "linux")]
+mod owners;
 mod prefix;
+mod receiver;
 mod recovery_use;
 mod remove_lock;
+mod salvage;
 mod selector;
 mod unfinished;
 
@@ -45,8 +53,17 @@ impl Place {
 
     /// Returns the command with the arguments in `line`, which a shell reads.
     fn command(&self, line: &str) -> Command {
+        self.command_under("", line)
+    }
+
+    /// Like [`Place::command`], run by the program in `wrapper`.
+    fn command_under(&self, wrapper: &str, line: &str) -> Command {
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("exec \"$0\" {line}"), env!("CARGO_BIN_EXE_nodeseal")]);
+        command.args([
+            "-c",
+            &format!("exec {wrapper} \"$0\" {line}"),
+            env!("CARGO_BIN_EXE_nodeseal"),
+        ]);
         command.env("NODESEAL_DATA_DIR", "data").env_remove("NODESEAL_UNLOCK_KEY_FILE");
         let methods = if self.path("methods").exists() { "methods" } else { "" };
         command.env("NODESEAL_METHODS_DIR", methods);

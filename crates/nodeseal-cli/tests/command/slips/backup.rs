@@ -48,3 +48,17 @@ fn the_backup_of_a_plain_store_is_described_too() {
     assert!(shown.contains(&info.time.to_string()) && shown.contains(&info.store.to_string()));
     assert_eq!(place.code("backup saved"), 1);
 }
+
+#[test]
+fn a_backup_that_only_its_key_shows_to_be_damaged_is_kept() {
+    let place = Place::locked();
+    let backup = "backup nightly --unlock-key-file key";
+    place.ok(backup);
+    let index = text(&place.read("nightly")).find("index 4").unwrap() + "index ".len();
+    for at in [index, place.used("nightly") - 1] {
+        place.flip("nightly", at, 0);
+        let damaged = place.read("nightly");
+        place.ok(backup);
+        assert!(place.files(".", ".kept").iter().any(|kept| place.read(kept) == damaged));
+    }
+}

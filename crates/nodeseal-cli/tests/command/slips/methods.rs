@@ -220,3 +220,53 @@ fn root_does_not_trust_the_settings_of_another_user() {
     std::os::unix::fs::chown(place.path("methods/tpm.method"), Some(1000), None).unwrap();
     assert_eq!(place.ok("unlock-method ls --format {{.Kind}}"), "unknown");
 }
+
+fn with_phrase() -> Place {
+    let place = Place::locked();
+    place.write("phrase", b"a long phrase");
+    place.ok("unlock-method add passphrase --unlock-key-file key <phrase");
+    place
+}
+
+#[test]
+fn a_passphrase_replaces_a_pending_key_that_was_lost() {
+    let place = with_phrase();
+    place.ok("unlock-key rotate --to lost --passphrase-file phrase");
+    assert_eq!(place.code("unlock-key rotate --to new --unlock-key-file key"), 1);
+    place.ok("unlock-key rotate --to new --passphrase-file phrase");
+    assert_eq!(place.code("secret ls --unlock-key-file lost"), 3);
+    place.ok("unlock-key confirm --new-key-file new --unlock-key-file new");
+    place.ok("backup saved --passphrase-file phrase");
+    place.ok("restore saved --verify --unlock-key-file new");
+}
+
+#[test]
+fn a_plan_is_incomplete_if_a_passphrase_opened_more_than_the_key() {
+    let place = with_phrase();
+    let plan = |what: &str, at: nodeseal::time::Time, key: &str| {
+        place.code(&format!("plan leak --what {what} --at {at} --unlock-key-file {key}"))
+    };
+    let first = nodeseal::time::Time::now();
+    assert_eq!(plan("unlock-key", first, "key"), 0);
+    place.ok("unlock-key rotate --to second --unlock-key-file key");
+    place.ok("unlock-key confirm --new-key-file second --unlock-key-file key");
+    assert_eq!(plan("unlock-key", first, "second"), 4);
+    let second = nodeseal::time::Time::now();
+    place.ok("unlock-key rotate --leaked --to third --unlock-key-file second");
+    for what in ["unlock-key", "key-file", "disk"] {
+        assert_eq!(plan(what, first, "third"), 4, "{what}");
+    }
+    assert_eq!(plan("unlock-key", second, "third"), 0);
+    assert_eq!(plan("node", first, "third"), 0);
+    assert_eq!(plan("disk", nodeseal::time::Time::now(), "third"), 0);
+}
+
+#[test]
+fn a_new_passphrase_that_is_not_utf_8_gets_a_warning() {
+    let [usual, latin] = ["Grüße aus Köln".as_bytes(), b"Gr\xfc\xdfe aus K\xf6ln"].map(|phrase| {
+        let place = Place::locked();
+        place.write("phrase", phrase);
+        place.messages("unlock-method add passphrase --unlock-key-file key <phrase")
+    });
+    assert_eq!(latin, usual + 1);
+}

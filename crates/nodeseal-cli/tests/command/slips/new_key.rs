@@ -15,7 +15,7 @@ const ROTATE: &str = "swarm rotate-unlock-key --state-dir swarm --unlock-key-fil
 
 impl Place {
     /// Links an autolocked manager to `swarm`, and writes its key to `swarm.key`.
-    fn manager(&self) -> Capture {
+    pub(super) fn manager(&self) -> Capture {
         let capture = crate::renewed(Capture::unpack("1-autolocked"));
         symlink(capture.dir(), self.path("swarm")).unwrap();
         self.write("swarm.key", key_text(&capture).as_bytes());
