@@ -26,7 +26,7 @@ jobs:
         stages:
           - format dependencies
           - lint providers api
-          - test databases docs root live nemesis
+          - test databases docs root model live nemesis
           - servers
           - fuzz
     steps:
@@ -50,6 +50,7 @@ jobs:
           - kernels valgrind
           - rustcrypto
           - listing
+          - openraft10
           - features
           - msrv minimal semver targets
           - aarch64
