@@ -159,9 +159,11 @@ fn each_restore_keeps_one_backup() {
 fn only_a_bad_bit_that_raises_its_position_stops_the_next_backup() {
     let dir = tempfile::tempdir().unwrap();
     let replica = replica(dir.path(), None);
-    let writers: [&dyn Fn(&Path) -> nodeseal::Result<()>; 2] =
-        [&|path| replica.backup(path).map(drop), &|path| replica.store().backup(path).map(drop)];
-    for write in writers {
+    for is_plain in [false, true] {
+        let write = |path: &Path| match is_plain {
+            true => replica.store().backup(path).map(drop),
+            false => replica.backup(path).map(drop),
+        };
         let first = dir.path().join("first");
         write(&first).unwrap();
         let intact = fs::read(&first).unwrap();
