@@ -35,6 +35,11 @@ impl Operator {
             self.damaged.insert(self.place.read(&file));
             return;
         }
+        if file.strip_prefix("data/audit.log.").is_some_and(|it| it.parse::<u32>().is_ok()) {
+            // No restart mends an archived audit file, so the command says to move it away.
+            assert!(!self.succeeds("audit verify"), "damage goes unreported");
+            self.place.shell("rm data/audit.log.[0-9]*");
+        }
         self.flips += 1;
         assert!(self.recover() <= self.flips, "one bit costs several secrets");
     }
