@@ -110,7 +110,7 @@ impl Location {
 
     fn is_marked(&self, spare: &SecretBytes) -> bool {
         match fs::read(&*self.fs, &self.mark(), 32) {
-            Ok(digest) => digest == sha256::digest(&[spare.expose()]),
+            Ok(digest) => are_same(Some(&digest), Some(&sha256::digest(&[spare.expose()]))),
             Err(error) => !matches!(error, Error::Missing(_)),
         }
     }

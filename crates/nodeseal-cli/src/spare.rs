@@ -7,6 +7,7 @@ use std::sync::{Arc, Once};
 
 use nodeseal::fs::RealFs;
 use nodeseal::keyring::{KeyFileInspection, Location};
+use nodeseal::secret::SecretKey;
 use nodeseal::{Error, Keyring};
 use zeroize::Zeroizing;
 
@@ -41,9 +42,12 @@ fn finding(dir: &Path) -> Option<String> {
                 .then(|| format!("the spare of the key file cannot be used: {error}"));
         }
     };
-    let own = digest(&file);
+    let is_as_before = |path| match (digest(path), &before) {
+        (Some(now), Some(before)) => now.ct_eq(before),
+        (now, before) => now.is_none() && before.is_none(),
+    };
     // A writer removes the spare before it replaces the key file.
-    if own == before || digest(&spare) != before {
+    if is_as_before(&file) || !is_as_before(&spare) {
         return None;
     }
     let [owner, spares_owner] =
@@ -66,9 +70,9 @@ fn finding(dir: &Path) -> Option<String> {
     })
 }
 
-/// Returns the SHA-256 of an intact key file.
-fn digest(path: &Path) -> Option<[u8; 32]> {
+/// Returns the SHA-256 of an intact key file, which holds its key unless it is locked.
+fn digest(path: &Path) -> Option<SecretKey> {
     let mut bytes = Zeroizing::new(vec![0; KeyFileInspection::read(path).ok()?.file_bytes]);
     File::open(path).and_then(|mut file| file.read_exact(&mut bytes)).ok()?;
-    Some(nodeseal::hazmat::sha256(&bytes))
+    Some(SecretKey::init(|digest| *digest = nodeseal::hazmat::sha256(&bytes)))
 }
