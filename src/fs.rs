@@ -32,6 +32,8 @@ pub(crate) use lenient::Lenient;
 pub use litter::is_litter;
 pub(crate) use position::Positioned;
 pub use real::RealFs;
+#[cfg(feature = "upgrade")]
+pub(crate) use real::is_unmapped;
 #[cfg(any(feature = "swarm", feature = "upgrade"))]
 pub(crate) use real::own_user;
 pub use sim::{Fault, Loss, SimFs};

@@ -193,6 +193,21 @@ pub(crate) fn own_user() -> io::Result<u32> {
     Ok(fs::File::from(std::os::fd::OwnedFd::from(reader)).metadata()?.uid())
 }
 
+/// Returns `true` if `user`, the owner of `dir`, does not exist in this user namespace. Linux shows such a user as
+/// `nobody`, and refuses even root the flag that only an owner may use.
+#[cfg(all(feature = "upgrade", target_os = "linux"))]
+pub(crate) fn is_unmapped(dir: &Path, user: u32) -> bool {
+    let open = || OpenOptions::new().read(true).custom_flags(libc::O_NOATIME).open(dir);
+    user == 65534
+        && !fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| map.contains("4294967295"))
+        && open().is_err_and(|error| error.raw_os_error() == Some(libc::EPERM))
+}
+
+#[cfg(all(feature = "upgrade", not(target_os = "linux")))]
+pub(crate) const fn is_unmapped(_: &Path, _: u32) -> bool {
+    false
+}
+
 /// `O_EXCL`, which never follows a symbolic link.
 fn create_new(path: &Path) -> io::Result<fs::File> {
     OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)

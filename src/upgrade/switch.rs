@@ -316,7 +316,8 @@ fn files(fs: &dyn Fs, dir: &Path) -> Result<Option<Vec<OsString>>> {
 fn refuse_foreign(fs: &dyn Fs, dir: &Path) -> Result<()> {
     let failed = |error| Error::io("stat", dir, error);
     let owner = fs.owner_of(&dir.join(".")).map_err(failed)?;
-    if matches!(owner, Some((1.., _))) && fs::own_user().map_err(failed)? == 0 {
+    let is_other = owner.is_some_and(|(user, _)| user != 0 && !fs::is_unmapped(dir, user));
+    if is_other && fs::own_user().map_err(failed)? == 0 {
         let why = "the directory belongs to another user: convert it as that user";
         return Err(Misuse::State(why).into());
     }

@@ -256,3 +256,19 @@ fn a_failed_unlock_from_before_the_upgrade_is_audited() {
     let lines = fs::read_to_string(old.path("odd/audit.log")).unwrap();
     assert!(lines.lines().any(|it| it.contains("\"unlock.fail\"") && it.contains("\"eve\"")));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn an_owner_that_is_not_mapped_does_not_stop_the_upgrade() {
+    nodeseal_testkit::needs::root();
+    let old = Old::new("--data-dir rotating --unlock-key-file rotating.key");
+    let script = format!(
+        "dirs=$(find rotating -type d); chown 1234:4321 $dirs; chmod 777 $dirs
+         for line in upgrade 'node add w9'; do unshare --map-root-user \"$0\" $line {}; done",
+        old.1
+    );
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &script, env!("CARGO_BIN_EXE_nodeseal")]).current_dir(&old.0);
+    let done = shell.output().unwrap();
+    assert!(done.status.success(), "{}", text(&done.stderr));
+}
