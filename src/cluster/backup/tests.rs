@@ -70,16 +70,17 @@ fn a_power_cut_leaves_the_old_one_or_the_new_one() {
     let (disk, old, new) = (SimFs::new(), Cluster::new(), cluster());
     let before = disk.operations();
     write(&disk, &new).unwrap();
-    // The last operation only lists the other copies.
-    for cut in 0..disk.operations() - before - 1 {
+    let last = disk.operations() - before - 1;
+    for cut in 0..=last {
         let disk = SimFs::new();
         write(&disk, &old).unwrap();
         disk.cut_at(cut);
-        write(&disk, &new).unwrap_err();
+        // The last operation only lists the other copies.
+        assert_eq!(write(&disk, &new).is_ok(), cut == last);
         for loss in [Loss::Dropped, Loss::Kept] {
             let disk = disk.after_power_cut(loss, cut);
             let found = read(&disk, 1).unwrap().applied();
-            assert!(found == 0 || found == new.applied(), "cut {cut}");
+            assert!(found == 0 && cut < last || found == new.applied(), "cut {cut}");
             // The temporary file of an interrupted call must not pass as a backup.
             for left in disk.paths().into_iter().filter(|path| path != Path::new(PATH)) {
                 match Backup::open_on(&disk, &left).and_then(|left| left.unlock(&key(1))) {

@@ -45,6 +45,8 @@ fn a_salvage_reads_past_a_media_error_in_any_file() {
         assert_eq!(take_saved(&place), 3, "{file}: {said}");
         assert!(!file.ends_with(".wal") || said.contains(&file), "{said}");
     }
+    let said = text(&place.faulty("flock", "error=EIO", SALVAGE).stderr);
+    assert_eq!(take_saved(&place), 3, "the locks: {said}");
 }
 
 #[test]
@@ -79,6 +81,9 @@ fn a_managers_salvage_reads_past_media_errors_too() {
     place.ok(&format!("swarm rotate-dek --state-dir swarm {key}"));
     let secrets = place.ok(&format!("swarm secrets --state-dir swarm {key}"));
     let salvage = format!("swarm salvage --state-dir swarm --to new {key}");
+    // An unreadable key file is neither a wrong key nor corruption.
+    let refused = place.unreadable("swarm/certificates/swarm-node.key", "error=EIO", &salvage);
+    assert!(code(&refused) == 1 && !place.path("new").exists(), "{refused:?}");
     let files = [("raft/wal-v3-encrypted", ".wal"), ("certificates", ".crt")];
     for file in files.iter().flat_map(|(dir, end)| place.files(&format!("swarm/{dir}"), end)) {
         assert_eq!(code(&place.unreadable(&file, "error=EACCES", &salvage)), 1, "{file}");

@@ -68,6 +68,21 @@ fn a_restore_under_a_new_key_has_every_row_and_no_earlier_key() {
 }
 
 #[test]
+fn the_first_backup_after_a_restore_keeps_the_one_that_was_restored() {
+    let mut group = Group::new(Setup { is_nine: false, is_on_disk: false }, 1);
+    group.on(1, |node| node.back_up());
+    let (old, first) = (group.disks[&1].after_kill(), Arc::clone(&group.keys[0]));
+    restore(&mut group, open(&old, &first));
+
+    let (disk, path) = (group.disks[&1].clone(), Path::new(BACKUP));
+    let earlier = old.read_file(path).unwrap();
+    disk.write_file(path, &earlier).unwrap();
+    (0..2).for_each(|_| group.on(1, |node| node.back_up()));
+    let kept = StoreBackup::open_in(&disk, path).unwrap().info().kept.clone();
+    assert!(kept.iter().map(|it| disk.read_file(it).unwrap()).eq([earlier]));
+}
+
+#[test]
 fn a_backup_whose_key_file_lagged_brings_back_no_key_of_its_log() {
     in_every_setup(|setup| {
         let (mut group, disk) = (Group::new(setup, 1), SimFs::new());
