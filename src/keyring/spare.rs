@@ -39,7 +39,10 @@ impl Location {
     }
 
     fn stored(&self, path: &Path) -> Result<Stored> {
-        let bytes = match fs::read(&*self.fs, path, MAX_FILE) {
+        let read = || fs::read(&*self.fs, path, MAX_FILE);
+        // A damaged file is replaced, but this one may be the last copy of a key, and a read error may pass.
+        let again = |error| if is_damage(&error) { read() } else { Err(error) };
+        let bytes = match read().or_else(again).or_else(again) {
             Ok(bytes) => SecretBytes::from_vec(bytes),
             Err(error) if is_damage(&error) => {
                 return Ok(Stored::Damaged(SecretBytes::new(), error));

@@ -42,3 +42,19 @@ fn every_refusal_of_a_key_file_names_the_intact_spare() {
     place.flip("data/keys/node.keys", 500, 0);
     assert!(warns_of_spare(&place, READERS[2]));
 }
+
+#[test]
+#[ignore = "needs strace"]
+fn a_read_error_that_passes_does_not_cost_a_newer_spare() {
+    nodeseal_testkit::needs::program("strace");
+    let (place, spare) = (Place::locked(), "data/keys/node.keys.spare");
+    place.shell("cp data/keys/node.keys older");
+    place.ok("unlock-key rotate --leaked --to new --unlock-key-file key");
+    place.shell("cp older data/keys/node.keys");
+    let newer = place.read(spare);
+    for n in 1..=16 {
+        let fault = format!("error=EIO:when={n}..{}", n + 1);
+        place.unreadable(spare, &fault, "node add w1 --unlock-key-file key");
+        assert!(place.read(spare) == newer, "{fault}");
+    }
+}
