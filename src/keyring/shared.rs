@@ -362,12 +362,16 @@ impl Shared {
         let next = live(&set, epoch)?;
         let file = encode(&self.identity, epoch, &set)?;
         let changes_keys = is_deliberate(&writer.set, &set);
-        let replaced = match writer.copies.is_spare_kept {
+        let keeps_spare = self.location.keeps_spare(&writer.copies)?;
+        let replaced = match keeps_spare {
             true => self.location.replace_beside_kept(&file, changes_keys),
             false => self.location.replace(&file),
         };
         match replaced {
-            Ok(()) => writer.copies.is_spare_kept &= !changes_keys,
+            Ok(()) => {
+                writer.copies.is_spare_kept = keeps_spare && !changes_keys;
+                writer.copies.is_spare_unread = false;
+            }
             // The file is unchanged, so the keyring remains usable.
             Err(Unreplaced::Kept(error)) => return Err(error),
             Err(Unreplaced::Unknown(error)) => {

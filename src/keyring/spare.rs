@@ -24,6 +24,9 @@ pub(super) struct Copies {
     pub(super) damaged: Option<PathBuf>,
     /// The spare is newer, or of other keys. It may be the last copy of keys that the data needs.
     pub(super) is_spare_kept: bool,
+    /// The spare is kept because of a read error, until the next write judges it again. A store refuses an older key
+    /// file before that.
+    pub(super) is_spare_unread: bool,
 }
 
 /// One of the two files.
@@ -147,7 +150,7 @@ impl Location {
         let is_damaged = |path: &PathBuf| matches!(self.stored(path), Ok(Stored::Damaged(..)));
         let damaged =
             if file.is_spare { Some(self.file()) } else { Some(self.spare()).filter(is_damaged) };
-        Copies { damaged, is_spare_kept: false }
+        Copies { damaged, ..Copies::default() }
     }
 
     /// Makes both files hold `file`, which has been authenticated, unless the spare is to be kept.
@@ -167,6 +170,10 @@ impl Location {
             }
             // A release that keeps no spare has written the key file since.
             Ok(Stored::Intact(_)) => {}
+            Ok(Stored::Damaged(_, Error::Io { .. })) => {
+                let damaged = Some(self.spare());
+                return Ok(Copies { damaged, is_spare_kept: true, is_spare_unread: true });
+            }
             Ok(Stored::Damaged(..)) => copies.damaged = Some(self.spare()),
             Err(Error::Missing(_)) => return self.write_spare(&bytes).map(|()| copies),
             Err(Error::Io { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
@@ -178,6 +185,26 @@ impl Location {
         fs::remove_if_there(&*self.fs, &self.spare())?;
         self.fs.at(&self.dir).sync_dir()?;
         self.write_spare(&bytes).map(|()| copies)
+    }
+
+    /// Returns `true` if a write is to leave the spare alone.
+    pub(super) fn keeps_spare(&self, copies: &Copies) -> Result<bool> {
+        if !copies.is_spare_unread {
+            return Ok(copies.is_spare_kept);
+        }
+        Ok(match self.stored(&self.spare()) {
+            Ok(Stored::Intact(spare)) => {
+                let (file, bytes) = self.read()?;
+                !are_same(Some(spare.expose()), Some(bytes.expose()))
+                    && (!is_superseded(&spare, &file) || self.is_marked(&spare))
+            }
+            // A bad sector must not leave the key file without a copy, unless the spare is known to be newer.
+            Ok(Stored::Damaged(_, Error::Io { .. })) => {
+                !matches!(fs::read(&*self.fs, &self.mark(), 32), Err(Error::Missing(_)))
+            }
+            Ok(Stored::Damaged(..)) | Err(Error::Missing(_)) => false,
+            Err(_) => true,
+        })
     }
 
     /// Returns the refusal of the file at `path`, if an earlier release wrote it.
@@ -301,7 +328,8 @@ impl Keyring {
     /// Returns the file that was found damaged when this keyring was opened: `node.keys` or its spare. Tell the
     /// operator, because the disk may be failing.
     ///
-    /// The other file was used, and the damaged one replaced. A read-only keyring replaces nothing.
+    /// The other file was used, and the damaged one replaced. A spare with a read error is replaced only by the next
+    /// write, which reads it again first. A read-only keyring replaces nothing.
     ///
     /// # Examples
     ///

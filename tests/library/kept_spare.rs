@@ -1,13 +1,17 @@
 //! A spare that is newer than the key file outlasts the writes that change no key.
 
+use std::ffi::OsString;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use nodeseal::fs::{Fault, Fs, SimFs};
+use nodeseal::fs::{Fault, File, Fs, Lock, SimFs};
 use nodeseal::keyring::Location;
 use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, Reason};
 
 const FILE: &str = "/keys/node.keys";
+const SPARE: &str = "/keys/node.keys.spare";
 
 fn at(disk: &SimFs) -> Location {
     Location::on(Arc::new(disk.clone()), "/keys")
@@ -18,7 +22,11 @@ fn me() -> Identity {
 }
 
 fn open(disk: &SimFs) -> Keyring {
-    let opened = Keyring::open(at(disk), &me(), LockPolicy::Any).unwrap();
+    open_at(at(disk))
+}
+
+fn open_at(location: Location) -> Keyring {
+    let opened = Keyring::open(location, &me(), LockPolicy::Any).unwrap();
     let Opened::Unlocked(keyring) = opened else { panic!("locked") };
     keyring
 }
@@ -74,6 +82,69 @@ fn a_change_of_the_keys_replaces_it() {
     let before = disk.paths();
     work(&open(&disk)).unwrap();
     let _ = open(&disk).rotate_dek(Reason::Leaked).unwrap();
-    assert!(disk.read_file(Path::new(FILE)) == disk.read_file(Path::new("/keys/node.keys.spare")));
+    assert!(disk.read_file(Path::new(FILE)) == disk.read_file(Path::new(SPARE)));
     assert_eq!((Keyring::newer_spare(at(&disk)), disk.paths()), (None, before));
+}
+
+/// A disk that answers `EIO` for the spare while the flag is set.
+#[derive(Debug)]
+struct Failing(SimFs, AtomicBool);
+
+macro_rules! pass_on {
+    ($($name:ident($($path:ident),+) -> $result:ty;)+) => {$(
+        fn $name(&self, $($path: &Path),+) -> io::Result<$result> {
+            self.0.$name($($path),+)
+        }
+    )+};
+}
+
+impl Fs for Failing {
+    fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        if path == Path::new(SPARE) && self.1.load(Relaxed) {
+            return Err(io::Error::from_raw_os_error(5));
+        }
+        self.0.open_read(path)
+    }
+
+    pass_on! {
+        create_new(path) -> Box<dyn File>;
+        open_write(path) -> Box<dyn File>;
+        rename(from, to) -> ();
+        remove(path) -> ();
+        create_dir(path) -> ();
+        sync_dir(path) -> ();
+        list(path) -> Vec<OsString>;
+        try_lock(path) -> Option<Box<dyn Lock>>;
+    }
+}
+
+/// Opens the keyring with an unreadable spare, and works with it.
+fn work_after_read_error(disk: &SimFs, lasts: bool) {
+    let failing = Arc::new(Failing(disk.clone(), AtomicBool::new(true)));
+    let keyring = open_at(Location::on(Arc::<Failing>::clone(&failing), "/keys"));
+    assert_eq!(keyring.healed(), Some(SPARE.into()));
+    failing.1.store(lasts, Relaxed);
+    work(&keyring).unwrap();
+}
+
+#[test]
+fn read_errors_leave_the_newer_spare() {
+    let (disk, _) = put_back();
+    let newer = disk.read_file(Path::new(SPARE));
+    // The first round marks it.
+    for lasts in [false, true] {
+        work_after_read_error(&disk, lasts);
+        drop(open(&disk));
+        assert!(disk.read_file(Path::new(SPARE)) == newer, "{lasts}");
+    }
+}
+
+#[test]
+fn an_ordinary_spare_follows_the_key_file_after_a_read_error() {
+    for lasts in [false, true] {
+        let disk = SimFs::new();
+        drop(Keyring::create(at(&disk), &me(), Protector::none(), &[]).unwrap());
+        work_after_read_error(&disk, lasts);
+        assert!(disk.read_file(Path::new(SPARE)) == disk.read_file(Path::new(FILE)), "{lasts}");
+    }
 }

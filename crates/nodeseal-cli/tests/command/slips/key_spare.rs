@@ -45,7 +45,7 @@ fn every_refusal_of_a_key_file_names_the_intact_spare() {
 
 #[test]
 #[ignore = "needs strace"]
-fn a_read_error_that_passes_does_not_cost_a_newer_spare() {
+fn read_errors_do_not_cost_a_newer_spare() {
     nodeseal_testkit::needs::program("strace");
     let (place, spare) = (Place::locked(), "data/keys/node.keys.spare");
     place.shell("cp data/keys/node.keys older");
@@ -53,8 +53,11 @@ fn a_read_error_that_passes_does_not_cost_a_newer_spare() {
     place.shell("cp older data/keys/node.keys");
     let newer = place.read(spare);
     for n in 1..=16 {
-        let fault = format!("error=EIO:when={n}..{}", n + 1);
-        place.unreadable(spare, &fault, "node add w1 --unlock-key-file key");
-        assert!(place.read(spare) == newer, "{fault}");
+        for when in [format!("{n}..{}", n + 2), format!("{n}+")] {
+            let fault = format!("error=EIO:when={when}");
+            let output = place.unreadable(spare, &fault, "node add w1 --unlock-key-file key");
+            assert!(n > 1 || text(&output.stderr).contains("os error 5"), "{fault} was not met");
+            assert!(!output.status.success() && place.read(spare) == newer, "{fault}");
+        }
     }
 }
