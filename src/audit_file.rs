@@ -133,6 +133,8 @@ struct Inner {
     end: End,
     tail: Tail,
     poisoned: bool,
+    /// The cause of the poison, until a caller has been told.
+    unreported: Option<Error>,
 }
 
 /// The result of [`FileSink::verify`].
@@ -315,7 +317,14 @@ impl FileSink {
         end: End,
         tail: Tail,
     ) -> Result<Self> {
-        let inner = Mutex::new(Inner { file, key: key.for_lines()?, end, tail, poisoned: false });
+        let inner = Mutex::new(Inner {
+            file,
+            key: key.for_lines()?,
+            end,
+            tail,
+            poisoned: false,
+            unreported: None,
+        });
         let process = Process::current();
         Ok(Self {
             fs,
@@ -363,7 +372,23 @@ impl FileSink {
     /// Locks the writer. Fails in a forked process or after an earlier failure.
     fn writer(&self) -> Result<MutexGuard<'_, Inner>> {
         self.process.check()?;
-        self.inner().filter(|inner| !inner.poisoned).ok_or(Error::Poisoned)
+        let mut inner = self.inner().ok_or(Error::Poisoned)?;
+        if inner.poisoned {
+            return Err(inner.unreported.take().unwrap_or(Error::Poisoned));
+        }
+        Ok(inner)
+    }
+
+    /// Forgives a full disk, for a line that may be missing. If that has poisoned the sink, the next write reports it.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn forgive_full(&self, error: Error) -> Result<()> {
+        if !matches!(&error, Error::Io { source, .. } if fs::is_full(source)) {
+            return Err(error);
+        }
+        if let Some(mut inner) = self.inner().filter(|inner| inner.poisoned) {
+            inner.unreported = Some(error);
+        }
+        Ok(())
     }
 
     /// Returns the current end of the file. Pass it to [`FileSink::open`] to refuse an older file.

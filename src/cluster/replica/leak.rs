@@ -9,7 +9,6 @@ use crate::audit_file::FileSink;
 use crate::cluster::leak::{assess, lag_detail};
 use crate::cluster::{Cluster, Leak, LeakFinding};
 use crate::error::{Error, Result};
-use crate::fs;
 use crate::key::LockRecord;
 use crate::keyring::Keyring;
 use crate::store::Store;
@@ -68,7 +67,8 @@ impl<L> Replica<L> {
             event.version = Some(keys.kek_version);
             event.detail = lag_detail(record.leaked() > keys.leak, false);
             // A leaked key must stop working even if the audit file cannot be written.
-            let _ = audit::with_room(&self.keyring, || self.audit.record(&event));
+            let _ = audit::with_room(&self.keyring, || self.audit.record(&event))
+                .or_else(|error| self.audit.forgive_full(error));
         }
     }
 
@@ -84,8 +84,7 @@ impl<L> Replica<L> {
         match self.audit.record(&event) {
             // The line only narrows an assessment, so it must not hold up a revocation. A later call writes it.
             Err(Error::Poisoned) => Ok(()),
-            Err(Error::Io { source, .. }) if fs::is_full(&source) => Ok(()),
-            recorded => recorded,
+            recorded => recorded.or_else(|error| self.audit.forgive_full(error)),
         }
     }
 }

@@ -100,7 +100,8 @@ impl<L> Replica<L> {
             let mut event = audit::event(&self.keyring, Action::UnlockMethodChanged);
             (event.by, event.detail) = (by.to_owned(), Some(format!("remove {name}")));
             // A revocation does not wait for the audit file.
-            let _ = audit::with_room(&self.keyring, || self.audit.record(&event));
+            let _ = audit::with_room(&self.keyring, || self.audit.record(&event))
+                .or_else(|error| self.audit.forgive_full(error));
         }
         match self.keyring.remove_slots(which) {
             // This is a part of the leak, so it may take the leak's space.

@@ -270,3 +270,17 @@ fn without_room_for_a_write_every_command_says_so_and_the_store_opens() {
     eprintln!("{count} writes failed");
     assert_ne!(count, 0);
 }
+
+/// A sample misses the one write whose failure is forgiven at first.
+#[test]
+#[ignore = "needs strace"]
+fn a_key_change_names_the_full_disk_at_each_write() {
+    nodeseal_testkit::needs::program("strace");
+    let (made, line) = (Made::new(), "unlock-key rotate --to @/new-key");
+    let mut n = 1;
+    while let Some(output) = made.attempt((line, ""), "pwrite64", n) {
+        made.check(&output, &format!("{line}, pwrite64 {n}"));
+        n += 1;
+    }
+    assert!(n > 1);
+}
