@@ -276,11 +276,13 @@ fn without_room_for_a_write_every_command_says_so_and_the_store_opens() {
 #[ignore = "needs strace"]
 fn a_key_change_names_the_full_disk_at_each_write() {
     nodeseal_testkit::needs::program("strace");
-    let (made, line) = (Made::new(), "unlock-key rotate --to @/new-key");
-    let mut n = 1;
-    while let Some(output) = made.attempt((line, ""), "pwrite64", n) {
-        made.check(&output, &format!("{line}, pwrite64 {n}"));
-        n += 1;
+    let made = Made::new();
+    for line in ["unlock-key rotate --to @/new-key", "unlock-method rm passphrase"] {
+        let mut n = 1;
+        while let Some(output) = made.attempt((line, ""), "pwrite64", n) {
+            made.check(&output, &format!("{line}, pwrite64 {n}"));
+            n += 1;
+        }
+        assert!(n > 1);
     }
-    assert!(n > 1);
 }

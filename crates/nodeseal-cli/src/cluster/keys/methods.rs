@@ -191,7 +191,11 @@ pub(super) fn removing(
 ) -> Result<ExitCode> {
     let note = |session: &Session, name: &str| {
         let event = event(session, Action::UnlockMethodChanged, format!("remove {name}"));
-        session.audit().record(&event).or_else(|_| Files::of(session.dir()).attempts().note(&event))
+        session.audit().record(&event).or_else(|error| {
+            // Later writes report only that an earlier one has failed.
+            tell!("warning: {error}");
+            Files::of(session.dir()).attempts().note(&event)
+        })
     };
     // First, so that no interruption hides a removal. But a revocation does not wait for the audit file.
     let unrecorded: Vec<_> = to_record.iter().filter(|name| note(session, name).is_err()).collect();
