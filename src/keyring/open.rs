@@ -299,7 +299,7 @@ impl LockedFile {
                 }
                 _ => self.location.copies(&self.file),
             };
-            let (set, epoch) = self.enroll_again(set, with, copies.is_spare_kept)?;
+            let (set, epoch) = self.enroll_again(set, with, copies.is_spare_kept())?;
             Ok((live(&set, epoch)?, set, copies))
         }) {
             Err(error) => Err((error, self)),

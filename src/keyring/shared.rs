@@ -362,16 +362,8 @@ impl Shared {
         let next = live(&set, epoch)?;
         let file = encode(&self.identity, epoch, &set)?;
         let changes_keys = is_deliberate(&writer.set, &set);
-        let keeps_spare = self.location.keeps_spare(&writer.copies)?;
-        let replaced = match keeps_spare {
-            true => self.location.replace_beside_kept(&file, changes_keys),
-            false => self.location.replace(&file),
-        };
-        match replaced {
-            Ok(()) => {
-                writer.copies.is_spare_kept = keeps_spare && !changes_keys;
-                writer.copies.is_spare_unread = false;
-            }
+        match self.location.replace_beside(&mut writer.copies.spare, &file, changes_keys) {
+            Ok(()) => {}
             // The file is unchanged, so the keyring remains usable.
             Err(Unreplaced::Kept(error)) => return Err(error),
             Err(Unreplaced::Unknown(error)) => {

@@ -22,11 +22,28 @@ use crate::secret::SecretBytes;
 pub(super) struct Copies {
     /// The one that was damaged.
     pub(super) damaged: Option<PathBuf>,
-    /// The spare is newer, or of other keys. It may be the last copy of keys that the data needs.
-    pub(super) is_spare_kept: bool,
-    /// The spare is kept because of a read error, until the next write judges it again. A store refuses an older key
-    /// file before that.
-    pub(super) is_spare_unread: bool,
+    pub(super) spare: Spare,
+}
+
+impl Copies {
+    pub(super) const fn is_spare_kept(&self) -> bool {
+        !matches!(self.spare, Spare::Ordinary)
+    }
+}
+
+/// What a write that changes no key does with the spare.
+#[derive(Default, Clone, Copy)]
+pub(super) enum Spare {
+    /// It is replaced along with the key file.
+    #[default]
+    Ordinary,
+    /// It could not be read, so the write judges it again. A store refuses an older key file before that.
+    Unread,
+    /// It is newer, or of other keys, and may be the last copy of keys that the data needs. The write marks it with this
+    /// SHA-256, because the key file's epoch is about to overtake its own.
+    Newer([u8; 32]),
+    /// It is marked already, or this user may not read it.
+    Kept,
 }
 
 /// One of the two files.
@@ -86,27 +103,30 @@ impl Location {
         self.write_spare(bytes).map_err(Unreplaced::Unknown)
     }
 
-    /// Like [`Location::replace`], beside a spare that is kept. Only a write that `changes_keys` replaces that, because
-    /// it may hold a key that the change withdraws.
-    pub(super) fn replace_beside_kept(
+    /// Like [`Location::replace`], beside a spare that may have to be kept. A write that `changes_keys` replaces even
+    /// that, because it may hold a key that the change withdraws.
+    pub(super) fn replace_beside(
         &self,
+        spare: &mut Spare,
         bytes: &SecretBytes,
         changes_keys: bool,
     ) -> Result<(), Unreplaced> {
-        if changes_keys {
-            return self.replace(bytes).inspect(|()| self.unmark());
-        }
-        match self.stored(&self.spare()) {
-            // The key file's epoch is about to overtake the spare's.
-            Ok(Stored::Intact(spare)) => {
-                let digest = sha256::digest(&[spare.expose()]);
-                fs::try_replace_as(&*self.fs, &self.mark(), &self.file(), &digest)?;
+        match *spare {
+            Spare::Ordinary => return self.replace(bytes),
+            _ if changes_keys => {
+                self.replace(bytes)?;
+                self.unmark();
+                *spare = Spare::Ordinary;
+                return Ok(());
             }
-            Ok(Stored::Damaged(..)) | Err(Error::Missing(_)) => {}
-            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {}
-            Err(error) => return Err(Unreplaced::Kept(error)),
+            Spare::Kept => return fs::try_replace(&*self.fs, &self.file(), bytes.expose()),
+            Spare::Unread => *spare = self.judge_again().map_err(Unreplaced::Kept)?,
+            Spare::Newer(digest) => {
+                fs::try_replace_as(&*self.fs, &self.mark(), &self.file(), &digest)?;
+                *spare = Spare::Kept;
+            }
         }
-        fs::try_replace(&*self.fs, &self.file(), bytes.expose())
+        self.replace_beside(spare, bytes, false)
     }
 
     /// Returns the file with the SHA-256 of a spare that is kept, whatever its epoch.
@@ -165,19 +185,18 @@ impl Location {
             Ok(Stored::Intact(spare)) if are_same(Some(spare.expose()), Some(bytes.expose())) => {
                 return Ok(copies);
             }
-            Ok(Stored::Intact(spare)) if !is_superseded(&spare, file) || self.is_marked(&spare) => {
-                return Ok(Copies { is_spare_kept: true, ..copies });
-            }
-            // A release that keeps no spare has written the key file since.
-            Ok(Stored::Intact(_)) => {}
+            Ok(Stored::Intact(spare)) => match self.judge(&spare, file) {
+                // A release that keeps no spare has written the key file since.
+                Spare::Ordinary => {}
+                spare => return Ok(Copies { spare, ..copies }),
+            },
             Ok(Stored::Damaged(_, Error::Io { .. })) => {
-                let damaged = Some(self.spare());
-                return Ok(Copies { damaged, is_spare_kept: true, is_spare_unread: true });
+                return Ok(Copies { damaged: Some(self.spare()), spare: Spare::Unread });
             }
             Ok(Stored::Damaged(..)) => copies.damaged = Some(self.spare()),
             Err(Error::Missing(_)) => return self.write_spare(&bytes).map(|()| copies),
             Err(Error::Io { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
-                return Ok(Copies { is_spare_kept: true, ..copies });
+                return Ok(Copies { spare: Spare::Unread, ..copies });
             }
             Err(error) => return Err(error),
         }
@@ -187,23 +206,31 @@ impl Location {
         self.write_spare(&bytes).map(|()| copies)
     }
 
-    /// Returns `true` if a write is to leave the spare alone.
-    pub(super) fn keeps_spare(&self, copies: &Copies) -> Result<bool> {
-        if !copies.is_spare_unread {
-            return Ok(copies.is_spare_kept);
+    /// Judges an intact `spare` that differs from the key file.
+    fn judge(&self, spare: &SecretBytes, file: &KeyFile) -> Spare {
+        if is_superseded(spare, file) && !self.is_marked(spare) {
+            return Spare::Ordinary;
         }
+        Spare::Newer(sha256::digest(&[spare.expose()]))
+    }
+
+    /// Judges a spare that opening could not read. The answer is never [`Spare::Unread`].
+    fn judge_again(&self) -> Result<Spare> {
+        let has_mark = || !matches!(fs::read(&*self.fs, &self.mark(), 32), Err(Error::Missing(_)));
         Ok(match self.stored(&self.spare()) {
-            Ok(Stored::Intact(spare)) => {
-                let (file, bytes) = self.read()?;
-                !are_same(Some(spare.expose()), Some(bytes.expose()))
-                    && (!is_superseded(&spare, &file) || self.is_marked(&spare))
-            }
+            Ok(Stored::Intact(spare)) => match self.read()? {
+                (_, bytes) if are_same(Some(spare.expose()), Some(bytes.expose())) => {
+                    Spare::Ordinary
+                }
+                (file, _) => self.judge(&spare, &file),
+            },
             // A bad sector must not leave the key file without a copy, unless the spare is known to be newer.
-            Ok(Stored::Damaged(_, Error::Io { .. })) => {
-                !matches!(fs::read(&*self.fs, &self.mark(), 32), Err(Error::Missing(_)))
+            Ok(Stored::Damaged(_, Error::Io { .. })) if has_mark() => Spare::Kept,
+            Ok(Stored::Damaged(..)) | Err(Error::Missing(_)) => Spare::Ordinary,
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {
+                Spare::Kept
             }
-            Ok(Stored::Damaged(..)) | Err(Error::Missing(_)) => false,
-            Err(_) => true,
+            Err(error) => return Err(error),
         })
     }
 

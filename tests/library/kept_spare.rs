@@ -3,12 +3,13 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 use nodeseal::fs::{Fault, File, Fs, Lock, SimFs};
-use nodeseal::keyring::Location;
-use nodeseal::{Identity, Keyring, LockPolicy, Opened, Protector, Reason};
+use nodeseal::keyring::{Exposed, Location};
+use nodeseal::{
+    Costs, Identity, Keyring, LockPolicy, Opened, Passphrase, Protector, Reason, UnlockKey,
+};
 
 const FILE: &str = "/keys/node.keys";
 const SPARE: &str = "/keys/node.keys.spare";
@@ -86,9 +87,13 @@ fn a_change_of_the_keys_replaces_it() {
     assert_eq!((Keyring::newer_spare(at(&disk)), disk.paths()), (None, before));
 }
 
-/// A disk that answers `EIO` for the spare while the flag is set.
+const OK: i32 = 0;
+const EIO: i32 = 5;
+const EMFILE: i32 = 24;
+
+/// A disk that answers the reads of the spare with these codes in turn, and repeats the last.
 #[derive(Debug)]
-struct Failing(SimFs, AtomicBool);
+struct Failing(SimFs, Mutex<Vec<i32>>);
 
 macro_rules! pass_on {
     ($($name:ident($($path:ident),+) -> $result:ty;)+) => {$(
@@ -100,8 +105,12 @@ macro_rules! pass_on {
 
 impl Fs for Failing {
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        if path == Path::new(SPARE) && self.1.load(Relaxed) {
-            return Err(io::Error::from_raw_os_error(5));
+        if path == Path::new(SPARE) {
+            let mut codes = self.1.lock().unwrap();
+            let code = if codes.len() > 1 { codes.remove(0) } else { codes[0] };
+            if code != OK {
+                return Err(io::Error::from_raw_os_error(code));
+            }
         }
         self.0.open_read(path)
     }
@@ -118,33 +127,53 @@ impl Fs for Failing {
     }
 }
 
-/// Opens the keyring with an unreadable spare, and works with it.
-fn work_after_read_error(disk: &SimFs, lasts: bool) {
-    let failing = Arc::new(Failing(disk.clone(), AtomicBool::new(true)));
+/// Opens the keyring while the spare answers `first`, and works with it while it answers `later`.
+fn work_with_read_errors(disk: &SimFs, first: i32, later: &[i32]) {
+    let failing = Arc::new(Failing(disk.clone(), Mutex::new(vec![first])));
     let keyring = open_at(Location::on(Arc::<Failing>::clone(&failing), "/keys"));
-    assert_eq!(keyring.healed(), Some(SPARE.into()));
-    failing.1.store(lasts, Relaxed);
+    assert_eq!(keyring.healed(), (first == EIO).then(|| SPARE.into()));
+    *failing.1.lock().unwrap() = later.to_vec();
+    if later.contains(&EMFILE) {
+        drop(keyring.checkpoint());
+    }
     work(&keyring).unwrap();
 }
 
 #[test]
-fn read_errors_leave_the_newer_spare() {
-    let (disk, _) = put_back();
-    let newer = disk.read_file(Path::new(SPARE));
-    // The first round marks it.
-    for lasts in [false, true] {
-        work_after_read_error(&disk, lasts);
+fn one_good_read_keeps_the_newer_spare() {
+    for (first, later) in [(EIO, &[OK][..]), (EIO, &[OK, EIO]), (OK, &[EIO]), (EIO, &[EMFILE, OK])]
+    {
+        let (disk, _) = put_back();
+        let newer = disk.read_file(Path::new(SPARE));
+        work_with_read_errors(&disk, first, later);
+        work_with_read_errors(&disk, EIO, &[EIO]);
         drop(open(&disk));
-        assert!(disk.read_file(Path::new(SPARE)) == newer, "{lasts}");
+        assert!(disk.read_file(Path::new(SPARE)) == newer, "{first}, {later:?}");
     }
 }
 
 #[test]
 fn an_ordinary_spare_follows_the_key_file_after_a_read_error() {
-    for lasts in [false, true] {
+    for later in [&[OK][..], &[EIO], &[EMFILE, OK]] {
         let disk = SimFs::new();
         drop(Keyring::create(at(&disk), &me(), Protector::none(), &[]).unwrap());
-        work_after_read_error(&disk, lasts);
-        assert!(disk.read_file(Path::new(SPARE)) == disk.read_file(Path::new(FILE)), "{lasts}");
+        work_with_read_errors(&disk, EIO, later);
+        assert!(disk.read_file(Path::new(SPARE)) == disk.read_file(Path::new(FILE)), "{later:?}");
+    }
+}
+
+/// Renewing the slot would replace a spare that may be newer.
+#[test]
+fn a_passphrase_stays_reported_as_exposed_until_the_spare_can_be_read() {
+    let (disk, key) = (SimFs::new(), UnlockKey::generate().unwrap());
+    let passphrase = Passphrase::new(b"correct horse battery staple"[..].into()).unwrap();
+    let keyring = Keyring::create(at(&disk), &me(), Protector::unlock_key(&key), &[]).unwrap();
+    keyring.add_passphrase(&passphrase, Costs::FLOOR).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    drop(keyring);
+    for code in [EIO, OK] {
+        let failing = Arc::new(Failing(disk.clone(), Mutex::new(vec![code])));
+        let keyring = Keyring::unlock(Location::on(failing, "/keys"), &me(), &passphrase).unwrap();
+        assert_eq!(keyring.status().exposed().contains(&Exposed::Passphrases(1)), code == EIO);
     }
 }

@@ -219,7 +219,7 @@ impl Trial {
     /// Enrolls the providers again whose slots were out of date or exposed.
     fn enroll(mut self, keyring: &Keyring) -> Vec<Tried> {
         // A write would replace a newer spare.
-        if !keyring.shared().is_writable() || keyring.shared().writer().copies.is_spare_kept {
+        if !keyring.shared().is_writable() || keyring.shared().writer().copies.is_spare_kept() {
             return self.tried;
         }
         let slots = keyring.status().slots;
