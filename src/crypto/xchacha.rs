@@ -58,15 +58,25 @@ fn seal_with<A: Aead>(
     aad: &[u8],
     message: &mut [u8],
 ) -> Result<()> {
+    #[cfg(test)]
+    note(key, Use::XChaCha20(nonce));
+    seal_by(nonce, message, |body| wiped::<SHALLOW, _>(|| A::encrypt(key, &nonce, aad, body)))
+}
+
+/// Passes the body of `message` to `encrypt`, and puts `nonce` and the tag before it.
+#[inline(always)]
+fn seal_by(
+    nonce: Nonce,
+    message: &mut [u8],
+    encrypt: impl FnOnce(&mut [u8]) -> Option<Tag>,
+) -> Result<()> {
     let (head, body) = split(message)?;
     let actual = length(body);
     let too_large = || Misuse::TooLarge { what: "a message", actual, limit: LIMIT };
     if actual > LIMIT {
         return Err(too_large().into());
     }
-    #[cfg(test)]
-    note(key, Use::XChaCha20(nonce));
-    let tag = wiped::<SHALLOW, _>(|| A::encrypt(key, &nonce, aad, body)).ok_or_else(too_large)?;
+    let tag = encrypt(body).ok_or_else(too_large)?;
     head[..NONCE_LEN].copy_from_slice(&nonce);
     head[NONCE_LEN..].copy_from_slice(&tag);
     Ok(())
@@ -82,15 +92,30 @@ pub(crate) fn seal_to(
     seal_copy::<hot::Cipher>(key, random::array()?, [aad, head, plaintext])
 }
 
-/// Like [`seal_to`] for each AAD, head and plaintext, with one draw of randomness: a draw costs more than a short seal.
+/// Like [`seal_to`] for each AAD, head and plaintext. The last eight bytes of one random nonce count up, so that all
+/// share one draw, one subkey and one overwriting of the stack, which together cost more than a short seal.
 pub(crate) fn seal_all(key: &[u8; KEY_LEN], messages: &[[&[u8]; 3]]) -> Result<Vec<Vec<u8>>> {
-    let mut nonces = vec![[0; NONCE_LEN]; messages.len()];
-    random::fill(nonces.as_flattened_mut())?;
-    nonces
-        .into_iter()
-        .zip(messages)
-        .map(|(nonce, message)| seal_copy::<hot::Cipher>(key, nonce, *message))
-        .collect()
+    let mut all: Vec<_> = messages.iter().map(|[_, head, text]| with_room(head, text)).collect();
+    let first = random::array()?;
+    #[cfg(test)]
+    (0..wide(messages.len())).for_each(|n| note(key, Use::XChaCha20(counted(first, n))));
+    wiped::<SHALLOW, _>(|| {
+        let encrypt = hot::with_prefix(key, &first);
+        (0..).zip(messages).zip(&mut all).try_for_each(|((n, [aad, head, _]), sealed)| {
+            let nonce = counted(first, n);
+            seal_by(nonce, &mut sealed.expose_mut()[head.len()..], |body| {
+                encrypt(&nonce, aad, body)
+            })
+        })
+    })?;
+    Ok(all.into_iter().map(SecretBytes::into_vec).collect())
+}
+
+/// Adds `n` to the part of `nonce` that does not go into the subkey.
+fn counted(mut nonce: Nonce, n: u64) -> Nonce {
+    let suffix = u64::from_le_bytes(core::array::from_fn(|at| nonce[16 + at]));
+    nonce[16..].copy_from_slice(&suffix.wrapping_add(n).to_le_bytes());
+    nonce
 }
 
 fn seal_copy<A: Aead>(
@@ -98,12 +123,18 @@ fn seal_copy<A: Aead>(
     nonce: [u8; NONCE_LEN],
     [aad, head, plaintext]: [&[u8]; 3],
 ) -> Result<Vec<u8>> {
-    let mut sealed = SecretBytes::with_capacity(head.len() + OVERHEAD + plaintext.len());
-    sealed.extend_from_slice(head);
-    sealed.extend_from_slice(&[0; OVERHEAD]);
-    sealed.extend_from_slice(plaintext);
+    let mut sealed = with_room(head, plaintext);
     seal_with::<A>(key, nonce, aad, &mut sealed.expose_mut()[head.len()..])?;
     Ok(sealed.into_vec())
+}
+
+/// Returns `head`, room for nonce and tag, and `plaintext`.
+fn with_room(head: &[u8], plaintext: &[u8]) -> SecretBytes {
+    let mut bytes = SecretBytes::with_capacity(head.len() + OVERHEAD + plaintext.len());
+    bytes.extend_from_slice(head);
+    bytes.extend_from_slice(&[0; OVERHEAD]);
+    bytes.extend_from_slice(plaintext);
+    bytes
 }
 
 /// Turns `message`, which is sealed under `before`, into what [`seal`] made of its plaintext under `key`, given the

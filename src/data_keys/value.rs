@@ -27,6 +27,39 @@ impl DataKeys {
         self.seal_as(Kind::Value, self.names.get(table)?, row.as_ref(), value)
     }
 
+    /// Like [`DataKeys::seal`], and faster, for many rows of one table with their values. Returns the sealed values in
+    /// the same order, and each opens alone. All are in memory at once, so pass a large table in pages.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::{DataKeys, UnlockKey};
+    /// # let unlock_key = UnlockKey::generate()?;
+    /// # let stored = DataKeys::create("prod", &["secrets"], &unlock_key)?;
+    /// # let keys = DataKeys::unlock(&stored, "prod", &unlock_key)?;
+    /// let sealed = keys.check(&stored)?.seal_values("secrets", [("user", "admin"), ("password", "hunter2")])?;
+    /// assert_eq!(keys.open("secrets", "password", &sealed[1])?.expose(), b"hunter2");
+    /// # Ok::<(), nodeseal::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`DataKeys::seal`] if any row does, and then returns none.
+    ///
+    /// # Security
+    ///
+    /// The nonces show, without a key, which rows were sealed in one call, and in which order.
+    pub fn seal_values<R: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        table: &str,
+        rows: impl IntoIterator<Item = (R, V)>,
+    ) -> Result<Vec<Vec<u8>>> {
+        // The nonce is drawn after all of the caller's code has run, so that no fork can repeat it.
+        let rows: Vec<_> = rows.into_iter().collect();
+        let rows: Vec<_> = rows.iter().map(|(row, value)| [row.as_ref(), value.as_ref()]).collect();
+        self.seal_batch(self.names.get(table)?, &rows)
+    }
+
     /// Opens the value of `row` in `table`.
     ///
     /// # Errors
@@ -153,19 +186,23 @@ impl DataKeys {
 
     /// Seals the replacement of each row, given its name, its old bytes and its value.
     pub(super) fn seal_rows(&self, label: Label<'_>, rows: &[[&[u8]; 3]]) -> Result<Vec<Vec<u8>>> {
-        if rows.iter().any(|[_, old, _]| is_tenant_row(old)) {
+        if rows.is_empty() || rows.iter().any(|[_, old, _]| is_tenant_row(old)) {
             return rows
                 .iter()
                 .map(|[row, old, value]| self.seal_after(old, label, row, value))
                 .collect();
         }
-        let bind = |[row, old, value]: &[&[u8]; 3]| {
-            let head = self.head_after(old)?;
-            fits(value).and_then(|()| Ok((aad(&head, label, row)?, head)))
-        };
-        let bound = rows.iter().map(bind).collect::<Result<Vec<_>>>()?;
-        let messages =
-            bound.iter().zip(rows).map(|((aad, head), [.., value])| [&aad[..], head, value]);
+        self.seal_batch(label, &Vec::from_iter(rows.iter().map(|[row, _, value]| [*row, *value])))
+    }
+
+    fn seal_batch(&self, label: Label<'_>, rows: &[[&[u8]; 2]]) -> Result<Vec<Vec<u8>>> {
+        let (_, head) = self.sealer(Kind::Value)?;
+        let mut aads = Vec::with_capacity(rows.len());
+        for [row, value] in rows {
+            fits(value)?;
+            aads.push(aad(&head, label, row)?);
+        }
+        let messages = aads.iter().zip(rows).map(|(aad, [_, value])| [&aad[..], &head, value]);
         xchacha::seal_all(self.sealing_key()?, &messages.collect::<Vec<_>>())
     }
 

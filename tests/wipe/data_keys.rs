@@ -36,6 +36,7 @@ fn data_keys_through_their_life() {
     wiped("data keys", &secrets, || {
         let mut keys = DataKeys::unlock(&stored, "prod", &key).unwrap();
         let value = keys.seal("secrets", "r", PLAIN).unwrap();
+        keys.seal_values("secrets", [("r", PLAIN); 3]).unwrap();
         let mut entry = keys.seal_entry("raft@m1", 1, PLAIN).unwrap();
         let mut stream = Vec::new();
         keys.seal_stream("state@m1", &mut stream, |out| out.write_all(PLAIN)).unwrap();

@@ -167,6 +167,30 @@ fn leaves_no_stream(kernel: Kernel, len: usize) {
     });
 }
 
+#[test]
+fn a_batch_of_xchacha_leaves_neither_its_subkey_nor_a_stream() {
+    use chacha20::cipher::{KeyIvInit, StreamCipher};
+
+    for (kernel, len) in Kernel::available().flat_map(|it| XCHACHA_LENGTHS.map(|len| (it, len))) {
+        let (key, text, mut sealed) = (key(), pattern(len), Vec::new());
+        let seal = || xchacha::seal_all(key.expose(), &[[b"", b"", &text]; 2]).unwrap();
+        let stack = dead_stack(|| sealed = force::on(kernel, seal));
+        for message in [&sealed[0], &sealed[1]] {
+            let (prefix, nonce) =
+                (message.first_chunk::<16>().unwrap(), message.first_chunk::<24>().unwrap());
+            let subkey = chacha20::hchacha::<chacha20::R20>(key.expose().into(), prefix.into());
+            let mut stream = vec![0; len + 320];
+            chacha20::XChaCha20::new(key.expose().into(), nonce.into())
+                .apply_keystream(&mut stream);
+            assert_eq!(
+                depths(&stack, &[key.expose(), &subkey, &stream]),
+                [0; 0],
+                "{kernel:?}, {len}"
+            );
+        }
+    }
+}
+
 /// No search would find the powers of the authenticator's key.
 #[test]
 fn xchacha_goes_no_deeper_than_it_is_wiped() {
@@ -181,6 +205,7 @@ fn xchacha_goes_no_deeper_than_it_is_wiped() {
         check(&mut || _ = xchacha::open(&key, b"aad", &mut message).unwrap());
         check(&mut || xchacha::cold::seal(&key, b"aad", &mut message).unwrap());
         check(&mut || _ = xchacha::cold::open(&key, b"aad", &mut message).unwrap());
+        check(&mut || drop(xchacha::seal_all(&key, &[[b"aad", b"", &message]; 2]).unwrap()));
         check(&mut || xchacha::refill_zeros(&key, &mut message, 8));
     }
 }

@@ -24,6 +24,15 @@ impl Aead for Cipher {
     }
 }
 
+/// Returns [`Aead::encrypt`] under `key`. The crate derives the subkey again for each nonce.
+#[cfg(nodeseal_kernel = "rustcrypto")]
+pub(super) fn with_prefix(
+    key: &Key,
+    _: &Nonce,
+) -> impl Fn(&Nonce, &[u8], &mut [u8]) -> Option<Tag> {
+    |nonce, aad, body| Cipher::encrypt(key, nonce, aad, body)
+}
+
 /// XORs the stream from block 1 on into `text`, which is no longer than a message can be.
 pub(super) fn apply(key: &Key, nonce: &Nonce, text: &mut [u8]) {
     let mut stream = XChaCha20::new(key.into(), nonce.into());

@@ -25,10 +25,7 @@ pub(super) struct Cipher;
 impl Aead for Cipher {
     #[inline(always)]
     fn encrypt(key: &Key, nonce: &Nonce, aad: &[u8], body: &mut [u8]) -> Option<Tag> {
-        let stream = Stream::new(key, nonce);
-        let mac = stream.mac();
-        stream.apply(body);
-        Some(tag_of(mac, aad, body))
+        Some(Stream::new(key, nonce).encrypt(aad, body))
     }
 
     #[inline(always)]
@@ -40,6 +37,21 @@ impl Aead for Cipher {
         }
         right
     }
+}
+
+/// Returns [`Aead::encrypt`] under `key`, for nonces that share their first 16 bytes with `first`.
+#[inline(always)]
+pub(super) fn with_prefix(
+    key: &Key,
+    first: &Nonce,
+) -> impl Fn(&Nonce, &[u8], &mut [u8]) -> Option<Tag> {
+    let subkey = subkey(key, first);
+    move |nonce, aad, body| Some(Stream::under(&subkey, nonce).encrypt(aad, body))
+}
+
+#[inline(always)]
+fn subkey(key: &Key, nonce: &Nonce) -> chacha20::Key {
+    hchacha::<R20>(key.into(), &Array::from_fn(|at| nonce[at]))
 }
 
 /// XORs the stream from block 1 on into `text`.
@@ -77,15 +89,25 @@ struct Stream {
 impl Stream {
     #[inline(always)]
     fn new(key: &Key, nonce: &Nonce) -> Self {
+        Self::under(&subkey(key, nonce), nonce)
+    }
+
+    #[inline(always)]
+    fn under(subkey: &chacha20::Key, nonce: &Nonce) -> Self {
         #[cfg(test)]
         STREAMS.set(STREAMS.get() + 1);
-        let subkey = hchacha::<R20>(key.into(), &Array::from_fn(|at| nonce[at]));
         let mut suffix = Array::default();
         suffix[4..].copy_from_slice(&nonce[16..]);
-        let mut stream =
-            Self { first: Default::default(), rest: ChaChaCore::new(&subkey, &suffix) };
+        let mut stream = Self { first: Default::default(), rest: ChaChaCore::new(subkey, &suffix) };
         stream.rest.write_keystream_blocks(&mut stream.first);
         stream
+    }
+
+    #[inline(always)]
+    fn encrypt(self, aad: &[u8], body: &mut [u8]) -> Tag {
+        let mac = self.mac();
+        self.apply(body);
+        tag_of(mac, aad, body)
     }
 
     /// Returns the authenticator, whose key begins block 0.

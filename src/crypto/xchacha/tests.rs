@@ -149,6 +149,25 @@ fn agrees(aad: &[u8], plain: &[u8]) {
 }
 
 #[test]
+fn the_chacha20poly1305_crate_opens_each_message_of_a_batch() {
+    let (key, texts) = ([7; KEY_LEN], [0, 1, 64, 192, 193, 1100, 20_000, 5].map(pattern));
+    let messages = texts.each_ref().map(|text| [&text[..text.len() % 50], b"head", text]);
+    for kernel in Kernel::available() {
+        let sealed = force::on(kernel, || seal_all(&key, &messages)).unwrap();
+        assert_eq!(sealed.len(), messages.len());
+        for (sealed, [aad, head, text]) in sealed.iter().zip(messages) {
+            let opened = cold::open_from(&key, aad, sealed.strip_prefix(head).unwrap());
+            assert!(opened.unwrap().expose() == text, "{kernel:?}, {}", text.len());
+        }
+    }
+}
+
+#[test]
+fn counting_never_reaches_the_prefix_of_a_nonce() {
+    assert_eq!(counted([255; NONCE_LEN], 3)[..], [&[255; 16][..], &2_u64.to_le_bytes()].concat());
+}
+
+#[test]
 fn a_message_without_a_whole_tag_is_corrupted() {
     for len in 0..OVERHEAD {
         assert!(matches!(

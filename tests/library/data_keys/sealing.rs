@@ -1,5 +1,6 @@
 //! Values, entries and streams open only where they belong.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::LazyLock;
 
@@ -34,6 +35,19 @@ proptest! {
         let at = at.index(sealed.len());
         prop_assert!(KEYS.open("tr", &row, &flipped(&sealed, at)).is_err());
         prop_assert!(KEYS.open("tr", &row, &sealed[..at]).is_err());
+    }
+
+    #[test]
+    fn values_that_are_sealed_together_open_alone(
+        rows in vec((vec(any::<u8>(), 0..3), vec(any::<u8>(), 0..300)), 0..40),
+    ) {
+        let sealed = KEYS.seal_values("tr", rows.iter().cloned()).unwrap();
+        prop_assert_eq!(sealed.len(), rows.len());
+        for ((row, value), sealed) in rows.iter().zip(&sealed) {
+            assert_eq!(KEYS.open("tr", row, sealed).unwrap().expose(), value);
+            prop_assert_eq!(KEYS.open("tr", &rows[0].0, sealed).is_ok(), *row == rows[0].0);
+            refused!(KEYS.open("t", row, sealed), Unauthentic);
+        }
     }
 
     #[test]
@@ -72,6 +86,20 @@ fn no_nonce_repeats_within_a_batch_or_after_a_truncation() {
     let [one, other] = [(); 2].map(|()| KEYS.seal_entry("log@a", 2, b"a").unwrap());
     assert_ne!(one[16..32], other[16..32]);
     assert_eq!(KEYS.seal_entries("log@a", [(0, ""); 0]).unwrap().iter().len(), 0);
+}
+
+#[test]
+fn each_batch_of_values_has_its_own_prefix_and_each_value_its_own_nonce() {
+    let sealed = [(); 2].map(|()| KEYS.seal_values("t", [("r", "v"); 300]).unwrap()).concat();
+    let distinct = |end| BTreeSet::from_iter(sealed.iter().map(|it| &it[16..end])).len();
+    assert_eq!((distinct(32), distinct(40)), (2, 600));
+}
+
+#[test]
+fn one_bad_row_fails_a_batch_of_values() {
+    let long = "r".repeat((64 << 10) + 1);
+    refused!(KEYS.seal_values("t", [("r", "v"), (&long, "v")]), Misuse(TooLarge { .. }));
+    refused!(KEYS.seal_values("undeclared", [("r", "v"); 0]), DataKeys(Undeclared(_)));
 }
 
 #[test]
