@@ -104,7 +104,7 @@ pub fn kernels() -> impl Iterator<Item = &'static str> {
 
 /// Runs `call` while this thread seals and opens on the kernel `name`, if the machine has it. This is for tests,
 /// fuzzing and measurements, which must reach all of them. Only in builds with `--cfg nodeseal_kernel="each"`.
-#[cfg(any(nodeseal_kernel = "each", nodeseal_ct, nodeseal_fuzzing))]
+#[cfg(any(nodeseal_kernel = "each", nodeseal_ct))]
 #[doc(hidden)]
 pub fn on_kernel<T>(name: &str, call: impl FnOnce() -> T) -> Option<T> {
     let kernel = Kernel::available().find(|kernel| kernel.name() == name)?;

@@ -94,7 +94,7 @@ pub mod delivery;
 mod deprecated;
 mod error;
 pub mod fs;
-#[cfg(all(nodeseal_fuzzing, feature = "cluster", feature = "delivery", feature = "swarm"))]
+#[cfg(nodeseal_fuzzing)]
 #[doc(hidden)]
 pub mod fuzzing;
 #[doc = include_str!("glossary.md")]

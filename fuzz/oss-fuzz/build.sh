@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$SRC/nodeseal"
 
-cargo fuzz build -O --debug-assertions
+cargo fuzz build --features all -O --debug-assertions
 fuzz/target/x86_64-unknown-linux-gnu/release/seeds fuzz/corpus
 
 for source in fuzz/fuzz_targets/*.rs; do

@@ -4,15 +4,21 @@
 //! on other crates. It makes what a fuzzer cannot guess (a valid tag, a CRC chain, a check line),
 //! so that a target gets behind it, and it says what the library should have found.
 
+#[cfg(feature = "all")]
 pub mod cluster;
 pub mod fixed;
 pub mod key_file;
+#[cfg(feature = "all")]
 pub mod manager;
 pub mod reference;
+#[cfg(feature = "all")]
 pub mod segment;
+pub mod shape;
 pub mod splice;
 pub mod step;
+#[cfg(feature = "all")]
 pub mod store;
+#[cfg(feature = "all")]
 pub mod swarm;
 pub mod unlock;
 

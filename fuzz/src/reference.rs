@@ -84,7 +84,8 @@ pub fn open_xchacha(key: &Key, aad: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
     Some(data)
 }
 
-fn record_key(dek: &Key, place: Place) -> Key {
+#[must_use]
+pub fn record_key(dek: &Key, place: Place) -> Key {
     let context: &[&[u8]] = &[&[1], CLUSTER.as_bytes(), NODE.as_bytes(), &KEYSPACE_ID];
     let key = derive(dek, "record", context);
     let eras: [u8; 16] =
@@ -92,7 +93,8 @@ fn record_key(dek: &Key, place: Place) -> Key {
     hsalsa::<U10>(&key.into(), &eras.into()).into()
 }
 
-fn nonce(prefix: &[u8; 16], suffix: u64) -> [u8; 24] {
+#[must_use]
+pub fn nonce(prefix: &[u8; 16], suffix: u64) -> [u8; 24] {
     let mut nonce = [0; 24];
     nonce[..16].copy_from_slice(prefix);
     nonce[16..].copy_from_slice(&suffix.to_le_bytes());
@@ -119,7 +121,8 @@ fn named<'a>(format: u8, deks: &'a [Key], sealed: &[u8]) -> Option<&'a Key> {
     deks.iter().find(|dek| *first == format && rest.starts_with(&dek_id(dek)))
 }
 
-fn cell_key(dek: &Key, keyspace: &[u8; 16]) -> Key {
+#[must_use]
+pub fn cell_key(dek: &Key, keyspace: &[u8; 16]) -> Key {
     derive(dek, "cell", &[&[3], CLUSTER.as_bytes(), NODE.as_bytes(), keyspace])
 }
 

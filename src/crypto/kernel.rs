@@ -36,6 +36,8 @@ mod family;
     path = "kernel/ones.rs"
 )]
 mod fours;
+#[cfg(nodeseal_fuzzing)]
+pub(crate) mod fuzzing;
 mod many;
 #[cfg(target_arch = "x86_64")]
 mod memory;
@@ -332,13 +334,13 @@ impl Kernel {
     }
 
     /// Returns the tag of `data` under a one-time key.
-    #[cfg(test)]
+    #[cfg(any(test, nodeseal_fuzzing))]
     fn mac(self, key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
         dispatch!(self, Call::Seal(data.len()), mac(key, data))
     }
 
     /// Returns the tags of eight texts, each under the one-time key that its block begins with.
-    #[cfg(test)]
+    #[cfg(any(test, nodeseal_fuzzing))]
     fn macs(self, keys: &[[u8; 64]; 8], texts: &[&[u8]]) -> [[u8; TAG_LEN]; 8] {
         let mut tags = [[0; TAG_LEN]; 8];
         match self {

@@ -7,6 +7,11 @@ use crate::error::Result;
 use crate::secret::SecretBytes;
 
 impl DataKeys {
+    pub(crate) fn sealing_keys(&self) -> Result<[&[u8; 32]; 2]> {
+        let (dek, set) = (self.set.active(), &self.set.stamp.set);
+        Ok([dek.value_key(set)?, dek.entry_key(set)?])
+    }
+
     pub(crate) fn forge(
         &self,
         tenant: Option<&[u8]>,

@@ -1,6 +1,6 @@
 //! Writes all seeds to the directory that is its argument, or else a few per target to `corpus`.
 //!
-//! Run it with `cargo +nightly run --bin seeds` in this directory. It needs `tar` and `xz` for the captures.
+//! Run it with `cargo +nightly run --features all --bin seeds` in this directory. It needs `tar` and `xz` for the captures.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,6 +18,7 @@ use nodeseal_fuzz::fixed::{self, ACTIVE, DEKS, KEK, RETIRING};
 use nodeseal_fuzz::key_file::Field;
 use nodeseal_fuzz::reference::{self, Key, Place, StreamFacts};
 use nodeseal_fuzz::segment::{self, ENTRY, Writer};
+use nodeseal_fuzz::shape::{Kind, Shape};
 use nodeseal_fuzz::step::Step;
 use nodeseal_fuzz::store::Damage;
 use nodeseal_fuzz::swarm::{
@@ -223,7 +224,24 @@ fn sealed(seeds: &mut Seeds) {
     }
     for n in 0..4_u8 {
         let seed: Vec<u8> = (0..400_u16).map(|i| (i as u8).wrapping_mul(n * 2 + 1)).collect();
-        seeds.add("seal_open", format!("{n}"), seed);
+        seeds.add("log_layout", format!("{n}"), seed);
+    }
+    let shapes: [(Kind, u8, &[usize]); 8] = [
+        (Kind::Secretbox, 1, &[1500]),
+        (Kind::Poly1305, 8, &[300]),
+        (Kind::Records, 1, &[64 << 10]),
+        (Kind::Records, 32, &[100]),
+        (Kind::Entries, 19, &[0, 33, 900, 64]),
+        (Kind::Values, 3, &[1100, 7]),
+        (Kind::Cells, 1, &[200]),
+        (Kind::Stream, 1, &[2100]),
+    ];
+    for (kind, count, lengths) in shapes {
+        seeds.add(
+            "seal_open",
+            format!("{kind:?}-{count}").to_lowercase(),
+            Shape::seed(kind, count, lengths),
+        );
     }
 }
 

@@ -150,7 +150,7 @@ pub(super) fn many(lanes: Avx2, way: Direction, key: &[u8; 32], messages: &mut [
 }
 
 /// Returns the tag of `data` under a one-time key.
-#[cfg(test)]
+#[cfg(any(test, nodeseal_fuzzing))]
 #[target_feature(enable = "avx2")]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     authenticate(Poly64::from_key(key), data)

@@ -184,7 +184,7 @@ pub(super) fn many(lanes: Avx512, way: Direction, key: &[u8; 32], messages: &mut
 }
 
 /// Returns the tag of `data` under a one-time key.
-#[cfg(test)]
+#[cfg(any(test, nodeseal_fuzzing))]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512ifma")]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     authenticate(Poly64::from_key(key), data)

@@ -92,7 +92,7 @@ pub(super) fn open_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
 }
 
 /// Returns the tag of `data` under a one-time key.
-#[cfg(test)]
+#[cfg(any(test, nodeseal_fuzzing))]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     Poly64::from_key(key).tag(data)
 }

@@ -32,7 +32,7 @@ pub(super) fn open(key: &[u8; 32], suffix: &[u8; 8], tag: &[u8; TAG_LEN], data: 
 }
 
 /// Returns the tag of `data` under a one-time key.
-#[cfg(test)]
+#[cfg(any(test, nodeseal_fuzzing))]
 #[target_feature(enable = "sse2")]
 pub(super) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     portable::mac(key, data)

@@ -102,7 +102,7 @@ macro_rules! messages {
             ) -> bool;
         }
 
-        #[cfg(test)]
+        #[cfg(any(test, nodeseal_fuzzing))]
         methods! { $token, $kernel;
             fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN];
         }
@@ -113,7 +113,7 @@ messages!(Avx512f, basic);
 messages!(Avx2, avx2);
 messages!(Sse2, sse2);
 
-#[cfg(test)]
+#[cfg(any(test, nodeseal_fuzzing))]
 methods! { Avx512, avx512;
     fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN];
 }

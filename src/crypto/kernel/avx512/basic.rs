@@ -132,7 +132,7 @@ pub(in crate::crypto::kernel) fn run(call: impl FnOnce()) {
 }
 
 /// Returns the tag of `data` under a one-time key.
-#[cfg(test)]
+#[cfg(any(test, nodeseal_fuzzing))]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl")]
 pub(in crate::crypto::kernel) fn mac(key: &[u8; 32], data: &[u8]) -> [u8; TAG_LEN] {
     authenticate(Poly64::from_key(key), data)
