@@ -20,8 +20,8 @@ use crate::seal::STREAM_HEADER_LEN;
 use crate::threads::Threads;
 use crate::wal::RESERVE;
 
-/// The number of bytes written between checks for a closed store.
-const PIECE: u64 = 1 << 20;
+/// The number of bytes written and synced at once. An append's sync may have to wait for one piece.
+const PIECE: u64 = 128 << 10;
 /// The file's temporary name.
 const FILE: &str = "store.next.tmp";
 

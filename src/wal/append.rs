@@ -13,6 +13,10 @@ use crate::length::wide;
 /// no file length and allocates no blocks. The amount follows the segment's length, so that a
 /// thousand small logs fit on a disk.
 const AHEAD: RangeInclusive<u64> = 256 << 10..=1 << 20;
+/// The size in bytes from which about one append in a hundred would wait milliseconds for those zeros. Such an append
+/// preallocates only for [`FEW`] more like it, which keeps each wait short.
+const MEDIUM: u64 = 8 << 10;
+const FEW: u64 = 3;
 /// The size in bytes from which an append is not preallocated: writing everything twice would cost
 /// more than growing the file.
 const LARGE: u64 = 256 << 10;
@@ -107,7 +111,10 @@ impl Appender {
         let keep = if for_what == Use::Copy { 0 } else { end.saturating_add(RESERVE) };
         if keep > self.allocated && len < LARGE {
             // What was preallocated may be enough for the frames, though not for the reserve too.
-            let ahead = end.clamp(*AHEAD.start(), *AHEAD.end());
+            let ahead = match len {
+                ..MEDIUM => end.clamp(*AHEAD.start(), *AHEAD.end()),
+                _ => RESERVE + FEW * len,
+            };
             let made = self.allocate(end.saturating_add(ahead).min(size).max(keep));
             let made = made.or_else(|_| self.allocate(keep));
             if let (Err(error), Use::Entries) = (made, for_what) {
@@ -238,6 +245,23 @@ mod tests {
         out.close().unwrap();
         assert_eq!(wide(disk.read_file(Path::new("/seg")).unwrap().len()), out.end());
         assert_eq!(read(&disk, 7), (expected, Tail::Clean));
+    }
+
+    #[test]
+    fn most_medium_appends_write_no_zeros_and_none_writes_many() {
+        let (disk, path) = (SimFs::new(), Path::new("/seg"));
+        let len = || wide(disk.read_file(path).unwrap().len());
+        let mut out = Appender::new(disk.create_new(path).unwrap().into(), path.into(), (0, 0), 0);
+        let mut grew = 0;
+        for n in 0..60 {
+            let (mut frames, before) = (Frames::new(out.chain()), len());
+            frames.put(RecordType::Own(16), &[&[n; 10_000]]).unwrap();
+            out.append(&frames, 16 << 20, Use::Entries).unwrap();
+            assert!((out.end() + RESERVE..before + (64 << 10)).contains(&len()), "{n}");
+            grew += usize::from(len() > before);
+        }
+        assert!(grew <= 20, "{grew}");
+        assert_eq!(read(&disk, 0).0.len(), 60);
     }
 
     #[test]
