@@ -44,7 +44,16 @@ impl<'a> BlockFile<'a> {
     /// # Errors
     ///
     /// Fails with [`Error::Corrupted`] if the file has shrunk, or with an I/O error.
-    pub(crate) fn read(&mut self, mut offset: u64, out: &mut [u8]) -> Result<()> {
+    #[inline]
+    pub(crate) fn read(&mut self, offset: u64, out: &mut [u8]) -> Result<()> {
+        let Some(held) = self.inside(offset).get(..out.len()) else {
+            return self.read_across(offset, out);
+        };
+        out.copy_from_slice(held);
+        Ok(())
+    }
+
+    fn read_across(&mut self, mut offset: u64, out: &mut [u8]) -> Result<()> {
         let mut rest = out;
         while !rest.is_empty() {
             if rest.len() >= BLOCK {
@@ -78,13 +87,7 @@ impl<'a> BlockFile<'a> {
 
     /// At least one byte from `offset` on, out of the block.
     fn held(&mut self, offset: u64) -> Result<&[u8]> {
-        let inside = |start: u64, len: usize| {
-            offset
-                .checked_sub(start)
-                .and_then(|from| usize::try_from(from).ok())
-                .filter(|from| *from < len)
-        };
-        if inside(self.start, self.block.len()).is_none() {
+        if self.inside(offset).is_empty() {
             let start = offset - offset % 8;
             self.block.resize(BLOCK);
             let mut block = core::mem::take(&mut self.block);
@@ -94,11 +97,17 @@ impl<'a> BlockFile<'a> {
             self.start = start;
             read?;
         }
-        match inside(self.start, self.block.len()).and_then(|from| self.block.expose().get(from..))
-        {
-            Some(held) => Ok(held),
-            None => Err(self.shorter(offset)),
+        match self.inside(offset) {
+            [] => Err(self.shorter(offset)),
+            held => Ok(held),
         }
+    }
+
+    /// Returns what the block holds from `offset` on.
+    #[inline]
+    fn inside(&self, offset: u64) -> &[u8] {
+        let from = offset.checked_sub(self.start).and_then(|from| usize::try_from(from).ok());
+        from.and_then(|from| self.block.expose().get(from..)).unwrap_or_default()
     }
 
     fn read_some(&self, offset: u64, out: &mut [u8]) -> Result<usize> {

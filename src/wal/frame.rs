@@ -240,7 +240,26 @@ pub(crate) const fn plausible(word: u64, rest: u64) -> bool {
     !size.odd && size.record >= 4 && size.record <= MAX_RECORD && size.frame() <= rest
 }
 
-pub(super) fn parse(record: &[u8]) -> Result<(RecordType, u32, Option<Range<usize>>)> {
+/// A record's type, its CRC, and the range of its data.
+type Parsed = (RecordType, u32, Option<Range<usize>>);
+
+#[inline]
+pub(super) fn parse(record: &[u8]) -> Result<Parsed> {
+    parse_usual(record).map_or_else(|| parse_any(record), Ok)
+}
+
+/// Parses a record whose three fields are in order. A start does that twice for each entry, and this is faster.
+#[inline]
+fn parse_usual(record: &[u8]) -> Option<Parsed> {
+    let [8, kind @ ..0x80, 16, rest @ ..] = record else { return None };
+    let mut fields = Fields::of(rest);
+    let crc = u32::try_from(fields.varint().ok()?).ok()?;
+    let is_data = fields.varint().ok()? == 26 && fields.varint().ok()? == wide(fields.left());
+    let data = record.len() - fields.left()..record.len();
+    is_data.then(|| (RecordType::of(u64::from(*kind)), crc, Some(data)))
+}
+
+fn parse_any(record: &[u8]) -> Result<Parsed> {
     let (mut kind, mut crc, mut data) = (None, None, None);
     for field in Fields::of(record) {
         match field? {
@@ -291,6 +310,19 @@ pub(crate) fn torn(offset: u64, body: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_parsers_agree_after_any_changed_byte_or_cut() {
+        let whole = [8, 16, 16, 0xff, 0xff, 0xff, 0xff, 0x0f, 26, 2, 8, 1];
+        assert_eq!(parse_usual(&whole), Some((RecordType::Own(16), u32::MAX, Some(10..12))));
+        for (at, byte) in (0..whole.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut record = whole;
+            record[at] = byte;
+            for record in (0..=record.len()).map(|len| &record[..len]) {
+                assert_eq!(parse(record).ok(), parse_any(record).ok(), "{record:?}");
+            }
+        }
+    }
 
     #[test]
     fn the_padding_follows_from_the_length() {

@@ -64,6 +64,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the next integer, be it a tag or a value.
+    #[inline(always)]
     pub(crate) fn varint(&mut self) -> Result<u64> {
         let mut value = 0;
         for (n, byte) in self.0.iter().enumerate().take(10) {

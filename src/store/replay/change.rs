@@ -194,16 +194,13 @@ pub(super) fn hold_to_keyspace(file: &dyn File, path: &Path, keyspace: KeyspaceI
 
 /// Refuses an owner frame that names another keyspace.
 fn hold(record: Record, reader: &SegmentReader<'_>, keyspace: KeyspaceId) -> Result<()> {
-    match format::parse_owner(reader.data()) {
-        Ok(owner)
-            if record.kind == RecordType::Metadata
-                && record.check == Check::Good
-                && owner != keyspace =>
-        {
-            Err(Error::corrupted("a segment of another keyspace").at_offset(record.offset))
-        }
-        _ => Ok(()),
+    if record.kind == RecordType::Metadata
+        && record.check == Check::Good
+        && format::parse_owner(reader.data()).is_ok_and(|owner| owner != keyspace)
+    {
+        return Err(Error::corrupted("a segment of another keyspace").at_offset(record.offset));
     }
+    Ok(())
 }
 
 impl StoredChange {
@@ -223,8 +220,11 @@ impl StoredChange {
             RECORD => {
                 let (id, prev, sealed) = format::parse_record(data)?;
                 let dek = Log::dek_of(sealed)?;
-                self.deks.insert(dek);
-                self.under.insert(dek);
+                // Nearly all changes have one DEK, and a comparison is faster than an insertion.
+                if self.under.first() != Some(&dek) {
+                    self.deks.insert(dek);
+                    self.under.insert(dek);
+                }
                 // After a gap, no CRC verifies this entry, yet it must vouch for others.
                 let unverified = reading.accept && record.check == Check::Unverified;
                 if unverified && !(reading.authentic)(id, prev, sealed) {
