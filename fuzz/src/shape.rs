@@ -119,13 +119,15 @@ impl<'a> Shape<'a> {
     }
 }
 
-/// Decodes a length of up to 68 KiB. Long messages are slow, so few classes have them.
+/// Decodes a length of up to 260 KiB. Long messages are slow, so few classes have them.
 fn length([class, low, high]: [u8; 3]) -> usize {
     let len = usize::from(u16::from_le_bytes([low, high]));
     match class {
         200..=231 => len % 2048,
         232..=239 => len % 8192,
         240 => len,
+        // One kernel authenticates in pieces of 128 KiB.
+        241 if high >= 0xe0 => (128 << 10 << (high >> 4 & 1)) + len % 4096,
         241 => (64 << 10) + len % 4096,
         _ => len % 512,
     }
