@@ -42,7 +42,7 @@ pub(super) enum Spare {
     /// It is newer, or of other keys, and may be the last copy of keys that the data needs. The write marks it with this
     /// SHA-256, because the key file's epoch is about to overtake its own.
     Newer([u8; 32]),
-    /// It is marked already, or this user may not read it.
+    /// A write has left it without reading it. The epochs tell nothing after that, so one good read makes it `Newer`.
     Kept,
 }
 
@@ -111,22 +111,27 @@ impl Location {
         bytes: &SecretBytes,
         changes_keys: bool,
     ) -> Result<(), Unreplaced> {
-        match *spare {
+        let found = match *spare {
             Spare::Ordinary => return self.replace(bytes),
-            _ if changes_keys => {
-                self.replace(bytes)?;
-                self.unmark();
-                *spare = Spare::Ordinary;
-                return Ok(());
-            }
-            Spare::Kept => return fs::try_replace(&*self.fs, &self.file(), bytes.expose()),
-            Spare::Unread => *spare = self.judge_again().map_err(Unreplaced::Kept)?,
-            Spare::Newer(digest) => {
-                fs::try_replace_as(&*self.fs, &self.mark(), &self.file(), &digest)?;
-                *spare = Spare::Kept;
-            }
+            _ if changes_keys => Spare::Ordinary,
+            Spare::Unread => self.judge_again().map_err(Unreplaced::Kept)?,
+            Spare::Kept => match self.stored(&self.spare()) {
+                Ok(Stored::Intact(spare)) => Spare::Newer(sha256::digest(&[spare.expose()])),
+                _ => Spare::Kept,
+            },
+            newer @ Spare::Newer(_) => newer,
+        };
+        if let Spare::Newer(digest) = found {
+            *spare = found;
+            fs::try_replace_as(&*self.fs, &self.mark(), &self.file(), &digest)?;
         }
-        self.replace_beside(spare, bytes, false)
+        match found {
+            Spare::Ordinary => self.replace(bytes).inspect(|()| self.unmark())?,
+            _ => fs::try_replace(&*self.fs, &self.file(), bytes.expose())?,
+        }
+        // Not earlier: after a failed write, an unread spare gets another chance.
+        *spare = found;
+        Ok(())
     }
 
     /// Returns the file with the SHA-256 of a spare that is kept, whatever its epoch.
@@ -214,7 +219,7 @@ impl Location {
         Spare::Newer(sha256::digest(&[spare.expose()]))
     }
 
-    /// Judges a spare that opening could not read. The answer is never [`Spare::Unread`].
+    /// Judges a spare that opening could not read.
     fn judge_again(&self) -> Result<Spare> {
         let has_mark = || !matches!(fs::read(&*self.fs, &self.mark(), 32), Err(Error::Missing(_)));
         Ok(match self.stored(&self.spare()) {

@@ -89,6 +89,7 @@ fn a_change_of_the_keys_replaces_it() {
 
 const OK: i32 = 0;
 const EIO: i32 = 5;
+const EACCES: i32 = 13;
 const EMFILE: i32 = 24;
 
 /// A disk that answers the reads of the spare with these codes in turn, and repeats the last.
@@ -141,8 +142,13 @@ fn work_with_read_errors(disk: &SimFs, first: i32, later: &[i32]) {
 
 #[test]
 fn one_good_read_keeps_the_newer_spare() {
-    for (first, later) in [(EIO, &[OK][..]), (EIO, &[OK, EIO]), (OK, &[EIO]), (EIO, &[EMFILE, OK])]
-    {
+    for (first, later) in [
+        (EIO, &[OK][..]),
+        (EIO, &[OK, EIO]),
+        (OK, &[EIO]),
+        (EIO, &[EMFILE, OK]),
+        (EACCES, &[EACCES, OK]),
+    ] {
         let (disk, _) = put_back();
         let newer = disk.read_file(Path::new(SPARE));
         work_with_read_errors(&disk, first, later);
@@ -150,6 +156,24 @@ fn one_good_read_keeps_the_newer_spare() {
         drop(open(&disk));
         assert!(disk.read_file(Path::new(SPARE)) == newer, "{first}, {later:?}");
     }
+}
+
+#[test]
+fn a_failed_write_does_not_give_up_an_unread_spare() {
+    let (base, _) = put_back();
+    let (newer, mut retried) = (base.read_file(Path::new(SPARE)), 0);
+    for n in 0..8 {
+        let disk = base.after_kill();
+        let failing = Arc::new(Failing(disk.clone(), Mutex::new(vec![EIO])));
+        let keyring = open_at(Location::on(Arc::<Failing>::clone(&failing), "/keys"));
+        disk.fail_at(n, io::ErrorKind::StorageFull);
+        if keyring.checkpoint().is_err() && disk.read_file(Path::new(SPARE)) == newer {
+            *failing.1.lock().unwrap() = vec![OK];
+            retried += usize::from(work(&keyring).is_ok());
+            assert!(disk.read_file(Path::new(SPARE)) == newer, "{n}");
+        }
+    }
+    assert!(retried > 0);
 }
 
 #[test]
