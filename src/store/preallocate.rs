@@ -133,6 +133,8 @@ impl Next {
     pub(super) fn ready(&self, least: u64) -> Result<()> {
         let mut shared = self.place.shared();
         while shared.busy {
+            // The caller holds up all appends, so the thread stops after its current piece.
+            shared.state = Readiness::Refused;
             shared = self.place.changed.wait(shared).unwrap_or_else(PoisonError::into_inner);
         }
         if !matches!(shared.state, Readiness::Ready(_)) {
