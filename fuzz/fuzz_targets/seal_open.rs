@@ -10,7 +10,7 @@ use libfuzzer_sys::fuzz_target;
 use nodeseal::keyring::Keyspace;
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
 use nodeseal::secret::{SecretBytes, SecretKey};
-use nodeseal::{DataKeys, Result, fuzzing, hazmat};
+use nodeseal::{DataKeys, Result, UnlockKey, fuzzing, hazmat};
 use nodeseal_fuzz::fixed::{self, ACTIVE, KEYSPACE_ID};
 use nodeseal_fuzz::reference::{self, HEADER, Key, Place, StreamFacts, prefixed};
 use nodeseal_fuzz::shape::{Kind, Shape};
@@ -20,8 +20,8 @@ use salsa20::cipher::consts::U10;
 use sha2::{Digest, Sha256};
 
 const ERA: Era = Era::term(1);
-const TABLE: &str = "table";
-const LOG: &str = "log@a";
+const TABLE: &str = "secrets";
+const LOG: &str = "raft@m1";
 
 /// The plain bytes before a format's nonce, and its key.
 struct Format(Vec<u8>, Key);
@@ -36,10 +36,12 @@ struct Keys {
 }
 
 static KEYS: LazyLock<Keys> = LazyLock::new(|| {
-    let stored = DataKeys::create("prod", &[TABLE, LOG], &fixed::unlock_key()).unwrap();
-    let data = DataKeys::unlock(&stored, "prod", &fixed::unlock_key()).unwrap();
+    // With new keys in each process, a failure might not repeat.
+    let stored = include_bytes!("../../tests/data/releases/5043cca3/data-keys/keys");
+    let key = UnlockKey::from_key(SecretKey::init(|key| key.fill(2)));
+    let data = DataKeys::unlock(stored, "prod", &key).unwrap();
     let [value, entry] = fuzzing::sealing_keys(&data).unwrap();
-    let entry = salsa20::hsalsa::<U10>(entry.into(), Sha256::digest("log")[..16].into());
+    let entry = salsa20::hsalsa::<U10>(entry.into(), Sha256::digest("raft")[..16].into());
     let head = |format: u8| [&[format], &reference::dek_id(&ACTIVE)[..]].concat();
     Keys {
         keyspace: fixed::keyspace(),
@@ -119,7 +121,9 @@ impl Format {
         let nonce = |n: usize| ours.as_ref().map_or(&shape.nonce[..], |it| &it[n][self.0.len()..]);
         let sealed: Vec<_> =
             (0..count).map(|n| [&self.0[..], &theirs(n, nonce(n))].concat()).collect();
-        assert!(ours.is_none_or(|ours| ours == sealed));
+        // The input does not repeat a nonce that was drawn, so a failure must show it.
+        let is_equal = ours.as_ref().is_none_or(|ours| *ours == sealed);
+        assert!(is_equal, "{}, nonce {:x?}", hazmat::kernel(), &nonce(0)[..24]);
         sealed
     }
 

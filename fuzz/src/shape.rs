@@ -7,9 +7,6 @@
 use crate::reference::Key;
 use crate::take;
 
-/// The number of bytes after which a batch gets no further message.
-const BATCH_BYTES: usize = 32 << 10;
-
 /// The calls that are compared.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
@@ -31,6 +28,8 @@ pub struct Shape<'a> {
     pub nonce: [u8; 24],
     alignment: usize,
     count: usize,
+    /// The number of bytes after which a batch gets no further message. Few inputs allow many, because they are slow.
+    room: usize,
     damage: usize,
     /// The lengths that the messages take in turn.
     lengths: Vec<usize>,
@@ -56,6 +55,7 @@ impl<'a> Shape<'a> {
             nonce: take(&mut data),
             alignment: usize::from(alignment % 64),
             count: usize::from(if count <= 40 { count.max(1) } else { 1 + count % 4 }),
+            room: if flags >> 3 == 21 { 300 << 10 } else { 8 << 10 },
             damage,
             lengths: lengths[..=usize::from(flags & 3)].to_vec(),
             pattern: if data.is_empty() { &[255] } else { data },
@@ -64,23 +64,24 @@ impl<'a> Shape<'a> {
 
     /// Returns an input with `count` messages, which take one to four `lengths` in turn.
     #[must_use]
-    pub fn seed(kind: Kind, count: u8, lengths: &[usize]) -> Vec<u8> {
-        let mut seed = vec![kind as u8, 0, lengths.len() as u8 - 1, 0, count, 0, 0, 0, 0];
+    pub fn seed(kind: Kind, kernel: u8, count: u8, lengths: &[usize]) -> Vec<u8> {
+        let flags = lengths.len() as u8 - 1 + 4 * u8::from(matches!(kind, Kind::Secretbox));
+        let mut seed = vec![kind as u8, kernel, flags, 0, count, 0, 0, 0, 0];
         for len in lengths.iter().cycle().take(4) {
             let mut spellings = (0..=255).map(|class| [class, *len as u8, (len >> 8) as u8]);
             seed.extend(
                 spellings.find(|it| length(*it) == *len).expect("a length that inputs have"),
             );
         }
-        // As a key of Poly1305, 1 keeps the sums of a pattern like this one close to their carries.
-        [&seed[..], &[1], &[0; 55], &[255; 17]].concat()
+        // As a key of Poly1305, 1 keeps the sums of this pattern close to their carries. The nonce varies the other lanes.
+        [&seed[..], &[1], &[0; 32], &[2; 23], &[255; 17]].concat()
     }
 
     /// Returns at least one message, and at most `most`. Each begins elsewhere in the pattern.
     #[must_use]
     pub fn messages(&self, most: usize) -> Vec<Vec<u8>> {
         let (mut all, mut bytes) = (Vec::new(), 0);
-        while all.len() < self.count.min(most) && bytes < BATCH_BYTES {
+        while all.len() < self.count.min(most) && bytes < self.room {
             let (start, len) = (all.len(), self.lengths[all.len() % self.lengths.len()]);
             let repeated = self.pattern.repeat((start + len).div_ceil(self.pattern.len()));
             all.push(repeated[start..start + len].to_vec());

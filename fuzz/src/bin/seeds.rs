@@ -1,6 +1,6 @@
 //! Writes all seeds to the directory that is its argument, or else a few per target to `corpus`.
 //!
-//! Run it with `cargo +nightly run --features all --bin seeds` in this directory. It needs `tar` and `xz` for the captures.
+//! Run it with `cargo +nightly run --features all --bin seeds` in this directory. It needs `tar` and `xz`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -229,18 +229,18 @@ fn sealed(seeds: &mut Seeds) {
     let shapes: [(Kind, u8, &[usize]); 8] = [
         (Kind::Secretbox, 1, &[1500]),
         (Kind::Poly1305, 8, &[300]),
-        (Kind::Records, 1, &[64 << 10]),
+        (Kind::Records, 1, &[66 << 10]),
         (Kind::Records, 32, &[100]),
         (Kind::Entries, 19, &[0, 33, 900, 64]),
         (Kind::Values, 3, &[1100, 7]),
         (Kind::Cells, 1, &[200]),
         (Kind::Stream, 1, &[2100]),
     ];
-    for (kind, count, lengths) in shapes {
+    for (kernel, (kind, count, lengths)) in (0..).zip(shapes) {
         seeds.add(
             "seal_open",
             format!("{kind:?}-{count}").to_lowercase(),
-            Shape::seed(kind, count, lengths),
+            Shape::seed(kind, kernel, count, lengths),
         );
     }
 }
