@@ -3,11 +3,11 @@
 //! A node's data encryption keys (DEKs) are stored in a key file, wrapped for the cluster's unlock key. Its raft log,
 //! snapshots and votes are sealed under them. There is no daemon, no socket and no async runtime.
 //!
-//! | You have | Use |
-//! |---|---|
-//! | a raft cluster with its own state machine | a [`Keyring`] and a [`Store`] on each node, and `WithKeys` from a raft adapter |
-//! | a database | [`data_keys::SharedKeys`], whose keys are stored beside the rows |
-//! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter |
+//! | You have | Use | See it run, in the repository |
+//! |---|---|---|
+//! | a raft cluster with its own state machine | a [`Keyring`] and a [`Store`] on each node, and `WithKeys` from a raft adapter | `cargo run -p own-state-machine` |
+//! | PostgreSQL, etcd, SQLite or another database | [`data_keys::SharedKeys`], whose keys are stored beside the rows | `cargo run -p own-database -- sqlite` |
+//! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter | `cargo run -p nodeseal-example-minimal` |
 //!
 //! The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a page for each of these.
 //!
@@ -37,7 +37,7 @@
 //! - [`data_keys`]: DEKs that live in your own database, and the values, log entries and streams under them.
 //! - [`keyring`]: the key file, its slots, lock states, rotation and sweeps.
 //! - [`store`]: a durable sealed log in segment files, for any raft engine or none.
-//! - [`seal`]: records, batches, streams and cells, and their formats.
+//! - [`seal`]: the low-level calls beneath the store: records, batches, streams and cells.
 //! - [`key`]: unlock keys, recovery keys, passphrases and the lock record.
 //! - [`peers`]: managers that unlock each other after a restart.
 //! - [`secret`]: memory that is locked, excluded from core dumps and forks, and wiped.

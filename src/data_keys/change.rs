@@ -84,6 +84,8 @@ impl KeyChange<'_> {
 impl DataKeys {
     /// Returns the stored keys after a change. The handle stays as it is, until it [reloads](DataKeys::reload) them.
     ///
+    /// This is a low-level call. [`SharedKeys::change`](super::SharedKeys::change) keeps the following rules for you.
+    ///
     /// `stored` is what the database holds now. Replace it only if it still does: in the same transaction, or by
     /// compare-and-swap. If another node was faster, reload and decide again. Read the bytes back before you commit, and
     /// commit each change before the next step. The result is random: under raft, propose it, and do not repeat the call

@@ -140,6 +140,8 @@ impl Keyring {
     ///
     /// # Examples
     ///
+    /// This uses the low-level cells. For rows in a database, use [`SharedKeys`](crate::data_keys::SharedKeys).
+    ///
     /// ```
     /// # use nodeseal::{Error, Identity, Keyring, UnlockKey};
     /// # let dir = tempfile::tempdir()?;

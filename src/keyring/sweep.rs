@@ -17,6 +17,9 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// A [sweep](crate::glossary#sweep): a pass over all sealed data that finds the DEKs that are no longer referenced.
 ///
+/// This is a low-level type. [`Store::rotation`](crate::Store::rotation) sweeps a store for you, and
+/// [`SharedKeys`](crate::data_keys::SharedKeys) is the safe way for rows in a database.
+///
 /// Show it every stored record, cell and stream in sealed form, and mark each keyspace as complete with
 /// [`Sweep::shown`]. [`Sweep::finish_after`] then syncs your storage and drops the retiring DEKs that were not seen.
 /// The data need not be opened: its first nine bytes suffice.

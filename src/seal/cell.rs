@@ -15,6 +15,9 @@ const RESERVED: &str = "nodeseal/";
 
 /// Seals and opens a keyspace's [cells](crate::glossary#cell): small values that are named by a table and a row.
 ///
+/// This is a low-level type: a [sweep](crate::keyring::Sweep) destroys the key of a cell that you do not show it. For
+/// rows in a database, use [`SharedKeys`](crate::data_keys::SharedKeys).
+///
 /// # Format
 ///
 /// `0x03 · DEK id 8 · nonce 24 · tag 16 · ciphertext`: XChaCha20-Poly1305 under
