@@ -49,7 +49,8 @@
 //!
 //! # Features
 //!
-//! No feature is enabled by default. Features only add API; they never change behavior.
+//! No feature is enabled by default. Features only add API, except that `upgrade` also lets two deprecated Swarm calls
+//! read the first release's files.
 //!
 //! - `cluster`: the `cluster` module, a deterministic state machine for secrets, services and tasks.
 //! - `delivery`: the `delivery` module, which puts secrets in a tmpfs for each task (Linux).

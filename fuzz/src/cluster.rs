@@ -1,4 +1,4 @@
-//! Commands, written by hand from the description of their bytes, and what they make.
+//! Commands, encoded without the library from the description of their bytes, and what they make.
 
 use nodeseal::LockRecord;
 use nodeseal::cluster::{Cluster, Command};

@@ -2,8 +2,6 @@
 //! over and over, on the real file system.
 //!
 //! Each four times; with `NODESEAL_LONG` in the environment, 400 times, in up to five minutes a command.
-//! That was done for the changes (rotate-unlock-key, rotate-dek, lock, autolock-off, finish-rotation,
-//! force-new-cluster): 2,800 kills, and what was there opened after each.
 
 use std::collections::BTreeMap;
 use std::fs;
