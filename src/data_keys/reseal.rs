@@ -116,6 +116,10 @@ impl<'a> Resealer<'a> {
     /// # Errors
     ///
     /// Fails like [`Resealer::value`].
+    ///
+    /// # Security
+    ///
+    /// As with [`DataKeys::seal_values`], the nonces show which rows were in one page.
     pub fn values<R: AsRef<[u8]>, E: From<Error>>(
         &mut self,
         keys: &DataKeys,
