@@ -16,7 +16,7 @@ const AHEAD: RangeInclusive<u64> = 256 << 10..=1 << 20;
 /// The size in bytes from which about one append in a hundred would wait milliseconds for those zeros. Such an append
 /// preallocates only for [`FEW`] more like it, which keeps each wait short.
 const MEDIUM: u64 = 8 << 10;
-const FEW: u64 = 3;
+const FEW: u64 = 7;
 /// The size in bytes from which an append is not preallocated: writing everything twice would cost
 /// more than growing the file.
 const LARGE: u64 = 256 << 10;
@@ -113,7 +113,7 @@ impl Appender {
             // What was preallocated may be enough for the frames, though not for the reserve too.
             let ahead = match len {
                 ..MEDIUM => end.clamp(*AHEAD.start(), *AHEAD.end()),
-                _ => RESERVE + FEW * len,
+                _ => (RESERVE + FEW * len).min(*AHEAD.end()),
             };
             let made = self.allocate(end.saturating_add(ahead).min(size).max(keep));
             let made = made.or_else(|_| self.allocate(keep));
@@ -257,10 +257,10 @@ mod tests {
             let (mut frames, before) = (Frames::new(out.chain()), len());
             frames.put(RecordType::Own(16), &[&[n; 10_000]]).unwrap();
             out.append(&frames, 16 << 20, Use::Entries).unwrap();
-            assert!((out.end() + RESERVE..before + (64 << 10)).contains(&len()), "{n}");
+            assert!((out.end() + RESERVE..before + (100 << 10)).contains(&len()), "{n}");
             grew += usize::from(len() > before);
         }
-        assert!(grew <= 20, "{grew}");
+        assert!(grew <= 10, "{grew}");
         assert_eq!(read(&disk, 0).0.len(), 60);
     }
 
