@@ -51,7 +51,7 @@ fn main() -> Outcome {
             _ => dir = argument.into(),
         }
     }
-    let (appends, entries, rounds) = if brief { (8, 2000, 1) } else { (1000, 1_000_000, 3) };
+    let (appends, entries, rounds) = if brief { (8, 2000, 1) } else { (1000, 1_000_000, 9) };
     let plan = Plan { appends, entries, rounds, dir };
     let wanted = |part: &&Part| only.as_deref().is_none_or(|only| only == part.0);
     if !PARTS.iter().any(|part| wanted(&part)) {
