@@ -31,7 +31,7 @@ impl Copies {
     }
 }
 
-/// What a write that changes no key does with the spare.
+/// The treatment of the spare by a write that changes no key.
 #[derive(Default, Clone, Copy)]
 pub(super) enum Spare {
     /// It is replaced along with the key file.
