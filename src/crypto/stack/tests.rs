@@ -173,7 +173,7 @@ fn a_batch_of_xchacha_leaves_neither_its_subkey_nor_a_stream() {
 
     for (kernel, len) in Kernel::available().flat_map(|it| XCHACHA_LENGTHS.map(|len| (it, len))) {
         let (key, text, mut sealed) = (key(), pattern(len), Vec::new());
-        let seal = || xchacha::seal_all(key.expose(), &[[b"", b"", &text]; 2]).unwrap();
+        let seal = || xchacha::seal_all(key.expose(), &[[&[][..], b"", &text]; 2]).unwrap();
         let stack = dead_stack(|| sealed = force::on(kernel, seal));
         for message in [&sealed[0], &sealed[1]] {
             let (prefix, nonce) =
@@ -205,7 +205,7 @@ fn xchacha_goes_no_deeper_than_it_is_wiped() {
         check(&mut || _ = xchacha::open(&key, b"aad", &mut message).unwrap());
         check(&mut || xchacha::cold::seal(&key, b"aad", &mut message).unwrap());
         check(&mut || _ = xchacha::cold::open(&key, b"aad", &mut message).unwrap());
-        check(&mut || drop(xchacha::seal_all(&key, &[[b"aad", b"", &message]; 2]).unwrap()));
+        check(&mut || drop(xchacha::seal_all(&key, &[[&b"aad"[..], b"", &message]; 2]).unwrap()));
         check(&mut || xchacha::refill_zeros(&key, &mut message, 8));
     }
 }
