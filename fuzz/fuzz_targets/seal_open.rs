@@ -97,7 +97,9 @@ fn secretbox(shape: &Shape<'_>) {
 
 fn tags(shape: &Shape<'_>) {
     let mut keys = [shape.key; 8];
-    (0..8).for_each(|lane| keys[lane][4 * lane] ^= shape.nonce[lane]);
+    for (lane, key) in keys.iter_mut().enumerate() {
+        key[4 * lane] ^= shape.nonce[lane] ^ lane as u8;
+    }
     shape.in_place(&mut shape.messages(8), |texts| {
         let texts: Vec<_> = texts.iter().map(|text| &**text).collect();
         let tags = fuzzing::poly1305_abreast(&keys, &texts);

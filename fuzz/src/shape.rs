@@ -7,6 +7,9 @@
 use crate::reference::Key;
 use crate::take;
 
+/// Bytes without a period. Their number is prime, so that no two blocks nearby are equal.
+const IRREGULAR: &[u8; 37] = b"\x9e7y\xb9\x7fJ|\x15\xf3\x9c\xc0`\\\xed\xc84\x10\x82'k\xf3\xa2rQ\xf8lj\x11\xd0\xc1\x8e\x95'g\xf0\xb1S";
+
 /// The calls that are compared.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
@@ -46,19 +49,26 @@ impl<'a> Shape<'a> {
         let damage = u32::from_le_bytes(take(&mut data)) as usize;
         let lengths = [(); 4].map(|()| length(take(&mut data)));
         let kinds = [Secretbox, Poly1305, Records, Entries, Values, Cells, Stream];
+        // The cheapest kinds get the most inputs.
+        let kind = *kinds.get(usize::from(kind % 32)).unwrap_or(&kinds[usize::from(kind % 2)]);
+        // libFuzzer shortens inputs, and a key of zeros would hide every fault of Poly1305. So the missing bytes are
+        // either irregular, or a key of 1 and a text of ones, whose sums are close to their carries.
+        let has_ones = matches!(kind, Poly1305) == (flags & 8 == 0);
+        let (mask, pattern): (&[u8], &[u8]) =
+            if has_ones { (&[1], &[255]) } else { (IRREGULAR, IRREGULAR) };
+        let mut mask = mask.iter();
         Self {
-            // The cheapest kinds get the most inputs.
-            kind: *kinds.get(usize::from(kind % 32)).unwrap_or(&kinds[usize::from(kind % 2)]),
+            kind,
             kernel,
             is_given: flags & 4 != 0,
-            key: take(&mut data),
+            key: take::<32>(&mut data).map(|byte| byte ^ mask.next().unwrap_or(&0)),
             nonce: take(&mut data),
             alignment: usize::from(alignment % 64),
             count: usize::from(if count <= 40 { count.max(1) } else { 1 + count % 4 }),
-            room: if flags >> 3 == 21 { 300 << 10 } else { 8 << 10 },
+            room: if flags >> 4 == 10 { 300 << 10 } else { 8 << 10 },
             damage,
             lengths: lengths[..=usize::from(flags & 3)].to_vec(),
-            pattern: if data.is_empty() { &[255] } else { data },
+            pattern: if data.is_empty() { pattern } else { data },
         }
     }
 
@@ -73,8 +83,8 @@ impl<'a> Shape<'a> {
                 spellings.find(|it| length(*it) == *len).expect("a length that inputs have"),
             );
         }
-        // As a key of Poly1305, 1 keeps the sums of this pattern close to their carries. The nonce varies the other lanes.
-        [&seed[..], &[1], &[0; 32], &[2; 23], &[255; 17]].concat()
+        let pattern = if matches!(kind, Kind::Poly1305) { &[255; 37] } else { IRREGULAR };
+        [&seed[..], &[0; 56], pattern].concat()
     }
 
     /// Returns at least one message, and at most `most`. Each begins elsewhere in the pattern.
@@ -124,6 +134,9 @@ impl<'a> Shape<'a> {
 fn length([class, low, high]: [u8; 3]) -> usize {
     let len = usize::from(u16::from_le_bytes([low, high]));
     match class {
+        // Paths change at the ends of blocks.
+        64..=95 => len % 5 * 16,
+        96..=199 => (len % 32 * 32 + len / 32 % 3).saturating_sub(1),
         200..=231 => len % 2048,
         232..=239 => len % 8192,
         240 => len,
