@@ -115,7 +115,7 @@ impl<'a> Resealer<'a> {
     ///
     /// # Errors
     ///
-    /// Fails like [`Resealer::value`].
+    /// Fails like [`Resealer::value`]. Earlier swaps stand. The page may be repeated, but then some rows count twice.
     ///
     /// # Security
     ///

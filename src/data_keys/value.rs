@@ -16,19 +16,23 @@ impl DataKeys {
     /// Seals `value` under the active DEK, so that it opens only as `row` of `table`. The result is 56 bytes longer.
     /// [`DataKeys`] has an example.
     ///
+    /// This is a low-level call. [Check the keys](DataKeys::check) in the write's transaction first, or another node may
+    /// have destroyed the DEK. [`SharedKeys`](super::SharedKeys) does that for you.
+    ///
     /// # Errors
     ///
     /// Fails with:
     ///
     /// - [`DataKeysError::Undeclared`] or [`Misuse::Name`] for the table.
-    /// - [`Misuse::TooLarge`] for a value over 1 GiB, or a row over 64 KiB.
+    /// - [`Misuse::TooLarge`] for a value over 1 GiB, or a row's id over 64 KiB.
     /// - [`DataKeysError::TenantExposed`], [`Error::Random`] or [`Misuse::Forked`].
     pub fn seal(&self, table: &str, row: impl AsRef<[u8]>, value: &[u8]) -> Result<Vec<u8>> {
         self.seal_as(Kind::Value, self.names.get(table)?, row.as_ref(), value)
     }
 
     /// Like [`DataKeys::seal`], and faster, for many rows of one table with their values. Returns the sealed values in
-    /// the same order, and each opens alone. All are in memory at once, so pass a large table in pages.
+    /// the same order, and each opens alone. All are in memory at once, so pass a large table in pages: a few dozen
+    /// rows already give most of the gain. The ids need not differ.
     ///
     /// # Examples
     ///
@@ -66,7 +70,7 @@ impl DataKeys {
     ///
     /// Fails with:
     ///
-    /// - [`DataKeysError::Reload`] if its DEK is newer than this handle.
+    /// - [`DataKeysError::Reload`] if its DEK is newer than this handle. Damage can look like that, so limit retries.
     /// - [`DataKeysError::Disabled`], or [`Error::UnknownDek`] if its DEK was destroyed or is of other keys.
     /// - [`DataKeysError::Foreign`] if a tenant sealed it and this is the parent, or the reverse.
     /// - [`Error::Unauthentic`] if it was altered, or belongs to another table or row.
