@@ -111,10 +111,8 @@ impl Appender {
         let keep = if for_what == Use::Copy { 0 } else { end.saturating_add(RESERVE) };
         if keep > self.allocated && len < LARGE {
             // What was preallocated may be enough for the frames, though not for the reserve too.
-            let ahead = match len {
-                ..MEDIUM => end.clamp(*AHEAD.start(), *AHEAD.end()),
-                _ => (RESERVE + FEW * len).min(*AHEAD.end()),
-            };
+            let most = end.clamp(*AHEAD.start(), *AHEAD.end());
+            let ahead = if len < MEDIUM { most } else { most.min(RESERVE + FEW * len) };
             let made = self.allocate(end.saturating_add(ahead).min(size).max(keep));
             let made = made.or_else(|_| self.allocate(keep));
             if let (Err(error), Use::Entries) = (made, for_what) {
