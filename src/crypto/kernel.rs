@@ -11,7 +11,7 @@
 //! | `avx2` | AVX2 | 2 to 6 blocks by diagonals; 8 by lanes | four blocks, or messages, by lanes | `avx2`; Salsa20 in `avx2/rows`, `avx2/lanes`, `avx2/stream`; Poly1305 in `avx2/poly`, `narrow`, `narrow/steps`, `narrow/abreast` |
 //! | `avx2-integers` | the same | up to 2 blocks on integers; then the same, and 16 by lanes in batches | the same | the same |
 //! | `portable` | nothing | 1 block on integers; 2 by SSE2 diagonals; 4 by SSE2 or NEON lanes | one block on integers | `portable`; Salsa20 in `sse2`, `fours`, `fours/sse2`, `fours/neon`, `ones` |
-//! | all | | | | Salsa20 in `words`, `common`; Poly1305 in `poly64`; ChaCha20 in `chacha`; batches in `many`; unsafe code in `vector`, `memory`; selection in `family`, `choice`, `self_test` |
+//! | all | | | | Salsa20 in `words`, `common`; Poly1305 in `poly64`; ChaCha20 in `chacha`; batches in `many`; unsafe code in `vector`, `memory`; selection in `family`, `choice`, `self_test`; the fuzzer's calls in `fuzzing` |
 //!
 //! Values derived from secrets stay in registers and stack frames. The stack that a kernel used is overwritten whenever
 //! it returns, so the kernels wipe nothing themselves.
