@@ -23,12 +23,10 @@ pub fn run(plan: &Plan) -> Outcome<Figures> {
     let mut sealed = sealed::Log::create(&places[0])?;
     let mut unsealed = unsealed::Log::create(&places[1])?;
     let mut redb = Redb::create(&places[2])?;
-    let mut fjall = Fjall::create(&places[3])?;
     for _ in 0..plan.entries / FILL {
         sealed.fill(&entries)?;
         unsealed.fill(&entries)?;
         redb.append(&entries)?;
-        fjall.append(&entries)?;
     }
     let mut times = [(); 6].map(|()| Vec::new());
     // One round more, so that all of it is in memory.
@@ -51,8 +49,14 @@ pub fn run(plan: &Plan) -> Outcome<Figures> {
         note(5);
         redb = redb.reopen(&places[2])?;
         note(2);
+    }
+    // Last, so that its background threads run beside no other engine.
+    let mut fjall = Fjall::create(&places[3])?;
+    (0..plan.entries / FILL).try_for_each(|_| fjall.append(&entries))?;
+    for _ in 0..plan.rounds {
+        let begun = Instant::now();
         fjall = fjall.reopen(&places[3])?;
-        note(3);
+        times[3].push(begun.elapsed().as_secs_f64());
     }
     let [sealed, unsealed, redb, fjall, sealed_all, unsealed_all] = times.map(|mut times| {
         times.sort_by(f64::total_cmp);
