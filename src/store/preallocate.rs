@@ -55,6 +55,8 @@ struct Shared {
     state: Readiness,
     /// The thread is working on the file.
     busy: bool,
+    /// The length at which the thread stops.
+    enough: u64,
 }
 
 #[derive(Debug, Default)]
@@ -133,12 +135,12 @@ impl Next {
     pub(super) fn ready(&self, least: u64) -> Result<()> {
         let mut shared = self.place.shared();
         while shared.busy {
-            // The caller holds up all appends, so the thread stops after its current piece.
-            shared.state = Readiness::Refused;
+            // The caller holds up all appends, so the thread stops early. The file keeps the space that it has.
+            shared.enough = least;
             shared = self.place.changed.wait(shared).unwrap_or_else(PoisonError::into_inner);
         }
         if !matches!(shared.state, Readiness::Ready(_)) {
-            shared.state = Readiness::Ready(self.place.make(least, || true)?);
+            shared.state = Readiness::Ready(self.place.make(|| Some(least))?);
         }
         Ok(())
     }
@@ -206,25 +208,29 @@ impl Handoff {
         if shared.busy || !matches!(shared.state, Readiness::Wanted) {
             return;
         }
-        shared.busy = true;
+        (shared.busy, shared.enough) = (true, self.size);
         drop(shared);
-        // The append that needs the file will hit the same error and report it.
-        let wanted = || matches!(self.shared().state, Readiness::Wanted);
+        let wanted = || {
+            let shared = self.shared();
+            matches!(shared.state, Readiness::Wanted).then_some(shared.enough)
+        };
         // A panic in the file system must not keep the store from closing.
-        let made = catch_unwind(AssertUnwindSafe(|| self.make(self.size, wanted)));
+        let made = catch_unwind(AssertUnwindSafe(|| self.make(wanted)));
         let made = made.unwrap_or(Err(Error::Poisoned));
         shared = self.shared();
         shared.busy = false;
         match (made, &shared.state) {
             (Ok(prepared), Readiness::Wanted) => shared.state = Readiness::Ready(prepared),
+            // The append that needs the file will hit the same error and report it.
             (Err(_), Readiness::Wanted) => shared.state = Readiness::Refused,
             _ => {}
         }
         self.changed.notify_all();
     }
 
-    fn make(&self, size: u64, wanted: impl Fn() -> bool) -> Result<Prepared> {
-        let filled = self.fill(size, wanted);
+    /// Makes a file of the length that `wanted` returns before each piece, and gives up if it returns `None`.
+    fn make(&self, wanted: impl Fn() -> Option<u64>) -> Result<Prepared> {
+        let filled = self.fill(wanted);
         if filled.is_err() {
             // Free the space in case the disk is full.
             let _ = self.fs.remove(&self.temp);
@@ -232,20 +238,20 @@ impl Handoff {
         filled
     }
 
-    fn fill(&self, size: u64, wanted: impl Fn() -> bool) -> Result<Prepared> {
+    fn fill(&self, wanted: impl Fn() -> Option<u64>) -> Result<Prepared> {
         let (fs, temp) = (&*self.fs, &self.temp);
         fs::remove_if_there(fs, temp)?;
         let file: Arc<dyn File> = names::create(fs, temp)?.into();
         let mut allocated = 0;
-        while allocated < size {
-            if !wanted() {
-                return Err(Misuse::State("the prepared segment is no longer needed").into());
+        loop {
+            let size = wanted().ok_or(Misuse::State("the prepared segment is no longer needed"))?;
+            if allocated >= size {
+                return Ok(Prepared { file, temp: temp.clone(), allocated });
             }
             allocated = size.min(allocated + PIECE);
             file.at(temp).allocate(allocated)?;
             file.at(temp).sync()?;
         }
-        Ok(Prepared { file, temp: temp.clone(), allocated })
     }
 }
 

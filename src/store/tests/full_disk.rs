@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::faulty::{BROKEN, FULL, Faulty, io_kind, size};
-use super::gate::returns;
+use super::gate::{Door, returns};
 use super::*;
 use crate::fs::Loss;
 use crate::key::LockRecord;
@@ -328,4 +328,25 @@ fn a_leak_is_declared_in_the_space_that_was_preallocated_for_entries() {
         store.apply(change(|c| c.vote(b"vote"))).unwrap();
         assert_eq!(all(&store).unwrap(), ids(1..=entries_written, 1));
     }
+}
+
+#[test]
+fn a_half_prepared_segment_keeps_its_space_when_it_is_needed_at_once() {
+    let (fs, door) = (Faulty::new(&SimFs::new()), Arc::new(Door::default()));
+    let options = Options::new(NAME).segment_size(1 << 20);
+    let store = Store::create(fs.place(), &new_keyring(&fs.disk), options).unwrap();
+    let (inner, held) = (&store.inner, Arc::clone(&door));
+    fs.before("sync", NEXT, move || held.pass());
+    inner.want_next();
+    door.knocked();
+    // Another program takes whatever space is given up.
+    fs.fail("create", NEXT, 0, FULL);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            std::thread::sleep(Duration::from_millis(50));
+            door.open();
+        });
+        inner.make_room_for_next(&inner.writer()).unwrap();
+    });
+    assert!(size(&fs.disk, Path::new(NEXT)) >= 2 * RESERVE);
 }
