@@ -122,8 +122,11 @@ pub(crate) fn clean(state: &State, remove: bool) -> Result<ExitCode> {
             Some(why) => say!("keep         {} ({size} bytes): {why}", path.display())?,
         }
     }
+    let removes_some = remove && plan.report().iter().any(|one| one.kept.is_none());
     if remove {
         plan.apply()?;
+    }
+    if removes_some {
         tell!(
             "the removed files were overwritten first, on a best-effort basis: treat anything \
              they held in plaintext as exposed"

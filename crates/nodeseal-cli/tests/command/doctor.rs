@@ -126,6 +126,8 @@ fn leftovers_are_shown_before_they_are_removed() {
     let removed = swarm(&capture, &["clean", "--remove"]);
     assert_eq!(code(&removed), 0, "{}", text(&removed.stderr));
     assert!(text(&removed.stdout).contains("remove") && !stale.exists());
+    let again = swarm(&capture, &["clean", "--remove"]);
+    assert!(code(&again) == 0 && again.stderr.len() < removed.stderr.len());
 }
 
 #[test]
