@@ -242,8 +242,10 @@ impl Kernel {
         if LARGE_FRAMES {
             return if UNOPTIMIZED { DEEP } else { 64 << 10 };
         }
+        // On Windows, each frame also saves up to ten vector registers, and has room for its callee's arguments.
+        let extra = if cfg!(windows) { 1024 } else { 0 };
         // The tests must pass without the margin, so that it is not used up unnoticed.
-        if cfg!(test) { self.fitted(call) } else { self.with_margin(call) }
+        if cfg!(test) { self.fitted(call) + extra } else { self.with_margin(call) + 2 * extra }
     }
 
     /// Adds a margin for builds that nobody tested, where a batch spreads its cost.

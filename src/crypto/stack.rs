@@ -16,13 +16,18 @@ pub(crate) const LARGE_FRAMES: bool =
     cfg!(debug_assertions) || option_env!("NODESEAL_OPT_LEVEL_3").is_none();
 
 /// `true` if nothing is optimized, as in Cargo's default debug build. Every temporary value then has its own slot.
-#[cfg(any(test, not(nodeseal_kernel = "rustcrypto")))]
 pub(crate) const UNOPTIMIZED: bool = option_env!("NODESEAL_OPT_LEVEL_0").is_some();
 
 // These two are for the code of dependencies, whose versions and optimization level the embedder chooses. They allow
 // at least 30% more than the deepest call that was measured.
 /// The stack that a hash, a MAC, an AEAD or an encoding may use, in bytes.
-pub(crate) const SHALLOW: usize = if LARGE_FRAMES { 64 << 10 } else { 9 << 10 };
+pub(crate) const SHALLOW: usize = if UNOPTIMIZED {
+    96 << 10
+} else if LARGE_FRAMES {
+    64 << 10
+} else {
+    9 << 10
+};
 /// The stack that any other primitive may use, in bytes. ML-KEM takes the most.
 pub(crate) const DEEP: usize = if LARGE_FRAMES { 192 << 10 } else { 96 << 10 };
 
@@ -103,5 +108,5 @@ fn below<T>(call: impl FnOnce() -> T) -> T {
 }
 
 #[cfg(test)]
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", windows))]
 pub(crate) mod tests;

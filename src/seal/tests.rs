@@ -15,7 +15,7 @@ mod golden;
 pub(crate) mod independent;
 mod places;
 mod records;
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", windows))]
 mod stack;
 mod streams;
 mod sweeps;

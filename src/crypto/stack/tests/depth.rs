@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::hint::black_box;
-use std::os::unix::fs::FileExt;
+use std::io::{Read, Seek, SeekFrom};
 
 use crate::crypto::kernel::{Kernel, Message};
 use crate::crypto::stack::{LARGE_FRAMES, UNOPTIMIZED, wiped, wiped_to};
@@ -38,19 +38,30 @@ fn left_in(stack: &[u8]) -> usize {
 /// Returns `depth` bytes of the dead stack after `call`, which `prepare` filled before.
 pub(super) fn stack_after(depth: usize, prepare: fn(), call: impl FnOnce() + Send) -> Vec<u8> {
     let find = || {
-        let memory = File::open("/proc/self/mem").unwrap();
+        let mut memory = own_memory();
         let mut stack = vec![0; depth];
         let mark = 0u8;
         let top = core::ptr::from_ref(black_box(&mark)).addr();
+        memory.seek(SeekFrom::Start((top - depth) as u64)).unwrap();
         prepare();
         deeper(call);
-        memory.read_exact_at(&mut stack, (top - depth) as u64).unwrap();
+        memory.read_exact(&mut stack).unwrap();
         stack
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().stack_size(1 << 20);
         thread.spawn_scoped(scope, find).unwrap().join().unwrap()
     })
+}
+
+fn own_memory() -> File {
+    // Under Wine a server opens the files, so `self` would name that one.
+    let process = if cfg!(windows) {
+        std::env::var("NODESEAL_LINUX_PID").expect("this test needs Wine: run .ci/full windows")
+    } else {
+        "self".into()
+    };
+    File::open(format!("/proc/{process}/mem")).unwrap()
 }
 
 #[inline(never)]
@@ -72,13 +83,15 @@ fn the_overwritten_stack_has_no_gaps() {
 
 /// The most that may remain below the overwritten stack: the return address of the overwriting call or, if nothing is
 /// inlined, the frames of its helpers.
-pub(super) const RETURN: usize = if UNOPTIMIZED { 128 } else { 16 };
+pub(super) const RETURN: usize = if UNOPTIMIZED { 128 + 3 * SHADOW } else { 16 + SHADOW };
+/// The bytes that Windows' calling convention adds to a frame, for the callee's arguments.
+const SHADOW: usize = if cfg!(windows) { 32 } else { 0 };
 
 #[test]
 fn what_goes_deeper_than_it_is_wiped_is_seen() {
     #[inline(never)]
     fn use_some() {
-        black_box([1_u8; 2 * RETURN]);
+        black_box([1_u8; RETURN + 16]);
     }
     assert!(left_below(|| wiped::<1024, _>(|| deeper(use_some))) > RETURN);
     assert!(left_below(|| wiped::<1024, _>(use_some)) <= RETURN);
