@@ -56,7 +56,7 @@ type Answered<T> = Result<T, String>;
 /// use nodeseal::id::NodeId;
 /// use nodeseal::peers::{Holder, Standing};
 ///
-/// # fn standing_in_cluster(_: &NodeId) -> Standing { unimplemented!() }
+/// # fn standing_in_cluster(_: &NodeId) -> Standing { Standing::Stranger }
 /// // In the server. `from` is `None` unless the connection authenticated a current manager.
 /// fn serve(holder: &Holder, from: Option<&NodeId>, message: &[u8]) -> Vec<u8> {
 ///     let answer = holder.answer(from, message, standing_in_cluster);
