@@ -93,7 +93,7 @@ fn predicates(source: &str) -> Vec<&str> {
 
 /// The names in a predicate that are set from outside, but for those of the compiler and of cargo.
 fn plain_names(predicate: &str) -> Vec<&str> {
-    const KNOWN: [&str; 13] = [
+    const KNOWN: [&str; 14] = [
         "all",
         "any",
         "debug_assertions",
@@ -107,6 +107,7 @@ fn plain_names(predicate: &str) -> Vec<&str> {
         "target_os",
         "test",
         "unix",
+        "windows",
     ];
     // Every other part is a text in quotes.
     let outside = predicate.split('"').step_by(2);
@@ -127,10 +128,13 @@ fn every_cfg_of_the_sources_is_the_compilers_or_bears_the_crates_name() {
     assert!(plain.is_empty(), "{plain:?}");
 }
 
-/// Shared test code belongs in `nodeseal-testkit`, and a module's file is where its name says.
+/// A module's file is where its name says. The adapters' tests are compiled against each openraft, so no crate can hold them.
 #[test]
-fn no_module_is_included_by_path() {
-    assert!(!sources(&["src", "tests", "crates", "examples"]).contains(concat!("#[", "path")));
+fn only_the_adapters_shared_tests_are_included_by_path() {
+    let all = sources(&["src", "tests", "crates", "examples"]);
+    for line in all.lines().filter(|line| line.contains(concat!("#[", "path"))) {
+        assert!(line.contains("../tests/adapters/"), "{line}");
+    }
 }
 
 /// `.ci/full` selects ignored tests by their reasons, so a test with another kind of reason would run nowhere.

@@ -10,8 +10,14 @@
 
 mod blocking;
 mod cluster;
+#[path = "../../../../tests/adapters/fixture.rs"]
+mod fixture;
 mod managers;
 mod release;
 mod snapshots;
 mod suite;
 mod support;
+
+// For the tests that both adapters share.
+use nodeseal_openraft as adapter;
+use openraft::error as errors;

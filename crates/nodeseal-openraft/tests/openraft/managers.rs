@@ -1,7 +1,10 @@
 //! Three managers with secrets, of which one finds a corrupted record in its log.
 
+#[path = "../../../../tests/adapters/calls.rs"]
 mod calls;
+#[path = "../../../../tests/adapters/diverged.rs"]
 mod diverged;
+#[path = "../../../../tests/adapters/incident.rs"]
 mod incident;
 #[cfg(feature = "upgrade")]
 mod upgrade;
@@ -30,7 +33,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{AnyError, BasicNode, Config, SnapshotPolicy};
+use openraft::testing::log_id;
+use openraft::{AnyError, BasicNode, Config, Membership, SnapshotPolicy};
 
 openraft::declare_raft_types!(
     Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData
@@ -198,4 +202,11 @@ async fn corrupt_and_heal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manager_names_what_a_flipped_record_took_and_is_healed() {
     tokio::time::timeout(Duration::from_secs(180), corrupt_and_heal()).await.unwrap();
+}
+
+fn membership(
+    voters: BTreeSet<u64>,
+    nodes: BTreeMap<u64, BasicNode>,
+) -> Membership<u64, BasicNode> {
+    Membership::new(vec![voters], nodes)
 }

@@ -1,13 +1,13 @@
 //! Opens what release 964e6d2f stored. `tests/data/964e6d2f/README.md` describes the fixtures.
 
+#[path = "../../../../tests/adapters/secrets.rs"]
+mod secrets;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
-use nodeseal::cluster::{Command, Filter, NewSecret};
+use nodeseal::cluster::Command;
 use nodeseal::fs::SimFs;
-use nodeseal::id::SecretId;
-use nodeseal::time::Time;
 use nodeseal_openraft::{
     AsyncReplica, ClusterCommand, ClusterOutcome, LogStore, SnapshotData, StateMachine,
 };
@@ -17,51 +17,12 @@ use openraft::{
     RaftSnapshotBuilder, StorageHelper, StoredMembership, Vote,
 };
 
+use self::secrets::{AUDIT, assert_secrets, create, created};
+use crate::fixture::unpack;
+
 openraft::declare_raft_types!(
     Types: D = ClusterCommand, R = ClusterOutcome, SnapshotData = SnapshotData
 );
-
-const AUDIT: &str = "/audit.log";
-
-/// Unpacks a node's directory onto a simulated disk, on which it can be killed and started again.
-fn unpack(name: &str) -> SimFs {
-    let archive = format!("{}/tests/data/964e6d2f/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
-    let (dir, disk) = (tempfile::tempdir().unwrap(), SimFs::new());
-    let mut tar = std::process::Command::new("tar");
-    tar.args(["--no-same-owner", "-xJf", &archive, "-C"]).arg(dir.path());
-    assert!(tar.status().unwrap().success(), "{name}");
-    for (path, bytes) in nodeseal_testkit::tmpfs::files(dir.path()) {
-        let path = Path::new("/").join(path.strip_prefix(dir.path()).unwrap());
-        disk.write_file(&path, &bytes).unwrap();
-    }
-    disk
-}
-
-/// Checks that the cluster has exactly these secrets, with these current payloads.
-async fn assert_secrets(replica: &AsyncReplica, expected: &'static [(&str, &str)]) {
-    let found = replica.view().secrets(&Filter::all());
-    assert_eq!(found.len(), expected.len());
-    for (secret, (name, payload)) in found.into_iter().zip(expected) {
-        assert_eq!(secret.name, *name);
-        let same = replica.run(move |replica| {
-            let audit = &**replica.audit();
-            replica.view().has_payload(&secret.id, payload.as_bytes(), Time::default(), "", audit)
-        });
-        assert!(same.await.unwrap().unwrap(), "{name}");
-    }
-}
-
-fn create(replica: &AsyncReplica, name: &str) -> ClusterCommand {
-    let new = NewSecret::new(SecretId::new(name).unwrap(), name);
-    let request = replica.view().payload_key().unwrap().create_secret(new, b"later");
-    ClusterCommand::new("carol", request.unwrap()).unwrap()
-}
-
-/// Counts the secrets whose creation the audit file records.
-fn created(disk: &SimFs) -> usize {
-    let text = String::from_utf8(disk.read_file(Path::new(AUDIT)).unwrap()).unwrap();
-    text.matches(r#""action":"secret.create""#).count()
-}
 
 fn id(term: u64, node: u64, index: u64) -> LogId<u64> {
     LogId::new(CommittedLeaderId::new(term, node), index)
@@ -96,7 +57,7 @@ async fn write_on(
 
 #[tokio::test]
 async fn a_node_opens_and_continues() {
-    let disk = unpack("node");
+    let disk = unpack("964e6d2f", "node");
     let (mut log, mut machine) = start(&disk).await;
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(4, 2)));
     assert_eq!(log.read_committed().await.unwrap(), Some(id(3, 1, 9)));
@@ -142,7 +103,7 @@ async fn a_node_opens_and_continues() {
 
 #[tokio::test]
 async fn a_node_that_was_restored_from_a_backup_opens_and_continues() {
-    let disk = unpack("restored");
+    let disk = unpack("964e6d2f", "restored");
     let (mut log, mut machine) = start(&disk).await;
     let at = Some(id(1, 1, 9));
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(1, 1)));

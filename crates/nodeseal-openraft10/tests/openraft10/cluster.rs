@@ -3,6 +3,7 @@
 //! By hand, longer: `NODESEAL_CHAOS_SECONDS=600 cargo test --release --test openraft10 chaos -- --ignored --nocapture`
 
 mod chaos;
+#[path = "../../../../tests/adapters/client.rs"]
 mod client;
 mod restarts;
 

@@ -1,10 +1,13 @@
 //! Managers with secrets.
 
+#[path = "../../../../tests/adapters/calls.rs"]
 mod calls;
+#[path = "../../../../tests/adapters/diverged.rs"]
 mod diverged;
+#[path = "../../../../tests/adapters/incident.rs"]
 mod incident;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::path::PathBuf;
@@ -22,8 +25,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
-use openraft::type_config::alias::{SnapshotOf, VoteOf};
-use openraft::{AnyError, BasicNode, Config, OptionalSend};
+use openraft::type_config::alias::{LogIdOf, SnapshotOf, VoteOf};
+use openraft::{AnyError, BasicNode, Config, Membership, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 
 // The other tests use the other kind of leader ids.
@@ -137,4 +140,15 @@ fn at(disk: &SimFs, path: &str) -> Location {
 
 fn identity(id: u64) -> Identity {
     Identity::new("prod", &format!("m{id}")).unwrap()
+}
+
+fn membership(
+    voters: BTreeSet<u64>,
+    nodes: BTreeMap<u64, BasicNode>,
+) -> Membership<u64, BasicNode> {
+    Membership::new(vec![voters], nodes).unwrap()
+}
+
+fn log_id(term: u64, node: u64, index: u64) -> LogIdOf<Types> {
+    openraft::testing::log_id::<Types>(term, node, index)
 }

@@ -1,7 +1,6 @@
 //! Opens what release 964e6d2f stored. `tests/data/964e6d2f/README.md` describes the fixtures.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use nodeseal::fs::SimFs;
@@ -14,21 +13,8 @@ use openraft::{
     BasicNode, Membership, RaftLogReader, RaftSnapshotBuilder, RaftTypeConfig, StorageHelper, Vote,
 };
 
+use crate::fixture::unpack;
 use crate::support::machine::{App, Machine, Several, Single, Value};
-
-/// Unpacks a node's directory onto a simulated disk, on which it can be killed and started again.
-pub fn unpack(release: &str, name: &str) -> SimFs {
-    let archive = format!("{}/tests/data/{release}/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
-    let (dir, disk) = (tempfile::tempdir().unwrap(), SimFs::new());
-    let mut tar = std::process::Command::new("tar");
-    tar.args(["--no-same-owner", "-xJf", &archive, "-C"]).arg(dir.path());
-    assert!(tar.status().unwrap().success(), "{name}");
-    for (path, bytes) in nodeseal_testkit::tmpfs::files(dir.path()) {
-        let path = Path::new("/").join(path.strip_prefix(dir.path()).unwrap());
-        disk.write_file(&path, &bytes).unwrap();
-    }
-    disk
-}
 
 fn members(configs: &[&[u64]], nodes: u64) -> Membership<u64, BasicNode> {
     let configs = configs.iter().map(|voters| BTreeSet::from_iter(voters.iter().copied()));

@@ -7,6 +7,8 @@
 )]
 #![allow(unreachable_pub, reason = "a program of several files")]
 
+#[path = "../../../../tests/adapters/fixture.rs"]
+mod fixture;
 mod format;
 #[cfg(feature = "json")]
 mod json;

@@ -1,58 +1,21 @@
 //! Opens what release 964e6d2f stored and sent. `tests/data/964e6d2f/README.md` describes the fixtures.
 
+#[path = "../../../../tests/adapters/secrets.rs"]
+mod secrets;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use nodeseal::cluster::{Command, Filter, NewSecret, ObjectKind, Refusal};
+use nodeseal::cluster::{Command, ObjectKind, Refusal};
 use nodeseal::fs::SimFs;
 use nodeseal::id::SecretId;
-use nodeseal::time::Time;
 use nodeseal_raft::format::{Entry, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote};
 use nodeseal_raft::machine::{AsyncReplica, ClusterCommand, ClusterOutcome, Machine};
 use nodeseal_raft::{Data, Ends, Log, Settings};
 
-const AUDIT: &str = "/audit.log";
-
-/// Unpacks a node's directory onto a simulated disk, on which it can be killed and started again.
-fn unpack(name: &str) -> SimFs {
-    let archive = format!("{}/tests/data/964e6d2f/{name}.tar.xz", env!("CARGO_MANIFEST_DIR"));
-    let (dir, disk) = (tempfile::tempdir().unwrap(), SimFs::new());
-    let mut tar = std::process::Command::new("tar");
-    tar.args(["--no-same-owner", "-xJf", &archive, "-C"]).arg(dir.path());
-    assert!(tar.status().unwrap().success(), "{name}");
-    for (path, bytes) in nodeseal_testkit::tmpfs::files(dir.path()) {
-        let path = Path::new("/").join(path.strip_prefix(dir.path()).unwrap());
-        disk.write_file(&path, &bytes).unwrap();
-    }
-    disk
-}
-
-/// Checks that the cluster has exactly these secrets, with these current payloads.
-async fn assert_secrets(replica: &AsyncReplica, expected: &'static [(&str, &str)]) {
-    let found = replica.view().secrets(&Filter::all());
-    assert_eq!(found.len(), expected.len());
-    for (secret, (name, payload)) in found.into_iter().zip(expected) {
-        assert_eq!(secret.name, *name);
-        let same = replica.run(move |replica| {
-            let audit = &**replica.audit();
-            replica.view().has_payload(&secret.id, payload.as_bytes(), Time::default(), "", audit)
-        });
-        assert!(same.await.unwrap().unwrap(), "{name}");
-    }
-}
-
-fn create(replica: &AsyncReplica, name: &str) -> ClusterCommand {
-    let new = NewSecret::new(SecretId::new(name).unwrap(), name);
-    let request = replica.view().payload_key().unwrap().create_secret(new, b"later");
-    ClusterCommand::new("carol", request.unwrap()).unwrap()
-}
-
-/// Counts the secrets whose creation the audit file records.
-fn created(disk: &SimFs) -> usize {
-    let text = String::from_utf8(disk.read_file(Path::new(AUDIT)).unwrap()).unwrap();
-    text.matches(r#""action":"secret.create""#).count()
-}
+use self::secrets::{AUDIT, assert_secrets, create, created};
+use crate::fixture::unpack;
 
 fn log(disk: &SimFs, settings: Settings) -> Log<u64> {
     Log::with(nodeseal_testkit::open(Arc::new(disk.clone())), settings).unwrap()
@@ -113,7 +76,7 @@ async fn start(log: &Log<u64>) -> Machine<u64, String> {
 
 #[tokio::test]
 async fn a_log_with_a_state_machine_opens_and_continues() {
-    let disk = unpack("machine");
+    let disk = unpack("964e6d2f", "machine");
     let log = log(&disk, Settings::new());
     assert_log(&log, |data: ClusterCommand| Command::decode(data.encoded()).unwrap().by).await;
     assert_eq!(log.snapshots().current().await.unwrap().unwrap().meta, meta());
@@ -139,7 +102,7 @@ async fn a_log_with_a_state_machine_opens_and_continues() {
 
 #[tokio::test]
 async fn a_log_with_its_snapshots_elsewhere_opens_and_continues() {
-    let (disk, settings) = (unpack("elsewhere"), Settings::new().snapshots_elsewhere());
+    let (disk, settings) = (unpack("964e6d2f", "elsewhere"), Settings::new().snapshots_elsewhere());
     let log = log(&disk, settings.clone());
     assert_log::<String>(&log, |text| text).await;
 
@@ -152,7 +115,7 @@ async fn a_log_with_its_snapshots_elsewhere_opens_and_continues() {
 
 #[tokio::test]
 async fn a_snapshot_that_was_sent_is_installed() {
-    let sent = unpack("sent");
+    let sent = unpack("964e6d2f", "sent");
     let read = |name| sent.read_file(Path::new(name)).unwrap();
     assert_eq!(SnapshotMeta::decode(&read("/meta")).unwrap(), meta());
     assert_eq!(postcard::from_bytes(&read("/meta.postcard")), Ok(meta()));
@@ -174,7 +137,7 @@ async fn a_snapshot_that_was_sent_is_installed() {
 
 #[test]
 fn a_forwarded_command_and_its_replies_deserialize() {
-    let bytes = unpack("sent").read_file(Path::new("/forwarded.postcard")).unwrap();
+    let bytes = unpack("964e6d2f", "sent").read_file(Path::new("/forwarded.postcard")).unwrap();
     let (command, [blank, done, refused]): (ClusterCommand, [ClusterOutcome; 3]) =
         postcard::from_bytes(&bytes).unwrap();
     command.check().unwrap();

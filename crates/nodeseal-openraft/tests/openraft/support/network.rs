@@ -55,6 +55,13 @@ pub struct Peer {
     pub machine: Machine,
 }
 
+impl Peer {
+    /// Returns `true` if a read from the machine is linearizable now.
+    pub async fn is_current(&self) -> bool {
+        self.raft.ensure_linearizable().await.is_ok()
+    }
+}
+
 type Rule = Box<dyn FnMut(u64, u64, Message) -> Option<Fate> + Send>;
 
 struct State {

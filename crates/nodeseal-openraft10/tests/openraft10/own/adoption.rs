@@ -13,7 +13,7 @@ use super::alone::{Alone, log_on, put_node};
 use super::group::Group;
 use super::rows::{Rows, add};
 use super::*;
-use crate::release::unpack;
+use crate::fixture::unpack;
 
 type Map = BTreeMap<String, String>;
 

@@ -67,6 +67,19 @@ pub struct Link {
     to: u64,
 }
 
+/// A member, as a client sees it.
+pub struct Peer {
+    pub raft: Raft,
+    pub machine: Machine<Several>,
+}
+
+impl Peer {
+    /// Returns `true` if a read from the machine is linearizable now.
+    pub async fn is_current(&self) -> bool {
+        self.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex).await.is_ok()
+    }
+}
+
 impl Network {
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
@@ -94,10 +107,12 @@ impl Network {
     }
 
     /// Returns the members that are up.
-    pub fn up(&self) -> BTreeMap<u64, (Raft, Machine<Several>)> {
+    pub fn up(&self) -> BTreeMap<u64, Peer> {
         let state = self.state();
         let member = |(id, server): (&u64, &Server)| match server {
-            Server::Member(raft, machine) => Some((*id, (raft.clone(), machine.clone()))),
+            Server::Member(raft, machine) => {
+                Some((*id, Peer { raft: raft.clone(), machine: machine.clone() }))
+            }
             Server::Rejoining(_) => None,
         };
         state.nodes.iter().filter_map(member).collect()

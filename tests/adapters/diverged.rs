@@ -5,16 +5,15 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::adapter::{ClusterCommand, Manager, check_leader};
+use crate::errors::Fatal;
 use nodeseal::cluster::{Labels, Request};
 use nodeseal::fs::SimFs;
 use nodeseal::id::NodeId;
-use nodeseal_openraft10::{ClusterCommand, Manager, check_leader};
-use openraft::errors::Fatal;
 use openraft::raft::AppendEntriesRequest;
-use openraft::testing::log_id;
-use openraft::{BasicNode, Entry, EntryPayload, Membership, Vote};
+use openraft::{BasicNode, Entry, EntryPayload, Vote};
 
-use super::{Network, Types};
+use super::{Network, Types, log_id, membership};
 
 /// The last entry that the node commits in term 1.
 const COMMITTED: u64 = 5;
@@ -22,11 +21,11 @@ const COMMITTED: u64 = 5;
 /// Returns entries of a log whose leader of term 1 was followed by that of `term` at index `elected`. Each command adds
 /// a worker that is named after its index.
 fn request(term: u64, elected: u64, indices: RangeInclusive<u64>) -> AppendEntriesRequest<Types> {
-    let id = |index| log_id::<Types>(if index < elected { 1 } else { term }, 1, index);
+    let id = |index| log_id(if index < elected { 1 } else { term }, 1, index);
     let payload = |index: u64| match index {
         0 => {
             let nodes = BTreeMap::from([1, 3].map(|id| (id, BasicNode::default())));
-            EntryPayload::Membership(Membership::new(vec![BTreeSet::from([1])], nodes).unwrap())
+            EntryPayload::Membership(membership(BTreeSet::from([1]), nodes))
         }
         _ if index == elected => EntryPayload::Blank,
         _ => {

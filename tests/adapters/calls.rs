@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::adapter::{Manager, ManagerError};
 use nodeseal::cluster::{Duty, KeyIntent, KeyRefusal, Labels, Request};
 use nodeseal::fs::SimFs;
 use nodeseal::id::NodeId;
 use nodeseal::store::Options;
 use nodeseal::{Keyring, Protector, Store, UnlockKey};
-use nodeseal_openraft10::{Manager, ManagerError};
 use openraft::{BasicNode, ChangeMembers};
 
 use super::{Network, Types, at, identity};

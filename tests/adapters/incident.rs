@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::adapter::{Manager, ManagerError, restore};
 use nodeseal::cluster::{Cluster, Duty, KeyIntent, KeyRefusal, Request};
-use nodeseal_openraft::{Manager, ManagerError, restore};
 use nodeseal_testkit::incident::{self, Driver, Failed, Home};
 use openraft::{BasicNode, ChangeMembers};
 use tokio::runtime::Runtime;
@@ -43,7 +43,8 @@ impl Managers {
 impl Driver for Managers {
     fn found(&mut self, homes: Vec<Home>) -> Result<(), Failed> {
         homes.into_iter().try_for_each(|home| self.restart(home))?;
-        let members: BTreeSet<u64> = self.up.keys().copied().collect();
+        let members: BTreeMap<_, _> =
+            self.up.keys().map(|id| (*id, BasicNode::default())).collect();
         Ok(self.runtime.block_on(self.up[&1].raft().initialize(members))?)
     }
 

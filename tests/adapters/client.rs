@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::errors::{ClientWriteError, RaftError};
 use nodeseal_testkit::{History, Random};
-use openraft::ReadPolicy;
-use openraft::errors::{ClientWriteError, RaftError};
 
-use crate::support::machine::{Machine, Several, Value};
-use crate::support::network::{Network, Raft};
+use crate::support::machine::Value;
+use crate::support::network::{Network, Peer};
 
 /// A client gives up an operation after so long, and does not know what became of it.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -31,25 +30,25 @@ impl Client {
             }
             let up = self.network.up();
             let ids: Vec<u64> = up.keys().copied().collect();
-            let Some((raft, machine)) = believed.and_then(|id| up.get(&id)) else {
+            let Some(peer) = believed.and_then(|id| up.get(&id)) else {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 believed = (!ids.is_empty()).then(|| *self.random.choose(&ids));
                 continue;
             };
             believed = if self.random.percent(30) {
-                self.read(raft, machine).await.then_some(believed).flatten()
+                self.read(peer).await.then_some(believed).flatten()
             } else {
-                self.write(raft, n).await
+                self.write(peer, n).await
             };
             tokio::time::sleep(Duration::from_millis(self.random.below(10))).await;
         }
     }
 
     /// Writes a value that was never tried before. Returns who leads, as far as is known.
-    async fn write(&self, raft: &Raft, n: u64) -> Option<u64> {
+    async fn write(&self, peer: &Peer, n: u64) -> Option<u64> {
         let value = Value(format!("{}-{n}", self.id));
         let invoked = self.history.begin();
-        let written = tokio::time::timeout(PATIENCE, raft.client_write(value.clone())).await;
+        let written = tokio::time::timeout(PATIENCE, peer.raft.client_write(value.clone())).await;
         let position = match &written {
             Ok(Ok(written)) => Some(written.data.expect("a value's position")),
             // Also one that is sent elsewhere may have been written, and be committed by another.
@@ -64,12 +63,11 @@ impl Client {
     }
 
     /// Reads all values. Returns whether the node could tell.
-    async fn read(&self, raft: &Raft, machine: &Machine<Several>) -> bool {
+    async fn read(&self, peer: &Peer) -> bool {
         let invoked = self.history.begin();
-        let current = raft.ensure_linearizable(ReadPolicy::ReadIndex);
-        let current = matches!(tokio::time::timeout(PATIENCE, current).await, Ok(Ok(_)));
+        let current = tokio::time::timeout(PATIENCE, peer.is_current()).await == Ok(true);
         if current {
-            self.history.read(invoked, &machine.order());
+            self.history.read(invoked, &peer.machine.order());
         }
         current
     }
