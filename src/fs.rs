@@ -22,8 +22,11 @@ mod at;
 mod lenient;
 mod litter;
 mod position;
+#[cfg_attr(not(unix), path = "fs/unsupported.rs")]
 mod real;
 mod sim;
+#[cfg(test)]
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod whole_file;
@@ -427,10 +430,13 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
 }
 
+/// `ERROR_TOO_MANY_OPEN_FILES`, or Unix's `EMFILE` and `ENFILE`. `ErrorKind` has no name for them.
+const NO_DESCRIPTORS: &[i32] = if cfg!(windows) { &[4] } else { &[24, 23] };
+
 /// Returns `true` if a call did nothing for lack of descriptors or memory, and may succeed later.
 pub(crate) fn is_exhausted(error: &io::Error) -> bool {
-    // `ENFILE` and `EMFILE` on every unix system.
-    matches!(error.raw_os_error(), Some(23 | 24)) || error.kind() == io::ErrorKind::OutOfMemory
+    error.raw_os_error().is_some_and(|code| NO_DESCRIPTORS.contains(&code))
+        || error.kind() == io::ErrorKind::OutOfMemory
 }
 
 /// Returns `true` if this process lacks the permission or the resources for a call, which says nothing about the file.
@@ -440,8 +446,15 @@ pub(crate) fn lacks_means(error: &io::Error) -> bool {
 
 /// Returns `true` if the device or the file system reports the data as bad.
 pub(crate) fn is_bad_medium(error: &io::Error) -> bool {
-    /// `EIO`, and Linux's `ENODATA`, `EBADMSG`, `EILSEQ` and `EUCLEAN`.
-    const BAD: &[i32] = if cfg!(target_os = "linux") { &[5, 61, 74, 84, 117] } else { &[5] };
+    const BAD: &[i32] = if cfg!(target_os = "linux") {
+        // `EIO`, `ENODATA`, `EBADMSG`, `EILSEQ` and `EUCLEAN`.
+        &[5, 61, 74, 84, 117]
+    } else if cfg!(windows) {
+        // `ERROR_CRC`, `ERROR_IO_DEVICE` and `ERROR_FILE_CORRUPT`.
+        &[23, 1117, 1392]
+    } else {
+        &[5]
+    };
     error.raw_os_error().is_some_and(|code| BAD.contains(&code))
 }
 

@@ -11,6 +11,8 @@
 //!
 //! The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a page for each of these.
 //!
+//! On Windows, only the second way works: key files and stores are refused there. Memory is locked only on Linux.
+//!
 //! # Examples
 //!
 //! ```

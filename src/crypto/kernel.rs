@@ -236,23 +236,24 @@ impl Kernel {
         format!("{who} {why}")
     }
 
+    /// The stack that Windows needs besides: each frame saves up to ten vector registers, and its callee's arguments.
+    const EXTRA: usize = if cfg!(windows) { 1024 } else { 0 };
+
     /// Returns how much stack is overwritten after a call, in bytes.
     const fn depth(self, call: Call) -> usize {
         // Unoptimized code keeps every vector on the stack.
         if LARGE_FRAMES {
             return if UNOPTIMIZED { DEEP } else { 64 << 10 };
         }
-        // On Windows, each frame also saves up to ten vector registers, and has room for its callee's arguments.
-        let extra = if cfg!(windows) { 1024 } else { 0 };
         // The tests must pass without the margin, so that it is not used up unnoticed.
-        if cfg!(test) { self.fitted(call) + extra } else { self.with_margin(call) + 2 * extra }
+        if cfg!(test) { self.fitted(call) + Self::EXTRA } else { self.with_margin(call) }
     }
 
     /// Adds a margin for builds that nobody tested, where a batch spreads its cost.
     #[inline(always)]
     const fn with_margin(self, call: Call) -> usize {
         let fitted = self.fitted(call);
-        if matches!(call, Call::Many(_)) { fitted + fitted / 2 } else { fitted }
+        if matches!(call, Call::Many(_)) { fitted + fitted / 2 } else { fitted + 2 * Self::EXTRA }
     }
 
     /// Returns the maximum stack use of a call, in bytes. Each figure has room to spare, because inlining changes with

@@ -10,14 +10,13 @@ use std::path::Path;
 
 use super::{ChangeTime, Dir, File, FileId, Fs, Lock, not_plain, parent_dir};
 
-#[cfg(not(unix))]
-compile_error!("nodeseal requires a Unix system: other platforms cannot sync directories");
-
 /// The operating system's file system.
 ///
 /// Locks use `flock(2)`, except for [`Fs::try_lock_open`], which requires Linux and the `swarm`
 /// feature. A lock is released when the process that took it drops it. If that process dies
 /// instead, a forked child keeps the lock until it exits or calls exec.
+///
+/// On systems other than Unix, it refuses to open, list or change anything, with [`io::ErrorKind::Unsupported`].
 ///
 /// # Examples
 ///

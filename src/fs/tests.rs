@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::error::{Error, Result};
+use crate::fs::testing::forward;
 
 mod agreement;
 mod recovery;
@@ -68,32 +69,10 @@ impl File for Reluctant {
 struct ReluctantFs(SimFs);
 
 impl Fs for ReluctantFs {
-    fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.0.create_new(path)
-    }
+    forward!(0: create_new, open_write, rename, remove, sync_dir, create_dir, list, try_lock);
+
     fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
         Ok(Box::new(Reluctant(self.0.open_read(path)?)))
-    }
-    fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.0.open_write(path)
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.0.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.0.remove(path)
-    }
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.sync_dir(dir)
-    }
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.0.create_dir(dir)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        self.0.list(dir)
-    }
-    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.0.try_lock(path)
     }
 }
 
@@ -105,6 +84,7 @@ fn short_reads_and_a_shrunken_file_give_what_is_there() {
 }
 
 /// Root changes a file of somebody else, who could not read it afterwards.
+#[cfg(unix)]
 #[test]
 #[ignore = "needs root"]
 fn what_is_replaced_keeps_its_owner_and_mode() {
@@ -143,4 +123,13 @@ fn a_pipe_keeps_nobody_waiting() {
 #[test]
 fn a_directory_is_found_below_one_that_cannot_be_synced() {
     RealFs::default().create_dir_all(Path::new("/proc/sys")).unwrap();
+}
+
+#[test]
+fn no_error_number_means_both_a_bad_disk_and_a_lack_of_means() {
+    let errors = || (0..2000).map(io::Error::from_raw_os_error);
+    assert!(errors().any(|error| is_bad_medium(&error)));
+    for error in errors().filter(lacks_means) {
+        assert!(!is_bad_medium(&error), "{error}");
+    }
 }

@@ -153,6 +153,7 @@ impl fmt::Display for ProtectionReport {
                     ("copied to forked processes", " (needs `madvise` and Linux 4.14)")
                 }
             };
+            let hint = if cfg!(target_os = "linux") { hint } else { "" };
             write!(f, "\n{what}: {why}{hint}")?;
         }
         Ok(())

@@ -132,7 +132,7 @@ fn a_passphrase_unlocks_until_it_is_removed() {
 
 #[test]
 fn a_damaged_store_opens_only_if_damage_is_skipped() {
-    use std::os::unix::fs::FileExt;
+    use std::io::{Seek, SeekFrom, Write};
     let dir = tempfile::tempdir().unwrap();
     let keyring = Keyring::create(&dir, &me(), Protector::none(), &[]).unwrap();
     let path = dir.path().join("log");
@@ -146,8 +146,9 @@ fn a_damaged_store_opens_only_if_damage_is_skipped() {
     drop(store);
     let mut files = std::fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path());
     let segment = files.find(|file| file.extension().is_some_and(|it| it == "wal")).unwrap();
-    let file = std::fs::File::options().write(true).open(segment).unwrap();
-    file.write_all_at(&[0xaa; 16], 12_000).unwrap();
+    let mut file = std::fs::File::options().write(true).open(segment).unwrap();
+    file.seek(SeekFrom::Start(12_000)).unwrap();
+    file.write_all(&[0xaa; 16]).unwrap();
 
     let refused = Store::open(&path, &keyring, Options::new("raft")).unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Damaged);

@@ -23,10 +23,13 @@ mod forged_log;
 mod fuzz_regressions;
 mod kept_spare;
 mod key_changes;
+#[cfg(unix)]
 mod keyring_files;
 mod keyring_format;
 mod keyspaces;
 mod nightly_backups;
+#[cfg(not(unix))]
+mod no_files;
 mod other_build;
 mod own_storage;
 mod put_back_keys;

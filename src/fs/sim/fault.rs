@@ -52,15 +52,13 @@ impl Fault {
     }
 
     pub(super) fn failure(self) -> Failure {
-        /// The same on every unix system. `ErrorKind` has no name for it.
-        const EMFILE: i32 = 24;
         let error = match self {
             Self::Crash | Self::CrashAmid => io::Error::other("the power is cut"),
             Self::Full | Self::ShortWrite => io::ErrorKind::StorageFull.into(),
             Self::Quota => io::ErrorKind::QuotaExceeded.into(),
             Self::Broken => io::ErrorKind::Other.into(),
             Self::Interrupted => io::ErrorKind::Interrupted.into(),
-            Self::NoDescriptors => io::Error::from_raw_os_error(EMFILE),
+            Self::NoDescriptors => io::Error::from_raw_os_error(crate::fs::NO_DESCRIPTORS[0]),
         };
         let tears = matches!(self, Self::CrashAmid | Self::ShortWrite | Self::Broken);
         let loses = matches!(self, Self::Full | Self::Quota | Self::ShortWrite | Self::Broken);

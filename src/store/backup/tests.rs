@@ -217,6 +217,7 @@ fn a_restore_harms_no_other_store() {
     assert_eq!(Held::by(&Store::open(at(&disk, "/log"), &keyring, options()).unwrap()), held);
 }
 
+#[cfg(unix)]
 #[test]
 fn a_restore_fills_an_empty_volume_for_its_owner() {
     use std::os::unix::fs::{MetadataExt, chown};

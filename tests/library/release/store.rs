@@ -1,5 +1,6 @@
 //! Stores: closed, in the middle of a rotation or a leak, and as crashes left them.
 
+#[cfg(unix)]
 mod copies;
 
 use std::io::Read;
