@@ -1,14 +1,13 @@
 //! Many threads seal while one rotates and sweeps.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use super::*;
-use crate::fs::{File, Lock};
+use crate::fs::testing::forward;
 use crate::key::DekId;
 
 const SEALERS: u64 = 4;
@@ -102,25 +101,7 @@ struct Watched {
 }
 
 impl Fs for Watched {
-    fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.disk.create_new(path)
-    }
-
-    fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.disk.open_read(path)
-    }
-
-    fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.disk.open_write(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
+    forward!(disk: create_new, open_read, open_write, rename, remove, create_dir, list, try_lock);
 
     #[expect(clippy::unwrap_in_result, reason = "what does not seal fails the test")]
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -130,18 +111,6 @@ impl Fs for Watched {
             in_flight.durable();
         }
         self.disk.sync_dir(dir)
-    }
-
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.create_dir(dir)
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        self.disk.list(dir)
-    }
-
-    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.disk.try_lock(path)
     }
 }
 

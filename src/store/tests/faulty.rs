@@ -1,9 +1,8 @@
 //! A file system that fails operations by their kind and file name, and that can run out of space.
 #![expect(clippy::unwrap_in_result, reason = "a test says that it failed by panicking")]
 
-use std::ffi::OsString;
-
 use super::*;
+use crate::fs::testing::forward;
 use crate::fs::{File, FileId};
 use crate::length::wide;
 
@@ -134,6 +133,8 @@ impl fmt::Debug for Faulty {
 }
 
 impl Fs for Faulty {
+    forward!(disk: remove, create_dir, list, try_lock, id_of);
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.ask("create", path)?;
         self.disk.create_new(path).map(|file| self.wrap(file))
@@ -149,28 +150,13 @@ impl Fs for Faulty {
         self.ask("rename", to)?;
         self.disk.rename(from, to)
     }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.ask("sync_dir", dir)?;
         self.disk.sync_dir(dir)
     }
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.create_dir(dir)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        self.disk.list(dir)
-    }
-    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.disk.try_lock(path)
-    }
     fn try_lock_shared(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
         self.ask("lock_shared", path)?;
         self.disk.try_lock_shared(path)
-    }
-    fn id_of(&self, path: &Path) -> io::Result<Option<FileId>> {
-        self.disk.id_of(path)
     }
 }
 

@@ -1,12 +1,12 @@
 //! A file system on which a test decides what becomes of a sync, and sees what runs at once.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::sync::Condvar;
 use std::time::Duration;
 
 use super::*;
-use crate::fs::{File, FileId, Fs, Lock};
+use crate::fs::testing::forward;
+use crate::fs::{File, FileId, Fs};
 
 /// A callback that runs before a file or directory is synced.
 type Hook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
@@ -55,6 +55,8 @@ impl fmt::Debug for Gate {
 }
 
 impl Fs for Gate {
+    forward!(disk: rename, remove, create_dir, list, try_lock, id_of);
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.disk.create_new(path).map(|file| self.file(path, file))
     }
@@ -64,27 +66,9 @@ impl Fs for Gate {
     fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.disk.open_write(path).map(|file| self.file(path, file))
     }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         (self.shared.hook)(dir)?;
         self.disk.sync_dir(dir)
-    }
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.create_dir(dir)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        self.disk.list(dir)
-    }
-    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.disk.try_lock(path)
-    }
-    fn id_of(&self, path: &Path) -> io::Result<Option<FileId>> {
-        self.disk.id_of(path)
     }
 }
 

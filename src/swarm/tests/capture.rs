@@ -1,55 +1,23 @@
-//! Genuine states of Docker managers, see `tests/data/swarm/README.md`.
+//! The test kit's captures. It links another build of this crate, so its `UnlockKey` is another type.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
+
+pub(crate) use nodeseal_testkit::capture::all;
 
 use crate::UnlockKey;
-use serde_json::Value;
-use tempfile::TempDir;
 
-/// A capture, unpacked into a directory of its own.
-pub(crate) struct Capture {
-    temp: TempDir,
-    expected: Value,
-}
-
-/// The names of all captures.
-pub(crate) fn all() -> Vec<String> {
-    let dirs = std::fs::read_dir(data()).unwrap().map(Result::unwrap);
-    let dirs = dirs.filter(|entry| entry.file_type().unwrap().is_dir());
-    let names: Vec<_> = dirs.map(|one| one.file_name().into_string().unwrap()).collect();
-    assert!(names.len() >= 10, "{names:?}");
-    names
-}
-
-fn data() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/swarm")
-}
+pub(crate) struct Capture(nodeseal_testkit::capture::Capture);
 
 impl Capture {
     pub(crate) fn unpack(name: &str) -> Self {
-        let data = data().join(name);
-        let temp = tempfile::tempdir().unwrap();
-        // The segments are nearly all holes: 64 MB each without --sparse.
-        let status = Command::new("tar")
-            .args(["--sparse", "-xJf"])
-            .arg(data.join("state.tar.xz"))
-            .arg("-C")
-            .arg(temp.path())
-            .status()
-            .unwrap();
-        assert!(status.success());
-        let expected = std::fs::read(data.join("expected.json")).unwrap();
-        Self { temp, expected: serde_json::from_slice(&expected).unwrap() }
+        Self(nodeseal_testkit::capture::Capture::unpack(name))
     }
 
     pub(crate) fn dir(&self) -> PathBuf {
-        self.temp.path().join("swarm")
+        self.0.dir()
     }
 
-    /// The unlock key, also where the capture is not locked: `None` then.
     pub(crate) fn key(&self) -> Option<UnlockKey> {
-        let text = self.expected["unlock_key"].as_str().filter(|text| !text.is_empty())?;
-        Some(UnlockKey::from_text(text).unwrap())
+        self.0.key().map(|key| UnlockKey::from_text(&key.to_text()).unwrap())
     }
 }

@@ -4,7 +4,6 @@
 //! `NODESEAL_LONG` in the environment a sample is tried.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::io;
 use std::panic::catch_unwind;
 
@@ -12,7 +11,8 @@ use nodeseal_testkit::sample::{extent, is_long};
 
 use super::*;
 use crate::cluster::tests::Told;
-use crate::fs::{Fault, File, Fs, Lock};
+use crate::fs::testing::forward;
+use crate::fs::{Fault, Fs};
 
 mod life;
 mod restore;
@@ -136,28 +136,12 @@ fn no_fault_at_any_operation_loses_what_was_acknowledged() {
 fn the_search_fails_if_directories_are_not_synced() {
     #[derive(Debug)]
     struct Careless(SimFs);
-    macro_rules! pass_on {
-        ($($name:ident($($path:ident),+) -> $result:ty;)+) => {$(
-            fn $name(&self, $($path: &Path),+) -> io::Result<$result> {
-                self.0.$name($($path),+)
-            }
-        )+};
-    }
     impl Fs for Careless {
         fn sync_dir(&self, _: &Path) -> io::Result<()> {
             Ok(())
         }
 
-        pass_on! {
-            create_new(path) -> Box<dyn File>;
-            open_read(path) -> Box<dyn File>;
-            open_write(path) -> Box<dyn File>;
-            rename(from, to) -> ();
-            remove(path) -> ();
-            create_dir(path) -> ();
-            list(path) -> Vec<OsString>;
-            try_lock(path) -> Option<Box<dyn Lock>>;
-        }
+        forward!(0: create_new, open_read, open_write, rename, remove, create_dir, list, try_lock);
     }
     search(|disk| Arc::new(Careless(disk.clone())), SAMPLE);
 }

@@ -1,10 +1,10 @@
 //! Tests that new files are read back before the files that they replace are removed.
 
-use std::ffi::OsString;
 use std::io;
 
 use super::*;
-use crate::fs::{File, Fs, Lock};
+use crate::fs::testing::forward;
+use crate::fs::{File, Fs};
 
 /// A disk that silently flips a bit in files with a given suffix.
 #[derive(Debug)]
@@ -43,46 +43,12 @@ impl File for FlippingFile {
 }
 
 impl Fs for Flipping {
+    forward!(disk: open_read, open_write, rename, remove, sync_dir, create_dir, list, try_lock, try_lock_open);
+
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let file = self.disk.create_new(path)?;
         let hit = path.to_string_lossy().ends_with(self.end);
         Ok(if hit { Box::new(FlippingFile(file)) } else { file })
-    }
-
-    fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.disk.open_read(path)
-    }
-
-    fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.disk.open_write(path)
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.disk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.disk.remove(path)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.sync_dir(dir)
-    }
-
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        self.disk.create_dir(dir)
-    }
-
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        self.disk.list(dir)
-    }
-
-    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.disk.try_lock(path)
-    }
-
-    fn try_lock_open(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-        self.disk.try_lock_open(path)
     }
 }
 
