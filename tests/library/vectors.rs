@@ -15,14 +15,15 @@ mod make;
 use std::collections::BTreeMap;
 use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
-use nodeseal::keyring::KeyFileInspection;
+use nodeseal::fs::SimFs;
+use nodeseal::keyring::{KeyFileInspection, Location};
 use nodeseal::seal::{Era, LogId};
 use nodeseal::secret::SecretBytes;
 use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Passphrase, Result, UnlockKey};
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
 
 /// The whole file. Numbers that may not fit a double are texts.
 #[derive(Serialize, Deserialize)]
@@ -159,7 +160,7 @@ impl Vectors {
             same(&case.what, found, case.bytes.as_ref(), case.error.as_ref());
         }
         for case in &self.key_files {
-            let found = case.open(&me).map(|(_dir, keyring)| case.facts(&keyring));
+            let found = case.open(&me).map(|keyring| case.facts(&keyring));
             let expected = (
                 case.epoch.clone(),
                 case.dek_ids.clone(),
@@ -169,7 +170,7 @@ impl Vectors {
             let expected = case.epoch.is_some().then_some(expected);
             same(&case.what, found, expected.as_ref(), case.error.as_ref());
         }
-        let (_dir, keyring) = self.key_files[0].open(&me).unwrap();
+        let keyring = self.key_files[0].open(&me).unwrap();
         for case in &self.records {
             same(&case.what, case.open(&keyring), case.plain.as_ref(), case.error.as_ref());
         }
@@ -204,25 +205,25 @@ type Names = Option<BTreeMap<String, String>>;
 type Facts = (Option<String>, Option<Vec<String>>, Names, Names);
 
 impl KeyFileCase {
-    /// Opens it in a directory of its own, which must outlive what is sealed.
-    fn open(&self, me: &Identity) -> Result<(TempDir, Keyring)> {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("node.keys"), &self.file).unwrap();
-        let opened = Keyring::open(dir.path(), me, LockPolicy::Any)?;
+    /// Opens it on a simulated disk, which Windows has too.
+    fn open(&self, me: &Identity) -> Result<Keyring> {
+        let (disk, file) = (Arc::new(SimFs::new()), Path::new("/keys/node.keys"));
+        disk.write_file(file, self.file.as_ref()).unwrap();
+        let opened = Keyring::open(Location::on(disk.clone(), "/keys"), me, LockPolicy::Any)?;
         let locked = match opened {
-            Opened::Unlocked(keyring) => return Ok((dir, keyring)),
+            Opened::Unlocked(keyring) => return Ok(keyring),
             Opened::Locked(locked) => locked,
         };
-        let inspected = KeyFileInspection::read(dir.path().join("node.keys"))?;
+        let inspected = KeyFileInspection::read_in(&*disk, file)?;
         assert!(self.needs_key && inspected.is_locked(), "{}", self.what);
         if let Some(key) = &self.unlock_key {
             let keyring = locked.unlock(&UnlockKey::from_text(key)?)?;
-            return Ok((dir, keyring));
+            return Ok(keyring);
         }
         let passphrase = self.passphrase.as_ref().unwrap().as_bytes();
         let passphrase = Passphrase::new(SecretBytes::from(passphrase))?;
         let keyring = locked.unlock(&passphrase)?;
-        Ok((dir, keyring))
+        Ok(keyring)
     }
 
     #[expect(clippy::unused_self, reason = "reads as its other half")]

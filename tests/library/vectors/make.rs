@@ -19,7 +19,7 @@ pub(super) fn vectors() -> Vectors {
     let key = UnlockKey::generate().unwrap();
     let clear = std::fs::read_to_string(data().join("node.keys")).unwrap();
     let mut key_files = vec![clear_file("not locked: the DEK of all that follows", &clear)];
-    let (_dir, keyring) = key_files[0].open(&me()).unwrap();
+    let keyring = key_files[0].open(&me()).unwrap();
     key_files.extend(clear_files(&clear));
     key_files.extend(locked_files(&key));
     Vectors {
@@ -89,7 +89,7 @@ fn nothing() -> KeyFileCase {
 }
 
 fn with_facts(mut case: KeyFileCase) -> KeyFileCase {
-    let (_dir, keyring) = case.open(&me()).unwrap();
+    let keyring = case.open(&me()).unwrap();
     (case.epoch, case.dek_ids, case.attachments, case.keyspaces) = case.facts(&keyring);
     case
 }
