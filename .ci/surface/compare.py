@@ -85,6 +85,9 @@ def main() -> None:
                 [*breaks, "a released API may only grow: add, and deprecate the old"]
             )
         )
+    # So that a new `Clone` on a key type shows in review.
+    for fact in sorted(set(now).difference(*releases.values())):
+        print(f"new: {fact}")
     for release, facts in releases.items():
         print(
             f"all {len(facts)} facts of the API of {release} hold; {len(now) - len(facts)} are new"

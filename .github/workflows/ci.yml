@@ -25,7 +25,7 @@ jobs:
       matrix:
         stages:
           - format dependencies
-          - lint providers api
+          - lint workspaces providers api
           - test databases docs root model live nemesis
           - servers
           - fuzz
@@ -49,10 +49,11 @@ jobs:
           - system docker nemesis manual
           - kernels valgrind
           - rustcrypto
-          - listing
+          - docsrs
           - openraft10
           - features
           - msrv minimal semver targets
+          - windows
           - aarch64
           - s390x
           - ifma
@@ -90,14 +91,3 @@ jobs:
       - uses: actions/checkout@v6
       - run: rustup toolchain install --profile minimal 1.95.0
       - run: cargo +1.95.0 ${{ matrix.command }} --locked -p nodeseal --lib
-
-  history:
-    if: github.event_name == 'pull_request'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 10
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          fetch-depth: 0
-          ref: ${{ github.event.pull_request.head.sha }}
-      - run: .ci/history "origin/$GITHUB_BASE_REF"
