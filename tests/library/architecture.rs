@@ -182,7 +182,9 @@ fn the_inventory_of_unsafe_code_is_exact() {
 #[test]
 fn public_type_names_are_unique() {
     let mut seen = BTreeMap::new();
-    for (module, text) in code(root()) {
+    // That file takes the place of another, so no build has both.
+    for (module, text) in code(root()).into_iter().filter(|(module, _)| module != "fs::unsupported")
+    {
         for line in text.lines() {
             let words: Vec<_> = line.trim_start().split(|c| !is_word(c)).collect();
             // The name is empty where a macro supplies it.
