@@ -1,4 +1,5 @@
 //! Opens the key file that release 964e6d2f stored with a provider.
+#![expect(clippy::missing_panics_doc, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;
