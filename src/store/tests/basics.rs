@@ -265,8 +265,8 @@ fn readers_see_what_several_writers_have_written() {
         });
     });
     let stats = store.stats();
-    // Some more say that a segment counts no more in which there were votes alone.
-    assert!((300..400).contains(&stats.changes), "{}", stats.changes);
+    // One more change unlists each segment that holds only votes. If they come last, each vote fills a segment.
+    assert!((300..=500).contains(&stats.changes), "{}", stats.changes);
     let dek = keyring.status().deks[0].id;
     assert_eq!(stats.deks[&dek].records_sealed, 100);
     drop((store, keyring));
