@@ -204,7 +204,8 @@ fn the_search_finds_keys_on_the_heap_on_the_stack_and_in_a_freed_slot() {
 fn the_search_finds_a_subkey() {
     let careless = |_: &Path| {
         let key = random::key().unwrap();
-        secretbox::seal(key.expose(), &[7; 24], &mut []);
+        // The tag of an empty message is half of the one-time key, which the search would find.
+        secretbox::seal(key.expose(), &[7; 24], &mut [7]);
         secretbox::derive(key.expose(), &[7; 16], Box::leak(Box::default()));
     };
     let Some(searched) = Searched::start(careless) else { return };
