@@ -32,7 +32,9 @@ pub(crate) fn terminal() -> Option<&'static Path> {
     if io::stdin().is_terminal() {
         return Some(Path::new("-"));
     }
-    let in_foreground = rustix::termios::tcgetpgrp(io::stderr()) == Ok(rustix::process::getpgrp());
+    // The id is 0 if the group's leader is outside our PID namespace, which rustix's `getpgrp` cannot represent.
+    let group = rustix::process::Pid::from_raw(nix::unistd::getpgrp().as_raw());
+    let in_foreground = group.is_some() && rustix::termios::tcgetpgrp(io::stderr()).ok() == group;
     (IS_USED_UP.load(Relaxed) && in_foreground).then_some(Path::new("/dev/tty"))
 }
 

@@ -1,4 +1,4 @@
-//! Root keeps out of a user's store, and an owner that a user namespace does not map is no obstacle.
+//! Root keeps out of a user's store, and an id that a namespace does not map is no obstacle.
 
 use nodeseal_testkit::tmpfs::files;
 
@@ -47,4 +47,12 @@ fn a_store_works_in_a_directory_whose_owner_is_not_mapped() {
             assert_eq!(code(&done), 0, "{owner}: {line}: {}", text(&done.stderr));
         }
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_store_works_if_the_process_group_is_outside_the_namespace() {
+    nodeseal_testkit::needs::root();
+    let done = Place::open().under("unshare --pid --fork", "secret ls");
+    assert_eq!(code(&done), 0, "{}", text(&done.stderr));
 }
