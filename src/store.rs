@@ -188,8 +188,10 @@ struct Inner {
     streams: Streams,
     segment_size: u64,
     corruptions: Vec<Corruption>,
-    /// This opening needed an override.
-    has_new_loss: bool,
+    /// The overrides that this opening needed to read the log.
+    needed: accept::Accepted,
+    /// This opening has found a loss whose time is not in the log.
+    is_unstamped: AtomicBool,
     opened_at: crate::time::Time,
     /// Held by everything that syncs a segment.
     synced: Mutex<Synced>,

@@ -1,6 +1,9 @@
 //! The time of a store's last loss. A backup from before it may hold what the store lacks, however far that has come
 //! since. Sequence numbers and indices cannot show this, because they are used again.
 
+use std::sync::atomic::Ordering;
+
+use super::accept::{Accept, Accepted};
 use super::{Change, Inner, Store};
 use crate::crypto::sha256;
 use crate::error::{Error, Misuse, Result};
@@ -33,27 +36,28 @@ impl Change {
 impl Store {
     pub(crate) fn last_loss(&self) -> LastLoss {
         let stamp = self.meta(LOST_AT).and_then(|it| it.expose().try_into().ok());
-        let is_unstamped = self.inner.has_new_loss && self.inner.next.is_none()
+        let is_unstamped = self.inner.is_unstamped.load(Ordering::Acquire)
             || stamp.is_none() && !self.accepted().is_empty();
-        LastLoss(if is_unstamped {
-            Some(self.inner.opened_at.nanos())
-        } else {
-            stamp.map(u64::from_le_bytes)
-        })
+        let unstamped = is_unstamped.then(|| self.inner.opened_at.nanos());
+        LastLoss(unstamped.max(stamp.map(u64::from_le_bytes)))
     }
 }
 
 impl Inner {
     /// Stamps the loss that an opening has accepted, or one that has no stamp yet. If it is `unsaved`, a state is
     /// written even without room for the stamp.
-    pub(super) fn record_loss(&self, unsaved: bool) -> Result<()> {
+    pub(super) fn record_loss(&self, needed: Accepted, unsaved: bool) -> Result<()> {
+        if self.next.is_none() {
+            self.is_unstamped.store(!needed.is_empty(), Ordering::Release);
+            return Ok(());
+        }
         let seen = self.view.seen().clone();
         let is_due = !seen.accepted.is_empty() && !seen.meta.contains_key(LOST_AT);
         // Accepted corruption is found again at every opening, and is a new loss only in another place.
         let places: Vec<_> = self.corruptions.iter().map(|it| it.location.to_string()).collect();
         let places = sha256::digest(&[places.concat().as_bytes()]);
         let is_known = seen.meta.get(CORRUPTED).is_some_and(|it| it.expose() == places);
-        let is_new = self.has_new_loss && (self.corruptions.is_empty() || !is_known);
+        let is_new = needed.iter().any(|one| one != Accept::Corruption || !is_known);
         if !(unsaved || is_new || is_due) {
             return Ok(());
         }
@@ -64,10 +68,27 @@ impl Inner {
         let mut change = Change::new();
         change.stamp_loss().put_meta(CORRUPTED, &places).urgent();
         let sequence = match self.write(change, None) {
-            Err(error) if lacks_room(&error) && unsaved => self.write(Change::new(), None)?,
-            Err(error) if lacks_room(&error) => return Ok(()),
+            Err(error) if lacks_room(&error) => {
+                self.is_unstamped.store(true, Ordering::Release);
+                if !unsaved {
+                    return Ok(());
+                }
+                self.write(Change::new(), None)?
+            }
             written => written?,
         };
         self.sync_keeping(sequence).map(drop)
+    }
+
+    /// Tries again to stamp a loss for which there was no room. The next change may remove all other traces of it.
+    pub(super) fn stamp_if_due(&self) {
+        if self.is_unstamped.load(Ordering::Acquire) {
+            let mut change = Change::new();
+            change.stamp_loss();
+            // A failure must not hold up that change, which may make room or revoke a key.
+            if self.write_alone(change, None).is_ok() {
+                self.is_unstamped.store(false, Ordering::Release);
+            }
+        }
     }
 }

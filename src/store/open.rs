@@ -130,7 +130,7 @@ impl Store {
     pub(super) fn opened(inner: Inner, verify: Verify<'_>, options: &Options<'_>) -> Result<Self> {
         inner.mend_snapshot(!options.read_only && options.accept.is_empty())?;
         let mut store = Self { inner: Arc::new(inner) };
-        let mut needed = store.inner.view.seen().accepted;
+        let mut needed = store.inner.needed;
         match store.check_snapshot(verify.is_some()) {
             Err(error) if options.accept.has(Accept::Snapshot) && is_lost(&error) => {
                 needed.add(Accept::Snapshot);
@@ -214,7 +214,8 @@ impl Inner {
             beside,
             process: Process::current(),
             corruptions: found.corruptions,
-            has_new_loss: !needed.is_empty(),
+            needed,
+            is_unstamped: AtomicBool::new(false),
             opened_at: Time::now(),
             synced: Mutex::new(synced),
             view: View::of(&writer),
@@ -251,7 +252,7 @@ impl Inner {
             self.view.show(&writer, false, false);
             writer.unsaved || writer.extra.accepted != before
         };
-        if self.next.is_some() { self.record_loss(unsaved) } else { Ok(()) }
+        self.record_loss(needed, unsaved)
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) fn open(
     }
     let lenient = Arc::new(Lenient::new(fs));
     let opened = open_on((Arc::clone(&lenient) as _, dir), keyring, options);
-    let is_whole = opened.as_ref().is_ok_and(|store| !store.inner.has_new_loss);
+    let is_whole = opened.as_ref().is_ok_and(|store| store.inner.needed.is_empty());
     let mut store = lenient.obstacle().filter(|_| !is_whole).map_or(opened, Err)?;
     if let Some(inner) = Arc::get_mut(&mut store.inner) {
         let named =

@@ -33,6 +33,7 @@ mod installs;
 mod interleaved;
 mod keyspaces;
 mod limits;
+mod losses;
 mod merging;
 mod mixed;
 mod model;

@@ -105,6 +105,11 @@ impl Store {
 
 impl Inner {
     pub(super) fn write(&self, change: Change, snapshot: Option<Installed>) -> Result<u64> {
+        self.stamp_if_due();
+        self.write_alone(change, snapshot)
+    }
+
+    pub(super) fn write_alone(&self, change: Change, snapshot: Option<Installed>) -> Result<u64> {
         self.writable()?;
         self.outdate_copies(snapshot.is_none() && at_most_purges(&change))?;
         let mut rolled = false;

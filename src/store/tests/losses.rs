@@ -1,0 +1,86 @@
+//! The time of the last loss, which decides whether a backup is kept.
+
+use super::faulty::{FULL, Faulty};
+use super::*;
+use crate::store::high_water::HighWater;
+use crate::time::Time;
+
+/// Returns a disk whose store has lost its snapshot at `index`.
+fn lose_snapshot(disk: &SimFs, store: &Store, index: u64) -> Faulty {
+    let at = id(index, 1);
+    store.install(take_snapshot(store, at, b"state"), change(|c| c.purge(at))).unwrap();
+    let disk = disk.after_kill();
+    disk.paths()
+        .iter()
+        .filter(|path| names::is_snapshot(path))
+        .for_each(|path| disk.remove(path).unwrap());
+    Faulty::new(&disk)
+}
+
+#[test]
+fn a_second_loss_of_the_same_kind_gets_its_own_time() {
+    let (mut disk, _keyring, mut store) = fresh();
+    for index in [4, 5] {
+        let (fs, before) = (lose_snapshot(&disk, &store, index), Time::now());
+        assert!(!store.last_loss().follows(before));
+        (store, disk) = (fs.open(options().accept(Accept::Snapshot)).unwrap(), fs.disk);
+        assert!(store.last_loss().follows(before));
+    }
+    assert!(store.last_loss().follows(Time::from_nanos(u64::MAX)), "the clock was set back");
+    // An earlier release accepted losses without a stamp.
+    store.apply(change(|c| c.remove_meta("last-loss-time"))).unwrap();
+    assert!(store.last_loss().follows(Time::default()));
+}
+
+#[test]
+fn corruption_is_a_new_loss_only_in_a_new_place() {
+    // Every opening finds the first kind, and only a verification the second.
+    let kinds: [fn(&mut Vec<u8>); 2] =
+        [|bytes| bytes.truncate(1000), |bytes| bytes[1000..1008].fill(0xff)];
+    for damage in kinds {
+        let (disk, keyring, store) = fresh();
+        (1..=60).for_each(|index| store.apply(entries([index], 1)).unwrap());
+        drop(store);
+        for (segment, is_new) in [(1, true), (1, false), (3, true)] {
+            let (path, before) = (&segments(&disk)[segment], Time::now());
+            let mut bytes = disk.read_file(path).unwrap();
+            damage(&mut bytes);
+            disk.write_file(path, &bytes).unwrap();
+            let accepting = options().accept(Accept::Corruption).verify(|_| {});
+            let store = Store::open(place(&disk), &keyring, accepting).unwrap();
+            assert_eq!(store.last_loss().follows(before), is_new, "{segment}");
+        }
+    }
+}
+
+#[test]
+fn known_corruption_hides_no_other_loss() {
+    let (disk, keyring, store) = fresh();
+    (1..=60).for_each(|index| store.apply(entries([index], 1)).unwrap());
+    drop(store);
+    disk.remove(&segments(&disk)[1]).unwrap();
+    for _ in 0..2 {
+        let before = Time::now();
+        disk.remove(&HighWater::path(Path::new("/raft"))).unwrap();
+        let accepting = options().accept(Accept::Corruption).accept(Accept::HighWater);
+        assert!(
+            Store::open(place(&disk), &keyring, accepting).unwrap().last_loss().follows(before)
+        );
+    }
+}
+
+#[test]
+fn a_loss_on_a_full_disk_counts_at_once_and_is_stamped_before_the_next_change() {
+    let (disk, _keyring, store) = fresh();
+    let first = lose_snapshot(&disk, &store, 4);
+    let store = first.open(options().accept(Accept::Snapshot)).unwrap();
+    let (fs, before) = (lose_snapshot(&first.disk, &store, 5), Time::now());
+    fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
+    let store = fs.open(options().accept(Accept::Snapshot)).unwrap();
+    assert!(store.last_loss().follows(before));
+
+    fs.rule(|_, _| None);
+    store.install(take_snapshot(&store, id(6, 1), b""), change(|c| c.purge(id(6, 1)))).unwrap();
+    let disk = fs.disk.after_power_cut(crate::fs::Loss::Dropped, 0);
+    assert!(reopen(&disk).unwrap().1.last_loss().follows(before));
+}
