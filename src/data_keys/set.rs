@@ -282,3 +282,22 @@ impl Set {
 
 const EXHAUSTED: Misuse =
     Misuse::OutOfBounds("the keys have had as many changes as they can count");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_set_has_room_for_leaks_and_is_still_read() {
+        let fresh = Fresh::draw().unwrap();
+        let mut set = Set::first(Kind::Keys, [0; 16], 0, &fresh);
+        assert_eq!((0..9000).take_while(|_| set.rotate(&fresh).is_ok()).count(), 8191);
+        assert_eq!((1..300).take_while(|leaks| set.leak(*leaks, &fresh).is_ok()).count(), 256);
+        let mut bytes = SecretBytes::from(&[1][..]);
+        set.put(&mut bytes);
+        let read = crate::wire::decode_with("a set", 1, bytes.expose(), |input| {
+            Set::get(set.stamp, input)
+        });
+        assert_eq!(read.unwrap().active().id(), set.active().id());
+    }
+}

@@ -1,8 +1,9 @@
 //! DEKs that are stored in the caller's database, and the plaintext that passes through them.
 
 use base64ct::{Base64, Base64Unpadded, Encoding};
-use nodeseal::data_keys::KeyChange;
+use nodeseal::data_keys::{KeyChange, RowChange, SharedKeys, StartOptions, block_on};
 use nodeseal::{DataKeys, UnlockKey};
+use nodeseal_testkit::database::Memory;
 
 use super::by_hand::{fact, hkdf, open};
 use super::watch::wiped;
@@ -49,5 +50,28 @@ fn data_keys_through_their_life() {
         let whole = entry.clone();
         entry.pop();
         keys.open_entries("raft@m1", [(1, whole), (1, entry)]).unwrap_err();
+    });
+}
+
+#[test]
+fn pages_and_changes_of_rows_that_are_not_sealed_yet() {
+    let start = |db: &Memory| {
+        let options = StartOptions::new("prod").key(UnlockKey::generate().unwrap());
+        block_on(SharedKeys::start(db.clone(), options))
+    };
+    let db = Memory::default();
+    let keys = start(&db).unwrap();
+    block_on(keys.put("secrets", "sealed", b"")).unwrap();
+    db.rows().insert(("secrets".into(), "plain".into()), PLAIN.into());
+    wiped("rows", &[("plaintext", PLAIN)], || {
+        block_on(keys.duties()).unwrap();
+        // Without the keys, a start gives up in the middle of a page.
+        db.rows().retain(|(label, _), _| label == "secrets");
+        start(&db).unwrap_err();
+        drop(std::hint::black_box(RowChange {
+            id: Vec::new(),
+            old: Some(PLAIN.into()),
+            new: None,
+        }));
     });
 }

@@ -131,3 +131,15 @@ fn each_place_reports_its_own_copy() {
     refused!(destroy_after(&[], &[&snapshot]), DataKeys(InUse { name, .. }) if name == "state@b");
     destroy_after(&[], &[]).unwrap();
 }
+
+#[test]
+fn no_damaged_count_is_merged() {
+    let node = Node::new(&["a"]);
+    let row = node.keys.seal("a", "r", b"v").unwrap();
+    assert!(nodeseal::DataKeys::is_sealed(&row));
+    let bytes = node.census(&[("a", &[&row])]).to_bytes();
+    for at in 0..bytes.len() {
+        let error = node.census(&[]).merge(&flipped(&bytes, at)).unwrap_err();
+        assert_eq!(error.kind(), nodeseal::ErrorKind::Corrupted);
+    }
+}

@@ -190,3 +190,10 @@ fn a_stream_fails_although_the_caller_stops_early_or_ignores_errors() {
     refused!(KEYS.seal_stream("state@a", &mut partial, fails), Stream(_));
     refused!(read(&partial), Corrupted { .. });
 }
+
+#[test]
+fn a_row_with_the_longest_name_opens() {
+    let (node, row) = (Node::new(&["t"]), vec![b'r'; 64 << 10]);
+    let sealed = node.keys.seal("t", &row, b"v").unwrap();
+    assert_eq!(node.keys.open("t", &row, &sealed).unwrap().expose(), b"v");
+}

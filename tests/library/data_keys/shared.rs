@@ -4,7 +4,9 @@ mod conformance;
 mod destroying;
 mod interrupted;
 mod mistakes;
+mod races;
 mod replicated;
+mod restored;
 mod starting;
 mod unlocking;
 

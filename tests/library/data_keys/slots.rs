@@ -236,3 +236,15 @@ fn the_status_lists_dropped_slots_that_a_restore_brought_back() {
     assert_eq!(returned(&node.stored), []);
     assert_eq!(unlock(&backup).status().returned, []);
 }
+
+#[test]
+fn only_the_named_slot_is_removed() {
+    let mut node = Node::new(&[]);
+    set_provider(&mut node, "kms", 7).unwrap();
+    set_provider(&mut node, "tpm", 8).unwrap();
+    node.keys = unlock(&node.stored);
+    let slots = node.keys.status().slots;
+    node.change(KeyChange::RemoveSlot(&slots[1]));
+    assert!(by_provider(&node, "kms", 7).is_err());
+    by_provider(&node, "tpm", 8).unwrap();
+}

@@ -134,3 +134,23 @@ fn a_place_needs_its_own_census() {
     refused!(destroy(&census(&[&entry])), DataKeys(InUse { .. }));
     assert_eq!(destroy(&census(&[])).unwrap(), 1);
 }
+
+#[test]
+fn a_row_whose_head_is_damaged_holds_it_off() {
+    let (db, keys) = filled();
+    let old = row(&db, "secrets", "0");
+    retire(&keys);
+    set(&db, "secrets", "0", &flipped(&old, 0));
+    assert_eq!(ok(keys.duties())[0], DatabaseDuty::Unreadable("secrets".into(), 1));
+    refused!(block_on(keys.destroy(&[NOW])), DataKeys(Strays { count: 1, .. }));
+}
+
+#[test]
+fn rows_under_a_retired_dek_are_a_duty_beside_places_and_disabled_deks() {
+    let keys = start(&Memory::default(), options(1));
+    retire(&keys);
+    ok(keys.put("secrets", "a", b""));
+    ok(keys.change(KeyChange::Declare(&["raft@m1"])));
+    ok(keys.change(KeyChange::Rotate));
+    assert!(ok(keys.duties()).contains(&DatabaseDuty::Maintain));
+}

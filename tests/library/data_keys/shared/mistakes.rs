@@ -1,5 +1,7 @@
 //! Repairs and rescues.
 
+use nodeseal::data_keys::{DatabaseResult, GuardedWrite};
+
 use super::super::unlock;
 use super::*;
 
@@ -165,4 +167,59 @@ fn no_duty_gives_up_the_rows_that_a_repair_saves() {
     retire(&keys);
     set(&db, KEYS, "", &stored);
     assert_eq!(ok(keys.duties()), [DatabaseDuty::Repair]);
+}
+
+#[test]
+fn a_node_does_not_write_under_damaged_keys_whose_stamp_is_whole() {
+    let (db, keys) = filled();
+    set(&db, KEYS, "", &row(&db, KEYS, "")[..255]);
+    refused!(block_on(keys.put("secrets", "0", b"lost")), DataKeys(NeedsRepair));
+}
+
+#[test]
+fn a_node_that_was_not_told_of_tenants_still_rotates_them() {
+    let (db, _) = filled();
+    let before = backup(&db);
+    retire(&start(&db, StartOptions::new("prod").key(key(1)).max_age(Duration::ZERO)));
+    assert_eq!(opened(&db, &before, 1), 0);
+    assert_whole(&db, 1);
+}
+
+/// A database whose policy shows the caller only secrets, and no keys.
+#[derive(Clone)]
+struct Filtered(Memory);
+
+impl Database for Filtered {
+    fn labels(&self) -> Vec<String> {
+        self.0.labels()
+    }
+
+    async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        Ok(self.0.get(label, id).await?.filter(|_| label == "secrets"))
+    }
+
+    async fn get_unfiltered(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
+        self.0.get(label, id).await
+    }
+
+    async fn page(
+        &self,
+        label: &str,
+        after: Option<&[u8]>,
+    ) -> DatabaseResult<Vec<(Vec<u8>, Vec<u8>)>> {
+        self.0.page(label, after).await
+    }
+
+    async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        self.0.write(write).await
+    }
+}
+
+#[test]
+fn a_caller_has_no_access_to_a_tenant_that_its_policy_hides() {
+    let (db, keys) = filled();
+    let caller = start(&Filtered(db), options(1));
+    retire(&keys);
+    assert_eq!(ok(caller.get("secrets", "0")).unwrap().expose(), b"0");
+    refused!(block_on(caller.tenant("acme").get("secrets", "acme/0")), DataKeys(NoTenant));
 }

@@ -195,3 +195,21 @@ fn a_tenant_rotates_although_a_released_program_has_resealed_its_row() {
     assert_eq!(ok(keys.maintain()).replaced, 9);
     assert_eq!(opened(&db, &before, 1), 0);
 }
+
+#[test]
+fn a_node_replaces_its_own_provider() {
+    let (db, keys) = filled();
+    ok(keys.set_provider("kms", Arc::new(Token(7)), WITHIN));
+    let node = start(&db, StartOptions::new("prod").provider("kms", Arc::new(Token(7)), WITHIN));
+    ok(node.set_provider("kms", Arc::new(Token(8)), WITHIN));
+    put(&node).unwrap();
+}
+
+#[test]
+fn a_node_without_a_passphrase_does_not_keep_the_one_that_it_sets() {
+    let (db, keys) = filled();
+    let phrase = Passphrase::new(b"correct horse"[..].into()).unwrap();
+    ok(keys.change(KeyChange::SetPassphrase(&phrase, Costs::FLOOR)));
+    change_by_hand(&db, KeyChange::Leaked(&key(2)));
+    refused!(put(&keys), DataKeys(NewUnlockKey));
+}
