@@ -177,3 +177,6 @@ fn unseen(ledger: &Ledger<'_>, audit: &Path) -> Vec<String> {
     }
     unseen
 }
+
+#[cfg(test)]
+mod tests;

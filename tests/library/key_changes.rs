@@ -286,6 +286,7 @@ fn a_first_lock_whose_key_may_be_lost_is_confirmed_or_replaced() {
             Replica::open_to_replace_lock(store, audit)
         });
         assert_eq!(node.refused(&KeyIntent::rotate(&second)), KeyRefusal::Unfinished);
+        node.replica.follow_lock().unwrap();
         assert!(!node.replica.maintenance_is_due(true) && !node.stolen(None).is_empty());
         node.change(&if is_lost { KeyIntent::lock(&second) } else { KeyIntent::confirm(&first) });
         assert_eq!(node.opens([&first, &second]), [!is_lost, is_lost]);
@@ -377,4 +378,15 @@ fn a_slot_leak_is_not_done_while_the_slot_opens_the_new_keys() {
     assert_eq!(slot_leak(&new), Err(KeyRefusal::KeyInUse));
     assert_eq!((slot_leak(&third), slot_leak(&third)), (Ok(()), Ok(())));
     assert_eq!(node.stolen(Some(&own)), []);
+}
+
+#[test]
+fn a_leak_that_lost_the_race_to_another_is_declared_after_it() {
+    let [first, own, other, later] = keys();
+    let (node, intent) = (Node::new(Some(&first)), KeyIntent::leak(&own));
+    assert!(matches!(node.step(&intent), KeyStep::Propose(_)));
+    node.change(&KeyIntent::leak(&other));
+    node.change(&KeyIntent::rotate(&later));
+    node.change(&intent);
+    assert_eq!(node.opens([&own, &other, &later]), [true, false, false]);
 }

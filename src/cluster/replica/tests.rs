@@ -82,6 +82,12 @@ fn open(disk: &SimFs) -> Result<Replica> {
     on(disk, Store::open(at(disk, "/log"), &keyring, options())?)
 }
 
+/// Returns the state after a request that reaches no log, audit file or key file.
+fn after(mut state: Cluster, request: Request) -> Cluster {
+    state.apply(state.applied() + 1, Command::new(Time::now(), "", request)).result.unwrap();
+    state
+}
+
 fn secret(name: &str) -> SecretId {
     SecretId::new(name).unwrap()
 }

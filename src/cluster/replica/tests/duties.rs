@@ -6,6 +6,9 @@ use crate::grant::NodeKey;
 use crate::key::RecoveryKey;
 use crate::store::Change;
 
+mod causes;
+mod joining;
+
 fn record<L>(replica: &Replica<L>) -> Arc<LockRecord> {
     Arc::clone(replica.view().lock_record().unwrap())
 }
@@ -22,6 +25,11 @@ fn rotate(replica: &Replica, byte: u8) {
 fn leak(replica: &Replica, byte: u8) {
     let record = record(replica).with_key(&key(byte)).unwrap().with_leak();
     change(replica, Request::replace_unlock_key(record));
+}
+
+fn enroll(replica: &Replica) {
+    let card = RecoveryKey::generate().unwrap().card();
+    change(replica, replica.view().set_recovery(Some(&card)).unwrap());
 }
 
 fn duties(replica: &Replica) -> Vec<Duty> {
@@ -88,8 +96,7 @@ fn leaked_cards_and_unlock_keys_are_remembered_beyond_a_snapshot() {
 #[test]
 fn a_manager_that_joins_after_a_leak_replaces_what_the_recovery_key_has_opened() {
     let replica = create(&SimFs::new(), Protector::unlock_key(&key(1))).unwrap();
-    let card = RecoveryKey::generate().unwrap().card();
-    change(&replica, replica.view().set_recovery(Some(&card)).unwrap());
+    enroll(&replica);
     leak(&replica, 2);
     rotate(&replica, 3);
     let (lock, exposed) = (record(&replica), replica.view().encode());

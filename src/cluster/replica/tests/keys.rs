@@ -165,3 +165,17 @@ fn a_leak_that_is_applied_beside_maintenance_is_not_declared_again() {
     replica.propose("alice", Request::replace_unlock_key(leak)).unwrap().result.unwrap();
     assert!(replica.to_join(&view).unwrap().is_none());
 }
+
+#[test]
+#[cfg(feature = "upgrade")]
+fn an_earlier_releases_outdated_resealing_replaces_no_payload() {
+    let replica = create(&SimFs::new(), Protector::none()).unwrap();
+    add(&replica, "a").unwrap();
+    let mut state = after(replica.view(), replica.view().new_payload_key(false).unwrap());
+    let other =
+        state.payload_key().unwrap().create_secret(NewSecret::new(secret("a"), "a"), b"other");
+    let Request::CreateSecret { payload, .. } = other.unwrap() else { panic!("another request") };
+    let outdated = crate::cluster::Adopted::Reseal(vec![((secret("a"), 1), 0, payload)]);
+    state.adopt((state.applied() + 1, Time::now(), String::new()), Ok(outdated)).result.unwrap();
+    assert_eq!(state.payload_keys().len(), 2, "the first key still has its payload");
+}

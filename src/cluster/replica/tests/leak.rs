@@ -8,6 +8,8 @@ use super::*;
 use crate::audit::{Action, Event, Sink};
 use crate::cluster::{Leak, LeakFinding};
 
+mod evidence;
+
 #[expect(clippy::unwrap_in_result, reason = "only the disk may fail")]
 fn propose(replica: &Replica, next: impl FnOnce(&LockRecord) -> Result<LockRecord>) -> Result<()> {
     let record = next(replica.view().lock_record().unwrap()).unwrap();

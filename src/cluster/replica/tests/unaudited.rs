@@ -26,6 +26,7 @@ fn an_audit_file_that_does_not_open_blocks_neither_a_revocation_nor_a_leak() {
         let whole = std::fs::read(&audit).unwrap();
         crate::fs::replace(&RealFs, &audit, b"junk\n").unwrap();
         Replica::open(store(1).unwrap(), &audit).unwrap_err();
+        let (_, anchor) = Replica::audit_key(&store(1).unwrap()).unwrap();
 
         let (replica, failed) =
             Replica::open_to_withdraw(store(1).unwrap(), &audit, false).unwrap();
@@ -35,6 +36,7 @@ fn an_audit_file_that_does_not_open_blocks_neither_a_revocation_nor_a_leak() {
             replica.propose("alice", request).unwrap().result.unwrap();
         }
         replica.maintain().unwrap();
+        assert_eq!(Replica::audit_key(replica.store()).unwrap().1, anchor);
         assert_eq!(replica.duties(replica.store()).first(), Some(&Duty::RepairAudit));
         drop(replica);
         assert!(matches!(store(1), Err(Error::WrongKey)));
