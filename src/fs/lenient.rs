@@ -194,3 +194,57 @@ impl File for LenientFile {
         Err(ReadOnlyFilesystem.into())
     }
 }
+
+#[cfg(test)]
+#[cfg(unix)]
+mod tests {
+    use super::*;
+
+    /// Three blocks of sevens, of which the device cannot read the second.
+    #[derive(Debug)]
+    struct Scratched;
+
+    impl File for Scratched {
+        fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+            if offset < 2 * BLOCK && offset + wide(buf.len()) > BLOCK {
+                return Err(io::Error::from_raw_os_error(libc::EIO));
+            }
+            buf.fill(7);
+            Ok(buf.len())
+        }
+
+        fn id(&self) -> io::Result<Option<FileId>> {
+            Ok(None)
+        }
+
+        fn len(&self) -> io::Result<u64> {
+            Ok(3 * BLOCK)
+        }
+
+        fn write_all_at(&self, _: &[u8], _: u64) -> io::Result<()> {
+            Err(Unsupported.into())
+        }
+
+        fn set_len(&self, _: u64) -> io::Result<()> {
+            Err(Unsupported.into())
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            Err(Unsupported.into())
+        }
+    }
+
+    #[test]
+    fn a_bad_block_costs_no_byte_of_its_neighbors() {
+        let file = LenientFile {
+            file: Box::new(Scratched),
+            path: PathBuf::new(),
+            failures: Failures::default(),
+        };
+        let (mut bytes, mut at) = ([7; 3 * 4096], 100);
+        while at < bytes.len() {
+            at += file.read_at(&mut bytes[at..], wide(at)).unwrap();
+        }
+        assert!(bytes[..] == [[7; 4096], [0; 4096], [7; 4096]].concat());
+    }
+}

@@ -204,6 +204,8 @@ fn a_child_cannot_change_a_key_file_that_it_unlocked() {
     else {
         panic!("not locked")
     };
+    // Unlocking would write it again.
+    fs::remove_file(dir.path().join("keys/node.keys.spare")).unwrap();
     // As the child reads it from its terminal.
     let text = unlock.to_text();
     let locked = child_leaves(dir.path(), locked, |locked| {

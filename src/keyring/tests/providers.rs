@@ -85,3 +85,17 @@ fn each_kind_of_slot_is_counted_and_reported_by_itself() {
     let unlock = [SlotKind::UnlockKey, SlotKind::PendingUnlockKey];
     assert_eq!(kinds, [unlock, [SlotKind::Provider, SlotKind::OwnRecoveryKey]].concat());
 }
+
+#[test]
+fn a_provider_is_not_enrolled_again_beside_a_newer_spare() {
+    let (disk, keyring) = locked();
+    add(&keyring, "tpm", 0).unwrap();
+    let [older, newer] = [(); 2].map(|()| {
+        let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+        bytes(&disk)
+    });
+    drop(keyring);
+    disk.write_file(Path::new(FILE), &older).unwrap();
+    drop(unlock_by(&disk, "tpm"));
+    assert!(disk.read_file(Path::new(SPARE)) == Some(newer));
+}

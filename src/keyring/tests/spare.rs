@@ -178,6 +178,9 @@ fn an_older_spare_heals_nothing_and_is_replaced() {
     let newer = bytes(&disk);
     // As a release without a spare leaves it.
     overwrite(&disk, SPARE, &older);
+    assert_eq!(Keyring::newer_spare(place(&disk)), None);
+    overwrite(&disk, FILE, &newer[..newer.len() - 100]);
+    assert!(matches!(unlock(&disk, &key(1)), Err(Error::Corrupted { .. })));
     let mut damaged = newer.clone();
     damaged[newer.len() / 2] ^= 1;
     overwrite(&disk, FILE, &damaged);
@@ -223,4 +226,25 @@ fn a_key_file_that_the_device_cannot_read_is_damaged() {
     assert!(crate::keyring::spare::is_damage(&failed("read", libc::EIO)));
     assert!(crate::keyring::spare::is_damage(&failed("read", libc::EUCLEAN)));
     assert!(!crate::keyring::spare::is_damage(&failed("open", libc::EMFILE)));
+}
+
+#[test]
+fn a_spare_of_the_same_epoch_with_other_keys_is_kept() {
+    let (base, _keyring) = locked();
+    let [disk, other] = [(); 2].map(|()| {
+        let disk = base.after_kill();
+        let _ = unlock(&disk, &key(1)).unwrap().rotate_dek(Reason::Requested).unwrap();
+        disk
+    });
+    let own = spare(&disk);
+    overwrite(&disk, FILE, &bytes(&other));
+    drop(unlock(&disk, &key(1)).unwrap());
+    assert!(spare(&disk) == own);
+}
+
+#[test]
+fn a_key_file_that_cannot_be_opened_is_not_taken_for_absent() {
+    let (disk, _keyring) = locked();
+    disk.fail_at(0, std::io::ErrorKind::PermissionDenied);
+    assert!(matches!(place(&disk).check_absent(FILE.into()), Err(Error::Io { .. })));
 }

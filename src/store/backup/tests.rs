@@ -11,6 +11,7 @@ use crate::keyring::Location;
 use crate::seal::{Era, LogId};
 use crate::store::{Accept, Change, Options};
 
+mod edges;
 mod faults;
 mod keys;
 mod live;

@@ -1,6 +1,6 @@
 //! A store survives damage to either copy of its snapshot.
 
-use super::faulty::{BROKEN, Faulty};
+use super::faulty::{BROKEN, Faulty, io_kind};
 use super::*;
 use crate::fs::Loss;
 
@@ -224,4 +224,53 @@ fn a_store_that_opted_out_gets_its_spare_when_it_opts_in() {
     assert_eq!(disk.read_file(&files(&store)[1]), None);
     drop(store);
     assert_both(&disk, &Store::open(place(&disk), &keyring, options()).unwrap());
+}
+
+#[test]
+fn a_spare_gets_its_name_only_when_it_is_whole() {
+    let (fs, _keyring, store) = full();
+    store.apply(entries(5..=200, 1)).unwrap();
+    fs.make_room();
+    assert!(store.inner.begin_spare());
+    assert_eq!(store.inner.advance_spare(1).unwrap().0, 64 << 10);
+    assert_eq!(fs.disk.read_file(&files(&store)[1]), None);
+    assert_eq!(store.inner.advance_spare(1).unwrap().1, 0);
+    assert_both(&fs.disk, &store);
+}
+
+#[test]
+fn a_spare_that_may_not_be_read_is_not_reported_as_lost() {
+    let (fs, _keyring, store) = full();
+    damage(&fs.disk, &files(&store)[0], DAMAGE[0]);
+    let denied = io::ErrorKind::PermissionDenied;
+    fs.fail("open", ".spare", 0, denied);
+    let current = store.inner.current().unwrap().unwrap();
+    assert_eq!(io_kind(store.inner.choose(&current, None)), Some(denied));
+}
+
+#[test]
+fn no_part_of_a_damaged_snapshot_is_believed_after_a_leak() {
+    let (disk, keyring, store) = with_snapshot();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    files(&store).iter().for_each(|path| damage(&disk, path, DAMAGE[0]));
+    store.rotation().step().unwrap_err();
+    (0..2).for_each(|_| assert!(store.snapshot().is_err()));
+}
+
+#[test]
+fn a_store_that_opted_out_after_a_leak_still_reads_the_file_that_was_hashed() {
+    let (disk, keyring, store) = with_snapshot();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    damage(&disk, &files(&store)[0], DAMAGE[0]);
+    drop(store);
+    let store = Store::open(place(&disk), &keyring, options().snapshot_spare(false)).unwrap();
+    (0..2).for_each(|_| assert!(state(&store) == STATE));
+}
+
+#[test]
+fn a_salvage_of_a_whole_store_does_not_need_the_spare() {
+    let (disk, _keyring, _store) = with_snapshot();
+    let fs = Faulty::new(&disk.after_kill());
+    fs.rule(|_, path| path.ends_with(".spare").then_some(io::ErrorKind::PermissionDenied));
+    assert!(state(&fs.open(options().read_only().accept(Accept::Corruption)).unwrap()) == STATE);
 }

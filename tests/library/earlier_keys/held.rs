@@ -334,3 +334,12 @@ fn they_are_not_released_before_the_caller_has_swept() {
     assert!(matches!(keyring.release_earlier_deks(), Err(Error::Misuse(Misuse::State(_)))));
     assert_whole(&keyring, &dir);
 }
+
+#[test]
+fn a_conversion_does_not_overwrite_another_kept_file() {
+    let (temp, dir) = case("locked");
+    fs::copy(temp.path().join("clear/node.keys"), dir.join("node.keys.earlier")).unwrap();
+    let before = files(&dir);
+    assert!(matches!(with(&key(1)).run(&dir, &me()), Err(Error::Exists(_))));
+    assert!(files(&dir) == before);
+}

@@ -1,0 +1,48 @@
+//! The most that a backup holds, what it lacks, and the files beside it.
+
+use super::*;
+
+#[test]
+fn the_most_metadata_is_restored() {
+    let disk = SimFs::new();
+    let (store, mut change) = (create(&disk, Protector::none()), Change::new());
+    for n in 0..64 {
+        change.put_meta(&format!("{n:02}"), &[7; (16 << 10) - 2]);
+    }
+    store.apply(change).unwrap();
+    store.backup(PATH).unwrap();
+    let new = restore(open(&disk).unwrap().read_unlocked().unwrap(), Protector::none());
+    assert_eq!(new.meta("63").unwrap().expose(), [7; (16 << 10) - 2]);
+}
+
+#[test]
+fn entries_are_replayed_only_without_a_gap() {
+    let disk = SimFs::new();
+    let (store, mut change) = (create(&disk, Protector::none()), Change::new());
+    append(&store, (1..=5).map(|index| id(index, 1)), 20);
+    change.committed(id(5, 1)).purge(id(2, 1));
+    store.apply(change).unwrap();
+    store.backup(PATH).unwrap();
+    let mut backup = open(&disk).unwrap().read_unlocked().unwrap();
+    let replayed = [1, 2, 4].map(|after| {
+        let mut found = Vec::new();
+        let each = |index, _: &[u8]| {
+            found.push(index);
+            Ok(())
+        };
+        backup.entries(Some(after), each).ok().map(|()| found)
+    });
+    assert_eq!(replayed, [None, Some(vec![3, 4, 5]), Some(vec![5])]);
+}
+
+#[test]
+fn only_unfinished_backups_are_named_for_removal() {
+    let disk = SimFs::new();
+    let store = create(&disk, Protector::none());
+    for finished in ["/whole.tmp", "/other.0123abcd.tmp"] {
+        store.backup(finished).unwrap();
+    }
+    disk.write_file(Path::new("/notes.0123abcd.tmp"), b"no backup").unwrap();
+    let named = store.backup("/new.20260101.tmp").unwrap().temporary;
+    assert_eq!(named, [Path::new("/other.0123abcd.tmp")]);
+}
