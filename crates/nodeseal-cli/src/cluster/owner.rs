@@ -75,3 +75,28 @@ fn give(dir: &File, name: &str, (user, group): (u32, u32)) -> io::Result<()> {
     }
     entry.sync_all()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{chown, symlink};
+
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn no_link_and_no_file_of_a_third_user_is_given_away() {
+        nodeseal_testkit::needs::root();
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name| dir.path().join(name);
+        for name in ["one", "two", "third"] {
+            File::create(at(name)).unwrap();
+        }
+        symlink(at("one"), at("soft")).unwrap();
+        std::fs::hard_link(at("two"), at("hard")).unwrap();
+        chown(at("third"), Some(4321), None).unwrap();
+        for name in ["soft", "hard", "third"] {
+            give(&File::open(&dir).unwrap(), name, (1234, 1234)).unwrap_err();
+            assert_ne!(at(name).metadata().unwrap().uid(), 1234);
+        }
+    }
+}

@@ -121,3 +121,32 @@ impl Watch {
             .is_some_and(|watch| wait(watch, PollFlags::IN, 0).is_ok_and(|it| !it.is_empty()))
     }
 }
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_reader_that_takes_only_earlier_output_has_not_read_the_key() {
+        let attempt = |_| {
+            let (mut reader, writer) = UnixStream::pair().unwrap();
+            let mut out = File::from(OwnedFd::from(writer));
+            out.write_all(b"earlier").unwrap();
+            let watch = Watch::new(&out, true);
+            out.write_all(b"key").unwrap();
+            reader.read_exact(&mut [0; 7]).unwrap();
+            thread::spawn(move || {
+                thread::sleep(GRACE / 2);
+                drop(reader);
+            });
+            was_read(&out, false, &watch).unwrap() == Some(false)
+        };
+        // On a busy machine, the reader may end too late.
+        assert!((0..20).any(attempt));
+    }
+}

@@ -63,3 +63,15 @@ fn a_bad_value_fails_before_the_log_and_is_not_shown() {
     let error = serde_json::from_value::<Json<u8>>(json!(secret)).unwrap_err();
     assert!(!format!("{secret:?} {error}").contains("hunter2"));
 }
+
+#[test]
+fn brackets_and_quotes_in_strings_hide_no_level() {
+    for text in ["]", "\""] {
+        let nested = (0..65).fold(json!(1), |inner, _| json!([text, inner]));
+        assert!(Json::new(&nested).is_err());
+        assert!(
+            from_bytes::<Json<Value>>(&to_stdvec(&format!("json1:{nested}")).unwrap()).is_err()
+        );
+    }
+    assert!(Json::new(&vec![[1]; 65]).is_ok());
+}

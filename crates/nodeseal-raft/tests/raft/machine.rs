@@ -409,3 +409,19 @@ async fn a_replica_whose_audit_file_shows_a_missed_entry_applies_nothing() {
         assert_eq!((machine.replica().view().applied(), keyring.lock_record().version()), (0, 0));
     }
 }
+
+#[tokio::test]
+async fn the_audit_files_position_survives_a_power_cut_once_the_log_is_synced() {
+    let disk = SimFs::new();
+    let noted = || {
+        let (_, store) =
+            open_in(Arc::new(disk.after_power_cut(Loss::Dropped, 0)), Path::new("/"), 4096);
+        nodeseal::cluster::Replica::audit_key(&store).unwrap().1.map(|anchor| anchor.lines())
+    };
+    let mut node = begin(&disk).await;
+    node.create("a").await.unwrap();
+    let before = noted();
+    node.machine.replica().note_audit().await.unwrap();
+    node.machine.replica().sync_log().await.unwrap();
+    assert!(noted() > before);
+}

@@ -62,3 +62,14 @@ fn a_backup_that_only_its_key_shows_to_be_damaged_is_kept() {
         assert!(place.files(".", ".kept").iter().any(|kept| place.read(kept) == damaged));
     }
 }
+
+#[test]
+fn a_salvage_replaces_an_empty_file_but_no_backup() {
+    let place = Place::open();
+    place.write("nightly", b"");
+    place.ok("backup nightly --salvage");
+    let before = place.read("nightly");
+    place.ok("node add w1");
+    assert_eq!(place.code("backup nightly --salvage"), 1);
+    assert_eq!(place.read("nightly"), before);
+}

@@ -91,3 +91,12 @@ fn a_corrupted_audit_file_neither_keeps_a_recovery_key_nor_hides_its_use() {
     let lines = text(&place.read("data/audit.log"));
     assert_eq!(lines.matches(r#""action":"unlock""#).count(), 1, "{lines}");
 }
+
+#[test]
+fn a_rotation_of_the_payload_key_leaves_no_duty() {
+    let place = Place::locked();
+    place.write("payload", b"payload");
+    place.ok("secret create a payload --unlock-key-file key");
+    place.ok("payload-key rotate --unlock-key-file key");
+    assert_eq!(place.json("status --json --unlock-key-file key")["duties"], serde_json::json!([]));
+}

@@ -78,6 +78,8 @@ fn a_refused_leak_stays_due_through_an_ordinary_rotation() {
     place.ok("unlock-key rotate --leaked --to third --unlock-key-file new");
     assert_eq!(place.code("unlock-key rotate --leaked --to third --unlock-key-file third"), 1);
     assert_ne!(place.json("status --json --unlock-key-file third")["duties"][0], "declare-leak");
+    assert_eq!(place.code("unlock-key rotate --leaked --to key --unlock-key-file third"), 1);
+    assert_eq!(place.json("status --json --unlock-key-file third")["duties"][0], "declare-leak");
 }
 
 #[test]
@@ -98,4 +100,30 @@ fn a_removal_without_the_audit_file_is_recorded_afterward() {
             "{line}"
         );
     }
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_failed_lock_tells_the_truth_about_its_new_key() {
+    nodeseal_testkit::needs::program("strace");
+    let (place, mut seen) = (Place::open(), [false; 2]);
+    place.shell("mv data base");
+    for (calls, error) in [("fsync,fdatasync", "EIO"), ("pwrite64", "ENOSPC")] {
+        for n in 1..200 {
+            place.shell("rm -rf data new; cp -a base data");
+            let done = place.faulty(calls, &format!("error={error}:when={n}+"), "lock --to new");
+            let claims = ["opens nothing", "is locked with the new"]
+                .map(|it| text(&done.stderr).contains(it));
+            assert!(!claims[1] || place.code("secret ls") == 3, "{error} from {n}");
+            assert!(
+                !claims[0] || place.code("unlock-key confirm --new-key-file new") == 1,
+                "{error} from {n}"
+            );
+            seen = [0, 1].map(|at| seen[at] || claims[at]);
+            if done.status.success() {
+                break;
+            }
+        }
+    }
+    assert_eq!(seen, [true; 2]);
 }

@@ -162,3 +162,13 @@ fn a_key_elsewhere_inside_the_directory_gets_a_warning() {
         "Locked"
     );
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_socket_that_is_not_read_gets_the_warning_too() {
+    let (place, (_reader, writer)) = (Place::open(), UnixStream::pair().unwrap());
+    let usual = place.messages("init --autolock --data-dir usual");
+    let late =
+        place.command("init --autolock --data-dir late").stdout(OwnedFd::from(writer)).output();
+    assert_eq!(text(&late.unwrap().stderr).lines().count(), usual + 1);
+}

@@ -189,3 +189,23 @@ async fn a_log_whose_snapshots_are_or_were_elsewhere_is_refused() {
     log.purge(entry(0, ()).id).await.unwrap();
     assert!(Alone::start(&disk.after_kill(), Rows::default()).await.is_err());
 }
+
+#[tokio::test]
+async fn a_start_replays_no_entry_that_the_snapshot_covers() {
+    let disk = SimFs::new();
+    let mut node = worked(&disk).await;
+    node.machine.snapshot_builder().await.build().await.unwrap();
+    node.write(add("d")).await.unwrap();
+    let disk = disk.after_kill();
+    assert_eq!(Alone::start(&disk, Rows::new(&disk, true)).await.unwrap().nodes(), 3);
+}
+
+#[tokio::test]
+async fn a_leaders_first_entry_must_be_blank_if_the_engine_says_so() {
+    let mut node = worked(&SimFs::new()).await;
+    node.machine.expect_blank_first_entries();
+    let mut first = entry(node.next(), add("d"));
+    first.id.leader.term = 2;
+    let refusal = node.machine.apply(vec![first]).await.err();
+    assert_eq!(refusal.map(|error| error.kind()), Some(io::ErrorKind::InvalidData));
+}

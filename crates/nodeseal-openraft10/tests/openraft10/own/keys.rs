@@ -154,3 +154,14 @@ fn a_first_lock_before_any_maintenance_asks_for_another_key() {
     group.judge();
     assert_eq!(group.keys.len(), 2, "the first key's card was logged under open DEKs");
 }
+
+#[test]
+fn a_silent_member_that_comes_and_goes_between_changes_is_left_to_evict() {
+    let mut group = Group::new(Setup { is_nine: false, is_on_disk: false }, 1);
+    group.rotate();
+    group.join(2, false);
+    group.stop(2);
+    group.settle();
+    again(|| group.engine.leader(1)?.dismiss_learner(2)).unwrap();
+    assert_eq!(group.do_duties(), named("unreported-raft-id.2"));
+}
