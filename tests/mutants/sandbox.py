@@ -1,6 +1,8 @@
 """Runs one test where it can do no harm: a mutant of the code that wipes a directory may follow `..`."""
 
+import json
 import os
+import re
 import subprocess
 import tempfile
 import time
@@ -10,9 +12,10 @@ from dataclasses import dataclass
 from schemata import TREE, WORK
 
 SYSTEM = [word for path in ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc") for word in ("--ro-bind-try", path, path)]
-BWRAP = ["bwrap", "--unshare-pid", "--die-with-parent", *SYSTEM, "--proc", "/proc", "--dev", "/dev",
+BWRAP = ["bwrap", "--unshare-pid", "--die-with-parent", *SYSTEM, "--proc", "/proc", "--dev", "/dev", "--dir", "/mnt",
          "--perms", "1777", "--size", str(1 << 30), "--tmpfs", "/tmp", "--ro-bind", TREE, TREE, "--chdir", TREE]
-ENV = {"PATH": "/usr/sbin:/usr/bin", "NODESEAL_FULL": "1", "PROPTEST_MAX_SHRINK_ITERS": "0", "PROPTEST_RNG_SEED": "1"}
+ENV = {"PATH": "/usr/sbin:/usr/bin", "PROPTEST_MAX_SHRINK_ITERS": "0", "PROPTEST_RNG_SEED": "1"}
+ENV |= {name: value for name, value in os.environ.items() if name == "NODESEAL_FULL"}
 
 
 @dataclass(eq=False)
@@ -59,5 +62,8 @@ class Test:
 def list_tests(program):
     # These read the sources, write files, or change the machine.
     skipped = [f"--skip={name}" for name in ("architecture::", "documents::", "make_the_", "swap_has_no_secret")]
-    listed = subprocess.check_output([program, "--list", "--format=terse", *skipped], text=True)
-    return [Test(program, line.removesuffix(": test")) for line in listed.splitlines()]
+    # Only an unstable option of the test harness lists why a test is ignored.
+    command = [program, "--list", "-Zunstable-options", "--format=json", *skipped]
+    listed = map(json.loads, subprocess.check_output(command, env={"RUSTC_BOOTSTRAP": "1"}).splitlines())
+    tests = [one for one in listed if one["type"] == "test"]
+    return [Test(program, one["name"]) for one in tests if not re.match("slow|by hand|.*dockerd", one["ignore_message"])]

@@ -1,4 +1,4 @@
-"""Compiles the mutants that cargo-mutants lists into one copy of the library, which selects one at run time."""
+"""Compiles the mutants that cargo-mutants lists into one copy of the sources, which selects one at run time."""
 
 import hashlib
 import json
@@ -14,9 +14,17 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 WORK = ROOT / "target" / "mutants"
 TREE = WORK / "tree"
-MODULES = ["audit", "audit_file", "cluster/apply", "delivery", "key", "keyring", "seal", "store", "wal"]
-FEATURES = "bytes,cluster,oci,serde,swarm,tracing"
-PROGRAMS = ["alloc", "delivery", "fork", "library", "wipe"]
+MODULES = [
+    *(f"src/{name}" for name in ["audit", "audit_file", "data_keys", "delivery", "fs/lenient", "key", "keyring", "seal",
+                                 "store", "wal"]),
+    *(f"src/cluster/{name}" for name in ["apply", "backup/guard", "leak", "notes", "procedure"]),
+    *(f"src/cluster/replica/{name}" for name in ["application", "backup", "duties", "leak", "procedure", "upkeep"]),
+    *(f"crates/nodeseal-raft/src/{name}" for name in ["format/parts", "json", "machine", "manager/keys", "manager/members"]),
+    *(f"crates/nodeseal-openraft{ten}/src/{name}" for ten in ["", "10"] for name in ["restore", "with_keys"]),
+    *(f"crates/nodeseal-cli/src/{name}" for name in ["cluster/backup", "cluster/keys", "cluster/owner",
+                                                     "cluster/undeclared", "new_key", "spare"]),
+]
+PROGRAMS = ["alloc", "command", "delivery", "fork", "library", "openraft", "openraft10", "raft", "store", "wipe"]
 UNIT, INTEGRATION = ["--lib"], [f"--test={name}" for name in PROGRAMS]
 
 
@@ -49,8 +57,8 @@ def body_opens(text, start):
 
 
 def list_mutants():
-    files = [f"--file=src/{module}{end}" for module in MODULES for end in (".rs", "/**")]
-    listed = subprocess.check_output(["cargo", "mutants", "--list", "--json", "--no-shuffle", *files], cwd=ROOT)
+    files = [f"--file={module}{end}" for module in MODULES for end in (".rs", "/**")]
+    listed = subprocess.check_output(["cargo", "mutants", "--workspace", "--list", "--json", "--no-shuffle", *files], cwd=ROOT)
     functions, seen = {}, Counter()
     for number, one in enumerate(json.loads(listed), 1):
         text = (ROOT / one["file"]).read_text()
@@ -85,15 +93,16 @@ def write_tree(mutants, alone=None):
         data = (ROOT / file).read_bytes()
         if file == "src/lib.rs":
             head = b"#![feature(const_eval_select, core_intrinsics)]\n"
-            head += b"#![allow(warnings, arithmetic_overflow, unconditional_panic)]\n"
+            head += b"#![allow(warnings, missing_docs, arithmetic_overflow, unconditional_panic)]\n"
             data = head + data + Path(__file__).with_name("switch.rs").read_bytes()
         elif alone and file == alone.file:
             text, (start, end, replacement) = data.decode(), alone.edit
             data = f"{text[:start]}{replacement} {text[end:]}".encode()
         elif file in arms:
             text, out, done = data.decode(), "", 0
+            library = "crate" if file.startswith("src/") else "nodeseal"
             for at, group in sorted(arms[file].items()):
-                out += f"{text[done:at]} match crate::mutant::active({group[0].function}) {{\n"
+                out += f"{text[done:at]} match {library}::mutant::active({group[0].function}) {{\n"
                 for mutant in group:
                     first = out.count("\n") + 1
                     out += f"{mutant.number} => return {mutant.body},\n"
@@ -104,12 +113,13 @@ def write_tree(mutants, alone=None):
         if not copy.exists() or copy.read_bytes() != data:
             copy.parent.mkdir(parents=True, exist_ok=True)
             copy.write_bytes(data)
+            copy.chmod((ROOT / file).stat().st_mode)
     return owners
 
 
 def cargo(*arguments):
     env = {**os.environ, "RUSTC_BOOTSTRAP": "nodeseal", "CARGO_PROFILE_DEV_DEBUG": "0", "CARGO_INCREMENTAL": "1"}
-    command = ["cargo", *arguments, "-pnodeseal", "--quiet", "--locked", "--features", FEATURES, "--message-format=json"]
+    command = ["cargo", *arguments, "--quiet", "--locked", "--all-features", "--message-format=json"]
     done = subprocess.run([*command, "--target-dir=target"], cwd=TREE, env=env, stdout=subprocess.PIPE, text=True)
     messages = [json.loads(line) for line in done.stdout.splitlines()]
     errors = [m["message"] for m in messages if m.get("message", {}).get("level") == "error"]
@@ -127,7 +137,7 @@ def blame(error, owners):
 
 def build(mutants):
     """Marks the mutants that do not compile as unviable, builds the others, and returns the test programs."""
-    for arguments in (["build", "--lib"], ["test", "--no-run", *UNIT, *INTEGRATION]):
+    for arguments in (["check", "--lib", "--keep-going"], ["test", "--no-run", *UNIT, *INTEGRATION]):
         while True:
             owners = write_tree([mutant for mutant in mutants if mutant.verdict != "unviable"])
             built, errors, messages = cargo(*arguments)
@@ -151,4 +161,4 @@ def build_alone(mutant, targets):
 
 
 def executables(messages):
-    return [message["executable"] for message in messages if message.get("executable")]
+    return [message["executable"] for message in messages if message.get("executable") and message["profile"]["test"]]

@@ -1,11 +1,11 @@
 // `schemata.py` appends this to a copy of `lib.rs`.
-mod mutant {
+pub mod mutant {
     use std::io::Write;
     use std::sync::LazyLock;
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     /// Returns the active mutant, or 0. Constants are always evaluated without one.
-    pub(crate) const fn active(function: usize) -> usize {
+    pub const fn active(function: usize) -> usize {
         const fn none(_: usize) -> usize {
             0
         }
