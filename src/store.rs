@@ -15,6 +15,7 @@
 //! | `store.reserve` | space that is set aside for declaring a leak on a full disk |
 //! | `store.high-water` | the log's [high-water mark](crate::glossary#high-water-mark) |
 //! | `store.<name>.tmp` | files that are being created |
+//! | `store.loss` | nothing: it marks an accepted loss whose time may not be in the log yet |
 //! | `store.lock` | the lock of the process that has the store open; never renamed or removed |
 //!
 //! A store is registered by name in the key file, as a [`Keyspace`]. It can be moved to any

@@ -27,7 +27,8 @@ pub enum StoreFileKind {
     Snapshot,
     /// The high-water mark.
     HighWater,
-    /// The lock file, the reserve for a leak, the copy of the snapshot's header, or an unfinished temporary file.
+    /// The lock file, the reserve for a leak, the copy of the snapshot's header, the marker of an accepted loss, or an
+    /// unfinished temporary file.
     Temporary,
     /// A file that does not belong to the store.
     Foreign,
@@ -321,7 +322,9 @@ impl Looking<'_> {
             return self.high_water(dir, path);
         }
         if names::is_temp(&path)
-            || ["store.lock", names::RESERVE, names::HEADER].iter().any(|it| path.ends_with(it))
+            || ["store.lock", names::RESERVE, names::HEADER, names::LOSS]
+                .iter()
+                .any(|it| path.ends_with(it))
         {
             return Ok(FileReport::of(path, StoreFileKind::Temporary, Condition::Unused));
         }

@@ -1,13 +1,15 @@
 //! The time of a store's last loss. A backup from before it may hold what the store lacks, however far that has come
 //! since. Sequence numbers and indices cannot show this, because they are used again.
 
+use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::accept::{Accept, Accepted};
-use super::{Change, Inner, Store};
+use super::{Change, Inner, Store, names};
 use crate::crypto::sha256;
 use crate::error::{Error, Misuse, Result};
-use crate::fs;
+use crate::fs::{self, Fs};
 use crate::time::Time;
 
 /// The names in the store's metadata.
@@ -43,16 +45,33 @@ impl Store {
     }
 }
 
+/// Leaves an empty file that makes the next opening stamp a loss. Unless it `is_required`, a disk without room even for
+/// that is no error.
+pub(super) fn mark(fs: &dyn Fs, dir: &Path, is_required: bool) -> Result<()> {
+    match names::create(fs, &dir.join(names::LOSS)) {
+        Err(Error::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => {}
+        Err(Error::Io { source, .. }) if fs::is_full(&source) && !is_required => return Ok(()),
+        created => drop(created?),
+    }
+    fs.at(dir).sync_dir()
+}
+
 impl Inner {
     /// Stamps the loss that an opening has accepted, or one that has no stamp yet. If it is `unsaved`, a state is
     /// written even without room for the stamp.
     pub(super) fn record_loss(&self, needed: Accepted, unsaved: bool) -> Result<()> {
+        let marker = self.dir.join(names::LOSS);
+        let is_marked = match self.fs.open_read(&marker) {
+            Err(e) if e.kind() == ErrorKind::NotFound => false,
+            opened => opened.map(|_| true).map_err(|e| Error::io("open", &marker, e))?,
+        };
         if self.next.is_none() {
-            self.is_unstamped.store(!needed.is_empty(), Ordering::Release);
+            self.is_unstamped.store(is_marked || !needed.is_empty(), Ordering::Release);
             return Ok(());
         }
         let seen = self.view.seen().clone();
-        let is_due = !seen.accepted.is_empty() && !seen.meta.contains_key(LOST_AT);
+        let has_stamp = seen.meta.contains_key(LOST_AT);
+        let is_due = is_marked || !seen.accepted.is_empty() && !has_stamp;
         // Accepted corruption is found again at every opening, and is a new loss only in another place.
         let places: Vec<_> = self.corruptions.iter().map(|it| it.location.to_string()).collect();
         let places = sha256::digest(&[places.concat().as_bytes()]);
@@ -67,17 +86,21 @@ impl Inner {
         };
         let mut change = Change::new();
         change.stamp_loss().put_meta(CORRUPTED, &places).urgent();
-        let sequence = match self.write(change, None) {
+        match self.write(change, None) {
             Err(error) if lacks_room(&error) => {
+                // An earlier stamp would pass for this loss's. Without one, the recorded overrides show that it is due.
+                mark(&*self.fs, &self.dir, has_stamp && !is_marked)?;
                 self.is_unstamped.store(true, Ordering::Release);
-                if !unsaved {
-                    return Ok(());
+                if unsaved {
+                    self.sync_keeping(self.write(Change::new(), None)?)?;
                 }
-                self.write(Change::new(), None)?
+                Ok(())
             }
-            written => written?,
-        };
-        self.sync_keeping(sequence).map(drop)
+            written => {
+                self.sync_keeping(written?)?;
+                if is_marked { fs::remove_if_there(&*self.fs, &marker) } else { Ok(()) }
+            }
+        }
     }
 
     /// Tries again to stamp a loss for which there was no room. The next change may remove all other traces of it.

@@ -22,6 +22,9 @@ pub(super) const HEADER: &str = "store.header";
 /// The name of the file that exists until a restore has finished.
 pub(super) const RESTORING: &str = "store.restoring";
 
+/// The name of the file that exists until the time of an accepted loss is in the log.
+pub(super) const LOSS: &str = "store.loss";
+
 /// The suffix of a snapshot's second copy.
 const SPARE: &str = ".spare";
 

@@ -20,7 +20,7 @@ use super::snapshot::{Doubts, SnapshotSpare};
 use super::stats::Counters;
 use super::sync::Synced;
 use super::view::View;
-use super::{Inner, Store, earlier, names, read_only};
+use super::{Inner, Store, earlier, loss, names, read_only};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Lock};
 use crate::keyring::{Follower, Following, Keyring, Keyspace, Location};
@@ -74,6 +74,10 @@ impl Store {
         }
         let sequence = looked.state.sequence;
         let cut_short = looked.needed.has(Accept::HighWater) || looked.needed.has(Accept::Floor);
+        if cut_short {
+            // The new high-water mark hides this loss before it is stamped.
+            loss::mark(&*fs, &dir, false)?;
+        }
         settle_replaced(&*fs, &dir, &mut looked.found)?;
         let out = settle(&*fs, &dir, &mut looked.found, cut_short)?;
         // Creation may have been interrupted before it recorded its completion. The segment is durable only now.

@@ -111,6 +111,9 @@ impl<'a> Options<'a> {
     ///
     /// Opening a store this way removes nothing and can be repeated. The same data is skipped each
     /// time, unless the files have been restored in between.
+    ///
+    /// The store records the time of a loss, so that no earlier backup is overwritten. If it has such a record already,
+    /// and the disk has room neither to update it nor for an empty file, the store opens only for reading.
     #[must_use]
     pub const fn accept(mut self, what: Accept) -> Self {
         self.accept.add(what);

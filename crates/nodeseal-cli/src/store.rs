@@ -140,6 +140,7 @@ fn inspect(args: &StoreArgs, frames: bool) -> Result<ExitCode> {
             StoreFileKind::Temporary if path.ends_with("store.lock") => "lock",
             StoreFileKind::Temporary if path.ends_with("store.reserve") => "reserve",
             StoreFileKind::Temporary if path.ends_with("store.header") => "spare",
+            StoreFileKind::Temporary if path.ends_with("store.loss") => "marker",
             _ => status(condition),
         };
         // Writing to a string does not fail.

@@ -1,6 +1,6 @@
 //! The time of the last loss, which decides whether a backup is kept.
 
-use super::faulty::{FULL, Faulty};
+use super::faulty::{BROKEN, FULL, Faulty, io_kind};
 use super::*;
 use crate::store::high_water::HighWater;
 use crate::time::Time;
@@ -15,6 +15,14 @@ fn lose_snapshot(disk: &SimFs, store: &Store, index: u64) -> Faulty {
         .filter(|path| names::is_snapshot(path))
         .for_each(|path| disk.remove(path).unwrap());
     Faulty::new(&disk)
+}
+
+/// Returns a disk whose store has the stamp of one loss, and has since lost its snapshot at index 5.
+fn lose_second_snapshot() -> Faulty {
+    let (disk, _keyring, store) = fresh();
+    let first = lose_snapshot(&disk, &store, 4);
+    let store = first.open(options().accept(Accept::Snapshot)).unwrap();
+    lose_snapshot(&first.disk, &store, 5)
 }
 
 #[test]
@@ -71,10 +79,7 @@ fn known_corruption_hides_no_other_loss() {
 
 #[test]
 fn a_loss_on_a_full_disk_counts_at_once_and_is_stamped_before_the_next_change() {
-    let (disk, _keyring, store) = fresh();
-    let first = lose_snapshot(&disk, &store, 4);
-    let store = first.open(options().accept(Accept::Snapshot)).unwrap();
-    let (fs, before) = (lose_snapshot(&first.disk, &store, 5), Time::now());
+    let (fs, before) = (lose_second_snapshot(), Time::now());
     fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
     let store = fs.open(options().accept(Accept::Snapshot)).unwrap();
     assert!(store.last_loss().follows(before));
@@ -83,4 +88,59 @@ fn a_loss_on_a_full_disk_counts_at_once_and_is_stamped_before_the_next_change() 
     store.install(take_snapshot(&store, id(6, 1), b""), change(|c| c.purge(id(6, 1)))).unwrap();
     let disk = fs.disk.after_power_cut(crate::fs::Loss::Dropped, 0);
     assert!(reopen(&disk).unwrap().1.last_loss().follows(before));
+}
+
+/// Returns a disk whose store has the stamp of one loss, and has since lost its high-water mark.
+fn lose_second_mark() -> Faulty {
+    let (disk, _keyring, store) = fresh();
+    drop(store);
+    let (fs, mark) = (Faulty::new(&disk.after_kill()), HighWater::path(Path::new("/raft")));
+    fs.disk.remove(&mark).unwrap();
+    fs.open(options().accept(Accept::HighWater)).unwrap();
+    fs.disk.remove(&mark).unwrap();
+    fs
+}
+
+#[test]
+fn a_loss_without_room_for_its_stamp_outlasts_a_restart() {
+    let (fs, before) = (lose_second_snapshot(), Time::now());
+    fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
+    let store = fs.open(options().accept(Accept::Snapshot)).unwrap();
+    // The stamp fails again, and the change that removes the traces succeeds.
+    fs.fail("write", ".wal", 0, FULL);
+    store.install(take_snapshot(&store, id(6, 1), b""), change(|c| c.purge(id(6, 1)))).unwrap();
+
+    let fs = Faulty::new(&fs.disk.after_power_cut(crate::fs::Loss::Dropped, 0));
+    assert!(fs.open(options().read_only()).unwrap().last_loss().follows(before));
+    assert!(fs.open(options()).unwrap().last_loss().follows(before));
+    let after = Time::now();
+    let loss = fs.open(options()).unwrap().last_loss();
+    assert!(loss.follows(before) && !loss.follows(after));
+}
+
+#[test]
+fn a_loss_outlasts_an_interruption_of_the_opening_that_accepts_it() {
+    for done in 0.. {
+        let (fs, before, seen) = (lose_second_mark(), Time::now(), AtomicU64::new(0));
+        fs.rule(move |_, _| (seen.fetch_add(1, Ordering::Relaxed) >= done).then_some(BROKEN));
+        let is_complete = fs.open(options().accept(Accept::HighWater)).is_ok();
+        let fs = Faulty::new(&fs.disk.after_kill());
+        let store = fs.open(options().accept(Accept::HighWater)).unwrap();
+        assert!(store.last_loss().follows(before), "{done}");
+        if is_complete {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_second_loss_that_can_leave_no_trace_opens_only_for_reading() {
+    let (fs, before) = (lose_second_snapshot(), Time::now());
+    fs.rule(|op, path| {
+        (op == "write" && path.ends_with(".wal") || path.ends_with(".loss") && op == "create")
+            .then_some(FULL)
+    });
+    let accepting = || options().accept(Accept::Snapshot);
+    assert_eq!(io_kind(fs.open(accepting())), Some(FULL));
+    assert!(fs.open(accepting().read_only()).unwrap().last_loss().follows(before));
 }
