@@ -96,10 +96,7 @@ impl Inner {
                 }
                 Ok(())
             }
-            written => {
-                self.sync_keeping(written?)?;
-                if is_marked { fs::remove_if_there(&*self.fs, &marker) } else { Ok(()) }
-            }
+            written => self.commit_stamp(written?),
         }
     }
 
@@ -109,9 +106,16 @@ impl Inner {
             let mut change = Change::new();
             change.stamp_loss();
             // A failure must not hold up that change, which may make room or revoke a key.
-            if self.write_alone(change, None).is_ok() {
-                self.is_unstamped.store(false, Ordering::Release);
-            }
+            let _ = self.write_alone(change, None).and_then(|it| self.commit_stamp(it));
         }
+    }
+
+    /// Makes the stamp that was written at `sequence` durable, and removes what stood in for it.
+    fn commit_stamp(&self, sequence: u64) -> Result<()> {
+        self.sync_keeping(sequence)?;
+        self.is_unstamped.store(false, Ordering::Release);
+        // A marker that stays only keeps one more backup.
+        let _ = self.fs.remove(&self.dir.join(names::LOSS));
+        Ok(())
     }
 }

@@ -72,10 +72,15 @@ impl Store {
         if tidy {
             remove_temps(&*fs, &dir)?;
         }
+        if looked.needed.has(Accept::HighWater) && !looked.raised {
+            // The new mark is thus ahead of the log, and asks for the override until a state records it.
+            (looked.state.sequence, looked.raised) =
+                (looked.state.sequence.saturating_add(1), true);
+        }
         let sequence = looked.state.sequence;
         let cut_short = looked.needed.has(Accept::HighWater) || looked.needed.has(Accept::Floor);
-        if cut_short {
-            // The new high-water mark hides this loss before it is stamped.
+        if cut_short || looked.needed.has(Accept::Fence) {
+            // A new segment would hide this loss before it is stamped. Without room for the marker, there is none for that.
             loss::mark(&*fs, &dir, false)?;
         }
         settle_replaced(&*fs, &dir, &mut looked.found)?;

@@ -113,7 +113,8 @@ impl<'a> Options<'a> {
     /// time, unless the files have been restored in between.
     ///
     /// The store records the time of a loss, so that no earlier backup is overwritten. If it has such a record already,
-    /// and the disk has room neither to update it nor for an empty file, the store opens only for reading.
+    /// and the disk has room neither to update it nor for an empty file, opening fails with an I/O error. Free some
+    /// space, or use [`Options::read_only`].
     #[must_use]
     pub const fn accept(mut self, what: Accept) -> Self {
         self.accept.add(what);

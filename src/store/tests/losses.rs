@@ -86,19 +86,10 @@ fn a_loss_on_a_full_disk_counts_at_once_and_is_stamped_before_the_next_change() 
 
     fs.rule(|_, _| None);
     store.install(take_snapshot(&store, id(6, 1), b""), change(|c| c.purge(id(6, 1)))).unwrap();
+    let (after, beside) = (Time::now(), Faulty::new(&fs.disk.after_kill()));
+    assert!(!beside.open(options().read_only()).unwrap().last_loss().follows(after));
     let disk = fs.disk.after_power_cut(crate::fs::Loss::Dropped, 0);
     assert!(reopen(&disk).unwrap().1.last_loss().follows(before));
-}
-
-/// Returns a disk whose store has the stamp of one loss, and has since lost its high-water mark.
-fn lose_second_mark() -> Faulty {
-    let (disk, _keyring, store) = fresh();
-    drop(store);
-    let (fs, mark) = (Faulty::new(&disk.after_kill()), HighWater::path(Path::new("/raft")));
-    fs.disk.remove(&mark).unwrap();
-    fs.open(options().accept(Accept::HighWater)).unwrap();
-    fs.disk.remove(&mark).unwrap();
-    fs
 }
 
 #[test]
@@ -120,15 +111,28 @@ fn a_loss_without_room_for_its_stamp_outlasts_a_restart() {
 
 #[test]
 fn a_loss_outlasts_an_interruption_of_the_opening_that_accepts_it() {
-    for done in 0.. {
-        let (fs, before, seen) = (lose_second_mark(), Time::now(), AtomicU64::new(0));
-        fs.rule(move |_, _| (seen.fetch_add(1, Ordering::Relaxed) >= done).then_some(BROKEN));
-        let is_complete = fs.open(options().accept(Accept::HighWater)).is_ok();
-        let fs = Faulty::new(&fs.disk.after_kill());
-        let store = fs.open(options().accept(Accept::HighWater)).unwrap();
-        assert!(store.last_loss().follows(before), "{done}");
-        if is_complete {
-            break;
+    let accepting = || options().accept(Accept::HighWater);
+    let mark = HighWater::path(Path::new("/raft"));
+    for (is_second, is_full) in [(false, false), (true, false), (true, true)] {
+        for done in 0.. {
+            let fs = Faulty::new(&fresh().0.after_kill());
+            if is_second {
+                fs.disk.remove(&mark).unwrap();
+                fs.open(accepting()).unwrap();
+            }
+            fs.disk.write_file(&mark, &[0; 1024]).unwrap();
+            let (before, seen) = (Time::now(), AtomicU64::new(0));
+            fs.rule(move |op, _| {
+                let broken = (seen.fetch_add(1, Ordering::Relaxed) >= done).then_some(BROKEN);
+                broken.or((is_full && op == "create").then_some(FULL))
+            });
+            let failure = io_kind(fs.open(accepting()));
+            let store = Faulty::new(&fs.disk.after_kill()).open(accepting()).unwrap();
+            assert_eq!(store.accepted(), [Accept::HighWater], "{done}");
+            assert!(store.last_loss().follows(before), "{is_second} {is_full} {done}");
+            if failure != Some(BROKEN) {
+                break;
+            }
         }
     }
 }
@@ -143,4 +147,25 @@ fn a_second_loss_that_can_leave_no_trace_opens_only_for_reading() {
     let accepting = || options().accept(Accept::Snapshot);
     assert_eq!(io_kind(fs.open(accepting())), Some(FULL));
     assert!(fs.open(accepting().read_only()).unwrap().last_loss().follows(before));
+}
+
+#[test]
+fn an_accepted_fence_outlasts_an_interruption() {
+    let (disk, keyring, store) = fresh();
+    store.apply(change(|c| c.stamp_loss())).unwrap();
+    drop(store);
+    keyring.allow_unfenced(NAME).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    for done in 0.. {
+        let (fs, before, seen) = (Faulty::new(&disk.after_kill()), Time::now(), AtomicU64::new(0));
+        fs.rule(move |_, _| (seen.fetch_add(1, Ordering::Relaxed) >= done).then_some(BROKEN));
+        let is_complete = fs.open(options().accept(Accept::Fence)).is_ok();
+        let store =
+            Faulty::new(&fs.disk.after_kill()).open(options().accept(Accept::Fence)).unwrap();
+        assert_eq!(store.accepted(), [Accept::Fence], "{done}");
+        assert!(store.last_loss().follows(before), "{done}");
+        if is_complete {
+            break;
+        }
+    }
 }
