@@ -94,7 +94,15 @@ impl Replica {
         if store.state().last != LogId::START || store.snapshot_at().is_some() {
             return Err(Misuse::State("restoring a backup requires an empty store").into());
         }
-        let restored = state.restored()?;
+        let mut restored = state.restored()?;
+        if let Some(record) = state.lock_record()
+            && record.is_locked()
+            && record.version() == store.keyring().lock_record().version()
+            && !state.is_followed_by(store.keyring())
+        {
+            // A key file follows only a record that is newer than its own.
+            restored.keys.lock = Some(record.renewed()?.into());
+        }
         let (snapshot, mut change) = write(&restored)?;
         let detail = format!("entry {}", state.applied());
         change.purge(snapshot.info().at).put_meta(UNRECORDED, detail.as_bytes()).stamp_loss();

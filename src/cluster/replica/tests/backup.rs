@@ -131,3 +131,24 @@ fn a_restore_that_was_killed_before_its_event_records_it_once() {
         assert_eq!(text.matches(r#""action":"restore""#).count(), 1);
     }
 }
+
+/// A new key file and a cluster that has never changed its key both have version 0.
+#[test]
+fn a_restore_ends_with_one_unlock_key_whatever_the_keyring_was_created_with() {
+    let store = |disk: &SimFs, byte: Option<u8>| {
+        let protector = byte.map_or(Protector::none(), |it| Protector::unlock_key(&key(it)));
+        let keyring = Keyring::create(at(disk, "/keys"), &me(), protector, &[]).unwrap();
+        Store::create(at(disk, "/log"), &keyring, options()).unwrap()
+    };
+    for (backup, created, opens) in [(Some(1), Some(2), 1), (Some(1), None, 1), (None, Some(2), 2)] {
+        let (old, new) = (SimFs::new(), SimFs::new());
+        let state = on(&old, store(&old, backup)).unwrap().view();
+        let replica = on(&new, Replica::take_up(store(&new, created), &state).unwrap()).unwrap();
+        replica.maintain().unwrap();
+        assert!(replica.view().lock_record().unwrap().is_for(&key(opens)));
+        for byte in [1, 2] {
+            let unlocked = Keyring::unlock(at(&new.after_kill(), "/keys"), &me(), &key(byte));
+            assert_eq!(unlocked.is_ok(), byte == opens, "{backup:?} {created:?} {byte}");
+        }
+    }
+}
