@@ -29,7 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let key = replica.view().payload_key().ok_or("no payload key")?;
     propose(key.create_secret(new, b"correct horse")?)?.result?;
     let labels = Labels::from([("zone".to_owned(), "pci".to_owned())]);
-    propose(Request::put_node(node.clone(), labels, None))?.result?;
+    propose(Request::create_node(node.clone(), labels, None))?.result?;
     propose(Request::create_service(
         service.clone(),
         "web",

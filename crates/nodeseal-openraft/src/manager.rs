@@ -52,7 +52,7 @@ pub use types::ClusterTypes;
 /// let manager = Manager::<Types, _>::start(1, config, network, store, "/var/lib/prod/audit.log").await?;
 /// // Give `manager.raft()` to the server here, and initialize the cluster if it is new.
 ///
-/// let request = Request::put_node(nodeseal::id::NodeId::new("w1")?, Labels::new(), None);
+/// let request = Request::create_node(nodeseal::id::NodeId::new("w1")?, Labels::new(), None);
 /// let outcome = manager.propose("alice", request).await?;
 /// println!("applied at {}", outcome.index);
 /// # Ok(())

@@ -45,7 +45,7 @@ async fn main() -> Result<()> {
     let uses = vec![Reference::new(secret.clone(), "db_password")?];
     let web = Request::create_service(service.clone(), "web", Labels::new(), uses);
     any.propose("alice", web).await?;
-    any.propose("alice", Request::put_node(worker.clone(), Labels::new(), None)).await?;
+    any.propose("alice", Request::create_node(worker.clone(), Labels::new(), None)).await?;
     let (task, state) = (TaskId::random()?, TaskState::Assigned);
     let run = Request::create_task(task.clone(), service, Some(worker.clone()), state);
     any.propose("alice", run).await?;
