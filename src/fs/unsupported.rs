@@ -18,7 +18,8 @@ pub struct RealFs;
 fn refuse<T>() -> io::Result<T> {
     Err(io::Error::new(
         io::ErrorKind::Unsupported,
-        "nodeseal keeps files only on Unix systems: keep the keys in a database, with `SharedKeys`",
+        "nodeseal keeps files only on Unix systems: keep keys in a database with `SharedKeys`, and give audit \
+         events to a `Sink` of your own",
     ))
 }
 
