@@ -61,7 +61,9 @@ impl Store {
     /// Memory is needed for one entry. Changes and rotations continue meanwhile. If a purge or a truncation overtakes
     /// the copy twice, changes wait while the entries are copied a third time. The store may be read-only.
     ///
-    /// `path` is on the store's file system. It may hold an empty file, or an earlier backup of this store. One that
+    /// `path` may be on any disk, and is opened through the store's `Fs`.
+    ///
+    /// It may hold an empty file, or an earlier backup of this store. One that
     /// is damaged, or from before an accepted loss, is [kept](StoreBackupInfo::kept) under another name. A killed
     /// process leaves a [temporary file](StoreBackupInfo::temporary) behind.
     ///

@@ -140,7 +140,8 @@ fn a_restore_ends_with_one_unlock_key_whatever_the_keyring_was_created_with() {
         let keyring = Keyring::create(at(disk, "/keys"), &me(), protector, &[]).unwrap();
         Store::create(at(disk, "/log"), &keyring, options()).unwrap()
     };
-    for (backup, created, opens) in [(Some(1), Some(2), 1), (Some(1), None, 1), (None, Some(2), 2)] {
+    for (backup, created, opens) in [(Some(1), Some(2), 1), (Some(1), None, 1), (None, Some(2), 2)]
+    {
         let (old, new) = (SimFs::new(), SimFs::new());
         let state = on(&old, store(&old, backup)).unwrap().view();
         let replica = on(&new, Replica::take_up(store(&new, created), &state).unwrap()).unwrap();
