@@ -81,7 +81,9 @@ use core::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{
+    Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+};
 
 use crate::error::{Error, Misuse, Result};
 use crate::fs::{Fs, Lock, is_full};
@@ -193,6 +195,8 @@ struct Inner {
     needed: accept::Accepted,
     /// This opening has found a loss whose time is not in the log.
     is_unstamped: AtomicBool,
+    /// The hash of where this opening found that loss.
+    unstamped_places: OnceLock<[u8; 32]>,
     opened_at: crate::time::Time,
     /// Held by everything that syncs a segment.
     synced: Mutex<Synced>,

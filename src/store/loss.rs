@@ -13,8 +13,8 @@ use crate::fs::{self, Fs};
 use crate::time::Time;
 
 /// The names in the store's metadata.
-const LOST_AT: &str = "last-loss-time";
-const CORRUPTED: &str = "last-loss-places";
+pub(super) const LOST_AT: &str = "last-loss-time";
+const PLACES: &str = "last-loss-places";
 
 /// The time of the last loss, in nanoseconds.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -72,12 +72,17 @@ impl Inner {
         let seen = self.view.seen().clone();
         let has_stamp = seen.meta.contains_key(LOST_AT);
         let is_due = is_marked || !seen.accepted.is_empty() && !has_stamp;
-        // Accepted corruption is found again at every opening, and is a new loss only in another place.
-        let places: Vec<_> = self.corruptions.iter().map(|it| it.location.to_string()).collect();
-        let places = sha256::digest(&[places.concat().as_bytes()]);
-        let is_known = seen.meta.get(CORRUPTED).is_some_and(|it| it.expose() == places);
-        let is_new = needed.iter().any(|one| one != Accept::Corruption || !is_known);
-        if !(unsaved || is_new || is_due) {
+        // Corruption and a lost snapshot are found again at every opening, and are a new loss only in another place.
+        let snapshot = seen.state.snapshot.filter(|_| needed.has(Accept::Snapshot));
+        let places = self.corruptions.iter().map(|it| it.location.to_string());
+        let places: String = places.chain(snapshot.map(|id| id.to_string())).collect();
+        let places = sha256::digest(&[places.as_bytes()]);
+        let is_known = seen.meta.get(PLACES).is_some_and(|it| it.expose() == places);
+        let is_new = needed
+            .iter()
+            .any(|one| !is_known || !matches!(one, Accept::Corruption | Accept::Snapshot));
+        // The snapshot may have been put back and backed up in between, so it is stamped again if there is room.
+        if !(unsaved || is_new || is_due || snapshot.is_some()) {
             return Ok(());
         }
         let lacks_room = |error: &Error| match error {
@@ -85,11 +90,12 @@ impl Inner {
             other => matches!(other, Error::Misuse(Misuse::TooLarge { .. })),
         };
         let mut change = Change::new();
-        change.stamp_loss().put_meta(CORRUPTED, &places).urgent();
+        change.stamp_loss().put_meta(PLACES, &places).urgent();
         match self.write(change, None) {
             Err(error) if lacks_room(&error) => {
                 // An earlier stamp would pass for this loss's. Without one, the recorded overrides show that it is due.
-                mark(&*self.fs, &self.dir, has_stamp && !is_marked)?;
+                mark(&*self.fs, &self.dir, is_new && has_stamp && !is_marked)?;
+                self.unstamped_places.get_or_init(|| places);
                 self.is_unstamped.store(true, Ordering::Release);
                 if unsaved {
                     self.sync_keeping(self.write(Change::new(), None)?)?;
@@ -105,6 +111,9 @@ impl Inner {
         if self.is_unstamped.load(Ordering::Acquire) {
             let mut change = Change::new();
             change.stamp_loss();
+            if let Some(places) = self.unstamped_places.get() {
+                change.put_meta(PLACES, places);
+            }
             // A failure must not hold up that change, which may make room or revoke a key.
             let _ = self.write_alone(change, None).and_then(|it| self.commit_stamp(it));
         }

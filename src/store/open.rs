@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use super::accept::{Accept, Accepted};
 use super::buffer_pool::Spare;
@@ -72,15 +72,11 @@ impl Store {
         if tidy {
             remove_temps(&*fs, &dir)?;
         }
-        if looked.needed.has(Accept::HighWater) && !looked.raised {
-            // The new mark is thus ahead of the log, and asks for the override until a state records it.
-            (looked.state.sequence, looked.raised) =
-                (looked.state.sequence.saturating_add(1), true);
-        }
         let sequence = looked.state.sequence;
         let cut_short = looked.needed.has(Accept::HighWater) || looked.needed.has(Accept::Floor);
-        if cut_short || looked.needed.has(Accept::Fence) {
-            // A new segment would hide this loss before it is stamped. Without room for the marker, there is none for that.
+        let is_doubted = cut_short || looked.needed.has(Accept::Fence);
+        if is_doubted {
+            // A new segment would hide this loss before it is stamped.
             loss::mark(&*fs, &dir, false)?;
         }
         settle_replaced(&*fs, &dir, &mut looked.found)?;
@@ -89,15 +85,23 @@ impl Store {
         keyspace.set_made()?;
         // Before anything is sealed, which may reserve uses in the key file.
         let behind = looked.epoch < keyring.shared().epoch();
-        let high_water = HighWater::settle(&*fs, &dir, &keyspace.cells(), sequence)?;
+        // A bad mark must ask for its override again until the log has recorded that.
+        let high_water = (!is_doubted)
+            .then(|| HighWater::settle(&*fs, &dir, &keyspace.cells(), sequence))
+            .transpose()?;
         let verify = options.verify.take();
         let lock = (Some(lock), false);
         let leftovers = core::mem::take(&mut looked.found.leftovers);
         let standing = looked.standing;
         let keys = (keyring, keyspace);
-        let inner = Inner::new((fs, dir), lock, keys, &options, (out, Some(high_water)), looked)?;
+        let inner = Inner::new((fs, dir), lock, keys, &options, (out, high_water), looked)?;
         if standing == Standing::Behind {
-            inner.hold()?.begin_again()?;
+            let held = inner.hold()?;
+            if is_doubted {
+                // On a full disk, holding has freed the reserve.
+                loss::mark(&*inner.fs, &inner.dir, false)?;
+            }
+            held.begin_again()?;
         }
         if tidy {
             inner.remove_leftovers(&leftovers)?;
@@ -106,6 +110,9 @@ impl Store {
             inner.temps.store(names::first_free(&*inner.fs, &inner.dir)?, Ordering::Relaxed);
         }
         let store = Self::opened(inner, verify, &options)?;
+        if is_doubted {
+            store.inner.settle_high_water()?;
+        }
         if store.inner.keyspace.fence().is_some() {
             // Opening needs no space: the next write of the key file leaves the fence out.
             unless_full(keyring.shared().pass_fence(store.inner.keyspace.id()))?;
@@ -225,6 +232,7 @@ impl Inner {
             corruptions: found.corruptions,
             needed,
             is_unstamped: AtomicBool::new(false),
+            unstamped_places: OnceLock::new(),
             opened_at: Time::now(),
             synced: Mutex::new(synced),
             view: View::of(&writer),
@@ -242,6 +250,13 @@ impl Inner {
             stats: Counters::default(),
             _lock: lock,
         })
+    }
+
+    fn settle_high_water(&self) -> Result<()> {
+        let mut synced = self.synced();
+        let settled = HighWater::settle(&*self.fs, &self.dir, &self.cells, synced.sequence)?;
+        synced.high_water = Some(settled);
+        Ok(())
     }
 
     /// Removes segments that do not count, and files of snapshots that were replaced.

@@ -112,9 +112,9 @@ impl<'a> Options<'a> {
     /// Opening a store this way removes nothing and can be repeated. The same data is skipped each
     /// time, unless the files have been restored in between.
     ///
-    /// The store records the time of a loss, so that no earlier backup is overwritten. If it has such a record already,
-    /// and the disk has room neither to update it nor for an empty file, opening fails with an I/O error. Free some
-    /// space, or use [`Options::read_only`].
+    /// The store records the time of a loss, so that no earlier backup is overwritten. If the damage differs from what it
+    /// recorded last, or the high-water mark is bad again, it needs room to update that record or for an empty file.
+    /// Otherwise opening fails with an I/O error. Free some space, or use [`Options::read_only`].
     #[must_use]
     pub const fn accept(mut self, what: Accept) -> Self {
         self.accept.add(what);

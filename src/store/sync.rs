@@ -21,7 +21,7 @@ use crate::seal::{InFlight, StreamId};
 /// The state guarded by the sync lock.
 pub(super) struct Synced {
     pub(super) sequence: u64,
-    /// `None` in a store that is open read-only.
+    /// `None` in a store that is open read-only, or whose opening has yet to record an override.
     pub(super) high_water: Option<HighWater>,
     pub(super) named: Named,
     /// Holds the DEKs of what a sync makes durable; kept for its memory.

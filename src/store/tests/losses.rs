@@ -25,6 +25,15 @@ fn lose_second_snapshot() -> Faulty {
     lose_snapshot(&first.disk, &store, 5)
 }
 
+fn no_room_for_stamp(op: &str, path: &str) -> Option<io::ErrorKind> {
+    (op == "write" && path.ends_with(".wal")).then_some(FULL)
+}
+
+fn no_room_for_stamp_or_marker(op: &str, path: &str) -> Option<io::ErrorKind> {
+    (op == "write" && path.ends_with(".wal") || op == "create" && path.ends_with(".loss"))
+        .then_some(FULL)
+}
+
 #[test]
 fn a_second_loss_of_the_same_kind_gets_its_own_time() {
     let (mut disk, _keyring, mut store) = fresh();
@@ -80,7 +89,7 @@ fn known_corruption_hides_no_other_loss() {
 #[test]
 fn a_loss_on_a_full_disk_counts_at_once_and_is_stamped_before_the_next_change() {
     let (fs, before) = (lose_second_snapshot(), Time::now());
-    fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
+    fs.rule(no_room_for_stamp);
     let store = fs.open(options().accept(Accept::Snapshot)).unwrap();
     assert!(store.last_loss().follows(before));
 
@@ -95,7 +104,7 @@ fn a_loss_on_a_full_disk_counts_at_once_and_is_stamped_before_the_next_change() 
 #[test]
 fn a_loss_without_room_for_its_stamp_outlasts_a_restart() {
     let (fs, before) = (lose_second_snapshot(), Time::now());
-    fs.rule(|op, path| (op == "write" && path.ends_with(".wal")).then_some(FULL));
+    fs.rule(no_room_for_stamp);
     let store = fs.open(options().accept(Accept::Snapshot)).unwrap();
     // The stamp fails again, and the change that removes the traces succeeds.
     fs.fail("write", ".wal", 0, FULL);
@@ -140,13 +149,38 @@ fn a_loss_outlasts_an_interruption_of_the_opening_that_accepts_it() {
 #[test]
 fn a_second_loss_that_can_leave_no_trace_opens_only_for_reading() {
     let (fs, before) = (lose_second_snapshot(), Time::now());
-    fs.rule(|op, path| {
-        (op == "write" && path.ends_with(".wal") || path.ends_with(".loss") && op == "create")
-            .then_some(FULL)
-    });
+    fs.rule(no_room_for_stamp_or_marker);
     let accepting = || options().accept(Accept::Snapshot);
     assert_eq!(io_kind(fs.open(accepting())), Some(FULL));
     assert!(fs.open(accepting().read_only()).unwrap().last_loss().follows(before));
+}
+
+#[test]
+fn a_snapshot_that_is_known_to_be_lost_needs_no_room() {
+    for is_stamp_late in [false, true] {
+        let (fs, before) = (lose_second_snapshot(), Time::now());
+        if is_stamp_late {
+            fs.rule(no_room_for_stamp);
+        }
+        let store = fs.open(options().accept(Accept::Snapshot)).unwrap();
+        fs.rule(|_, _| None);
+        store.apply(change(|c| c.vote(b"m1"))).unwrap();
+        drop(store);
+        fs.rule(no_room_for_stamp_or_marker);
+        assert!(fs.open(options().accept(Accept::Snapshot)).unwrap().last_loss().follows(before));
+    }
+}
+
+#[test]
+fn a_high_water_mark_that_is_lost_again_needs_no_room_in_the_log() {
+    let fs = Faulty::new(&fresh().0.after_kill());
+    for _ in 0..2 {
+        let before = Time::now();
+        fs.disk.write_file(&HighWater::path(Path::new("/raft")), &[0; 1024]).unwrap();
+        fs.open(options().accept(Accept::HighWater)).unwrap();
+        assert!(reopen(&fs.disk.after_kill()).unwrap().1.last_loss().follows(before));
+        fs.rule(no_room_for_stamp);
+    }
 }
 
 #[test]
@@ -156,9 +190,38 @@ fn an_accepted_fence_outlasts_an_interruption() {
     drop(store);
     keyring.allow_unfenced(NAME).unwrap();
     let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    accept_fence_with_interruptions(&disk, false);
+    // A mark under the new DEK does not show the loss.
+    let cells = keyring.existing_keyspace(NAME).unwrap().cells();
+    HighWater::create(&disk, Path::new("/raft"), &cells, 1).unwrap();
+    accept_fence_with_interruptions(&disk, true);
+}
+
+#[test]
+fn an_accepted_mark_under_an_exposed_dek_outlasts_an_interruption() {
+    let (disk, keyring, store) = fresh();
+    let path = HighWater::path(Path::new("/raft"));
+    let old = disk.read_file(&path).unwrap();
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    drop((store, keyring));
+    // This takes the fence out of the key file.
+    reopen(&disk).unwrap();
+    disk.write_file(&path, &old).unwrap();
+    accept_fence_with_interruptions(&disk, false);
+}
+
+/// If the disk `is_full`, the marker does not fit at the first attempt.
+fn accept_fence_with_interruptions(disk: &SimFs, is_full: bool) {
     for done in 0.. {
         let (fs, before, seen) = (Faulty::new(&disk.after_kill()), Time::now(), AtomicU64::new(0));
-        fs.rule(move |_, _| (seen.fetch_add(1, Ordering::Relaxed) >= done).then_some(BROKEN));
+        let is_full = AtomicBool::new(is_full);
+        fs.rule(move |op, path| {
+            let is_refused =
+                op == "create" && path.ends_with(".loss") && is_full.swap(false, Ordering::Relaxed);
+            (seen.fetch_add(1, Ordering::Relaxed) >= done)
+                .then_some(BROKEN)
+                .or(is_refused.then_some(FULL))
+        });
         let is_complete = fs.open(options().accept(Accept::Fence)).is_ok();
         let store =
             Faulty::new(&fs.disk.after_kill()).open(options().accept(Accept::Fence)).unwrap();
