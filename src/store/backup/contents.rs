@@ -20,6 +20,7 @@ use crate::store::accept::{Accept, Accepted};
 use crate::store::change::{Change, MAX_ENTRY, MAX_META};
 use crate::store::format::{Meta, decode_meta, encode_meta};
 use crate::store::log_writer::LogWriter;
+use crate::store::loss::LOST_AT;
 use crate::store::view::Seen;
 use crate::store::{Cursor, SnapshotReader, Store};
 
@@ -187,6 +188,8 @@ impl Store {
         for (name, value) in meta {
             change.put_meta(&name, value.expose());
         }
+        // The restore is a later loss, which the next opening stamps if it finds no time.
+        change.remove_meta(LOST_AT);
         if committed.position() < purged.position() {
             // The log began at a later index. Unlike a purge, that commits nothing, and only an entry can do it.
             let first = purged.index.saturating_add(1);

@@ -46,3 +46,14 @@ fn only_unfinished_backups_are_named_for_removal() {
     let named = store.backup("/new.20260101.tmp").unwrap().temporary;
     assert_eq!(named, [Path::new("/other.0123abcd.tmp")]);
 }
+
+#[test]
+fn a_restore_is_a_later_loss_than_any_in_the_backup() {
+    let disk = SimFs::new();
+    let store = filled(&disk, Protector::none());
+    apply(&store, Change::stamp_loss);
+    let time = store.backup(PATH).unwrap().time;
+    assert!(!store.last_loss().follows(time));
+    let new = restore(open(&disk).unwrap().read_unlocked().unwrap(), Protector::none());
+    assert!(new.last_loss().follows(time));
+}
