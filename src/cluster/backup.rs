@@ -140,7 +140,7 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// Fails with [`Error::Io`] or [`Error::Random`].
+    /// Fails with [`Error::Io`], [`Error::Random`], or [`Error::Busy`] if another backup blocks `path` for a minute.
     ///
     /// # Security
     ///

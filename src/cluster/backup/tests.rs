@@ -75,12 +75,13 @@ fn a_power_cut_leaves_the_old_one_or_the_new_one() {
         let disk = SimFs::new();
         write(&disk, &old).unwrap();
         disk.cut_at(cut);
-        // The last operation only lists the other copies.
-        assert_eq!(write(&disk, &new).is_ok(), cut == last);
+        // The last two operations only remove the lock file and list the other copies.
+        let is_done = cut + 1 >= last;
+        assert_eq!(write(&disk, &new).is_ok(), is_done);
         for loss in [Loss::Dropped, Loss::Kept] {
             let disk = disk.after_power_cut(loss, cut);
             let found = read(&disk, 1).unwrap().applied();
-            assert!(found == 0 && cut < last || found == new.applied(), "cut {cut}");
+            assert!(found == 0 && !is_done || found == new.applied(), "cut {cut}");
             // The temporary file of an interrupted call must not pass as a backup.
             for left in disk.paths().into_iter().filter(|path| path != Path::new(PATH)) {
                 match Backup::open_on(&disk, &left).and_then(|left| left.unlock(&key(1))) {

@@ -7,7 +7,7 @@ use core::str::FromStr;
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::previous::{self, Previous};
+use super::previous::{self, Previous, Turn};
 use crate::crypto::{random, sha256};
 use crate::error::{Error, Result};
 use crate::fs::{self, Fs, Positioned, with_suffix};
@@ -44,6 +44,7 @@ pub(crate) fn write(
         let (file, sealed) =
             stream.finish(at, &sha256::digest(&[head.as_bytes(), keys.expose()]))?;
         file.sync().map_err(|e| Error::io("sync", &temp, e))?;
+        let _turn = Turn::take(fs, path)?;
         if guard()? == Previous::Kept {
             previous::keep(fs, path)?;
         }

@@ -1,11 +1,13 @@
 //! The fate of the file at a backup's path, and the other copies that lie beside it.
 
+use core::time::Duration;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use crate::crypto::random;
 use crate::error::{BackupRefusal, Error, Result};
-use crate::fs::{self, Fs, Positioned, with_suffix};
+use crate::fs::{self, Fs, Lock, Positioned, with_suffix};
 use crate::time::Time;
 
 /// The fate of the file that a new backup takes the place of.
@@ -14,6 +16,43 @@ pub(crate) enum Previous {
     Replaced,
     /// It may hold something that the new backup lacks, and gets another name.
     Kept,
+}
+
+/// Keeps other backups from coming between the last check of a path and its replacement.
+pub(super) struct Turn<'a> {
+    fs: &'a dyn Fs,
+    file: PathBuf,
+    _lock: Option<Box<dyn Lock>>,
+}
+
+impl<'a> Turn<'a> {
+    const PAUSE: Duration = Duration::from_millis(20);
+    const ATTEMPTS: u32 = 3000;
+    /// Locking can fail just because the last holder removes the file at that moment.
+    const RETRIES: u32 = 3;
+
+    /// Waits for up to a minute. Goes on where no lock can be had, because a backup must work there too.
+    pub(super) fn take(fs: &'a dyn Fs, path: &Path) -> Result<Self> {
+        // The caller's own script may hold `NAME.lock`.
+        let file = with_suffix(path, ".turn.lock");
+        let mut failures = 0;
+        for _ in 0..Self::ATTEMPTS {
+            match fs.try_lock(&file) {
+                Ok(None) => failures = 0,
+                Err(_) if failures < Self::RETRIES => failures += 1,
+                lock => return Ok(Self { fs, file, _lock: lock.ok().flatten() }),
+            }
+            thread::sleep(Self::PAUSE);
+        }
+        Err(Error::Busy(file))
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        // Even without the lock, or the file that another user's killed backup left would end all locking.
+        let _ = self.fs.remove(&self.file);
+    }
 }
 
 /// Checks that a new backup loses nothing at `path`. `compare` opens the file, and compares it with the new backup. If it

@@ -15,6 +15,7 @@ mod edges;
 mod faults;
 mod keys;
 mod live;
+mod turns;
 
 const PATH: &str = "/backup";
 const META: [&str; 2] = ["a", "b"];

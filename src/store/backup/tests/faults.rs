@@ -27,7 +27,9 @@ fn a_fault_leaves_the_old_backup_or_the_new_one() {
             let disk = base.after_kill();
             let store = reopen(&disk).unwrap();
             disk.inject(n, fault);
+            let before = disk.operations();
             let done = store.backup(PATH);
+            let was_reached = disk.operations() - before > n;
             for (loss, up) in disk.power_cuts([n]) {
                 let backup = open(&up).unwrap();
                 if backup.info().index == old && done.is_err() {
@@ -36,7 +38,7 @@ fn a_fault_leaves_the_old_backup_or_the_new_one() {
                     assert_eq!(restored(&up), new, "{fault:?} at {n}, {loss}");
                 }
             }
-            if done.is_ok() {
+            if done.is_ok() && !was_reached {
                 assert!(n > 10, "{n}");
                 break;
             }
