@@ -262,3 +262,29 @@ async fn a_new_cluster_begins_with_a_backup() {
         manager.stop().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_that_is_restored_under_another_key_follows_the_backup() {
+    let (network, old, new) = (Network::default(), SimFs::new(), SimFs::new());
+    let create = |disk: &SimFs, name, byte| {
+        let at = |dir| Location::on(Arc::new(disk.clone()), dir);
+        let (me, protector) =
+            (Identity::new("prod", name).unwrap(), Protector::unlock_key(&key(byte)));
+        let keys = Keyring::create(at("/keys"), &me, protector, &[]).unwrap();
+        Store::create(at("/log"), &keys, Options::new("raft")).unwrap()
+    };
+    drop(create(&old, "m1", 1));
+    let first = start(&old, 1, &[key(1)], &network).await;
+    first.raft().initialize(BTreeSet::from([1])).await.unwrap();
+    first.maintain().await.unwrap();
+    let state = first.view();
+    // A new key file has the same version.
+    assert_eq!(state.lock_record().unwrap().version(), 0);
+    first.stop().await.unwrap();
+
+    restore::<Types>(&create(&new, "m4", 2), 4, openraft::BasicNode::default(), &state).unwrap();
+    let restored = start(&new, 4, &[key(2)], &network).await;
+    restored.maintain().await.unwrap();
+    restored.stop().await.unwrap();
+    assert!(keyring(&new.after_kill(), 4, &[key(1)]).lock_record().is_for(&key(1)));
+}

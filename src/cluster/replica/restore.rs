@@ -19,8 +19,8 @@ impl Replica {
     /// Starts a cluster from the state in a [backup](super::super::Backup).
     ///
     /// `store` must be empty and its keyring new. Create the keyring with
-    /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record: the key file follows that
-    /// record, whatever key it was created with. If that key has leaked, declare the leak after the restore.
+    /// [`Protector::lock_record`](crate::Protector::lock_record) and the state's lock record: if that is locked, the key
+    /// file follows it, whatever key it was created with. If its key has leaked, declare the leak after the restore.
     ///
     /// The log continues after the state's last index, in the [next incarnation](Cluster::next_incarnation), so nodes
     /// treat its assignments as newer than any of the backup's incarnation.

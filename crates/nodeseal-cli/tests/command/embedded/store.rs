@@ -65,6 +65,16 @@ fn a_whole_store_is_inspected_with_and_without_its_key() {
 }
 
 #[test]
+fn the_marker_of_a_loss_is_no_damage() {
+    let data = filled();
+    write(&Path::new(&data.path()).join("log/store.loss"), b"");
+    let output = on_log(&data, &["inspect"], None);
+    assert!(output.status.success(), "{}", err(&output));
+    let is_marker = |line: &str| line.starts_with("marker") && line.ends_with("store.loss");
+    assert!(out(&output).lines().any(is_marker), "{}", out(&output));
+}
+
+#[test]
 fn a_store_that_lost_its_high_water_mark_is_repaired_after_a_plan() {
     let data = filled();
     fs::remove_file(Path::new(&data.path()).join("log/store.high-water")).unwrap();

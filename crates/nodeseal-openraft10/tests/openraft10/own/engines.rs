@@ -28,6 +28,7 @@ pub trait Node: Send + Sync {
     fn change(&self, intent: &KeyIntent) -> Done;
     fn left(&self) -> Done<Vec<Duty>>;
     fn back_up(&self) -> Done;
+    fn back_up_alone(&self);
 }
 
 pub trait Engine: Sync {
@@ -204,6 +205,10 @@ macro_rules! engine {
 
             fn back_up(&self) -> Done {
                 wait(self.backup(BACKUP)).map(drop)
+            }
+
+            fn back_up_alone(&self) {
+                wait(self.run(|replica| replica.backup(BACKUP))).unwrap().unwrap();
             }
         }
     };

@@ -68,6 +68,19 @@ fn a_restore_under_a_new_key_has_every_row_and_no_earlier_key() {
 }
 
 #[test]
+fn a_node_without_a_majority_backs_up_its_rows() {
+    in_every_setup(|setup| {
+        let mut group = Group::new(setup, 2);
+        (0..5).for_each(|_| group.write());
+        group.on(2, |node| node.synced());
+        group.stop(1);
+        group.engine.node(2).back_up_alone();
+        let backup = open(&group.disks[&2].after_kill(), &group.keys[0]);
+        restore(&mut group, backup);
+    });
+}
+
+#[test]
 fn the_first_backup_after_a_restore_keeps_the_one_that_was_restored() {
     let mut group = Group::new(Setup { is_nine: false, is_on_disk: false }, 1);
     group.on(1, |node| node.back_up());
