@@ -115,7 +115,8 @@ impl Operator {
         let mut found = BTreeMap::new();
         for file in self.place.files("out", "").iter().filter(|file| !file.ends_with(".tmp")) {
             let bytes = self.place.read(file);
-            if !self.damaged.contains(&bytes) {
+            let is_lock = file.ends_with(".turn.lock") && bytes.is_empty();
+            if !is_lock && !self.damaged.contains(&bytes) {
                 let then = self.backups.get(&bytes).cloned();
                 found.insert(bytes, then.unwrap_or_else(|| self.check_new_backup(file)));
             }
