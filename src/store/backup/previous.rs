@@ -22,7 +22,7 @@ pub(crate) enum Previous {
 pub(super) struct Turn<'a> {
     fs: &'a dyn Fs,
     file: PathBuf,
-    _lock: Option<Box<dyn Lock>>,
+    _lock: Box<dyn Lock>,
 }
 
 impl<'a> Turn<'a> {
@@ -31,27 +31,32 @@ impl<'a> Turn<'a> {
     /// Locking can fail just because the last holder removes the file at that moment.
     const RETRIES: u32 = 3;
 
-    /// Waits for up to a minute. Goes on where no lock can be had, because a backup must work there too.
-    pub(super) fn take(fs: &'a dyn Fs, path: &Path) -> Result<Self> {
+    /// Waits for up to a minute. Returns `None` where no lock can be had, because a backup must work there too.
+    pub(super) fn take(fs: &'a dyn Fs, path: &Path) -> Result<Option<Self>> {
         // The caller's own script may hold `NAME.lock`.
         let file = with_suffix(path, ".turn.lock");
         let mut failures = 0;
         for _ in 0..Self::ATTEMPTS {
             match fs.try_lock(&file) {
+                Ok(Some(lock)) => return Ok(Some(Self { fs, file, _lock: lock })),
                 Ok(None) => failures = 0,
                 Err(_) if failures < Self::RETRIES => failures += 1,
-                lock => return Ok(Self { fs, file, _lock: lock.ok().flatten() }),
+                Err(e) if fs::is_bad_medium(&e) => return Err(Error::io("lock", &file, e)),
+                Err(_) => return Ok(None),
             }
             thread::sleep(Self::PAUSE);
         }
+        // The holder has checked the path already, and would replace this backup unseen.
         Err(Error::Busy(file))
     }
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        // Even without the lock, or the file that another user's killed backup left would end all locking.
-        let _ = self.fs.remove(&self.file);
+        // A file with contents is somebody else's.
+        if matches!(self.fs.open_read(&self.file).and_then(|file| file.len()), Ok(0)) {
+            let _ = self.fs.remove(&self.file);
+        }
     }
 }
 

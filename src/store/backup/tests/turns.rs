@@ -7,6 +7,8 @@ use super::*;
 use crate::fs::Lock;
 use crate::fs::testing::forward;
 
+const LOCK: &str = "/backup.turn.lock";
+
 #[test]
 fn of_two_stores_that_race_for_a_path_one_is_refused() {
     /// Holds a backup before its rename until the other one is there too, or was refused a lock.
@@ -52,26 +54,67 @@ fn of_two_stores_that_race_for_a_path_one_is_refused() {
     assert!(!disk.paths().iter().any(|path| path.to_string_lossy().starts_with("/backup.")));
 }
 
-#[test]
-fn a_backup_needs_no_lock_and_leaves_no_stale_one() {
-    const STALE: &str = "/backup.turn.lock";
-    #[derive(Debug)]
-    struct Refusing(SimFs, io::ErrorKind);
-    impl Fs for Refusing {
-        forward!(0: create_new, open_read, open_write, rename, remove, sync_dir, create_dir, list, id_of);
+fn store_on(fs: impl Fs + 'static) -> Store {
+    let keys = new_keys(&SimFs::new(), Protector::none());
+    Store::create(Location::on(Arc::new(fs), "/log"), &keys, options()).unwrap()
+}
 
-        fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
-            if path == Path::new(STALE) { Err(self.1.into()) } else { self.0.try_lock(path) }
-        }
+#[derive(Debug)]
+struct Refusing(SimFs, fn() -> io::Error);
+
+impl Fs for Refusing {
+    forward!(0: create_new, open_read, open_write, rename, remove, sync_dir, create_dir, list, id_of);
+
+    fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn Lock>>> {
+        if path == Path::new(LOCK) { Err(self.1()) } else { self.0.try_lock(path) }
     }
+}
 
-    for kind in [io::ErrorKind::PermissionDenied, io::ErrorKind::StorageFull] {
+#[test]
+fn a_backup_that_can_have_no_lock_goes_on_and_leaves_it_to_its_holder() {
+    use io::ErrorKind::{PermissionDenied, StorageFull, Unsupported};
+    for error in [|| PermissionDenied.into(), || StorageFull.into(), || Unsupported.into()] {
         let disk = SimFs::new();
-        let place = Location::on(Arc::new(Refusing(disk.clone(), kind)), "/log");
-        let store = Store::create(place, &new_keys(&disk, Protector::none()), options()).unwrap();
-        disk.write_file(Path::new(STALE), b"").unwrap();
+        let store = store_on(Refusing(disk.clone(), error));
+        let _held = disk.try_lock(Path::new(LOCK)).unwrap().unwrap();
         store.backup(PATH).unwrap();
         assert_eq!(restored(&disk), Held::by(&store));
-        assert_eq!(disk.read_file(Path::new(STALE)), None);
+        assert!(disk.try_lock(Path::new(LOCK)).unwrap().is_none());
     }
+}
+
+#[test]
+#[cfg(unix)]
+fn a_failing_disk_is_not_taken_for_one_without_locks() {
+    let disk = SimFs::new();
+    let store = store_on(Refusing(disk.clone(), || io::Error::from_raw_os_error(5)));
+    let before = disk.paths();
+    assert!(matches!(store.backup(PATH), Err(Error::Io { .. })));
+    assert_eq!(disk.paths(), before);
+}
+
+#[test]
+fn a_backup_removes_a_stale_lock_file_only_if_it_is_empty() {
+    let disk = SimFs::new();
+    let store = store_on(disk.clone());
+    for (found, left) in [(&b""[..], None), (b"data", Some(b"data".to_vec()))] {
+        disk.write_file(Path::new(LOCK), found).unwrap();
+        store.backup(PATH).unwrap();
+        assert_eq!(disk.read_file(Path::new(LOCK)), left);
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for a minute"]
+fn a_backup_that_never_gets_its_turn_changes_nothing() {
+    let disk = SimFs::new();
+    let store = store_on(disk.clone());
+    store.backup(PATH).unwrap();
+    let held = disk.try_lock(Path::new(LOCK)).unwrap().unwrap();
+    let files = || (disk.paths(), disk.read_file(Path::new(PATH)));
+    let before = files();
+    assert!(matches!(store.backup(PATH), Err(Error::Busy(file)) if file == Path::new(LOCK)));
+    assert_eq!(files(), before);
+    drop(held);
+    store.backup(PATH).unwrap();
 }
