@@ -74,6 +74,7 @@ fn a_node_without_a_majority_backs_up_its_rows() {
         (0..5).for_each(|_| group.write());
         group.on(2, |node| node.synced());
         group.stop(1);
+        assert!(group.engine.node(2).back_up().is_err(), "no leader can confirm the state");
         group.engine.node(2).back_up_alone();
         let backup = open(&group.disks[&2].after_kill(), &group.keys[0]);
         restore(&mut group, backup);
