@@ -75,8 +75,8 @@ fn a_power_cut_leaves_the_old_one_or_the_new_one() {
         let disk = SimFs::new();
         write(&disk, &old).unwrap();
         disk.cut_at(cut);
-        // The last two operations only remove the lock file and list the other copies.
-        let is_done = cut + 1 >= last;
+        // The last four operations only check and remove the lock file, and list the other copies.
+        let is_done = cut + 3 >= last;
         assert_eq!(write(&disk, &new).is_ok(), is_done);
         for loss in [Loss::Dropped, Loss::Kept] {
             let disk = disk.after_power_cut(loss, cut);
