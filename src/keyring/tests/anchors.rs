@@ -10,7 +10,8 @@ use crate::fs::Loss;
 use crate::store::{Change, Options};
 use crate::{Error, Store};
 
-const PATIENCE: Duration = Duration::from_millis(300);
+/// Under Miri, even a prompt answer can take seconds.
+const PATIENCE: Duration = Duration::from_millis(if cfg!(miri) { 60_000 } else { 300 });
 
 /// Outlives the node's disk.
 #[derive(Default)]

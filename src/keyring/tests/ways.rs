@@ -8,7 +8,8 @@ use super::passphrases::{cheap, phrase};
 use super::*;
 use crate::key::{Protection, RecoveryKey};
 
-const PATIENCE: Duration = Duration::from_millis(300);
+/// Under Miri, even a prompt answer can take seconds.
+const PATIENCE: Duration = Duration::from_millis(if cfg!(miri) { 60_000 } else { 300 });
 
 /// The behavior of a provider.
 #[derive(Debug, Clone, Copy, PartialEq)]
