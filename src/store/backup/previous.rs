@@ -41,7 +41,7 @@ impl<'a> Turn<'a> {
                 Ok(Some(lock)) => return Ok(Some(Self { fs, file, _lock: lock })),
                 Ok(None) => failures = 0,
                 Err(_) if failures < Self::RETRIES => failures += 1,
-                Err(e) if fs::is_bad_medium(&e) => return Err(Error::io("lock", &file, e)),
+                // Even after a media error: this may be the salvage of that very disk.
                 Err(_) => return Ok(None),
             }
             thread::sleep(Self::PAUSE);
