@@ -50,7 +50,7 @@ jobs:
           - kernels valgrind
           - rustcrypto
           - docsrs
-          - openraft10
+          - openraft10 prost
           - features
           - msrv minimal semver targets
           - windows

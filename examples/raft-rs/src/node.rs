@@ -16,12 +16,11 @@ use nodeseal::Store;
 use nodeseal::cluster::{Cluster, Command, Engine, Outcome, Refusal, Replica, Request};
 use nodeseal::store::Change;
 use nodeseal::time::Time;
-use protobuf::Message as _;
 use raft::eraftpb::{ConfChange, ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
 use slog::Logger;
 
-use crate::storage::SealedStorage;
+use crate::storage::{SealedStorage, decode};
 pub use keys::Keys;
 
 /// raft's tick interval. A follower that hears nothing for 10 to 20 ticks starts an election.
@@ -419,11 +418,11 @@ impl Running {
             match entry.get_entry_type() {
                 EntryType::EntryNormal => {}
                 EntryType::EntryConfChange => {
-                    let change = ConfChange::parse_from_bytes(&entry.data)?;
+                    let change: ConfChange = decode(&entry.data)?;
                     self.members = self.raft.apply_conf_change(&change)?;
                 }
                 EntryType::EntryConfChangeV2 => {
-                    let change = ConfChangeV2::parse_from_bytes(&entry.data)?;
+                    let change: ConfChangeV2 = decode(&entry.data)?;
                     self.members = self.raft.apply_conf_change(&change)?;
                 }
             }

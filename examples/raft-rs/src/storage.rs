@@ -9,7 +9,7 @@ use nodeseal::seal::{Era, LogId};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 use nodeseal::{Error, Misuse, Result, Store};
-use protobuf::Message;
+use protobuf::{CodedOutputStream, Message, ProtobufResult};
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Ready, Storage, StorageError};
 
@@ -95,7 +95,7 @@ impl SealedStorage {
         }
         for entry in entries {
             let id = LogId::new(entry.index, Era::term(entry.term));
-            change.try_push(id, |out| entry.write_to_writer(out).map_err(stream))?;
+            change.try_push(id, |out| encode(entry, out).map_err(stream))?;
         }
         if let Some(hard_state) = hard_state {
             change.vote(&vote(hard_state));
@@ -177,7 +177,7 @@ impl SealedStorage {
     /// Returns an error if they were written by something else.
     pub fn members(&self) -> Result<ConfState> {
         let members = self.store.meta(MEMBERS).unwrap_or_default();
-        ConfState::parse_from_bytes(members.expose()).map_err(stream)
+        decode(members.expose()).map_err(stream)
     }
 }
 
@@ -205,7 +205,7 @@ impl Storage for SealedStorage {
         let limit = max_size.into().unwrap_or(u64::MAX);
         let read = self.store.cursor(low..high).and_then(|cursor| {
             cursor.limit_bytes(limit).read(|_, bytes| {
-                entries.push(Entry::parse_from_bytes(bytes).map_err(stream)?);
+                entries.push(decode(bytes).map_err(stream)?);
                 Ok(std::ops::ControlFlow::Continue(()))
             })
         });
@@ -247,6 +247,32 @@ impl Storage for SealedStorage {
             _ => Err(StorageError::SnapshotTemporarilyUnavailable.into()),
         }
     }
+}
+
+/// Writes an entry as protobuf, with either of raft's codecs.
+///
+/// With `prost-codec`, `write_to_writer` panics, and `write_to_bytes` grows a buffer whose earlier copies cannot be
+/// wiped. Fields may come in any order, so the data comes last and goes straight to `out`.
+fn encode(entry: &Entry, out: &mut impl Write) -> ProtobufResult<()> {
+    /// The tag of `Entry::data`: field 4, with a length.
+    const DATA: u8 = (4 << 3) | 2;
+    let Entry { entry_type, term, index, sync_log, .. } = *entry;
+    let context = entry.context.clone();
+    let rest = Entry { entry_type, term, index, context, sync_log, ..Entry::default() };
+    let mut head = rest.write_to_bytes()?;
+    head.push(DATA);
+    let mut length = CodedOutputStream::vec(&mut head);
+    length.write_raw_varint64(entry.data.len() as u64)?;
+    length.flush()?;
+    out.write_all(&head)?;
+    Ok(out.write_all(&entry.data)?)
+}
+
+/// Reads a message with either of raft's codecs. With `prost-codec`, `parse_from_bytes` panics.
+pub(crate) fn decode<M: Message>(bytes: &[u8]) -> ProtobufResult<M> {
+    let mut message = M::new();
+    message.merge_from_bytes(bytes)?;
+    Ok(message)
 }
 
 /// The stored form of the vote: the term and the candidate.

@@ -14,7 +14,7 @@ use nodeseal::secret::SecretKey;
 use nodeseal::store::{Change, Options};
 use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
 use nodeseal_example_raft_rs::storage::SealedStorage;
-use raft::eraftpb::{ConfState, Entry, Message, MessageType, Snapshot};
+use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
 use raft::{Config, Error, GetEntriesContext, RawNode, Storage, StorageError};
 
 const VOTERS: [u64; 3] = [1, 2, 3];
@@ -248,4 +248,17 @@ fn a_snapshot_of_its_own_takes_the_place_of_old_entries() {
     is(storage.snapshot(31, 2).unwrap_err(), StorageError::SnapshotTemporarilyUnavailable);
     drop(storage);
     Follower::start(&disk).hear(&[append(2, 1, (40, 1), &["more"], 41)]).unwrap();
+}
+
+#[test]
+fn an_entry_keeps_every_field_at_any_length() {
+    for len in [0, 1, 127, 128, 20_000] {
+        let (disk, mut message) = (new_disk(), append(2, 3, (0, 0), &[&"x".repeat(len)], 0));
+        let entry = &mut message.entries[0];
+        entry.set_entry_type(EntryType::EntryConfChangeV2);
+        (entry.context, entry.sync_log) = (b"context".as_slice().into(), true);
+        let sent = [entry.clone()];
+        Follower::start(&disk).hear(&[message]).unwrap();
+        assert_eq!(open(&disk).entries(1, 2, None, GetEntriesContext::empty(false)).unwrap(), sent);
+    }
 }
