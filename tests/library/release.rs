@@ -12,6 +12,7 @@ mod peers;
 #[cfg(feature = "cluster")]
 mod replica;
 mod seal;
+mod shared_keys;
 mod store;
 #[cfg(feature = "swarm")]
 mod swarm;
