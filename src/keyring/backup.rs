@@ -11,12 +11,13 @@ use crate::key::{EARLIER_DEKS, Lifecycle, Mode, Offer};
 use crate::secret::SecretBytes;
 
 impl Keyring {
-    /// Generates detached keys with this file's attachments and none of its DEKs. Without a `protector`, they get its
-    /// slots that are not exposed, and the result is `None` if the current unlock key's is.
+    /// Generates detached keys with none of this file's DEKs. Without a `protector`, they get its slots that are not
+    /// exposed, and the result is `None` if the current unlock key's is.
     pub(crate) fn for_backup(
         &self,
         protector: Option<Protector>,
         keyspace: &str,
+        omits_attachments: bool,
     ) -> Result<Option<(Self, SecretBytes)>> {
         let held = self.shared.writer().set.clone();
         let inherits = protector.is_none() && !held.slots.is_empty();
@@ -35,7 +36,9 @@ impl Keyring {
             set.lifecycle.leak = held.lifecycle.leak;
             set.lifecycle.slots = set.slots.iter().map(|slot| (slot.head.id, false)).collect();
         }
-        set.take_attachments(&held)?;
+        if !omits_attachments {
+            set.take_attachments(&held)?;
+        }
         Self::detached(self.identity(), set, keyspace).map(Some)
     }
 

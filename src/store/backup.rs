@@ -27,6 +27,17 @@ const VERSION: u32 = 1;
 /// The number of attempts that let changes continue.
 const POLITE: usize = 2;
 
+/// The ways in which backups differ. The default is that of [`Store::backup`].
+#[derive(Clone, Copy, Default)]
+pub(crate) struct BackupRules<'a> {
+    pub(crate) protector: Option<&'a Protector>,
+    pub(crate) omits_attachments: bool,
+    /// The node is a raft member, and may have replaced one of its name. That one's backup is kept instead of refused.
+    pub(crate) is_member: bool,
+    /// The cluster is restored, so the backups of all its earlier stores are kept too.
+    pub(crate) is_restored: bool,
+}
+
 /// The metadata of a [`StoreBackup`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -78,7 +89,7 @@ impl Store {
     ///
     /// See [`StoreBackup`].
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<StoreBackupInfo> {
-        self.back_up(path.as_ref(), None, false)
+        self.back_up(path.as_ref(), BackupRules::default())
     }
 
     /// Like [`Store::backup`], but only `protector` opens the backup. Use it if the key file's slots cannot be trusted.
@@ -106,21 +117,18 @@ impl Store {
         path: impl AsRef<Path>,
         protector: Protector,
     ) -> Result<StoreBackupInfo> {
-        self.back_up(path.as_ref(), Some(&protector), false)
+        self.back_up(
+            path.as_ref(),
+            BackupRules { protector: Some(&protector), ..BackupRules::default() },
+        )
     }
 
-    /// If the cluster `is_restored`, the backups of its earlier stores are kept instead of refused.
-    pub(crate) fn back_up(
-        &self,
-        path: &Path,
-        protector: Option<&Protector>,
-        is_restored: bool,
-    ) -> Result<StoreBackupInfo> {
+    pub(crate) fn back_up(&self, path: &Path, rules: BackupRules<'_>) -> Result<StoreBackupInfo> {
         self.inner.process.check()?;
-        let guard = |sequence| self.guard(path, sequence, is_restored);
+        let guard = |sequence| self.guard(path, sequence, rules);
         for _ in 0..POLITE {
             guard(None)?;
-            match self.write_backup(path, protector, false, guard) {
+            match self.write_backup(path, rules, false, guard) {
                 // Overtaken by a change, or by another thread's backup.
                 Err(
                     Error::Compacted { .. }
@@ -130,20 +138,24 @@ impl Store {
                 done => return done,
             }
         }
-        self.write_backup(path, protector, true, guard)
+        self.write_backup(path, rules, true, guard)
     }
 
     fn write_backup(
         &self,
         path: &Path,
-        protector: Option<&Protector>,
+        BackupRules { protector, omits_attachments, .. }: BackupRules<'_>,
         pauses: bool,
         guard: impl FnOnce(Option<u64>) -> Result<Previous>,
     ) -> Result<StoreBackupInfo> {
         let inner = &*self.inner;
         let moment = Moment::of(self, pauses)?;
         // In this order, so that nothing from after a leak goes under the leaked key.
-        let keys = inner.keyring.for_backup(protector.map(Protector::duplicate), file::KEYSPACE)?;
+        let keys = inner.keyring.for_backup(
+            protector.map(Protector::duplicate),
+            file::KEYSPACE,
+            omits_attachments,
+        )?;
         // An older key file does not know which of its slots were removed since.
         let keys =
             keys.filter(|_| protector.is_some() || !moment.seen.accepted.has(Accept::OlderKeyFile));
@@ -163,7 +175,12 @@ impl Store {
     }
 
     /// Checks that a backup at `sequence`, or of the present, may replace what is at `path`.
-    fn guard(&self, path: &Path, sequence: Option<u64>, is_restored: bool) -> Result<Previous> {
+    fn guard(
+        &self,
+        path: &Path,
+        sequence: Option<u64>,
+        rules: BackupRules<'_>,
+    ) -> Result<Previous> {
         let inner = &*self.inner;
         previous::guard((&*inner.fs, path), &[format!("{MAGIC} {VERSION}\n")], || {
             let (earlier, own) =
@@ -172,7 +189,10 @@ impl Store {
             Ok(if earlier.store != own {
                 let is_related = earlier.name == inner.name
                     && earlier.identity.cluster() == inner.keyring.identity().cluster();
-                let is_kept = is_restored && is_related && predates_loss
+                let is_kept = rules.is_restored && is_related && predates_loss
+                    || rules.is_member
+                        && is_related
+                        && earlier.identity == *inner.keyring.identity()
                     || is_within_a_bit(earlier.store.to_string(), own.to_string());
                 is_kept.then_some(Previous::Kept).ok_or(BackupRefusal::OtherStore)
             } else if predates_loss {

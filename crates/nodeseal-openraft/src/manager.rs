@@ -234,6 +234,7 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// Writes a backup, with the changes that were acknowledged before the call. It replaces only an older backup.
     ///
     /// With a [`WithKeys`], it includes the application's state, and [`restore_with`](crate::restore_with) restores it.
+    /// It then also has the keyring's attachments, so prefer [`Manager::backup_without_attachments`].
     /// With a state machine that drives [`LogStore::replica`] by hand, it holds **none of that machine's own state**.
     ///
     /// # Errors
@@ -241,6 +242,19 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     /// Fails like [`Shared::backup`].
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<BackupInfo, ManagerError> {
         self.shared.backup(path).await
+    }
+
+    /// Like [`Manager::backup`], but leaves out the keyring's attachments, which outlive the key that opens the backup.
+    /// See [`Replica::backup_without_attachments`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Manager::backup`].
+    pub async fn backup_without_attachments(
+        &self,
+        path: impl Into<PathBuf>,
+    ) -> Result<BackupInfo, ManagerError> {
+        self.shared.backup_without_attachments(path).await
     }
 
     /// Stops openraft, and records the audit file's position. The locks of the store, the key file

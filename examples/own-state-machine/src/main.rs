@@ -91,7 +91,8 @@ async fn main() -> Result {
     rows.insert("db".to_owned(), json!({ "password": "hunter2" }));
     cluster.put("db", rows["db"].clone()).await?;
     let path = dir.path().join("m2.backup");
-    retry(async || Ok(cluster.network.node(2)?.manager.backup(&path).await?)).await?;
+    retry(async || Ok(cluster.network.node(2)?.manager.backup_without_attachments(&path).await?))
+        .await?;
     for id in 1..=4 {
         cluster.stop(id).await?;
     }

@@ -81,7 +81,12 @@ impl fmt::Display for KeyRefusal {
             }
             Self::Unfinished => "an interrupted key change must be confirmed or replaced first",
             Self::StillMember(node) => {
-                return write!(f, "{node} would get the new keys: remove it from the raft group");
+                return write!(
+                    f,
+                    "{node} is in the raft group, and would get the new keys: evict only a node that \
+                     has left. If a healthy node has taken its name or raft id, keep that one, and \
+                     declare a leak (`KeyIntent::leak`)"
+                );
             }
             Self::NewKeyNeeded => "evicting a manager of a locked cluster takes a new unlock key",
             Self::Lagging(nodes) => {

@@ -11,6 +11,7 @@ use crate::crypto::verdict;
 use crate::error::{Misuse, Result};
 use crate::key::{Card, LockRecord, UnlockKey};
 use crate::keyring::Keyring;
+use crate::store::backup::BackupRules;
 use crate::store::{Change, Store, StoreBackupInfo, VerifiedBackup};
 use crate::time::Time;
 
@@ -40,12 +41,20 @@ impl Replica<Engine> {
 }
 
 impl<L> Replica<L> {
-    pub(super) fn back_up_whole(&self, store: &Store, path: &Path) -> Result<BackupInfo> {
+    pub(super) fn back_up_whole(
+        &self,
+        store: &Store,
+        path: &Path,
+        omits_attachments: bool,
+    ) -> Result<BackupInfo> {
         // The backup gets the key file's slots, and a key file that lags may have a leaked one.
         self.follow_lock()?;
         let incarnation = self.cluster().incarnation();
+        let is_restored = incarnation.number() > 0;
+        let rules =
+            BackupRules { protector: None, omits_attachments, is_member: true, is_restored };
         let StoreBackupInfo { identity, store, index, time, kept, temporary, .. } =
-            store.back_up(path, None, incarnation.number() > 0)?;
+            store.back_up(path, rules)?;
         Ok(BackupInfo {
             identity,
             incarnation,

@@ -31,7 +31,9 @@ impl<L> Replica<L> {
     /// [kept](BackupInfo::kept) under another name, once the new one is durable.
     ///
     /// The replica of a raft adapter's `WithKeys` calls [`Store::backup`](crate::Store::backup) instead, whose rules then
-    /// apply, so that the application's state is included. It fails if the key file cannot follow the lock record.
+    /// apply, so that the application's state is included. It fails if the key file cannot follow the lock record, and
+    /// keeps the backup of a node that this one has replaced under the same name. **Such a backup has the keyring's
+    /// attachments**, so prefer [`Replica::backup_without_attachments`].
     ///
     /// # Errors
     ///
@@ -39,7 +41,7 @@ impl<L> Replica<L> {
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
         self.keyring.shared().check_process()?;
         if let Some(store) = &self.shared {
-            return self.back_up_whole(store, path.as_ref());
+            return self.back_up_whole(store, path.as_ref(), false);
         }
         let mut retries = 0..RETRIES;
         loop {
@@ -55,6 +57,32 @@ impl<L> Replica<L> {
                 }
                 done => return done,
             }
+        }
+    }
+
+    /// Like [`Replica::backup`], but the backup of a `WithKeys` has none of the keyring's attachments.
+    ///
+    /// No rotation replaces an attachment. An old backup and its retired key would otherwise reveal the TLS key in use,
+    /// or the key of rows that were written later. `restore_with` needs no attachment.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Replica::backup`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # fn save<L>(replica: &nodeseal::cluster::Replica<L>) -> nodeseal::Result<()> {
+    /// let info = replica.backup_without_attachments("/backups/m1.backup")?;
+    /// println!("saved up to entry {}", info.index);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn backup_without_attachments(&self, path: impl AsRef<Path>) -> Result<BackupInfo> {
+        self.keyring.shared().check_process()?;
+        match &self.shared {
+            Some(store) => self.back_up_whole(store, path.as_ref(), true),
+            None => self.backup(path),
         }
     }
 

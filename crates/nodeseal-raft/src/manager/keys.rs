@@ -100,7 +100,7 @@ impl<E: Consensus> Manager<E> {
     /// | The state machine | The backup holds | Restore it with |
     /// |---|---|---|
     /// | [`Machine`](crate::machine::Machine) | the cluster's secrets and keys | [`restore`](crate::machine::restore) |
-    /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state, as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
+    /// | [`WithKeys`](crate::machine::WithKeys) | also the application's state and [the attachments](Manager::backup_without_attachments), as a [`StoreBackup`](nodeseal::store::StoreBackup) | [`restore_with`](crate::machine::restore_with) |
     /// | your own, around an [`AsyncReplica`](crate::machine::AsyncReplica) | the cluster's part, and **none of your state** | your own code |
     ///
     /// # Errors
@@ -112,6 +112,22 @@ impl<E: Consensus> Manager<E> {
         let path = path.into();
         self.in_time(self.sync()).await?;
         Ok(self.replica.run(move |replica| replica.backup(path)).await?.map_err(io_error)?)
+    }
+
+    /// Like [`Manager::backup`], but leaves out the keyring's attachments, which outlive the key that opens the backup.
+    /// See [`Replica::backup_without_attachments`](nodeseal::cluster::Replica::backup_without_attachments).
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Manager::backup`].
+    pub async fn backup_without_attachments(
+        &self,
+        path: impl Into<PathBuf>,
+    ) -> Result<BackupInfo, ManagerError> {
+        let path = path.into();
+        self.in_time(self.sync()).await?;
+        let written = self.replica.run(move |replica| replica.backup_without_attachments(path));
+        Ok(written.await?.map_err(io_error)?)
     }
 }
 

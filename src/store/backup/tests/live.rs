@@ -82,7 +82,9 @@ fn a_backup_is_of_one_moment_during_the_call() {
             let before = done.load(SeqCst);
             // The attempt of last resort is otherwise rare.
             let made = if round % 3 == 0 {
-                store.write_backup(Path::new(PATH), None, true, |_| Ok(Previous::Replaced))
+                store.write_backup(Path::new(PATH), Default::default(), true, |_| {
+                    Ok(Previous::Replaced)
+                })
             } else {
                 store.backup(PATH)
             };
@@ -103,7 +105,7 @@ fn overtaken_by(change: fn(&Store)) -> Result<bool> {
     let store = filled(&disk, Protector::none());
     let (held, moment) = (Held::by(&store), Moment::of(&store, false)?);
     change(&store);
-    let keys = store.keyring().for_backup(None, file::KEYSPACE)?.ok_or(Error::WrongKey)?;
+    let keys = store.keyring().for_backup(None, file::KEYSPACE, false)?.ok_or(Error::WrongKey)?;
     let facts = format!("{MAGIC} 1\nname a\nstore {:032}\nsequence 1\nindex 6\ntime 0\n", 0);
     file::write(
         (&disk, Path::new(PATH)),
