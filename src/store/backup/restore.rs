@@ -11,6 +11,7 @@ use crate::error::{Error, Misuse, Result};
 use crate::fs::{self, Fs, Positioned};
 use crate::keyring::{Keyring, Location};
 use crate::seal::{LogId, StreamReader};
+use crate::secret::SecretBytes;
 use crate::store::high_water::HighWater;
 use crate::store::open::lock;
 use crate::store::{Options, Store, earlier, names};
@@ -45,6 +46,12 @@ impl VerifiedBackup {
     pub(crate) fn contents(&mut self) -> Result<(Head, Input<impl Read>)> {
         self.stream.rewind().map_err(Error::Stream)?;
         Input::begin(&mut self.stream)
+    }
+
+    /// Returns a value of the store's metadata, for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn meta(&mut self, name: &str) -> Result<Option<Arc<SecretBytes>>> {
+        Ok(self.contents()?.0.meta.remove(name))
     }
 
     /// Returns the snapshot's last entry, metadata and bytes, for `nodeseal-raft`.
@@ -108,23 +115,52 @@ impl VerifiedBackup {
             return Err(Misuse::State("cannot restore a store with `Options::read_only`").into());
         }
         let (fs, dir) = location.into().into_parts();
-        clear(&*fs, &dir, keyring, &options.name)?;
         let building = Options::new(&options.name).segment_size(options.segment_size);
         let building = building.prepare_ahead(false).snapshot_spare(options.snapshot_spare);
         let at = Location::on(Arc::clone(&fs), &dir);
-        let store = Store::create_marked(at, keyring, building, true)?;
+        let store = Store::create_unfinished(at, keyring, building)?;
         self.stream.rewind().map_err(Error::Stream)?;
         store.fill(&mut self.stream).map_err(|error| named("read", &self.path, error))?;
         keyring.restore_attachments(&self.keyring)?;
-        // Under the store's lock, or another restore could clear the directory first.
-        fs::remove_if_there(&*fs, &dir.join(names::RESTORING))?;
-        fs.at(&dir).sync_dir()?;
-        drop(store);
+        store.mark_finished()?;
         Store::open(Location::on(fs, dir), keyring, options)
     }
 }
 
 impl Store {
+    /// Returns `true` if `location` has a store that is not [unfinished](Store::create_unfinished), for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn is_at(location: &Location) -> Result<bool> {
+        let (fs, dir) = location.clone().into_parts();
+        match names::segments(&*fs, &dir) {
+            Err(Error::Missing(_)) => Ok(false),
+            segments => Ok(!segments?.is_empty()),
+        }
+    }
+
+    /// Creates a store that counts as missing until [`Store::mark_finished`], in an empty directory or in place of
+    /// another such store. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn create_unfinished(
+        location: Location,
+        keyring: &Keyring,
+        options: Options<'_>,
+    ) -> Result<Self> {
+        let (fs, dir) = location.clone().into_parts();
+        clear(&*fs, &dir, keyring, &options.name)?;
+        Self::create_marked(location, keyring, options, true)
+    }
+
+    /// Closes a store from [`Store::create_unfinished`], which opens from then on.
+    #[doc(hidden)]
+    pub fn mark_finished(self) -> Result<()> {
+        let (fs, marker) = (&*self.inner.fs, self.inner.dir.join(names::RESTORING));
+        // Under the store's lock, or another restore could clear the directory first.
+        fs::remove_if_there(fs, &marker)?;
+        // After a failed sync, a power cut may bring the marker back at any time, so nothing may use the store.
+        fs.at(&self.inner.dir).sync_dir().inspect_err(|_| drop(names::create(fs, &marker)))
+    }
+
     /// Forgets `name` if its store is in `dir`. Otherwise the name belongs to another, whose data must stay readable.
     pub(crate) fn forget_if_at(
         fs: &dyn Fs,
