@@ -1,6 +1,7 @@
 //! The values that the raft adapters store, against a decoder that is written from the tables in their documentation.
 #![no_main]
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use libfuzzer_sys::fuzz_target;
@@ -11,13 +12,14 @@ use nodeseal_raft::format::{
 
 const INDEX: u64 = 7;
 
-struct Reader<'a>(&'a [u8]);
+/// The bytes that are left, and the record's version.
+struct Reader<'a>(&'a [u8], u8);
 
 impl<'a> Reader<'a> {
     /// Begins after the format's version.
     fn new(bytes: &'a [u8]) -> Option<Self> {
-        let mut reader = Self(bytes);
-        (reader.byte()? == 1).then_some(reader)
+        let (version, rest) = bytes.split_first()?;
+        matches!(version, 1 | 2).then_some(Self(rest, *version))
     }
 
     /// Reads a value that nothing follows.
@@ -81,11 +83,20 @@ impl<'a> Reader<'a> {
 
     fn membership(&mut self) -> Option<Membership<u64, String>> {
         let configs: Vec<Vec<u64>> = self.list(|reader| reader.list(Self::number))?;
-        let nodes: Vec<(u64, String)> =
-            self.list(|reader| Some((reader.number()?, reader.text()?)))?;
+        let nodes = self.list(|reader| Some((reader.number()?, reader.list(Self::byte)?)))?;
+        // Of two nodes with one id the last counts, and only its JSON is read.
+        let nodes: Option<_> = match self.1 {
+            1 => {
+                nodes.into_iter().map(|(id, it)| Some((id, String::from_utf8(it).ok()?))).collect()
+            }
+            _ => BTreeMap::from_iter(nodes)
+                .into_iter()
+                .map(|(id, it)| Some((id, serde_json::from_slice(&it).ok()?)))
+                .collect(),
+        };
         Some(Membership {
             configs: configs.into_iter().map(|voters| voters.into_iter().collect()).collect(),
-            nodes: nodes.into_iter().collect(),
+            nodes: nodes?,
         })
     }
 
@@ -94,7 +105,8 @@ impl<'a> Reader<'a> {
         // Postcard reads a variant as a varint of 32 bits.
         let payload = match self.varint(5)? {
             0 => Payload::Blank,
-            1 => Payload::Normal(self.list(Self::byte)?),
+            1 if self.1 == 1 => Payload::Normal(self.list(Self::byte)?),
+            1 => Payload::Normal(serde_json::from_slice(&self.list(Self::byte)?).ok()?),
             2 => Payload::Membership(self.membership()?),
             _ => return None,
         };
@@ -102,7 +114,7 @@ impl<'a> Reader<'a> {
     }
 
     fn state(&mut self) -> Option<HardState<u64>> {
-        let vote = self.option(Self::vote)?;
+        let vote = self.option(Self::vote).filter(|_| self.1 == 1)?;
         Some(HardState { vote, committed: self.option(Self::id)?, purged: self.option(Self::id)? })
     }
 
@@ -148,7 +160,9 @@ fn check_json(data: &[u8]) {
 
 fuzz_target!(|data: &[u8]| {
     check_parts(data);
-    check_json(data);
+    if data.starts_with(&[1]) {
+        check_json(data);
+    }
 
     let leader = Reader::new(data).and_then(|mut reader| reader.leader());
     let id = leader.map(|leader| LogId { leader, index: INDEX });

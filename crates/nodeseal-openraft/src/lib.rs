@@ -3,8 +3,8 @@
 //! [`Manager`] provides everything except the network. If you have a state machine of your own, implement
 //! [`Application`] and call [`Manager::start_with`]. For the cluster's secrets alone, call [`Manager::start`].
 //!
-//! Commands are stored with postcard, which has [limits](nodeseal_raft::Data). A value in a `Json` (feature `json`)
-//! has none of them.
+//! Commands are stored with postcard, which has [limits](nodeseal_raft::Data), unless you choose JSON as the store's
+//! [`Encoding`]. **A node that already has a log moves in with an [`Import`]**, and out again with an [`Export`].
 //!
 //! [`LogStore`] stores openraft's log and vote. Entries are readable when `append` returns, and are
 //! acknowledged as durable after an fsync, which concurrent appends share. Votes go through the
@@ -25,6 +25,8 @@
 mod convert;
 mod diverged;
 mod entry;
+mod export;
+mod import;
 mod log;
 mod machine;
 mod manager;
@@ -37,6 +39,8 @@ mod with_keys;
 
 pub use diverged::check_leader;
 pub use entry::EntryData;
+pub use export::Export;
+pub use import::Import;
 pub use log::{LogReader, LogStore};
 pub use machine::{SnapshotBuilder, StateMachine};
 pub use manager::{ClusterTypes, Forward, Manager, write_as_leader};
@@ -47,7 +51,7 @@ pub use nodeseal_raft::machine::{
     Application, AsyncReplica, ClusterCommand, ClusterOutcome, Reply, restart_audit,
 };
 pub use nodeseal_raft::manager::ManagerError;
-pub use nodeseal_raft::{Settings, SnapshotReader, accept_loss};
+pub use nodeseal_raft::{Encoding, Settings, SnapshotReader, accept_loss};
 pub use rejoin::Rejoin;
 pub use restore::{restore, restore_with};
 pub use snapshot::{SnapshotData, Snapshots};

@@ -42,7 +42,7 @@ impl<C: RaftTypeConfig> LogStore<C> {
     ///
     /// # Errors
     ///
-    /// Returns an error if the store holds another engine's vote or if [`Store::accepted`] is not
+    /// Returns an error if the store holds another engine's vote, was exported, or if [`Store::accepted`] is not
     /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log.
     pub fn new(store: Store) -> io::Result<Self> {
         Self::with(store, Settings::new())

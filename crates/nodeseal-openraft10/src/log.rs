@@ -50,7 +50,7 @@ impl<C: Types> LogStore<C> {
     ///
     /// # Errors
     ///
-    /// Returns an error if the store holds another engine's vote or if [`Store::accepted`] is not
+    /// Returns an error if the store holds another engine's vote, was exported, or if [`Store::accepted`] is not
     /// empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has replaced its log. Fails with
     /// `InvalidInput` for openraft's `Entry` with a custom payload: see [`EntryData`](crate::EntryData).
     pub fn new(store: Store) -> io::Result<Self> {
@@ -63,12 +63,7 @@ impl<C: Types> LogStore<C> {
     ///
     /// Fails like [`LogStore::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
-        if TypeId::of::<C::Entry>() == TypeId::of::<DefaultEntryOf<C>>()
-            && TypeId::of::<C::Payload>() != TypeId::of::<EntryPayloadOf<C>>()
-        {
-            let text = "a custom payload needs a custom entry type that implements `EntryData`";
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
-        }
+        check_payload::<C>()?;
         Ok(Self { reader: LogReader { log: Log::with(store, settings)? } })
     }
 
@@ -101,6 +96,17 @@ impl<C: Types> LogStore<C> {
     pub(crate) const fn shared(&self) -> &Log<C::NodeId> {
         &self.reader.log
     }
+}
+
+/// Refuses the types for which [`EntryData`](crate::EntryData) would panic.
+pub(crate) fn check_payload<C: Types>() -> io::Result<()> {
+    if TypeId::of::<C::Entry>() == TypeId::of::<DefaultEntryOf<C>>()
+        && TypeId::of::<C::Payload>() != TypeId::of::<EntryPayloadOf<C>>()
+    {
+        let text = "a custom payload needs a custom entry type that implements `EntryData`";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+    }
+    Ok(())
 }
 
 fn load<C: Types>(read: io::Result<Vec<Stored<C>>>) -> io::Result<Vec<C::Entry>> {

@@ -13,7 +13,7 @@ use crate::{EntryData, LeaderParts};
 /// them. For a directory that openraft 0.9 wrote, these must stay unchanged. `Membership` must be openraft's own, as
 /// it is by default.
 ///
-/// The encoding is postcard, which has [limits](Data). A value in a `Json` (feature `json`) has none of them.
+/// The default [`Encoding`](crate::Encoding) is postcard, which has [limits](Data).
 pub trait Types:
     RaftTypeConfig<
         NodeId: NodeId,

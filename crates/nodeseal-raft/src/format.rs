@@ -27,13 +27,27 @@
 //! | [`HardState`] | the store's vote | vote: option\<[`Vote`]>; committed, purged: option\<[`LogId`]> |
 //! | [`SnapshotMeta`] | the end of a snapshot's stream | last, membership_at: option\<[`LogId`]>; membership: [`Membership`]; id: list of UTF-8 bytes |
 //!
+//! With JSON as the [`Encoding`], an [`Entry`] and a [`SnapshotMeta`] have the version `02`. Each M and D in them is then
+//! a list of the bytes of its JSON text, and all else is as in version 1. A log may hold both versions.
+//!
+//! The store's metadata may have these values:
+//!
+//! | name | bytes | meaning |
+//! |---|---|---|
+//! | `raft-encoding` | `01` or `02` | the version of new entries and snapshots; 1 if it is missing |
+//! | `raft-imported` | `01`; vote: option\<[`Vote`]>; last: option\<[`LogId`]> | the source of an [`Import`](crate::Import); it is only compared |
+//! | `raft-exported` | `01` | an [`Export`](crate::Export) has begun, so no engine starts |
+//!
 //! The seal binds an entry to the [`Era`] of its leader, which is [`Era::of_leader`] of the bytes of the
 //! [`LeaderId`]. Those bytes can never change.
 
+mod encoding;
 mod error;
 #[doc(hidden)]
 pub mod parts;
 mod record;
+#[cfg(feature = "json")]
+mod text;
 
 use core::fmt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use nodeseal::seal::{Era, LogId as SealedId};
 use serde::{Deserialize, Serialize};
 
+pub use encoding::Encoding;
 pub use error::FormatError;
 pub use record::MAX_SNAPSHOT_META;
 

@@ -27,6 +27,14 @@ const WHAT: &str = "a JSON value";
 /// A program that already has a log may use it **only in a new, last variant** of its command. `Debug` shows only the
 /// length.
 ///
+/// It also changes what the network carries. If your messages are JSON already, choose
+/// [`Encoding::Json`](crate::Encoding::Json) instead.
+///
+/// # Security
+///
+/// serde frees unwiped copies of a string with an escape, such as a PEM key's line breaks. Keep such a secret outside
+/// the `Json`, in a field that wipes itself.
+///
 /// # Format
 ///
 /// `serde` writes one string: `json1:`, and the JSON text.

@@ -4,13 +4,17 @@
 //! [`Log`] is the log and the vote, [`Snapshots`] keeps the snapshot of the application's state machine,
 //! and [`Rejoin`] readmits a node that may have forgotten votes and entries. [`machine`] is a
 //! state machine: the secrets of a cluster, and [`manager`] proposes changes to them. An adapter converts its
-//! engine's types to those of [`format`](mod@format), and implements the engine's traits.
+//! engine's types to those of [`format`](mod@format), and implements the engine's traits. [`Import`] and [`Export`]
+//! move a stopped node's log in from another storage, and out again.
 //!
-//! Nothing here waits for the disk on the caller's thread: the store's threads do. The futures need
+//! No future here waits for the disk on the caller's thread: the store's threads do. They need
 //! no particular async runtime.
 
 mod diverged;
+mod encoding;
+mod export;
 pub mod format;
+mod import;
 #[cfg(feature = "json")]
 mod json;
 mod log;
@@ -25,6 +29,9 @@ mod threads;
 #[cfg(feature = "upgrade")]
 pub mod upgrade;
 
+pub use export::Export;
+pub use format::Encoding;
+pub use import::Import;
 #[cfg(feature = "json")]
 pub use json::Json;
 pub use log::{Ends, Log};
@@ -40,12 +47,12 @@ use serde::de::DeserializeOwned;
 /// The bounds on a node's data and the application's data. Every type that meets the bounds
 /// implements it.
 ///
-/// Values are stored with postcard, which cannot read back a type that needs a self-describing
+/// By default, values are stored with postcard, which cannot read back a type that needs a self-describing
 /// format: one that uses `skip_serializing_if`, `untagged`, `tag` or `flatten`, or holds a
 /// `serde_json::Value`. A value whose bytes do not decode is refused before it is stored, which
 /// stops the node. With a skipped field, they can also decode as another value, which goes unnoticed.
-/// A new field makes the stored values unreadable, even with `#[serde(default)]`. Put such types in a `Json`
-/// (feature `json`).
+/// A new field makes the stored values unreadable, even with `#[serde(default)]`. For such types, choose JSON
+/// as the store's [`Encoding`], or put them in a `Json`. Both need the feature `json`.
 pub trait Data: Serialize + DeserializeOwned + Send + 'static {}
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Data for T {}

@@ -13,7 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nodeseal::Store;
 use nodeseal::store::StoreStats;
 
-use crate::format::{Entry, LogId};
+pub(crate) use write::push;
+
+use crate::format::{Encoding, Entry, LogId};
 use crate::threads::Threads;
 use crate::{Data, NodeId, Settings, Snapshots, io_error, read, snapshot, state};
 
@@ -76,7 +78,7 @@ impl<N: NodeId> Log<N> {
     ///
     /// # Errors
     ///
-    /// Returns an error if the store holds a vote of another format, or if
+    /// Returns an error if the store holds a vote of another format, if it was [exported](crate::Export), or if
     /// [`Store::accepted`] is not empty: such a node must not vote before [`Rejoin`](crate::Rejoin) has
     /// replaced its log.
     pub fn new(store: Store) -> io::Result<Self> {
@@ -89,14 +91,9 @@ impl<N: NodeId> Log<N> {
     ///
     /// Fails like [`Log::new`].
     pub fn with(store: Store, settings: Settings) -> io::Result<Self> {
-        let accepted = store.accepted();
-        if !accepted.is_empty() {
-            return Err(io::Error::other(format!(
-                "the node must not vote, because its store may lack votes and entries (accepted: \
-                 {accepted:?}): replace the log with `Rejoin`, or call `accept_loss` if the other nodes \
-                 do not form a majority"
-            )));
-        }
+        state::check_not_exported(&store)?;
+        state::check_no_loss(&store)?;
+        Encoding::of(&store)?;
         snapshot::finish_purge::<N>(&store).map_err(io_error)?;
         let purged = Arc::new(Mutex::new(state::of(&store)?.purged));
         let (voted, truncations) = Default::default();

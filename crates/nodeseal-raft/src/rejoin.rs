@@ -49,8 +49,9 @@ impl Rejoin {
     ///
     /// # Errors
     ///
-    /// Returns an error if the store holds a vote of another format.
+    /// Returns an error if the store holds a vote of another format, or was exported.
     pub fn new<N: NodeId>(store: Store) -> io::Result<Self> {
+        state::check_not_exported(&store)?;
         let vote = state::of::<N>(&store)?.vote;
         let voted = vote.map_or(0, |vote| vote.leader.term);
         Ok(Self {

@@ -14,10 +14,10 @@ mod slot;
 mod transfer;
 
 pub use reader::SnapshotReader;
-pub(crate) use reader::{header, state_len};
+pub(crate) use reader::{current, header, state_len};
 pub use transfer::Transfer;
 
-use crate::format::{HardState, LogId, SnapshotMeta};
+use crate::format::{Encoding, HardState, LogId, SnapshotMeta};
 use crate::threads::Threads;
 use crate::{Data, NodeId, io_error, state, stream};
 use incoming::Incoming;
@@ -119,7 +119,7 @@ impl Snapshots {
         meta: &SnapshotMeta<N, M>,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Snapshot<N, M>> {
-        let (at, meta) = place(meta)?;
+        let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
         let coming = self.threads.coming();
         let built = self.threads.run(move |store| {
             let _coming = coming;
@@ -154,7 +154,7 @@ impl Snapshots {
         check: Option<Check>,
     ) -> io::Result<Snapshot<N, M>> {
         let coming = self.threads.coming();
-        let (at, meta) = place(meta)?;
+        let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
         let source = data.into_source().await?;
         let installed = self.threads.run(move |store| {
             let written = source.into_writer(store);
@@ -175,7 +175,7 @@ impl Snapshots {
         done: Arc<Mutex<bool>>,
         then: impl FnOnce() + Send + 'static,
     ) -> io::Result<()> {
-        let (at, meta) = place(meta)?;
+        let (at, meta) = place(meta, Encoding::of(self.threads.store())?)?;
         let source = data.into_source().await?;
         let replaced = self.threads.run(move |store| {
             let snapshot = finish(at, &meta, source.into_writer(store)?)?;
@@ -198,7 +198,7 @@ impl Snapshots {
     ///
     /// Returns an error if the store fails, and `InvalidData` for metadata of another format.
     pub async fn current<N: NodeId, M: Data>(&self) -> io::Result<Option<Snapshot<N, M>>> {
-        let found = self.threads.run(reader::current).await?.map_err(io_error)?;
+        let found = self.threads.run(current).await?.map_err(io_error)?;
         found.map(|found| self.snapshot(found)).transpose()
     }
 
@@ -211,9 +211,10 @@ impl Snapshots {
 /// Returns where a snapshot's log ends, and its metadata, encoded.
 pub(crate) fn place<N: NodeId, M: Data>(
     meta: &SnapshotMeta<N, M>,
+    encoding: Encoding,
 ) -> io::Result<(SealedId, Vec<u8>)> {
     let at = meta.last.as_ref().map_or(Ok(SealedId::START), LogId::sealed)?;
-    Ok((at, meta.encode()?))
+    Ok((at, meta.encode_as(encoding)?))
 }
 
 /// Ends a snapshot whose state machine wrote `len` bytes.
@@ -250,7 +251,7 @@ fn install(
             installed => installed?,
         }
     }
-    reader::current(store)?.ok_or_else(|| stream("the snapshot that was installed is gone"))
+    current(store)?.ok_or_else(|| stream("the snapshot that was installed is gone"))
 }
 
 /// Purges a log that does not lead up to the store's snapshot. openraft does so at its start only if
@@ -259,7 +260,7 @@ pub(crate) fn finish_purge<N: NodeId>(store: &Store) -> Result<(), Error> {
     let purged = store.state().purged;
     let apart = |at: &SealedId| at.index > purged.index && store.id_at(at.index) != Some(*at);
     let Some(at) = store.snapshot_at().filter(apart) else { return Ok(()) };
-    let Some((meta, _)) = reader::current(store)? else { return Ok(()) };
+    let Some((meta, _)) = current(store)? else { return Ok(()) };
     let state = HardState::<N> { purged: LogId::of_snapshot(&meta)?, ..state::of(store)? };
     let mut change = Change::new();
     change.purge(at).vote(&state.encode()?);

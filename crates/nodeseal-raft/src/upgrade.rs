@@ -165,7 +165,7 @@ pub fn write_snapshot<N: NodeId, M: Data>(
     meta: &SnapshotMeta<N, M>,
     write: impl FnOnce(&mut dyn Write) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (at, meta) = place(meta).map_err(Error::Stream)?;
+    let (at, meta) = place(meta, crate::Encoding::Postcard).map_err(Error::Stream)?;
     new.snapshot(at, |to| {
         let mut out = Counted { to, len: 0 };
         write(&mut out)?;

@@ -301,6 +301,13 @@ fn parsers(seeds: &mut Seeds) {
     seeds.add("raft_format", "vote", [1_u8, 1, 5, 1, 1, 1, 1, 4, 1, 3, 200, 1, 0]);
     let meta = [&[1, 1, 5, 1, 1, 9, 1, 4, 1, 3, 2][..], members, &[1, b's'][..]].concat();
     seeds.add("raft_format", "snapshot", meta);
+    seeds.add("raft_format", "entry-2", b"\x02\x05\0\x01\x07[7,8,9]");
+    seeds.add("raft_format", "members-2", b"\x02\x05\0\x02\x01\x01\x01\x01\x01\x03\"a\"");
+    seeds.add(
+        "raft_format",
+        "snapshot-2",
+        b"\x02\x01\x05\0\x09\0\x01\x01\x01\x01\x01\x03\"a\"\x01s",
+    );
     seeds.add("raft_format", "parts", b"\xffnodeseal-with-keys\0\x01\x04\0\0\0\0\0\0\0keysrows");
     seeds.add("raft_format", "json", b"\x01\x05\0\x01\x11json1:{\"a\":[1.5]}");
 }

@@ -4,8 +4,9 @@ use core::fmt;
 use std::io;
 
 pub(super) const ENTRY: &str = "an entry";
-const ADVICE: &str = "Leave the command's stored variants as they were, and put a changed or \
-                      self-describing type in a `Json` (feature `json`), in a new, last variant";
+const ADVICE: &str = "Leave the command's stored variants as they were. postcard cannot hold a \
+                      self-describing type or new fields: use `Encoding::Json` or a `Json` (feature \
+                      `json`). JSON cannot hold a NaN, or a map with compound keys";
 
 /// An error from encoding or decoding a stored value. It contains no part of the value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,13 +56,17 @@ impl FormatError {
     /// Turns the failure to decode what was just encoded into a failure to encode it.
     pub(crate) fn one_way(self) -> Self {
         let Self::Corrupted { what, why } = self else { return self };
-        Self::not_encoded(what, format_args!("postcard could not read its type back ({why})"))
+        Self::not_encoded(what, format_args!("it does not read back ({why})"))
     }
 }
 
 impl fmt::Display for FormatError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            #[cfg(not(feature = "json"))]
+            Self::Version { what, found: 2 } => {
+                write!(f, "{what} has format 2, which needs the feature `json` or a later version")
+            }
             Self::Version { what, found } => {
                 write!(f, "{what} has format {found}, which this version cannot read")
             }

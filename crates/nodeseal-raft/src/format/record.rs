@@ -2,14 +2,13 @@
 
 use std::io::{self, Write};
 
+use nodeseal::secret::SecretBytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::ENTRY;
-use super::{Entry, FormatError, HardState, LeaderId, LogId, Payload, SnapshotMeta};
+use super::{Encoding, Entry, FormatError, HardState, LeaderId, LogId, Payload, SnapshotMeta};
 
-/// First byte of every value that is stored on its own.
-const VERSION: u8 = 1;
 /// The maximum size of a snapshot's metadata, in bytes. This allows 80 KiB per node for 200 nodes.
 pub const MAX_SNAPSHOT_META: usize = 16 << 20;
 
@@ -17,7 +16,7 @@ const STATE: &str = "the vote";
 const META: &str = "a snapshot's metadata";
 
 impl<N, M, D> Entry<N, M, D> {
-    /// Encodes the entry without its index.
+    /// Encodes the entry without its index, with postcard.
     ///
     /// # Errors
     ///
@@ -28,7 +27,29 @@ impl<N, M, D> Entry<N, M, D> {
         M: Serialize,
         D: Serialize,
     {
-        encode(ENTRY, &(&self.id.leader, &self.payload), out)
+        encode(ENTRY, Encoding::Postcard, &(&self.id.leader, &self.payload), out)
+    }
+
+    /// Replaces `out` with the encoded entry, and returns what that decodes to.
+    pub(crate) fn round_trip(
+        &self,
+        encoding: Encoding,
+        out: &mut SecretBytes,
+    ) -> Result<Self, FormatError>
+    where
+        N: Ord + Serialize + DeserializeOwned,
+        M: Serialize + DeserializeOwned,
+        D: Serialize + DeserializeOwned,
+    {
+        out.clear();
+        match encoding {
+            Encoding::Postcard => self.encode(out)?,
+            #[cfg(feature = "json")]
+            Encoding::Json => {
+                encode(ENTRY, encoding, &(&self.id.leader, self.payload.to_text()), out)?
+            }
+        }
+        Self::decode(self.id.index, out.expose()).map_err(FormatError::one_way)
     }
 
     /// Decodes the entry at `index`.
@@ -43,7 +64,14 @@ impl<N, M, D> Entry<N, M, D> {
         M: DeserializeOwned,
         D: DeserializeOwned,
     {
-        let (leader, payload): (_, Payload<N, M, D>) = decode(ENTRY, bytes)?;
+        let (leader, payload): (_, Payload<N, M, D>) = match split(ENTRY, bytes)? {
+            (Encoding::Postcard, value) => whole(ENTRY, value)?,
+            #[cfg(feature = "json")]
+            (Encoding::Json, value) => {
+                let (leader, texts): (_, Payload<N, &[u8], &[u8]>) = whole(ENTRY, value)?;
+                (leader, texts.parse(ENTRY)?)
+            }
+        };
         Ok(Self { id: LogId { leader, index }, payload })
     }
 }
@@ -55,13 +83,13 @@ impl<N: DeserializeOwned> LogId<N> {
     ///
     /// Fails like [`Entry::decode`].
     pub fn of_entry(index: u64, bytes: &[u8]) -> Result<Self, FormatError> {
-        let (leader, _): (LeaderId<N>, _) = begin(ENTRY, bytes)?;
+        let (leader, _): (LeaderId<N>, _) = begin(ENTRY, split(ENTRY, bytes)?.1)?;
         Ok(Self { leader, index })
     }
 
     /// Returns the last entry that a snapshot covers, without decoding the rest of its metadata.
     pub(crate) fn of_snapshot(meta: &[u8]) -> Result<Option<Self>, FormatError> {
-        begin(META, meta).map(|(last, _)| last)
+        begin(META, split(META, meta)?.1).map(|(last, _)| last)
     }
 }
 
@@ -73,7 +101,7 @@ impl<N: Serialize + DeserializeOwned> HardState<N> {
     /// Returns [`FormatError::NotEncoded`] if the value cannot be encoded.
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
         let mut bytes = Vec::new();
-        encode(STATE, self, &mut bytes)?;
+        encode(STATE, Encoding::Postcard, self, &mut bytes)?;
         Ok(bytes)
     }
 
@@ -84,7 +112,11 @@ impl<N: Serialize + DeserializeOwned> HardState<N> {
     /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for
     /// invalid bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        if bytes.is_empty() { Ok(Self::default()) } else { decode(STATE, bytes) }
+        match bytes {
+            [] => Ok(Self::default()),
+            [found, value @ ..] if *found == Encoding::Postcard.version() => whole(STATE, value),
+            [found, ..] => Err(FormatError::Version { what: STATE, found: *found }),
+        }
     }
 }
 
@@ -100,8 +132,19 @@ where
     /// Returns [`FormatError::NotEncoded`] if the value cannot be encoded and decoded again, and
     /// [`FormatError::TooLarge`] if it takes more than [`MAX_SNAPSHOT_META`].
     pub fn encode(&self) -> Result<Vec<u8>, FormatError> {
+        self.encode_as(Encoding::Postcard)
+    }
+
+    pub(crate) fn encode_as(&self, encoding: Encoding) -> Result<Vec<u8>, FormatError> {
         let mut bytes = Vec::new();
-        encode(META, self, &mut bytes)?;
+        match encoding {
+            Encoding::Postcard => encode(META, encoding, self, &mut bytes)?,
+            #[cfg(feature = "json")]
+            Encoding::Json => {
+                let fields = (&self.last, &self.membership_at, self.membership.to_text(), &self.id);
+                encode(META, encoding, &fields, &mut bytes)?;
+            }
+        }
         match bytes.len() {
             ..=MAX_SNAPSHOT_META => {
                 Self::decode(&bytes).map(|_| bytes).map_err(FormatError::one_way)
@@ -117,20 +160,37 @@ where
     /// Returns [`FormatError::Version`] for another format, and [`FormatError::Corrupted`] for
     /// invalid bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        decode(META, bytes)
+        match split(META, bytes)? {
+            (Encoding::Postcard, value) => whole(META, value),
+            #[cfg(feature = "json")]
+            (Encoding::Json, value) => {
+                let SnapshotMeta::<N, &[u8]> { last, membership_at, membership, id } =
+                    whole(META, value)?;
+                Ok(Self { last, membership_at, membership: membership.parse(META)?, id })
+            }
+        }
     }
 }
 
 fn encode(
     what: &'static str,
+    encoding: Encoding,
     value: &impl Serialize,
     out: &mut impl Write,
 ) -> Result<(), FormatError> {
-    out.write_all(&[VERSION]).map_err(|e: io::Error| FormatError::not_encoded(what, e))?;
+    out.write_all(&[encoding.version()])
+        .map_err(|e: io::Error| FormatError::not_encoded(what, e))?;
     postcard::to_io(value, out).map(drop).map_err(|e| FormatError::not_encoded(what, e))
 }
 
-fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, FormatError> {
+/// Returns the encoding that a record's version names, and the bytes after that.
+fn split<'a>(what: &'static str, bytes: &'a [u8]) -> Result<(Encoding, &'a [u8]), FormatError> {
+    let (found, value) =
+        bytes.split_first().ok_or_else(|| FormatError::corrupted(what, "it is empty"))?;
+    Ok((Encoding::of_version(what, *found)?, value))
+}
+
+fn whole<'a, T: Deserialize<'a>>(what: &'static str, bytes: &'a [u8]) -> Result<T, FormatError> {
     match begin(what, bytes)? {
         (value, []) => Ok(value),
         (_, rest) => {
@@ -140,16 +200,10 @@ fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, Fo
     }
 }
 
-/// Reads the first value after the version; returns it with what follows.
+/// Reads the first value, and returns it with what follows.
 fn begin<'a, T: Deserialize<'a>>(
     what: &'static str,
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), FormatError> {
-    match bytes.split_first() {
-        Some((&VERSION, value)) => {
-            postcard::take_from_bytes(value).map_err(|e| FormatError::corrupted(what, e))
-        }
-        Some((&found, _)) => Err(FormatError::Version { what, found }),
-        None => Err(FormatError::corrupted(what, "it is empty")),
-    }
+    postcard::take_from_bytes(bytes).map_err(|e| FormatError::corrupted(what, e))
 }

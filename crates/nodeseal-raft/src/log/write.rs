@@ -10,7 +10,7 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 
 use super::Log;
-use crate::format::{Entry, FormatError, LogId};
+use crate::format::{Encoding, Entry, LogId};
 use crate::threads::{Done, Job, Made};
 use crate::{Data, NodeId, io_error, state};
 
@@ -31,7 +31,13 @@ impl<N: NodeId> Log<N> {
         entries: impl IntoIterator<Item = Entry<N, M, D>>,
         durable: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
-        let made = Made::Already(appended(entries)?);
+        let encoding = Encoding::of(self.threads.store())?;
+        let (mut change, mut bytes) = (Change::new(), SecretBytes::new());
+        entries
+            .into_iter()
+            .try_for_each(|entry| push(&mut change, &entry, encoding, &mut bytes))?;
+        drop(bytes);
+        let made = Made::Already(change);
         let done: Done = Box::new(durable);
         self.threads.write(Job { made, extends: true, done: Some(done) }).await
     }
@@ -86,19 +92,15 @@ impl<N: NodeId> Log<N> {
     }
 }
 
-/// A change that appends entries.
-fn appended<N: NodeId, M: Data, D: Data>(
-    entries: impl IntoIterator<Item = Entry<N, M, D>>,
-) -> io::Result<Change> {
-    let (mut change, mut bytes) = (Change::new(), SecretBytes::new());
-    for entry in entries {
-        bytes.clear();
-        entry.encode(&mut bytes)?;
-        Entry::<N, M, D>::decode(entry.id.index, bytes.expose()).map_err(FormatError::one_way)?;
-        let pushed = change.push(entry.id.sealed()?, |out| out.extend_from_slice(bytes.expose()));
-        pushed.map_err(io_error)?;
-    }
-    Ok(change)
+/// Adds an entry to `change`, unless it would not decode again. `bytes` then holds it.
+pub(crate) fn push<N: NodeId, M: Data, D: Data>(
+    change: &mut Change,
+    entry: &Entry<N, M, D>,
+    encoding: Encoding,
+    bytes: &mut SecretBytes,
+) -> io::Result<()> {
+    entry.round_trip(encoding, bytes)?;
+    change.push(entry.id.sealed()?, |out| out.extend_from_slice(bytes.expose())).map_err(io_error)
 }
 
 /// Purges a log whose snapshots are kept elsewhere. An engine purges what a snapshot covers, which is

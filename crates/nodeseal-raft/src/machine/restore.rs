@@ -10,10 +10,10 @@ use nodeseal::{Error, LockRecord, Misuse, Protector, Store, UnlockKey};
 use super::both_parts::{cluster_part, save};
 use super::{Application, with_keys};
 use crate::format::{
-    Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote, parts,
+    Encoding, Entry, HardState, LeaderId, LogId, Membership, Payload, SnapshotMeta, Vote, parts,
 };
 use crate::snapshot::Counted;
-use crate::{Data, NodeId, snapshot, stream};
+use crate::{Data, NodeId, encoding, snapshot, stream};
 
 /// The bytes of entries that the application gets at a time.
 const BATCH: usize = 1 << 20;
@@ -40,7 +40,7 @@ pub fn restore<N: NodeId, M: Data>(
     state: &Cluster,
 ) -> Result<(), Error> {
     Replica::restore_into(store, state, |index, writer, len| {
-        found(LogId { leader, index }, membership, (writer, len))
+        found(store, LogId { leader, index }, membership, (writer, len))
     })
 }
 
@@ -49,7 +49,8 @@ pub fn restore<N: NodeId, M: Data>(
 /// disk. If it is interrupted, remove what `create` has made, and repeat it.
 ///
 /// `create` makes a keyring with the given protector and this node's own attachments, an empty store on it, and an empty
-/// application. No DEK, attachment or audit key of the backup comes back.
+/// application. No DEK, attachment or audit key of the backup comes back. The store gets the backup's [`Encoding`],
+/// unless `create` has changed its own.
 ///
 /// With a `new_key`, the cluster starts from a lock record that is newer than any in the backup, declares a leak, and
 /// has no recovery key. With `None`, it keeps the backup's keys, including those that have leaked since.
@@ -105,12 +106,18 @@ pub fn restore_with<N: NodeId, M: Data, A: Application>(
     Replica::restore_as(&store, &state, |restored| {
         let (index, mut begun) = (restored.applied(), Change::new());
         begun.put_meta(with_keys::RESTORING, &[1]);
+        if let Some(chosen) = backup.meta(encoding::RECORDED)?
+            && store.meta(encoding::RECORDED).is_none()
+        {
+            begun.put_meta(encoding::RECORDED, chosen.expose());
+        }
         store.apply(begun)?;
         fill::<N, M, A>(&mut application, &mut backup, index)?;
         let mut out = Counted { to: store.write_snapshot()?, len: 0 };
         let own = application.snapshot().map_err(Error::Stream)?;
         save::<A>(restored, own, &mut out).map_err(Error::Stream)?;
-        let (snapshot, mut change) = found(LogId { leader, index }, membership, (out.to, out.len))?;
+        let (snapshot, mut change) =
+            found(&store, LogId { leader, index }, membership, (out.to, out.len))?;
         change.remove_meta(with_keys::RESTORING);
         Ok((snapshot, change))
     })?;
@@ -176,6 +183,7 @@ fn command_in<N: NodeId, M: Data, A: Application>(
 
 /// Returns the first snapshot and the vote of a cluster whose log continues after `last`.
 fn found<N: NodeId, M: Data>(
+    store: &Store,
     last: LogId<N>,
     membership: Membership<N, M>,
     written: (SnapshotWriter, u64),
@@ -189,5 +197,5 @@ fn found<N: NodeId, M: Data>(
     let meta = SnapshotMeta { last: Some(last), membership_at, membership, id: String::new() };
     let mut change = Change::new();
     change.vote(&hard.encode()?);
-    Ok((snapshot::finish(at, &meta.encode()?, written)?, change))
+    Ok((snapshot::finish(at, &meta.encode_as(Encoding::of(store)?)?, written)?, change))
 }

@@ -5,13 +5,14 @@ use std::io::{self, Seek};
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
+use nodeseal::secret::SecretBytes;
 use nodeseal::time::Time;
 
 use super::both_parts::{check, cluster_part, save};
 use super::{
     Application, AsyncReplica, ClusterCommand, Machine, Reply, SnapshotBuilder, last_index,
 };
-use crate::format::{Entry, Payload, SnapshotMeta, parts};
+use crate::format::{Encoding, Entry, LeaderId, LogId, Payload, SnapshotMeta, parts};
 use crate::{Data, Log, NodeId, Snapshot, Transfer};
 
 /// The name in a store's metadata that marks an unfinished restore.
@@ -58,8 +59,9 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
     ///
     /// # Errors
     ///
-    /// Fails with `InvalidData` after an interrupted restore, if the application's state is ahead of the log, or if the
-    /// log's snapshots are [elsewhere](crate::Settings::snapshots_elsewhere).
+    /// Fails with `InvalidData` after an interrupted restore, if the application's state is ahead of the log, if the
+    /// log's snapshots are [elsewhere](crate::Settings::snapshots_elsewhere), or if its [`Encoding`] is JSON and cannot
+    /// hold the command's variant for the cluster.
     /// Otherwise fails like [`Machine::start`] and the application.
     pub async fn start(
         log: &Log<N>,
@@ -71,6 +73,7 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
                 "`Application::cluster_command` must return what `From` has wrapped",
             ));
         }
+        Self::check_variant(Encoding::of(log.threads.store())?)?;
         if log.threads.store().meta(RESTORING).is_some() {
             return Err(invalid(
                 "the restore was interrupted: remove this node's files, and repeat it",
@@ -120,6 +123,24 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
             machine.snapshot_builder().await.build().await?;
         }
         Ok(machine)
+    }
+
+    /// Fails if JSON cannot hold the cluster's variant. Otherwise the first maintenance would stop one leader after another.
+    fn check_variant(encoding: Encoding) -> io::Result<()> {
+        let id = LogId::<N> { leader: LeaderId { term: 0, node: None }, index: 0 };
+        let payload = Payload::<N, M, A::Command>::Normal(ClusterCommand::default().into());
+        match (Entry { id, payload })
+            .round_trip(encoding, &mut SecretBytes::new())
+            .map(|it| it.payload)
+        {
+            Ok(Payload::Normal(command)) if A::cluster_command(&command).is_some() => Ok(()),
+            // Such a program starts on release 0.1.1.
+            _ if encoding == Encoding::Postcard => Ok(()),
+            _ => Err(invalid(
+                "the command's variant for a `ClusterCommand` does not read back from JSON: give it \
+                 a named field, as in `Keys { keys: ClusterCommand }`",
+            )),
+        }
     }
 
     /// Returns the cluster's replica, for a [`Manager`](crate::manager::Manager) and for the store's snapshots.

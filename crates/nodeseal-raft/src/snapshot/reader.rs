@@ -37,7 +37,7 @@ pub(crate) fn state_len(header: &[u8]) -> Result<u64, Error> {
 }
 
 /// Opens the snapshot of a store.
-pub(super) fn current(store: &Store) -> Result<Option<Found>, Error> {
+pub(crate) fn current(store: &Store) -> Result<Option<Found>, Error> {
     store.snapshot()?.map(open).transpose()
 }
 

@@ -72,6 +72,8 @@ fn the_vote_has_these_bytes() {
     let bytes = [1, 1, 5, 1, 1, 1, 1, 4, 1, 3, 200, 1, 0];
     assert_eq!(state().encode().unwrap(), bytes);
     assert_eq!(HardState::decode(&bytes).unwrap(), state());
+    let newer = HardState::<u64>::decode(&joined(&[&[2], &bytes[1..]]));
+    assert!(matches!(newer, Err(FormatError::Version { found: 2, .. })));
     // A new store has none.
     assert_eq!(HardState::<u64>::decode(&[]).unwrap(), HardState::default());
 }
@@ -107,8 +109,8 @@ fn corrupted_bytes_are_an_error_or_another_value() {
         }
         let longer = joined(&[whole, &[0]]);
         assert!(matches!(decode(&longer), Err(FormatError::Corrupted { .. })));
-        let newer = joined(&[&[2], &whole[1..]]);
-        assert!(matches!(decode(&newer), Err(FormatError::Version { found: 2, .. })));
+        let newer = joined(&[&[3], &whole[1..]]);
+        assert!(matches!(decode(&newer), Err(FormatError::Version { found: 3, .. })));
         for at in 1..whole.len() {
             for value in 0..=255 {
                 let mut other = whole.to_vec();

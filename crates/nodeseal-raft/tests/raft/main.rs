@@ -14,5 +14,7 @@ mod format;
 mod json;
 mod machine;
 mod manager;
+#[cfg(feature = "json")]
+mod moving;
 mod release;
 mod storage;

@@ -1,0 +1,101 @@
+//! Copying a node's log from another storage into a new store.
+
+use std::io::{self, Read};
+
+use nodeseal::Keyring;
+use nodeseal::keyring::Location;
+use nodeseal::store::Options;
+use nodeseal_raft::{Encoding, Import as Shared};
+use openraft::{LogId, RaftTypeConfig, SnapshotMeta, Vote};
+
+use crate::convert;
+use crate::entry::{EntryData, stored};
+
+/// An unfinished copy of a stopped node's log into a new store, which does not open until it is finished.
+///
+/// **Make the old log unopenable before openraft starts on the store.** The old program would vote twice from it, so
+/// an [`Export`](crate::Export) is the only way back from then on. [`nodeseal_raft::Import`] has the rules, and the
+/// manual's page "Moving a running cluster in" the steps for a cluster. All calls wait for the disk.
+///
+/// # Examples
+///
+/// ```
+/// # use nodeseal::{Keyring, Store, store::Options};
+/// # use nodeseal_openraft::EntryData;
+/// # use openraft::{LogId, RaftTypeConfig, SnapshotMeta, Vote};
+/// use nodeseal_openraft::{Encoding, Import};
+///
+/// # fn start<C: RaftTypeConfig<Entry: EntryData<C>>>(
+/// #     keyring: &Keyring, vote: Option<Vote<C::NodeId>>, [committed, last]: [Option<LogId<C::NodeId>>; 2],
+/// #     meta: SnapshotMeta<C::NodeId, C::Node>, entries: Vec<C::Entry>,
+/// # ) -> std::io::Result<()> {
+/// let (options, encoding) = (Options::new("raft"), Encoding::Postcard);
+/// if let Some(mut import) = Import::<C>::begin("sealed", keyring, options, encoding, vote, committed, last)? {
+///     import.snapshot(&meta, std::fs::File::open("old/snapshot")?)?;
+///     import.append(entries)?;
+///     import.finish()?;
+/// }
+/// let store = Store::open("sealed", keyring, Options::new("raft"))?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "the store does not open until the import is finished"]
+pub struct Import<C: RaftTypeConfig> {
+    shared: Shared<C::NodeId, C::Node, C::D>,
+}
+
+impl<C: RaftTypeConfig<Entry: EntryData<C>>> Import<C> {
+    /// Begins an import into a directory of its own, or returns `None` if it has finished before. The last three
+    /// arguments are the old log's `read_vote`, `read_committed`, and the `last_log_id` of its `get_log_state`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`nodeseal_raft::Import::begin`].
+    pub fn begin(
+        location: impl Into<Location>,
+        keyring: &Keyring,
+        options: Options<'_>,
+        encoding: Encoding,
+        vote: Option<Vote<C::NodeId>>,
+        committed: Option<LogId<C::NodeId>>,
+        last: Option<LogId<C::NodeId>>,
+    ) -> io::Result<Option<Self>> {
+        let vote = vote.as_ref().map(convert::vote);
+        let committed = committed.as_ref().map(convert::log_id);
+        let last = last.as_ref().map(convert::log_id);
+        let begun = Shared::begin(location, keyring, options, encoding, vote, committed, last)?;
+        Ok(begun.map(|shared| Self { shared }))
+    }
+
+    /// Copies the old snapshot, before any entry. `from` has the bytes that your state machine loads.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`nodeseal_raft::Import::snapshot`].
+    pub fn snapshot(
+        &mut self,
+        meta: &SnapshotMeta<C::NodeId, C::Node>,
+        from: impl Read,
+    ) -> io::Result<()> {
+        self.shared.snapshot(&convert::meta(meta), from)
+    }
+
+    /// Copies the next entries, and skips those that the snapshot covers.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`nodeseal_raft::Import::append`].
+    pub fn append(&mut self, entries: impl IntoIterator<Item = C::Entry>) -> io::Result<()> {
+        self.shared.append(entries.into_iter().map(stored::<C>))
+    }
+
+    /// Checks that the copy is whole, reads it back, and closes the store, which opens from then on.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`nodeseal_raft::Import::finish`].
+    pub fn finish(self) -> io::Result<()> {
+        self.shared.finish()
+    }
+}
