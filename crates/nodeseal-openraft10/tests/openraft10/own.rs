@@ -8,6 +8,7 @@ mod engines;
 mod group;
 mod incident;
 mod keys;
+mod moving;
 mod released;
 mod restore;
 mod rows;

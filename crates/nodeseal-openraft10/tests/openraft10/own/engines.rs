@@ -6,13 +6,15 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use nodeseal::cluster::{Cluster, Duty, KeyIntent, Request};
-use nodeseal::store::VerifiedBackup;
-use nodeseal::{Protector, Store, UnlockKey};
+use nodeseal::fs::SimFs;
+use nodeseal::store::{Options, VerifiedBackup};
+use nodeseal::{Keyring, Protector, Store, UnlockKey};
 use nodeseal_openraft10::{ClusterCommand, ClusterOutcome, ManagerError, Reply};
+use serde_json::{Value, from_value, json};
 use tokio::runtime::Runtime;
 
 use super::rows::{Command, Rows, add};
-use super::{AUDIT, BACKUP, Setup};
+use super::{AUDIT, BACKUP, Setup, at};
 
 pub type Done<T = ()> = Result<T, ManagerError>;
 
@@ -28,12 +30,15 @@ pub trait Node: Send + Sync {
     fn change(&self, intent: &KeyIntent) -> Done;
     fn left(&self) -> Done<Vec<Duty>>;
     fn back_up(&self) -> Done;
+    fn back_up_without_attachments(&self) -> Done;
     fn back_up_alone(&self);
 }
 
 pub trait Engine: Sync {
     fn start(&self, id: u64, store: Store, rows: Rows) -> Done;
     fn stop(&self, id: u64);
+    fn import(&self, disk: &SimFs, keyring: &Keyring, log: &Value);
+    fn export(&self, disk: &SimFs, keyring: &Keyring) -> Value;
     fn node(&self, id: u64) -> Box<dyn Node>;
     /// Returns the leader, as the node `id` knows it.
     fn leader(&self, id: u64) -> Done<Box<dyn Node>>;
@@ -134,6 +139,30 @@ macro_rules! engine {
                 drop(manager.map(|manager| wait(manager.stop())));
             }
 
+            fn import(&self, disk: &SimFs, keyring: &Keyring, log: &Value) {
+                let (to, options) = (at(disk, "/raft"), Options::new("raft").segment_size(4096));
+                let parts = ["vote", "committed", "last", "meta"].map(|part| &log[part]);
+                let (vote, committed, last, meta) = from_value(json!(parts)).unwrap();
+                let json = adapter::Encoding::Json;
+                let begun = adapter::Import::<Types>::begin(to, keyring, options, json, vote, committed, last);
+                let mut import = begun.unwrap().unwrap();
+                if let Some(meta) = meta {
+                    import.snapshot(&meta, log["rows"].to_string().as_bytes()).unwrap();
+                }
+                import.append(from_value::<Vec<_>>(log["entries"].clone()).unwrap()).unwrap();
+                import.finish().unwrap();
+            }
+
+            fn export(&self, disk: &SimFs, keyring: &Keyring) -> Value {
+                let (from, options) = (at(disk, "/raft"), Options::new("raft"));
+                let export = adapter::Export::<Types, Rows>::begin(from, keyring, options).unwrap();
+                let (meta, rows) = export.snapshot().unwrap().unzip();
+                let rows = rows.map_or(json!([]), |from| serde_json::from_reader(from).unwrap());
+                let entries = Vec::from_iter(export.entries().map(Result::unwrap));
+                let (vote, committed) = (export.vote().unwrap(), export.committed().unwrap());
+                json!({ "vote": vote, "committed": committed, "meta": meta, "rows": rows, "entries": entries })
+            }
+
             fn node(&self, id: u64) -> Box<dyn Node> {
                 Box::new(self.peer(id).unwrap())
             }
@@ -205,6 +234,10 @@ macro_rules! engine {
 
             fn back_up(&self) -> Done {
                 wait(self.backup(BACKUP)).map(drop)
+            }
+
+            fn back_up_without_attachments(&self) -> Done {
+                wait(self.backup_without_attachments(BACKUP)).map(drop)
             }
 
             fn back_up_alone(&self) {

@@ -164,4 +164,9 @@ fn a_silent_member_that_comes_and_goes_between_changes_is_left_to_evict() {
     group.settle();
     again(|| group.engine.leader(1)?.dismiss_learner(2)).unwrap();
     assert_eq!(group.do_duties(), named("unreported-raft-id.2"));
+
+    // If it never held the log, no key has to change.
+    let name = NodeId::new("unreported-raft-id.2").unwrap();
+    group.on(1, |node| node.ask(nodeseal::cluster::Request::remove_node(name.clone())));
+    assert_eq!(group.settle(), []);
 }

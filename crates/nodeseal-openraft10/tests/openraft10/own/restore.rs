@@ -20,7 +20,8 @@ pub fn open(disk: &SimFs, key: &impl Credential) -> VerifiedBackup {
 /// Replaces the cluster with a restored one under a new key, whose nodes have the ids of the old ones.
 fn restore(group: &mut Group, backup: VerifiedBackup) {
     let (key, disk) = (group.next_key(), SimFs::new());
-    let audit_key = backup.keyring().attachment("audit-key").unwrap();
+    let audit_key = backup.keyring().attachment("audit-key");
+    let audit_key = audit_key.or_else(|| group.up[&1].0.attachment("audit-key")).unwrap();
     Vec::from_iter(group.up.keys().copied()).into_iter().for_each(|id| group.stop(id));
     group.disks.clear();
     let home = |protector| (create(&disk, 1, protector), Rows::new(&disk, group.setup.is_on_disk));
@@ -153,4 +154,43 @@ fn no_other_way_to_restore_a_young_cluster_starts_a_node() {
     assert!(group.engine.start(9, unfinished, Rows::default()).is_err());
 
     restore(&mut group, open(&old, &first));
+}
+
+#[test]
+fn a_node_that_is_replaced_under_its_name_keeps_the_earlier_backup() {
+    let (setup, path) = (Setup { is_nine: false, is_on_disk: false }, Path::new(BACKUP));
+    let mut group = Group::new(setup, 1);
+    group.join(2, false);
+    group.on(2, |node| node.back_up());
+    let earlier = group.disks[&2].read_file(path).unwrap();
+    group.stop(2);
+    group.on(1, |node| node.dismiss_learner(2));
+
+    let (disk, view) = (SimFs::new(), group.on(1, |node| node.synced()));
+    group.run(
+        3,
+        create(&disk, 2, Protector::lock_record(view.lock_record().unwrap())),
+        disk.clone(),
+    );
+    group.admit(3, false);
+    group.disks[&1].write_file(path, &earlier).unwrap();
+    assert!(group.engine.node(1).back_up().is_err(), "that path is another node's");
+    disk.write_file(path, &earlier).unwrap();
+    (0..2).for_each(|_| group.on(3, |node| node.back_up()));
+    let kept = StoreBackup::open_in(&disk, path).unwrap().info().kept.clone();
+    assert!(kept.iter().map(|it| disk.read_file(it).unwrap()).eq([earlier]));
+}
+
+#[test]
+fn a_backup_without_attachments_has_no_key_that_outlives_it_and_restores() {
+    in_every_setup(|setup| {
+        let mut group = Group::new(setup, 1);
+        let saved = |group: &Group| open(&group.disks[&1].after_kill(), &group.keys[0]);
+        group.on(1, |node| node.back_up());
+        assert!(saved(&group).keyring().attachment("tls-key").is_some());
+        group.on(1, |node| node.back_up_without_attachments());
+        let backup = saved(&group);
+        assert!(backup.keyring().status().attachments.is_empty());
+        restore(&mut group, backup);
+    });
 }
