@@ -1,0 +1,152 @@
+//! A plaintext cluster moves to a sealed log while a client writes, and back: `cargo run -p move-in`.
+//!
+//! Each line that it prints was checked. `old` is the program before the move, and `sealed` the one after it.
+//! `sealed/moving.rs` has the import and the export.
+#![allow(unreachable_pub, reason = "a program of several files")]
+
+mod cluster;
+mod old;
+mod sealed;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+
+use nodeseal::cluster::KeyIntent;
+use nodeseal::{Error, UnlockKey};
+use openraft::{BasicNode, Config, SnapshotPolicy};
+use serde_json::Value;
+
+use cluster::{Cluster, NODES, plaintext_files, retry};
+use sealed::{Manager, moving};
+
+type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+#[tokio::main]
+async fn main() -> Result {
+    let root = tempfile::tempdir()?;
+    let cluster = Cluster { root: root.path().to_owned(), ..Cluster::default() };
+    let network = &cluster.network;
+    let report = async |step: &str| -> Result {
+        println!(
+            "{step}: every node has the {} acknowledged rows",
+            cluster.rows_everywhere().await?
+        );
+        Ok(())
+    };
+
+    for id in NODES {
+        fs::create_dir(cluster.dir(id))?;
+        old::start(id, &cluster.dir(id), network).await?;
+    }
+    let nodes = BTreeMap::from(NODES.map(|id| (id, BasicNode::new(format!("m{id}:7000")))));
+    network.call::<()>(1, "initialize", nodes).await?;
+    let client = tokio::spawn(cluster.clone().write());
+    report("in plaintext").await?;
+    let members: Value = network.call(1, "members", ()).await?;
+
+    // One key for all nodes, which the operator saves first.
+    let first = UnlockKey::generate()?;
+    let move_in = async |id| {
+        cluster.create_keys(id, &first)?;
+        retry(async || cluster.start_sealed(id, &first).await).await
+    };
+    cluster.leave_behind(1).await?;
+    let m1 = move_in(1).await?;
+    report("m1 has moved, and got an old node's snapshot").await?;
+    network.stop(2).await?;
+    let m2 = move_in(2).await?;
+    report("m2 has moved").await?;
+    cluster.leave_behind(3).await?;
+    retry(async || old::start(3, &cluster.dir(3), network).await).await?;
+    report("the old m3 got a sealed node's snapshot").await?;
+    network.stop(3).await?;
+    let managers = [m1, m2, move_in(3).await?];
+    report("m3 has moved").await?;
+
+    // Only now can every node read key commands.
+    maintain(&managers).await?;
+    let second = UnlockKey::generate()?;
+    for intent in [KeyIntent::rotate(&second), KeyIntent::confirm(&second)] {
+        retry(async || Ok(managers[0].change_keys("alice", &intent).await?)).await?;
+    }
+    maintain(&managers).await?;
+    report("the unlock key is rotated, and no duty is left").await?;
+
+    drop(managers);
+    let mut refusals = 0;
+    for id in NODES {
+        network.stop(id).await?;
+        retry(async || Ok(cluster.unlock(id, &second)?)).await?;
+        refusals += usize::from(matches!(cluster.unlock(id, &first), Err(Error::WrongKey)));
+        refusals += refused(old::start(id, &cluster.dir(id), network).await, "invalid data");
+    }
+    fact("stopped: neither the old key nor the old program opens a node", refusals == 6)?;
+    fact("three files still show a secret", plaintext_files(root.path())? == 3)?;
+    NODES.into_iter().try_for_each(|id| fs::remove_file(cluster.dir(id).join(moving::KEPT)))?;
+    fact("without the old logs, none does", plaintext_files(root.path())? == 0)?;
+    let mut managers = Vec::new();
+    for id in NODES {
+        managers.push(cluster.start_sealed(id, &second).await?);
+    }
+    report("restarted with the new key").await?;
+    maintain(&managers).await?;
+
+    // After a key command, all nodes export before any starts.
+    drop(managers);
+    let mut refusals = 0;
+    for id in NODES {
+        network.stop(id).await?;
+        retry(async || moving::export(&cluster.dir(id), &cluster.unlock(id, &second)?).await)
+            .await?;
+        refusals += refused(cluster.start_sealed(id, &second).await, "was exported");
+    }
+    fact("exported: no sealed node starts", refusals == 3)?;
+    for id in NODES {
+        old::start(id, &cluster.dir(id).join("back"), network).await?;
+    }
+    report("back on the old program").await?;
+    fact("the members are as before", members == network.call::<Value>(1, "members", ()).await?)?;
+    client.abort();
+    for id in NODES {
+        network.stop(id).await?;
+    }
+    Ok(())
+}
+
+/// Does what each node's timer would, until no duty is left.
+async fn maintain(managers: &[Manager]) -> Result {
+    retry(async || {
+        let mut duties = Vec::new();
+        for manager in managers {
+            manager.maintain().await?;
+            duties.extend(manager.duties().await?);
+        }
+        duties.first().map_or(Ok(()), |duty| Err(duty.to_string().into()))
+    })
+    .await
+}
+
+fn config() -> Result<Arc<Config>> {
+    let config = Config {
+        heartbeat_interval: 150,
+        election_timeout_min: 600,
+        election_timeout_max: 1200,
+        install_snapshot_timeout: 10_000,
+        // Far more often than in production, so that the move meets snapshots.
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(30),
+        max_in_snapshot_log_to_keep: 5,
+        ..Config::default()
+    };
+    Ok(config.validate()?.into())
+}
+
+/// Returns 1 if a start has failed for this reason, and not just for a lock that is still held.
+fn refused<T>(started: Result<T>, why: &str) -> usize {
+    started.is_err_and(|error| error.to_string().contains(why)).into()
+}
+
+fn fact(text: &str, holds: bool) -> Result {
+    holds.then(|| println!("{text}")).ok_or_else(|| format!("not true: {text}").into())
+}

@@ -1,0 +1,77 @@
+//! A running node. Old nodes and clients get the answers that they know.
+
+use std::io;
+use std::path::Path;
+
+use nodeseal::Keyring;
+use nodeseal_openraft10::{
+    ClusterCommand, ClusterOutcome, Forward, Transfer, WithKeys, check_leader, write_as_leader,
+};
+use openraft::BasicNode;
+use openraft::storage::Snapshot;
+use serde_json::{from_slice, to_vec};
+
+use super::{Command, Types, moving};
+use crate::old::Rows;
+use crate::wire::{Carried, Network, serve_raft};
+use crate::{Result, config};
+
+pub type Manager = nodeseal_openraft10::Manager<Types, Network, WithKeys<Types, Rows>>;
+
+impl Carried for Types {
+    type SnapshotData = Transfer;
+
+    async fn bytes_of(snapshot: Transfer) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        snapshot.load(|from| io::copy(from, &mut bytes).map(move |_| bytes)).await
+    }
+}
+
+impl Forward<Types> for Network {
+    async fn forward(
+        &self,
+        leader: u64,
+        _: BasicNode,
+        command: ClusterCommand,
+    ) -> io::Result<Option<ClusterOutcome>> {
+        match self.call(leader, "keys", command).await {
+            Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(None),
+            reply => reply,
+        }
+    }
+}
+
+pub async fn start(id: u64, dir: &Path, keyring: &Keyring, network: &Network) -> Result<Manager> {
+    let (store, rows, audit) =
+        (moving::open(dir, keyring).await?, Rows::default(), dir.join("audit.log"));
+    let manager =
+        Manager::start_with(id, config()?, network.clone(), store, audit, rows.clone()).await?;
+    let served = manager.clone();
+    network.listen(id, move |path, body| serve(served.clone(), rows.clone(), path, body));
+    Ok(manager)
+}
+
+async fn serve(manager: Manager, rows: Rows, path: &str, body: Vec<u8>) -> Result<Vec<u8>> {
+    let raft = manager.raft();
+    Ok(match path {
+        "put" => {
+            let reply = raft.client_write(Command::Put(from_slice(&body)?)).await?.data;
+            to_vec(&reply.into_own().ok_or("the reply is the cluster's")?)?
+        }
+        "rows" => to_vec(&*rows.lock())?,
+        "append" => {
+            check_leader(raft, &from_slice(&body)?).await?;
+            serve_raft(raft, path, &body).await?
+        }
+        "snapshot" => {
+            let (vote, meta, bytes): (_, _, Vec<u8>) = from_slice(&body)?;
+            let mut snapshot = manager.snapshots().begin().await?;
+            snapshot.receive(0, &bytes).await?;
+            snapshot.finish(bytes.len() as u64).await?;
+            to_vec(&raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await?)?
+        }
+        "keys" => to_vec(&write_as_leader(raft, from_slice(&body)?).await?)?,
+        "stop" => to_vec(&manager.stop().await?)?,
+        _ => serve_raft(raft, path, &body).await?,
+    })
+}
