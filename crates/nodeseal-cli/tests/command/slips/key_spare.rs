@@ -23,6 +23,19 @@ fn every_reader_reports_a_damaged_spare() {
     }
 }
 
+/// Release 0.1.1 added this JSON key.
+#[test]
+fn inspect_gives_the_path_of_an_intact_spare_or_null() {
+    let (place, path) = (Place::locked(), "data/keys/node.keys.spare");
+    let spare = || {
+        let printed = place.run("keys inspect data/keys/node.keys --json").stdout;
+        serde_json::from_slice::<serde_json::Value>(&printed).unwrap().get("spare").cloned()
+    };
+    assert_eq!(spare(), Some(path.into()));
+    place.flip(path, 500, 0);
+    assert_eq!(spare(), Some(serde_json::Value::Null));
+}
+
 #[test]
 fn every_refusal_of_a_key_file_names_the_intact_spare() {
     let place = Place::with("init --cluster prod --unlock-key-file key");
