@@ -116,15 +116,7 @@ impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
         if vote.leader.term < last.leader.term {
             return Err(refused("the vote is older than the last entry: pass the log's last vote"));
         }
-        let store = Store::create_unfinished(location, keyring, options).map_err(|error| match error {
-            Error::Exists(dir) => refused(format_args!("{} has other files: give the store a directory of its own", dir.display())),
-            // Its advice, to forget that store, would let the node vote twice.
-            Error::Misuse(Misuse::KeyspaceRegistered(_)) => refused(
-                "the keyring has a store of this name, which is not at this path. If that is lost, \
-                 replace the node with an empty one under a new raft id",
-            ),
-            error => error.into(),
-        })?;
+        let store = Store::create_unfinished(location, keyring, options).map_err(unfit_target)?;
         encoding.record(&store)?;
         let mut batch = Change::new();
         batch.put_meta(IMPORTED, &source);
@@ -290,6 +282,21 @@ fn changed_source<N: NodeId>(store: &Store, imported: &[u8]) -> io::Result<io::E
              raft id",
         )
     })
+}
+
+fn unfit_target(error: Error) -> io::Error {
+    match error {
+        Error::Exists(dir) => refused(format_args!(
+            "{} has other files: give the store a directory of its own",
+            dir.display()
+        )),
+        // Its advice, to forget that store, would let the node vote twice.
+        Error::Misuse(Misuse::KeyspaceRegistered(_)) => refused(
+            "the keyring has a store of this name, which is not at this path. If that is lost, \
+             replace the node with an empty one under a new raft id",
+        ),
+        error => error.into(),
+    }
 }
 
 fn conflict<N>(id: &LogId<N>) -> io::Error {
