@@ -29,11 +29,11 @@ fn inspect_gives_the_path_of_an_intact_spare_or_null() {
     let (place, path) = (Place::locked(), "data/keys/node.keys.spare");
     let spare = || {
         let printed = place.run("keys inspect data/keys/node.keys --json").stdout;
-        serde_json::from_slice::<serde_json::Value>(&printed).unwrap().get("spare").cloned()
+        serde_json::from_slice::<Value>(&printed).unwrap().get("spare").cloned()
     };
     assert_eq!(spare(), Some(path.into()));
     place.flip(path, 500, 0);
-    assert_eq!(spare(), Some(serde_json::Value::Null));
+    assert_eq!(spare(), Some(Value::Null));
 }
 
 #[test]
