@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Serialize};
+use serde_json::{from_slice as decode, to_vec as encode};
 
 pub use server::start;
 

@@ -14,6 +14,8 @@ use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTran
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::{decode, encode};
+
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
 
@@ -25,7 +27,11 @@ pub struct Disk<C>(Arc<Database>, PhantomData<C>);
 impl<C: RaftTypeConfig> Disk<C> {
     /// Like most programs, this takes a missing file for a first start.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let disk = Self(Database::create(path).map_err(io::Error::other)?.into(), PhantomData);
+        Self::on(Database::create(path).map_err(io::Error::other)?)
+    }
+
+    pub fn on(database: Database) -> io::Result<Self> {
+        let disk = Self(database.into(), PhantomData);
         disk.write(|tx| Ok(tx.open_table(ENTRIES).and(tx.open_table(STATE)).map(drop)?))?;
         Ok(disk)
     }
@@ -56,7 +62,7 @@ impl<C: RaftTypeConfig> Disk<C> {
             let mut table = tx.open_table(ENTRIES)?;
             for entry in entries {
                 let entry = entry?;
-                table.insert(entry.index(), &*serde_json::to_vec(&entry)?)?;
+                table.insert(entry.index(), &*encode(&entry)?)?;
             }
             Ok(())
         })
@@ -96,7 +102,7 @@ impl<C: RaftTypeConfig> RaftLogReader<C> for Disk<C> {
     ) -> io::Result<Vec<C::Entry>> {
         self.read(|tx| {
             let rows = tx.open_table(ENTRIES)?.range(range)?;
-            rows.map(|row| Ok(serde_json::from_slice(row?.1.value())?)).collect()
+            rows.map(|row| Ok(decode(row?.1.value())?)).collect()
         })
     }
 

@@ -1,0 +1,104 @@
+//! Committed writes through openraft, sealed and in plaintext: `cargo bench -p move-in --bench commits`. It needs Linux.
+//!
+//! An argument selects the rows that contain it, such as `-- '2 ms | 1 |'`, `-- restart` or `-- leak`. `ROUNDS` sets the
+//! number of rounds. Each run has a process of its own, so that its memory is its own.
+#![allow(unreachable_pub, reason = "a program of several files")]
+#![allow(clippy::cast_precision_loss, reason = "statistics")]
+
+#[allow(dead_code, reason = "the peers take no snapshots")]
+#[path = "../../src/old/disk.rs"]
+mod disk;
+mod node;
+mod peer;
+mod runs;
+mod syncs;
+
+use std::env;
+use std::process::{Command, Stdio};
+
+// The example's JSON would slow redb down, so all sides use postcard.
+use postcard::{from_bytes as decode, to_stdvec as encode};
+
+use node::Engine;
+use runs::{Load, Run};
+
+type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+const ENGINES: [Engine; 4] = [Engine::Sealed, Engine::Redb, Engine::RedbUnmarked, Engine::File];
+
+/// Lets the engines take turns, and returns the median of each figure for each of them.
+fn measure(run: Run, engines: &[Engine]) -> Result<Vec<Vec<f64>>> {
+    let rounds = env::var("ROUNDS").map_or(Ok(3), |text| text.parse::<u8>());
+    let rounds = usize::from(rounds.ok().filter(|n| *n > 0).ok_or("ROUNDS must be from 1 to 255")?);
+    let mut all = vec![Vec::<Vec<f64>>::new(); engines.len()];
+    for _ in 0..rounds {
+        for (engine, figures) in engines.iter().zip(&mut all) {
+            let mut child = Command::new(env::current_exe()?);
+            child.env("COMMITS_RUN", serde_json::to_string(&(run, engine))?);
+            let output = child.stderr(Stdio::inherit()).output()?;
+            if !output.status.success() {
+                return Err("a run has failed".into());
+            }
+            figures.push(serde_json::from_slice(&output.stdout)?);
+        }
+    }
+    let median = |runs: &[Vec<f64>], figure: usize| {
+        let mut values = Vec::from_iter(runs.iter().map(|figures| figures[figure]));
+        values.sort_by(f64::total_cmp);
+        values[rounds / 2]
+    };
+    Ok(all.iter().map(|runs| (0..runs[0].len()).map(|n| median(runs, n)).collect()).collect())
+}
+
+fn main() -> Result {
+    if let Ok(asked) = env::var("COMMITS_RUN") {
+        let (run, engine): (Run, Engine) = serde_json::from_str(&asked)?;
+        println!("{:?}", run.on(engine)?);
+        return Ok(());
+    }
+    let filter = env::args().skip(1).find(|argument| argument != "--bench").unwrap_or_default();
+    let loads = Vec::from_iter(Load::all().filter(|load| load.to_string().contains(&filter)));
+    if loads.is_empty() && !"restart".contains(&filter) && !"leak".contains(&filter) {
+        return Err(format!("no row contains {filter:?}").into());
+    }
+    println!(
+        "Each pair is sealed / redb with `save_committed`. `redb, no mark` is redb without it.\n"
+    );
+    println!(
+        "| fsync | nodes | clients | command | writes/s | against redb | redb, no mark | plain file \
+         | p99, ms | fsyncs per write | peak MB |\n|{}",
+        "---|".repeat(11)
+    );
+    for load in loads {
+        let found = measure(Run::Writes(load), &ENGINES)?;
+        let ratios = [1, 2, 3].map(|peer| format!("{:.2}×", found[0][0] / found[peer][0]));
+        let pairs = [(1, 1), (2, 2), (3, 0)]
+            .map(|(n, digits)| format!("{:.digits$} / {:.digits$}", found[0][n], found[1][n]));
+        println!(
+            "| {load} | {:.0} | {} | {} |",
+            found[0][0],
+            ratios.join(" | "),
+            pairs.join(" | ")
+        );
+    }
+    if "restart".contains(&filter) {
+        let found = measure(Run::Restart, &ENGINES[..2])?;
+        let (ours, redb) = (&found[0], &found[1]);
+        println!(
+            "\nrestart with 100,000 entries: {:.2} / {:.2} s ({:.2}×), {} / {} fsyncs",
+            ours[0],
+            redb[0],
+            redb[0] / ours[0],
+            ours[1],
+            redb[1]
+        );
+    }
+    if "leak".contains(&filter) {
+        let ours = &measure(Run::Leak, &ENGINES[..1])?[0];
+        println!(
+            "\nleak with 128 MiB of state: {:.1} s, and the longest write took {:.1} s",
+            ours[0], ours[1]
+        );
+    }
+    Ok(())
+}
