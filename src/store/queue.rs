@@ -122,7 +122,7 @@ impl Store {
     /// ```
     #[must_use = "the change is not known to be durable until this completes"]
     pub fn queue(&self, change: Change) -> Queued {
-        self.add(Made::Already(change))
+        self.add(Made::Already(change), |queued| queued)
     }
 
     /// Like [`Store::queue`], for a change that depends on the store's contents. `make` is called
@@ -136,7 +136,17 @@ impl Store {
         &self,
         make: impl FnOnce(&Self) -> Result<Change> + Send + 'static,
     ) -> Queued {
-        self.add(Made::Then(Box::new(make)))
+        self.add(Made::Then(Box::new(make)), |queued| queued)
+    }
+
+    /// Like [`Store::queue_with`], for a change that needs no sync of its own. Dropping a [`Queued`] may come too late
+    /// to prevent one. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn queue_unawaited(
+        &self,
+        make: impl FnOnce(&Self) -> Result<Change> + Send + 'static,
+    ) -> Written {
+        self.add(Made::Then(Box::new(make)), |queued| queued.written())
     }
 
     /// Runs `job` on a thread that, unlike an async runtime's workers, may block on the disk. All
@@ -150,9 +160,10 @@ impl Store {
         self.inner.queue.pools.jobs.run(Box::new(move || job(store)));
     }
 
-    fn add(&self, made: Made) -> Queued {
+    /// `keep` selects what the caller gets, before any thread sees the change.
+    fn add<T>(&self, made: Made, keep: fn(Queued) -> T) -> T {
         let progress = Arc::new(Completion::new(self.inner.process));
-        let queued = Queued(Arc::clone(&progress));
+        let queued = keep(Queued(Arc::clone(&progress)));
         if let Err(error) = self.inner.writable() {
             // A forked child has no worker threads.
             progress.end(Err(error));
@@ -234,7 +245,8 @@ impl Queue {
         match written {
             Ok(pending) => {
                 ticket.0.tell(|told| told.written = true);
-                if self.written.add((pending, ticket)) {
+                let is_awaited = ticket.0.lock().awaited();
+                if is_awaited && self.written.add((pending, ticket)) {
                     let queue = Arc::clone(self);
                     self.pools.log.run(Box::new(move || queue.sync()));
                 }

@@ -165,16 +165,22 @@ fn lock(hold: &Mutex<Hold>) -> MutexGuard<'_, Hold> {
 }
 
 fn queue(store: &Store, Job { made, done, .. }: Job, told: Queued) {
-    let queued = match made {
-        Made::Already(change) => store.queue(change),
-        Made::Then(make) => store.queue_with(make),
+    let written = match (made, done) {
+        (Made::Then(make), None) => store.queue_unawaited(make),
+        (made, done) => {
+            let queued = match made {
+                Made::Already(change) => store.queue(change),
+                Made::Then(make) => store.queue_with(make),
+            };
+            let written = queued.written();
+            if let Some(done) = done {
+                queued.then(|durable| done(durable.map_err(io_error)));
+            }
+            written
+        }
     };
     // A caller may have given up.
-    let _ = told.send(Ok(queued.written()));
-    match done {
-        Some(done) => queued.then(|durable| done(durable.map_err(io_error))),
-        None => drop(queued),
-    }
+    let _ = told.send(Ok(written));
 }
 
 async fn written(told: oneshot::Receiver<io::Result<Written>>) -> io::Result<()> {
