@@ -16,6 +16,9 @@ pub(crate) trait Follower: Send + Sync {
     /// Makes the epoch of the key file durable. No lock of the keyring is held.
     fn record(&self) -> Result<()>;
 
+    /// Makes all that is written durable, which releases its guards.
+    fn sync_written(&self) -> Result<()>;
+
     /// Hashes the files that do not change any more, so that nobody waits for that in
     /// [`Follower::quiesce`].
     fn hash_ahead(&self) -> Result<()>;

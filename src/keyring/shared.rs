@@ -297,6 +297,13 @@ impl Shared {
         self.checkpoint_if_ahead()
     }
 
+    /// Makes all that the open stores have written durable.
+    pub(super) fn sync_stores(&self) -> Result<()> {
+        self.process.check()?;
+        let _changing = self.followers.changing();
+        self.followers.open().iter().try_for_each(|(_, store)| store.sync_written())
+    }
+
     /// Waits for a change of the keys, which may hold the last handle of a store that was dropped.
     pub(crate) fn wait_for_change(&self) -> Result<()> {
         self.process.check()?;

@@ -254,6 +254,10 @@ impl Sweep {
         let unnamed: Vec<DekId> =
             self.named.iter().filter(|(_, count)| **count == 0).map(|(id, _)| *id).collect();
         let in_flight = || self.replacements.iter().flat_map(Pins::held).next().is_some();
+        if !unnamed.is_empty() && in_flight() {
+            // A store's write that nobody waits for, such as a commit mark, holds its guard until the next sync.
+            self.shared()?.sync_stores()?;
+        }
         while !unnamed.is_empty() && in_flight() {
             patience = patience.checked_sub(PAUSE).ok_or(Misuse::InFlight)?;
             thread::sleep(PAUSE);

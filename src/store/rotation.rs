@@ -16,7 +16,7 @@ use super::{Inner, Store};
 use crate::error::{Error, Misuse, Result};
 use crate::fs;
 use crate::key::DekId;
-use crate::keyring::Sweep;
+use crate::keyring::{Follower, Sweep};
 
 mod count;
 mod reseal;
@@ -269,7 +269,7 @@ impl Rotation {
             }
             Work::Reseal(reseal) => return self.reseal(&inner, reseal),
             Work::Count(count, sweep) => return self.count(&inner, count, sweep),
-            Work::Finish(sweep) => return self.finish(&inner, sweep),
+            Work::Finish(sweep) => return self.finish(sweep),
         }
         let retiring = inner.retiring();
         if retiring.is_empty() {
@@ -350,19 +350,15 @@ impl Rotation {
         if let Some(also) = &mut self.also {
             also(&mut sweep)?;
         }
-        self.finish(inner, sweep)
+        self.finish(sweep)
     }
 
-    fn finish(&mut self, inner: &Inner, mut sweep: Sweep) -> Result<RotationStep> {
+    fn finish(&mut self, mut sweep: Sweep) -> Result<RotationStep> {
         sweep.is_callers = self.also.is_some();
         match sweep.drop_unseen(Duration::ZERO) {
             Ok(left) if left.is_empty() => return Ok(RotationStep::Dropped),
             Ok(_) => {}
-            Err(Error::Misuse(Misuse::InFlight)) => {
-                // The guards may be those of this store's own writes, which only a sync releases.
-                inner.sync_written()?;
-                self.work = Work::Finish(sweep);
-            }
+            Err(Error::Misuse(Misuse::InFlight)) => self.work = Work::Finish(sweep),
             Err(error) => return Err(error),
         }
         Ok(RotationStep::Waiting)
@@ -420,11 +416,6 @@ impl Inner {
         left.fold((None, 0, 0), |(first, entries, bytes), (id, entry)| {
             (first.or(Some(*id)), entries + entry.live, bytes + entry.live_bytes)
         })
-    }
-
-    fn sync_written(&self) -> Result<()> {
-        let sequence = self.writer().state.sequence;
-        self.sync(sequence)
     }
 
     /// Rewrites the high-water mark and makes it and all in-flight data durable.

@@ -47,6 +47,11 @@ impl Follower for Inner {
         Ok(())
     }
 
+    fn sync_written(&self) -> Result<()> {
+        let sequence = self.writer().state.sequence;
+        self.sync(sequence)
+    }
+
     fn hash_ahead(&self) -> Result<()> {
         self.intact()?;
         self.hash_files()
