@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use nodeseal::secret::SecretBytes;
+use postcard::ser_flavors::Size;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +44,16 @@ impl<N, M, D> Entry<N, M, D> {
     {
         out.clear();
         match encoding {
-            Encoding::Postcard => self.encode(out)?,
+            Encoding::Postcard => {
+                // `encode` would take a call of `write_all` for each byte of a `Vec<u8>`.
+                let record = (encoding.version(), &self.id.leader, &self.payload);
+                let failed = |error| FormatError::not_encoded(ENTRY, error);
+                out.resize(
+                    postcard::serialize_with_flavor(&record, Size::default()).map_err(failed)?,
+                );
+                let len = postcard::to_slice(&record, out.expose_mut()).map_err(failed)?.len();
+                out.resize(len);
+            }
             #[cfg(feature = "json")]
             Encoding::Json => {
                 encode(ENTRY, encoding, &(&self.id.leader, self.payload.to_text()), out)?
