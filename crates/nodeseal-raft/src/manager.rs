@@ -30,6 +30,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const AT_ONCE: usize = 4;
 /// The number of pauses for which the maintenance waits for a snapshot and its purge.
 const COMPACTION_PAUSES: usize = 100;
+/// The number of further pauses for which it waits after a leak, for a snapshot of an application's state.
+const SNAPSHOT_PAUSES: usize = 1200;
 /// The number of consecutive refusals that races with other managers can explain.
 const OVERTAKEN: usize = 8;
 
@@ -172,36 +174,52 @@ impl<E: Consensus> Manager<E> {
     /// Fails like [`AsyncReplica::maintain`] and [`Manager::sync`]. Completed steps are not undone.
     pub async fn maintain(&self) -> Result<Vec<Unopened>, ManagerError> {
         // This works without a leader. Failures are retried below.
-        let _ = self.replica.maintain().await;
+        let _ = self.upkeep().await;
         // A node that is behind does not know that it has joined, nor the newest lock record.
         self.sync().await?;
         self.maintain_synced().await
     }
 
     async fn maintain_synced(&self) -> Result<Vec<Unopened>, ManagerError> {
-        let maintained = self.replica.maintain().await;
+        let maintained = self.upkeep().await;
         // The payloads do not wait for another store that has to be shown to the rotation.
         let resealed = self.propose_due().await;
-        let compacted = self.compact().await;
+        let compacted = self.compact(0).await;
         maintained?;
         resealed.and_then(|unopened| compacted.map(|()| unopened))
     }
 
+    /// Runs this node's local maintenance.
+    async fn upkeep(&self) -> io::Result<()> {
+        let is_exposed = self.replica.on_store(|_, store| {
+            Ok(store.keyring().status().deks.iter().any(|dek| dek.exposed && !dek.active))
+        });
+        // After a leak, re-sealing would copy the application's whole snapshot, which the compaction then discards.
+        if self.replica.is_wrapped && is_exposed.await? {
+            // The leaked DEK must go even if the engine builds no snapshot.
+            let _ = self.compact(SNAPSHOT_PAUSES).await;
+        }
+        self.replica.maintain().await
+    }
+
     /// Removes the entries that hold replaced keys. The engine may put that off, for a follower or on a full disk: the
-    /// next maintenance then continues.
-    async fn compact(&self) -> Result<(), ManagerError> {
+    /// next maintenance then continues. It waits `snapshot_pauses` longer for the snapshot than for the purge.
+    async fn compact(&self, snapshot_pauses: usize) -> Result<(), ManagerError> {
         let mut index = 0;
-        for _ in 0..COMPACTION_PAUSES {
+        for pauses in 0..COMPACTION_PAUSES + snapshot_pauses {
             let wanted = self.replica.on_store(|replica, store| {
-                Ok(replica.wants_snapshot(store).then(|| store.state().purged.index))
+                let covered = store.snapshot_at().map_or(0, |at| at.index);
+                Ok(replica.wants_snapshot(store).then(|| (covered, store.state().purged.index)))
             });
-            let Some(purged) = wanted.await? else { break };
+            let Some((covered, purged)) = wanted.await? else { break };
             // Also if another key was replaced meanwhile.
             if purged >= index {
                 index = self.replica.view().applied();
             }
             self.engine.compact(index).await?;
-            if self.replica.puts_off_snapshots() {
+            if self.replica.puts_off_snapshots()
+                || (covered >= index && pauses >= COMPACTION_PAUSES)
+            {
                 break;
             }
             self.engine.sleep(PAUSE).await;
