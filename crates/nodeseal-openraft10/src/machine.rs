@@ -14,7 +14,7 @@ use openraft::{OptionalSend, RaftSnapshotBuilder, RaftTypeConfig};
 use crate::convert::{meta, stored, to_meta, to_snapshot};
 use crate::{LogStore, Types};
 
-/// The most entries that are applied together, after one sync of the log.
+/// The most entries that are applied together, after one wait for the disk.
 pub(crate) const TOGETHER: usize = 1024;
 
 /// The secrets of a cluster as openraft's state machine, for types with `D = `[`ClusterCommand`] and

@@ -157,6 +157,14 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
         &mut self,
         entries: impl IntoIterator<Item = Entry<N, M, ClusterCommand>>,
     ) -> io::Result<Vec<ClusterOutcome>> {
+        Ok(self.apply_then(entries, || ()).await?.0)
+    }
+
+    async fn apply_then<T: Send + 'static>(
+        &mut self,
+        entries: impl IntoIterator<Item = Entry<N, M, ClusterCommand>>,
+        then: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<(Vec<ClusterOutcome>, T)> {
         let (mut commands, mut membership, mut last) = (Vec::new(), None, None);
         for Entry { id, payload } in entries {
             let before: Option<&LogId<N>> = last.as_ref().or(self.covers.last.as_ref());
@@ -177,7 +185,7 @@ impl<N: NodeId, M: Data + Clone> Machine<N, M> {
             commands.push((id.index, command));
             last = Some(id);
         }
-        let outcomes = self.replica.apply(commands).await?;
+        let outcomes = self.replica.apply_then(commands, then).await?;
         self.covers.last = last.or(self.covers.last.take());
         if let Some((at, members)) = membership {
             (self.covers.membership_at, self.covers.membership) = (Some(at), members);

@@ -2,6 +2,7 @@
 //!
 //! Nothing else here knows how changes are queued and made durable.
 
+mod appends;
 mod turns;
 mod writer;
 
@@ -15,6 +16,7 @@ use nodeseal::seal::LogId;
 use nodeseal::store::Change;
 use nodeseal::{Error, Store};
 
+use appends::Appends;
 pub(crate) use turns::Turns;
 use writer::Writer;
 pub(crate) use writer::{Coming, Done};
@@ -47,6 +49,7 @@ pub(crate) struct Threads {
 struct Shared {
     store: Store,
     writer: Writer,
+    appends: Appends,
     /// Dropped after the other handles.
     gone: Option<Sender<()>>,
 }
@@ -64,7 +67,8 @@ impl Drop for Shared {
 
 impl Threads {
     pub(crate) fn new(store: Store) -> Self {
-        Self { shared: Arc::new(Shared { writer: Writer::new(store.clone()), store, gone: None }) }
+        let (writer, appends) = (Writer::new(store.clone()), Appends::default());
+        Self { shared: Arc::new(Shared { store, writer, appends, gone: None }) }
     }
 
     /// Returns the store, for calls that do not wait for the disk.
@@ -104,6 +108,32 @@ impl Threads {
     /// Writes a change, after all that came before; it can be read when this returns.
     pub(crate) async fn write(&self, job: Job) -> io::Result<()> {
         self.shared.writer.write(job).await
+    }
+
+    /// Writes a change that appends the entries from `first` on.
+    pub(crate) async fn append(&self, first: u64, change: Change, done: Done) -> io::Result<()> {
+        let durable = self.shared.appends.begin(first);
+        let done: Done = Box::new(|result| {
+            if result.is_ok() {
+                let _ = durable.send(());
+            }
+            done(result);
+        });
+        self.write(Job { made: Made::Already(change), extends: true, done: Some(done) }).await
+    }
+
+    /// Waits until the entries up to `last` are durable, normally without an fsync of its own. It serves one caller.
+    pub(crate) async fn await_appends(&self, last: u64) -> io::Result<()> {
+        // After a failed sync, the fallback fails too. After an append that was only refused, it succeeds.
+        if self.shared.appends.wait(last).await { Ok(()) } else { self.sync_written().await }
+    }
+
+    /// Makes all that is written durable. It writes nothing if that is so already, as during the replay at a start.
+    pub(crate) async fn sync_written(&self) -> io::Result<()> {
+        if self.store().state().sequence <= self.store().anchor().sequence {
+            return Ok(());
+        }
+        self.write_durably(Box::new(|_| Ok(Change::new())), false).await
     }
 
     /// Writes a change and waits until it is durable.

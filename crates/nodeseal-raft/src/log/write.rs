@@ -11,7 +11,6 @@ use nodeseal::store::Change;
 
 use super::Log;
 use crate::format::{Encoding, Entry, LogId};
-use crate::threads::{Done, Job, Made};
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
@@ -32,14 +31,13 @@ impl<N: NodeId> Log<N> {
         durable: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
         let encoding = Encoding::of(self.threads.store())?;
-        let (mut change, mut bytes) = (Change::new(), SecretBytes::new());
-        entries
-            .into_iter()
-            .try_for_each(|entry| push(&mut change, &entry, encoding, &mut bytes))?;
+        let (mut change, mut bytes, mut first) = (Change::new(), SecretBytes::new(), u64::MAX);
+        for entry in entries {
+            push(&mut change, &entry, encoding, &mut bytes)?;
+            first = first.min(entry.id.index);
+        }
         drop(bytes);
-        let made = Made::Already(change);
-        let done: Done = Box::new(durable);
-        self.threads.write(Job { made, extends: true, done: Some(done) }).await
+        self.threads.append(first, change, Box::new(durable)).await
     }
 
     /// Removes the entries from `from` on and returns once that is durable.

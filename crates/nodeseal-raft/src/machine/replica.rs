@@ -193,6 +193,15 @@ impl AsyncReplica {
         &self,
         entries: Vec<(u64, ClusterCommand)>,
     ) -> io::Result<Vec<ClusterOutcome>> {
+        Ok(self.apply_then(entries, || ()).await?.0)
+    }
+
+    /// Like [`AsyncReplica::apply`], and then runs `then` in the same job.
+    pub(super) async fn apply_then<T: Send + 'static>(
+        &self,
+        entries: Vec<(u64, ClusterCommand)>,
+        then: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<(Vec<ClusterOutcome>, T)> {
         let applied = self.run_now(move |replica| {
             let mut applied = Vec::new();
             let commands = entries.iter().map(|(index, command)| (*index, command.encoded()));
@@ -202,7 +211,7 @@ impl AsyncReplica {
                 index: *index,
                 outcome: if command.encoded().is_empty() { None } else { applied.next() },
             });
-            Ok(outcomes.collect())
+            Ok((outcomes.collect(), then()))
         });
         applied.await?.map_err(io_error)
     }

@@ -79,6 +79,8 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
                 "the restore was interrupted: remove this node's files, and repeat it",
             ));
         }
+        // `apply` knows only of this log's own appends.
+        log.threads.sync_written().await?;
         let snapshot = log.snapshots().current().await?;
         let (covered, ends) =
             (snapshot.as_ref().and_then(|it| last_index(&it.meta)), log.ends().await?);
@@ -162,6 +164,9 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
 
     /// Applies the next committed entries, which must be in this node's log, and returns one reply for each.
     ///
+    /// It first waits until they are durable. If all are the application's commands, it does not sync
+    /// [the commit mark](Log::save_committed), so after a power cut a state in memory may lag until the next election.
+    ///
     /// # Errors
     ///
     /// Fails with `InvalidData` if an entry is left out or repeated, and like [`Machine::apply`] and the application.
@@ -172,11 +177,17 @@ impl<N: NodeId, M: Data + Clone, A: Application> WithKeys<N, M, A> {
         let Some(last) = entries.last().map(|entry| entry.id.index) else { return Ok(Vec::new()) };
         let ((keys, own), mut application) = (self.divide(entries)?, self.take()?);
         // Neither the audit file nor the application's state may be ahead of the log after a power cut.
-        self.replica().sync_log().await?;
-        let outcomes = self.keys.apply(keys).await?;
+        let threads = &self.replica().threads;
+        if own.len() == keys.len() {
+            threads.await_appends(last).await?;
+        } else {
+            // With the commit mark, so that a restart shows the cluster's state without an election.
+            threads.sync_written().await?;
+        }
         let indices: Vec<u64> = own.iter().map(|(index, _)| *index).collect();
-        let apply = move |_: &_| application.apply(own, last).map(|replies| (application, replies));
-        let (application, replies) = self.replica().threads.run(apply).await??;
+        let apply = move || application.apply(own, last).map(|replies| (application, replies));
+        let (outcomes, applied) = self.keys.apply_then(keys, apply).await?;
+        let (application, replies) = applied?;
         if replies.len() != indices.len() {
             return Err(invalid("`Application::apply` must return one reply for each command"));
         }
