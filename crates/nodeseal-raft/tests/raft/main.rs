@@ -18,3 +18,5 @@ mod manager;
 mod moving;
 mod release;
 mod storage;
+#[cfg(feature = "json")]
+mod syncs;

@@ -23,7 +23,7 @@ type Meta = SnapshotMeta<u64, Value>;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "op")]
-enum Command {
+pub enum Command {
     Add { row: String },
     Keys { keys: ClusterCommand },
 }
@@ -36,7 +36,7 @@ impl From<ClusterCommand> for Command {
 
 /// The rows, one after another.
 #[derive(Clone, Default)]
-struct Rows(Arc<Mutex<String>>);
+pub struct Rows(Arc<Mutex<String>>);
 
 impl Application for Rows {
     type Command = Command;
@@ -82,7 +82,7 @@ struct Old {
     entries: Vec<Entry>,
 }
 
-const fn id(term: u64, index: u64) -> LogId<u64> {
+pub const fn id(term: u64, index: u64) -> LogId<u64> {
     LogId { leader: LeaderId { term, node: Some(1) }, index }
 }
 
@@ -107,7 +107,7 @@ fn snapshot(last: u64) -> Option<(Meta, String)> {
     Some((Meta { last: Some(id(2, last)), membership_at, membership, id: "s".into() }, rows(last)))
 }
 
-fn at(disk: &SimFs, path: &str) -> Location {
+pub fn at(disk: &SimFs, path: &str) -> Location {
     Location::on(Arc::new(disk.clone()), path)
 }
 

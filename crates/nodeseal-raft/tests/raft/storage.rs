@@ -4,7 +4,7 @@ mod binding;
 mod builds;
 mod holes;
 mod older;
-mod order;
+pub mod order;
 mod pieces;
 mod reading;
 

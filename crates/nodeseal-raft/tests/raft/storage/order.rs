@@ -31,13 +31,13 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// A disk whose syncs wait while its gate is shut.
-struct Gated {
-    fs: Hooked,
+pub struct Gated {
+    pub fs: Hooked,
     shut: Arc<(Mutex<bool>, Condvar)>,
 }
 
 impl Gated {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let shut = Arc::new((Mutex::new(false), Condvar::new()));
         let gate = Arc::clone(&shut);
         let fs = Hooked::new(move |operation| {
@@ -49,7 +49,7 @@ impl Gated {
         Self { fs, shut }
     }
 
-    fn set(&self, shut: bool) {
+    pub fn set(&self, shut: bool) {
         *self.shut.0.lock().unwrap() = shut;
         self.shut.1.notify_all();
     }
