@@ -191,14 +191,11 @@ impl<E: Consensus> Manager<E> {
 
     /// Runs this node's local maintenance.
     async fn upkeep(&self) -> io::Result<()> {
-        let is_exposed = self.replica.on_store(|_, store| {
-            Ok(store.keyring().status().deks.iter().any(|dek| dek.exposed && !dek.active))
-        });
-        // After a leak, re-sealing would copy the application's whole snapshot, which the compaction then discards.
-        if self.replica.is_wrapped && is_exposed.await? {
-            // The leaked DEK must go even if the engine builds no snapshot.
-            let _ = self.compact(SNAPSHOT_PAUSES).await;
+        if self.replica.upkeep(self.replica.is_wrapped).await? {
+            return Ok(());
         }
+        // A new snapshot spares a leak the copy of the old one. The leaked DEK must go even if the engine builds none.
+        let _ = self.compact(SNAPSHOT_PAUSES).await;
         self.replica.maintain().await
     }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use nodeseal::cluster::{Cluster, Duty, Engine, NotDispatched, Replica, Request, Unopened};
 use nodeseal::grant::{Assignment, NodeProgress};
 use nodeseal::secret::SecretBytes;
-use nodeseal::store::Change;
+use nodeseal::store::{Change, RotationStep};
 use nodeseal::{Error, Store};
 
 use super::dispatch::Asking;
@@ -253,12 +253,22 @@ impl AsyncReplica {
     /// Fails like [`Replica::upkeep`], and with [`Error::Poisoned`] if the audit file has failed, whose key then cannot
     /// be replaced. Completed steps are not undone.
     pub async fn maintain(&self) -> io::Result<()> {
+        self.upkeep(false).await.map(drop)
+    }
+
+    /// Like [`AsyncReplica::maintain`]. If the caller `can_compact`, this stops and returns `false` rather than copy a
+    /// snapshot that is due to be replaced.
+    pub(crate) async fn upkeep(&self, can_compact: bool) -> io::Result<bool> {
         let mut rotation = self.threads.store().rotation();
         loop {
             let turn = self.on_store(move |replica, store| {
-                let begun = Instant::now();
-                let done = replica.upkeep_with(store, &mut rotation, |_| {
-                    match begun.elapsed() > TURN {
+                let (begun, mut is_needless) = (Instant::now(), false);
+                let done = replica.upkeep_with(store, &mut rotation, |step| {
+                    // At each step, because a leak may be applied at any moment.
+                    is_needless = can_compact
+                        && matches!(step, RotationStep::Rewritten { .. })
+                        && replica.wants_snapshot(store);
+                    match is_needless || begun.elapsed() > TURN {
                         true => ControlFlow::Break(()),
                         false => ControlFlow::Continue(()),
                     }
@@ -266,10 +276,12 @@ impl AsyncReplica {
                 if done && replica.duties(store).contains(&Duty::RepairAudit) {
                     return Err(Error::Poisoned);
                 }
-                Ok((!done).then_some(rotation))
+                Ok((done, (!done && !is_needless).then_some(rotation)))
             });
-            let Some(again) = turn.await? else { return Ok(()) };
-            rotation = again;
+            match turn.await? {
+                (_, Some(again)) => rotation = again,
+                (done, None) => return Ok(done),
+            }
         }
     }
 

@@ -4,14 +4,13 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::lock::Mutex;
 use nodeseal::cluster::{KeyIntent, Labels, Request};
 use nodeseal::fs::{Fault, Fs, Loss, SimFs};
 use nodeseal::id::NodeId;
-use nodeseal::seal::LogState;
 use nodeseal::{Error, Identity, Keyring, LockRecord, Misuse, Reason, Store, UnlockKey};
 use nodeseal_raft::format::{Entry, Payload};
 use nodeseal_raft::machine::{Application, ClusterCommand, Reply, WithKeys};
@@ -44,6 +43,11 @@ fn ours() -> Command {
     ClusterCommand::new("", request).unwrap().into()
 }
 
+fn leak(new: &UnlockKey) -> Command {
+    let request = Request::set_lock(LockRecord::locked(1, new).with_leak());
+    ClusterCommand::new("", request).unwrap().into()
+}
+
 impl Node {
     async fn start(disk: impl Fs + 'static) -> Self {
         let (_, store) = nodeseal_testkit::open_in(Arc::new(disk), Path::new("/"), 1 << 20);
@@ -51,6 +55,13 @@ impl Node {
         let (log, rows) = (Log::new(store.clone()).unwrap(), Rows::default());
         let machine = WithKeys::start(&log, AUDIT, rows.clone()).await.unwrap().into();
         Self { store, log, machine, rows, delay: 0.into() }
+    }
+
+    async fn with_snapshot(disk: impl Fs + 'static) -> Self {
+        let node = Self::start(disk).await;
+        node.manager().await.maintain().await.unwrap();
+        (&node).compact(0).await.unwrap();
+        node
     }
 
     /// Does not wait for the fsync, like a leader whose followers have answered first.
@@ -235,38 +246,47 @@ async fn the_key_file_has_followed_once_a_leak_is_applied() {
     let (disk, key) = (SimFs::new(), UnlockKey::generate().unwrap());
     let node = Node::start(disk.clone()).await;
     node.manager().await.maintain().await.unwrap();
-    let leak = Request::set_lock(LockRecord::locked(1, &key).with_leak());
-    node.put(ClusterCommand::new("", leak).unwrap().into()).await;
+    node.put(leak(&key)).await;
     let keys = at(&disk.after_power_cut(Loss::Dropped, 0), "/keys");
     Keyring::unlock(keys, &Identity::new("prod", "m1").unwrap(), &key).unwrap();
 }
 
 #[tokio::test]
 async fn a_leak_copies_its_snapshot_only_if_the_engine_builds_no_other() {
-    assert!(!a_leak_copies(0).await && !a_leak_copies(300).await);
-    assert!(a_leak_copies(usize::MAX).await);
+    for (delay, copies) in [(0, 0), (300, 0), (usize::MAX, 1)] {
+        let node = Node::with_snapshot(SimFs::new()).await;
+        node.delay.store(delay, Ordering::SeqCst);
+        let key = UnlockKey::generate().unwrap();
+        node.manager().await.change_keys("", &KeyIntent::leak(&key)).await.unwrap();
+        assert!(node.store.keyring().status().deks.iter().all(|dek| !dek.exposed));
+        assert_eq!(node.store.stats().snapshots_rewritten, copies);
+    }
 }
 
-async fn a_leak_copies(delay: usize) -> bool {
-    let (watched, copies) =
-        (Arc::new(std::sync::OnceLock::<(Store, LogState)>::new()), Arc::new(AtomicUsize::new(0)));
-    let (seen, counted) = (Arc::downgrade(&watched), Arc::clone(&copies));
-    // A copy is another snapshot, of the same entry.
-    let disk = Hooked::new(move |_| {
-        if let Some((store, old)) = seen.upgrade().as_ref().and_then(|it| it.get())
-            && store.state().snapshot != old.snapshot
-            && store.snapshot_at() == Some(old.purged)
-        {
-            counted.fetch_add(1, Ordering::SeqCst);
+#[tokio::test]
+async fn a_maintenance_that_begins_while_a_leak_is_applied_copies_no_snapshot() {
+    static IS_SLOW: AtomicBool = AtomicBool::new(false);
+    let disk = Hooked::new(|_| {
+        if IS_SLOW.load(Ordering::SeqCst) {
+            std::thread::sleep(Duration::from_millis(10));
         }
     });
-    let node = Node::start(disk).await;
-    let manager = node.manager().await;
-    manager.maintain().await.unwrap();
-    (&node).compact(0).await.unwrap();
-    watched.set((node.store.clone(), node.store.state())).unwrap();
-    node.delay.store(delay, Ordering::SeqCst);
-    manager.change_keys("", &KeyIntent::leak(&UnlockKey::generate().unwrap())).await.unwrap();
+    let node = Node::with_snapshot(disk).await;
+    let (manager, entry) =
+        (node.manager().await, node.durable(leak(&UnlockKey::generate().unwrap())).await);
+    let index = entry.id.index;
+    let applied = async {
+        IS_SLOW.store(true, Ordering::SeqCst);
+        node.commit(entry).await.unwrap();
+        IS_SLOW.store(false, Ordering::SeqCst);
+    };
+    let maintained = async {
+        while manager.replica().view().applied() < index {
+            sleep(Duration::from_millis(1)).await;
+        }
+        manager.maintain().await.unwrap();
+    };
+    tokio::join!(applied, maintained);
     assert!(node.store.keyring().status().deks.iter().all(|dek| !dek.exposed));
-    copies.load(Ordering::SeqCst) != 0
+    assert_eq!(node.store.stats().snapshots_rewritten, 0);
 }
