@@ -65,7 +65,7 @@ fn main() -> Result {
         "Each pair is sealed / redb with `save_committed`. `redb, no mark` is redb without it.\n"
     );
     println!(
-        "| fsync | nodes | clients | command | writes/s | against redb | redb, no mark | plain file \
+        "| fsync | nodes | clients | command | writes/s | against redb | against redb, no mark | against plain file \
          | p99, ms | fsyncs per write | peak MB |\n|{}",
         "---|".repeat(11)
     );
