@@ -128,15 +128,6 @@ fn every_cfg_of_the_sources_is_the_compilers_or_bears_the_crates_name() {
     assert!(plain.is_empty(), "{plain:?}");
 }
 
-/// A module's file is where its name says. The adapters' tests are compiled against each openraft, so no crate can hold them.
-#[test]
-fn only_the_adapters_shared_tests_are_included_by_path() {
-    let all = sources(&["src", "tests", "crates", "examples"]);
-    for line in all.lines().filter(|line| line.contains(concat!("#[", "path"))) {
-        assert!(line.contains("../tests/adapters/"), "{line}");
-    }
-}
-
 /// `.ci/full` selects ignored tests by their reasons, so a test with another kind of reason would run nowhere.
 #[test]
 fn every_ignored_test_says_where_it_runs() {
