@@ -297,11 +297,12 @@ impl Shared {
         self.checkpoint_if_ahead()
     }
 
-    /// Makes all that the open stores have written durable.
+    /// Makes all that the open stores have written durable. One that fails keeps its guards, and tells its own callers.
     pub(super) fn sync_stores(&self) -> Result<()> {
         self.process.check()?;
         let _changing = self.followers.changing();
-        self.followers.open().iter().try_for_each(|(_, store)| store.sync_written())
+        self.followers.open().iter().for_each(|(_, store)| _ = store.sync_written());
+        Ok(())
     }
 
     /// Waits for a change of the keys, which may hold the last handle of a store that was dropped.

@@ -269,7 +269,7 @@ impl Rotation {
             }
             Work::Reseal(reseal) => return self.reseal(&inner, reseal),
             Work::Count(count, sweep) => return self.count(&inner, count, sweep),
-            Work::Finish(sweep) => return self.finish(sweep),
+            Work::Finish(sweep) => return self.finish(&inner, sweep),
         }
         let retiring = inner.retiring();
         if retiring.is_empty() {
@@ -350,15 +350,19 @@ impl Rotation {
         if let Some(also) = &mut self.also {
             also(&mut sweep)?;
         }
-        self.finish(sweep)
+        self.finish(inner, sweep)
     }
 
-    fn finish(&mut self, mut sweep: Sweep) -> Result<RotationStep> {
+    fn finish(&mut self, inner: &Inner, mut sweep: Sweep) -> Result<RotationStep> {
         sweep.is_callers = self.also.is_some();
         match sweep.drop_unseen(Duration::ZERO) {
             Ok(left) if left.is_empty() => return Ok(RotationStep::Dropped),
             Ok(_) => {}
-            Err(Error::Misuse(Misuse::InFlight)) => self.work = Work::Finish(sweep),
+            Err(Error::Misuse(Misuse::InFlight)) => {
+                // A store whose sync has failed never releases its guards.
+                inner.intact()?;
+                self.work = Work::Finish(sweep);
+            }
             Err(error) => return Err(error),
         }
         Ok(RotationStep::Waiting)

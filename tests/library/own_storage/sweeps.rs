@@ -267,3 +267,19 @@ fn released_calls_refuse_a_guard_that_their_own_thread_holds() {
     assert_eq!(alone.scan().finish().unwrap(), []);
     assert!(rotation.run(|_| ControlFlow::Continue(())).unwrap());
 }
+
+#[cfg(unix)]
+#[test]
+fn a_failed_store_is_only_a_guard_in_flight_to_a_sweep() {
+    let (node, dir) = (Node::rotated(), tempfile::tempdir().unwrap());
+    let mut sweep = node.keyring.sweep().unwrap();
+    let store = Store::create(dir.path(), &node.keyring, Options::new("raft").prepare_ahead(false))
+        .unwrap();
+    dir.close().unwrap();
+    store.apply(Change::new()).unwrap_err();
+    node.reseal();
+    node.show(&mut sweep);
+    assert!(is_in_flight(&sweep.finish_after(|| Ok(()))));
+    drop(store);
+    assert_eq!(finish_synced(&node, &mut sweep).unwrap(), []);
+}
