@@ -1,11 +1,13 @@
 //! etcd.
 
 use std::fs;
+use std::io::{self, Write};
+use std::net::TcpStream;
 use std::process::{Child, Command};
 
 use tempfile::TempDir;
 
-use crate::{free_port, run, spawn, wait_until};
+use crate::{Proxy, free_port, run, spawn, wait_until};
 
 /// A running etcd cluster.
 #[derive(Debug)]
@@ -32,6 +34,35 @@ impl EtcdCluster {
     /// Runs `etcdctl` against this cluster, in its directory, and returns the output.
     pub fn etcdctl(&self, args: &[&str]) -> String {
         run(self.client().args(args)).unwrap()
+    }
+
+    /// Starts a gRPC proxy with a namespace, and waits until it answers.
+    #[must_use]
+    pub fn proxy(&self) -> Proxy {
+        let (mut command, address) = (self.command("etcd"), format!("127.0.0.1:{}", free_port()));
+        command.args(["grpc-proxy", "start", "--namespace=app/", "--listen-addr", &address]);
+        command.args([
+            "--advertise-client-url",
+            &address,
+            "--endpoints",
+            &self.endpoints.join(","),
+        ]);
+        let log = self.directory.path().join("proxy.log");
+        let proxy = Proxy { url: format!("http://{address}"), process: spawn(&mut command, &log) };
+        wait_until(&log, || {
+            run(self.command("etcdctl").args(["--endpoints", &address, "get", "a"]))
+        });
+        proxy
+    }
+
+    /// Returns a metric of the first member.
+    #[must_use]
+    pub fn metric(&self, name: &str) -> f64 {
+        let mut member =
+            TcpStream::connect(self.endpoints[0].trim_start_matches("http://")).unwrap();
+        member.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        let metrics = io::read_to_string(member).unwrap();
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
     }
 
     /// Kills the leader.

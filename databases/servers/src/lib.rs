@@ -16,9 +16,11 @@ use std::time::{Duration, Instant};
 
 mod etcd;
 mod postgres;
+mod proxy;
 
 pub use etcd::EtcdCluster;
 pub use postgres::PostgresServer;
+pub use proxy::Proxy;
 
 /// Returns a port below those of outgoing connections, one of which could take it while its server is down.
 fn free_port() -> u16 {
@@ -34,7 +36,7 @@ fn free_port() -> u16 {
 }
 
 fn missing<T>(command: &Command, error: &std::io::Error) -> T {
-    panic!("cannot run {:?}, which databases/try installs: {error}", command.get_program())
+    panic!("cannot run {:?}, which `.ci/run servers` installs: {error}", command.get_program())
 }
 
 /// Returns the output, or else the complaint.

@@ -9,7 +9,7 @@ use std::process::{Child, Command};
 
 use tempfile::TempDir;
 
-use crate::{free_port, run, spawn, wait_until};
+use crate::{Proxy, free_port, run, spawn, wait_until};
 
 /// PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65534;
@@ -23,11 +23,12 @@ pub struct PostgresServer {
     process: Option<Child>,
 }
 
-/// Debian keeps the server's programs outside the path.
+/// Debian keeps these programs outside a user's path.
 fn find(program: &str) -> PathBuf {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest = versions.map(|it| it.path().join("bin")).filter(|bin| bin.join("initdb").exists());
-    newest.max().unwrap_or_default().join(program)
+    let places = newest.max().into_iter().chain(["/usr/sbin".into()]);
+    places.map(|bin| bin.join(program)).find(|path| path.exists()).unwrap_or(program.into())
 }
 
 impl PostgresServer {
@@ -56,7 +57,42 @@ impl PostgresServer {
     /// Returns the superuser's URL.
     #[must_use]
     pub fn url(&self) -> String {
-        format!("postgres://postgres:{}@127.0.0.1:{}/postgres", self.password, self.port)
+        self.url_at(self.port)
+    }
+
+    fn url_at(&self, port: u16) -> String {
+        format!("postgres://postgres:{}@127.0.0.1:{port}/postgres", self.password)
+    }
+
+    /// Starts PgBouncer in transaction mode, with so many connections to this server, and waits until it answers.
+    #[must_use]
+    pub fn pgbouncer(&self, connections: usize) -> Proxy {
+        let (directory, port) = (self.directory.path(), free_port());
+        let settings = format!(
+            "[databases]
+            postgres = host=127.0.0.1 port={}
+            [pgbouncer]
+            listen_addr = 127.0.0.1
+            listen_port = {port}
+            unix_socket_dir =
+            auth_type = plain
+            auth_file = users
+            pool_mode = transaction
+            default_pool_size = {connections}
+            ignore_startup_parameters = extra_float_digits\n",
+            self.port
+        );
+        let users = format!("\"postgres\" \"{}\"\n", self.password);
+        for (file, text) in [("pgbouncer.ini", settings), ("users", users)] {
+            fs::write(directory.join(file), text).unwrap();
+            chown(directory.join(file), Some(self.owner().0), None).unwrap();
+        }
+        let log = directory.join("pgbouncer.log");
+        let process = spawn(self.command("pgbouncer").arg("pgbouncer.ini"), &log);
+        let proxy = Proxy { url: self.url_at(port), process };
+        let args = ["-p", &port.to_string(), "-c", "SELECT 1"];
+        wait_until(&log, || run(self.command("psql").args(args)));
+        proxy
     }
 
     /// Runs one of PostgreSQL's programs against this server, in its directory, and returns the output.
