@@ -1,6 +1,10 @@
 //! The queries, for any client. Ids travel as text, and values as `bytea`.
+//!
+//! Queries for a single row have no parameters, so that each is one message that no pooler can split. Ids and bytes enter
+//! them only in hexadecimal. They also return bytes in hexadecimal, whatever `bytea_output` is.
 
 use nodeseal::data_keys::{DatabaseResult, STAMP_LEN};
+use sha2::{Digest, Sha256};
 
 use crate::id::{IdBytes, IdType};
 use crate::tables::Column;
@@ -39,6 +43,20 @@ pub(crate) fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
+fn bytes_literal(bytes: Option<&[u8]>) -> String {
+    let hex = bytes.map(base16ct::lower::encode_string);
+    hex.map_or("NULL::bytea".into(), |hex| format!(r"E'\\x{hex}'::bytea"))
+}
+
+fn text_literal(text: &str) -> String {
+    if text.is_ascii() {
+        // A constant is quicker to plan, but other bytes depend on the server's encoding.
+        return format!("E'{}'", String::from_iter(text.bytes().map(|it| format!(r"\x{it:02x}"))));
+    }
+    // The casts remove the function's collation "C", under which the id's index would not be used.
+    format!("convert_from({}, 'UTF8')::cstring::text", bytes_literal(Some(text.as_bytes())))
+}
+
 /// Returns the start of a transaction that fails on a standby, and wherever a policy would hide a row.
 pub(crate) fn begin(role: Option<&str>) -> String {
     let role = role.map(|role| format!("; SET LOCAL ROLE {}", quote(role))).unwrap_or_default();
@@ -50,6 +68,8 @@ pub(crate) fn begin(role: Option<&str>) -> String {
 pub(crate) enum Old {
     Absent,
     Bytes,
+    /// For a sealed value that is skipped while another transaction has locked its row.
+    BytesUnlessLocked,
     /// For plaintext, which must stay out of the server's log.
     Hash,
 }
@@ -133,8 +153,9 @@ impl Table {
             return bytes.to_owned();
         }
         format!(
-            "CASE WHEN encode(substring({bytes} FOR 6), 'base64') = '{MARKER}'
-            THEN replace(encode({bytes}, 'base64'), chr(10), '') ELSE convert_from({bytes}, 'UTF8') END"
+            "(SELECT CASE WHEN encode(substring(b FOR 6), 'base64') = '{MARKER}'
+            THEN replace(encode(b, 'base64'), chr(10), '') ELSE convert_from(b, 'UTF8') END
+            FROM (SELECT {bytes}) given (b))"
         )
     }
 
@@ -152,17 +173,20 @@ impl Table {
         format!("t.{} = {text}::{}", self.id, self.id_type.sql())
     }
 
-    /// Takes an id.
-    pub(crate) fn get(&self) -> String {
-        format!("SELECT {} FROM {} t WHERE {}", self.bytes(), self.name, self.has_id("$1"))
+    fn row(&self, id: &str) -> String {
+        format!("FROM {} t WHERE {}", self.name, self.has_id(&text_literal(id)))
     }
 
-    /// Takes an id and a stamp.
-    pub(crate) fn lock(&self) -> String {
-        let (name, stamp, bytes, has_id) =
-            (&self.name, self.stamp(), self.bytes(), self.has_id("$1"));
+    pub(crate) fn get(&self, id: &str) -> String {
+        format!("SELECT encode({}, 'hex') {}", self.bytes(), self.row(id))
+    }
+
+    /// Locks a row until the commit, and reads it. If it begins with `stamp`, it reads only that.
+    pub(crate) fn lock(&self, id: &str, stamp: Option<&[u8]>) -> String {
+        let (found, stamp, bytes, row) =
+            (self.stamp(), bytes_literal(stamp), self.bytes(), self.row(id));
         format!(
-            "SELECT CASE WHEN {stamp} = $2 THEN $2 ELSE {bytes} END FROM {name} t WHERE {has_id} FOR SHARE"
+            "SELECT encode(CASE WHEN {found} = {stamp} THEN {stamp} ELSE {bytes} END, 'hex') {row} FOR SHARE"
         )
     }
 
@@ -184,30 +208,29 @@ impl Table {
         )
     }
 
-    /// Returns a condition that takes an id and a stamp from parameter `at` on, and locks that row until the commit.
-    pub(crate) fn guard(&self, at: usize) -> String {
-        let (name, has_id, stamp) = (&self.name, self.has_id(&format!("${at}")), self.stamp());
-        format!(
-            " AND EXISTS (SELECT FROM {name} t WHERE {has_id} AND {stamp} = ${} FOR SHARE)",
-            at + 1
-        )
+    /// Returns the condition that a row begins with `stamp`. It locks that row until the commit.
+    pub(crate) fn guard(&self, id: &str, stamp: &[u8]) -> String {
+        let (row, found, stamp) = (self.row(id), self.stamp(), bytes_literal(Some(stamp)));
+        format!(" AND EXISTS (SELECT {row} AND {found} = {stamp} FOR SHARE)")
     }
 
-    /// Takes an id and new bytes. It is one statement, so if a trigger alters them it fails by a division by zero.
-    pub(crate) fn put(&self, guards: &str) -> String {
+    /// It is one statement, so if a trigger alters the id or the bytes, it fails by a division by zero.
+    pub(crate) fn put(&self, row: &str, new: Option<&[u8]>, guards: &str) -> String {
         let Self { name, id, value, .. } = self;
-        let (new, bytes) = (self.encoded("$2"), self.bytes());
+        let hash = bytes_literal(new.map(Sha256::digest).as_ref().map(|hash| &hash[..]));
+        let (row, new, bytes) =
+            (text_literal(row), self.encoded(&bytes_literal(new)), self.bytes());
         let write = if self.is_insertable {
             format!(
-                "INSERT INTO {name} AS t ({id}, {value}) SELECT $1::{}, {new} WHERE true{guards}
+                "INSERT INTO {name} AS t ({id}, {value}) SELECT {row}::{}, {new} WHERE true{guards}
                 ON CONFLICT ({id}) DO UPDATE SET {value} = excluded.{value}",
                 self.id_type.sql(),
             )
         } else {
-            format!("UPDATE {name} t SET {value} = {new} WHERE {}{guards}", self.has_id("$1"))
+            format!("UPDATE {name} t SET {value} = {new} WHERE {}{guards}", self.has_id(&row))
         };
         format!(
-            "{write} RETURNING 1 / ({bytes} IS NOT DISTINCT FROM $2 AND t.{id}::text = $1)::int"
+            "{write} RETURNING 1 / (sha256({bytes}) IS NOT DISTINCT FROM {hash} AND t.{id}::text = {row})::int"
         )
     }
 
@@ -218,8 +241,13 @@ impl Table {
         let (new, bytes) = (self.encoded("n.new"), self.bytes());
         let compared = if old == Old::Hash { &format!("sha256({bytes})") } else { &bytes };
         let rows = "unnest($1, $2, $3) n (id, old, new)";
-        let matches =
-            format!("{} AND {compared} IS NOT DISTINCT FROM n.old{guards}", self.has_id("n.id"));
+        let has_id = self.has_id("n.id");
+        let mut matches = format!("{has_id} AND {compared} IS NOT DISTINCT FROM n.old{guards}");
+        if old == Old::BytesUnlessLocked {
+            matches += &format!(
+                " AND EXISTS (SELECT FROM {name} t WHERE {has_id} FOR NO KEY UPDATE SKIP LOCKED)"
+            );
+        }
         let write = if old == Old::Absent && self.is_insertable {
             format!(
                 "INSERT INTO {name} AS t ({id}, {value}) SELECT n.id::{}, {new} FROM {rows} WHERE true{guards}

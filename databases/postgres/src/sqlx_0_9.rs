@@ -9,8 +9,8 @@ use nodeseal::data_keys::{
     Database, DatabaseResult, GuardedWrite, KEYS, RECORDS, RowChange, Transaction,
 };
 use sha2::{Digest, Sha256};
-use sqlx::postgres::PgArguments;
-use sqlx::{Arguments, AssertSqlSafe, PgPool, PgTransaction};
+use sqlx::postgres::{PgArguments, PgRow};
+use sqlx::{Arguments, AssertSqlSafe, Executor, FromRow, PgPool, PgTransaction, Row};
 
 use crate::id::IdType;
 use crate::sql::{self, Old, Table, quote};
@@ -21,6 +21,8 @@ const TRIES: usize = 20;
 
 /// A pool of connections to the primary, and the tables in it. Its transactions work with
 /// [`SharedKeys::seal_in`](nodeseal::data_keys::SharedKeys::seal_in).
+///
+/// It also works through a pooler in transaction mode, such as PgBouncer, with sqlx's statement cache on or off.
 ///
 /// The client's errors arrive as [`nodeseal::Error::Database`], and downcast to [`sqlx::Error`].
 ///
@@ -56,6 +58,23 @@ fn altered(table: &Table) -> String {
     format!("{} did not store a row as it was given: check its triggers", table.name)
 }
 
+/// Runs a statement with parameters, in the only way that is safe behind a pooler. sqlx prepares and binds in separate
+/// round trips, so outside a transaction it could bind another client's statement. And it names the statements of all
+/// connections alike.
+async fn unnamed<T: for<'r> FromRow<'r, PgRow> + Send + Unpin>(
+    tx: &mut PgTransaction<'_>,
+    sql: String,
+    arguments: PgArguments,
+) -> sqlx::Result<Vec<T>> {
+    sqlx::query_as_with(AssertSqlSafe(sql), arguments).persistent(false).fetch_all(&mut **tx).await
+}
+
+/// Decodes the result of a query for one row. Returns `Some(None)` for NULL.
+fn value_of(row: Option<PgRow>) -> DatabaseResult<Option<Option<Vec<u8>>>> {
+    let Some(row) = row else { return Ok(None) };
+    Ok(Some(row.try_get::<Option<&str>, _>(0)?.map(base16ct::lower::decode_vec).transpose()?))
+}
+
 impl Postgres {
     /// Looks the columns up in the catalog. It creates nothing. Call it again after you change their types.
     ///
@@ -66,13 +85,14 @@ impl Postgres {
     pub async fn new(pool: PgPool, tables: Tables) -> DatabaseResult<Self> {
         let Tables { keys: (keys, keys_id), records, mut labels, role, max_stall } = tables;
         labels.extend([(RECORDS.into(), records), (KEYS.into(), keys)]);
-        let mut tables = BTreeMap::new();
+        let (mut tables, mut tx) = (BTreeMap::new(), pool.begin().await?);
         for (label, column) in labels {
             let schema = column.schema.as_ref().map(|schema| quote(schema) + ".");
             let name = schema.unwrap_or_default() + &quote(&column.table);
-            let query =
-                sqlx::query_as(sql::DESCRIBE).bind(name).bind(&column.id).bind(&column.value);
-            let table = Table::new(&column, query.fetch_optional(&pool).await?)?;
+            let mut arguments = PgArguments::default();
+            [&name, &column.id, &column.value].into_iter().try_for_each(|it| arguments.add(it))?;
+            let described = unnamed(&mut tx, sql::DESCRIBE.into(), arguments).await?.pop();
+            let table = Table::new(&column, described)?;
             let is_same =
                 |other: &Table| (&other.name, &other.value) == (&table.name, &table.value);
             if tables.contains_key(&label) || tables.values().any(is_same) {
@@ -83,6 +103,7 @@ impl Postgres {
             }
             tables.insert(label, table);
         }
+        tx.commit().await?;
         let begin = sql::begin(role.as_deref());
         Ok(Self { pool, tables: Arc::new(tables), keys_id, begin, max_stall })
     }
@@ -99,13 +120,12 @@ impl Postgres {
         self.pool.begin_with(AssertSqlSafe(format!("{}{more}", self.begin))).await
     }
 
-    /// Adds the guards' parameters, and returns their conditions.
-    fn guards(&self, write: &GuardedWrite, arguments: &mut PgArguments) -> DatabaseResult<String> {
+    /// Returns the guards' conditions.
+    fn guards(&self, write: &GuardedWrite) -> DatabaseResult<String> {
         let mut conditions = String::new();
         for guard in &write.guards {
-            conditions += &self.table(&guard.label)?.guard(arguments.len() + 1);
-            arguments.add(self.id(&guard.label, &guard.id)?)?;
-            arguments.add(&guard.stamp)?;
+            let id = self.id(&guard.label, &guard.id)?;
+            conditions += &self.table(&guard.label)?.guard(&id, &guard.stamp);
         }
         Ok(conditions)
     }
@@ -113,11 +133,11 @@ impl Postgres {
     async fn put(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
         let (table, mut changed) = (self.table(&write.label)?, 0);
         for row in &write.rows {
-            let mut arguments = PgArguments::default();
-            arguments.add(self.id(&write.label, &row.id)?)?;
-            arguments.add(&row.new)?;
-            let sql = AssertSqlSafe(table.put(&self.guards(write, &mut arguments)?));
-            changed += match sqlx::query_with(sql, arguments).execute(&self.pool).await {
+            let id = self.id(&write.label, &row.id)?;
+            let sql = table.put(&id, row.new.as_deref(), &self.guards(write)?);
+            changed += match self.pool.execute(AssertSqlSafe(sql)).await {
+                // A race that was lost under REPEATABLE READ or SERIALIZABLE. `SharedKeys::put` tries again.
+                Err(error) if has_code(&error, &["40001"]) => 0,
                 Err(error) if has_code(&error, &["22012"]) => return Err(altered(table).into()),
                 done => usize::try_from(done?.rows_affected())?,
             };
@@ -137,10 +157,8 @@ impl Postgres {
                 done => return done,
             }
             // The server sleeps, because this package has no runtime of its own.
-            sqlx::query("SELECT pg_sleep($1)")
-                .bind(stall.as_secs_f64())
-                .execute(&self.pool)
-                .await?;
+            let sleep = format!("SELECT pg_sleep({})", stall.as_secs_f64());
+            self.pool.execute(AssertSqlSafe(sleep)).await?;
             stall = self.max_stall.min(stall * 2);
         }
         Err("open transactions kept their locks: end them, or raise Tables::max_stall, and try again".into())
@@ -158,11 +176,15 @@ impl Postgres {
             // New FOR SHARE locks overtake an update that waits for a row, but they queue behind a table's lock.
             start += &format!("; LOCK TABLE {} IN EXCLUSIVE MODE", self.table(KEYS)?.name);
         }
+        let is_resealing = !write.changes_keys()
+            && write.label != RECORDS
+            && write.rows.iter().all(|row| row.new.is_some());
+        let sealed = if is_resealing { Old::BytesUnlessLocked } else { Old::Bytes };
         let mut by_kind: BTreeMap<_, (Vec<_>, Vec<_>, Vec<_>)> = BTreeMap::new();
         for RowChange { id, old, new } in &write.rows {
             let (kind, old) = match old {
                 None => (Old::Absent, None),
-                Some(old) if DataKeys::is_sealed(old) => (Old::Bytes, Some(old.clone())),
+                Some(old) if DataKeys::is_sealed(old) => (sealed, Some(old.clone())),
                 Some(old) => (Old::Hash, Some(Sha256::digest(old).to_vec())),
             };
             let row = (self.id(&write.label, id)?, old, new.as_deref());
@@ -175,12 +197,10 @@ impl Postgres {
             arguments.add(ids)?;
             arguments.add(old)?;
             arguments.add(new)?;
-            let sql = table.swap(kind, gets_value, &self.guards(write, &mut arguments)?);
-            let query = sqlx::query_as_with(AssertSqlSafe(sql), arguments);
-            let (count, is_whole): (i64, bool) = query.fetch_one(&mut *tx).await?;
-            if !is_whole {
+            let sql = table.swap(kind, gets_value, &self.guards(write)?);
+            let [(count, true)] = unnamed::<(i64, bool)>(&mut tx, sql, arguments).await?[..] else {
                 return Err(altered(table).into());
-            }
+            };
             changed += usize::try_from(count)?;
         }
         tx.commit().await?;
@@ -194,15 +214,14 @@ impl Postgres {
         id: &[u8],
         as_caller: bool,
     ) -> DatabaseResult<Option<Option<Vec<u8>>>> {
-        let query = sqlx::query_scalar(AssertSqlSafe(self.table(label)?.get()));
-        let query = query.bind(self.id(label, id)?);
+        let sql = AssertSqlSafe(self.table(label)?.get(&self.id(label, id)?));
         if as_caller {
-            return Ok(query.fetch_optional(&self.pool).await?);
+            return value_of(self.pool.fetch_optional(sql).await?);
         }
         let mut tx = self.begin("").await?;
-        let row = query.fetch_optional(&mut *tx).await?;
+        let row = tx.fetch_optional(sql).await?;
         tx.commit().await?;
-        Ok(row)
+        value_of(row)
     }
 }
 
@@ -225,11 +244,12 @@ impl Database for Postgres {
         after: Option<&[u8]>,
     ) -> DatabaseResult<Vec<(Vec<u8>, Vec<u8>)>> {
         let table = self.table(label)?;
-        let query = sqlx::query_as(AssertSqlSafe(table.page(after.is_none())));
-        let query = query.bind(after.map(|id| table.id_text(id)).transpose()?);
+        let mut arguments = PgArguments::default();
+        arguments.add(after.map(|id| table.id_text(id)).transpose()?)?;
         // Without statistics, as after a restore, the planner would sort the whole table for each page.
         let mut tx = self.begin("; SET LOCAL enable_sort = off").await?;
-        let rows: Vec<(String, Vec<u8>)> = query.fetch_all(&mut *tx).await?;
+        let rows: Vec<(String, Vec<u8>)> =
+            unnamed(&mut tx, table.page(after.is_none()), arguments).await?;
         tx.commit().await?;
         rows.into_iter().map(|(id, value)| Ok((table.id_bytes(id)?, value))).collect()
     }
@@ -266,8 +286,7 @@ impl Transaction<Postgres> for PgTransaction<'_> {
         id: &[u8],
         stamp: Option<&[u8]>,
     ) -> DatabaseResult<Option<Vec<u8>>> {
-        let query = sqlx::query_scalar(AssertSqlSafe(db.table(label)?.lock()));
-        let query = query.bind(db.id(label, id)?).bind(stamp);
-        Ok(query.fetch_optional(&mut **self).await?.flatten())
+        let sql = AssertSqlSafe(db.table(label)?.lock(&db.id(label, id)?, stamp));
+        Ok(value_of(self.fetch_optional(sql).await?)?.flatten())
     }
 }

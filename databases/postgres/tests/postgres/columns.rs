@@ -115,3 +115,39 @@ async fn an_erasure_that_fails_is_not_recorded() {
     assert_eq!(sql_state(keys.erase_tenant("acme").await), "23503");
     assert_eq!(site.psql("TABLE nodeseal_records"), "");
 }
+
+#[tokio::test]
+async fn ids_stay_text_and_use_the_index_whatever_the_servers_settings() {
+    let site = Site::new("").await;
+    site.run(
+        "ALTER ROLE postgres SET bytea_output = escape; ALTER ROLE postgres SET enable_seqscan = off;
+        ALTER ROLE postgres SET standard_conforming_strings = off",
+    )
+    .await;
+    for encoding in ["utf8", "latin1", "sql_ascii"] {
+        site.run(&format!("CREATE DATABASE {encoding} ENCODING {encoding} TEMPLATE template0"))
+            .await;
+        let options = (*site.pool.connect_options()).clone().database(encoding);
+        let pool = PgPoolOptions::new().max_connections(1).connect_with(options).await.unwrap();
+        sqlx::raw_sql(SCHEMA).execute(&pool).await.unwrap();
+        let keys = start(&pool, tables()).await.unwrap();
+        let scans = async || -> i64 {
+            sqlx::raw_sql("SELECT pg_stat_force_next_flush()").execute(&pool).await.unwrap();
+            let sql = "SELECT seq_scan FROM pg_stat_user_tables WHERE relname = 'secrets'";
+            sqlx::query_scalar(sql).fetch_one(&pool).await.unwrap()
+        };
+        let before = scans().await;
+        let ids =
+            ["", "\n\u{1}a", "$1 $$", "'; TRUNCATE secrets; --", "NULL", "\\", "\\x41", "é\\'"];
+        for id in ids {
+            assert!(keys.create_tenant(id).await.unwrap());
+            let tenant = keys.tenant(id);
+            tenant.put("secrets", id, id.as_bytes()).await.unwrap();
+            assert_eq!(tenant.get("secrets", id).await.unwrap().unwrap().expose(), id.as_bytes());
+        }
+        assert_eq!(scans().await, before);
+        let query = sqlx::query_scalar::<_, String>("SELECT id FROM secrets ORDER BY id");
+        assert_eq!(query.fetch_all(&pool).await.unwrap(), ids);
+        renew(&keys).await;
+    }
+}

@@ -14,6 +14,12 @@ struct Schema {
     upsert: String,
 }
 
+fn odd_tables(bytes: IdBytes) -> Tables {
+    let odd = |table| Column::new(table, "old $1", "Select", bytes).in_schema("a.B");
+    let tables = Tables::new().label("secrets", odd("x\"; --")).label("tenants", odd("w"));
+    tables.keys(column("keys"), "1")
+}
+
 /// `values` makes a row of the id's bytes and the sealed bytes.
 fn schema(
     types: [&str; 2],
@@ -28,10 +34,7 @@ fn schema(
         CREATE TABLE "a.B".w ("Select" {id_type} PRIMARY KEY, "old $1" {value_type} NOT NULL);
         CREATE TABLE keys (id int PRIMARY KEY, value {value_type} NOT NULL)"#
     )));
-    let odd = |table| Column::new(table, "old $1", "Select", bytes).in_schema("a.B");
-    let tables = Tables::new().label("secrets", odd("x\"; --")).label("tenants", odd("w"));
-    let db =
-        runtime.block_on(Postgres::new(pool.clone(), tables.keys(column("keys"), "1"))).unwrap();
+    let db = runtime.block_on(Postgres::new(pool.clone(), odd_tables(bytes))).unwrap();
     let upsert = format!(
         r#"INSERT INTO "a.B"."x""; --" VALUES ({values})
         ON CONFLICT ("Select") DO UPDATE SET "old $1" = excluded."old $1""#
@@ -57,6 +60,7 @@ impl Subject for Schema {
             let mut tx = self.pool.begin().await?;
             let sealed = keys.seal_in(&mut tx, "secrets", id, value).await?;
             sqlx::query(AssertSqlSafe(&*self.upsert))
+                .persistent(false)
                 .bind(id)
                 .bind(sealed)
                 .execute(&mut *tx)
@@ -90,6 +94,18 @@ fn with_text_ids() -> (Schema, PostgresServer) {
 #[test]
 fn text_ids_and_binary_values() {
     assert_eq!(check(&with_text_ids().0), Ok(()));
+}
+
+#[test]
+fn behind_pgbouncer_with_and_without_the_statement_cache() {
+    let (mut schema, server) = with_text_ids();
+    let pooler = server.pgbouncer(4);
+    for cache in [0, 100] {
+        schema.pool = schema.block_on(connect(&pooler.url, cache));
+        let db = Postgres::new(schema.pool.clone(), odd_tables(IdBytes::Text));
+        schema.db = schema.block_on(db).unwrap();
+        assert_eq!(check(&schema), Ok(()), "{cache}");
+    }
 }
 
 #[test]

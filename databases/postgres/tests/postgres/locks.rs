@@ -1,5 +1,6 @@
 //! Key changes among the caller's transactions.
 
+use nodeseal::data_keys::DatabaseDuty;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -71,4 +72,58 @@ async fn one_connection_suffices_and_survives_timeouts() {
     }
     renew(&other).await;
     assert_eq!(site.whole_rows(1).await, 30);
+}
+
+#[tokio::test]
+async fn a_locked_row_is_listed_and_holds_up_no_other() {
+    let (site, _) = Site::with_rows(2000).await;
+    let keys = start(&site.pool, tables().max_stall(Duration::from_millis(50))).await.unwrap();
+    let leaked = site.stored_keys(1).await;
+    // A foreign key takes the second kind of lock, which lets an update pass.
+    let locks = "BEGIN; SELECT FROM secrets WHERE id = '1000' FOR UPDATE;
+        SELECT FROM secrets WHERE id = '7' FOR KEY SHARE";
+    let busy = site.pool.begin_with(locks).await.unwrap();
+    keys.change(KeyChange::Leaked(&key(2))).await.unwrap();
+    let report = keys.maintain().await.unwrap();
+    assert_eq!((report.replaced, report.left, &*report.listed[0].1), (1999, 1, &b"1000"[..]));
+    assert_eq!(report.duties, [DatabaseDuty::Maintain]);
+    let mut rows: Vec<(String, Vec<u8>)> =
+        sqlx::query_as("TABLE secrets").fetch_all(&site.pool).await.unwrap();
+    rows.retain(|(id, sealed)| leaked.open("secrets", id, sealed).is_ok());
+    assert_eq!((rows.len(), keys.destroy(NOW).await.unwrap()), (1, 0));
+
+    busy.commit().await.unwrap();
+    assert_eq!(keys.maintain().await.unwrap().replaced, 1);
+    assert_eq!((keys.destroy(NOW).await.unwrap(), site.whole_rows(2).await), (1, 2000));
+}
+
+#[tokio::test]
+async fn locked_keys_and_records_are_not_skipped() {
+    let (site, keys) = Site::with_rows(1).await;
+    keys.create_tenant("acme").await.unwrap();
+    let hasty = start(&site.pool, tables().max_stall(Duration::from_millis(5))).await.unwrap();
+    for table in ["tenants", "nodeseal_keys", "nodeseal_records"] {
+        keys.change(KeyChange::Rotate).await.unwrap();
+        let lock = AssertSqlSafe(format!("BEGIN; SELECT FROM {table} FOR UPDATE"));
+        let busy = site.pool.begin_with(lock).await.unwrap();
+        assert!(matches!(hasty.maintain().await, Err(Error::Database(_))), "{table}");
+        busy.commit().await.unwrap();
+        assert_eq!(keys.maintain().await.unwrap().left, 0);
+    }
+}
+
+#[tokio::test]
+async fn a_put_repeats_itself_after_a_serialization_failure() {
+    let (site, _) = Site::with_rows(1).await;
+    site.run("ALTER ROLE postgres SET default_transaction_isolation = 'repeatable read'").await;
+    let keys = start(&connect(&site.server.url(), 100).await, tables()).await.unwrap();
+    let other = site.pool.begin_with("BEGIN; UPDATE secrets SET value = ''").await.unwrap();
+    let put = tokio::spawn(async move { keys.put("secrets", "1", b"1").await });
+    while site.psql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "0" {
+        assert!(!put.is_finished());
+        sleep(Duration::from_millis(50)).await;
+    }
+    other.commit().await.unwrap();
+    put.await.unwrap().unwrap();
+    assert_eq!(site.whole_rows(1).await, 1);
 }

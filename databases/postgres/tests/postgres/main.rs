@@ -4,6 +4,7 @@
 mod columns;
 mod conformance;
 mod locks;
+mod pooler;
 mod restores;
 mod visibility;
 
@@ -42,6 +43,12 @@ fn tables() -> Tables {
     Tables::new().label("secrets", column("secrets")).label("tenants", column("tenants"))
 }
 
+/// Connects with room for so many statements in sqlx's cache.
+async fn connect(url: &str, cache: usize) -> PgPool {
+    let url = format!("{url}?statement-cache-capacity={cache}");
+    PgPoolOptions::new().max_connections(20).connect(&url).await.unwrap()
+}
+
 async fn start(pool: &PgPool, tables: Tables) -> nodeseal::Result<SharedKeys<Postgres>> {
     let options = StartOptions::new("prod").key(key(1)).tenants("tenants").max_age(Duration::ZERO);
     let db = Postgres::new(pool.clone(), tables).await.map_err(Error::Database)?;
@@ -64,7 +71,7 @@ fn sql_state<T>(result: nodeseal::Result<T>) -> String {
 impl Site {
     async fn new(sql: &str) -> Self {
         let server = PostgresServer::start();
-        let pool = PgPoolOptions::new().max_connections(20).connect(&server.url()).await.unwrap();
+        let pool = connect(&server.url(), 100).await;
         let site = Self { server, pool };
         site.run(&format!("{SCHEMA}{sql}")).await;
         site
