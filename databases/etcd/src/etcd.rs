@@ -1,7 +1,8 @@
 //! The requests, for the version of the client that the parent module names.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use nodeseal::data_keys::{
     DataKeysError, Database, DatabaseResult, GuardedWrite, KEYS, RowChange, RowGuard, Transaction,
@@ -15,6 +16,8 @@ use super::client::{
 use crate::prefixes::{Prefixes, end_of};
 
 const PAGE_ROWS: i64 = 256;
+/// After a full page of fewer bytes than this, the next may have four times the rows.
+const SMALL_PAGE: usize = 256 << 10;
 /// The length of the longest key, in bytes.
 const MAX_KEY: usize = 2 << 10;
 /// The part of a request that is kept for guards, keys and comparisons, in bytes.
@@ -31,6 +34,8 @@ const OUT_OF_RANGE: i32 = 11;
 pub struct Etcd {
     kv: KvClient,
     prefixes: Arc<Prefixes>,
+    /// The number of rows to ask for, by label. etcd builds a whole page before the client finds it too large.
+    page_limits: Arc<Mutex<BTreeMap<String, i64>>>,
 }
 
 /// The guards of the values that were [sealed in](nodeseal::data_keys::SharedKeys::seal_in) it.
@@ -47,7 +52,9 @@ fn continues(key: &[u8], start: &[u8]) -> [Compare; 2] {
 }
 
 fn is_out_of_range(error: &Error) -> bool {
-    matches!(error, Error::GRpcStatus(status) if status.code() as i32 == OUT_OF_RANGE)
+    let Error::GRpcStatus(status) = error else { return false };
+    // The gRPC proxy passes on only the message.
+    status.code() as i32 == OUT_OF_RANGE || status.message().contains("mvcc: required revision")
 }
 
 impl Etcd {
@@ -61,7 +68,7 @@ impl Etcd {
         let kv = client
             .kv_client()
             .max_decoding_message_size(prefixes.max_request_bytes.saturating_add(4 << 20));
-        Ok(Self { kv, prefixes: Arc::new(prefixes) })
+        Ok(Self { kv, prefixes: Arc::new(prefixes), page_limits: Arc::default() })
     }
 
     /// Begins a transaction for your own comparisons and operations.
@@ -146,7 +153,8 @@ impl Database for Etcd {
         let (prefix, omitted) = self.prefixes.prefix(label)?;
         let from =
             after.map_or(Ok(prefix.into()), |id| self.prefixes.key(label, &[id, &[0]].concat()))?;
-        let mut limit = PAGE_ROWS;
+        let limits = || self.page_limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut limit = limits().get(label).copied().unwrap_or(PAGE_ROWS);
         let mut page = loop {
             let options = GetOptions::new().with_range(end_of(prefix)).with_limit(limit);
             match self.kv.clone().get(&from[..], Some(options)).await {
@@ -154,6 +162,10 @@ impl Database for Etcd {
                 page => break page?,
             }
         };
+        if page.more() && page.kvs().iter().map(|it| it.value().len()).sum::<usize>() < SMALL_PAGE {
+            limit = PAGE_ROWS.min(limit * 4);
+        }
+        limits().insert(label.into(), limit);
         let rows = page.take_kvs().into_iter().map(KeyValue::into_key_value);
         Ok(rows.map(|(key, value)| (key.into_iter().skip(omitted).collect(), value)).collect())
     }

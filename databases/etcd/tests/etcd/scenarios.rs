@@ -31,7 +31,11 @@ struct Site {
 impl Site {
     async fn new() -> Self {
         let cluster = EtcdCluster::start(1);
-        let client = Client::connect(&cluster.endpoints, None).await.unwrap();
+        Self::at(&cluster.endpoints[0].clone(), cluster).await
+    }
+
+    async fn at(url: &str, cluster: EtcdCluster) -> Self {
+        let client = Client::connect([url], None).await.unwrap();
         let db = Etcd::new(&client, Prefixes::new().label("s", "/s/", IdBytes::Key)).unwrap();
         Self { cluster, client, db }
     }
@@ -103,8 +107,36 @@ async fn whatever_can_be_written_can_be_resealed() {
 }
 
 #[tokio::test]
-async fn a_leak_ends_only_after_a_compaction() {
+async fn the_size_of_a_page_follows_the_values() {
     let mut site = Site::new().await;
+    let keys = site.node(Duration::ZERO).await;
+    for n in 0..600 {
+        site.client.put(format!("/s/{n}"), vec![7; 100_000], None).await.unwrap();
+    }
+    assert_eq!(keys.duties().await.unwrap(), [DatabaseDuty::Migrate("s".into(), 600)]);
+    let built = site.cluster.metric("etcd_network_client_grpc_sent_bytes_total");
+    assert!((60e6..120e6).contains(&built), "{built}");
+
+    for n in 0..300 {
+        site.client.put(format!("/s/small-{n}"), "", None).await.unwrap();
+    }
+    let page = async || site.db.page("s", Some(b"/s/small")).await.unwrap().len();
+    assert!(page().await < page().await);
+}
+
+#[tokio::test]
+async fn a_leak_ends_only_after_a_compaction() {
+    leak_and_compact(Site::new().await).await;
+}
+
+#[tokio::test]
+async fn a_compaction_is_recognized_through_the_proxy() {
+    let cluster = EtcdCluster::start(1);
+    let proxy = cluster.proxy();
+    leak_and_compact(Site::at(&proxy.url, cluster).await).await;
+}
+
+async fn leak_and_compact(mut site: Site) {
     let keys = site.node(Duration::ZERO).await;
     keys.put("s", "/s/a", b"value").await.unwrap();
     let past = Some(GetOptions::new().with_revision(site.read("/s/a").await.mod_revision()));
