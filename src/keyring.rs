@@ -76,6 +76,7 @@ pub(crate) use slot::{Opener, Slot, With};
 pub use status::{DekStatus, Exposed, KeyspaceStatus, SlotKind, SlotStatus, Status};
 pub use sweep::Sweep;
 use transition::Edits;
+pub(crate) use ways::{Answer, is_stale};
 pub use ways::{Order, Provider, StillLocked, Tried, Unlocked, Way, WayError};
 
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use crate::error::{Error, Misuse, Result};
 use crate::key::{Card, Identity, MAX_PROVIDERS, SlotId, UnlockKey};
 use crate::keyring::{Opener, Slot, SlotStatus};
 
-/// The number of spent keys that are remembered.
+/// The number of dropped slots that are remembered.
 const MAX_SPENT: usize = 1024;
 
 pub(super) const SPENT: Misuse =
@@ -24,7 +24,8 @@ pub(super) struct Slots {
     pub(super) identity: Identity,
     /// Each slot, and whether a leak exposed its card. The current unlock key's comes before a pending one's.
     pub(super) held: Vec<(Arc<Slot>, bool)>,
-    /// The fingerprints of unlock and recovery keys that were dropped, and must not return.
+    /// The fingerprints of unlock and recovery keys that were dropped, and must not return. For a passphrase or a
+    /// provider it is the id of the slot, so they may be set again.
     pub(super) spent: Vec<[u8; 16]>,
     /// The slot that this handle was loaded through.
     pub(super) opened: SlotId,
@@ -37,6 +38,10 @@ pub(super) struct Slots {
 pub(super) fn fingerprint(card: &Card) -> [u8; 16] {
     let hash = Sha256::digest(*card.recipient);
     core::array::from_fn(|at| hash[at])
+}
+
+fn spent_as(slot: &Slot) -> [u8; 16] {
+    if slot.head.kind.follows_record() { fingerprint(&slot.card) } else { slot.head.id }
 }
 
 fn unlock_slot(key: &UnlockKey) -> Result<Slot> {
@@ -91,9 +96,9 @@ impl Slots {
         self.iter().zip(self.status()).filter_map(move |(slot, it)| is_back(slot).then_some(it))
     }
 
-    /// Returns `true` if a key that `other` has dropped has a slot here.
+    /// Returns `true` if a key or slot that `other` has dropped is here.
     pub(super) fn has_spent(&self, other: &Self) -> bool {
-        self.iter().any(|slot| other.spent.contains(&fingerprint(&slot.card)))
+        self.iter().any(|slot| other.spent.contains(&spent_as(slot)))
     }
 
     /// Returns `true` if a slot was dropped since `before`, which these keys continue.
@@ -119,8 +124,7 @@ impl Slots {
     /// Returns `true` if a slot was dropped.
     fn drop_if(&mut self, dropped: impl Fn(&Slot) -> bool) -> bool {
         let gone: Vec<_> = self.held.extract_if(.., |(slot, _)| dropped(slot)).collect();
-        let keys = gone.iter().filter(|(slot, _)| slot.head.kind.follows_record());
-        self.spent.extend(keys.map(|(slot, _)| fingerprint(&slot.card)));
+        self.spent.extend(gone.iter().map(|(slot, _)| spent_as(slot)));
         self.spent.drain(..self.spent.len().saturating_sub(MAX_SPENT));
         !gone.is_empty()
     }

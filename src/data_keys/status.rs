@@ -26,9 +26,13 @@ pub struct DataKeysStatus {
     pub slots: Vec<SlotStatus>,
     /// The number of leaks that were declared. After each, every tenant must rotate.
     pub leaks: u64,
-    /// The slots that this handle saw dropped, and that a restore has brought back. Their secrets open what it seals
-    /// now, so drop them again. A new handle, as after a restart, does not know of them.
+    /// The dropped slots that a restore has brought back. Their secrets open what this handle seals now, so drop them
+    /// again. A handle that was unlocked after the restore does not know of them.
     pub returned: Vec<SlotStatus>,
+    /// The slots that their provider [calls stale](crate::keyring::Provider::is_stale), as after a rotation of its own
+    /// key. Call `set_provider` before the old key is deleted. Only [`SharedKeys::status`](super::SharedKeys::status)
+    /// fills this in.
+    pub stale: Vec<SlotStatus>,
 }
 
 /// The state of one DEK in [`DataKeysStatus`].
@@ -81,6 +85,7 @@ impl DataKeys {
             slots: self.slots.iter().flat_map(Slots::status).collect(),
             leaks: self.leaks.load(Ordering::Acquire),
             returned: self.slots.iter().flat_map(Slots::returned).collect(),
+            stale: Vec::new(),
         }
     }
 

@@ -70,7 +70,7 @@ pub(crate) struct Head {
     /// Random, generated when the slot is made; a passphrase's salt.
     pub(crate) id: SlotId,
     /// The provider's blob.
-    pub(super) blob: Vec<u8>,
+    pub(crate) blob: Vec<u8>,
 }
 
 /// A slot as the keyring keeps it: what it takes to wrap again at every write.

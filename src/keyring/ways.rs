@@ -68,7 +68,7 @@ pub trait Provider: Send + Sync {
     fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError>;
 
     /// Returns `true` if a blob that still opens should be replaced, as after a rotation of the provider's own key. It
-    /// is called once the file is open.
+    /// is called once the file is open, and by [`SharedKeys::status`](crate::data_keys::SharedKeys::status).
     fn is_stale(&self, blob: &[u8]) -> bool {
         let _ = blob;
         false
@@ -219,6 +219,12 @@ fn slot_of<'a>(file: &'a KeyFile, name: &str) -> Option<&'a Head> {
         }
         SlotLine::Unknown(_) => None,
     })
+}
+
+/// Returns `true` if the provider says within `time` that this blob is stale.
+pub(crate) fn is_stale(provider: &Arc<dyn Provider>, blob: Vec<u8>, time: Duration) -> bool {
+    let provider = Arc::clone(provider);
+    within(time, move || Ok(provider.is_stale(&blob))).unwrap_or_default()
 }
 
 /// Runs `ask` on a thread of its own, and waits for at most `time`.

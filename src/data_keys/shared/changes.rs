@@ -253,11 +253,19 @@ impl<D: Database> SharedKeys<D> {
     /// Reads the state of the stored keys, or of the tenant that this handle stands for. After
     /// [`DataKeysError::Restored`], it lists the slots that came back. [`SharedKeys::accept_restore`] has an example.
     ///
+    /// It also asks each of [this node's providers](super::StartOptions::provider) whether its slot is
+    /// [stale](DataKeysStatus::stale), and waits up to five seconds for the answer. Without one, the slot is not listed.
+    ///
     /// # Errors
     ///
     /// Fails like any call of [`SharedKeys`], or with [`DataKeysError::NoTenant`].
     pub async fn status(&self) -> Result<DataKeysStatus> {
         let parent = self.load(&mut Direct::Unfiltered, false, OnRestore::Lend).await?;
-        Ok(self.owner(&mut Direct::Unfiltered, &parent).await?.keys.status())
+        let keys = self.owner(&mut Direct::Unfiltered, &parent).await?.keys;
+        let (mut status, unlockers) = (keys.status(), self.node.unlockers());
+        if !keys.is_tenant() && !unlockers.providers.is_empty() {
+            status.stale = Worker::start()?.run(move || Ok(unlockers.stale(keys.slots()?))).await?;
+        }
+        Ok(status)
     }
 }

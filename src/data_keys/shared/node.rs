@@ -84,6 +84,10 @@ impl Node {
         self.may_read() && lock(&self.state).refused.is_none()
     }
 
+    pub(super) fn unlockers(&self) -> Arc<Unlockers> {
+        Arc::clone(&lock(&self.state).unlockers)
+    }
+
     pub(super) fn edit_unlockers(&self, edit: impl FnOnce(&mut Unlockers)) {
         let mut state = lock(&self.state);
         edit(Arc::make_mut(&mut state.unlockers));
@@ -148,7 +152,7 @@ impl Node {
         {
             return Err(why.clone().into());
         }
-        let unlockers = Arc::clone(&lock(&self.state).unlockers);
+        let unlockers = self.unlockers();
         let unlocked = unlock(before, &unlockers, &stored);
         let mut state = lock(&self.state);
         let unlocked = unlocked.and_then(|(keys, undoes)| {

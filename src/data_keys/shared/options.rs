@@ -60,8 +60,11 @@ impl StartOptions {
         self
     }
 
-    /// Adds the provider that was [set](super::SharedKeys::set_provider) under this name. It is asked after each key
-    /// change if no key opens, and must answer `within` this time.
+    /// Adds the provider that was [set](super::SharedKeys::set_provider) under this name. It is asked if no key opens,
+    /// and must answer `within` this time.
+    ///
+    /// The node keeps the answer in guarded memory until the slot is replaced, so it follows key changes during the
+    /// provider's outage. To cut off a running node, revoke its access and then call `set_provider` on another.
     pub fn provider(mut self, name: &str, provider: Arc<dyn Provider>, within: Duration) -> Self {
         self.unlockers.providers.push((name.to_owned(), provider, within));
         self
@@ -82,6 +85,9 @@ impl StartOptions {
 
     /// Accepts rows from before encryption. `open` gets a row's label, id and bytes, and returns its value: a copy of
     /// plaintext, or what your old cipher opens. It returns `None` for a row that does not open.
+    ///
+    /// **If the old cipher has no authentication, as with AES-CBC, `open` must check its plaintext.** Under a wrong key
+    /// it may otherwise return noise, with which a migration replaces the row.
     ///
     /// # Security
     ///

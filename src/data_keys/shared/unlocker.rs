@@ -1,13 +1,18 @@
 //! The secrets and providers with which a node unlocks the stored keys.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::worker::lock;
 use crate::data_keys::DataKeys;
-use crate::data_keys::slots::fingerprint;
+use crate::data_keys::slots::{Slots, fingerprint};
+use crate::data_keys::stored::Stored;
 use crate::error::{DataKeysError, Error, Result};
 use crate::key::{Card, Credential, CredentialRef, UnlockKey};
-use crate::keyring::{Provider, Way, WayError};
+use crate::keyring::{Answer, Provider, SlotStatus, Way, WayError, is_stale};
+
+/// The longest that a status waits for a provider.
+const STATUS_WAIT: Duration = Duration::from_secs(5);
 
 type Fingerprint = [u8; 16];
 
@@ -16,6 +21,8 @@ pub(super) struct Unlockers {
     /// The unlock keys, the recovery keys, and then the passphrases, which are slow and have no fingerprint.
     secrets: Vec<(Arc<dyn Credential>, Option<Fingerprint>)>,
     pub(super) providers: Vec<(String, Arc<dyn Provider>, Duration)>,
+    /// The provider's answer that last opened the keys. It opens only a slot with the same context and blob.
+    answer: Arc<Mutex<Option<Answer>>>,
 }
 
 impl Unlockers {
@@ -58,16 +65,38 @@ impl Unlockers {
                 unlocked => return Ok((unlocked?, *print)),
             }
         }
+        if self.providers.is_empty() {
+            return Err(Error::WrongKey);
+        }
+        let (stored, mut kept) = (Stored::parse(stored, cluster)?, lock(&self.answer));
+        match kept.as_ref().map(|answer| DataKeys::load(&stored, answer.with())) {
+            None | Some(Err(Error::WrongKey)) => *kept = None,
+            Some(unlocked) => return Ok((unlocked?, None)),
+        }
         let mut failure = Error::WrongKey;
         for (name, provider, within) in &self.providers {
             let way = Way::provider(name, Arc::clone(provider)).within(*within);
-            match DataKeys::unlock_by(stored, cluster, way) {
-                Ok(keys) => return Ok((keys, None)),
+            let load = |answer: Answer| Ok((DataKeys::load(&stored, answer.with())?, answer));
+            match way.ask_for(&stored.file).and_then(load) {
+                Ok((keys, answer)) => {
+                    *kept = Some(answer);
+                    return Ok((keys, None));
+                }
                 Err(WayError::NoSlot | WayError::Wrong) => {}
                 Err(error) => failure = provider_failed(name, error),
             }
         }
         Err(failure)
+    }
+
+    /// Blocks. Returns the slots that their provider calls stale.
+    pub(super) fn stale(&self, slots: &Slots) -> Vec<SlotStatus> {
+        let stale = slots.held.iter().zip(slots.status()).filter_map(|((slot, _), status)| {
+            let name = status.provider.as_ref()?;
+            let (_, provider, within) = self.providers.iter().find(|it| it.0 == *name)?;
+            is_stale(provider, slot.head.blob.clone(), STATUS_WAIT.min(*within)).then_some(status)
+        });
+        stale.collect()
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use super::{Answer, Answers, Provider, Source, Way, WayError, start, within};
+use super::{Answer, Answers, Provider, Source, Way, WayError, is_stale, start};
 use crate::keyring::format::KeyFile;
 use crate::keyring::{Keyring, LockedKeyring};
 
@@ -81,10 +81,9 @@ struct Listed {
 
 impl Listed {
     fn is_stale(&self, keyring: &Keyring) -> bool {
-        let (provider, blob) = (Arc::clone(&self.provider), keyring.provider_blob(&self.name));
-        let ask = move || Ok(blob.is_some_and(|blob| provider.is_stale(&blob)));
+        let blob = keyring.provider_blob(&self.name);
         // A provider that does not answer is asked again after the next start.
-        within(self.within, ask).unwrap_or_default()
+        blob.is_some_and(|blob| is_stale(&self.provider, blob, self.within))
     }
 }
 

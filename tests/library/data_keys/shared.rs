@@ -4,6 +4,7 @@ mod conformance;
 mod destroying;
 mod interrupted;
 mod mistakes;
+mod providers;
 mod races;
 mod replicated;
 mod restored;

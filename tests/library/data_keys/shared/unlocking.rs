@@ -137,7 +137,7 @@ fn a_provider_is_asked_once_for_many_tasks_and_blocks_none() {
         &db,
         StartOptions::new("prod").provider("kms", Arc::new(Gated(allowed.into())), WITHIN),
     );
-    ok(keys.change(KeyChange::Rotate));
+    ok(keys.set_provider("kms", Arc::new(Token(7)), WITHIN));
     let mut tasks: Vec<_> = (0..8).map(|_| Box::pin(node.put("secrets", "0", b"0"))).collect();
     for task in &mut tasks {
         assert!(task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
@@ -146,7 +146,7 @@ fn a_provider_is_asked_once_for_many_tasks_and_blocks_none() {
     drop((allow, tasks.remove(0)));
     tasks.into_iter().for_each(ok);
 
-    ok(keys.change(KeyChange::Rotate));
+    ok(keys.set_provider("kms", Arc::new(Token(7)), WITHIN));
     refused!(put(&node), DataKeys(Provider(_)));
     assert_whole(&db, 1);
 }

@@ -1,0 +1,148 @@
+//! A key service that has outages, and rotates its own key.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
+
+use nodeseal::keyring::{Provider, WayError};
+use nodeseal::secret::SecretKey;
+use nodeseal::{Costs, Passphrase};
+
+use super::super::slots::Token;
+use super::*;
+
+const WITHIN: Duration = Duration::from_secs(600);
+
+/// Its blobs begin with the version of its key.
+#[derive(Default)]
+struct Service {
+    is_down: AtomicBool,
+    errs: AtomicBool,
+    oldest: AtomicU8,
+    newest: AtomicU8,
+}
+
+impl Provider for Service {
+    fn wrap(&self, context: &[u8], secret: &SecretKey) -> Result<Vec<u8>, WayError> {
+        let version = self.newest.load(Relaxed);
+        Ok([vec![version], Token(version).wrap(context, secret)?].concat())
+    }
+
+    fn unwrap(&self, context: &[u8], blob: &[u8]) -> Result<SecretKey, WayError> {
+        if self.is_down.load(Relaxed) || blob[0] < self.oldest.load(Relaxed) {
+            return Err(WayError::Gone("down, or deleted".into()));
+        }
+        Token(blob[0] + u8::from(self.errs.load(Relaxed))).unwrap(context, &blob[1..])
+    }
+
+    fn is_stale(&self, blob: &[u8]) -> bool {
+        !self.is_down.load(Relaxed) && blob[0] != self.newest.load(Relaxed)
+    }
+}
+
+fn enroll(keys: &SharedKeys<Memory>) -> Arc<Service> {
+    let service = Arc::<Service>::default();
+    ok(keys.set_provider("kms", service.clone(), WITHIN));
+    service
+}
+
+fn by(service: &Arc<Service>) -> StartOptions {
+    let options = StartOptions::new("prod").tenants("tenants").max_age(Duration::ZERO);
+    options.provider("kms", service.clone(), WITHIN)
+}
+
+fn put(keys: &SharedKeys<Memory>) -> nodeseal::Result<()> {
+    block_on(keys.put("secrets", "0", b"0"))
+}
+
+#[test]
+fn key_changes_during_an_outage_stop_no_running_node() {
+    let (db, keys) = filled();
+    let service = enroll(&keys);
+    let (node, other) = (start(&db, by(&service)), start(&db, by(&service)));
+    service.is_down.store(true, Relaxed);
+    retire(&keys);
+    ok(node.change(KeyChange::AddUnlockKey(&key(2))));
+    ok(node.change(KeyChange::KeepUnlockKey(&key(2))));
+    for id in ROWS {
+        assert_eq!(ok(owner(&other, id).get("secrets", id)).unwrap().expose(), id.as_bytes());
+    }
+    put(&other).unwrap();
+    assert_whole(&db, 2);
+    refused!(block_on(SharedKeys::start(db.clone(), by(&service))), DataKeys(Provider(_)));
+
+    // To this node, the outage is a revocation.
+    enroll(&node);
+    refused!(put(&other), DataKeys(Provider(_)));
+}
+
+#[test]
+fn a_wrong_answer_is_not_kept() {
+    let (db, keys) = filled();
+    let service = enroll(&keys);
+    let node = start(&db, by(&service));
+    enroll(&keys);
+    service.errs.store(true, Relaxed);
+    refused!(put(&node), DataKeys(NewUnlockKey));
+    service.errs.store(false, Relaxed);
+    ok(keys.change(KeyChange::Rotate));
+    put(&node).unwrap();
+}
+
+#[test]
+fn a_restart_does_not_forget_a_dropped_provider_or_passphrase() {
+    let phrase = Passphrase::new(b"correct horse"[..].into()).unwrap();
+    let setters: [&dyn Fn(&SharedKeys<Memory>); 2] = [&|keys| drop(enroll(keys)), &|keys| {
+        ok(keys.change(KeyChange::SetPassphrase(&phrase, Costs::FLOOR)));
+    }];
+    for set_slot in setters {
+        let (db, keys) = filled();
+        set_slot(&keys);
+        let before = backup(&db);
+        set_slot(&keys);
+        let later = start(&db, options(1));
+        let newer = super::super::unlock(&later.stored_keys());
+        *db.rows() = before;
+        refused!(put(&later), DataKeys(Restored));
+        refused!(block_on(start(&db, options(1)).rescue(&newer, &[])), Misuse(_));
+        set_slot(&later);
+        put(&later).unwrap();
+    }
+}
+
+#[test]
+fn a_restarted_node_refuses_keys_that_were_forged_for_its_earlier_slot() {
+    let (db, keys) = filled();
+    let service = enroll(&keys);
+    let mut forged = row(&db, KEYS, "");
+    ok(keys.change(KeyChange::Leaked(&key(2))));
+    enroll(&keys);
+    assert_eq!(ok(keys.maintain()).left, 0);
+    let node = start(&db, by(&service));
+
+    for (old, new) in [(1, 8), (8, 9)] {
+        let thief = DataKeys::unlock(&forged, "prod", &key(old)).unwrap();
+        forged = thief.change(&forged, KeyChange::Leaked(&key(new))).unwrap();
+    }
+    set(&db, KEYS, "", &forged);
+    refused!(put(&node), DataKeys(Restored));
+    refused!(block_on(node.repair(&[])), DataKeys(Restored));
+    assert_eq!(opened(&db, &backup(&db), 9), 0);
+}
+
+#[test]
+fn the_status_shows_a_stale_slot_until_the_operator_renews_it() {
+    let (db, keys) = filled();
+    let service = enroll(&keys);
+    let node = start(&db, by(&service));
+    let stale = || Vec::from_iter(ok(node.status()).stale.into_iter().flat_map(|it| it.provider));
+    assert!(stale().is_empty());
+    service.newest.store(1, Relaxed);
+    assert_eq!(stale(), ["kms"]);
+    retire(&node);
+    assert_eq!(stale(), ["kms"]);
+
+    ok(node.set_provider("kms", service.clone(), WITHIN));
+    assert!(stale().is_empty());
+    service.oldest.store(1, Relaxed);
+    put(&start(&db, by(&service))).unwrap();
+}
