@@ -71,13 +71,13 @@ pub enum DataKeysError {
     NewUnlockKey,
     /// A provider failed, for this reason.
     Provider(String),
-    /// A first start found unsealed rows, and could open none of them.
+    /// A first start found unsealed rows, and under no label could it open one in twenty.
     NoRowOpens,
     /// The database has no table for this label.
     Unmapped(String),
     /// The tenant was never created, or was erased.
     NoTenant,
-    /// The keys or the row kept changing. Try again.
+    /// The keys or the row kept changing, or the row stayed locked. Try again.
     Contended,
     /// A disabled DEK may be destroyed only after this time.
     TooEarly(Duration),
@@ -200,7 +200,7 @@ impl fmt::Display for DataKeysError {
                 "cannot use the provider {why}"
             ),
             Self::NoRowOpens => f.write_str(
-                "no keys were created, because none of the existing rows opens: set \
+                "no keys were created, because few or none of the existing rows open: set \
                  StartOptions::unsealed, and check the old key that it uses",
             ),
             Self::Unmapped(label) => write!(
@@ -211,7 +211,7 @@ impl fmt::Display for DataKeysError {
                 "the tenant has no keys: it was erased, or must be created first",
             ),
             Self::Contended => f.write_str(
-                "the keys or the row kept changing: try again",
+                "the keys or the row kept changing, or the row stayed locked: try again",
             ),
             Self::TooEarly(left) => write!(
                 f,

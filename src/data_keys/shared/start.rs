@@ -11,6 +11,9 @@ use crate::data_keys::{DataKeys, KeyChange, encoded, head};
 use crate::error::{DataKeysError, Error, ErrorKind, Misuse, Result};
 use crate::key::valid_name;
 
+/// At a first start, one row in so many must open. A wrong key of AES-CBC seems to open one in 256.
+const ONE_IN: u64 = 20;
+
 impl<D: Database> SharedKeys<D> {
     /// Unlocks the stored keys, and declares the database's labels in them. If there are none, it reads all rows and
     /// then creates them. Nodes may do that at the same time. It migrates nothing. [`SharedKeys`] has an example.
@@ -20,7 +23,8 @@ impl<D: Database> SharedKeys<D> {
     /// Fails with:
     ///
     /// - [`DataKeysError::NeedsRepair`] if the stored keys are damaged, or are missing although rows are sealed.
-    /// - [`DataKeysError::NoRowOpens`] at a first start beside rows of which [`StartOptions::unsealed`] opens none.
+    /// - [`DataKeysError::NoRowOpens`] at a first start beside rows, unless [`StartOptions::unsealed`] opens at least
+    ///   one in twenty under some label.
     /// - [`Misuse::State`] at a first start without an unlock key.
     /// - The other errors of [`DataKeys::create`] and [`DataKeys::unlock`].
     pub async fn start(db: D, options: StartOptions) -> Result<Self> {
@@ -59,16 +63,19 @@ async fn create(db: &impl Database, options: &StartOptions, labels: &[&str]) -> 
         Misuse::State("the database has no keys yet: give the first start an unlock key");
     let (mut has_rows, mut has_opened) = (false, false);
     for label in labels {
-        let mut pages = Pages::of(label);
+        let (mut pages, mut rows, mut opened) = (Pages::of(label), 0, 0);
         while pages.next(db).await? {
             for (id, stored) in &pages.rows {
                 if !head::is_unsealed(stored) || encoded::contains_sealed(stored) {
                     return Err(DataKeysError::NeedsRepair.into());
                 }
-                has_rows = true;
-                has_opened = has_opened || options.open_unsealed(label, id, stored).is_ok();
+                rows += 1;
+                opened +=
+                    u64::from(!has_opened && options.open_unsealed(label, id, stored).is_ok());
             }
         }
+        has_rows |= rows != 0;
+        has_opened |= rows != 0 && opened * ONE_IN >= rows;
     }
     if has_rows && !has_opened {
         return Err(DataKeysError::NoRowOpens.into());
