@@ -9,6 +9,7 @@ mod database;
 mod destroy;
 mod disabled;
 mod maintain;
+mod migrate;
 mod node;
 mod options;
 mod pass;

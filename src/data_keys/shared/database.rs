@@ -188,6 +188,9 @@ impl RowGuard {
 /// A row is changed only if every guard holds at the moment of the commit, and if it still has its old bytes. Otherwise
 /// it is skipped. The rows may be committed together or in several parts. If the database would not store the new bytes
 /// exactly, the write fails and leaves that row unchanged.
+///
+/// A sealed value that is to be replaced by another may also be skipped while its row is locked. That never holds for
+/// an [overwrite](GuardedWrite::overwrites), for [keys](GuardedWrite::changes_keys) or for [`RECORDS`].
 #[derive(Debug, Clone)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct GuardedWrite {

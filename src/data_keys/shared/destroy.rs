@@ -35,6 +35,7 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// - `TooEarly` or `NotCompacted` if no DEK is due.
     /// - `InUse`, `NoRows`, `Strays` or `Orphans` for what it counted, and `NotScanned` for a place.
+    /// - `Unmapped` if this node lacks a declared label.
     /// - `Contended` if keys changed meanwhile. Some DEKs may be destroyed then: call it again.
     pub async fn destroy(&self, permits: &[Permit<'_>]) -> Result<usize> {
         let earlier = self.records().await?;

@@ -85,6 +85,12 @@ impl Records {
         keys.deks(DekState::Disabled).into_iter().map(|dek| (dek, entry(dek))).collect()
     }
 
+    /// Leaves out the records of all others.
+    pub(super) fn narrow_to(&mut self, owners: &[Owner]) {
+        self.stored =
+            owners.iter().filter_map(|it| self.stored.remove_entry(&id_of(&it.keys))).collect();
+    }
+
     /// Returns the record that `keys` should have, in which the wait begins now for each DEK without an entry.
     fn wanted(&self, keys: &DataKeys) -> Result<Option<Vec<u8>>> {
         // A clock that is far behind must not cut the wait short.

@@ -1,10 +1,11 @@
-//! Migration, re-sealing and the list of duties: everything that can be undone.
+//! Re-sealing and the list of duties: everything that can be undone.
 
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Instant;
 
 use super::SharedKeys;
+use super::access::Owner;
 use super::database::Database;
 use super::disabled::WEEK;
 use super::options::DEFAULT_MAX_AGE;
@@ -16,54 +17,14 @@ use super::tenants::erasure;
 use super::worker::Worker;
 use crate::data_keys::head::{self, Head, Kind};
 use crate::data_keys::{DekState, KeyChange};
-use crate::error::{DataKeysError, Error, Misuse, Result};
+use crate::error::{Error, Result};
 use crate::keyring::SlotKind;
 
 impl<D: Database> SharedKeys<D> {
-    /// Seals every row that [`StartOptions::unsealed`](super::StartOptions::unsealed) opens, and checks that the sealed
-    /// ones open. `tenant_of` gets a row's label and id, and returns the id of its tenant, if it has one.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use nodeseal::data_keys::{Database, SharedKeys};
-    /// # async fn example(keys: &SharedKeys<impl Database>) -> nodeseal::Result<()> {
-    /// // The row "acme/token" belongs to the tenant "acme".
-    /// let report = keys.migrate(|_label, id| id.split(|byte| *byte == b'/').next().map(Vec::from)).await?;
-    /// assert_eq!(report.left, 0, "{report}");
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`SharedKeys::maintain`], or with [`Misuse::State`] if that option is not set.
-    pub async fn migrate(
-        &self,
-        tenant_of: impl Fn(&str, &[u8]) -> Option<Vec<u8>> + Sync,
-    ) -> Result<PassReport> {
-        let options = &self.node.options;
-        if options.unsealed.is_none() {
-            return Err(Misuse::State("a migration needs StartOptions::unsealed").into());
-        }
-        let plan = |survey: &Survey, row: Row<'_>| {
-            if !head::is_unsealed(row.stored) || options.tenants.as_deref() == Some(row.label) {
-                return open(survey, row).map(|_| Step::Keep);
-            }
-            let owner = match tenant_of(row.label, row.id) {
-                Some(id) => survey.rows_of_keys.get(&(self.tenants_label()?.to_owned(), id)),
-                None => Some(&0),
-            };
-            let value = options.open_unsealed(row.label, row.id, row.stored)?;
-            Ok(Step::Seal(*owner.ok_or(DataKeysError::NoTenant)?, value))
-        };
-        let mut report = PassReport::default();
-        self.pass(&mut self.survey().await?, &plan, &mut report).await?;
-        report.duties = self.duties().await?;
-        Ok(report)
-    }
-
     /// Does what a key change leaves to do, short of destroying: it rotates the tenants, re-seals the rows under retired
     /// DEKs, and disables the DEKs that no row needs. After a leak it does so only once no slot is exposed.
+    ///
+    /// If this node lacks the table of a declared label, it disables nothing, and lists [`DatabaseDuty::Unmapped`].
     ///
     /// It reads every row, and holds one page and the keys of all tenants in memory. Before it disables, it gives reads
     /// that are under way two seconds to end, or [`max_age`](super::StartOptions::max_age) if that is less.
@@ -82,12 +43,17 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// # Errors
     ///
-    /// Fails with [`DataKeysError::Unmapped`] if this node lacks the table of a declared label, or with
-    /// [`Misuse::State`] on a tenant's handle. A row that does not open is no error: the report lists it.
+    /// Fails with [`Misuse::State`](crate::Misuse::State) on a tenant's handle. A row that does not open, or that the
+    /// database skips because it is locked, is no error: the report lists it.
     pub async fn maintain(&self) -> Result<PassReport> {
-        let (mut survey, mut report) = (self.survey().await?, PassReport::default());
+        // After a leak, tenants cannot write until they are rotated, and a count takes long.
+        self.rotate_tenants(&self.owners().await?).await?;
+        let (mut survey, mut report) = (self.survey_mapped().await?, PassReport::default());
+        // The count may have found tenants under other labels, or newer keys.
+        if self.rotate_tenants(&survey.owners).await? {
+            self.load_owners(&mut survey).await?;
+        }
         if survey.parent().keys.slots()?.count_exposed() == 0 {
-            self.rotate_tenants(&mut survey).await?;
             let has_unreadable =
                 survey.tables.values().any(|counts| survey.unreadable(counts) != 0);
             if has_unreadable || survey.retired().next().is_some() {
@@ -95,20 +61,30 @@ impl<D: Database> SharedKeys<D> {
                 survey = self.disable_unused(survey).await?;
             }
         }
-        let records = self.records().await?;
+        let mut records = self.records().await?;
         self.load_owners(&mut survey).await?;
+        if !survey.unmapped().is_empty() {
+            // The other records may be of tenants under such a label.
+            records.narrow_to(&survey.owners);
+        }
         self.record(records, &survey.owners).await?;
         report.duties = self.duties_of(&survey).await?;
         Ok(report)
     }
 
-    async fn rotate_tenants(&self, survey: &mut Survey) -> Result<()> {
-        let (parent, mut changes) = (survey.parent(), Vec::new());
-        for tenant in survey.owners.iter().filter(|owner| parent.must_rotate(owner)) {
-            changes.push((tenant, parent.changed(tenant, KeyChange::Rotate)?));
+    /// Rotates the tenants that must, unless a slot is exposed. Returns `false` if it had nothing to write.
+    async fn rotate_tenants(&self, owners: &[Owner]) -> Result<bool> {
+        let (parent, mut changes) = (&owners[0], Vec::new());
+        if parent.keys.slots()?.count_exposed() == 0 {
+            for tenant in owners.iter().filter(|owner| parent.must_rotate(owner)) {
+                changes.push((tenant, parent.changed(tenant, KeyChange::Rotate)?));
+            }
         }
-        self.replace(parent, changes).await?;
-        self.load_owners(survey).await
+        if changes.is_empty() {
+            Ok(false)
+        } else {
+            self.replace(parent, changes).await.map(|_| true)
+        }
     }
 
     /// Counts again. The count says nothing of a DEK that was retired after it began.
@@ -116,8 +92,8 @@ impl<D: Database> SharedKeys<D> {
         let retired: BTreeSet<_> =
             before.retired().map(|(owner, dek)| (owner.keys.set.stamp.set, dek)).collect();
         drop(before);
-        let (began, survey) = (Instant::now(), self.survey().await?);
-        if !survey.places().is_empty() {
+        let (began, survey) = (Instant::now(), self.survey_mapped().await?);
+        if !survey.sees_all() {
             return Ok(survey);
         }
         let mut changes = Vec::new();
@@ -148,10 +124,10 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// Fails like [`SharedKeys::maintain`].
     pub async fn duties(&self) -> Result<Vec<DatabaseDuty>> {
-        self.duties_of(&self.survey().await?).await
+        self.duties_of(&self.survey_mapped().await?).await
     }
 
-    async fn duties_of(&self, survey: &Survey) -> Result<Vec<DatabaseDuty>> {
+    pub(super) async fn duties_of(&self, survey: &Survey) -> Result<Vec<DatabaseDuty>> {
         let (parent, records) = (survey.parent(), self.records().await?);
         let mut duties =
             Vec::from_iter(parent.keys.slots()?.status().filter_map(|slot| match slot {
@@ -169,6 +145,8 @@ impl<D: Database> SharedKeys<D> {
         for id in records.stored.keys().filter(|id| id.starts_with(REPAIRED.as_bytes())) {
             duties.push(DatabaseDuty::ReviewRepair(String::from_utf8_lossy(id).into()));
         }
+        let unmapped = survey.unmapped();
+        duties.extend(unmapped.iter().cloned().map(DatabaseDuty::Unmapped));
         for (label, counts) in &survey.tables {
             let mut add = |duty: fn(String, u64) -> DatabaseDuty, count| {
                 duties.extend((count != 0).then(|| duty(label.clone(), count)));
@@ -177,13 +155,15 @@ impl<D: Database> SharedKeys<D> {
             // These may end in deleting rows that the repair would save.
             if !needs_repair {
                 add(DatabaseDuty::Unreadable, survey.unreadable(counts));
+            }
+            // Their tenants may be under a label that this node lacks.
+            if !needs_repair && unmapped.is_empty() {
                 add(DatabaseDuty::Orphans, survey.orphans(counts));
             }
         }
-        let (places, mut waits) = (survey.places(), Vec::new());
-        let mut has_work = survey
-            .retired()
-            .any(|(owner, dek)| places.is_empty() || survey.need_of(owner, dek).is_some());
+        let (places, sees_all, mut waits) = (survey.places(), survey.sees_all(), Vec::new());
+        let mut has_work =
+            survey.retired().any(|(owner, dek)| sees_all || survey.need_of(owner, dek).is_some());
         for owner in &survey.owners {
             has_work |= parent.must_rotate(owner);
             if erasure(&owner.keys.stored).is_some_and(|id| records.stored.contains_key(&id)) {
@@ -230,7 +210,7 @@ fn reseal(survey: &Survey, row: Row<'_>) -> Result<Step> {
 }
 
 /// Opens a sealed row, to seal it again for the same owner. Tenants' keys are rotated instead, and orphans are counted.
-fn open(survey: &Survey, Row { label, id, stored }: Row<'_>) -> Result<Step> {
+pub(super) fn open(survey: &Survey, Row { label, id, stored }: Row<'_>) -> Result<Step> {
     let (head, parent) = (Head::parse(stored)?, &survey.parent().keys);
     match head.kind {
         Kind::Keys => Ok(Step::Keep),

@@ -74,7 +74,7 @@ impl<D: Database> SharedKeys<D> {
                 self.rescue_rows(&mut survey, &other, Some(&deks), permits, &mut report).await?;
             }
         }
-        report.duties = self.duties().await?;
+        report.duties = self.duties_of(&self.survey().await?).await?;
         Ok(report)
     }
 
@@ -176,7 +176,8 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// Fails with [`DataKeysError::BeforeLeak`] unless `other` is known to be from after the last leak, with
     /// [`DataKeysError::NoTenant`] for an erased tenant, with [`Misuse::State`] if the stored keys miss a leak or
-    /// the dropping of a key that `other` shows, or like [`SharedKeys::maintain`].
+    /// the dropping of a key that `other` shows, with [`DataKeysError::Unmapped`] if this node lacks a declared label, or
+    /// like [`SharedKeys::maintain`].
     pub async fn rescue(&self, other: &DataKeys, permits: &[Permit<'_>]) -> Result<PassReport> {
         let mut report = PassReport::default();
         self.rescue_rows(&mut self.survey().await?, other, None, permits, &mut report).await?;

@@ -61,6 +61,8 @@ pub enum DatabaseDuty {
     Compact(u64),
     /// Call `destroy` after this time.
     Destroy(Duration),
+    /// This node lacks the table of this label, so it re-seals none of its rows, and disables and destroys no DEK.
+    Unmapped(String),
 }
 
 impl fmt::Display for DatabaseDuty {
@@ -69,9 +71,12 @@ impl fmt::Display for DatabaseDuty {
             Self::Repair => f.write_str(
                 "rows are newer than the restored keys: do not restart this node, and call repair on it",
             ),
+            Self::ReplaceSlot(SlotStatus { provider: Some(name), .. }) => write!(
+                f,
+                "a leak exposed the slot {name}: replace it under a new key of its service, or remove it"
+            ),
             Self::ReplaceSlot(slot) => {
-                let name = slot.provider.clone().unwrap_or_else(|| format!("{:?}", slot.kind));
-                write!(f, "a leak exposed the slot {name}: replace or remove it")
+                write!(f, "a leak exposed the slot {:?}: replace or remove it", slot.kind)
             }
             Self::KeepUnlockKey => f.write_str(
                 "two unlock keys are valid: give every node the new one, then apply \
@@ -112,6 +117,11 @@ impl fmt::Display for DatabaseDuty {
                 f,
                 "past revisions still hold old keys and rows: compact the database up to revision \
                  {revision}"
+            ),
+            Self::Unmapped(label) => write!(
+                f,
+                "this node has no table for the label {label}, so it cannot re-seal those rows, or \
+                 disable or destroy a DEK: call maintain on a node that has all labels"
             ),
             Self::Destroy(Duration::ZERO) => f.write_str("DEKs are disabled: call destroy"),
             Self::Destroy(wait) => {

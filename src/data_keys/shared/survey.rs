@@ -1,6 +1,6 @@
 //! The census of all tables, for the parent and every tenant at once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::access::{Owner, Pages};
 use super::database::Database;
@@ -27,6 +27,7 @@ pub(super) struct Counts {
     has_tenants: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Survey {
     pub(super) tables: BTreeMap<String, Counts>,
     /// The parent, and then each tenant whose row opens. They were loaded after the count.
@@ -87,6 +88,17 @@ impl Survey {
         self.parent().keys.names.iter().filter(|name| has_place(name)).cloned().collect()
     }
 
+    /// Returns the declared labels that were not counted, because this node lacks their tables.
+    pub(super) fn unmapped(&self) -> Vec<String> {
+        let is_unmapped = |name: &&String| !has_place(name) && !self.tables.contains_key(*name);
+        self.parent().keys.names.iter().filter(is_unmapped).cloned().collect()
+    }
+
+    /// Returns `true` if no sealed data is kept where the count could not see it.
+    pub(super) fn sees_all(&self) -> bool {
+        self.parent().keys.names.iter().all(|name| self.tables.contains_key(name))
+    }
+
     pub(super) fn retired(&self) -> impl Iterator<Item = (&Owner, DekId)> {
         self.owners.iter().flat_map(|owner| {
             owner.keys.deks(DekState::Retired).into_iter().map(move |dek| (owner, dek))
@@ -109,12 +121,16 @@ impl<D: Database> SharedKeys<D> {
     /// Counts every row while the parent's keys stay the same. No snapshot is needed: a guarded write adds no row under
     /// a DEK that was retired before the count began.
     pub(super) async fn survey(&self) -> Result<Survey> {
+        let survey = self.survey_mapped().await?;
+        self.check_all_mapped(&survey.parent().keys).map(|()| survey)
+    }
+
+    /// Like [`SharedKeys::survey`], but leaves out the labels that this node lacks.
+    pub(super) async fn survey_mapped(&self) -> Result<Survey> {
         self.check_parent()?;
         for _ in 0..ATTEMPTS {
             let parent = self.parent().await?;
-            let tables = self.count(&parent.keys).await?;
-            let (owners, holders, rows_of_keys) = Default::default();
-            let mut survey = Survey { tables, owners, holders, rows_of_keys };
+            let mut survey = Survey { tables: self.count_mapped().await?, ..Survey::default() };
             self.load_owners(&mut survey).await?;
             if survey.parent().keys.stamp() == parent.keys.stamp() {
                 return Ok(survey);
@@ -123,12 +139,26 @@ impl<D: Database> SharedKeys<D> {
         Err(DataKeysError::Contended.into())
     }
 
+    /// Loads the parent, and the tenants under their usual label, without a count.
+    pub(super) async fn owners(&self) -> Result<Vec<Owner>> {
+        self.check_parent()?;
+        let tables = self.node.options.tenants.iter().map(|it| (it.clone(), Counts::default()));
+        let mut survey = Survey { tables: tables.collect(), ..Survey::default() };
+        self.load_owners(&mut survey).await.map(|()| survey.owners)
+    }
+
+    fn check_all_mapped(&self, keys: &DataKeys) -> Result<()> {
+        keys.names.iter().filter(|name| !has_place(name)).try_for_each(|it| self.check_mapped(it))
+    }
+
     pub(super) async fn count(&self, keys: &DataKeys) -> Result<BTreeMap<String, Counts>> {
-        let declared = keys.names.iter().filter(|name| !has_place(name));
-        let labels: BTreeSet<_> = declared.chain(&self.node.labels).collect();
+        self.check_all_mapped(keys)?;
+        self.count_mapped().await
+    }
+
+    async fn count_mapped(&self) -> Result<BTreeMap<String, Counts>> {
         let mut tables = BTreeMap::new();
-        for label in labels {
-            self.check_mapped(label)?;
+        for label in &self.node.labels {
             let (mut pages, mut counts) = (Pages::of(label), Counts::default());
             while pages.next(&*self.db).await? {
                 pages.rows.iter().for_each(|(_, stored)| counts.see(stored));

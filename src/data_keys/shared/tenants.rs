@@ -42,6 +42,9 @@ impl<D: Database> SharedKeys<D> {
     /// Deletes the keys of a [tenant](SharedKeys::tenant), so that **none of its values opens again**, except from a
     /// backup. Returns `false` if it has none.
     ///
+    /// Values that were sealed without its handle are the cluster's, and still open. If you adopted tenants later, call
+    /// [`SharedKeys::move_to_tenants`] first.
+    ///
     /// # Errors
     ///
     /// Fails like [`SharedKeys::create_tenant`].

@@ -3,6 +3,7 @@
 mod conformance;
 mod destroying;
 mod interrupted;
+mod maintaining;
 mod mistakes;
 mod providers;
 mod races;

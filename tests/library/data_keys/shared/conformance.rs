@@ -16,6 +16,9 @@ pub(super) enum Flaw {
     OnePage,
     NoPage,
     SamePage,
+    /// It cannot scan this label.
+    NoScan(&'static str),
+    NoLabel(&'static str),
     /// It cuts or pads the values of this label.
     Width(&'static str, usize),
     PutCuts,
@@ -32,7 +35,8 @@ pub(super) fn flawed(db: &Memory, flaw: Flaw) -> Flawed {
 
 impl Database for Flawed {
     fn labels(&self) -> Vec<String> {
-        self.0.labels()
+        let is_missing = |label: &str| matches!(self.1, Flaw::NoLabel(it) if it == label);
+        self.0.labels().into_iter().filter(|label| !is_missing(label)).collect()
     }
 
     async fn get(&self, label: &str, id: &[u8]) -> DatabaseResult<Option<Vec<u8>>> {
@@ -47,6 +51,7 @@ impl Database for Flawed {
         match self.1 {
             Flaw::OnePage if after.is_some() => Ok(Vec::new()),
             Flaw::NoPage if label != RECORDS => Ok(Vec::new()),
+            Flaw::NoScan(it) | Flaw::NoLabel(it) if it == label => Err("no scan".into()),
             Flaw::SamePage => self.0.page(label, None).await,
             Flaw::PagesByOffset => {
                 let offset = after.map_or(0, |_| self.2.load(Relaxed));

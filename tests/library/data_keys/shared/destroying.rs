@@ -105,9 +105,6 @@ fn what_the_second_count_finds_holds_it_off() {
         DataKeys(nodeseal::data_keys::DataKeysError::Orphans(_))
     );
     assert_eq!(ok(keys.destroy(&[NOW, Permit::Strays, Permit::Orphans])), 1);
-
-    change_by_hand(&db, KeyChange::Declare(&["of-a-newer-node"]));
-    refused!(block_on(keys.maintain()), DataKeys(Unmapped(_)));
 }
 
 #[test]

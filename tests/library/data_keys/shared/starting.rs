@@ -35,7 +35,7 @@ fn no_keys_are_created_beside_a_sealed_row() {
 }
 
 #[test]
-fn keys_are_created_beside_old_rows_once_one_has_opened() {
+fn keys_are_created_beside_old_rows_once_some_have_opened() {
     let db = in_plaintext();
     let before = backup(&db);
     for options in [options(2), options(2).unsealed(|_, _, _| None)] {
@@ -48,6 +48,53 @@ fn keys_are_created_beside_old_rows_once_one_has_opened() {
     refused!(block_on(SharedKeys::start(db.clone(), options(2))), WrongKey);
     db.rows().remove(&at(KEYS, ""));
     assert_eq!(backup(&db), before);
+}
+
+/// A wrong key of AES-CBC leaves valid padding in one row of 256.
+#[test]
+fn a_first_start_demands_one_row_in_twenty_of_some_label() {
+    for (rows, opening, starts) in [(5000, 18, false), (101, 5, false), (100, 5, true)] {
+        let db = Memory::default();
+        (0..rows).for_each(|n| set(&db, "secrets", &n.to_string(), &[u8::from(n < opening)]));
+        (0..300).for_each(|n| set(&db, "tenants", &n.to_string(), &[0]));
+        let options = options(1).unsealed(|_, _, row| (row == [1]).then(|| row.into()));
+        let started = block_on(SharedKeys::start(db.clone(), options));
+        assert_eq!(db.rows().contains_key(&at(KEYS, "")), starts);
+        if !starts {
+            refused!(started, DataKeys(NoRowOpens));
+        }
+    }
+}
+
+#[test]
+fn sealed_rows_move_to_their_tenant_and_are_erased_with_it() {
+    let db = in_plaintext();
+    assert_eq!(ok(start(&db, migrating()).migrate(|_, _| None)).replaced, 9);
+    let (keys, before) = (start(&db, options(1)), backup(&db));
+    assert_eq!((ok(keys.move_to_tenants(tenant_of)).left, backup(&db)), (3, before));
+
+    ok(keys.create_tenant("acme"));
+    assert_eq!(ok(start(&db, migrating()).migrate(tenant_of)).replaced, 0);
+    refused!(block_on(keys.tenant("acme").get("secrets", "acme/0")), DataKeys(Foreign));
+    for moved in [3, 0] {
+        let report = ok(keys.move_to_tenants(tenant_of));
+        assert_eq!((report.replaced, report.left), (moved, 0));
+        assert_whole(&db, 1);
+    }
+    ok(keys.erase_tenant("acme"));
+    refused!(block_on(keys.get("secrets", "acme/0")), DataKeys(Foreign));
+    assert_eq!(opened(&db, &backup(&db), 1), 6);
+}
+
+#[test]
+fn a_move_lists_each_row_that_an_erasure_would_miss() {
+    let (db, keys) = filled();
+    ok(keys.create_tenant("other"));
+    ok(keys.tenant("other").put("secrets", "acme/0", b""));
+    set(&db, "secrets", "acme/1", b"plaintext");
+    set(&db, "secrets", "acme/2", &row(&db, "secrets", "0"));
+    let before = backup(&db);
+    assert_eq!((ok(keys.move_to_tenants(tenant_of)).left, backup(&db)), (3, before));
 }
 
 #[test]
