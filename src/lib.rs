@@ -122,7 +122,7 @@ pub mod upgrade;
 mod wal;
 mod wire;
 
-pub use data_keys::DataKeys;
+pub use data_keys::{DataKeys, SharedKeys};
 #[doc(hidden)]
 #[expect(deprecated, reason = "an old name")]
 pub use deprecated::Place;
