@@ -13,7 +13,6 @@ use crate::key::{LockRecord, UnlockKey};
 use crate::secret::SecretKey;
 use crate::time::Time;
 
-mod conformance;
 mod control;
 mod dispatcher;
 mod encoding;

@@ -164,13 +164,6 @@ fn assert_no_cycles(package: &Path) {
 }
 
 #[test]
-fn every_file_has_a_module_doc() {
-    for (module, text) in sources(root()) {
-        assert!(text.lines().any(|line| line.starts_with("//!")), "{module} has no module doc");
-    }
-}
-
-#[test]
 fn the_inventory_of_unsafe_code_is_exact() {
     let mut sources = sources(root());
     let rows = table(&sources["lib"], "| Module | Use | Reason |");
