@@ -1,4 +1,7 @@
-//! A deterministic state machine for a cluster's secrets, to embed in an orchestrator's own state machine.
+//! A deterministic state machine for a cluster's secrets and keys.
+//!
+//! If you have a state machine of your own, wrap it in a raft adapter's `WithKeys`, which runs this one beside it and
+//! keeps both in backups and restores.
 //!
 //! [`Cluster`] is a plain value that applies commands in the order of a replicated log ([`Cluster::apply`]). Applying
 //! uses no clock, randomness or I/O, so every replica reaches the same state and returns the same outcomes. It follows

@@ -79,6 +79,8 @@ pub use crate::error::DataKeysError;
 ///
 /// An older value of the same row opens, and so do older stored keys. Every node that unlocks the set opens all of its
 /// data. `SECURITY.md` compares this with a [`Keyring`](crate::Keyring).
+///
+#[doc = include_str!("data_keys/rules.md")]
 pub struct DataKeys {
     set: Set,
     names: Arc<Names>,

@@ -6,7 +6,7 @@
 //! | You have | Use | See it run, in the repository |
 //! |---|---|---|
 //! | a raft cluster with its own state machine | a [`Keyring`] and a [`Store`] on each node, and `WithKeys` from a raft adapter | `cargo run -p own-state-machine` |
-//! | PostgreSQL, etcd, SQLite or another database | [`data_keys::SharedKeys`], whose keys are stored beside the rows | `cargo run -p own-database -- sqlite` |
+//! | PostgreSQL, etcd, SQLite or another database | [`SharedKeys`], whose keys are stored beside the rows | `cargo run -p own-database -- sqlite` |
 //! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter | `cargo run -p nodeseal-example-minimal` |
 //!
 //! The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a page for each of these.
