@@ -146,11 +146,11 @@ impl Postgres {
     }
 
     /// Waits for locks only briefly, and then lets the writers through for as long. A transaction of the caller is thus
-    /// neither stalled nor, as a rule, made the victim of a deadlock.
-    async fn swap(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+    /// neither stalled nor, as a rule, made the victim of a deadlock. `sealed` is the form for old bytes that are sealed.
+    async fn swap(&self, write: &GuardedWrite, sealed: Old) -> DatabaseResult<usize> {
         let mut stall = FIRST_STALL.min(self.max_stall);
         for _ in 0..TRIES {
-            match self.try_swap(write, stall).await {
+            match self.try_swap(write, sealed, stall).await {
                 Err(error)
                     if error.downcast_ref().is_some_and(|it| has_code(it, &["55P03", "40P01"])) => {
                 }
@@ -164,7 +164,12 @@ impl Postgres {
         Err("open transactions kept their locks: end them, or raise Tables::max_stall, and try again".into())
     }
 
-    async fn try_swap(&self, write: &GuardedWrite, stall: Duration) -> DatabaseResult<usize> {
+    async fn try_swap(
+        &self,
+        write: &GuardedWrite,
+        sealed: Old,
+        stall: Duration,
+    ) -> DatabaseResult<usize> {
         // The second limit frees the locks of a node that hangs.
         let mut start = format!(
             "; SET LOCAL lock_timeout = {}; SET LOCAL idle_in_transaction_session_timeout = '10s'",
@@ -176,10 +181,6 @@ impl Postgres {
             // New FOR SHARE locks overtake an update that waits for a row, but they queue behind a table's lock.
             start += &format!("; LOCK TABLE {} IN EXCLUSIVE MODE", self.table(KEYS)?.name);
         }
-        let is_resealing = !write.changes_keys()
-            && write.label != RECORDS
-            && write.rows.iter().all(|row| row.new.is_some());
-        let sealed = if is_resealing { Old::BytesUnlessLocked } else { Old::Bytes };
         let mut by_kind: BTreeMap<_, (Vec<_>, Vec<_>, Vec<_>)> = BTreeMap::new();
         for RowChange { id, old, new } in &write.rows {
             let (kind, old) = match old {
@@ -256,8 +257,11 @@ impl Database for Postgres {
 
     async fn write(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
         let table = self.table(&write.label)?;
-        let changed =
-            if write.overwrites { self.put(write).await? } else { self.swap(write).await? };
+        let changed = if write.overwrites {
+            self.put(write).await?
+        } else {
+            self.swap(write, Old::Bytes).await?
+        };
         if let [RowChange { id, old: None, .. }] = &write.rows[..]
             && changed == 0
             && !table.is_insertable
@@ -270,6 +274,13 @@ impl Database for Postgres {
             .into());
         }
         Ok(changed)
+    }
+
+    async fn write_skipping_locked(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
+        if write.overwrites || write.changes_keys() {
+            return self.write(write).await;
+        }
+        self.swap(write, Old::BytesUnlessLocked).await
     }
 
     fn accepts(&self, label: &str, id: &[u8], len: usize) -> DatabaseResult<()> {

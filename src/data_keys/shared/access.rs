@@ -99,18 +99,40 @@ impl Drop for Pages<'_> {
     }
 }
 
+/// The treatment of a row that another transaction has locked.
+#[derive(Clone, Copy)]
+pub(super) enum OnLock {
+    Wait,
+    Skip,
+}
+
 /// Replaces the rows that still have their old bytes, and returns their number.
-///
-/// A database must refuse bytes that it would cut or pad. In case it does not, the shortest and the longest row are read
-/// back while the old bytes are still at hand.
 pub(super) async fn swap(
     db: &impl Database,
     guards: Vec<RowGuard>,
     label: &str,
     rows: Vec<RowChange>,
 ) -> Result<usize> {
+    swap_with(db, guards, label, rows, OnLock::Wait).await
+}
+
+/// Like [`swap`], with a choice for locked rows.
+///
+/// A database must refuse bytes that it would cut or pad. In case it does not, the shortest and the longest row are read
+/// back while the old bytes are still at hand.
+pub(super) async fn swap_with(
+    db: &impl Database,
+    guards: Vec<RowGuard>,
+    label: &str,
+    rows: Vec<RowChange>,
+    on_lock: OnLock,
+) -> Result<usize> {
     let mut write = GuardedWrite { guards, label: label.to_owned(), rows, overwrites: false };
-    let changed = db.write(&write).await.map_err(Error::Database)?;
+    let changed = match on_lock {
+        OnLock::Wait => db.write(&write).await,
+        OnLock::Skip => db.write_skipping_locked(&write).await,
+    };
+    let changed = changed.map_err(Error::Database)?;
     let len = |row: &&RowChange| row.new.as_ref().map(Vec::len);
     let mut ends = Vec::from_iter(write.rows.iter().min_by_key(len));
     ends.extend(write.rows.iter().max_by_key(len));

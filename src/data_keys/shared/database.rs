@@ -89,6 +89,15 @@ pub trait Database: Send + Sync {
     /// returns once the write was applied. After an error, the write may or may not commit.
     fn write(&self, write: &GuardedWrite) -> impl Future<Output = DatabaseResult<usize>> + Send;
 
+    /// Like [`Database::write`], for the values that [`maintain`](super::SharedKeys::maintain) re-seals. It may also skip
+    /// a row that another transaction has locked, but never a guard. By default, it calls `write`.
+    fn write_skipping_locked(
+        &self,
+        write: &GuardedWrite,
+    ) -> impl Future<Output = DatabaseResult<usize>> + Send {
+        self.write(write)
+    }
+
     /// Like [`Database::get`], for the library's own reads. Where row-level security applies, it sees what
     /// [`Database::page`] sees. By default, it calls `get`.
     fn get_unfiltered(
@@ -188,9 +197,6 @@ impl RowGuard {
 /// A row is changed only if every guard holds at the moment of the commit, and if it still has its old bytes. Otherwise
 /// it is skipped. The rows may be committed together or in several parts. If the database would not store the new bytes
 /// exactly, the write fails and leaves that row unchanged.
-///
-/// A sealed value that is to be replaced by another may also be skipped while its row is locked. That never holds for
-/// an [overwrite](GuardedWrite::overwrites), for [keys](GuardedWrite::changes_keys) or for [`RECORDS`].
 #[derive(Debug, Clone)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct GuardedWrite {

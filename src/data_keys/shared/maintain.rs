@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Instant;
 
 use super::SharedKeys;
-use super::access::Owner;
+use super::access::{OnLock, Owner};
 use super::database::Database;
 use super::disabled::WEEK;
 use super::options::DEFAULT_MAX_AGE;
@@ -57,7 +57,7 @@ impl<D: Database> SharedKeys<D> {
             let has_unreadable =
                 survey.tables.values().any(|counts| survey.unreadable(counts) != 0);
             if has_unreadable || survey.retired().next().is_some() {
-                self.pass(&mut survey, &reseal, &mut report).await?;
+                self.pass(&mut survey, &reseal, OnLock::Skip, &mut report).await?;
                 survey = self.disable_unused(survey).await?;
             }
         }

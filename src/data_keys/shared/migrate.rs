@@ -1,6 +1,7 @@
 //! The passes that give rows their owner.
 
 use super::SharedKeys;
+use super::access::OnLock;
 use super::database::Database;
 use super::maintain::open;
 use super::pass::{Plan, Row, Step};
@@ -54,7 +55,7 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// `tenant_of` is as for [`SharedKeys::migrate`]. A row for which it returns `None` stays as it is. The report lists
     /// each other row that is not its tenant's in the end: the tenant does not exist, or the row is another tenant's,
-    /// unsealed, damaged or locked. After an interruption, call it again.
+    /// unsealed or damaged. After an interruption, call it again.
     ///
     /// # Examples
     ///
@@ -100,7 +101,7 @@ impl<D: Database> SharedKeys<D> {
 
     async fn migrate_by(&self, plan: &Plan<'_>) -> Result<PassReport> {
         let mut report = PassReport::default();
-        self.pass(&mut self.survey().await?, plan, &mut report).await?;
+        self.pass(&mut self.survey().await?, plan, OnLock::Wait, &mut report).await?;
         report.duties = self.duties().await?;
         Ok(report)
     }

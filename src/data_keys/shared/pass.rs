@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::SharedKeys;
-use super::access::{Pages, swap};
+use super::access::{OnLock, Pages, swap_with};
 use super::database::{Database, RowChange};
 use super::report::PassReport;
 use super::survey::Survey;
@@ -48,6 +48,7 @@ impl<D: Database> SharedKeys<D> {
         &self,
         survey: &mut Survey,
         plan: &Plan<'_>,
+        on_lock: OnLock,
         report: &mut PassReport,
     ) -> Result<()> {
         report.total += survey.tables.values().map(|counts| counts.rows).sum::<u64>();
@@ -61,7 +62,8 @@ impl<D: Database> SharedKeys<D> {
                 for group in pages.rows.chunks(GROUP) {
                     self.prepare(survey, plan, label, group, &mut work);
                 }
-                if round < ROUNDS && !self.commit(survey, label, &mut work, report).await? {
+                if round < ROUNDS && !self.commit(survey, label, &mut work, on_lock, report).await?
+                {
                     pages.rewind();
                     round += 1;
                     continue;
@@ -130,12 +132,14 @@ impl<D: Database> SharedKeys<D> {
         survey: &mut Survey,
         label: &str,
         work: &mut Work,
+        on_lock: OnLock,
         report: &mut PassReport,
     ) -> Result<bool> {
         let (mut is_raced, mut is_outdated) = (false, false);
         for (owner, rows) in core::mem::take(&mut work.by_owner) {
             let (owner, count) = (&survey.owners[owner], rows.len());
-            let replaced = swap(&*self.db, survey.parent().guards(owner), label, rows).await?;
+            let replaced =
+                swap_with(&*self.db, survey.parent().guards(owner), label, rows, on_lock).await?;
             report.replaced += wide(replaced);
             if replaced < count {
                 is_raced = true;

@@ -6,7 +6,7 @@ use std::time::Instant;
 use sha2::{Digest, Sha256};
 
 use super::SharedKeys;
-use super::access::{Owner, swap};
+use super::access::{OnLock, Owner, swap};
 use super::database::{Database, KEYS, RECORDS, RowChange};
 use super::node::OnRestore;
 use super::options::Permit;
@@ -253,6 +253,6 @@ impl<D: Database> SharedKeys<D> {
             let tenant = Owner { label: label.to_owned(), id: id.to_owned(), keys };
             survey.parent().changed(&tenant, KeyChange::Rotate).map(Step::Store)
         };
-        self.pass(survey, &plan, report).await
+        self.pass(survey, &plan, OnLock::Wait, report).await
     }
 }

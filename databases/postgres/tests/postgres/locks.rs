@@ -1,10 +1,17 @@
 //! Key changes among the caller's transactions.
 
 use nodeseal::data_keys::DatabaseDuty;
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::*;
+
+async fn until_blocked<T>(site: &Site, task: &JoinHandle<T>) {
+    while site.psql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "0" {
+        assert!(!task.is_finished());
+        sleep(Duration::from_millis(50)).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn key_changes_get_past_transactions_that_always_overlap() {
@@ -98,7 +105,7 @@ async fn a_locked_row_is_listed_and_holds_up_no_other() {
 }
 
 #[tokio::test]
-async fn locked_keys_and_records_are_not_skipped() {
+async fn locked_keys_guards_and_records_are_not_skipped() {
     let (site, keys) = Site::with_rows(1).await;
     keys.create_tenant("acme").await.unwrap();
     let hasty = start(&site.pool, tables().max_stall(Duration::from_millis(5))).await.unwrap();
@@ -109,6 +116,8 @@ async fn locked_keys_and_records_are_not_skipped() {
         assert!(matches!(hasty.maintain().await, Err(Error::Database(_))), "{table}");
         busy.commit().await.unwrap();
         assert_eq!(keys.maintain().await.unwrap().left, 0);
+        // So that the next round gets as far as a value's guard.
+        keys.erase_tenant("acme").await.unwrap();
     }
 }
 
@@ -119,11 +128,22 @@ async fn a_put_repeats_itself_after_a_serialization_failure() {
     let keys = start(&connect(&site.server.url(), 100).await, tables()).await.unwrap();
     let other = site.pool.begin_with("BEGIN; UPDATE secrets SET value = ''").await.unwrap();
     let put = tokio::spawn(async move { keys.put("secrets", "1", b"1").await });
-    while site.psql("SELECT count(*) FROM pg_locks WHERE NOT granted") == "0" {
-        assert!(!put.is_finished());
-        sleep(Duration::from_millis(50)).await;
-    }
+    until_blocked(&site, &put).await;
     other.commit().await.unwrap();
     put.await.unwrap().unwrap();
     assert_eq!(site.whole_rows(1).await, 1);
+}
+
+/// Its caller may restart next, and so discard the last copy of that row's DEK.
+#[tokio::test]
+async fn a_repair_waits_for_a_locked_row() {
+    let (site, keys) = Site::with_rows(3).await;
+    site.run("CREATE TABLE old AS TABLE nodeseal_keys").await;
+    renew(&keys).await;
+    site.run("UPDATE nodeseal_keys SET value = (SELECT value FROM old)").await;
+    let busy = site.pool.begin_with("BEGIN; SELECT FROM secrets LIMIT 1 FOR UPDATE").await.unwrap();
+    let repair = tokio::spawn(async move { keys.repair(&[]).await.unwrap().replaced });
+    until_blocked(&site, &repair).await;
+    busy.commit().await.unwrap();
+    assert_eq!((repair.await.unwrap(), site.whole_rows(1).await), (3, 3));
 }
