@@ -168,15 +168,17 @@ impl<D: Database> SharedKeys<D> {
         provider: Arc<dyn Provider>,
         within: Duration,
     ) -> Result<()> {
-        let name = name.to_owned();
-        self.node.edit_unlockers(|unlockers| {
-            if unlockers.providers.iter().any(|(known, ..)| *known == name) {
-                unlockers.providers.insert(0, (name.clone(), Arc::clone(&provider), within));
-            }
-        });
+        let (name, node) = (name.to_owned(), Arc::clone(&self.node));
         self.change_on_thread(move |keys| {
             let changed = keys.set_provider(&keys.stored, &name, &provider, within);
-            changed.map_err(|error| provider_failed(&name, error))
+            let changed = changed.map_err(|error| provider_failed(&name, error))?;
+            // Not before it has answered: the status asks only the newest provider of a name.
+            node.edit_unlockers(|unlockers| {
+                if unlockers.providers.iter().any(|(known, ..)| *known == name) {
+                    unlockers.providers.insert(0, (name, provider, within));
+                }
+            });
+            Ok(changed)
         })
         .await
     }
@@ -254,7 +256,8 @@ impl<D: Database> SharedKeys<D> {
     /// [`DataKeysError::Restored`], it lists the slots that came back. [`SharedKeys::accept_restore`] has an example.
     ///
     /// It also asks each of [this node's providers](super::StartOptions::provider) whether its slot is
-    /// [stale](DataKeysStatus::stale), and waits up to five seconds for the answer. Without one, the slot is not listed.
+    /// [stale](DataKeysStatus::stale), and waits up to five seconds. A provider that does not answer adds nothing to
+    /// the list, so an empty list does not prove that its old key can be deleted.
     ///
     /// # Errors
     ///

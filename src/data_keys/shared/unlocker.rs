@@ -70,7 +70,7 @@ impl Unlockers {
         }
         let (stored, mut kept) = (Stored::parse(stored, cluster)?, lock(&self.answer));
         match kept.as_ref().map(|answer| DataKeys::load(&stored, answer.with())) {
-            None | Some(Err(Error::WrongKey)) => *kept = None,
+            None | Some(Err(Error::WrongKey)) => {}
             Some(unlocked) => return Ok((unlocked?, None)),
         }
         let mut failure = Error::WrongKey;

@@ -76,6 +76,19 @@ fn key_changes_during_an_outage_stop_no_running_node() {
 }
 
 #[test]
+fn an_answer_outlasts_a_mistaken_restore() {
+    let (db, keys) = filled();
+    let (before, service) = (backup(&db), enroll(&keys));
+    let (node, right) = (start(&db, by(&service)), backup(&db));
+    *db.rows() = before;
+    refused!(put(&node), DataKeys(Restored));
+    *db.rows() = right;
+    service.is_down.store(true, Relaxed);
+    ok(keys.change(KeyChange::Rotate));
+    put(&node).unwrap();
+}
+
+#[test]
 fn a_wrong_answer_is_not_kept() {
     let (db, keys) = filled();
     let service = enroll(&keys);
@@ -139,6 +152,8 @@ fn the_status_shows_a_stale_slot_until_the_operator_renews_it() {
     service.newest.store(1, Relaxed);
     assert_eq!(stale(), ["kms"]);
     retire(&node);
+    let unreachable = Arc::new(Service { is_down: true.into(), ..Service::default() });
+    refused!(block_on(node.set_provider("kms", unreachable, WITHIN)), DataKeys(Provider(_)));
     assert_eq!(stale(), ["kms"]);
 
     ok(node.set_provider("kms", service.clone(), WITHIN));
