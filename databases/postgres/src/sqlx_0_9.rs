@@ -161,7 +161,8 @@ impl Postgres {
             self.pool.execute(AssertSqlSafe(sleep)).await?;
             stall = self.max_stall.min(stall * 2);
         }
-        Err("open transactions kept their locks: end them, or raise Tables::max_stall, and try again".into())
+        let name = &self.table(&write.label)?.name;
+        Err(format!("open transactions kept locks that a write to {name} needs: end them, or raise Tables::max_stall, and try again").into())
     }
 
     async fn try_swap(
@@ -268,7 +269,7 @@ impl Database for Postgres {
             && self.row(&write.label, id, write.overwrites).await?.is_none()
         {
             return Err(format!(
-                "a new row of {} needs more columns: insert it yourself",
+                "a new row of {} needs more columns: insert it yourself, with seal_in",
                 table.name
             )
             .into());
