@@ -169,14 +169,18 @@ impl<D: Database> SharedKeys<D> {
         within: Duration,
     ) -> Result<()> {
         let (name, node) = (name.to_owned(), Arc::clone(&self.node));
+        // Another node may have set it already, so it may be needed to unlock.
+        node.edit_unlockers(|unlockers| {
+            if unlockers.providers.iter().any(|(known, ..)| *known == name) {
+                unlockers.providers.push((name.clone(), Arc::clone(&provider), within));
+            }
+        });
         self.change_on_thread(move |keys| {
             let changed = keys.set_provider(&keys.stored, &name, &provider, within);
             let changed = changed.map_err(|error| provider_failed(&name, error))?;
-            // Not before it has answered: the status asks only the newest provider of a name.
-            node.edit_unlockers(|unlockers| {
-                if unlockers.providers.iter().any(|(known, ..)| *known == name) {
-                    unlockers.providers.insert(0, (name, provider, within));
-                }
+            // It comes first only once it has answered, because the status asks no other of its name.
+            node.edit_unlockers(|it| {
+                it.providers.sort_by_key(|it| !(Arc::ptr_eq(&it.1, &provider) && it.2 == within))
             });
             Ok(changed)
         })

@@ -104,7 +104,7 @@ fn a_wrong_answer_is_not_kept() {
 #[test]
 fn a_restart_does_not_forget_a_dropped_provider_or_passphrase() {
     let phrase = Passphrase::new(b"correct horse"[..].into()).unwrap();
-    let setters: [&dyn Fn(&SharedKeys<Memory>); 2] = [&|keys| drop(enroll(keys)), &|keys| {
+    let setters: [&dyn Fn(&_); 2] = [&|keys| drop(enroll(keys)), &|keys: &SharedKeys<_>| {
         ok(keys.change(KeyChange::SetPassphrase(&phrase, Costs::FLOOR)));
     }];
     for set_slot in setters {

@@ -203,6 +203,10 @@ fn a_node_replaces_its_own_provider() {
     let node = start(&db, StartOptions::new("prod").provider("kms", Arc::new(Token(7)), WITHIN));
     ok(node.set_provider("kms", Arc::new(Token(8)), WITHIN));
     put(&node).unwrap();
+
+    // Also if another node was first, so that only the new one unlocks.
+    ok(keys.set_provider("kms", Arc::new(Token(9)), WITHIN));
+    ok(node.set_provider("kms", Arc::new(Token(9)), WITHIN));
 }
 
 #[test]
