@@ -63,9 +63,9 @@ impl StartOptions {
     /// Adds the provider that was [set](super::SharedKeys::set_provider) under this name. It is asked if no key opens,
     /// and must answer `within` this time.
     ///
-    /// The node keeps the answer in guarded memory until the slot is replaced, so it follows key changes during the
-    /// provider's outage. To cut off a running node that has no other way to unlock, revoke its access and then call
-    /// `set_provider` on another.
+    /// The node keeps the last answer in guarded memory. That opens the keys until the slot is replaced, so the node
+    /// follows key changes during the provider's outage. To cut off a running node that has no other way to unlock,
+    /// revoke its access and then call `set_provider` on another.
     pub fn provider(mut self, name: &str, provider: Arc<dyn Provider>, within: Duration) -> Self {
         self.unlockers.providers.push((name.to_owned(), provider, within));
         self
