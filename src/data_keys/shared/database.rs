@@ -90,7 +90,22 @@ pub trait Database: Send + Sync {
     fn write(&self, write: &GuardedWrite) -> impl Future<Output = DatabaseResult<usize>> + Send;
 
     /// Like [`Database::write`], for the values that [`maintain`](super::SharedKeys::maintain) re-seals. It may also skip
-    /// a row that another transaction has locked, but never a guard. By default, it calls `write`.
+    /// a row that another transaction has locked, but never a guard. By default, it calls `write`, so a type that wraps
+    /// another database should forward it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::data_keys::{Database, DatabaseResult, GuardedWrite};
+    /// # async fn example(db: &impl Database, write: &GuardedWrite) -> DatabaseResult<()> {
+    /// let changed = db.write_skipping_locked(write).await?;
+    /// println!("{} rows are left for the next pass", write.rows.len() - changed);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Database::write`].
     fn write_skipping_locked(
         &self,
         write: &GuardedWrite,

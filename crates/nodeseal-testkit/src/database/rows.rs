@@ -106,15 +106,21 @@ pub(super) fn guards(subject: &impl Subject) {
     let rows = [(KEYS, &[][..], &stored), (TENANTS, &id, &tenant)];
     rows.iter().for_each(|(label, id, bytes)| other.set(label, id, Some(bytes)));
     let guards = rows.map(|(label, id, bytes)| RowGuard::new(label, id, bytes));
-    let writes = |overwrites: bool| {
+    let writes = |(overwrites, skips): (bool, bool)| {
         let (old, new) = (db.get(SECRETS, &id), keys.seal(SECRETS, &id, b"value").unwrap());
         let rows = vec![change(&id, old.as_deref().filter(|_| !overwrites), Some(&new))];
         let write =
             GuardedWrite { guards: guards.to_vec(), overwrites, ..unguarded(SECRETS, rows) };
-        let is_written = db.write(&write) == 1;
+        let changed = if skips {
+            subject.block_on(db.1.write_skipping_locked(&write)).unwrap()
+        } else {
+            db.write(&write)
+        };
+        let is_written = changed == 1;
         assert_eq!(db.get(SECRETS, &id), if is_written { Some(new) } else { old });
         is_written
     };
+    let each_write = || [(true, false), (false, false), (false, true)].map(writes);
     for (label, id, bytes) in rows {
         // After a restore, other keys may have the same generation.
         let differing = [1, 255].map(|step| {
@@ -124,9 +130,9 @@ pub(super) fn guards(subject: &impl Subject) {
         });
         for changed in [Some(&differing[0][..]), Some(&differing[1]), None] {
             other.set(label, id, changed);
-            assert!(!writes(true) && !writes(false), "a write ignored the guard of {label}");
+            assert_eq!(each_write(), [false; 3], "a write ignored the guard of {label}");
             other.set(label, id, Some(bytes));
-            assert!(writes(true) && writes(false), "a write failed although its guards hold");
+            assert_eq!(each_write(), [true; 3], "a write failed although its guards hold");
         }
     }
 }
