@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nodeseal::seal::{Era, LogId, RECORD_OVERHEAD};
+use nodeseal::secret::SecretBytes;
 use nodeseal::store::{Change, Options, RotationStep};
 use nodeseal::swarm;
 use nodeseal::{
@@ -74,7 +75,10 @@ fn native(dir: &Path) -> Result<()> {
     fact!(matches!(failed.error, Error::WrongKey), "reopened locked; a wrong key is refused");
     let keyring = failed.locked.unlock(&unlock_key)?;
     let store = Store::open(&raft, &keyring, Options::new("raft"))?;
-    fact!(read(&store)? == texts, "unlocked; {ENTRIES} entries opened");
+    fact!(
+        read(&store)?.iter().map(SecretBytes::expose).eq(texts.iter().map(String::as_bytes)),
+        "unlocked; {ENTRIES} entries opened"
+    );
     drop(store);
 
     println!("An attacker with access to the disk");
@@ -143,15 +147,15 @@ fn native(dir: &Path) -> Result<()> {
 /// Shows that records are bound to their position even without the store's checks.
 fn moved(keyring: &Keyring) -> Result<()> {
     let (log, term) = (keyring.keyspace("records")?.log(), Era::term(1));
-    let mut seventh = [&[0; RECORD_OVERHEAD], PAYLOAD.as_bytes()].concat();
-    let mut eighth = seventh.clone();
-    log.seal_in_place(LogId::new(7, term), term, &mut seventh)?.durable();
-    log.seal_in_place(LogId::new(8, term), term, &mut eighth)?.durable();
-    let moved = log.open_in_place(LogId::new(9, term), term, &mut seventh);
+    let mut seventh = SecretBytes::from([&[0; RECORD_OVERHEAD], PAYLOAD.as_bytes()].concat());
+    let mut eighth = SecretBytes::from(seventh.expose());
+    log.seal_in_place(LogId::new(7, term), term, seventh.expose_mut())?.durable();
+    log.seal_in_place(LogId::new(8, term), term, eighth.expose_mut())?.durable();
+    let moved = log.open_in_place(LogId::new(9, term), term, seventh.expose_mut());
     fact!(matches!(moved, Err(Error::Unauthentic)), "a record moved to another index is refused");
-    let replaced = log.open_in_place(LogId::new(7, term), term, &mut eighth);
+    let replaced = log.open_in_place(LogId::new(7, term), term, eighth.expose_mut());
     fact!(matches!(replaced, Err(Error::Unauthentic)), "a record swapped for another is refused");
-    let opened = log.open_in_place(LogId::new(7, term), term, &mut seventh)?;
+    let opened = log.open_in_place(LogId::new(7, term), term, seventh.expose_mut())?;
     fact!(*opened == *PAYLOAD.as_bytes(), "the record opens at its own index");
     drop(log);
     fact!(keyring.forget("records")?, "the unused keyspace is removed");
@@ -213,10 +217,10 @@ fn entries(first: usize, term: u64, texts: &[impl AsRef<str>]) -> Result<Change>
     Ok(change)
 }
 
-fn read(store: &Store) -> Result<Vec<String>> {
+fn read(store: &Store) -> Result<Vec<SecretBytes>> {
     let mut texts = Vec::new();
     store.read(.., |_, entry| {
-        texts.push(String::from_utf8_lossy(entry).into_owned());
+        texts.push(SecretBytes::from(entry));
         Ok::<(), Error>(())
     })?;
     Ok(texts)

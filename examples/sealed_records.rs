@@ -3,6 +3,7 @@
 //! `cargo run --example sealed_records`
 
 use nodeseal::seal::{Era, LogId};
+use nodeseal::secret::SecretBytes;
 use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -34,8 +35,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The next start.
     let keyring = Keyring::unlock(dir.path(), &me, &unlock_key)?;
     let log = keyring.existing_keyspace("raft")?.log();
-    let mut second = stored[1].clone();
-    assert_eq!(log.open_in_place(LogId::new(2, term), term, &mut second)?, b"create service web");
+    let mut second = SecretBytes::from(&stored[1][..]); // wipes the plaintext when it is dropped
+    assert_eq!(
+        log.open_in_place(LogId::new(2, term), term, second.expose_mut())?,
+        b"create service web"
+    );
 
     // One write rewraps the key file for a new unlock key, and adds a new DEK for later entries. The log
     // is not touched.

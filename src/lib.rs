@@ -60,7 +60,7 @@
 //! - `swarm`: the `swarm` module, which reads and modifies the state of a Docker Swarm manager.
 //! - `bytes`: `bytes::BufMut` for entries and secrets.
 //! - `serde`: `Serialize` for types without secrets, and `Deserialize` for an unlock key. Replicated types serialize as
-//!   their own encoding.
+//!   their own encoding, and `secret::exposed` serializes a secret field.
 //! - `tracing`: a sink that sends audit events to a `tracing` subscriber.
 //! - `upgrade`: the `upgrade` module, which converts what the first release stored.
 //!

@@ -22,6 +22,49 @@
 //! Memory is guarded on Linux. [`protection`] reports what the system grants, and [`require_protection`] makes it
 //! mandatory.
 //!
+//! # With other crates
+//!
+//! All three implement `subtle`'s `ConstantTimeEq` and `zeroize`'s `ZeroizeOnDrop`. So does
+//! [`UnlockKey`](crate::UnlockKey), and the other keys, shares and passphrases implement `ZeroizeOnDrop`. Types that
+//! share their secrets, such as a keyring or a card, do not: the last handle wipes those. [`SecretBytes`] also fits
+//! into `Zeroizing` and `SecretBox`:
+//!
+//! ```
+//! use nodeseal::secret::{ExposeSecret, SecretBytes};
+//! use secrecy::SecretBox;
+//! use subtle::ConstantTimeEq;
+//!
+//! let typed = SecretBytes::from(String::from("hunter2")); // takes the string's memory, without a copy
+//! let stored = SecretBox::new(Box::new(SecretBytes::from(b"hunter2".to_vec())));
+//! assert!(bool::from(stored.expose_secret().ct_eq(&typed)));
+//! ```
+//!
+//! Where a value must be `Clone`, share the handle in an `Arc`. A command line's parser is such a place. Give it the
+//! name of a file, because other users can read a process's arguments:
+//!
+//! ```
+//! use std::sync::Arc;
+//!
+//! use nodeseal::UnlockKey;
+//! use nodeseal::secret::SecretBytes;
+//!
+//! fn read_key(path: &str) -> std::io::Result<Arc<UnlockKey>> {
+//!     let saved = SecretBytes::from(std::fs::read(path)?);
+//!     Ok(Arc::new(UnlockKey::from_saved(saved.expose())?))
+//! }
+//!
+//! # let (file, saved) = (tempfile::NamedTempFile::new()?, UnlockKey::generate()?);
+//! # std::fs::write(&file, saved.to_text())?;
+//! # let arguments = ["node", "--unlock-key-file", file.path().to_str().unwrap()];
+//! let option = clap::Arg::new("key").long("unlock-key-file").value_parser(read_key);
+//! let matches = clap::Command::new("node").arg(option).try_get_matches_from(arguments)?;
+//! let key: Option<&Arc<UnlockKey>> = matches.get_one("key");
+//! # assert!(key.unwrap().ct_eq(&saved));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! With the `serde` feature, the module `exposed` puts a secret into a command of your state machine.
+//!
 //! # Forks
 //!
 //! A forked child has zeros where its parent has guarded keys, and never uses them. Calls that seal, open, wrap or
@@ -38,6 +81,8 @@
 //! - the caller's own buffers.
 
 mod bytes;
+#[cfg(feature = "serde")]
+pub mod exposed;
 mod guarded;
 mod key;
 #[cfg_attr(not(target_os = "linux"), path = "secret/unguarded.rs")]

@@ -8,9 +8,6 @@
 //!
 //! The encoding is canonical: decoding and re-encoding yields the same bytes.
 
-#[cfg(feature = "serde")]
-pub(crate) mod serialize;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -72,6 +72,8 @@ impl ExposeSecret<[u8]> for AuditKey {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for AuditKey {}
+
 impl fmt::Debug for AuditKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("AuditKey(..)")

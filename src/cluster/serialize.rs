@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Cluster, Command, Outcome};
 use crate::secret::SecretBytes;
-use crate::wire::serialize::bytes;
+use crate::secret::exposed::bytes;
 
 macro_rules! as_bytes {
     ($($name:ident $expose:expr;)*) => {$(

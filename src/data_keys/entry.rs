@@ -86,6 +86,8 @@ impl Entries {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for Entries {}
+
 impl fmt::Debug for Entries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Entries").field("len", &self.spans.len()).finish_non_exhaustive()

@@ -33,8 +33,9 @@ impl DataKeys {
     /// let backup = (stored, sent);
     ///
     /// let keys = DataKeys::unlock(&backup.0, "prod", &unlock_key)?;
-    /// let state = keys.open_stream("state@m2", &backup.1[..], |input| std::io::read_to_string(input))?;
-    /// assert_eq!(state, "the whole state");
+    /// let mut state = nodeseal::secret::SecretBytes::new();
+    /// keys.open_stream("state@m2", &backup.1[..], |input| std::io::copy(input, &mut state))?;
+    /// assert_eq!(state.expose(), b"the whole state");
     /// # Ok::<(), nodeseal::Error>(())
     /// ```
     ///

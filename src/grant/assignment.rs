@@ -75,6 +75,8 @@ pub struct Assignment {
     pub changes: Vec<AssignmentChange>,
 }
 
+impl zeroize::ZeroizeOnDrop for Assignment {}
+
 record!(Assignment { node, scope, position, changes });
 
 /// The starting point of an [`Assignment`]'s changes.
@@ -127,6 +129,8 @@ pub enum AssignmentChange {
         version: u64,
     },
 }
+
+impl zeroize::ZeroizeOnDrop for AssignmentChange {}
 
 choice!(AssignmentChange {
     0 => Secret { secret, version, payload },

@@ -95,6 +95,8 @@ impl ExposeSecret<[u8]> for NodeKey {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for NodeKey {}
+
 impl fmt::Debug for NodeKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("NodeKey(..)")

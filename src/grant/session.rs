@@ -157,6 +157,8 @@ impl Outbox {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for Outbox {}
+
 impl fmt::Debug for Outbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outbox")
@@ -236,6 +238,8 @@ impl Inbox {
         }
     }
 }
+
+impl zeroize::ZeroizeOnDrop for Inbox {}
 
 impl fmt::Debug for Inbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -49,6 +49,6 @@ pub fn serialize<T: Borrow<LockRecord>, S: Serializer>(
 pub fn deserialize<'de, T: From<LockRecord>, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
-    let bytes = crate::wire::serialize::bytes(deserializer)?;
+    let bytes = crate::secret::exposed::bytes(deserializer)?;
     LockRecord::decode(bytes.expose()).map(T::from).map_err(D::Error::custom)
 }

@@ -108,6 +108,8 @@ fn stretch(form: &GuardedBytes, salt: &[u8; 16], costs: Costs) -> Result<SecretK
     argon2id::derive(form.expose(), salt, costs)
 }
 
+impl zeroize::ZeroizeOnDrop for Passphrase {}
+
 impl fmt::Debug for Passphrase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Passphrase(..)")

@@ -112,6 +112,8 @@ impl RecoveryKey {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for RecoveryKey {}
+
 impl fmt::Debug for RecoveryKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("RecoveryKey(..)")

@@ -3,6 +3,7 @@
 use core::fmt;
 
 use base64ct::{Base64Unpadded, Encoding};
+use subtle::{Choice, ConstantTimeEq};
 use zeroize::Zeroizing;
 
 use crate::crypto::random;
@@ -150,6 +151,15 @@ impl ExposeSecret<[u8; KEY_LEN]> for UnlockKey {
         self.0.expose()
     }
 }
+
+/// The method [`UnlockKey::ct_eq`] hides this one, so call it as `ConstantTimeEq::ct_eq(&a, &b)`.
+impl ConstantTimeEq for UnlockKey {
+    fn ct_eq(&self, other: &Self) -> Choice {
+        self.expose_secret().ct_eq(other.expose_secret())
+    }
+}
+
+impl zeroize::ZeroizeOnDrop for UnlockKey {}
 
 impl fmt::Debug for UnlockKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -76,6 +76,8 @@ impl Protector {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for Protector {}
+
 impl fmt::Debug for Protector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Protector")

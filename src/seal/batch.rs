@@ -178,6 +178,8 @@ impl fmt::Debug for Plaintext<'_> {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for Batch<'_> {}
+
 impl fmt::Debug for Batch<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Batch").field("records", &self.records.len()).finish_non_exhaustive()

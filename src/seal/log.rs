@@ -26,6 +26,7 @@ use crate::secret::KEY_LEN;
 /// ```
 /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 /// use nodeseal::seal::{Era, LogId};
+/// use nodeseal::secret::SecretBytes;
 ///
 /// # let dir = tempfile::tempdir()?;
 /// # let me = Identity::new("prod", "m1")?;
@@ -37,10 +38,11 @@ use crate::secret::KEY_LEN;
 /// batch.push(LogId::new(1, term), |out| out.extend_from_slice(b"first"))?;
 /// batch.push(LogId::new(2, term), |out| out.extend_from_slice(b"second"))?;
 /// let sealed = batch.seal()?;
-/// let mut stored: Vec<Vec<u8>> = sealed.records().map(|record| record.bytes.to_vec()).collect();
+/// let stored: Vec<Vec<u8>> = sealed.records().map(|record| record.bytes.to_vec()).collect();
 /// sealed.durable(); // once they are on disk
 ///
-/// assert_eq!(log.open_in_place(LogId::new(2, term), term, &mut stored[1])?, b"second");
+/// let mut second = SecretBytes::from(&stored[1][..]); // wipes the plaintext when it is dropped
+/// assert_eq!(log.open_in_place(LogId::new(2, term), term, second.expose_mut())?, b"second");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]

@@ -113,6 +113,7 @@ impl fmt::Debug for StreamInfo {
 /// # use nodeseal::{Identity, Keyring, Protector, UnlockKey};
 /// # use std::io::{Cursor, Read, Seek, Write};
 /// use nodeseal::seal::{Era, LogId};
+/// use nodeseal::secret::SecretBytes;
 ///
 /// # let dir = tempfile::tempdir()?;
 /// # let me = Identity::new("prod", "m1")?;
@@ -128,9 +129,9 @@ impl fmt::Debug for StreamInfo {
 /// let mut reader = streams.open("snapshot", file)?;
 /// reader.verify()?; // before anything of it is installed
 /// assert_eq!(reader.info().at.index, 42);
-/// let mut state = String::new();
-/// reader.read_to_string(&mut state)?;
-/// assert_eq!(state, "the whole state");
+/// let mut state = SecretBytes::from(vec![0; reader.info().len.try_into()?]);
+/// reader.read_exact(state.expose_mut())?;
+/// assert_eq!(state.expose(), b"the whole state");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone)]
@@ -215,9 +216,9 @@ impl Streams {
     /// let old = Cursor::new(old.into_inner());
     /// let (new, sealed) = streams.rewrite("backup", old, Cursor::new(Vec::new()))?;
     /// sealed.durable(); // once the new file has durably replaced the old one
-    /// # let mut state = String::new();
-    /// # streams.open("backup", Cursor::new(new.into_inner()))?.read_to_string(&mut state)?;
-    /// # assert_eq!(state, "the whole state");
+    /// # let mut state = nodeseal::secret::SecretBytes::from(vec![0; 15]);
+    /// # streams.open("backup", Cursor::new(new.into_inner()))?.read_exact(state.expose_mut())?;
+    /// # assert_eq!(state.expose(), b"the whole state");
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///

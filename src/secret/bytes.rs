@@ -5,7 +5,8 @@ use core::mem::MaybeUninit;
 use std::io;
 
 use secrecy::ExposeSecret;
-use zeroize::optimization_barrier;
+use subtle::{Choice, ConstantTimeEq};
+use zeroize::{Zeroize, optimization_barrier};
 
 /// Secret bytes of any length in memory that is wiped when it grows, shrinks or is dropped.
 ///
@@ -145,8 +146,29 @@ impl From<&[u8]> for SecretBytes {
     }
 }
 
+/// Takes the vector's memory. Copies that it left behind while it grew are not wiped.
+impl From<Vec<u8>> for SecretBytes {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(bytes)
+    }
+}
+
+/// Takes the string's memory. Copies that it left behind while it grew are not wiped.
+impl From<String> for SecretBytes {
+    fn from(text: String) -> Self {
+        Self(text.into_bytes())
+    }
+}
+
 impl Drop for SecretBytes {
     fn drop(&mut self) {
+        self.zeroize();
+    }
+}
+
+/// Wipes all of the memory, and leaves the buffer empty.
+impl Zeroize for SecretBytes {
+    fn zeroize(&mut self) {
         // Like `wipe`, and beyond the length too.
         self.0.clear();
         let all = self.0.spare_capacity_mut();
@@ -171,6 +193,15 @@ impl ExposeSecret<[u8]> for SecretBytes {
         self.expose()
     }
 }
+
+/// The time depends on the lengths, but not on the contents.
+impl ConstantTimeEq for SecretBytes {
+    fn ct_eq(&self, other: &Self) -> Choice {
+        self.expose_secret().ct_eq(other.expose_secret())
+    }
+}
+
+impl zeroize::ZeroizeOnDrop for SecretBytes {}
 
 impl fmt::Debug for SecretBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

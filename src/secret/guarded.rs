@@ -3,6 +3,7 @@
 use core::fmt;
 
 use secrecy::ExposeSecret;
+use subtle::{Choice, ConstantTimeEq};
 
 use super::SecretBytes;
 use super::memory::Pages;
@@ -119,6 +120,15 @@ impl ExposeSecret<[u8]> for GuardedBytes {
         self.expose()
     }
 }
+
+/// The time depends on the lengths, but not on the contents.
+impl ConstantTimeEq for GuardedBytes {
+    fn ct_eq(&self, other: &Self) -> Choice {
+        self.expose_secret().ct_eq(other.expose_secret())
+    }
+}
+
+impl zeroize::ZeroizeOnDrop for GuardedBytes {}
 
 impl fmt::Debug for GuardedBytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -3,7 +3,7 @@
 use core::fmt;
 
 use secrecy::{ExposeSecret, ExposeSecretMut, SecretBox};
-use subtle::ConstantTimeEq;
+use subtle::{Choice, ConstantTimeEq};
 
 use super::memory::KeyCell;
 use super::report::{KEYS_AT_RISK, ORDINARY};
@@ -138,6 +138,15 @@ impl ExposeSecret<[u8; KEY_LEN]> for SecretKey {
         self.expose()
     }
 }
+
+/// The method [`SecretKey::ct_eq`] hides this one, so call it as `ConstantTimeEq::ct_eq(&a, &b)`.
+impl ConstantTimeEq for SecretKey {
+    fn ct_eq(&self, other: &Self) -> Choice {
+        self.expose_secret().ct_eq(other.expose_secret())
+    }
+}
+
+impl zeroize::ZeroizeOnDrop for SecretKey {}
 
 impl fmt::Debug for SecretKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -438,6 +438,8 @@ fn before(from: u64, state: &LogState, index: &Index) -> Result<LogId> {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for Change {}
+
 impl fmt::Debug for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Change")

@@ -60,6 +60,8 @@ pub struct Directory {
     key: Option<UnlockKey>,
 }
 
+impl zeroize::ZeroizeOnDrop for Directory {}
+
 impl Directory {
     /// Opens a manager's directory, checking only its layout.
     ///

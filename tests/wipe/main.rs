@@ -8,6 +8,7 @@ mod by_hand;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod data_keys;
+mod handles;
 mod keys;
 mod payloads;
 mod saved;

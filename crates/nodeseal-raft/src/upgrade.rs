@@ -56,9 +56,9 @@ pub trait Replay<D> {
 /// ```
 /// use nodeseal_raft::upgrade::{ClusterReplay, Replay};
 ///
-/// let mut state = Vec::new();
+/// let mut state = nodeseal::secret::SecretBytes::new();
 /// ClusterReplay::new(None).save(&mut state)?;
-/// assert_eq!(nodeseal::cluster::Cluster::decode(&state)?.applied(), 0);
+/// assert_eq!(nodeseal::cluster::Cluster::decode(state.expose())?.applied(), 0);
 /// # Ok::<(), nodeseal::Error>(())
 /// ```
 #[derive(Debug)]

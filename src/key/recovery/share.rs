@@ -145,6 +145,8 @@ fn set(key: &SecretKey, random: [u8; 8]) -> [u8; SET_LEN] {
     set
 }
 
+impl zeroize::ZeroizeOnDrop for RecoveryShare {}
+
 impl fmt::Debug for RecoveryShare {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RecoveryShare").field("number", &self.number).finish_non_exhaustive()

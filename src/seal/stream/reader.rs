@@ -295,6 +295,8 @@ impl<R: Read + Seek> Seek for StreamReader<R> {
     }
 }
 
+impl<R> zeroize::ZeroizeOnDrop for StreamReader<R> {}
+
 impl<R> fmt::Debug for StreamReader<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StreamReader").field("info", &self.header.info).finish_non_exhaustive()

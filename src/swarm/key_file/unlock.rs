@@ -201,6 +201,8 @@ const fn fault_of(slot: DekSlot, fault: Fault) -> &'static str {
     }
 }
 
+impl zeroize::ZeroizeOnDrop for NodeKeys {}
+
 impl fmt::Debug for NodeKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("NodeKeys(..)")

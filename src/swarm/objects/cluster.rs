@@ -63,6 +63,8 @@ pub struct ClusterUnlockKey {
     pub key: UnlockKey,
 }
 
+impl zeroize::ZeroizeOnDrop for ClusterUnlockKey {}
+
 impl SwarmCluster {
     /// Returns the key that unlocks the cluster's managers, or `None` if autolock is off.
     #[must_use]

@@ -17,6 +17,8 @@ pub struct Secret {
     pub payload: SecretBytes,
 }
 
+impl zeroize::ZeroizeOnDrop for Secret {}
+
 /// The public fields of a secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]

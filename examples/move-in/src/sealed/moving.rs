@@ -2,9 +2,10 @@
 #![allow(clippy::disallowed_methods, reason = "an author's program uses `std::fs`")]
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
+use nodeseal::secret::SecretBytes;
 use nodeseal::store::Options;
 use nodeseal::{Keyring, Store};
 use nodeseal_openraft10::{Encoding, Export, Import};
@@ -75,9 +76,9 @@ pub async fn export(dir: &Path, keyring: &Keyring) -> Result {
         fs::create_dir(&temp)?;
         let mut old = Disk::<Types>::open(&temp.join(LOG))?;
         if let Some((meta, mut from)) = export.snapshot()? {
-            let mut rows = Vec::new();
-            from.read_to_end(&mut rows)?;
-            old.save_snapshot(&meta, &rows)?;
+            let mut rows = SecretBytes::new();
+            io::copy(&mut from, &mut rows)?;
+            old.save_snapshot(&meta, rows.expose())?;
             old.purge(meta.last_log_id.ok_or("the snapshot covers nothing")?).await?;
         }
         old.insert(export.entries())?;
