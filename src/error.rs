@@ -296,7 +296,7 @@ pub enum Misuse {
     KeyspaceRegistered(String),
     /// The key file has no room for another keyspace. The list names the existing ones.
     TooManyKeyspaces(Vec<String>),
-    /// These keyspaces were not shown to the sweep.
+    /// These keyspaces were not shown to the sweep, or are not yet re-sealed.
     NotShown(Vec<String>),
     /// A DEK would become exposed while these stores are closed or poisoned.
     Unfenced(Vec<String>),

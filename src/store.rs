@@ -159,6 +159,7 @@ use index::Index;
 use log_writer::LogWriter;
 use preallocate::Next;
 use queue::Queue;
+use rotation::Rotated;
 use snapshot::{Doubts, SnapshotSpare};
 use stats::Counters;
 use sync::Synced;
@@ -214,6 +215,7 @@ struct Inner {
     queue: Arc<Queue>,
     poisoned: AtomicBool,
     temps: AtomicU64,
+    rotated: Rotated,
     stats: Counters,
     /// `None`: open read-only.
     next: Option<Next>,

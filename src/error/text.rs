@@ -191,9 +191,10 @@ impl fmt::Display for Misuse {
             ),
             Self::NotShown(names) => write!(
                 f,
-                "no DEK was dropped because these keyspaces were not shown: {}; re-seal their data and \
-                 show it with Rotation::also, Store::show or Sweep::shown, or forget them with \
-                 Keyring::forget",
+                "no DEK was dropped because these keyspaces may still need it: {}; open each store among \
+                 them and run its rotation, and re-seal your own data and show it with Rotation::also \
+                 or Sweep::shown; a sweep of your own also needs Store::show; Keyring::forget \
+                 gives a keyspace up, with all of its data",
                 Few(names)
             ),
             Self::Orphans { count, first } => write!(

@@ -3,6 +3,7 @@
 //! A rolled-back key file looks like any other. Its epoch must therefore be recorded elsewhere, at the time of the
 //! change rather than at the store's next write.
 
+use core::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, ThreadId};
@@ -12,7 +13,7 @@ use super::registry::{Fence, KeyspaceId};
 use crate::error::Result;
 
 /// A store that is open.
-pub(crate) trait Follower: Send + Sync {
+pub(crate) trait Follower: Any + Send + Sync {
     /// Makes the epoch of the key file durable. No lock of the keyring is held.
     fn record(&self) -> Result<()>;
 
@@ -41,11 +42,23 @@ pub(crate) trait Quiet {
 }
 
 /// The keyring's reference to an open store.
+#[derive(Clone)]
 pub(crate) struct Following {
+    pub(crate) name: String,
     pub(crate) keyspace: KeyspaceId,
     /// The sequence up to which it is durable.
     pub(crate) durable: Weak<AtomicU64>,
     pub(crate) store: Weak<dyn Follower>,
+    /// Held while another store's rotation has a handle of this one, which may be the last.
+    pub(crate) visited: Arc<Mutex<()>>,
+}
+
+impl Following {
+    /// Runs `call` on the store, unless it was closed. No lock of the keyring is held.
+    pub(crate) fn visit<T>(&self, call: impl FnOnce(&dyn Follower) -> T) -> Option<T> {
+        let _visited = self.visited.lock().unwrap_or_else(PoisonError::into_inner);
+        self.store.upgrade().map(|store| call(&*store))
+    }
 }
 
 #[derive(Default)]
@@ -125,7 +138,7 @@ impl Followers {
         true
     }
 
-    fn all(&self) -> MutexGuard<'_, Vec<Following>> {
+    pub(super) fn all(&self) -> MutexGuard<'_, Vec<Following>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

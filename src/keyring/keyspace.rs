@@ -341,7 +341,7 @@ impl Keyring {
     /// An older copy of the key file still has the id, which is not secret: the sealed data opens with it for as long
     /// as its DEK is available.
     pub fn forget(&self, name: &str) -> Result<bool> {
-        self.shared().wait_for_change()?;
+        self.shared().wait_for_handles(name)?;
         let claim = self.claim(name)?;
         let found = claim.registered().is_some();
         if found {

@@ -305,10 +305,17 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits for a change of the keys, which may hold the last handle of a store that was dropped.
-    pub(crate) fn wait_for_change(&self) -> Result<()> {
+    /// Returns the stores that are open, and perhaps some that were.
+    pub(crate) fn stores(&self) -> Vec<Following> {
+        self.followers.all().clone()
+    }
+
+    /// Waits for a change of the keys and for a step of a rotation. Either may hold the last handle of the store
+    /// `name`.
+    pub(crate) fn wait_for_handles(&self, name: &str) -> Result<()> {
         self.process.check()?;
         drop(self.followers.changing());
+        self.stores().iter().filter(|it| it.name == name).for_each(|it| drop(it.visited.lock()));
         Ok(())
     }
 

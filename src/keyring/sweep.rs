@@ -244,6 +244,11 @@ impl Sweep {
         Ok(())
     }
 
+    /// Returns the retiring DEKs that nothing has referenced so far.
+    pub(crate) fn unseen(&self) -> BTreeSet<DekId> {
+        self.named.iter().filter(|(_, count)| **count == 0).map(|(id, _)| *id).collect()
+    }
+
     /// Ends a sweep whose data is synced, after waiting up to `patience` for guards.
     pub(crate) fn drop_unseen(&mut self, mut patience: Duration) -> Result<Vec<(DekId, u64)>> {
         self.end_scan()?;
@@ -251,8 +256,7 @@ impl Sweep {
         {
             return Err(Misuse::Orphans { count, first: dek.to_string() }.into());
         }
-        let unnamed: Vec<DekId> =
-            self.named.iter().filter(|(_, count)| **count == 0).map(|(id, _)| *id).collect();
+        let unnamed = Vec::from_iter(self.unseen());
         let in_flight = || self.replacements.iter().flat_map(Pins::held).next().is_some();
         if !unnamed.is_empty() && in_flight() {
             // A store's write that nobody waits for, such as a commit mark, holds its guard until the next sync.

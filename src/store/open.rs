@@ -15,6 +15,7 @@ use super::options::Options;
 use super::path_check::Named;
 use super::preallocate::Next;
 use super::queue::Queue;
+use super::rotation::Rotated;
 use super::settle::{settle, settle_replaced};
 use super::snapshot::{Doubts, SnapshotSpare};
 use super::stats::Counters;
@@ -60,7 +61,7 @@ impl Store {
             return read_only::open((fs, dir), keyring, options);
         }
         earlier::refuse(&*fs, &dir)?;
-        keyring.shared().wait_for_change()?;
+        keyring.shared().wait_for_handles(&options.name)?;
         let lock = lock(&*fs, &dir)?;
         let claim = keyring.claim(&options.name)?;
         let _opening = keyring.shared().opening(&options.name);
@@ -134,9 +135,11 @@ impl Store {
         let (inner, keys) = (&self.inner, self.inner.keyring.shared());
         let store: Arc<dyn Follower> = Arc::clone(inner) as _;
         keys.follow(Following {
+            name: inner.name.clone(),
             keyspace: inner.keyspace.id(),
             durable: inner.view.durable_elsewhere(),
             store: Arc::downgrade(&store),
+            visited: Arc::default(),
         })?;
         // The store's contents were not hashed for that exposure.
         if keys.exposures() == exposures { Ok(()) } else { inner.hold()?.begin_again() }
@@ -247,6 +250,7 @@ impl Inner {
             queue: Arc::new(Queue::new(Arc::clone(keyring.shared().pools()))),
             poisoned: AtomicBool::new(false),
             temps: AtomicU64::new(0),
+            rotated: Rotated::default(),
             stats: Counters::default(),
             _lock: lock,
         })

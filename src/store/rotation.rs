@@ -9,6 +9,7 @@ use core::fmt;
 use core::ops::ControlFlow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -19,10 +20,15 @@ use crate::key::DekId;
 use crate::keyring::{Follower, Sweep};
 
 mod count;
+mod others;
+mod patience;
 mod reseal;
 mod rewrite;
 
 pub(super) use count::Count;
+pub(super) use others::Rotated;
+use others::{Counts, Others};
+use patience::Patience;
 use reseal::Reseal;
 use rewrite::Rewrite;
 
@@ -30,8 +36,6 @@ use rewrite::Rewrite;
 const BUDGET: u64 = 256 << 10;
 /// The default rate of [`Rotation::run`], in bytes per second.
 const RATE: u64 = 16 << 20;
-/// The time that [`Rotation::run`] waits for in-flight data.
-const PAUSE: Duration = Duration::from_millis(5);
 
 /// The outcome of one step of a [`Rotation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,10 +57,10 @@ pub enum RotationStep {
         /// Bytes that are still to be copied or read back.
         left: u64,
     },
-    /// The step counted the DEK references in part of the store.
+    /// The step counted the DEK references in part of this store or another.
     Counted,
     /// Data sealed under a retiring DEK, or its replacement, is not yet durable, either in this store
-    /// or in the caller's own storage. Try again.
+    /// or elsewhere. Or [`Rotation::also`] showed data that is not yet re-sealed. Try again.
     Waiting,
     /// Unreferenced DEKs were dropped from the key file. Any pending work follows.
     Dropped,
@@ -71,6 +75,12 @@ pub enum RotationStep {
 /// durable. Appends continue in the meantime. They wait only while a finished segment is renamed,
 /// and once while the current segment is rolled. A dropped rotation can be restarted, and loses
 /// only its progress on the current segment or snapshot copy.
+///
+/// # Several stores
+///
+/// Run a rotation on each store of the keyring, in any order or at the same time. The one that finds all others
+/// re-sealed counts them too, and drops the DEK. Earlier ones fail with [`Misuse::NotShown`], which names what is left.
+/// A store that is closed keeps the DEK until it is opened and rotated.
 ///
 /// # Snapshots
 ///
@@ -114,6 +124,7 @@ pub struct Rotation {
     also: Option<Also>,
     /// This run has tried to make the reserve and the spare again.
     restocked: bool,
+    patience: Patience,
 }
 
 /// The work in progress.
@@ -122,7 +133,7 @@ enum Work {
     Rewrite(Box<Rewrite>),
     Spare,
     Reseal(Box<Reseal>),
-    Count(Count, Sweep),
+    Count(Box<Counts>, Sweep),
     /// The sweep has seen everything, and waits for guards.
     Finish(Sweep),
 }
@@ -144,6 +155,7 @@ impl Store {
             work: Work::Nothing,
             also: None,
             restocked: false,
+            patience: Patience::default(),
         }
     }
 
@@ -158,7 +170,11 @@ impl Store {
         self.inner.sync_high_water()?;
         let mut count = Count::new(&self.inner);
         while count.advance(&self.inner, u64::MAX, sweep)? {}
-        count.finish(&self.inner, sweep)
+        count.finish(&self.inner, sweep)?;
+        if self.inner.next.is_some() {
+            sweep.shown_keyspace(self.inner.keyspace.id());
+        }
+        Ok(())
     }
 }
 
@@ -183,8 +199,8 @@ impl Rotation {
 
     /// Registers a callback that shows the sweep all other data sealed under the keyring.
     ///
-    /// No DEK is dropped until every registered keyspace has been shown. Use [`Store::show`] for
-    /// other stores, and [`Sweep::see`] and [`Sweep::shown`] for data stored elsewhere. The
+    /// No DEK is dropped until every registered keyspace has been shown. The rotation shows the open
+    /// stores itself. Use [`Sweep::see`] and [`Sweep::shown`] for data stored elsewhere. The
     /// callback runs before each drop, and all of that data must be under the active DEK by then.
     ///
     /// If your storage defers its syncs, sync it at the end of the callback, for the reasons that
@@ -200,25 +216,21 @@ impl Rotation {
     ///
     /// # Errors
     ///
-    /// Fails like [`Rotation::step`], and with [`Misuse::InFlight`] after waiting ten seconds for a
-    /// guard that was held when [`Rotation::also`] returned. Call it again to continue.
+    /// Fails like [`Rotation::step`], and when it has waited without progress. Call it again to continue.
+    ///
+    /// - [`Misuse::InFlight`] after ten seconds, for a guard.
+    /// - [`Misuse::NotShown`] after ten seconds, for data that [`Rotation::also`] shows under a retiring DEK, and after
+    ///   two, for another store that nothing re-seals.
     pub fn run(
         &mut self,
         mut progress: impl FnMut(RotationStep) -> ControlFlow<()>,
     ) -> Result<bool> {
         let pause = pause(self.budget, self.rate);
-        let mut scanned = None;
         loop {
             let begun = Instant::now();
             let step = self.step()?;
             if progress(step).is_break() || step == RotationStep::Done {
                 return Ok(step == RotationStep::Done);
-            }
-            if !matches!(self.work, Work::Finish(_)) {
-                scanned = None;
-            } else if scanned.get_or_insert_with(Instant::now).elapsed() > Sweep::PATIENCE {
-                // The calling thread may hold the guard itself.
-                return Err(Misuse::InFlight.into());
             }
             match step {
                 RotationStep::Resealed { .. }
@@ -226,7 +238,9 @@ impl Rotation {
                 | RotationStep::Counted => {
                     thread::sleep(pause.saturating_sub(begun.elapsed()));
                 }
-                RotationStep::Waiting => thread::sleep(PAUSE),
+                RotationStep::Waiting => {
+                    thread::sleep(self.patience.pause(Others::of(&self.store.inner))?)
+                }
                 RotationStep::Dropped | RotationStep::Done => {}
             }
         }
@@ -238,13 +252,14 @@ impl Rotation {
     ///
     /// Data that has not been replaced yet is unaffected by an error.
     ///
-    /// - [`Misuse::NotShown`] if the store is under the active DEK, but the keyring has other
-    ///   keyspaces that [`Rotation::also`] did not show.
+    /// - [`Misuse::NotShown`] if the store is under the active DEK, but another store is closed
+    ///   or not yet re-sealed, or [`Rotation::also`] did not show a keyspace of yours.
     /// - [`Misuse::Orphans`] if that callback showed data under a DEK that the keyring does not hold.
     /// - [`Error::Corrupted`] if corruption keeps the sweep from completing.
     /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
     pub fn step(&mut self) -> Result<RotationStep> {
         let work = core::mem::replace(&mut self.work, Work::Nothing);
+        self.patience.references = 0;
         let step = match self.next(work) {
             Err(Error::Io { source, .. } | Error::Stream(source))
                 if fs::is_full(&source) && self.store.inner.give_up_spare() =>
@@ -253,6 +268,10 @@ impl Rotation {
             }
             step => step,
         };
+        if !matches!(step, Ok(RotationStep::Counted | RotationStep::Waiting) | Err(_)) {
+            self.patience = Patience::default();
+            self.store.inner.rotated.steps.fetch_add(1, Ordering::Relaxed);
+        }
         step.inspect_err(|e| self.store.inner.stats.failed(e))
     }
 
@@ -301,7 +320,7 @@ impl Rotation {
         };
         // Only now is it certain that the mark's DEK is none that the sweep may drop.
         inner.sync_high_water()?;
-        self.work = Work::Count(Count::new(&inner), sweep);
+        self.work = Work::Count(Box::new(Counts::new(&inner, self.also.is_some())), sweep);
         Ok(RotationStep::Counted)
     }
 
@@ -341,12 +360,16 @@ impl Rotation {
         Ok(RotationStep::Resealed { entries, left })
     }
 
-    fn count(&mut self, inner: &Inner, mut count: Count, mut sweep: Sweep) -> Result<RotationStep> {
+    fn count(
+        &mut self,
+        inner: &Inner,
+        mut count: Box<Counts>,
+        mut sweep: Sweep,
+    ) -> Result<RotationStep> {
         if count.advance(inner, self.budget, &mut sweep)? {
             self.work = Work::Count(count, sweep);
             return Ok(RotationStep::Counted);
         }
-        count.finish(inner, &mut sweep)?;
         if let Some(also) = &mut self.also {
             also(&mut sweep)?;
         }
@@ -357,7 +380,16 @@ impl Rotation {
         sweep.is_callers = self.also.is_some();
         match sweep.drop_unseen(Duration::ZERO) {
             Ok(left) if left.is_empty() => return Ok(RotationStep::Dropped),
-            Ok(_) => {}
+            Ok(left) => self.patience.references = left.iter().map(|(_, count)| count).sum(),
+            Err(Error::Misuse(Misuse::NotShown(mut names))) => {
+                let left = Others::of(inner).left;
+                names.retain(|name| left.contains(name));
+                if !names.is_empty() {
+                    return Err(Misuse::NotShown(names).into());
+                }
+                // The others were re-sealed during this count, so the next one includes them.
+                self.patience.references = 1;
+            }
             Err(Error::Misuse(Misuse::InFlight)) => {
                 // A store whose sync has failed never releases its guards.
                 inner.intact()?;

@@ -1,6 +1,8 @@
 //! Keyspaces, and what a sweep must be shown before a DEK goes: one store's rotation must not take what
 //! another, or the caller's own data, is sealed under.
 
+mod several;
+
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -196,7 +198,7 @@ fn no_power_cut_during_a_rotation_of_two_stores_loses_either() {
                 panic!("the DEK that the other store needs is gone");
             }
         }
-        run(&two, move |sweep| one.show(sweep)).map(drop)
+        run_alone(&two).map(drop)
     };
     let calm = base.after_kill();
     let begun = calm.operations();

@@ -116,8 +116,8 @@ impl Count {
         true
     }
 
-    /// Shows the data stored outside segments, and marks the keyspace as shown unless the store is read-only.
-    pub(in crate::store) fn finish(self, inner: &Inner, sweep: &mut Sweep) -> Result<()> {
+    /// Shows the data stored outside segments.
+    pub(in crate::store) fn finish(&self, inner: &Inner, sweep: &mut Sweep) -> Result<()> {
         self.header.iter().try_for_each(|header| sweep.count(&header[..]).map(drop))?;
         let cells = HighWater::sealed(&*inner.fs, &inner.dir)?;
         cells.iter().try_for_each(|cell| sweep.count(cell).map(drop))?;
@@ -128,7 +128,6 @@ impl Count {
             // writer's lock until a power cut can no longer bring back the original, which names the retiring DEK.
             drop(inner.writer());
             inner.intact()?;
-            sweep.shown_keyspace(inner.keyspace.id());
         }
         Ok(())
     }

@@ -242,6 +242,29 @@ async fn a_commit_mark_without_an_fsync_holds_up_no_sweep() {
 }
 
 #[tokio::test]
+async fn a_second_store_finishes_a_rotation_beside_a_manager() {
+    let (disk, options) = (SimFs::new(), nodeseal::store::Options::new("other"));
+    let node = Node::with_snapshot(disk.clone()).await;
+    let (keyring, manager) = (node.store.keyring(), node.manager().await);
+    let other = Store::create(at(&disk, "/other"), keyring, options).unwrap();
+    let mut change = other.change();
+    change.push(nodeseal::seal::LogId::new(1, nodeseal::seal::Era::NONE), |_| {}).unwrap();
+    other.apply(change).unwrap();
+    let rotate = || other.rotation().run(|_| ControlFlow::Continue(()));
+
+    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
+    rotate().unwrap_err();
+    manager.maintain().await.unwrap();
+    assert_eq!(keyring.status().deks.len(), 1);
+
+    let intent = KeyIntent::leak(&UnlockKey::generate().unwrap());
+    manager.change_keys("", &intent).await.unwrap_err();
+    node.put(own()).await;
+    assert!(rotate().unwrap() && keyring.status().deks.len() == 1);
+    manager.change_keys("", &intent).await.unwrap();
+}
+
+#[tokio::test]
 async fn the_key_file_has_followed_once_a_leak_is_applied() {
     let (disk, key) = (SimFs::new(), UnlockKey::generate().unwrap());
     let node = Node::start(disk.clone()).await;

@@ -1,0 +1,141 @@
+//! The keyring's other open stores, which the last rotation counts.
+
+use core::any::Any;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use super::Count;
+use crate::error::Result;
+use crate::key::DekId;
+use crate::keyring::{Following, Sweep};
+use crate::store::Inner;
+
+/// What the rotations of other stores know of a store.
+#[derive(Default)]
+pub(in crate::store) struct Rotated {
+    /// The number of steps that have re-sealed a part of it.
+    pub(super) steps: AtomicU64,
+    /// The count that they share, while it is under way, and the retiring DEKs that it has not found. Those cannot come
+    /// back, so one count serves all rotations that end at the same time.
+    count: Mutex<(Option<Count>, BTreeSet<DekId>)>,
+}
+
+/// Runs `call` on a store, unless it was closed.
+fn visit<T>(store: &Following, call: impl FnOnce(&Inner) -> T) -> Option<T> {
+    store.visit(|store| (store as &dyn Any).downcast_ref().map(call))?
+}
+
+/// The state of a keyring's keyspaces, apart from one store.
+#[derive(Default)]
+pub(super) struct Others {
+    resealed: Vec<Following>,
+    /// The names of all the rest: open stores that lag, closed ones, and the caller's keyspaces.
+    pub(super) left: Vec<String>,
+    /// The sum of the steps of the open stores that lag, if there are any.
+    pub(super) lagging: Option<u64>,
+}
+
+impl Others {
+    pub(super) fn of(own: &Inner) -> Self {
+        let (retiring, mut others) = (own.retiring(), Self::default());
+        let mut left =
+            BTreeSet::from_iter(own.keyring.status().keyspaces.into_iter().map(|it| it.name));
+        left.remove(&own.name);
+        for store in own.keyring.shared().stores().into_iter().filter(|it| it.name != own.name) {
+            match visit(&store, |it| {
+                (it.is_resealed(&retiring), it.rotated.steps.load(Ordering::Relaxed))
+            }) {
+                Some((true, _)) => {
+                    left.remove(&store.name);
+                    others.resealed.push(store);
+                }
+                Some((false, steps)) => *others.lagging.get_or_insert(0) += steps,
+                None => {}
+            }
+        }
+        Self { left: left.into_iter().collect(), ..others }
+    }
+}
+
+impl Inner {
+    /// Takes a step of the shared count. Returns `false` once that has ruled out every DEK that `sweep` would drop.
+    fn count_for_other(
+        &self,
+        retiring: &BTreeSet<DekId>,
+        budget: u64,
+        sweep: &mut Sweep,
+    ) -> Result<bool> {
+        self.intact()?;
+        let mut shared = self.rotated.count.lock().unwrap_or_else(PoisonError::into_inner);
+        // Another sweep may have dropped some already.
+        let wanted = &sweep.unseen() & retiring;
+        if wanted.is_empty() || shared.0.is_none() && shared.1.is_superset(&wanted) {
+            sweep.shown_keyspace(self.keyspace.id());
+            return Ok(false);
+        }
+        // It is taken out, so that an error discards it.
+        let (mut count, absent) = match core::mem::take(&mut *shared) {
+            (Some(count), absent) => (count, absent),
+            (None, _) => self.sync_high_water().map(|()| (Count::new(self), wanted))?,
+        };
+        let continues = count.advance(self, budget, sweep)?;
+        if !continues {
+            count.finish(self, sweep)?;
+        }
+        *shared = (continues.then_some(count), &absent & &sweep.unseen());
+        Ok(true)
+    }
+
+    fn is_resealed(&self, retiring: &BTreeSet<DekId>) -> bool {
+        self.intact().is_ok()
+            && self.to_reseal(retiring).0.is_none()
+            && self
+                .index()
+                .segments
+                .values()
+                .all(|it| it.going || it.deks.iter().all(|dek| !retiring.contains(dek)))
+    }
+}
+
+/// The count of a rotation's own store, and then of the others.
+pub(super) struct Counts {
+    own: Option<Count>,
+    /// The stores that are still to be counted. It is empty from the start if no DEK could be dropped anyway.
+    others: Vec<Following>,
+}
+
+impl Counts {
+    /// `has_also` is `true` if the caller may show the keyspaces that are not open stores.
+    pub(super) fn new(own: &Inner, has_also: bool) -> Self {
+        let others = Others::of(own);
+        let is_last = others.left.is_empty() || has_also && others.lagging.is_none();
+        let others = if is_last { others.resealed } else { Vec::new() };
+        Self { own: Some(Count::new(own)), others }
+    }
+
+    /// Shows the next `budget` bytes. Returns `false` after the last.
+    pub(super) fn advance(&mut self, own: &Inner, budget: u64, sweep: &mut Sweep) -> Result<bool> {
+        if let Some(count) = &mut self.own {
+            if count.advance(own, budget, sweep)? {
+                return Ok(true);
+            }
+            count.finish(own, sweep)?;
+            sweep.shown_keyspace(own.keyspace.id());
+            self.own = None;
+        }
+        let retiring = own.retiring();
+        while let Some(store) = self.others.last() {
+            // One that was closed or has failed is not shown. It tells its own callers that it is poisoned.
+            let step = |it: &Inner| match it.count_for_other(&retiring, budget, sweep) {
+                Err(_) if it.intact().is_err() => Ok(false),
+                counted => counted,
+            };
+            if visit(store, step).transpose()? == Some(true) {
+                return Ok(true);
+            }
+            self.others.pop();
+        }
+        Ok(false)
+    }
+}
