@@ -23,7 +23,7 @@ mod guard;
 #[cfg(test)]
 mod tests;
 
-pub(super) use guard::{join_times, store_id};
+pub(super) use guard::{Source, join_times, store_id};
 
 const MAGIC: &str = "nodeseal-backup";
 
@@ -170,11 +170,14 @@ impl Backup {
         identity: &Identity,
         protector: Protector,
     ) -> Result<BackupInfo> {
-        Self::write_file((fs, path), cluster, identity, protector, None, || Ok(Previous::Replaced))
+        Self::write_file((fs, path), None, cluster, identity, protector, None, || {
+            Ok(Previous::Replaced)
+        })
     }
 
     fn write_file(
         to: (&dyn Fs, &Path),
+        home: Option<&Path>,
         cluster: &Cluster,
         identity: &Identity,
         protector: Protector,
@@ -191,7 +194,7 @@ impl Backup {
         let state = |out: &mut StreamWriter<Positioned>| {
             out.put(cluster.encode().expose()).map(|()| LogId::new(info.index, Era::NONE))
         };
-        file::write(to, &info.encode(origin), keys, state, guard)?;
+        file::write(to, home, &info.encode(origin), keys, state, guard)?;
         Ok(info.at(to))
     }
 

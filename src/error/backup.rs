@@ -29,7 +29,8 @@ pub enum BackupRefusal {
     OtherCluster,
     /// The file is from a later incarnation, so a restored store has taken this one's place.
     OtherIncarnation,
-    /// The file has later changes than the store, or the state is a salvage that may lack some of the file's.
+    /// The file has later changes than the store, or the state is a salvage that may lack some of the file's. A
+    /// backup that is ahead of its own store also gets a second name that ends in `.kept`, once.
     Newer,
     /// The file is the backup of another store, which may have the same name.
     OtherStore,
@@ -41,6 +42,9 @@ impl BackupRefusal {
     pub(super) const fn advice(self) -> &'static str {
         match self {
             Self::ExposedKey => "change the unlock key first, or give the backup a key of its own",
+            Self::Newer => {
+                "if the store was put back, restore that backup or its .kept copy; otherwise choose another path"
+            }
             _ => "choose another path",
         }
     }

@@ -102,6 +102,11 @@ impl Shared {
         Arc::clone(&self.location.fs)
     }
 
+    #[cfg(feature = "cluster")]
+    pub(crate) fn dir(&self) -> &std::path::Path {
+        &self.location.dir
+    }
+
     pub(super) fn new(
         identity: Identity,
         location: Location,

@@ -76,7 +76,8 @@ impl Store {
     ///
     /// It may hold an empty file, or an earlier backup of this store. One that
     /// is damaged, or from before an accepted loss, is [kept](StoreBackupInfo::kept) under another name. A killed
-    /// process leaves a [temporary file](StoreBackupInfo::temporary) behind.
+    /// process leaves a [temporary file](StoreBackupInfo::temporary) behind. A backup that is ahead of this store is
+    /// kept too, and the new one is refused.
     ///
     /// # Errors
     ///
@@ -168,7 +169,14 @@ impl Store {
             time.nanos(),
         );
         let guard = || guard(Some(sequence));
-        file::write((&*inner.fs, path), &facts, keys, |out| moment.write(out), guard)?;
+        file::write(
+            (&*inner.fs, path),
+            Some(&inner.dir),
+            &facts,
+            keys,
+            |out| moment.write(out),
+            guard,
+        )?;
         let identity = inner.keyring.identity().clone();
         let (kept, temporary) = previous::beside(&*inner.fs, path);
         Ok(StoreBackupInfo { identity, name, store, sequence, index, time, kept, temporary })
@@ -197,7 +205,9 @@ impl Store {
                 is_kept.then_some(Previous::Kept).ok_or(BackupRefusal::OtherStore)
             } else if predates_loss {
                 Ok(Previous::Kept)
-            } else if earlier.sequence > sequence.unwrap_or_else(|| inner.view.durable()) {
+            } else if earlier.sequence > inner.view.durable() {
+                Ok(Previous::Newer)
+            } else if sequence.is_some_and(|sequence| earlier.sequence > sequence) {
                 Err(BackupRefusal::Newer)
             } else {
                 Ok(Previous::Replaced)

@@ -184,3 +184,46 @@ fn only_a_bad_bit_that_raises_its_position_stops_the_next_backup() {
         }
     }
 }
+
+#[test]
+fn a_backup_that_is_ahead_of_its_store_is_kept_once_whatever_fails() {
+    let later = SimFs::new();
+    let (store, base) = (create(&later), later.after_kill());
+    append(&store, 5);
+    store.backup(NIGHTLY).unwrap();
+    let complete = later.read_file(Path::new(NIGHTLY)).unwrap();
+    base.write_file(Path::new(NIGHTLY), &complete).unwrap();
+    let calm = base.after_kill();
+    let (store, begun) = (open(&calm, options()), calm.operations());
+    store.backup(NIGHTLY).unwrap_err();
+    for (n, fault) in Fault::at_each(0..calm.operations() - begun) {
+        let disk = base.after_kill();
+        let store = open(&disk, options());
+        disk.inject(n, fault);
+        let _ = store.backup(NIGHTLY);
+        let disk = disk.after_kill();
+        let store = open(&disk, options());
+        let _ = store.backup(NIGHTLY);
+        append(&store, 10);
+        let kept = store.backup(NIGHTLY).unwrap().kept;
+        assert!(
+            kept.len() == 1 && disk.read_file(&kept[0]).unwrap() == complete,
+            "{fault:?} at {n}"
+        );
+    }
+}
+
+#[test]
+#[cfg(unix)]
+#[ignore = "needs root"]
+fn roots_backup_of_a_users_store_is_that_users() {
+    use std::os::unix::fs::{MetadataExt, chown};
+
+    nodeseal_testkit::needs::root();
+    let dir = tempfile::tempdir().unwrap();
+    let (replica, at) = (replica(dir.path(), None), |name| dir.path().join(name));
+    ["", "keys", "log"].into_iter().for_each(|name| chown(at(name), Some(1234), None).unwrap());
+    replica.backup(at("cluster")).unwrap();
+    replica.store().backup(at("plain")).unwrap();
+    assert_eq!(["cluster", "plain"].map(|name| at(name).metadata().unwrap().uid()), [1234; 2]);
+}

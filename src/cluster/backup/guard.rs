@@ -10,11 +10,22 @@ use crate::key::{Identity, LockRecord};
 use crate::keyring::{KeyspaceId, Protector, SlotKind, Status};
 use crate::store::backup::previous::{self, Previous, is_within_a_bit};
 
+/// The store that a state was read from.
+#[derive(Clone, Copy)]
+pub(in crate::cluster) struct Source<'a> {
+    pub(in crate::cluster) store: KeyspaceId,
+    /// One of its directories.
+    pub(in crate::cluster) home: Option<&'a Path>,
+    /// Returns the index that it has applied by now.
+    pub(in crate::cluster) applied: &'a dyn Fn() -> u64,
+}
+
 impl Backup {
     /// Like [`Replica::backup`](crate::cluster::Replica::backup), for a state that was
     /// [read](crate::cluster::Replica::read) without opening the replica.
     ///
-    /// `record` is the result of [`Backup::lock_record`]. `identity` and `keys` are those of the store's keyring.
+    /// `record` is the result of [`Backup::lock_record`]. `identity` and `keys` are those of the store's keyring. The
+    /// file belongs to the calling user, even if that is root and the store is another user's.
     ///
     /// # Errors
     ///
@@ -57,12 +68,27 @@ impl Backup {
         keys: &Status,
         is_damaged: &dyn Fn(Self) -> bool,
     ) -> Result<BackupInfo> {
+        Self::replace_from(None, path, cluster, identity, record, keys, is_damaged)
+    }
+
+    /// Like [`Backup::replace_checking`], with a directory of the store, whose owner may get root's backup.
+    #[doc(hidden)]
+    pub fn replace_from(
+        home: Option<&Path>,
+        path: &Path,
+        cluster: &Cluster,
+        identity: &Identity,
+        record: &LockRecord,
+        keys: &Status,
+        is_damaged: &dyn Fn(Self) -> bool,
+    ) -> Result<BackupInfo> {
         let store = store_id(keys).unwrap_or(KeyspaceId::from_bytes([0; 16]));
-        Self::replace_as(store, path, cluster, identity, record, keys, is_damaged)
+        let source = Source { store, home, applied: &|| cluster.applied() };
+        Self::replace_as(source, path, cluster, identity, record, keys, is_damaged)
     }
 
     pub(in crate::cluster) fn replace_as(
-        store: KeyspaceId,
+        Source { store, home, applied }: Source<'_>,
         path: &Path,
         cluster: &Cluster,
         identity: &Identity,
@@ -80,12 +106,19 @@ impl Backup {
             let earlier = Self::open(path)?;
             let fate = earlier.fate(store, cluster, identity);
             let is_checked = matches!(fate, Ok(Previous::Replaced) | Err(BackupRefusal::Newer));
-            Ok(if is_checked && is_damaged(earlier) { Ok(Previous::Kept) } else { fate })
+            // Another manager's backup, or another thread's, is often ahead without any loss.
+            let is_ahead =
+                earlier.info.index > applied() && earlier.origin.is_none_or(|it| it.store == store);
+            Ok(match fate {
+                _ if is_checked && is_damaged(earlier) => Ok(Previous::Kept),
+                Err(BackupRefusal::Newer) if is_ahead => Ok(Previous::Newer),
+                fate => fate,
+            })
         };
         let guard = || previous::guard((&RealFs, path), &first_lines, compare);
         guard()?;
         let protector = Protector::lock_record(record);
-        Self::write_file((&RealFs, path), cluster, identity, protector, Some(origin), guard)
+        Self::write_file((&RealFs, path), home, cluster, identity, protector, Some(origin), guard)
     }
 
     /// Returns what a backup of `cluster` does with this one.

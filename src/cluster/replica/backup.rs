@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::Replica;
-use crate::cluster::backup::{Backup, BackupInfo, store_id};
+use crate::cluster::backup::{Backup, BackupInfo, Source, store_id};
 use crate::crypto::random;
 use crate::error::{BackupRefusal, Error, Result};
 use crate::keyring::KeyspaceId;
@@ -28,7 +28,8 @@ impl<L> Replica<L> {
     /// backup that names no store needs only the same cluster name.
     ///
     /// A backup that is damaged, of an earlier incarnation or from before an accepted loss is
-    /// [kept](BackupInfo::kept) under another name, once the new one is durable.
+    /// [kept](BackupInfo::kept) under another name, once the new one is durable. One that is ahead of its own store is
+    /// kept too, and the new one is refused.
     ///
     /// The replica of a raft adapter's `WithKeys` calls [`Store::backup`](crate::Store::backup) instead, whose rules then
     /// apply, so that the application's state is included. It fails if the key file cannot follow the lock record, and
@@ -50,8 +51,11 @@ impl<L> Replica<L> {
             let record = Backup::lock_record(&cluster, &self.keyring);
             let (me, keys) = (self.keyring.identity(), self.keyring.status());
             let store = store_id(&keys).map_or_else(|| self.storage_id(), Ok)?;
-            match Backup::replace_as(store, path.as_ref(), &cluster, me, &record, &keys, &|_| false)
-            {
+            let home = Some(self.keyring.shared().dir());
+            let source = Source { store, home, applied: &|| self.cluster().applied() };
+            match Backup::replace_as(source, path.as_ref(), &cluster, me, &record, &keys, &|_| {
+                false
+            }) {
                 Err(Error::BackupRefused { why: BackupRefusal::Newer, .. })
                     if self.cluster().applied() > cluster.applied() && retries.next().is_some() => {
                 }

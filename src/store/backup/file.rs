@@ -8,9 +8,9 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use super::previous::{self, Previous, Turn};
-use crate::crypto::{random, sha256};
+use crate::crypto::sha256;
 use crate::error::{Error, Result};
-use crate::fs::{self, Fs, Positioned, with_suffix};
+use crate::fs::{self, File, Fs, Positioned};
 use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, MAX_FILE, Opened};
 use crate::seal::{LogId, StreamReader, StreamWriter};
 use crate::secret::SecretBytes;
@@ -22,9 +22,10 @@ const STREAM: &str = "state";
 const MAX_LINE: usize = 256;
 
 /// Writes a backup durably under a temporary name, and renames it to `path` if `guard` still agrees by then.
-/// [`Error::Stream`] from `contents` is taken for a failed write.
+/// [`Error::Stream`] from `contents` is taken for a failed write. `home` is a directory of the store.
 pub(crate) fn write(
     (fs, path): (&dyn Fs, &Path),
+    home: Option<&Path>,
     facts: &str,
     (keyring, keys): (Keyring, SecretBytes),
     contents: impl FnOnce(&mut StreamWriter<Positioned>) -> Result<LogId>,
@@ -32,10 +33,12 @@ pub(crate) fn write(
 ) -> Result<()> {
     let streams = keyring.existing_keyspace(KEYSPACE)?.streams();
     let head = format!("{facts}keys {}\n", keys.len());
-    // Concurrent backups must not share it.
-    let temp = with_suffix(path, &format!(".{:08x}.tmp", u32::from_le_bytes(random::array()?)));
+    let temp = previous::temp_name(path)?;
     let write = || -> Result<()> {
         let file = fs.create_new(&temp).map_err(|e| Error::io("create", path, e))?;
+        if let Some(home) = home {
+            hand_over((fs, path), (&*file, &temp), home);
+        }
         let mut file = Positioned::new(file);
         file.write_all(head.as_bytes()).map_err(Error::Stream)?;
         file.write_all(keys.expose()).map_err(Error::Stream)?;
@@ -58,6 +61,18 @@ pub(crate) fn write(
         let _ = fs.remove(&temp);
         named("write", &temp, error)
     })
+}
+
+/// Gives root's backup to the owner of `home`, if the file at `path` or its directory is that user's, whose next backup
+/// must read it. Nobody else may get it, and root's own backups must stay out of that user's reach.
+fn hand_over((fs, path): (&dyn Fs, &Path), (file, temp): (&dyn File, &Path), home: &Path) {
+    let user = |path: &Path| Some(fs.owner_of(path).ok()??.0);
+    // The dot follows a link to a directory.
+    let [owner, of_dir] = [home, fs::parent_dir(path)].map(|dir| user(&dir.join(".")));
+    if owner.is_some() && user(temp) != owner && [user(path), of_dir].contains(&owner) {
+        // A backup with the wrong owner is better than none.
+        let _ = file.copy_owner_from(home);
+    }
 }
 
 /// The lines at the start of a backup that is being opened.

@@ -1,13 +1,16 @@
 //! The fate of the file at a backup's path, and the other copies that lie beside it.
 
 use core::time::Duration;
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::thread;
+
+use subtle::ConstantTimeEq;
 
 use crate::crypto::random;
 use crate::error::{BackupRefusal, Error, Result};
 use crate::fs::{self, Fs, Lock, Positioned, with_suffix};
+use crate::secret::SecretBytes;
 use crate::time::Time;
 
 /// The fate of the file that a new backup takes the place of.
@@ -16,6 +19,8 @@ pub(crate) enum Previous {
     Replaced,
     /// It may hold something that the new backup lacks, and gets another name.
     Kept,
+    /// It is ahead of its own store. [`guard`] gives it a second name, and refuses the new backup.
+    Newer,
 }
 
 /// Keeps other backups from coming between the last check of a path and its replacement.
@@ -82,6 +87,7 @@ pub(crate) fn guard(
             Ok(Previous::Replaced)
         }
         Ok(_) => match compare() {
+            Ok(Ok(Previous::Newer)) => keep_newer(fs, path).map(|()| Err(BackupRefusal::Newer))?,
             Ok(fate) => fate,
             Err(error) if matches!(&error, Error::Io { source, .. } if !fs::is_bad_medium(source)) =>
             {
@@ -120,17 +126,60 @@ fn start_of(fs: &dyn Fs, path: &Path) -> Result<Vec<u8>> {
     read.map(|_| start).map_err(|e| Error::io("read", path, e))
 }
 
-/// Gives the file at `path` a durable name that no later backup uses.
-pub(super) fn keep(fs: &dyn Fs, path: &Path) -> Result<()> {
-    let (time, id) = (Time::now().seconds(), u32::from_le_bytes(random::array()?));
-    let kept = with_suffix(path, &format!(".{time}-{id:08x}.kept"));
-    // With a link, `path` names a backup at every moment.
-    match fs.hard_link(path, &kept) {
-        Err(e) if e.kind() == ErrorKind::AlreadyExists => return Err(Error::Exists(kept)),
-        Err(_) => fs.at(path).rename(&kept)?,
-        Ok(()) => {}
+/// Returns a temporary name that concurrent backups do not share.
+pub(super) fn temp_name(path: &Path) -> Result<PathBuf> {
+    Ok(with_suffix(path, &format!(".{:08x}.tmp", u32::from_le_bytes(random::array()?))))
+}
+
+/// Gives the file at `path` a durable second name, unless it has one. `unlinked` does so where there are no links.
+fn keep_with(fs: &dyn Fs, path: &Path, unlinked: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+    if !beside(fs, path).0.iter().any(|kept| are_equal(fs, kept, path).unwrap_or_default()) {
+        let (time, id) = (Time::now().seconds(), u32::from_le_bytes(random::array()?));
+        let kept = with_suffix(path, &format!(".{time}-{id:08x}.kept"));
+        // With a link, `path` names a backup at every moment.
+        match fs.hard_link(path, &kept) {
+            Err(e) if e.kind() == ErrorKind::AlreadyExists => return Err(Error::Exists(kept)),
+            Err(_) => unlinked(&kept)?,
+            Ok(()) => {}
+        }
     }
     fs.at(fs::parent_dir(path)).sync_dir()
+}
+
+/// Keeps a file that is about to be replaced.
+pub(super) fn keep(fs: &dyn Fs, path: &Path) -> Result<()> {
+    keep_with(fs, path, |kept| fs.at(path).rename(kept))
+}
+
+/// Keeps a backup that is ahead of its own store, and leaves it at `path`. That store has lost changes, and would
+/// replace their last copy as soon as it has made as many others.
+fn keep_newer(fs: &dyn Fs, path: &Path) -> Result<()> {
+    keep_with(fs, path, |kept| {
+        let temp = temp_name(path)?;
+        let copied = fs::copy(fs, path, &temp).and_then(|()| fs.at(&temp).rename(kept));
+        copied.inspect_err(|_| drop(fs.remove(&temp)))
+    })
+}
+
+fn are_equal(fs: &dyn Fs, one: &Path, other: &Path) -> io::Result<bool> {
+    let (one, other) = (fs.open_read(one)?, fs.open_read(other)?);
+    if one.id()?.is_some() && one.id()? == other.id()? {
+        return Ok(true);
+    }
+    let mut left = one.len()?;
+    let mut is_equal = left == other.len()?;
+    // A backup that is not locked holds its key.
+    let mut sides = [one, other].map(|file| (Positioned::new(file), SecretBytes::new()));
+    while is_equal && left != 0 {
+        let len = u16::try_from(left).unwrap_or(u16::MAX);
+        for (file, block) in &mut sides {
+            block.resize(len.into());
+            file.read_exact(block.expose_mut())?;
+        }
+        is_equal = sides[0].1.ct_eq(&sides[1].1).into();
+        left -= u64::from(len);
+    }
+    Ok(is_equal)
 }
 
 /// Returns the backups that were kept from `path`, and the temporary files of all backups in its directory.

@@ -46,7 +46,8 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         ((view.cluster, view.lock_record, view.identity, view.keys), true)
     };
     let is_damaged = |previous| is_damaged(previous, key.as_ref());
-    let info = Backup::replace_checking(
+    let info = Backup::replace_from(
+        Some(&Files::of(&command.data.data_dir).keys),
         &command.file,
         &cluster,
         &identity,

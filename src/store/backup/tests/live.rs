@@ -109,6 +109,7 @@ fn overtaken_by(change: fn(&Store)) -> Result<bool> {
     let facts = format!("{MAGIC} 1\nname a\nstore {:032}\nsequence 1\nindex 6\ntime 0\n", 0);
     file::write(
         (&disk, Path::new(PATH)),
+        None,
         &facts,
         keys,
         |out| moment.write(out),

@@ -73,3 +73,20 @@ fn a_salvage_replaces_an_empty_file_but_no_backup() {
     assert_eq!(place.code("backup nightly --salvage"), 1);
     assert_eq!(place.read("nightly"), before);
 }
+
+#[test]
+fn the_backup_that_a_reverted_store_lacks_is_kept_once() {
+    let place = Place::open();
+    place.shell("cp -a data earlier");
+    place.ok("node add lost");
+    place.ok("backup nightly");
+    let complete = place.read("nightly");
+    place.shell("rm -r data; mv earlier data");
+    for _ in 0..2 {
+        assert_eq!(place.code("backup nightly"), 1);
+        assert!(place.read("nightly") == complete);
+    }
+    place.ok("node add other");
+    place.ok("backup nightly");
+    assert!(place.files(".", ".kept").iter().map(|kept| place.read(kept)).eq([complete]));
+}
