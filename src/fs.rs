@@ -21,6 +21,8 @@ use std::path::{Path, PathBuf};
 mod at;
 mod lenient;
 mod litter;
+#[cfg(unix)]
+pub(crate) mod owner;
 mod position;
 #[cfg_attr(not(unix), path = "fs/unsupported.rs")]
 mod real;
@@ -302,6 +304,26 @@ pub trait Dir: fmt::Debug + Send + Sync {
     ///
     /// Returns any I/O error.
     fn changed(&self) -> io::Result<Option<ChangeTime>>;
+
+    /// Like [`Fs::sync_dir`], without a new descriptor. It is called when the process has none left.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `Unsupported` where it is not provided, or any other I/O error.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use nodeseal::fs::{Fs, RealFs};
+    /// # let dir = tempfile::tempdir()?;
+    /// if let Some(open) = RealFs::default().open_dir(dir.path())? {
+    ///     open.sync()?;
+    /// }
+    /// # Ok::<(), std::io::Error>(())
+    /// ```
+    fn sync(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// The time of a directory's last change, by its file system's clock.
@@ -398,12 +420,14 @@ pub trait File: fmt::Debug + Send + Sync {
     }
 
     /// Copies the owner of `other` to this file, and also the mode if `other` is a file. This lets
-    /// root replace a file that another user's process reads. A process that may not give the file
-    /// to the owner of a directory keeps it. If it cannot set the group, the group gets no rights.
+    /// root replace a file that another user's process reads. If the group cannot be set, it gets no rights.
+    ///
+    /// A process that may not give the file away does not try to. It keeps the file if `other` is a
+    /// directory, or if the file gets the group of `other`, and that group may read and write.
     ///
     /// # Errors
     ///
-    /// Fails with `NotFound` or any other I/O error.
+    /// Fails with `PermissionDenied` if it can neither give nor keep the file, `NotFound` or any other I/O error.
     fn copy_owner_from(&self, other: &Path) -> io::Result<()> {
         let _ = other;
         Ok(())
@@ -435,8 +459,11 @@ const NO_DESCRIPTORS: &[i32] = if cfg!(windows) { &[4] } else { &[24, 23] };
 
 /// Returns `true` if a call did nothing for lack of descriptors or memory, and may succeed later.
 pub(crate) fn is_exhausted(error: &io::Error) -> bool {
+    lacks_descriptor(error) || error.kind() == io::ErrorKind::OutOfMemory
+}
+
+pub(crate) fn lacks_descriptor(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|code| NO_DESCRIPTORS.contains(&code))
-        || error.kind() == io::ErrorKind::OutOfMemory
 }
 
 /// Returns `true` if this process lacks the permission or the resources for a call, which says nothing about the file.

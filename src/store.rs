@@ -86,7 +86,7 @@ use std::sync::{
 };
 
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{Fs, Lock, is_full};
+use crate::fs::{Dir, Fs, Lock, is_full};
 use crate::keyring::{Keyring, Keyspace};
 use crate::process::Process;
 use crate::seal::{Cells, Log, LogId, LogState, Streams};
@@ -203,8 +203,8 @@ struct Inner {
     synced: Mutex<Synced>,
     writer: Mutex<LogWriter>,
     index: RwLock<Index>,
-    /// Held while the directory is synced.
-    names: Mutex<()>,
+    /// The open directory. Held while that is synced.
+    names: Mutex<Option<Arc<dyn Dir>>>,
     view: View,
     files: Files,
     spare: Spare,

@@ -101,7 +101,8 @@ impl FileSink {
         tail.len > 0 && (tail.len >= self.size || self.age.is_some_and(old))
     }
 
-    /// Copies the file to its rotated name. Returns `false` if the disk is full, in which case the file keeps growing.
+    /// Copies the file to its rotated name. Returns `false` for lack of space or descriptors: the file then keeps
+    /// growing.
     ///
     /// Copying lets the file be replaced atomically, so it is never missing.
     pub(super) fn keep(&self, number: u64) -> Result<bool> {
@@ -109,7 +110,9 @@ impl FileSink {
         let temp = with_suffix(&kept, ".tmp");
         fs::remove_if_there(fs, &temp)?;
         match fs::copy(fs, &self.path, &temp) {
-            Err(Error::Io { source, .. }) if fs::is_full(&source) => {
+            Err(Error::Io { source, .. })
+                if fs::is_full(&source) || fs::lacks_descriptor(&source) =>
+            {
                 fs::remove_if_there(fs, &temp)?;
                 return Ok(false);
             }

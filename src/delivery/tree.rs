@@ -194,7 +194,13 @@ pub(super) fn write_item(
     // A missing file without content was refused earlier.
     let file = write(dir, name, item.content.ok_or(("create", Errno::NODATA))?)?;
     let (uid, gid) = (fs::Uid::from_raw(item.owner.0), fs::Gid::from_raw(item.owner.1));
-    fs::fchown(&file, Some(uid), Some(gid)).map_err(|e| ("chown", e))?;
+    let made = fs::fstat(&file).map_err(|e| ("stat", e))?;
+    if (made.st_uid, made.st_gid) != item.owner {
+        if !crate::fs::owner::may_chown(made.st_uid, item.owner) {
+            return Err(("chown", Errno::PERM));
+        }
+        fs::fchown(&file, Some(uid), Some(gid)).map_err(|e| ("chown", e))?;
+    }
     // Set the mode last, because changing the owner may clear bits.
     fs::fchmod(&file, Mode::from_raw_mode(item.grant.mode.bits())).map_err(|e| ("chmod", e))
 }

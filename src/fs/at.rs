@@ -61,6 +61,15 @@ impl At<'_, dyn Fs + '_> {
         self.context("sync", self.inner.sync_dir(self.path))
     }
 
+    /// Syncs the directory through `open` if no descriptor is left. The path comes first: that notices a moved
+    /// directory, and is the call that a wrapping `Fs` sees.
+    pub(crate) fn sync_dir_or(self, open: Option<&dyn super::Dir>) -> Result<()> {
+        match (self.inner.sync_dir(self.path), open) {
+            (Err(e), Some(dir)) if super::lacks_descriptor(&e) => self.context("sync", dir.sync()),
+            (synced, _) => self.context("sync", synced),
+        }
+    }
+
     pub(crate) fn rename(self, to: &Path) -> Result<()> {
         self.context("rename", self.inner.rename(self.path, to))
     }

@@ -1,11 +1,9 @@
 //! The operating system's file system.
 
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{
-    DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown,
-};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use super::{ChangeTime, Dir, File, FileId, Fs, Lock, not_plain, parent_dir};
@@ -249,6 +247,10 @@ impl Dir for RealDir {
         let found = self.0.metadata()?;
         Ok(Some(ChangeTime::new(found.ctime(), found.ctime_nsec())))
     }
+
+    fn sync(&self) -> io::Result<()> {
+        self.0.sync_all()
+    }
 }
 
 #[derive(Debug)]
@@ -280,28 +282,7 @@ impl File for RealFile {
     }
 
     fn copy_owner_from(&self, other: &Path) -> io::Result<()> {
-        let (mine, other) = (self.0.metadata()?, fs::metadata(other)?);
-        let (uid, gid) = (other.uid(), other.gid());
-        if (mine.uid(), mine.gid()) != (uid, gid) {
-            // `EINVAL` is for an id that this user namespace does not map.
-            let is_unmapped = |e: &io::Error| e.kind() == io::ErrorKind::InvalidInput;
-            let changed = fchown(&self.0, Some(uid), Some(gid)).or_else(|e| {
-                if is_unmapped(&e) { fchown(&self.0, Some(uid), None) } else { Err(e) }
-            });
-            match changed {
-                // The group may be one that the process is not in, and a directory may be shared with it.
-                Err(e)
-                    if (e.kind() == io::ErrorKind::PermissionDenied || is_unmapped(&e))
-                        && (mine.uid() == uid || other.is_dir()) => {}
-                changed => changed?,
-            }
-        }
-        // Another group must not get the rights of that one.
-        let mode = other.mode() & if self.0.metadata()?.gid() == gid { 0o777 } else { 0o707 };
-        if other.is_file() && mine.mode() & 0o777 != mode {
-            self.0.set_permissions(Permissions::from_mode(mode))?;
-        }
-        Ok(())
+        super::owner::copy(&self.0, &fs::metadata(other)?)
     }
 
     /// Writes zeros. Merely extending the file would leave block allocation to later writes, at one

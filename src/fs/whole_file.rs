@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
-use super::{File, Fs, is_exhausted, is_full, not_plain, parent_dir, with_suffix};
+use super::{Dir, File, Fs, is_exhausted, is_full, not_plain, parent_dir, with_suffix};
 use crate::error::{Error, Result};
 use crate::length::wide;
 
@@ -74,15 +74,16 @@ impl Unreplaced {
 
 /// Like [`replace`], but reports whether the old file is known to be unchanged.
 pub(crate) fn try_replace(fs: &dyn Fs, path: &Path, bytes: &[u8]) -> Result<(), Unreplaced> {
-    try_replace_after(fs, path, bytes, || Ok(()))
+    try_replace_after(fs, path, bytes, |_| Ok(()))
 }
 
-/// Like [`try_replace`], and calls `before` once the new contents are durable, before they get the name.
+/// Like [`try_replace`], and calls `before` with the open directory once the new contents are durable, before they get
+/// the name.
 pub(crate) fn try_replace_after(
     fs: &dyn Fs,
     path: &Path,
     bytes: &[u8],
-    before: impl FnOnce() -> Result<()>,
+    before: impl FnOnce(Option<&dyn Dir>) -> Result<()>,
 ) -> Result<(), Unreplaced> {
     write_over(fs, path, path, bytes, before)
 }
@@ -94,7 +95,7 @@ pub(crate) fn try_replace_as(
     like: &Path,
     bytes: &[u8],
 ) -> Result<(), Unreplaced> {
-    write_over(fs, path, like, bytes, || Ok(()))
+    write_over(fs, path, like, bytes, |_| Ok(()))
 }
 
 fn write_over(
@@ -102,7 +103,7 @@ fn write_over(
     path: &Path,
     like: &Path,
     bytes: &[u8],
-    before: impl FnOnce() -> Result<()>,
+    before: impl FnOnce(Option<&dyn Dir>) -> Result<()>,
 ) -> Result<(), Unreplaced> {
     // The link's target would keep the old contents, and the new ones would be on another device.
     if matches!(fs.is_symlink(path), Ok(true)) {
@@ -119,17 +120,23 @@ fn write_over(
         file.write_all_at(bytes, 0).map_err(|e| ("write", e))?;
         file.sync().map_err(|e| ("sync", e))
     });
+    // Before anything changes, because another thread may take the last descriptor.
+    let dir = parent_dir(path);
+    let (open, written) = match fs.open_dir(dir) {
+        Err(e) if is_exhausted(&e) => (None, written.and(Err(("create", e)))),
+        open => (open.unwrap_or_default(), written),
+    };
     let kept = matches!(&written, Err((op, e)) if is_full(e) || *op == "chown"
         || (*op == "create" && is_exhausted(e)));
-    let ready = written.map_err(|(op, e)| Error::io(op, &temp, e)).and_then(|()| before());
+    let ready =
+        written.map_err(|(op, e)| Error::io(op, &temp, e)).and_then(|()| before(open.as_deref()));
     let rename = |()| fs.rename(&temp, path).map_err(|e| Error::io("rename", &temp, e));
     if let Err(error) = ready.and_then(rename) {
         // Free the space in case the disk is full. If this fails too, the next call removes it.
         let _ = fs.remove(&temp);
         return Err(if kept { Unreplaced::Kept(error) } else { Unreplaced::Unknown(error) });
     }
-    let dir = parent_dir(path);
-    fs.at(dir).sync_dir().map_err(Unreplaced::Unknown)
+    fs.at(dir).sync_dir_or(open.as_deref()).map_err(Unreplaced::Unknown)
 }
 
 /// Creates a file that must not exist, with the owner of its directory.

@@ -95,10 +95,10 @@ impl Location {
 
     /// Replaces the key file, and then its spare.
     pub(super) fn replace(&self, bytes: &SecretBytes) -> Result<(), Unreplaced> {
-        fs::try_replace_after(&*self.fs, &self.file(), bytes.expose(), || {
+        fs::try_replace_after(&*self.fs, &self.file(), bytes.expose(), |open| {
             fs::remove_if_there(&*self.fs, &self.spare())?;
             fs::remove_stale(&*self.fs, &self.spare())?;
-            self.fs.at(&self.dir).sync_dir()
+            self.fs.at(&self.dir).sync_dir_or(open)
         })?;
         self.write_spare(bytes).map_err(Unreplaced::Unknown)
     }

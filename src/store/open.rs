@@ -193,7 +193,8 @@ impl Inner {
         let size = options.segment_size.saturating_add(RESERVE);
         let next = || Next::new(Arc::clone(&fs), &dir, size, options.prepare_ahead);
         let next = (!options.read_only).then(next);
-        let named = Named::new(&*fs, &dir)?;
+        let open_dir = fs.open_dir(&dir).map_err(|e| Error::io("open", &dir, e))?.map(Arc::from);
+        let named = Named::new(open_dir.clone());
         let synced = Synced {
             sequence: state.sequence,
             high_water,
@@ -241,7 +242,7 @@ impl Inner {
             view: View::of(&writer),
             writer: Mutex::new(writer),
             index: RwLock::new(found.index),
-            names: Mutex::new(()),
+            names: Mutex::new(open_dir),
             files: Files::default(),
             spare: Spare::default(),
             snapshot_spare: SnapshotSpare::new(options.snapshot_spare),

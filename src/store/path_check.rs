@@ -2,6 +2,7 @@
 //! moved away would be lost.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
@@ -16,7 +17,7 @@ const TICK: Duration = Duration::from_millis(20);
 /// it, or its own, last changed. The answer does not cover the directories above it, so the path is
 /// looked up at least once in every 20 ms of appends.
 pub(super) struct Named {
-    dir: Option<Box<dyn Dir>>,
+    dir: Option<Arc<dyn Dir>>,
     seen: Option<Seen>,
 }
 
@@ -29,9 +30,8 @@ struct Seen {
 }
 
 impl Named {
-    pub(super) fn new(fs: &dyn Fs, dir: &Path) -> Result<Self> {
-        let dir = fs.open_dir(dir).map_err(|e| Error::io("open", dir, e))?;
-        Ok(Self { dir, seen: None })
+    pub(super) const fn new(dir: Option<Arc<dyn Dir>>) -> Self {
+        Self { dir, seen: None }
     }
 
     /// Fails if `file`, which was opened as `path`, no longer has that name.

@@ -181,10 +181,9 @@ impl Inner {
 
     /// Makes the names in the directory durable.
     pub(super) fn sync_dir(&self) -> Result<()> {
-        let _names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let open_dir = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         self.intact()?;
-        let synced = self.fs.at(&self.dir).sync_dir();
-        self.or_poison(synced)
+        self.or_poison(self.fs.at(&self.dir).sync_dir_or(open_dir.as_deref()))
     }
 
     /// Removes the files that are no longer needed.

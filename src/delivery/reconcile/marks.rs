@@ -14,6 +14,7 @@ use super::Reconciliation;
 use super::followed::{Followed, Mark, NO_MARK};
 use crate::crypto::random;
 use crate::error::{Error, Result};
+use crate::fs::owner::may_chown;
 use crate::fs::{Fs, RealFs, parent_dir};
 use crate::grant::Position;
 
@@ -65,8 +66,11 @@ impl Marks {
             if !self.dir.exists() {
                 RealFs.create_dir_all(&self.dir)?;
                 // Root may be withdrawing with a user's store, whose owner must be able to add marks later.
-                let owner = fs::metadata(parent_dir(&self.dir))?.uid();
-                let _ = lchown(&self.dir, Some(owner), None);
+                let (made, owner) =
+                    (fs::metadata(&self.dir)?, fs::metadata(parent_dir(&self.dir))?.uid());
+                if made.uid() != owner && may_chown(made.uid(), (owner, made.gid())) {
+                    let _ = lchown(&self.dir, Some(owner), None);
+                }
             }
             File::create_new(self.dir.join(format!("{}-{index}", hex(mark))))?;
             RealFs.sync_dir(&self.dir)

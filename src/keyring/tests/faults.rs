@@ -3,6 +3,7 @@
 use std::io::ErrorKind::{Other, QuotaExceeded, StorageFull};
 
 use super::*;
+use crate::fs::testing::forward;
 
 fn clear() -> SimFs {
     let disk = SimFs::new();
@@ -63,4 +64,33 @@ fn an_anchor_that_cannot_be_opened_is_not_created_again() {
     std::os::unix::fs::symlink(&path, &path).unwrap();
     let created = FileAnchor::create(&path);
     assert!(matches!(created, Err(Error::Io { op: "open", .. })), "{created:?}");
+}
+
+/// A process whose other threads take the last descriptor just before each sync of a directory.
+#[derive(Debug, Default)]
+struct Starved(RealFs, std::sync::OnceLock<()>);
+
+impl Fs for Starved {
+    forward!(0: create_new, open_read, open_write, rename, remove, create_dir, list, try_lock);
+
+    fn open_dir(&self, dir: &Path) -> std::io::Result<Option<Box<dyn crate::fs::Dir>>> {
+        self.0.open_dir(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> std::io::Result<()> {
+        self.1
+            .get()
+            .map_or_else(|| self.0.sync_dir(dir), |()| Err(std::io::Error::from_raw_os_error(24)))
+    }
+}
+
+#[test]
+fn a_change_outlasts_the_loss_of_the_last_descriptor() {
+    let (dir, fs) = (tempfile::tempdir().unwrap(), Arc::new(Starved::default()));
+    let (at, key) = (Location::on(fs.clone(), dir.path()), UnlockKey::generate().unwrap());
+    let keyring = Keyring::create(at, &me(), Protector::unlock_key(&key), &[]).unwrap();
+    fs.1.set(()).unwrap();
+    keyring.attach("tls-key", b"new").unwrap();
+    drop(keyring);
+    assert!(Keyring::unlock(dir.path(), &me(), &key).unwrap().attachment("tls-key").is_some());
 }

@@ -27,7 +27,7 @@ fn only_a_recent_and_conclusive_lookup_in_an_unchanged_directory_is_relied_on() 
     let recent = Instant::now() + Duration::from_secs(3600);
     let good = || Seen { file, changed: CHANGED, since: ago(200), looked_up: recent };
     let relied_on = |seen| {
-        let mut named = Named { dir: Some(Box::new(Unchanged)), seen: Some(seen) };
+        let mut named = Named { dir: Some(Arc::new(Unchanged)), seen: Some(seen) };
         named.check(&disk, Some(file), path).is_ok()
     };
     assert!(relied_on(good()));

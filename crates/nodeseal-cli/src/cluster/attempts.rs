@@ -127,10 +127,17 @@ fn lock(dir: &File, open: fn(&File) -> io::Result<File>) -> io::Result<File> {
 /// Opens or creates the file. Root may be reading the store of a user, who must be able to use a new file, and who can
 /// put a hard link to another user's file here.
 fn open_for_owner(dir: &File) -> io::Result<File> {
-    let owner = dir.metadata()?.uid();
+    let (owner, user) = (dir.metadata()?.uid(), rustix::process::geteuid());
     let create = || {
         let created = open(dir, OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL);
-        created.inspect(|file| drop(fchown(file, Some(owner), None)))
+        // A hardened systemd unit dies of the attempt.
+        if let Ok(file) = &created
+            && user.is_root()
+            && owner != 0
+        {
+            let _ = fchown(file, Some(owner), None);
+        }
+        created
     };
     match create() {
         Err(e) if e.kind() == ErrorKind::AlreadyExists => {}
@@ -141,7 +148,6 @@ fn open_for_owner(dir: &File) -> io::Result<File> {
         Err(e) if e.kind() == ErrorKind::NotFound => return create(),
         opened => opened?,
     };
-    let user = rustix::process::geteuid();
     match file.metadata()?.uid() {
         uid if uid == owner
             || (uid == user.as_raw() && super::owner::other_user(dir)?.is_none()) =>
