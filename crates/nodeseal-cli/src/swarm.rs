@@ -11,6 +11,7 @@ mod manifest;
 mod objects;
 mod open;
 mod progress;
+mod which_key;
 
 use core::fmt::Write as _;
 use std::collections::BTreeMap;

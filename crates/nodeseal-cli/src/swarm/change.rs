@@ -9,11 +9,12 @@ use std::process::ExitCode;
 use nodeseal::swarm::{
     ChangeReport, ChangeStage, Directory, Finding, FindingKind, ManagerChange, Severity,
 };
-use nodeseal::{Error, Protection, Rekey, UnlockKey};
+use nodeseal::{Protection, Rekey, UnlockKey};
 
 use super::progress::Work;
+use super::which_key::{after_failure, is_about_key, tell_keys};
 use crate::args::{Changing, NewKey};
-use crate::fail::{CORRUPTED, Result};
+use crate::fail::{CORRUPTED, Failure, Result};
 use crate::new_key::{Home, Target};
 use crate::shown::Shown;
 use crate::stdio;
@@ -53,19 +54,36 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
         None => UnlockKey::generate()?,
     };
     let work = Work::new(&of.state);
-    let plan = work.open(&of.state, old.as_ref())?.change(what.with(&new))?;
     let made = to.filter(|_| given.is_none());
     let file = made.and_then(|to| to.new_unlock_key_file.as_deref());
+    // An interrupted attempt may have written it.
+    let saved = file.filter(|it| it.is_file()).and_then(|it| stdio::unlock_key(it).ok());
+    let other = given.map(|path| (path, &new)).or(file.zip(saved.as_ref()));
+    let plan = match work.open(&of.state, old.as_ref()).and_then(|it| it.change(what.with(&new))) {
+        Err(error) if other.is_some() || is_about_key(&error) => {
+            work.end();
+            tell_keys(of, old.as_ref(), other);
+            return Err(error.into());
+        }
+        plan => plan?,
+    };
     let target = made
         .map(|to| Target::of(file, to.new_unlock_key_command.as_deref()).unwrap_or(Target::Output));
     if let Some(kept) = target.or(given.filter(|it| *it != Path::new("-")).map(Target::File)) {
         Home::Manager(&of.state.state_dir).check(kept)?;
     }
+    if let Some(Target::File(file)) = target
+        && file.symlink_metadata().is_ok()
+    {
+        work.end();
+        tell_keys(of, old.as_ref(), other);
+        return Err(Failure::Refused(format!(
+            "{} already exists, so this command did NOT change the unlock key: choose another file",
+            file.display()
+        )));
+    }
     if of.dry_run {
         work.end();
-        if let Some(file) = file.filter(|file| file.symlink_metadata().is_ok()) {
-            return Err(Error::Exists(file.to_owned()).into());
-        }
         stdio::write_out(text(plan.report(), true).as_bytes())?;
         warn(plan.report());
         return Ok(ExitCode::SUCCESS);
@@ -85,6 +103,9 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
         let _ = std::io::stderr().write_all(text.as_bytes());
     }
     warn(&report);
+    if matches!(what, What::FinishRotation) {
+        tell_keys(of, old.as_ref(), None);
+    }
     Ok(if matches!(what, What::Repair) { left(of, old.as_ref())? } else { ExitCode::SUCCESS })
 }
 
@@ -97,36 +118,6 @@ fn left(of: &Changing, key: Option<&UnlockKey>) -> Result<ExitCode> {
         tell!("data is lost: run `swarm salvage --to NEW` to copy the rest to a new directory");
     }
     Ok(if left.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CORRUPTED) })
-}
-
-/// Reports which key opens the directory after a failed change.
-fn after_failure(
-    of: &Changing,
-    old: Option<&UnlockKey>,
-    new: Option<&UnlockKey>,
-    file: Option<&Path>,
-) {
-    let opens = |key| {
-        let found = Directory::open(&*of.state.state_dir, key).and_then(|it| it.inspect());
-        found.is_ok_and(|found| found.key_error.is_none())
-    };
-    let Some(new) = new else {
-        tell!("the change did not finish: run the command again");
-        return;
-    };
-    if opens(old) {
-        tell!("the directory still opens as before");
-        if let Some(file) = file {
-            tell!("the key in {} is not in use", file.display());
-        }
-    } else if opens(Some(new)) {
-        tell!(
-            "the directory now opens with the NEW unlock key: run `swarm finish-rotation` \
-             with that key before you start dockerd, and keep the previous key until then"
-        );
-    } else {
-        tell!("it is unknown which key opens the directory: keep both");
-    }
 }
 
 fn tell(work: &Work, progress: ChangeStage) {

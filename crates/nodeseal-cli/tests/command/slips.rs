@@ -18,6 +18,7 @@ mod recovery_use;
 mod remove_lock;
 mod salvage;
 mod selector;
+mod swarm_keys;
 mod unfinished;
 
 use std::fs;
