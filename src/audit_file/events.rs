@@ -16,7 +16,12 @@ pub(crate) struct History {
     pub(crate) events: Vec<Event>,
     /// The number of oldest files that were deleted.
     pub(crate) deleted: u64,
+    /// The latest time from which the clock went back, and the earliest to which it did.
+    pub(crate) went_back: Option<(Time, Time)>,
 }
+
+/// The nanoseconds by which concurrent commands may be out of order.
+const SKEW: u64 = 1_000_000_000;
 
 impl FileSink {
     /// Like [`FileSink::history`], for the events with one of `actions`. They have no requester, service or task, and
@@ -33,18 +38,25 @@ impl FileSink {
             let time = line.time.parse::<Time>().ok();
             let action = actions.iter().find(|action| action.name() == line.action);
             let event = action.zip(time).map(|(action, time)| Box::new(event(line, *action, time)));
-            lines.push((line.n, time, event));
+            lines.push((line.n, time, line.index.is_some(), event));
         };
         let verified = Self::read_on(fs, path, key, anchor, &mut each)?;
         // The files since the last restart come first.
         lines.truncate(usize::try_from(verified.lines).unwrap_or(usize::MAX));
         lines.sort_unstable_by_key(|(n, ..)| *n);
-        if lines.iter().any(|(_, time, _)| time.is_none()) {
+        if lines.iter().any(|(_, time, ..)| time.is_none()) {
             return Err(Error::corrupted("an audit line has a malformed time").in_file(path));
         }
-        let begun = lines.first().and_then(|(_, time, _)| *time);
+        let begun = lines.first().and_then(|(_, time, ..)| *time);
+        // Only commands are recorded in order: a failed unlock, for one, is added later.
+        let times =
+            lines.iter().filter_map(|(_, time, is_command, _)| time.filter(|_| *is_command));
+        let pairs = times.clone().zip(times.skip(1).chain([Time::now()]));
+        let went_back = pairs
+            .filter(|(one, next)| one.nanos().saturating_sub(next.nanos()) > SKEW)
+            .reduce(|all, one| (all.0.max(one.0), all.1.min(one.1)));
         let events = lines.into_iter().filter_map(|(.., event)| Some(*event?)).collect();
-        Ok(History { begun, events, deleted: verified.deleted })
+        Ok(History { begun, events, deleted: verified.deleted, went_back })
     }
 
     /// Returns the version of the current file's last [`Action::LockBehind`], unless an [`Action::LockFollowed`] came

@@ -47,7 +47,8 @@ pub enum Leak {
 }
 
 /// One result of [`Replica::assess_leak`](super::Replica::assess_leak): part of the leak's extent, a step that contains
-/// it, or a gap in the evidence. Take the steps in the order in which they are listed.
+/// it, or a gap in the evidence. Take the steps in the order in which they are listed. Afterward, deliver the
+/// changes to the nodes, and make a new backup.
 ///
 /// # Examples
 ///
@@ -93,7 +94,7 @@ pub enum LeakFinding {
     ReplaceRecoveryKey,
     /// Step: confirm the pending unlock key.
     ConfirmUnlockKey,
-    /// Step: change the unlock key once more, because its card is in a log that the old keys open.
+    /// Step: change the unlock key once more and confirm it, because its card is in a log that the old keys open.
     RotateUnlockKey,
     /// Step: stop a task on the compromised node.
     StopTask(TaskId),
@@ -131,7 +132,7 @@ pub(super) fn assess(
     if at > Time::now() {
         return Err(Misuse::State("the time of the leak is in the future").into());
     }
-    if at < begun && !ledger.has_lost_lines() {
+    if at < begun && !ledger.has_lost_lines() && ledger.misdated_until(at).is_none() {
         return Err(Misuse::State("the leak predates the audit file's first record").into());
     }
     let mut found = plan::of(&ledger, leak, at)?;
@@ -153,6 +154,11 @@ fn unseen(ledger: &Ledger<'_>, audit: &Path) -> Vec<String> {
     if let Some(restarted) = ledger.restarted {
         unseen.push(format!(
             "what was before {restarted}, when the audit file was restarted: the earlier files may be forged"
+        ));
+    }
+    if let Some((from, to)) = ledger.went_back {
+        unseen.push(format!(
+            "which changes came before the leak: the clock went back from {from} to {to}"
         ));
     }
     if let Some(upgraded) = ledger.upgraded {

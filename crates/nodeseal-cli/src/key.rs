@@ -33,6 +33,10 @@ impl Key {
         }
     }
 
+    pub(crate) const fn is_method(&self) -> bool {
+        matches!(self, Self::Passphrase(_) | Self::Device(_))
+    }
+
     /// Returns `true` if `bytes` could be read as this key.
     pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
         match self {

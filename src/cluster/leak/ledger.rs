@@ -53,6 +53,8 @@ pub(super) struct Ledger<'a> {
     pub(super) upgraded: Option<Time>,
     /// The number of oldest audit files that were deleted.
     pub(super) deleted: u64,
+    /// The times from which and to which the clock went back. Between them, times do not show what came first.
+    pub(super) went_back: Option<(Time, Time)>,
     /// The versions of secrets, each with the period in which the state had it.
     pub(super) versions: BTreeMap<Version, Period>,
     pub(super) names: BTreeMap<SecretId, String>,
@@ -82,6 +84,7 @@ impl<'a> Ledger<'a> {
             restarted: None,
             upgraded: None,
             deleted: history.deleted,
+            went_back: history.went_back,
             versions: BTreeMap::new(),
             names: BTreeMap::new(),
             unrecorded: Vec::new(),
@@ -181,7 +184,14 @@ impl<'a> Ledger<'a> {
     }
 
     pub(super) const fn has_lost_lines(&self) -> bool {
-        self.restarted.is_some() || self.deleted > 0
+        self.restarted.is_some() || self.restored.is_some() || self.deleted > 0
+    }
+
+    /// Returns the time from which the clock went back, if that may have misdated changes during a leak at `at`.
+    pub(super) fn misdated_until(&self, at: Time) -> Option<Time> {
+        let (from, to) = self.went_back?;
+        let ended_before = self.locks.renewed_after(at, false).is_some_and(|ended| ended < to);
+        (at <= from && !ended_before).then_some(from)
     }
 
     /// Returns the versions of secrets that existed in `period`.

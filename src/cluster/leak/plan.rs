@@ -14,7 +14,7 @@ pub(super) fn of(ledger: &Ledger<'_>, leak: &Leak, at: Time) -> Result<Vec<Found
     match leak {
         Leak::Node(node) if node != ledger.node => {
             if ledger.state.node(node).is_none_or(|known| known.keys.is_none()) {
-                return of_worker(ledger, node);
+                return of_worker(ledger, node, at);
             }
             of_manager(ledger, leak, at, removal(ledger, node))
         }
@@ -23,15 +23,20 @@ pub(super) fn of(ledger: &Ledger<'_>, leak: &Leak, at: Time) -> Result<Vec<Found
 }
 
 /// Plans for a node that only ran tasks.
-fn of_worker(ledger: &Ledger<'_>, node: &NodeId) -> Result<Vec<Found>> {
+fn of_worker(ledger: &Ledger<'_>, node: &NodeId, at: Time) -> Result<Vec<Found>> {
     let given = ledger.assigned.iter().filter(|(to, _)| to == node);
-    let given: Vec<_> = given.map(|(_, version)| version.clone()).collect();
+    let mut given: Vec<_> = given.map(|(_, version)| version.clone()).collect();
     let steps = removal(ledger, node);
-    if given.is_empty() && steps.is_empty() {
+    let is_unknown = given.is_empty() && steps.is_empty();
+    let mut opens = format!("what tasks on {node} were given, also after the leak");
+    // It may have joined, and run any task, after the backup was made.
+    if let Some(restored) = ledger.restored.filter(|restored| at < *restored || is_unknown) {
+        given.extend(ledger.versions_in(&Period { from: Time::default(), until: Some(restored) }));
+        opens += ": at worst, everything from before the restore";
+    } else if is_unknown {
         return Err(Misuse::State("there is no record of that node").into());
     }
-    let opens = Found::Opens(format!("what tasks on {node} were given, also after the leak"));
-    Ok([vec![opens], steps, reveal(ledger, given)].concat())
+    Ok([vec![Found::Opens(opens)], steps, reveal(ledger, given)].concat())
 }
 
 /// Returns the steps that remove a node, if the state has it.
@@ -45,7 +50,9 @@ fn removal(ledger: &Ledger<'_>, node: &NodeId) -> Vec<Found> {
 /// Plans for a manager's keys or data. The steps begin with `first`.
 fn of_manager(ledger: &Ledger<'_>, leak: &Leak, at: Time, first: Vec<Found>) -> Result<Vec<Found>> {
     // A node may have been compromised at any time since `at`, so an ordinary lock does not end that.
-    let renewed = ledger.locks.renewed_after(at, !matches!(leak, Leak::Node(_)));
+    let renewed = ledger
+        .locks
+        .renewed_after(ledger.misdated_until(at).unwrap_or(at), !matches!(leak, Leak::Node(_)));
     let Some((opens, period)) = extent(ledger, leak, at, renewed)? else {
         return Ok(of_locked_copy(ledger, at));
     };
@@ -86,7 +93,9 @@ fn extent(
     let leaked = in_use(&locks.on_disk(keys), at);
     let is_partial = ledger.deleted > 0 || ledger.restored.is_some() || ledger.has_peers;
     let always = Period { from: Time::default(), until: renewed.filter(|_| !is_recovery) };
-    let is_lost = ledger.restarted.is_some() || ledger.upgraded.is_some_and(|since| at < since);
+    let is_lost = ledger.restarted.is_some()
+        || ledger.upgraded.max(ledger.restored).is_some_and(|since| at < since)
+        || ledger.misdated_until(at).is_some();
     if is_lost || locks.has_gap || is_partial && leaked.is_none() {
         // The history of the keys is lost, so assume the worst.
         return Ok(Some((format!("at worst, everything {}", until(&always)), always)));
@@ -150,15 +159,16 @@ fn key_steps(ledger: &Ledger<'_>, leak: &Leak, period: &Period, is_renewed: bool
     } else if payload_key.is_some_and(|key| period.until.is_none_or(|until| key.made < until)) {
         steps.push(Found::ReplacePayloadKey);
     }
-    let is_contained = steps.is_empty();
     let exposes_recovery = renews && is_locked && ledger.record.has_recovery();
-    if (state.recovery_is_exposed() || exposes_recovery) && !drops {
-        steps.push(Found::ReplaceRecoveryKey);
-    }
+    let replaces_recovery = (state.recovery_is_exposed() || exposes_recovery) && !drops;
+    steps.extend(replaces_recovery.then_some(Found::ReplaceRecoveryKey));
     let task = state.unlock_key_task();
-    if is_contained && task == Some(UnlockKeyTask::Confirm) {
-        steps.push(Found::ConfirmUnlockKey);
-    } else if renews || task.is_some() {
+    // A leak discards a pending key. Any other change is refused beside one.
+    let confirms = !renews && task == Some(UnlockKeyTask::Confirm);
+    steps.extend(confirms.then_some(Found::ConfirmUnlockKey));
+    let is_exposed =
+        if confirms { state.keys.pending_exposed } else { is_locked && state.keys.lock_exposed };
+    if renews || replaces_recovery || is_exposed {
         if matches!(leak, Leak::Node(_)) && renews && !is_locked {
             steps.push(Found::DeclareLeak);
         }

@@ -1,8 +1,8 @@
 //! The `plan leak` command: prints the library's assessment of a leak, with its steps as commands.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::rc::Rc;
 
 use nodeseal::cluster::{Leak, LeakFinding};
 use nodeseal::id::NodeId;
@@ -12,13 +12,16 @@ use serde::Serialize;
 
 use super::args::{Data, Leaked, Plan as Command};
 use super::keys;
-use super::session::{KeyChange, in_key_change};
+use super::session::{KeyChange, Session, within};
 use super::view::View;
 use crate::fail::{CORRUPTED, Failure, Result};
+use crate::key::Key;
 use crate::method::Allowed;
 use crate::new_key::{Home, Target};
 use crate::shown::Shown;
 use crate::stdio;
+
+mod deliveries;
 
 const CONFIRM: &str = "nodeseal unlock-key confirm --new-key-file FILE";
 
@@ -52,12 +55,9 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
         Some(Target::Command(command)) if *json => Some(Target::QuietCommand(command)),
         to => to,
     };
-    if *act && data.secret_file() == Some(Path::new("-")) {
-        let why = "--do reads the unlock key several times, so it cannot use standard input: pass \
-             --unlock-key-file FILE";
-        return Err(Failure::Usage(why.to_owned()));
-    }
-    let (view, store) = View::with_store(data)?;
+    // A pipe can be read only once.
+    let mut key = data.unlock_key()?.map(Rc::new);
+    let (view, store) = View::with_key(data, key.as_deref())?;
     let mut plan = Plan::of(&view, store, *what, *at, node.as_deref())?;
     if *act {
         // The first step would finish that change, and the key may not open the store for the second.
@@ -83,11 +83,14 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
             }
         }
         for step in plan.steps.clone() {
-            let code = step.take(data, to)?;
+            let code = step.take(data, &mut key, to)?;
             if code != ExitCode::SUCCESS {
                 return Ok(code);
             }
             tell!("done: {}", step.command());
+            if step == Step::ReplaceUnlockKey {
+                tell!("the new unlock key has replaced all earlier ones: pass it from now on");
+            }
         }
         // With the old unlock key, the store may not open any more.
         plan.commands.retain(|command| !plan.steps.iter().any(|step| step.command() == *command));
@@ -103,18 +106,27 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
 impl Plan {
     fn of(view: &View, store: Store, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
         let leak = leak(what, node, view.identity.node_id())?;
-        let found = view.assess_leak(store, &leak, at).map_err(|failure| match failure {
+        let found = view.assess_leak(&store, &leak, at).map_err(|failure| match failure {
             Failure::Library(Error::Misuse(Misuse::State(why))) => {
                 refused(&format!("{why}: check --what, --at and --node"))
             }
             other => other,
         })?;
         let mut plan = Self::default();
-        if view.awaits_new_key {
-            plan.commands.push(CONFIRM.to_owned());
-        }
         let ends = found.iter().any(|it| matches!(it, LeakFinding::Period { until: Some(_), .. }));
-        found.into_iter().for_each(|found| plan.add(found));
+        let mut nodes = deliveries::due(view, &leak, &found)?;
+        found.into_iter().for_each(|found| plan.add(found, &mut nodes));
+        plan.commands.extend(nodes.iter().map(deliver));
+        if !plan.commands.is_empty() || !plan.secrets.is_empty() || ends {
+            // Nothing records a backup, so this step is listed even if it was taken.
+            plan.commands.push("nodeseal backup FILE".to_owned());
+        }
+        // These steps take the place of an interrupted change. All others are refused until that is finished.
+        if view.awaits_new_key
+            && !matches!(plan.steps.first(), Some(Step::Lock | Step::ReplaceUnlockKey))
+        {
+            plan.commands.insert(0, CONFIRM.to_owned());
+        }
         if ends && what == Leaked::Node {
             plan.opens += "; if it may have leaked after that, plan again with a later --at";
         }
@@ -127,7 +139,8 @@ impl Plan {
         Ok(plan)
     }
 
-    fn add(&mut self, found: LeakFinding) {
+    /// `nodes` are those that still need a delivery.
+    fn add(&mut self, found: LeakFinding, nodes: &mut BTreeSet<NodeId>) {
         let command = match found {
             LeakFinding::Opens(opens) => return self.opens = opens,
             LeakFinding::Period { .. } => return,
@@ -141,9 +154,16 @@ impl Plan {
             LeakFinding::ReplacePayloadKey => self.step(Step::ReplacePayloadKey),
             LeakFinding::ReplaceRecoveryKey => Step::DropRecoveryKey.command().to_owned(),
             LeakFinding::ConfirmUnlockKey => CONFIRM.to_owned(),
-            LeakFinding::RotateUnlockKey => "nodeseal unlock-key rotate --to FILE".to_owned(),
+            LeakFinding::RotateUnlockKey => {
+                self.commands.push("nodeseal unlock-key rotate --to FILE".to_owned());
+                CONFIRM.to_owned()
+            }
             LeakFinding::StopTask(task) => format!("nodeseal task stop {task}"),
-            LeakFinding::RemoveNode(node) => format!("nodeseal node rm {node}"),
+            LeakFinding::RemoveNode(node) => {
+                // This withdraws the secrets of its stopped tasks.
+                self.commands.extend(nodes.take(&node).as_ref().map(deliver));
+                format!("nodeseal node rm {node}")
+            }
             LeakFinding::RotateSecret(name) => format!("nodeseal secret rotate {name} FILE"),
             LeakFinding::Unpin { service, secret, .. } => {
                 format!(
@@ -177,6 +197,10 @@ impl Plan {
     }
 }
 
+fn deliver(node: &NodeId) -> String {
+    format!("nodeseal deliver --node {node} --dir DIR")
+}
+
 fn leak(what: Leaked, node: Option<&str>, own: &NodeId) -> Result<Leak> {
     Ok(match (what, node.filter(|node| *node != own.as_str())) {
         (Leaked::Node, Some(node)) => Leak::Node(NodeId::new(node).map_err(|_| {
@@ -208,12 +232,18 @@ impl Step {
     }
 
     /// Performs the step. An interrupted unlock key change must first be finished with the key that it wrote.
-    fn take(self, data: &Data, to: Option<Target<'_>>) -> Result<ExitCode> {
-        let (change, allowed) = match self {
-            Self::ReplaceUnlockKey | Self::DropRecoveryKey => (KeyChange::Revokes, Allowed::None),
-            Self::Lock | Self::ReplacePayloadKey => (KeyChange::Waits, Allowed::All),
-        };
-        in_key_change(&data.allowing(allowed), change, |session| match self {
+    fn take(
+        self,
+        data: &Data,
+        key: &mut Option<Rc<Key>>,
+        to: Option<Target<'_>>,
+    ) -> Result<ExitCode> {
+        let revokes = matches!(self, Self::ReplaceUnlockKey | Self::DropRecoveryKey);
+        if revokes && key.as_deref().is_some_and(Key::is_method) {
+            *key = data.allowing(Allowed::None).unlock_key()?.map(Rc::new);
+        }
+        let change = if revokes { KeyChange::Revokes } else { KeyChange::Waits };
+        within(Session::open_keeping(data, key.clone(), change)?, |session| match self {
             Self::Lock => keys::lock(session, required(to)?),
             Self::ReplaceUnlockKey => keys::rotate(session, required(to)?, true),
             Self::DropRecoveryKey => keys::drop_recovery(session),

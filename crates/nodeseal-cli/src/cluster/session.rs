@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use nodeseal::audit_file::FileSink;
@@ -67,7 +68,7 @@ pub(super) struct Session {
     /// The key change that an earlier command left half done.
     unfinished: Option<Unfinished>,
     /// The key that opened the store, for the commands that may need it.
-    key: Option<Key>,
+    key: Option<Rc<Key>>,
     /// A request failed, but may be in the log.
     pub(super) is_unsure: bool,
     key_change: PathBuf,
@@ -90,8 +91,16 @@ impl Session {
     }
 
     fn open_for(data: &Data, change: KeyChange<'_>) -> Result<Self> {
-        let key = data.unlock_key()?;
-        let session = Self::open_with(data, key.as_ref(), change)?;
+        Self::open_keeping(data, data.unlock_key()?.map(Rc::new), change)
+    }
+
+    /// Like [`Session::open_with`], for the commands that may need the key again.
+    pub(super) fn open_keeping(
+        data: &Data,
+        key: Option<Rc<Key>>,
+        change: KeyChange<'_>,
+    ) -> Result<Self> {
+        let session = Self::open_with(data, key.as_deref(), change)?;
         Ok(Self { key, ..session })
     }
 
@@ -211,8 +220,8 @@ impl Session {
         Ok(self.key.as_ref().ok_or(KeyRefusal::NotLocked)?.credential()?)
     }
 
-    pub(super) const fn is_opened_by_method(&self) -> bool {
-        matches!(self.key, Some(Key::Passphrase(_) | Key::Device(_)))
+    pub(super) fn is_opened_by_method(&self) -> bool {
+        self.key.as_deref().is_some_and(Key::is_method)
     }
 
     /// Returns an error if a change of the keys would be refused.

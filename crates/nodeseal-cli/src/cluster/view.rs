@@ -37,14 +37,10 @@ pub(super) struct View {
 
 impl View {
     pub(super) fn of(data: &Data) -> Result<Self> {
-        Self::with_store(data).map(|(view, _)| view)
+        Self::with_key(data, data.unlock_key()?.as_ref()).map(|(view, _)| view)
     }
 
     /// Also returns the store. Commands that change it wait until that is dropped.
-    pub(super) fn with_store(data: &Data) -> Result<(Self, Store)> {
-        Self::with_key(data, data.unlock_key()?.as_ref())
-    }
-
     pub(super) fn with_key(data: &Data, key: Option<&Key>) -> Result<(Self, Store)> {
         let mut recorded = None;
         data.wait.until_free(|| {
@@ -144,14 +140,21 @@ impl View {
             .map_err(|error| self.unverified(error))
     }
 
+    /// Returns the verified lines of the audit files, as JSON.
+    pub(super) fn history(&self) -> Result<Vec<String>> {
+        let history =
+            FileSink::history(&self.files.audit, &self.audit_key, self.audit_anchor.as_ref());
+        Ok(history.map_err(|error| self.unverified(error))?.1)
+    }
+
     /// Assesses a leak from the verified audit files.
     pub(super) fn assess_leak(
         &self,
-        store: Store,
+        store: &Store,
         leak: &Leak,
         at: Time,
     ) -> Result<Vec<LeakFinding>> {
-        Replica::assess_leak_in(&store, &self.cluster, &self.files.audit, leak, at)
+        Replica::assess_leak_in(store, &self.cluster, &self.files.audit, leak, at)
             .map_err(|error| self.unverified(error))
     }
 

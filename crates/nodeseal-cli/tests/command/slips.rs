@@ -5,6 +5,8 @@ mod duties;
 mod faults;
 mod interrupted;
 mod key_spare;
+#[cfg(target_os = "linux")]
+mod leak_plan;
 mod methods;
 mod model;
 mod new_key;

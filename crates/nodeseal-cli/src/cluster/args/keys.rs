@@ -139,8 +139,8 @@ pub(crate) enum Plan {
         /// The affected node, if it is not the one that holds the store.
         #[arg(long, value_name = "NODE")]
         node: Option<String>,
-        /// Performs the steps that replace keys. If interrupted, keep the new key's file and run the command again for
-        /// instructions.
+        /// Replaces the leaked key, and lists the steps that remain. If interrupted, keep the new key's file and run
+        /// the command again for instructions.
         #[arg(long = "do")]
         act: bool,
         /// The file for the new unlock key (0600), which must not exist; `-` for standard output.

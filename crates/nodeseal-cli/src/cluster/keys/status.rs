@@ -64,9 +64,12 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
         UnlockKeyTask::Confirm => Duty::ConfirmUnlockKey,
         _ => Duty::ChangeUnlockKey,
     });
-    let mut due: Vec<String> = task.iter().map(advice::duty).collect();
+    // The other steps are refused until the operator has presented the new key.
+    let first = view.interrupted().filter(|_| view.awaits_new_key);
+    let mut due = Vec::from_iter(first.map(String::from));
+    due.extend(task.iter().map(advice::duty));
     due.extend(view.duties.iter().filter(|it| **it == Duty::DeclareLeak).map(advice::duty));
-    due.extend(view.interrupted().map(Into::into));
+    due.extend(view.interrupted().filter(|_| first.is_none()).map(Into::into));
     let named = |what: &str, secrets: Vec<SecretInfo>| -> Vec<String> {
         secrets.iter().map(|secret| format!("secret {} {what}", secret.name)).collect()
     };
@@ -93,13 +96,13 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
     if json {
         stdio::write_json(&shown)?;
     } else {
-        stdio::write_out(shown.text(&report, now).as_bytes())?;
+        stdio::write_out(shown.text(&report, now, first).as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
 impl Shown<'_> {
-    fn text(&self, report: &ProtectionReport, now: Time) -> String {
+    fn text(&self, report: &ProtectionReport, now: Time, first: Option<&str>) -> String {
         let age = |made: u64| (now.seconds().saturating_sub(made)) / 86_400;
         let mut text = format!("protection   {:?}\n", self.keys.protection).to_lowercase();
         text += &format!("unlock key   version {}\n", self.keys.kek_version);
@@ -133,7 +136,11 @@ impl Shown<'_> {
         let methods = self.methods.iter().map(method).collect();
         text += &format!("kernel       {}: {}\n", self.kernel.name, self.kernel.reason);
         let memory = report.to_string().lines().map(str::to_owned).collect();
-        let duties: Vec<String> = self.duties.iter().map(advice::duty).collect();
+        let duties: Vec<String> = first
+            .map(String::from)
+            .into_iter()
+            .chain(self.duties.iter().map(advice::duty))
+            .collect();
         let others = self.due.iter().filter(|line| !duties.contains(line));
         let due = duties.iter().chain(others).cloned().collect();
         for (name, lines) in
