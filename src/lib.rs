@@ -8,6 +8,7 @@
 //! | a raft cluster with its own state machine | a [`Keyring`] and a [`Store`] on each node, and `WithKeys` from a raft adapter | `cargo run -p own-state-machine` |
 //! | PostgreSQL, etcd, SQLite or another database | [`SharedKeys`], whose keys are stored beside the rows | `cargo run -p own-database -- sqlite` |
 //! | secrets to grant to services | the `cluster` module, and `Manager` from a raft adapter | `cargo run -p nodeseal-example-minimal` |
+//! | a raft log that must stay in your own storage | a [`Keyring`] and the [`seal`] module | `cargo run -p own-log` |
 //!
 //! The [glossary] defines the terms. The manual, in `docs/book` in the repository, has a page for each of these.
 //!

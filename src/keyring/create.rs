@@ -131,6 +131,9 @@ impl Keyring {
     /// looking and finding none. A key directory on a volume that is not mounted then cannot pass for a first start,
     /// nor another key file for the right one.
     ///
+    /// **A node that joins a cluster must use [`Protector::lock_record`] instead.** A key file from this call would
+    /// follow an old lock record in the log, and then open only with the key of that time.
+    ///
     /// # Errors
     ///
     /// Fails with:

@@ -119,7 +119,7 @@ impl Cells {
 
     /// Re-seals a cell under the active DEK. Returns `None` if it already uses that DEK.
     ///
-    /// A log's state cell does not need this: it is rewritten with every append.
+    /// It cannot re-seal a log's state cell: call [`Cells::seal_state`] again.
     ///
     /// # Errors
     ///
