@@ -91,7 +91,11 @@ fn filled(disk: &SimFs, protector: Protector) -> Store {
 fn refusal(store: &Store, disk: &SimFs, path: &str) -> BackupRefusal {
     let before = (disk.paths(), disk.read_file(Path::new(path)));
     let error = store.backup(path).unwrap_err();
-    assert_eq!((disk.paths(), disk.read_file(Path::new(path))), before);
+    let is_kept = |file: &PathBuf| file.extension().is_some_and(|it| it == "kept");
+    let (kept, paths): (Vec<_>, _) = disk.paths().into_iter().partition(is_kept);
+    assert_eq!((paths, disk.read_file(Path::new(path))), before);
+    let is_newer = matches!(error, Error::BackupRefused { why: BackupRefusal::Newer, .. });
+    assert_eq!(kept.len(), usize::from(is_newer));
     match error {
         Error::BackupRefused { why, .. } => why,
         other => panic!("{other}"),
