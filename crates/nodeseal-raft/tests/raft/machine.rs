@@ -12,11 +12,12 @@ use nodeseal::fs::{Loss, SimFs};
 use nodeseal::grant::{AssignmentChange, NodeProgress, Reference};
 use nodeseal::id::{NodeId, SecretId, ServiceId, TaskId};
 use nodeseal::keyring::Location;
+use nodeseal::store::Options;
 use nodeseal::{Error, Identity, Keyring, UnlockKey};
 use nodeseal_raft::Log;
 use nodeseal_raft::format::{Entry, LeaderId, LogId, Membership, Payload};
 use nodeseal_raft::machine::{ClusterCommand, ClusterOutcome, Machine, restart_audit, restore};
-use nodeseal_testkit::open_in;
+use nodeseal_testkit::{open_in, open_with};
 use tokio::task::JoinSet;
 
 const AUDIT: &str = "/audit.log";
@@ -32,7 +33,9 @@ struct Node {
 impl Node {
     /// Starts on a disk, and applies the log after the snapshot.
     async fn start(disk: &SimFs) -> Self {
-        let (_, store) = open_in(Arc::new(disk.clone()), Path::new("/"), 4096);
+        // A thread that prepares a segment could take a fault that is meant for another operation.
+        let options = || Options::new("raft").segment_size(4096).prepare_ahead(false);
+        let (_, store) = open_with(Arc::new(disk.clone()), Path::new("/"), options);
         let log = Log::new(store).unwrap();
         let mut machine = Machine::start(&log, AUDIT).await.unwrap();
         let next = machine.covers().last.as_ref().map_or(0, |last| last.index + 1);
