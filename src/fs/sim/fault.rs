@@ -58,7 +58,9 @@ impl Fault {
             Self::Quota => io::ErrorKind::QuotaExceeded.into(),
             Self::Broken => io::ErrorKind::Other.into(),
             Self::Interrupted => io::ErrorKind::Interrupted.into(),
-            Self::NoDescriptors => io::Error::from_raw_os_error(crate::fs::NO_DESCRIPTORS[0]),
+            Self::NoDescriptors => {
+                io::Error::from_raw_os_error(crate::fs::cause::NO_DESCRIPTORS[0])
+            }
         };
         let tears = matches!(self, Self::CrashAmid | Self::ShortWrite | Self::Broken);
         let loses = matches!(self, Self::Full | Self::Quota | Self::ShortWrite | Self::Broken);
