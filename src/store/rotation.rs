@@ -236,6 +236,7 @@ impl Rotation {
                 RotationStep::Resealed { .. }
                 | RotationStep::Rewritten { .. }
                 | RotationStep::Counted => {
+                    let _working = Arc::clone(&self.store.inner.rotated.working);
                     thread::sleep(pause.saturating_sub(begun.elapsed()));
                 }
                 RotationStep::Waiting => {
@@ -258,6 +259,7 @@ impl Rotation {
     /// - [`Error::Corrupted`] if corruption keeps the sweep from completing.
     /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
     pub fn step(&mut self) -> Result<RotationStep> {
+        let _working = Arc::clone(&self.store.inner.rotated.working);
         let work = core::mem::replace(&mut self.work, Work::Nothing);
         self.patience.references = 0;
         let step = match self.next(work) {

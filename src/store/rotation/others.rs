@@ -3,7 +3,7 @@
 use core::any::Any;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Count;
 use crate::error::Result;
@@ -16,6 +16,8 @@ use crate::store::Inner;
 pub(in crate::store) struct Rotated {
     /// The number of steps that have re-sealed a part of it.
     pub(super) steps: AtomicU64,
+    /// Its rotations hold a clone during each step, and during the pause that their rate demands.
+    pub(super) working: Arc<()>,
     /// The count that they share, while it is under way, and the retiring DEKs that it has not found. Those cannot come
     /// back, so one count serves all rotations that end at the same time.
     count: Mutex<(Option<Count>, BTreeSet<DekId>)>,
@@ -34,6 +36,8 @@ pub(super) struct Others {
     pub(super) left: Vec<String>,
     /// The sum of the steps of the open stores that lag, if there are any.
     pub(super) lagging: Option<u64>,
+    /// One of those is being re-sealed, however slowly.
+    pub(super) is_working: bool,
 }
 
 impl Others {
@@ -44,7 +48,9 @@ impl Others {
         left.remove(&own.name);
         for store in own.keyring.shared().stores().into_iter().filter(|it| it.name != own.name) {
             match visit(&store, |it| {
-                (it.is_resealed(&retiring), it.rotated.steps.load(Ordering::Relaxed))
+                let is_resealed = it.is_resealed(&retiring);
+                others.is_working |= !is_resealed && Arc::strong_count(&it.rotated.working) > 1;
+                (is_resealed, it.rotated.steps.load(Ordering::Relaxed))
             }) {
                 Some((true, _)) => {
                     left.remove(&store.name);

@@ -30,7 +30,7 @@ impl Patience {
             self.waited = Duration::ZERO;
         }
         let is_needed = self.references != 0;
-        if self.waited >= others.lagging.map_or(Sweep::PATIENCE, |_| IDLE) {
+        if !others.is_working && self.waited >= others.lagging.map_or(Sweep::PATIENCE, |_| IDLE) {
             self.waited = Duration::ZERO;
             let why = match (is_needed || others.lagging.is_some(), others.left.is_empty()) {
                 // The calling thread may hold the guard itself.

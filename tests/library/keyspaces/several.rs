@@ -166,6 +166,25 @@ fn a_run_ends_if_nothing_reseals_a_store_that_it_is_shown() {
 }
 
 #[test]
+fn a_run_waits_for_a_store_that_is_resealed_slowly() {
+    let (_keyring, stores) = rotating(&SimFs::new(), 2);
+    let (other, (began, has_begun)) = (stores[1].clone(), std::sync::mpsc::channel());
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            // Five seconds pass between the first two steps, which is longer than an idle store is waited for.
+            let mut flows = [ControlFlow::Continue(()), ControlFlow::Break(())].into_iter();
+            let slowly = stores[1].rotation().budget(5).rate(1).run(|_| {
+                began.send(()).unwrap();
+                flows.next().unwrap()
+            });
+            assert!(!slowly.unwrap() && run_alone(&stores[1]).unwrap());
+        });
+        has_begun.recv().unwrap();
+        assert!(bounded(stores[0].rotation().also(move |sweep| other.show(sweep))).unwrap());
+    });
+}
+
+#[test]
 #[ignore = "slow: waits twice for ten seconds"]
 fn a_run_ends_if_the_caller_keeps_a_guard_or_an_old_cell() {
     let disk = SimFs::new();
