@@ -17,6 +17,10 @@ mod engine_free {}
 mod own_database {}
 
 #[cfg(doctest)]
+#[doc = include_str!("src/embed/own-log.md")]
+mod own_log {}
+
+#[cfg(doctest)]
 #[doc = include_str!("src/embed/own-state-machine.md")]
 mod own_state_machine {}
 
