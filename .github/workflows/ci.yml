@@ -54,6 +54,7 @@ jobs:
           - features
           - msrv minimal semver targets
           - windows
+          - musl
           - aarch64
           - s390x
           - ifma
