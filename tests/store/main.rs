@@ -10,4 +10,6 @@ mod block_device;
 mod kill;
 mod small_disk;
 mod storm;
+// Its faults come from a preloaded library, which a static program ignores.
+#[cfg(not(target_feature = "crt-static"))]
 mod sync_fault;
