@@ -1,4 +1,4 @@
-"""Compares the JSON that `rustdoc.py` wrote with the facts of every release.
+"""Compares the JSON that `rustdoc.py` wrote with the facts of the last release.
 
 A release's file has a fact on each line, followed by its needs, with tabs between them.
 """
@@ -67,12 +67,9 @@ def main() -> None:
     matches = (definition.match(fact) for facts in releases.values() for fact in facts)
     now = present(arguments.json, {match[1] for match in matches if match})
 
-    respelled = read(Path(__file__).with_name("respelled.txt"))
     breaks = []
     for release, facts in releases.items():
         for fact, needs in facts.items():
-            if fact in respelled:
-                continue
             if fact not in now:
                 breaks.append(f"gone since {release}: {fact}")
             elif added := now[fact] - needs:
@@ -98,6 +95,9 @@ def main() -> None:
             file.writelines(
                 "\t".join([fact, *sorted(now[fact])]) + "\n" for fact in sorted(now)
             )
+        # The new file has all their facts, as the comparison above has shown.
+        for release in releases:
+            (arguments.releases / f"{release}.txt").unlink()
 
 
 if __name__ == "__main__":

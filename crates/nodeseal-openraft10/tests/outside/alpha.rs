@@ -1,6 +1,6 @@
 //! A program for openraft 0.10.0-alpha.37 and the adapter's release 964e6d2f. `.ci/openraft10` builds it.
 //!
-//! It relies on each fact in `.ci/surface/respelled.txt` as that release spelled it.
+//! It relies on `Types`, `EntryData` and `Rejoin::append_entries` as that release spelled them.
 
 use nodeseal_openraft10::{EntryData, LeaderParts, LogStore, Rejoin, Types};
 use nodeseal_raft::{Data, NodeId};

@@ -3,6 +3,7 @@
 mod encoding;
 mod interrupted;
 mod refusals;
+mod released;
 
 use std::io::{self, Read, Write};
 use std::sync::{Arc, Mutex};
@@ -119,6 +120,7 @@ fn keyring(disk: &SimFs) -> Keyring {
     let me = Identity::new("prod", "m1").unwrap();
     match Keyring::open(at(disk, "/keys"), &me, LockPolicy::Any) {
         Ok(Opened::Unlocked(keyring)) => keyring,
+        Ok(Opened::Locked(locked)) => locked.unlock(&released::key()).unwrap(),
         _ => Keyring::create(at(disk, "/keys"), &me, Protector::none(), &[]).unwrap(),
     }
 }
