@@ -166,8 +166,7 @@ fn docker_swarm(dir: &Path) -> Result<()> {
     println!("A real Docker Swarm manager, autolocked");
     let archive = dir.join("state.tar.xz");
     put(&archive, include_bytes!("../tests/data/swarm/1-autolocked/state.tar.xz"))?;
-    let unpacked =
-        Command::new("tar").args(["--sparse", "-xJf"]).arg(archive).arg("-C").arg(dir).status()?;
+    let unpacked = Command::new("tar").arg("-xJf").arg(archive).arg("-C").arg(dir).status()?;
     fact!(unpacked.success(), "unpacked the directory as dockerd left it");
     let expected: serde_json::Value =
         serde_json::from_str(include_str!("../tests/data/swarm/1-autolocked/expected.json"))?;

@@ -36,9 +36,8 @@ impl Capture {
     pub fn unpack(name: &str) -> Self {
         let data = data().join(name);
         let temp = tempfile::tempdir().unwrap();
-        // The segments are nearly all holes: 64 MB each without --sparse.
         let status = Command::new("tar")
-            .args(["--sparse", "-xJf"])
+            .arg("-xJf")
             .arg(data.join("state.tar.xz"))
             .arg("-C")
             .arg(temp.path())

@@ -398,7 +398,7 @@ fn capture(seeds: &mut Seeds, path: &Path) -> io::Result<()> {
     let unpacked = std::env::temp_dir().join(format!("nodeseal-seeds-{}", std::process::id()));
     fs::create_dir_all(&unpacked)?;
     let tar = Command::new("tar")
-        .args(["--sparse", "-xJf"])
+        .arg("-xJf")
         .arg(path.join("state.tar.xz"))
         .arg("-C")
         .arg(&unpacked)
