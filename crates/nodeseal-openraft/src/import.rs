@@ -46,7 +46,8 @@ pub struct Import<C: RaftTypeConfig> {
 }
 
 impl<C: RaftTypeConfig<Entry: EntryData<C>>> Import<C> {
-    /// Begins an import into a directory of its own, or returns `None` if it has finished before. The last three
+    /// Begins an import into a directory of its own, or returns `None` if it has finished before. It also returns `None`
+    /// for an empty old log beside a finished store, as on a node that joined or was restored. The last three
     /// arguments are the old log's `read_vote`, `read_committed`, and the `last_log_id` of its `get_log_state`.
     ///
     /// # Errors
@@ -72,7 +73,7 @@ impl<C: RaftTypeConfig<Entry: EntryData<C>>> Import<C> {
     ///
     /// # Errors
     ///
-    /// Fails like [`nodeseal_raft::Import::snapshot`].
+    /// Fails like [`nodeseal_raft::Import::snapshot`], for example if the snapshot has bytes but no log id.
     pub fn snapshot(
         &mut self,
         meta: &SnapshotMeta<C::NodeId, C::Node>,

@@ -69,14 +69,15 @@ pub struct Import<N, M, D> {
 
 impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
     /// Begins an import into a directory of its own, and removes what an interrupted one left there. Returns `None` if
-    /// an import has finished there, and the source is unchanged or empty by now.
+    /// there is nothing to import: this source's import has finished there, or the directory has a finished store and
+    /// the source has no vote and no entry, as on a node that joined or was restored.
     ///
     /// `vote`, `committed` and `last` are the source's. `committed` is `None` if it does not save that. `last` is its last
     /// entry, even if that was purged.
     ///
     /// # Errors
     ///
-    /// Fails with `InvalidInput`, and writes no log, if:
+    /// In other cases, fails with `InvalidInput`, and writes no log, if:
     ///
     /// - the source has no vote or no entry, or its vote is older than its last entry;
     /// - the directory has other files, or a store that no import made;
@@ -100,17 +101,21 @@ impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
             let store = Store::open(location, keyring, options)?;
             state::check_not_exported(&store)?;
             return match store.meta(IMPORTED) {
-                Some(it) if it.expose() == source || vote.is_none() && last.is_none() => Ok(None),
+                _ if vote.is_none() && last.is_none() => Ok(None),
+                Some(it) if it.expose() == source => Ok(None),
                 Some(it) => Err(changed_source::<N>(&store, it.expose())?),
                 None => Err(refused(
-                    "the directory has a store that no import made: use a new directory and keyring",
+                    "the old log is not empty, and the directory has a store that no import made: \
+                     check both paths. Keep that store if the node has run on it. If it has not, \
+                     import into a new directory with a new keyring",
                 )),
             };
         }
         let Some((vote, last)) = vote.zip(last) else {
             return Err(refused(
                 "the old log has no vote or no entry: check its path, or let the old program \
-                 catch up with its leader",
+                 catch up with its leader. A node that has never been a member joins without an \
+                 import",
             ));
         };
         if vote.leader.term < last.leader.term {
@@ -125,14 +130,17 @@ impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
         Ok(Some(Self { store, encoding, state, last, end: None, batch, batch_len: 0, types }))
     }
 
-    /// Copies the source's snapshot from `from`, in constant memory. One that covers no entry is ignored.
+    /// Copies the source's snapshot from `from`, in constant memory. One with neither a log id nor bytes is ignored.
     ///
     /// # Errors
     ///
-    /// Fails with `InvalidInput` after an entry or another snapshot, or if the snapshot has no bytes or no voter. Also
-    /// fails like `from`, [`SnapshotMeta::encode`] and [`Store::install`].
+    /// Fails with `InvalidInput` after an entry or another snapshot, or if the snapshot has no bytes or no voter. It
+    /// also refuses bytes without a log id, which have no place in the new log: let the old state machine build a new
+    /// snapshot first. Also fails like `from`, [`SnapshotMeta::encode`] and [`Store::install`].
     pub fn snapshot(&mut self, meta: &SnapshotMeta<N, M>, mut from: impl Read) -> io::Result<()> {
-        let Some(last) = &meta.last else { return Ok(()) };
+        let Some(last) = &meta.last else {
+            return check_empty(from).inspect_err(|_| self.store = None);
+        };
         let store = self.take()?;
         if self.end.is_some() {
             return Err(refused("pass one snapshot, before the entries"));
@@ -257,6 +265,17 @@ impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
 
     fn take(&mut self) -> io::Result<Store> {
         self.store.take().ok_or_else(|| refused("an earlier step has failed: begin again"))
+    }
+}
+
+/// Fails if a snapshot without a log id has bytes. Some programs store a restored state in that way.
+fn check_empty(from: impl Read) -> io::Result<()> {
+    match io::copy(&mut from.take(1), &mut io::sink())? {
+        0 => Ok(()),
+        _ => Err(refused(
+            "the snapshot has bytes but no log id, so its state would be lost: let the old state \
+             machine build a new snapshot, and pass that. Omit this one only if its state is empty",
+        )),
     }
 }
 

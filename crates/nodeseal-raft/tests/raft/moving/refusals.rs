@@ -109,3 +109,27 @@ fn a_store_that_cannot_be_exported_is_not_marked() {
     nodeseal_raft::accept_loss(&store).unwrap();
     assert!(Log::<u64>::new(store).is_ok());
 }
+
+/// Some programs store a restored state in this way, and begin a new log.
+#[test]
+fn a_snapshot_without_a_log_id_is_refused_unless_it_is_empty() {
+    let (disk, old) = (SimFs::new(), Old::new(None));
+    let meta = Meta { last: None, ..snapshot(5).unwrap().0 };
+    let mut import = old.begin(&disk, &keyring(&disk)).unwrap().unwrap();
+    assert_refused(import.snapshot(&meta, &b"restored rows"[..]));
+    assert_refused(import.append(old.entries.clone()));
+    assert_refused(import.finish());
+    assert!(store(&disk).is_err());
+
+    assert!(Old { snapshot: Some((meta, String::new())), ..old.clone() }.import(&disk).unwrap());
+    assert_eq!(Old::export(&disk).unwrap(), old);
+}
+
+#[test]
+fn a_store_that_no_import_made_passes_only_beside_an_empty_source() {
+    let (disk, old) = (SimFs::new(), Old::new(None));
+    drop(store(&disk).unwrap());
+    assert!(!Old::default().import(&disk).unwrap());
+    assert_refused(Old { vote: old.vote, ..Old::default() }.import(&disk));
+    assert_refused(Old { last: old.last, ..Old::default() }.import(&disk));
+}
