@@ -9,6 +9,7 @@ use nodeseal::secret::SecretBytes;
 use nodeseal::time::Time;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use subtle::ConstantTimeEq;
 
 use crate::io_error;
 
@@ -57,6 +58,15 @@ impl ClusterCommand {
         self.0.expose()
     }
 }
+
+/// Compares the encoded bytes. The time depends on their lengths, but not on their contents.
+impl PartialEq for ClusterCommand {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.ct_eq(&other.0).into()
+    }
+}
+
+impl Eq for ClusterCommand {}
 
 impl fmt::Debug for ClusterCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -135,3 +135,15 @@ fn nothing_that_the_application_stores_is_shown() {
     let error = Entry::<u64, String, (u64, bool)>::decode(7, &bytes).unwrap_err();
     assert!(!error.to_string().contains("hunter2"), "{error}");
 }
+
+#[test]
+fn cluster_commands_are_equal_if_their_bytes_are() {
+    #[derive(PartialEq, Eq)]
+    struct Own(nodeseal_raft::machine::ClusterCommand);
+
+    let encoded: [&[u8]; 5] = [&[0], &[1, 7], &[2, 7, 0], &[2, 7, 1], &[2, 8, 1]];
+    let own = |bytes| Own(postcard::from_bytes(bytes).unwrap());
+    for a in encoded {
+        assert_eq!(encoded.map(|b| own(a) == own(b)), encoded.map(|b| a == b));
+    }
+}
