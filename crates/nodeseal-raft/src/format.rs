@@ -43,6 +43,8 @@
 
 mod encoding;
 mod error;
+#[cfg(feature = "json")]
+pub(crate) mod missing;
 #[doc(hidden)]
 pub mod parts;
 mod record;

@@ -9,7 +9,7 @@ use nodeseal::secret::SecretBytes;
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use crate::format::FormatError;
+use crate::format::{FormatError, missing};
 
 /// Names the format, so that a string which was stored before is not taken for a value.
 const PREFIX: &str = "json1:";
@@ -68,7 +68,7 @@ impl<T: DeserializeOwned> Json<T> {
         T: Serialize,
     {
         // serde's messages quote the value, which may be a secret.
-        let refused = |why| FormatError::not_encoded(WHAT, why);
+        let refused = |why: &str| FormatError::not_encoded(WHAT, why);
         let mut text = SecretBytes::from(PREFIX.as_bytes());
         serde_json::to_writer(&mut text, value)
             .map_err(|_| refused("JSON cannot hold its type"))?;
@@ -78,12 +78,15 @@ impl<T: DeserializeOwned> Json<T> {
         if depth(text.expose()) > MAX_DEPTH {
             return Err(refused("it has more than 64 levels"));
         }
-        Self::decode(text).ok_or_else(|| refused("it does not read back from its JSON"))
+        Self::decode(text)
+            .map_err(|why| refused(why.as_deref().unwrap_or("it does not read back from its JSON")))
     }
 
-    fn decode(text: SecretBytes) -> Option<Self> {
-        let value = serde_json::from_slice(text.expose().strip_prefix(PREFIX.as_bytes())?).ok()?;
-        Some(Self { text: Arc::new(text), value })
+    /// Fails with a reason only if a field is missing.
+    fn decode(text: SecretBytes) -> Result<Self, Option<String>> {
+        let json = text.expose().strip_prefix(PREFIX.as_bytes()).ok_or(None)?;
+        let value = serde_json::from_slice(json).map_err(|error| missing::field(&error))?;
+        Ok(Self { text: Arc::new(text), value })
     }
 }
 
@@ -147,7 +150,12 @@ impl<T: DeserializeOwned> Visitor<'_> for Text<T> {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Json<T>, E> {
         let fits = text.len() <= MAX_LEN && depth(text.as_bytes()) <= MAX_DEPTH;
-        let decoded = fits.then(|| Json::decode(text.as_bytes().into())).flatten();
-        decoded.ok_or_else(|| E::custom("the text is not a `Json` of this type"))
+        let decoded = if fits { Json::decode(text.as_bytes().into()) } else { Err(None) };
+        decoded.map_err(|why| {
+            let error =
+                E::custom(why.as_deref().unwrap_or("the text is not a `Json` of this type"));
+            missing::IN_POSTCARD.set(why);
+            error
+        })
     }
 }

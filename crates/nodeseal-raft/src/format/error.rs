@@ -4,6 +4,8 @@ use core::fmt;
 use std::io;
 
 pub(super) const ENTRY: &str = "an entry";
+/// The beginning of serde's message for a missing field, and of ours.
+pub(super) const MISSING: &str = "missing field `";
 const ADVICE: &str = "Leave the command's stored variants as they were. postcard cannot hold a \
                       self-describing type or new fields: use `Encoding::Json` or a `Json` (feature \
                       `json`). JSON cannot hold a NaN, or a map with compound keys";
@@ -70,7 +72,7 @@ impl fmt::Display for FormatError {
             Self::Version { what, found } => {
                 write!(f, "{what} has format {found}, which this version cannot read")
             }
-            Self::Corrupted { what: ENTRY, why } => write!(
+            Self::Corrupted { what: ENTRY, why } if !why.starts_with(MISSING) => write!(
                 f,
                 "{ENTRY} is corrupted or does not match the application's types: {why}. {ADVICE}"
             ),

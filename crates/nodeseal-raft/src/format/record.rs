@@ -8,6 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::ENTRY;
+#[cfg(feature = "json")]
+use super::missing::IN_POSTCARD;
 use super::{Encoding, Entry, FormatError, HardState, LeaderId, LogId, Payload, SnapshotMeta};
 
 /// The maximum size of a snapshot's metadata, in bytes. This allows 80 KiB per node for 200 nodes.
@@ -215,5 +217,11 @@ fn begin<'a, T: Deserialize<'a>>(
     what: &'static str,
     bytes: &'a [u8],
 ) -> Result<(T, &'a [u8]), FormatError> {
-    postcard::take_from_bytes(bytes).map_err(|e| FormatError::corrupted(what, e))
+    #[cfg(feature = "json")]
+    IN_POSTCARD.set(None);
+    postcard::take_from_bytes(bytes).map_err(|error| {
+        #[cfg(feature = "json")]
+        let error = IN_POSTCARD.take().unwrap_or_else(|| error.to_string());
+        FormatError::corrupted(what, error)
+    })
 }

@@ -4,7 +4,7 @@ use nodeseal::secret::SecretBytes;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer, ser};
 
-use super::{FormatError, Membership, Payload};
+use super::{FormatError, Membership, Payload, missing};
 
 /// A value that `serde` writes as the bytes of its JSON.
 pub(super) struct Text<'a, T>(&'a T);
@@ -21,7 +21,8 @@ impl<T: Serialize> Serialize for Text<'_, T> {
 fn parse<T: DeserializeOwned>(what: &'static str, text: &[u8]) -> Result<T, FormatError> {
     // serde's messages quote the value, which may be a secret.
     serde_json::from_slice(text).map_err(|error| {
-        FormatError::corrupted(what, format_args!("its JSON fails at column {}", error.column()))
+        let place = || format!("its JSON fails at column {}", error.column());
+        FormatError::corrupted(what, missing::field(&error).unwrap_or_else(place))
     })
 }
 

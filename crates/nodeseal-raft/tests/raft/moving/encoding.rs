@@ -2,6 +2,7 @@
 
 use nodeseal::store::StoreBackup;
 use nodeseal_raft::machine::restore_with;
+use nodeseal_raft::{Data, Json};
 
 use super::*;
 
@@ -88,6 +89,39 @@ async fn a_value_that_does_not_read_back_is_neither_stored_nor_shown() {
     assert_eq!(log.ends().await.unwrap().last, Some(id(2, 9)));
     let error = log.read::<std::collections::BTreeMap<String, u8>, Value>(..).await.unwrap_err();
     assert!(!format!("{error} {error:?}").contains("private"));
+}
+
+/// Returns the error from reading `command` back as a `D`.
+async fn misread<D: Data>(encoding: Encoding, command: impl Data) -> String {
+    let store = store(&SimFs::new()).unwrap();
+    encoding.record(&store).unwrap();
+    let log = Log::new(store).unwrap();
+    let entry = format::Entry::<_, (), _> { id: id(1, 0), payload: Payload::Normal(command) };
+    log.append([entry], drop).await.unwrap();
+    let error = log.read::<(), D>(..).await.err().unwrap();
+    format!("{error} {error:?}")
+}
+
+#[tokio::test]
+async fn a_missing_field_is_named_and_no_value_is_shown() {
+    for (value, is_missing) in [
+        (json!({ "other": "private" }), true),
+        (json!({ "zone": "a", "rack": "missing field `private`" }), false),
+    ] {
+        let json = Json::new(&value).unwrap();
+        for said in [
+            misread::<Later>(Encoding::Json, value).await,
+            misread::<Json<Later>>(Encoding::Json, json.clone()).await,
+            misread::<Json<Later>>(Encoding::Postcard, json).await,
+        ] {
+            assert_eq!(
+                (said.contains("zone"), said.contains("private")),
+                (is_missing, false),
+                "{said}"
+            );
+        }
+    }
+    assert!(misread::<Command>(Encoding::Json, json!({ "op": "Add" })).await.contains("`row`"));
 }
 
 /// serde cannot put a tag into bytes.
