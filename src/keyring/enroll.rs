@@ -128,6 +128,9 @@ impl Keyring {
     /// Replaces a provider's slot with one that has a new secret. The old slot opens the file until the new one is
     /// written. If the name has no slot, nothing changes and the provider is not called.
     ///
+    /// Without an operator, call this only after [`Keyring::drill`] has passed. That reports a missing slot, and a
+    /// provider that cannot open the old one, which may be an impostor.
+    ///
     /// # Errors
     ///
     /// Fails like [`Keyring::add_provider`].

@@ -129,7 +129,9 @@ impl Exposed {
             }
             Self::Passphrases(_) => "LockedKeyring::unlock with each, or Keyring::remove_slots",
             Self::EarlierDeks => "Keyring::release_earlier_deks, after re-sealing the old data",
-            Self::Provider(_) => "LockedKeyring::unlock_any with it, or Keyring::remove_slots",
+            Self::Provider(_) => {
+                "Keyring::renew_provider, or Keyring::remove_slots if the provider itself has leaked"
+            }
         }
     }
 }

@@ -26,6 +26,10 @@ const SHOWN: usize = 200;
 ///
 /// Calls may block. Each runs on its own thread, which is abandoned if the call times out.
 ///
+/// That thread belongs to no async runtime. For an async client, save tokio's `Handle` when you create the provider,
+/// and call its `block_on`. From async code, unlock, enroll and drill inside `spawn_blocking`: on a runtime with one
+/// thread, the call would otherwise time out. `SharedKeys` need no `spawn_blocking`.
+///
 /// # Security
 ///
 /// The provider's operator, with the key file, can open that file and forge others. Anyone who can make a blob
