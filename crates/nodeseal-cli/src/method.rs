@@ -21,6 +21,8 @@ use settings::Saved;
 
 /// The name of the passphrase among the methods.
 pub(crate) const PASSPHRASE: &str = "passphrase";
+/// The kind of a device whose settings cannot be read.
+pub(crate) const UNKNOWN: &str = "unknown";
 /// The library's provider for peer unlock, which is no method.
 pub(crate) const PEERS: &str = "peers";
 
@@ -135,7 +137,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<Method>> {
                     let usable = device::hardware().and_then(|_| saved.check_pin());
                     (saved.device.kind(), saved.device.to_string(), usable.err())
                 }
-                Err(error) => ("unknown", String::new(), Some(error)),
+                Err(error) => (UNKNOWN, String::new(), Some(error)),
             }
         };
         Method { name, kind, settings, problem: problem.as_ref().map(io::Error::to_string) }

@@ -71,6 +71,9 @@ pub(super) fn rotate(session: &mut Session, to: Target<'_>, leaked: bool) -> Res
         let (mut intent, key) = with_new_key(session, to, KeyIntent::leak, true)?;
         // The attacker may have added one. And each would be exposed, and keep the payload key in use until it is used.
         if !methods::names(session).is_empty() {
+            tell!(
+                "this removes all unlock methods: once nothing is due, add those again that have not leaked"
+            );
             intent = KeyIntent::slot_leak(&key, |slot| methods::name_of(slot).is_some());
         }
         // The library records these removals.

@@ -11,12 +11,13 @@ use nodeseal::{Error, Misuse, Store};
 use serde::Serialize;
 
 use super::args::{Data, Leaked, Plan as Command};
+use super::files::Files;
 use super::keys;
 use super::session::{KeyChange, Session, within};
 use super::view::View;
 use crate::fail::{CORRUPTED, Failure, Result};
 use crate::key::Key;
-use crate::method::Allowed;
+use crate::method::{self, Allowed, Method, PASSPHRASE};
 use crate::new_key::{Home, Target};
 use crate::shown::Shown;
 use crate::stdio;
@@ -58,7 +59,8 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
     // A pipe can be read only once.
     let mut key = data.unlock_key()?.map(Rc::new);
     let (view, store) = View::with_key(data, key.as_deref())?;
-    let mut plan = Plan::of(&view, store, *what, *at, node.as_deref())?;
+    let methods = method::list(&Files::of(&data.data_dir).keys)?;
+    let mut plan = Plan::of(&view, store, &methods, *what, *at, node.as_deref())?;
     if *act {
         // The first step would finish that change, and the key may not open the store for the second.
         if view.key_file_lags() && !view.awaits_new_key {
@@ -104,7 +106,14 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
 }
 
 impl Plan {
-    fn of(view: &View, store: Store, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
+    fn of(
+        view: &View,
+        store: Store,
+        methods: &[Method],
+        what: Leaked,
+        at: Time,
+        node: Option<&str>,
+    ) -> Result<Self> {
         let leak = leak(what, node, view.identity.node_id())?;
         let found = view.assess_leak(&store, &leak, at).map_err(|failure| match failure {
             Failure::Library(Error::Misuse(Misuse::State(why))) => {
@@ -117,6 +126,9 @@ impl Plan {
         let mut nodes = deliveries::due(view, &leak, &found)?;
         found.into_iter().for_each(|found| plan.add(found, &mut nodes));
         plan.commands.extend(nodes.iter().map(deliver));
+        if plan.steps.contains(&Step::ReplaceUnlockKey) {
+            plan.commands.extend(methods.iter().map(add_again));
+        }
         if !plan.commands.is_empty() || !plan.secrets.is_empty() || ends {
             // Nothing records a backup, so this step is listed even if it was taken.
             plan.commands.push("nodeseal backup FILE".to_owned());
@@ -199,6 +211,16 @@ impl Plan {
 
 fn deliver(node: &NodeId) -> String {
     format!("nodeseal deliver --node {node} --dir DIR")
+}
+
+/// Only the operator knows which methods have leaked, so this step does not run as it is printed.
+fn add_again(Method { name, kind, .. }: &Method) -> String {
+    let method = match *kind {
+        PASSPHRASE => "passphrase --new-passphrase-file FILE".to_owned(),
+        method::UNKNOWN => format!("KIND --name {name} OPTIONS"),
+        kind => format!("{kind} --name {name} OPTIONS"),
+    };
+    format!("nodeseal unlock-method add {method}  # only if it is yours and has not leaked")
 }
 
 fn leak(what: Leaked, node: Option<&str>, own: &NodeId) -> Result<Leak> {

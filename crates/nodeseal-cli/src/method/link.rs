@@ -99,10 +99,7 @@ pub(crate) fn connect(
 pub(crate) fn ask(dir: &Path, name: &str, retry_pin: bool) -> Result<Linked, WayError> {
     let saved = Saved::read(name).map_err(unusable)?;
     let (timeout, provider) = (saved.timeout, connect(&saved, retry_pin, false)?);
-    let linked = |provider| Linked { name: name.to_owned(), provider, timeout };
-    let (relay, relayed) = channel();
-    let failed = try_on(dir, &linked(Arc::new(Relay(relay)))).err();
-    let (context, blob) = relayed.try_recv().map_err(|_| failed.unwrap_or(WayError::NoSlot))?;
+    let (context, blob) = question(dir, name, timeout)?;
 
     let (asked, (sender, answer)) = (Arc::clone(&provider), channel());
     let ask = move || sender.send(asked.unwrap(&context, &blob).map(drop));
@@ -112,8 +109,23 @@ pub(crate) fn ask(dir: &Path, name: &str, retry_pin: bool) -> Result<Linked, Way
         answer.recv_timeout(timeout - QUIET.min(timeout / 2))
     });
     answer.unwrap_or(Err(WayError::TimedOut))?;
-    let linked = linked(provider);
+    let linked = Linked { name: name.to_owned(), provider, timeout };
     try_on(dir, &linked).map(|()| linked)
+}
+
+/// Returns `true` if the device says in time that its slot is under a previous key.
+pub(crate) fn is_stale(dir: &Path, Linked { name, provider, timeout }: Linked) -> bool {
+    let Ok((_, blob)) = question(dir, &name, timeout) else { return false };
+    let (sender, answer) = channel();
+    let asked = thread::Builder::new().spawn(move || sender.send(provider.is_stale(&blob)));
+    asked.is_ok() && answer.recv_timeout(timeout) == Ok(true)
+}
+
+fn question(dir: &Path, name: &str, timeout: Duration) -> Result<Question, WayError> {
+    let (relay, relayed) = channel();
+    let relay = Linked { name: name.to_owned(), provider: Arc::new(Relay(relay)), timeout };
+    let failed = try_on(dir, &relay).err();
+    relayed.try_recv().map_err(|_| failed.unwrap_or(WayError::NoSlot))
 }
 
 fn try_on(dir: &Path, device: &Linked) -> Result<(), WayError> {

@@ -31,8 +31,18 @@ fn a_service_must_decrypt_before_it_is_added_and_its_rotation_is_followed() {
     place.ok(&format!("{add} {KEY}"));
 
     let (old, new) = ("11".repeat(16), "22".repeat(16));
+    let warns = || {
+        let tested = place.nodeseal("unlock-method test").output().unwrap();
+        assert_eq!((tested.status.code(), &*tested.stdout), (Some(0), &b"a\n"[..]));
+        String::from_utf8_lossy(&tested.stderr).contains("stale")
+    };
+    assert!(!warns());
     place.write("a/keys", &format!("{old}\n{new}\n"));
-    place.ok("node add w1");
+    // A change with the unlock key does not ask the service.
+    place.ok(&format!("node add w0 {KEY}"));
+    assert!(warns());
+    place.ok("payload-key rotate");
+    assert!(!warns());
     place.write("a/keys", &format!("-\n{new}\n"));
     place.ok("node ls");
 }

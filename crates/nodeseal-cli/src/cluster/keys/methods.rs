@@ -148,7 +148,15 @@ fn test(names: Vec<String>, retry_pin: bool, data: &Data) -> Result<ExitCode> {
     }
     let opens = |name: &str| {
         if name != PASSPHRASE {
-            return link::ask(&files.keys, name, retry_pin).map(drop).map_err(|it| it.to_string());
+            let device = link::ask(&files.keys, name, retry_pin).map_err(|it| it.to_string())?;
+            if link::is_stale(&files.keys, device) {
+                tell!(
+                    "warning: the unlock method {name} is stale: before the device's previous key \
+                     is retired, let it unlock a change such as `payload-key rotate`, or remove it \
+                     and add it again"
+                );
+            }
+            return Ok(());
         }
         let file = data.unlock.passphrase_file.as_deref().or(stdio::terminal());
         let file = file.ok_or("not tested: pass it with --passphrase-file")?;

@@ -270,3 +270,29 @@ fn a_new_passphrase_that_is_not_utf_8_gets_a_warning() {
     });
     assert_eq!(latin, usual + 1);
 }
+
+#[test]
+fn a_plan_says_to_add_the_methods_again_that_it_removes() {
+    let place = with_passphrase();
+    add_tpm(&place);
+    place.ok(&format!("node add w1 {KEY}"));
+    let at = nodeseal::time::Time::now();
+    let adds = |what: &str| {
+        let plan = place.json(&format!("plan leak --what {what} --at {at} --json {KEY}"));
+        let commands = plan["commands"].as_array().unwrap().iter().filter_map(Value::as_str);
+        let adds = commands.filter(|it| it.starts_with("nodeseal unlock-method add "));
+        Vec::from_iter(adds.map(|it| it["nodeseal ".len()..].to_owned()))
+    };
+    assert!(adds("node --node w1").is_empty());
+    let steps = adds("unlock-key");
+    assert_eq!(
+        Vec::from_iter(steps.iter().filter_map(|it| it.split(' ').nth(2))),
+        ["passphrase", "tpm"]
+    );
+    assert_eq!(adds("unlock-key --do --to second"), steps);
+
+    place.ok("unlock-key rotate --to third --unlock-key-file second");
+    place.ok("unlock-key confirm --new-key-file third --unlock-key-file second");
+    place.ok(&steps[0].replace("FILE", "phrase --unlock-key-file third"));
+    place.ok("secret ls --passphrase-file phrase");
+}
