@@ -5,14 +5,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nodeseal::{Identity, Keyring, Protector, UnlockKey};
+use openraft::BasicNode;
 use tokio::time::{sleep, timeout};
 
 use crate::Result;
 use crate::old::{Map, Put, Rows};
-use crate::sealed::{self, Manager};
+use crate::sealed::{self, Manager, moving};
 use crate::wire::Network;
 
-pub const NODES: [u64; 3] = [1, 2, 3];
+/// The id of the node that is restored, which is the last one.
+pub const RESTORED: u64 = 6;
 /// The value of every row.
 const SECRET: &str = "hunter2-hunter2";
 
@@ -39,10 +41,6 @@ impl Cluster {
         self.root.join(format!("m{id}"))
     }
 
-    pub fn create_keys(&self, id: u64, key: &UnlockKey) -> nodeseal::Result<Keyring> {
-        Keyring::create(self.dir(id).join("keys"), &identity(id)?, Protector::unlock_key(key), &[])
-    }
-
     pub fn unlock(&self, id: u64, key: &UnlockKey) -> nodeseal::Result<Keyring> {
         Keyring::unlock(self.dir(id).join("keys"), &identity(id)?, key)
     }
@@ -51,10 +49,27 @@ impl Cluster {
         sealed::start(id, &self.dir(id), &self.unlock(id, key)?, &self.network).await
     }
 
+    /// Makes a new node, starts it and adds it as a voter. `member` has no lock record before the first key command.
+    pub async fn join(&self, id: u64, member: &Manager, key: &UnlockKey) -> Result<Manager> {
+        let protector = match member.view().lock_record() {
+            Some(record) => Protector::lock_record(record),
+            None => Protector::unlock_key(key),
+        };
+        fs::create_dir(self.dir(id))?;
+        moving::join(&self.dir(id), &identity(id)?, protector).await?;
+        let manager = retry(async || self.start_sealed(id, key).await).await?;
+        retry(async || {
+            let leader = member.raft().current_leader().await.ok_or("there is no leader")?;
+            Ok(self.network.call::<()>(leader, "add", (id, address(id))).await?)
+        })
+        .await?;
+        Ok(manager)
+    }
+
     /// Writes rows until it is canceled, to whichever node takes them.
-    pub async fn write(self) {
-        for (n, id) in NODES.into_iter().cycle().enumerate() {
-            let put = Put { key: format!("row {n}"), value: Some(SECRET.to_owned()) };
+    pub async fn write(self, name: &str) {
+        for (n, id) in (1..=RESTORED).cycle().enumerate() {
+            let put = Put { key: format!("{name} {n}"), value: Some(SECRET.to_owned()) };
             let reply = self.network.call::<Option<String>>(id, "put", &put);
             if let Ok(Ok(None)) = timeout(Duration::from_secs(5), reply).await {
                 self.acknowledged.put(put);
@@ -68,7 +83,7 @@ impl Cluster {
         let before = self.acknowledged.lock().len();
         let more = || Some(self.acknowledged.lock().clone()).filter(|rows| rows.len() > before + 5);
         let wanted = retry(async || Ok(more().ok_or("the cluster takes no writes")?)).await?;
-        for id in NODES {
+        for id in self.network.running() {
             retry(async || {
                 let rows: Map = self.network.call(id, "rows", ()).await?;
                 let lost = wanted.iter().find(|(key, value)| rows.get(*key) != Some(value));
@@ -82,7 +97,7 @@ impl Cluster {
     /// Stops a node, and waits until the others can only send it a snapshot.
     pub async fn leave_behind(&self, stopped: u64) -> Result {
         self.network.stop(stopped).await?;
-        for id in NODES.into_iter().filter(|id| *id != stopped) {
+        for id in self.network.running() {
             let last: u64 = self.network.call(id, "last", ()).await?;
             retry(async || match self.network.call::<u64>(id, "purged", ()).await? > last + 5 {
                 true => Ok(()),
@@ -94,7 +109,11 @@ impl Cluster {
     }
 }
 
-fn identity(id: u64) -> nodeseal::Result<Identity> {
+pub fn address(id: u64) -> BasicNode {
+    BasicNode::new(format!("m{id}:7000"))
+}
+
+pub fn identity(id: u64) -> nodeseal::Result<Identity> {
     Identity::new("prod", &format!("m{id}"))
 }
 

@@ -1,7 +1,7 @@
 //! A plaintext cluster moves to a sealed log while a client writes, and back: `cargo run -p move-in`.
 //!
 //! Each line that it prints was checked. `old` is the program before the move, and `sealed` the one after it.
-//! `sealed/moving.rs` has the import and the export.
+//! `sealed/moving.rs` has the start, the commands for new nodes, and the export.
 #![allow(unreachable_pub, reason = "a program of several files")]
 
 mod cluster;
@@ -14,14 +14,18 @@ use std::fs;
 use std::sync::Arc;
 
 use nodeseal::cluster::KeyIntent;
-use nodeseal::{Error, UnlockKey};
-use openraft::{BasicNode, Config, SnapshotPolicy};
+use nodeseal::store::StoreBackup;
+use nodeseal::{Error, Protector, UnlockKey};
+use openraft::{Config, SnapshotPolicy};
 use serde_json::Value;
 
-use cluster::{Cluster, NODES, plaintext_files, retry};
+use cluster::{Cluster, RESTORED, address, identity, plaintext_files, retry};
 use sealed::{Manager, moving};
 
 type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+/// The nodes that move in, and then two that join.
+const NODES: [u64; 5] = [1, 2, 3, 4, 5];
 
 #[tokio::main]
 async fn main() -> Result {
@@ -36,20 +40,19 @@ async fn main() -> Result {
         Ok(())
     };
 
-    for id in NODES {
+    for id in 1..=3 {
         fs::create_dir(cluster.dir(id))?;
         old::start(id, &cluster.dir(id), network).await?;
     }
-    let nodes = BTreeMap::from(NODES.map(|id| (id, BasicNode::new(format!("m{id}:7000")))));
+    let nodes = BTreeMap::from([1, 2, 3].map(|id| (id, address(id))));
     network.call::<()>(1, "initialize", nodes).await?;
-    let client = tokio::spawn(cluster.clone().write());
+    let client = tokio::spawn(cluster.clone().write("row"));
     report("in plaintext").await?;
-    let members: Value = network.call(1, "members", ()).await?;
 
     // One key for all nodes, which the operator saves first.
     let first = UnlockKey::generate()?;
     let move_in = async |id| {
-        cluster.create_keys(id, &first)?;
+        moving::create_keys(&cluster.dir(id), &identity(id)?, Protector::unlock_key(&first))?;
         retry(async || cluster.start_sealed(id, &first).await).await
     };
     cluster.leave_behind(1).await?;
@@ -61,8 +64,10 @@ async fn main() -> Result {
     cluster.leave_behind(3).await?;
     retry(async || old::start(3, &cluster.dir(3), network).await).await?;
     report("the old m3 got a sealed node's snapshot").await?;
+    let m4 = cluster.join(4, &m1, &first).await?;
+    report("m4 has joined before the first key command").await?;
     network.stop(3).await?;
-    let managers = [m1, m2, move_in(3).await?];
+    let mut managers = vec![m1, m2, m4, move_in(3).await?];
     report("m3 has moved").await?;
 
     // Only now can every node read key commands.
@@ -73,6 +78,10 @@ async fn main() -> Result {
     }
     maintain(&managers).await?;
     report("the unlock key is rotated, and no duty is left").await?;
+    managers.push(cluster.join(5, &managers[0], &second).await?);
+    maintain(&managers).await?;
+    report("m5 has joined with the lock record").await?;
+    let members: Value = network.call(1, "members", ()).await?;
 
     drop(managers);
     let mut refusals = 0;
@@ -82,7 +91,7 @@ async fn main() -> Result {
         refusals += usize::from(matches!(cluster.unlock(id, &first), Err(Error::WrongKey)));
         refusals += refused(old::start(id, &cluster.dir(id), network).await, "invalid data");
     }
-    fact("stopped: neither the old key nor the old program opens a node", refusals == 6)?;
+    fact("stopped: neither the old key nor the old program opens a node", refusals == 10)?;
     fact("three files still show a secret", plaintext_files(root.path())? == 3)?;
     NODES.into_iter().try_for_each(|id| fs::remove_file(cluster.dir(id).join(moving::KEPT)))?;
     fact("without the old logs, none does", plaintext_files(root.path())? == 0)?;
@@ -90,8 +99,10 @@ async fn main() -> Result {
     for id in NODES {
         managers.push(cluster.start_sealed(id, &second).await?);
     }
-    report("restarted with the new key").await?;
+    report("the moved and the joined nodes have restarted").await?;
     maintain(&managers).await?;
+    let (path, saved) = (root.path().join("m1.backup"), cluster.acknowledged.lock().clone());
+    retry(async || Ok(managers[0].backup_without_attachments(&path).await?)).await?;
 
     // After a key command, all nodes export before any starts.
     drop(managers);
@@ -102,16 +113,32 @@ async fn main() -> Result {
             .await?;
         refusals += refused(cluster.start_sealed(id, &second).await, "was exported");
     }
-    fact("exported: no sealed node starts", refusals == 3)?;
+    fact("exported: no sealed node starts", refusals == 5)?;
     for id in NODES {
         old::start(id, &cluster.dir(id).join("back"), network).await?;
     }
     report("back on the old program").await?;
     fact("the members are as before", members == network.call::<Value>(1, "members", ()).await?)?;
     client.abort();
+    let _ = client.await;
     for id in NODES {
         network.stop(id).await?;
     }
+
+    let (id, third) = (RESTORED, UnlockKey::generate()?);
+    let (dir, backup) = (cluster.dir(id), StoreBackup::open(&path)?.unlock(&second)?);
+    fs::create_dir(&dir)?;
+    moving::restore(&dir, &identity(id)?, id, address(id), backup, &third).await?;
+    let is_barred = refused(old::start(id, &dir, network).await, "invalid data") == 1;
+    fact("m6 is restored from a backup, and the old program does not open it", is_barred)?;
+    *cluster.acknowledged.lock() = saved;
+    let client = tokio::spawn(cluster.clone().write("later row"));
+    for step in ["m6 has started", "m6 has restarted"] {
+        maintain(&[retry(async || cluster.start_sealed(id, &third).await).await?]).await?;
+        report(step).await?;
+        network.stop(id).await?;
+    }
+    client.abort();
     Ok(())
 }
 

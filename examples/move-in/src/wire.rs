@@ -73,6 +73,10 @@ impl Network {
         server("stop", Vec::new()).await.map(drop)
     }
 
+    pub fn running(&self) -> Vec<u64> {
+        self.up().keys().copied().collect()
+    }
+
     fn up(&self) -> MutexGuard<'_, BTreeMap<u64, Server>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use openraft::storage::Snapshot;
-use openraft::{BasicNode, Raft};
+use openraft::{BasicNode, ChangeMembers, Raft};
 use serde_json::{from_slice, to_vec};
 
 use super::disk::Disk;
@@ -44,6 +44,12 @@ async fn serve(
         }
         "initialize" => {
             to_vec(&raft.initialize(from_slice::<BTreeMap<u64, BasicNode>>(&body)?).await?)?
+        }
+        "add" => {
+            let (id, node) = from_slice(&body)?;
+            raft.add_learner(id, node, true).await?;
+            let voter = ChangeMembers::AddVoterIds([id].into());
+            to_vec(&raft.change_membership(voter, false).await.map(drop)?)?
         }
         "stop" => to_vec(&raft.shutdown().await?)?,
         _ => serve_raft(&raft, path, &body).await?,

@@ -1,4 +1,4 @@
-//! Moving a stopped node in, and out again.
+//! A node's store: how every start opens it, how a new node gets one, and the way out.
 #![allow(clippy::disallowed_methods, reason = "an author's program uses `std::fs`")]
 
 use std::fs::{self, File};
@@ -6,11 +6,11 @@ use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use nodeseal::secret::SecretBytes;
-use nodeseal::store::Options;
-use nodeseal::{Keyring, Store};
-use nodeseal_openraft10::{Encoding, Export, Import};
+use nodeseal::store::{Options, VerifiedBackup};
+use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
+use nodeseal_openraft10::{Encoding, Export, Import, restore_with};
 use openraft::storage::RaftLogStorage;
-use openraft::{LogIdOptionExt, RaftLogReader};
+use openraft::{BasicNode, LogIdOptionExt, RaftLogReader};
 
 use super::Types;
 use crate::Result;
@@ -22,7 +22,7 @@ pub const KEPT: &str = "raft.redb.plaintext";
 /// What takes the old log's place. redb refuses to open it.
 const MOVED: &[u8] = b"This log has moved. Only an export leads back.\n";
 
-/// Opens the sealed store at every start, and imports the old log at the first.
+/// Opens the store at every start, whether the node has moved, has joined or was restored.
 pub async fn open(dir: &Path, keyring: &Keyring) -> Result<Store> {
     let (sealed, options) = (dir.join("sealed"), || Options::new("raft"));
     if !has_moved(dir)? {
@@ -44,12 +44,16 @@ pub async fn open(dir: &Path, keyring: &Keyring) -> Result<Store> {
         retire(dir)?;
     }
     File::open(dir)?.sync_all()?; // no power cut may bring the old log back
-    Ok(Store::open(sealed, keyring, options())?)
+    let store = Store::open(sealed, keyring, options())?; // never creates one
+    Encoding::Json.record(&store)?;
+    Ok(store)
 }
 
 fn has_moved(dir: &Path) -> Result<bool> {
-    let mut start = [0; MOVED.len()];
-    File::open(dir.join(LOG))?.read_exact(&mut start)?;
+    let (log, mut start) = (dir.join(LOG), Vec::new());
+    if log.try_exists()? {
+        File::open(log)?.take(MOVED.len() as u64).read_to_end(&mut start)?;
+    }
     Ok(start == MOVED)
 }
 
@@ -62,6 +66,53 @@ fn retire(dir: &Path) -> Result {
     fs::write(dir.join("moved.tmp"), MOVED)?;
     File::open(dir.join("moved.tmp"))?.sync_all()?;
     Ok(fs::rename(dir.join("moved.tmp"), dir.join(LOG))?)
+}
+
+/// The operator's one-time command for a node that moves in. Its store comes from the import.
+pub fn create_keys(dir: &Path, me: &Identity, protector: Protector) -> nodeseal::Result<Keyring> {
+    Keyring::create(dir.join("keys"), me, protector, &[])
+}
+
+/// The operator's one-time command for a node that joins.
+pub async fn join(dir: &Path, me: &Identity, protector: Protector) -> Result {
+    let _old = unused_log(dir).await?;
+    create(dir, me, protector)?;
+    retire(dir)
+}
+
+/// The operator's one-time command for the first node of a restored cluster.
+pub async fn restore(
+    dir: &Path,
+    me: &Identity,
+    id: u64,
+    address: BasicNode,
+    backup: VerifiedBackup,
+    new_key: &UnlockKey,
+) -> Result {
+    let _old = unused_log(dir).await?;
+    let empty = |protector| Ok((create(dir, me, protector)?, Rows::default()));
+    restore_with::<Types, _>(backup, Some(new_key), id, address, empty)?;
+    retire(dir)
+}
+
+/// Fails unless the old log is missing or empty. The result keeps the old program out.
+async fn unused_log(dir: &Path) -> Result<Disk<Types>> {
+    if has_moved(dir)? {
+        return Err("this node exists already: start it, or use a new directory".into());
+    }
+    let mut old = Disk::<Types>::open(&dir.join(LOG))?;
+    let last = old.get_log_state().await?.last_log_id;
+    if old.read_vote().await?.is_some() || last.is_some() || old.snapshot()?.is_some() {
+        return Err("the old log has data: move this node in, or use a new directory".into());
+    }
+    Ok(old)
+}
+
+fn create(dir: &Path, me: &Identity, protector: Protector) -> nodeseal::Result<Store> {
+    let keyring = create_keys(dir, me, protector)?;
+    let store = Store::create(dir.join("sealed"), &keyring, Options::new("raft"))?;
+    Encoding::Json.record(&store)?;
+    Ok(store)
 }
 
 /// Writes the directory `back` for the old program. Repeat it after an interruption.
@@ -89,3 +140,6 @@ pub async fn export(dir: &Path, keyring: &Keyring) -> Result {
     }
     Ok(File::open(dir)?.sync_all()?)
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,8 +7,8 @@ use nodeseal::Keyring;
 use nodeseal_openraft10::{
     ClusterCommand, ClusterOutcome, Forward, Transfer, WithKeys, check_leader, write_as_leader,
 };
-use openraft::BasicNode;
 use openraft::storage::Snapshot;
+use openraft::{BasicNode, ChangeMembers};
 use serde_json::{from_slice, to_vec};
 
 use super::{Command, Types, moving};
@@ -71,6 +71,12 @@ async fn serve(manager: Manager, rows: Rows, path: &str, body: Vec<u8>) -> Resul
             to_vec(&raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await?)?
         }
         "keys" => to_vec(&write_as_leader(raft, from_slice(&body)?).await?)?,
+        "add" => {
+            let (id, node) = from_slice(&body)?;
+            raft.add_learner(id, node, true).await?;
+            let voter = ChangeMembers::AddVoterIds([id].into());
+            to_vec(&raft.change_membership(voter, false).await.map(drop)?)?
+        }
         "stop" => to_vec(&manager.stop().await?)?,
         _ => serve_raft(raft, path, &body).await?,
     })

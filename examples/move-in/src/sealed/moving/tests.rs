@@ -1,0 +1,69 @@
+//! The starts and refusals that the example's story does not meet.
+
+use openraft::entry::RaftEntry;
+use openraft::type_config::alias::EntryOf;
+use openraft::{LogId, Vote};
+
+use super::*;
+use crate::cluster::identity;
+
+fn keyring(dir: &Path) -> nodeseal::Result<Keyring> {
+    create_keys(dir, &identity(1)?, Protector::none())
+}
+
+/// An interrupted `join` leaves these, and so does a program that knew of no old log.
+#[tokio::test]
+async fn a_store_beside_a_missing_or_empty_log_gets_the_encoding_and_bars_the_old_program() -> Result
+{
+    for has_log in [false, true] {
+        let temp = tempfile::tempdir()?;
+        let (dir, keyring) = (temp.path(), keyring(temp.path())?);
+        Store::create(dir.join("sealed"), &keyring, Options::new("raft"))?;
+        if has_log {
+            Disk::<Types>::open(&dir.join(LOG))?;
+        }
+        let encoding = open(dir, &keyring).await?.meta("raft-encoding");
+        assert!(encoding.is_some_and(|it| it.expose() == [2]));
+        assert!(Disk::<Types>::open(&dir.join(LOG)).is_err());
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_missing_file_makes_a_node_new() -> Result {
+    let temp = tempfile::tempdir()?;
+    let (dir, keyring) = (temp.path(), keyring(temp.path())?);
+    assert!(open(dir, &keyring).await.is_err());
+    retire(dir)?;
+    assert!(open(dir, &keyring).await.is_err());
+    assert!(keyring.status().keyspaces.is_empty());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_node_with_a_vote_an_entry_or_a_snapshot_is_not_made_new() -> Result {
+    for part in ["vote", "entry", "snapshot", "nothing"] {
+        let temp = tempfile::tempdir()?;
+        let (dir, vote) = (temp.path(), Vote::new(1, 1));
+        let mut old = Disk::<Types>::open(&dir.join(LOG))?;
+        match part {
+            "vote" => old.save_vote(&vote).await?,
+            "entry" => {
+                let entry = EntryOf::<Types>::new_blank(LogId::new(vote.leader_id, 0));
+                old.insert([Ok(entry)].into_iter())?;
+            }
+            "snapshot" => old.save_snapshot(&Default::default(), b"restored rows")?,
+            _ => {}
+        }
+        drop(old);
+        let joined = join(dir, &identity(1)?, Protector::none()).await.is_ok();
+        let is_barred = Disk::<Types>::open(&dir.join(LOG)).is_err();
+        assert_eq!(
+            [joined, is_barred, dir.join("keys").exists()],
+            [part == "nothing"; 3],
+            "{part}"
+        );
+        assert!(join(dir, &identity(1)?, Protector::none()).await.is_err());
+    }
+    Ok(())
+}
