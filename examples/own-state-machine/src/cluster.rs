@@ -2,22 +2,29 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use nodeseal::cluster::Duty;
-use nodeseal::{Error, Keyring, LockPolicy, Opened, Protector, Store, UnlockKey};
+use nodeseal::cluster::{Duty, KeyIntent};
+use nodeseal::{Error, Identity, Keyring, LockPolicy, Opened, Protector, UnlockKey};
 use nodeseal_openraft10::Json;
 use openraft::{BasicNode, ChangeMembers};
 use serde_json::Value;
+use tokio::time::timeout;
 
+use crate::key_service::KeyService;
 use crate::network::Network;
 use crate::node::{Home, Manager, Node};
-use crate::rows::{Command, Put, Rows};
+use crate::rows::{Command, Put};
 use crate::{Result, tls_key};
 
 pub struct Cluster {
-    pub root: PathBuf,
+    root: PathBuf,
     pub network: Network,
+    pub service: Arc<KeyService>,
+    alerts: Sender<(u64, String)>,
+    inbox: Receiver<(u64, String)>,
 }
 
 /// Repeats a call that an election, or a node that is still closing its files, can fail.
@@ -32,8 +39,25 @@ pub async fn retry<T>(call: impl AsyncFn() -> Result<T>) -> Result<T> {
 }
 
 impl Cluster {
+    pub fn new(root: PathBuf) -> Self {
+        let (alerts, inbox) = channel();
+        Self { root, network: Network::default(), service: Arc::default(), alerts, inbox }
+    }
+
     pub fn home(&self, id: u64) -> Result<Home> {
-        Home::new(&self.root, id)
+        let name = format!("m{id}");
+        Ok(Home {
+            id,
+            me: Identity::new("prod", &name)?,
+            dir: self.root.join(&name),
+            anchor: self.root.join(name + ".anchor"),
+            provider: self.service.clone(),
+            alerts: self.alerts.clone(),
+        })
+    }
+
+    pub fn running(&self) -> Vec<u64> {
+        self.network.up().keys().copied().collect()
     }
 
     pub fn nodes(&self) -> Vec<Node> {
@@ -45,21 +69,47 @@ impl Cluster {
         retry(async || Ok(find().ok_or("there is no leader")?.manager)).await
     }
 
-    pub async fn start(&self, id: u64, store: Store, rows: Rows) -> Result {
-        let node = self.home(id)?.start(store, rows, self.network.clone()).await?;
+    pub async fn start(&self, id: u64, typed: Option<&UnlockKey>) -> Result {
+        let home = self.home(id)?;
+        let started = retry(async || home.start(typed, self.network.clone()).await);
+        let node = timeout(Duration::from_secs(120), started).await??;
         self.network.up().insert(id, node);
         Ok(())
     }
 
     pub async fn create(&self, id: u64, protector: Protector) -> Result {
-        let home = self.home(id)?;
-        let keyring = home.create(protector, tls_key()?.expose())?;
-        self.start(id, home.store(&keyring)?, Rows::default()).await
+        self.home(id)?.create(protector, tls_key()?.expose())?;
+        self.start(id, None).await
     }
 
-    pub async fn restart(&self, id: u64, key: &UnlockKey) -> Result {
-        let home = self.home(id)?;
-        retry(async || self.start(id, home.store(&home.unlock(key)?)?, Rows::default()).await).await
+    /// Stops all nodes, and starts them without a key. Returns `true` if there is no duty and no alert.
+    pub async fn reboot(&self) -> Result<bool> {
+        for id in self.stop_all().await? {
+            self.start(id, None).await?;
+        }
+        Ok(self.maintain().await?.is_empty() && self.alerted().is_empty())
+    }
+
+    /// Does what each node's daily timer would, and returns the nodes that alert.
+    pub async fn pass_a_day(&self) -> Result<Vec<u64>> {
+        for id in self.running() {
+            self.home(id)?.check_provider(&self.network.node(id)?.keyring).await;
+        }
+        Ok(self.alerted())
+    }
+
+    /// Returns the nodes that have alerted since the last call.
+    pub fn alerted(&self) -> Vec<u64> {
+        BTreeSet::from_iter(self.inbox.try_iter().map(|(id, _)| id)).into_iter().collect()
+    }
+
+    /// Returns the nodes that were running.
+    pub async fn stop_all(&self) -> Result<Vec<u64>> {
+        let running = self.running();
+        for &id in &running {
+            self.stop(id).await?;
+        }
+        Ok(running)
     }
 
     pub async fn stop(&self, id: u64) -> Result {
@@ -86,7 +136,12 @@ impl Cluster {
         retry(write).await.map(drop)
     }
 
-    /// Does what each node's timer would, and returns the duties that are left on any of them.
+    pub async fn change_keys(&self, intent: KeyIntent) -> Result {
+        let node = self.nodes().pop().ok_or("all nodes are down")?;
+        retry(async || Ok(node.manager.change_keys("alice", &intent).await.map(drop)?)).await
+    }
+
+    /// Does at once what each node's `maintain` timer would, and returns the duties that are left on any of them.
     pub async fn maintain(&self) -> Result<Vec<Duty>> {
         let (nodes, mut duties) = (self.nodes(), Vec::new());
         // The leader acts on the reports of the first round.

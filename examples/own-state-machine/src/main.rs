@@ -1,12 +1,17 @@
 //! The life of a key-value cluster with a state machine of its own: `cargo run -p own-state-machine`.
 //!
-//! Each line that it prints was checked. `rows.rs` and `node.rs` have all that a node needs of nodeseal.
+//! Each line that it prints was checked. `rows.rs` has the state machine, `node.rs` the start of a node, and
+//! `operator.rs` the commands that make one. The key service is an in-process stand-in.
 #![allow(unreachable_pub, reason = "a program of several files")]
 
 mod cluster;
+mod key_service;
 mod network;
 mod node;
+mod operator;
 mod rows;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -18,24 +23,21 @@ use openraft::BasicNode;
 use serde_json::json;
 
 use cluster::{Cluster, retry};
-use network::Network;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 #[tokio::main]
 async fn main() -> Result {
     let dir = tempfile::tempdir()?;
-    let cluster = Cluster { root: dir.path().to_owned(), network: Network::default() };
-    let change = async |intent: KeyIntent| {
-        retry(async || Ok(cluster.network.node(1)?.manager.change_keys("alice", &intent).await?))
-            .await
-    };
+    let cluster = Cluster::new(dir.path().to_owned());
+    let change = |intent| cluster.change_keys(intent);
     let mut rows = BTreeMap::from([("web".to_owned(), json!({ "replicas": 3 }))]);
     let all_have = |rows: &_| cluster.nodes().iter().all(|node| *node.rows.lock() == *rows);
     let tls_of = |id| -> Result<_> {
         Ok(cluster.network.node(id)?.keyring.attachment("tls-key").ok_or("no TLS key")?)
     };
 
+    println!("the key service is a stand-in inside this process");
     // The operator saves each key before it is used.
     let first = UnlockKey::generate()?;
     for id in 1..=3 {
@@ -48,16 +50,9 @@ async fn main() -> Result {
     fact("first start: three nodes have the row", is_done && all_have(&rows))?;
 
     let (tls, second) = (tls_of(1)?, UnlockKey::generate()?);
-    for id in 1..=3 {
-        cluster.stop(id).await?;
-    }
-    fact("restart: another key opens no node", cluster.opened_by(&second, &[1, 2, 3])?.is_empty())?;
-    for id in 1..=3 {
-        cluster.restart(id, &first).await?;
-    }
-    cluster.maintain().await?;
-    let is_back = all_have(&rows) && tls_of(1)?.expose() == tls.expose();
-    fact("restart: the unlock key brings back the row and the TLS key", is_back)?;
+    let is_back = cluster.reboot().await? && all_have(&rows) && tls_of(1)?.expose() == tls.expose();
+    fact("reboot: without a typed key, the row and the TLS key are back", is_back)?;
+    fact("reboot: another key opens no node", cluster.opened_by(&second, &[1, 2, 3])?.is_empty())?;
 
     cluster.stop(3).await?;
     change(KeyIntent::rotate(&second)).await?;
@@ -65,10 +60,10 @@ async fn main() -> Result {
     let waits = cluster.maintain().await? == [Duty::AwaitManagers(vec![NodeId::new("m3")?])];
     let lags = cluster.opened_by(&first, &[1, 2, 3])? == [3];
     fact("rotation: m3 is down and still has the old key, which is a duty", waits && lags)?;
-    cluster.restart(3, &first).await?;
+    cluster.start(3, None).await?;
     let is_done = cluster.maintain().await?.is_empty();
     let is_dead = cluster.opened_by(&first, &[1, 2, 3])?.is_empty();
-    fact("rotation: m3 is back, and the old key opens no node", is_done && is_dead)?;
+    fact("rotation: m3 is back unattended, and the old key opens no node", is_done && is_dead)?;
 
     let (third, fourth) = (UnlockKey::generate()?, UnlockKey::generate()?);
     change(KeyIntent::leak(&third)).await?;
@@ -78,6 +73,10 @@ async fn main() -> Result {
     for node in cluster.nodes() {
         node.keyring.attach("tls-key", tls_key()?.expose())?;
     }
+    fact(
+        "leak: each node renews its slot at the key service",
+        cluster.pass_a_day().await?.is_empty(),
+    )?;
     fact("leak: one more unlock key is due", cluster.maintain().await? == [Duty::ChangeUnlockKey])?;
     change(KeyIntent::rotate(&fourth)).await?;
     change(KeyIntent::confirm(&fourth)).await?;
@@ -88,18 +87,32 @@ async fn main() -> Result {
     let is_locked = cluster.opened_by(&fourth, &[4])? == [4];
     fact("join: m4 has the row, under a key that it never saw", is_locked && all_have(&rows))?;
 
+    let is_back = cluster.reboot().await? && all_have(&rows);
+    fact("reboot: after the leak, all four nodes are back unattended", is_back)?;
+
+    cluster.stop(4).await?;
+    cluster.service.state().newest = 1;
+    let is_quiet = cluster.pass_a_day().await?.is_empty();
+    cluster.service.state().oldest = 1;
+    cluster.start(4, Some(&fourth)).await?;
+    let alerts = is_quiet && cluster.pass_a_day().await? == [4];
+    fact("key service: its old key is retired, and only m4, which was down, alerts", alerts)?;
+    cluster.home(4)?.enroll(&cluster.network.node(4)?.keyring)?;
+    fact(
+        "key service: the operator enrolls m4, and all reboot unattended",
+        cluster.reboot().await?,
+    )?;
+
     rows.insert("db".to_owned(), json!({ "password": "hunter2" }));
     cluster.put("db", rows["db"].clone()).await?;
     let path = dir.path().join("m2.backup");
     retry(async || Ok(cluster.network.node(2)?.manager.backup_without_attachments(&path).await?))
         .await?;
-    for id in 1..=4 {
-        cluster.stop(id).await?;
-    }
+    cluster.stop_all().await?;
 
     let fifth = UnlockKey::generate()?;
-    let (store, state) = cluster.home(5)?.restore(&path, &fourth, &fifth, tls_key()?.expose())?;
-    cluster.start(5, store, state).await?;
+    cluster.home(5)?.restore(&path, &fourth, &fifth, tls_key()?.expose())?;
+    cluster.start(5, None).await?;
     cluster.join(6).await?;
     cluster.join(7).await?;
     let is_done = cluster.maintain().await?.is_empty();
@@ -107,10 +120,20 @@ async fn main() -> Result {
     let is_dead = cluster.opened_by(&fourth, &[5, 6, 7])?.is_empty();
     let opens = cluster.opened_by(&fifth, &[5, 6, 7])? == [5, 6, 7];
     fact("restore: the new key opens them, and the backup's does not", is_dead && opens)?;
-    for id in 5..=7 {
-        cluster.stop(id).await?;
+    fact("restore: they reboot unattended", cluster.reboot().await? && all_have(&rows))?;
+
+    let sixth = UnlockKey::generate()?;
+    for node in cluster.nodes() {
+        operator::remove_provider(&node.keyring, fifth.to_text().parse()?)?;
     }
-    Ok(())
+    change(KeyIntent::leak(&sixth)).await?;
+    cluster.maintain().await?;
+    for id in cluster.stop_all().await? {
+        cluster.start(id, Some(&sixth)).await?;
+    }
+    let stays_out = cluster.alerted() == [5, 6, 7] && cluster.pass_a_day().await? == [5, 6, 7];
+    fact("leak of the key service: all nodes alert, and none enrolls by itself", stays_out)?;
+    cluster.stop_all().await.map(drop)
 }
 
 /// Returns random bytes in place of a private key from your TLS library.
@@ -124,9 +147,4 @@ fn fact(text: &str, holds: bool) -> Result {
     }
     println!("{text}");
     Ok(())
-}
-
-#[test]
-fn every_fact_of_the_life_cycle_holds() -> Result {
-    main()
 }

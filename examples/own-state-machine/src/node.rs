@@ -1,11 +1,17 @@
-//! A node's files, and how it starts.
+//! How every node starts: the same for a founder, a joiner and a restored node.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::Duration;
 
-use nodeseal::store::{Options, StoreBackup};
-use nodeseal::{Identity, Keyring, Protector, Store, UnlockKey};
-use nodeseal_openraft10::{WithKeys, restore_with};
-use openraft::{BasicNode, Config};
+use nodeseal::keyring::{FileAnchor, Order, Provider, Way};
+use nodeseal::store::Options;
+use nodeseal::{Identity, Keyring, LockPolicy, Opened, Store, UnlockKey};
+use nodeseal_openraft10::WithKeys;
+use openraft::Config;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::sleep;
 
 use crate::Result;
 use crate::network::Network;
@@ -13,43 +19,45 @@ use crate::rows::{Rows, Types};
 
 pub type Manager = nodeseal_openraft10::Manager<Types, Network, WithKeys<Types, Rows>>;
 
-/// A node that is not running.
+/// The name of the provider's slot in the key file.
+pub const SLOT: &str = "key-service";
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A node's configuration. It holds no key.
+#[derive(Clone)]
 pub struct Home {
     pub id: u64,
-    pub dir: PathBuf,
     pub me: Identity,
+    pub dir: PathBuf,
+    /// A file on another device, which shows if `dir` is replaced with an older copy.
+    pub anchor: PathBuf,
+    pub provider: Arc<dyn Provider>,
+    /// Stands in for whatever wakes your operator.
+    pub alerts: Sender<(u64, String)>,
 }
 
-/// A running node.
+/// A running node. Its timers end with its last clone.
 #[derive(Clone)]
 pub struct Node {
     pub manager: Manager,
     pub keyring: Keyring,
     pub rows: Rows,
+    _timers: Arc<JoinSet<()>>,
 }
 
 impl Home {
-    pub fn new(root: &Path, id: u64) -> Result<Self> {
-        let name = format!("m{id}");
-        Ok(Self { id, dir: root.join(&name), me: Identity::new("prod", &name)? })
-    }
+    /// Runs at every start. The operator types a key only if the provider cannot unlock the node.
+    pub async fn start(&self, typed: Option<&UnlockKey>, network: Network) -> Result<Node> {
+        let keyring = match typed {
+            Some(key) => Keyring::unlock(self.dir.join("keys"), &self.me, key)?,
+            None => self.unlock().await?,
+        };
+        keyring.set_anchor(Arc::new(FileAnchor::open(&self.anchor)), TIMEOUT)?;
+        let store = Store::open(self.dir.join("raft"), &keyring, Options::new("raft"))?;
+        // If you choose `Encoding::Json`, record it here.
+        // Only now: a renewal writes the key file, and could make an old copy look current.
+        self.check_provider(&keyring).await;
 
-    /// Once in a node's life.
-    pub fn create(&self, protector: Protector, tls_key: &[u8]) -> nodeseal::Result<Keyring> {
-        Keyring::create(self.dir.join("keys"), &self.me, protector, &[("tls-key", tls_key)])
-    }
-
-    /// At every later start.
-    pub fn unlock(&self, key: &UnlockKey) -> nodeseal::Result<Keyring> {
-        Keyring::unlock(self.dir.join("keys"), &self.me, key)
-    }
-
-    pub fn store(&self, keyring: &Keyring) -> nodeseal::Result<Store> {
-        Store::open_or_create(self.dir.join("raft"), keyring, Options::new("raft"))
-    }
-
-    pub async fn start(&self, store: Store, rows: Rows, network: Network) -> Result<Node> {
-        let keyring = store.keyring().clone();
         // Each entry waits for an fsync, and openraft's default timeouts are too short for that.
         let config = Config {
             heartbeat_interval: 150,
@@ -59,23 +67,65 @@ impl Home {
             ..Config::default()
         };
         let (config, audit) = (config.validate()?.into(), self.dir.join("audit.log"));
+        let rows = Rows::default();
         let manager =
             Manager::start_with(self.id, config, network, store, audit, rows.clone()).await?;
-        Ok(Node { manager, keyring, rows })
+
+        let mut timers = JoinSet::new();
+        timers.spawn(maintain(manager.clone()));
+        timers.spawn(self.clone().check_daily(keyring.clone()));
+        Ok(Node { manager, keyring, rows, _timers: timers.into() })
     }
 
-    pub fn restore(
-        &self,
-        path: &Path,
-        backup_key: &UnlockKey,
-        new_key: &UnlockKey,
-        tls_key: &[u8],
-    ) -> Result<(Store, Rows)> {
-        let backup = StoreBackup::open(path)?.unlock(backup_key)?;
-        let create = |protector| {
-            let keyring = self.create(protector, tls_key)?;
-            Ok((self.store(&keyring)?, Rows::default()))
+    /// Tries until the provider answers. After a power cut, it may come up later than this node.
+    async fn unlock(&self) -> Result<Keyring> {
+        loop {
+            let opened = Keyring::open(self.dir.join("keys"), &self.me, LockPolicy::Locked)?;
+            let Opened::Locked(locked) = opened else {
+                return Err("the node is not locked".into());
+            };
+            let ways = vec![Way::provider(SLOT, self.provider.clone())];
+            match spawn_blocking(|| locked.unlock_any(ways, Order::InTurn)).await? {
+                Ok(unlocked) => return Ok(unlocked.keyring),
+                Err(error) => self.alert(error.to_string()),
+            }
+            sleep(Duration::from_secs(5)).await;
+        }
+    }
+
+    /// Checks that the next reboot will work, and moves the slot to the provider's newest key.
+    pub async fn check_provider(&self, keyring: &Keyring) {
+        let (home, keyring) = (self.clone(), keyring.clone());
+        let check = move || {
+            // Never replace a slot that fails: the operator may have shut this provider out.
+            if let Err(error) = keyring.drill(Way::provider(SLOT, home.provider.clone())) {
+                home.alert(format!("the provider would not unlock this node: {error}"));
+            } else if let Err(error) = keyring.renew_provider(SLOT, &home.provider, TIMEOUT) {
+                home.alert(format!("the provider's slot was not renewed: {error}"));
+            }
         };
-        Ok(restore_with::<Types, _>(backup, Some(new_key), self.id, BasicNode::default(), create)?)
+        spawn_blocking(check).await.unwrap_or_else(|error| self.alert(error.to_string()));
+    }
+
+    async fn check_daily(self, keyring: Keyring) {
+        loop {
+            sleep(Duration::from_secs(24 * 60 * 60)).await;
+            self.check_provider(&keyring).await;
+        }
+    }
+
+    fn alert(&self, text: String) {
+        let _ = self.alerts.send((self.id, text));
+    }
+}
+
+/// Re-seals the log and reports this node's keys. Learners need that too.
+async fn maintain(manager: Manager) {
+    loop {
+        // It waits for a leader, and fails routinely when one dies.
+        if let Err(error) = manager.maintain().await {
+            eprintln!("maintenance will be repeated: {error}");
+        }
+        sleep(Duration::from_secs(60)).await;
     }
 }

@@ -1,0 +1,72 @@
+//! The story, and the mishaps that it does not meet.
+
+use nodeseal::keyring::{Anchor, Exposed, FileAnchor};
+use nodeseal::{Error, Keyring};
+
+use super::*;
+
+#[test]
+fn every_fact_of_the_life_cycle_holds() -> Result {
+    main()
+}
+
+#[tokio::test]
+async fn a_node_outlasts_an_outage_of_the_service_at_its_creation_and_at_a_start() -> Result {
+    let (dir, key) = (tempfile::tempdir()?, UnlockKey::generate()?);
+    let cluster = Cluster::new(dir.path().to_owned());
+    cluster.service.state().is_down = true;
+    assert!(cluster.create(1, Protector::unlock_key(&key)).await.is_err());
+    cluster.service.state().is_down = false;
+    cluster.start(1, Some(&key)).await?;
+    assert_eq!(cluster.alerted(), [1]);
+    cluster.home(1)?.enroll(&cluster.network.node(1)?.keyring)?;
+    cluster.stop(1).await?;
+
+    cluster.service.state().is_down = true;
+    let repair = retry(async || {
+        cluster.alerted().pop().ok_or("there is no alert")?;
+        cluster.service.state().is_down = false;
+        Ok(())
+    });
+    tokio::try_join!(cluster.start(1, None), repair)?;
+    cluster.stop(1).await
+}
+
+#[tokio::test]
+async fn repeated_starts_do_not_make_an_old_key_file_current() -> Result {
+    let (dir, key) = (tempfile::tempdir()?, UnlockKey::generate()?);
+    let cluster = Cluster::new(dir.path().to_owned());
+    let home = cluster.home(1)?;
+    home.create(Protector::unlock_key(&key), b"TLS key")?;
+    let epoch = Keyring::unlock(home.dir.join("keys"), &home.me, &key)?.epoch();
+    FileAnchor::open(&home.anchor).raise(epoch + 1)?;
+    for version in 0..3 {
+        cluster.service.state().newest = version;
+        let error =
+            home.start(None, cluster.network.clone()).await.err().ok_or("it has started")?;
+        assert!(matches!(error.downcast_ref(), Some(Error::RolledBack { .. })), "{error}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_joiner_reboots_unattended_during_a_leak_and_after_missing_one() -> Result {
+    let (dir, key) = (tempfile::tempdir()?, UnlockKey::generate()?);
+    let cluster = Cluster::new(dir.path().to_owned());
+    cluster.create(1, Protector::unlock_key(&key)).await?;
+    let alone = BTreeMap::from([(1, BasicNode::default())]);
+    cluster.network.node(1)?.manager.raft().initialize(alone).await?;
+    cluster.maintain().await?;
+    cluster.join(2).await?;
+    cluster.join(3).await?;
+    cluster.stop(3).await?;
+    cluster.change_keys(KeyIntent::leak(&UnlockKey::generate()?)).await?;
+    cluster.start(3, None).await?;
+    let duty = Duty::Replace(Exposed::Provider(node::SLOT.to_owned()));
+    assert!(cluster.maintain().await?.contains(&duty));
+
+    cluster.reboot().await?;
+    assert!(!cluster.maintain().await?.contains(&duty) && cluster.alerted().is_empty());
+    assert!(cluster.opened_by(&key, &[1, 2, 3])?.is_empty());
+    cluster.stop_all().await.map(drop)
+}
