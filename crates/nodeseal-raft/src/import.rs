@@ -70,7 +70,8 @@ pub struct Import<N, M, D> {
 impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
     /// Begins an import into a directory of its own, and removes what an interrupted one left there. Returns `None` if
     /// there is nothing to import: this source's import has finished there, or the directory has a finished store and
-    /// the source has no vote and no entry, as on a node that joined or was restored.
+    /// the source has no vote and no entry, as on a node that joined or was restored. It cannot see whether such a
+    /// source has a snapshot.
     ///
     /// `vote`, `committed` and `last` are the source's. `committed` is `None` if it does not save that. `last` is its last
     /// entry, even if that was purged.

@@ -52,6 +52,7 @@ impl Cluster {
             dir: self.root.join(&name),
             anchor: self.root.join(name + ".anchor"),
             provider: self.service.clone(),
+            check_every: Duration::from_secs(24 * 60 * 60),
             alerts: self.alerts.clone(),
         })
     }

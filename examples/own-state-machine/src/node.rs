@@ -29,9 +29,11 @@ pub struct Home {
     pub id: u64,
     pub me: Identity,
     pub dir: PathBuf,
-    /// A file on another device, which shows if `dir` is replaced with an older copy.
+    /// A file on another device, which shows if `dir` is from before its last checkpoint.
     pub anchor: PathBuf,
     pub provider: Arc<dyn Provider>,
+    /// The time between two checks of the provider: a day.
+    pub check_every: Duration,
     /// Stands in for whatever wakes your operator.
     pub alerts: Sender<(u64, String)>,
 }
@@ -72,7 +74,9 @@ impl Home {
             Manager::start_with(self.id, config, network, store, audit, rows.clone()).await?;
 
         let mut timers = JoinSet::new();
+        // In a cluster that moves in, start this one only once all nodes have moved.
         timers.spawn(maintain(manager.clone()));
+        timers.spawn(self.clone().raise_anchor(keyring.clone()));
         timers.spawn(self.clone().check_daily(keyring.clone()));
         Ok(Node { manager, keyring, rows, _timers: timers.into() })
     }
@@ -109,8 +113,19 @@ impl Home {
 
     async fn check_daily(self, keyring: Keyring) {
         loop {
-            sleep(Duration::from_secs(24 * 60 * 60)).await;
+            sleep(self.check_every).await;
             self.check_provider(&keyring).await;
+        }
+    }
+
+    /// Lets the anchor cover recent votes and entries. A TPM's would wear out if this ran much more often.
+    async fn raise_anchor(self, keyring: Keyring) {
+        loop {
+            sleep(Duration::from_secs(15 * 60)).await;
+            let keyring = keyring.clone();
+            if let Ok(Err(error)) = spawn_blocking(move || keyring.checkpoint()).await {
+                self.alert(error.to_string());
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! The story, and the mishaps that it does not meet.
 
+use std::time::Duration;
+
 use nodeseal::keyring::{Anchor, Exposed, FileAnchor};
 use nodeseal::{Error, Keyring};
 
@@ -69,4 +71,17 @@ async fn a_joiner_reboots_unattended_during_a_leak_and_after_missing_one() -> Re
     assert!(!cluster.maintain().await?.contains(&duty) && cluster.alerted().is_empty());
     assert!(cluster.opened_by(&key, &[1, 2, 3])?.is_empty());
     cluster.stop_all().await.map(drop)
+}
+
+#[tokio::test]
+async fn the_timer_of_a_running_node_notices_a_dead_slot() -> Result {
+    let (dir, key) = (tempfile::tempdir()?, UnlockKey::generate()?);
+    let cluster = Cluster::new(dir.path().to_owned());
+    let home = node::Home { check_every: Duration::from_millis(50), ..cluster.home(1)? };
+    home.create(Protector::unlock_key(&key), b"TLS key")?;
+    let node = home.start(None, cluster.network.clone()).await?;
+    assert!(cluster.alerted().is_empty());
+    cluster.service.state().oldest = 1;
+    retry(async || Ok(cluster.alerted().pop().ok_or("there is no alert")?)).await?;
+    Ok(node.manager.stop().await?)
 }

@@ -71,7 +71,7 @@ const TAKEN: &str = "the NV index is in use: choose another, or remove it with t
 /// | a start, if neither its run nor the previous one changes a store | 0 | |
 /// | a start, if one of them does | 1 | 29 days of restarts every 5 seconds |
 /// | a start that seals in a [keyspace](nodeseal::Keyring::keyspace) for your own storage | 2 | 14 days of those |
-/// | a start that renews a slot, as each does with an AWS alias, and opens a store | 3 | 9 days of those |
+/// | a start that renews a slot, by `renew_provider` or because of an AWS alias, and opens a store | 3 | 9 days of those |
 /// | steady sealing | at most 1 in about 15 minutes | 14 years |
 ///
 /// So a service that writes at every start needs a back-off, such as systemd's `RestartMaxDelaySec=15min` with

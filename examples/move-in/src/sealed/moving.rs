@@ -21,6 +21,8 @@ use crate::old::{LOG, Rows};
 pub const KEPT: &str = "raft.redb.plaintext";
 /// What takes the old log's place. redb refuses to open it.
 const MOVED: &[u8] = b"This log has moved. Only an export leads back.\n";
+/// The same on every node.
+const ENCODING: Encoding = Encoding::Json;
 
 /// Opens the store at every start, whether the node has moved, has joined or was restored.
 pub async fn open(dir: &Path, keyring: &Keyring) -> Result<Store> {
@@ -28,10 +30,10 @@ pub async fn open(dir: &Path, keyring: &Keyring) -> Result<Store> {
     if !has_moved(dir)? {
         let mut old = Disk::<Types>::open(&dir.join(LOG))?; // fails while the old program runs
         let (vote, committed) = (old.read_vote().await?, old.read_committed().await?);
-        let (log, json) = (old.get_log_state().await?, Encoding::Json);
+        let log = old.get_log_state().await?;
         let (purged, last) = (log.last_purged_log_id, log.last_log_id);
         let begun =
-            Import::<Types>::begin(&sealed, keyring, options(), json, vote, committed, last);
+            Import::<Types>::begin(&sealed, keyring, options(), ENCODING, vote, committed, last);
         if let Some(mut import) = begun? {
             if let Some((meta, rows)) = old.snapshot()? {
                 import.snapshot(&meta, &rows[..])?;
@@ -40,12 +42,14 @@ pub async fn open(dir: &Path, keyring: &Keyring) -> Result<Store> {
                 import.append(old.try_get_log_entries(from..from + 1000).await?)?;
             }
             import.finish()?;
+        } else if last.is_none() && old.snapshot()?.is_some() {
+            return Err("the old log has a snapshot that was never imported".into());
         }
         retire(dir)?;
     }
     File::open(dir)?.sync_all()?; // no power cut may bring the old log back
     let store = Store::open(sealed, keyring, options())?; // never creates one
-    Encoding::Json.record(&store)?;
+    ENCODING.record(&store)?;
     Ok(store)
 }
 
@@ -74,10 +78,11 @@ pub fn create_keys(dir: &Path, me: &Identity, protector: Protector) -> nodeseal:
 }
 
 /// The operator's one-time command for a node that joins.
-pub async fn join(dir: &Path, me: &Identity, protector: Protector) -> Result {
+pub async fn join(dir: &Path, me: &Identity, protector: Protector) -> Result<Keyring> {
     let _old = unused_log(dir).await?;
-    create(dir, me, protector)?;
-    retire(dir)
+    let store = create(dir, me, protector)?;
+    retire(dir)?;
+    Ok(store.keyring().clone())
 }
 
 /// The operator's one-time command for the first node of a restored cluster.
@@ -88,11 +93,12 @@ pub async fn restore(
     address: BasicNode,
     backup: VerifiedBackup,
     new_key: &UnlockKey,
-) -> Result {
+) -> Result<Keyring> {
     let _old = unused_log(dir).await?;
     let empty = |protector| Ok((create(dir, me, protector)?, Rows::default()));
-    restore_with::<Types, _>(backup, Some(new_key), id, address, empty)?;
-    retire(dir)
+    let (store, _) = restore_with::<Types, _>(backup, Some(new_key), id, address, empty)?;
+    retire(dir)?;
+    Ok(store.keyring().clone())
 }
 
 /// Fails unless the old log is missing or empty. The result keeps the old program out.
@@ -111,7 +117,7 @@ async fn unused_log(dir: &Path) -> Result<Disk<Types>> {
 fn create(dir: &Path, me: &Identity, protector: Protector) -> nodeseal::Result<Store> {
     let keyring = create_keys(dir, me, protector)?;
     let store = Store::create(dir.join("sealed"), &keyring, Options::new("raft"))?;
-    Encoding::Json.record(&store)?;
+    ENCODING.record(&store)?;
     Ok(store)
 }
 

@@ -67,3 +67,16 @@ async fn a_node_with_a_vote_an_entry_or_a_snapshot_is_not_made_new() -> Result {
     }
     Ok(())
 }
+
+/// The old program's tool for disasters has replaced the marker.
+#[tokio::test]
+async fn a_recovered_snapshot_beside_a_store_stops_the_start_and_is_kept() -> Result {
+    let temp = tempfile::tempdir()?;
+    let (dir, log) = (temp.path(), temp.path().join(LOG));
+    let keyring = join(dir, &identity(1)?, Protector::none()).await?;
+    fs::remove_file(&log)?;
+    Disk::<Types>::open(&log)?.save_snapshot(&Default::default(), b"restored rows")?;
+    assert!(open(dir, &keyring).await.is_err());
+    assert!(Disk::<Types>::open(&log)?.snapshot()?.is_some());
+    Ok(())
+}
