@@ -152,7 +152,11 @@ impl KmsProvider {
                 (WayError::Changed("the key of the KMS plugin".to_owned()), is_late)
             }
             Some(Err(_)) => (error, true),
-            _ => (error, is_late),
+            // An outage may have ended since the first call.
+            Some(Ok(_)) => {
+                return decrypt(&self.plugin, context, sealed).map_err(|_| (error, is_late));
+            }
+            None => (error, is_late),
         })
     }
 }

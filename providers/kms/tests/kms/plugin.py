@@ -47,6 +47,9 @@ def spoil(method, answer, context):
         return answer
     if what == "hang":
         time.sleep(60)
+    elif what == "once":
+        fault.unlink()
+        context.abort(grpc.StatusCode.UNKNOWN, text)
     elif what == "annotations":
         answer.annotations[text] = bytes(4096)
     elif what in grpc.StatusCode.__members__:

@@ -58,6 +58,15 @@ fn a_service_that_is_reached_late_is_waited_for() {
 
 #[test]
 #[ignore = "needs python3 with venv, and PyPI"]
+fn an_outage_that_ends_before_the_status_is_asked_is_no_refusal() {
+    let plugin = Plugin::start();
+    let node = Node::enroll(&plugin.provider()).unwrap();
+    plugin.fault("Decrypt once the service is not reachable");
+    opens_after(&node, &plugin.provider(), || ());
+}
+
+#[test]
+#[ignore = "needs python3 with venv, and PyPI"]
 fn an_endpoint_of_kubernetes_is_understood() {
     let plugin = Plugin::start();
     Node::enroll(&at(format!("unix://{}", plugin.file("socket").display()))).unwrap();
