@@ -64,6 +64,8 @@ pub struct Sweep {
     /// The number of references to each DEK that was retiring when the sweep began, or is the first release's.
     named: BTreeMap<DekId, u64>,
     saw_earlier: bool,
+    /// The caller has shown data of its own under a retiring DEK.
+    pub(crate) saw_retiring: bool,
     /// The caller takes part. A store's own sweep cannot know of the first release's rows, which have no keyspace.
     pub(crate) is_callers: bool,
     /// The other DEKs that the keyring is known to have held since then. Another sweep may drop them.
@@ -96,6 +98,7 @@ impl Sweep {
             shared: Some(shared),
             named,
             saw_earlier: false,
+            saw_retiring: false,
             is_callers: true,
             held,
             orphans: None,
@@ -116,6 +119,7 @@ impl Sweep {
     pub fn see(&mut self, sealed: &[u8]) -> Result<()> {
         self.replacements = None;
         let id = self.count(sealed)?;
+        self.saw_retiring |= self.named.contains_key(&id);
         if self.named.contains_key(&id) || self.held.contains(&id) {
             return Ok(());
         }

@@ -68,6 +68,9 @@ impl Store {
         options: Options<'_>,
     ) -> Result<Self> {
         let (fs, dir) = location.into().into_parts();
+        if !options.read_only {
+            keyring.shared().wait_for_handles(&options.name)?;
+        }
         let exists = options.read_only
             || keyring.claim(&options.name)?.registered().is_some_and(|(_, made)| made)
             // The key file records the store only after its first segment.

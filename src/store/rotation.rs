@@ -28,7 +28,7 @@ mod rewrite;
 pub(super) use count::Count;
 pub(super) use others::Rotated;
 use others::{Counts, Others};
-use patience::Patience;
+use patience::{Awaited, Next, Patience};
 use reseal::Reseal;
 use rewrite::Rewrite;
 
@@ -124,6 +124,8 @@ pub struct Rotation {
     also: Option<Also>,
     /// This run has tried to make the reserve and the spare again.
     restocked: bool,
+    /// It is `false` on behalf of another store's run, which has the only complete sweep.
+    sweeps: bool,
     patience: Patience,
 }
 
@@ -155,6 +157,7 @@ impl Store {
             work: Work::Nothing,
             also: None,
             restocked: false,
+            sweeps: true,
             patience: Patience::default(),
         }
     }
@@ -214,18 +217,27 @@ impl Rotation {
     /// Runs steps at [`Rotation::rate`] and reports each to `progress`, which may stop the run.
     /// Returns `true` if only the active DEK is left.
     ///
+    /// It waits without limit for guards from before its sweep, such as that of a snapshot which is not installed yet,
+    /// and for your own data that [`Rotation::also`] shows under a retiring DEK. **Holding such a guard blocks this
+    /// call**, until `progress` stops it.
+    ///
+    /// If `also` shows another open store that nothing has re-sealed for two seconds, this call re-seals it. Meanwhile,
+    /// `progress` gets [`RotationStep::Waiting`] after each of that store's files.
+    ///
     /// # Errors
     ///
-    /// Fails like [`Rotation::step`], and when it has waited without progress. Call it again to continue.
+    /// Fails like [`Rotation::step`], and in these cases. Call it again to continue.
     ///
-    /// - [`Misuse::InFlight`] after ten seconds, for a guard.
-    /// - [`Misuse::NotShown`] after ten seconds, for data that [`Rotation::also`] shows under a retiring DEK, and after
-    ///   two, for another store that nothing re-seals.
+    /// - [`Misuse::InFlight`] if a guard is still held ten seconds after the scan.
+    /// - [`Misuse::NotShown`] if another store keeps the DEK, and is closed, read-only, poisoned, or idle and not shown.
     pub fn run(
         &mut self,
         mut progress: impl FnMut(RotationStep) -> ControlFlow<()>,
     ) -> Result<bool> {
-        let pause = pause(self.budget, self.rate);
+        if self.patience.awaited == Awaited::LastGuards {
+            // Each call gets the whole ten seconds.
+            self.patience = Patience::default();
+        }
         loop {
             let begun = Instant::now();
             let step = self.step()?;
@@ -235,16 +247,31 @@ impl Rotation {
             match step {
                 RotationStep::Resealed { .. }
                 | RotationStep::Rewritten { .. }
-                | RotationStep::Counted => {
-                    let _working = Arc::clone(&self.store.inner.rotated.working);
-                    thread::sleep(pause.saturating_sub(begun.elapsed()));
-                }
+                | RotationStep::Counted => self.pace(begun),
                 RotationStep::Waiting => {
-                    thread::sleep(self.patience.pause(Others::of(&self.store.inner))?)
+                    let others = Others::of(&self.store.inner);
+                    match self.patience.next(&others, self.also.is_some())? {
+                        Next::Sleep(pause) => thread::sleep(pause),
+                        Next::Reseal => {
+                            for other in &others.lagging {
+                                while self.reseal_other(other)? {
+                                    if progress(step).is_break() {
+                                        return Ok(false);
+                                    }
+                                }
+                            }
+                        }
+                    }
                 }
                 RotationStep::Dropped | RotationStep::Done => {}
             }
         }
+    }
+
+    /// Waits for as long as the rate demands of a step.
+    fn pace(&self, begun: Instant) {
+        let _working = Arc::clone(&self.store.inner.rotated.working);
+        thread::sleep(pause(self.budget, self.rate).saturating_sub(begun.elapsed()));
     }
 
     /// Performs the next step.
@@ -261,7 +288,7 @@ impl Rotation {
     pub fn step(&mut self) -> Result<RotationStep> {
         let _working = Arc::clone(&self.store.inner.rotated.working);
         let work = core::mem::replace(&mut self.work, Work::Nothing);
-        self.patience.references = 0;
+        self.patience.awaited = Awaited::Guards;
         let step = match self.next(work) {
             Err(Error::Io { source, .. } | Error::Stream(source))
                 if fs::is_full(&source) && self.store.inner.give_up_spare() =>
@@ -314,6 +341,9 @@ impl Rotation {
                     Ok(RotationStep::Resealed { entries: 0, left: inner.to_reseal(&retiring).1 })
                 }
             };
+        }
+        if !self.sweeps {
+            return Ok(RotationStep::Done);
         }
         inner.sync_written()?;
         let sweep = match inner.keyring.sweep() {
@@ -380,9 +410,13 @@ impl Rotation {
 
     fn finish(&mut self, inner: &Inner, mut sweep: Sweep) -> Result<RotationStep> {
         sweep.is_callers = self.also.is_some();
-        match sweep.drop_unseen(Duration::ZERO) {
+        let has_callers = sweep.saw_retiring;
+        self.patience.awaited = match sweep.drop_unseen(Duration::ZERO) {
             Ok(left) if left.is_empty() => return Ok(RotationStep::Dropped),
-            Ok(left) => self.patience.references = left.iter().map(|(_, count)| count).sum(),
+            Ok(left) => Awaited::References {
+                count: left.iter().map(|(_, count)| count).sum(),
+                has_callers,
+            },
             Err(Error::Misuse(Misuse::NotShown(mut names))) => {
                 let left = Others::of(inner).left;
                 names.retain(|name| left.contains(name));
@@ -390,15 +424,16 @@ impl Rotation {
                     return Err(Misuse::NotShown(names).into());
                 }
                 // The others were re-sealed during this count, so the next one includes them.
-                self.patience.references = 1;
+                Awaited::References { count: 1, has_callers }
             }
             Err(Error::Misuse(Misuse::InFlight)) => {
                 // A store whose sync has failed never releases its guards.
                 inner.intact()?;
                 self.work = Work::Finish(sweep);
+                Awaited::LastGuards
             }
             Err(error) => return Err(error),
-        }
+        };
         Ok(RotationStep::Waiting)
     }
 }

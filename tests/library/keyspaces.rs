@@ -2,6 +2,7 @@
 //! another, or the caller's own data, is sealed under.
 
 mod several;
+mod waiting;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

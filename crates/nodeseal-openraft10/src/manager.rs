@@ -200,6 +200,8 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// do not open. Call it on every manager: after its start, after a change of the keys, and periodically, for
     /// example every minute. It may be repeated and interrupted.
     ///
+    /// It waits for as long as you hold a guard under a retiring DEK, such as that of an uninstalled snapshot.
+    ///
     /// # Errors
     ///
     /// Fails like [`Shared::maintain`].

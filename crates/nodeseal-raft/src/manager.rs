@@ -169,6 +169,8 @@ impl<E: Consensus> Manager<E> {
     /// - The leader seals all payloads again under the current payload key. Those that do not open are returned.
     /// - Entries that hold replaced keys are purged, after a snapshot.
     ///
+    /// Like [`Rotation::run`](nodeseal::store::Rotation::run), it waits for as long as you hold a guard under a retiring DEK.
+    ///
     /// # Errors
     ///
     /// Fails like [`AsyncReplica::maintain`] and [`Manager::sync`]. Completed steps are not undone.

@@ -241,6 +241,8 @@ impl Replica {
     /// - Re-seals all payloads under the current payload key, and returns those that fail to open.
     /// - Replaces the log with a snapshot if one [is wanted](Replica::wants_snapshot) and there is space.
     ///
+    /// Like [`Rotation::run`](crate::store::Rotation::run), it waits for as long as you hold a guard under a retiring DEK.
+    ///
     /// # Errors
     ///
     /// Fails like [`Replica::maintain_with`], [`Replica::propose`] and [`Store::install`]. Completed steps are not

@@ -1,15 +1,16 @@
-//! The keyring's other open stores, which the last rotation counts.
+//! The keyring's other open stores, which the last rotation counts, and a run re-seals if they are shown and idle.
 
 use core::any::Any;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
-use super::Count;
+use super::{Count, Rotation, RotationStep, Work};
 use crate::error::Result;
 use crate::key::DekId;
 use crate::keyring::{Following, Sweep};
-use crate::store::Inner;
+use crate::store::{Inner, Store};
 
 /// What the rotations of other stores know of a store.
 #[derive(Default)]
@@ -34,33 +35,69 @@ pub(super) struct Others {
     resealed: Vec<Following>,
     /// The names of all the rest: open stores that lag, closed ones, and the caller's keyspaces.
     pub(super) left: Vec<String>,
-    /// The sum of the steps of the open stores that lag, if there are any.
-    pub(super) lagging: Option<u64>,
-    /// One of those is being re-sealed, however slowly.
+    /// The open stores that are not re-sealed yet.
+    pub(super) lagging: Vec<Following>,
+    /// The sum of their steps.
+    pub(super) steps: u64,
+    /// One of them is being re-sealed, however slowly.
     pub(super) is_working: bool,
+    pub(super) has_poisoned: bool,
+    /// A store is closed, or open only for reading.
+    pub(super) has_closed: bool,
 }
 
 impl Others {
     pub(super) fn of(own: &Inner) -> Self {
         let (retiring, mut others) = (own.retiring(), Self::default());
-        let mut left =
-            BTreeSet::from_iter(own.keyring.status().keyspaces.into_iter().map(|it| it.name));
+        let keyspaces = own.keyring.status().keyspaces.into_iter();
+        let mut left = BTreeMap::from_iter(keyspaces.map(|it| (it.name, it.store)));
         left.remove(&own.name);
         for store in own.keyring.shared().stores().into_iter().filter(|it| it.name != own.name) {
             match visit(&store, |it| {
                 let is_resealed = it.is_resealed(&retiring);
                 others.is_working |= !is_resealed && Arc::strong_count(&it.rotated.working) > 1;
+                others.has_poisoned |= it.intact().is_err();
                 (is_resealed, it.rotated.steps.load(Ordering::Relaxed))
             }) {
                 Some((true, _)) => {
                     left.remove(&store.name);
                     others.resealed.push(store);
                 }
-                Some((false, steps)) => *others.lagging.get_or_insert(0) += steps,
+                Some((false, steps)) => {
+                    others.steps += steps;
+                    others.lagging.push(store);
+                }
                 None => {}
             }
         }
-        Self { left: left.into_iter().collect(), ..others }
+        let has_closed = left.values().filter(|is_store| **is_store).count() > others.lagging.len();
+        Self { left: left.into_keys().collect(), has_closed, ..others }
+    }
+}
+
+impl Rotation {
+    /// Re-seals one file of another store, at this rotation's rate. Returns `false` if none is left.
+    ///
+    /// The handle ends with the visit, so that the store can be closed and opened again.
+    pub(super) fn reseal_other(&self, other: &Following) -> Result<bool> {
+        let reseal = |inner| {
+            let mut rotation = Store { inner }.rotation().budget(self.budget).rate(self.rate);
+            (rotation.sweeps, rotation.restocked) = (false, true);
+            loop {
+                let begun = Instant::now();
+                match rotation.step() {
+                    Ok(RotationStep::Done) => return Ok(false),
+                    // It tells its own callers that it is poisoned.
+                    Err(_) if rotation.store.inner.intact().is_err() => return Ok(false),
+                    step => step.map(|_| rotation.pace(begun))?,
+                }
+                if matches!(rotation.work, Work::Nothing) {
+                    return Ok(true);
+                }
+            }
+        };
+        let handle = || (other.store.upgrade()? as Arc<dyn Any + Send + Sync>).downcast().ok();
+        other.visit(|_| handle().map(reseal)).flatten().unwrap_or(Ok(false))
     }
 }
 
@@ -115,7 +152,7 @@ impl Counts {
     /// `has_also` is `true` if the caller may show the keyspaces that are not open stores.
     pub(super) fn new(own: &Inner, has_also: bool) -> Self {
         let others = Others::of(own);
-        let is_last = others.left.is_empty() || has_also && others.lagging.is_none();
+        let is_last = others.left.is_empty() || has_also && others.lagging.is_empty();
         let others = if is_last { others.resealed } else { Vec::new() };
         Self { own: Some(Count::new(own)), others }
     }

@@ -1,4 +1,4 @@
-//! The limit on how long a rotation waits for what it cannot do itself.
+//! What a run does while it waits for something outside its own store.
 
 use std::time::Duration;
 
@@ -6,44 +6,67 @@ use super::others::Others;
 use crate::error::{Misuse, Result};
 use crate::keyring::Sweep;
 
-/// The time between two checks of the guards.
+/// The first pause. Each later one is as long as all before it.
 const PAUSE: Duration = Duration::from_millis(5);
+/// The longest time between two checks of the guards.
+const GUARD_PAUSE: Duration = Duration::from_millis(100);
 /// The longest time between two counts.
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+const COUNT_PAUSE: Duration = Duration::from_secs(1);
 /// The time after which a store that takes no step is thought to have no rotation running.
 const IDLE: Duration = Duration::from_secs(2);
 
+/// The reason why a step has to wait.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Awaited {
+    /// Guards from before the sweep.
+    #[default]
+    Guards,
+    /// The sweep was shown every keyspace that lags, and has found references to retiring DEKs.
+    References { count: u64, has_callers: bool },
+    /// Guards after the scan. The calling thread may hold them itself.
+    LastGuards,
+}
+
+pub(super) enum Next {
+    Sleep(Duration),
+    /// Re-seal the stores that lag.
+    Reseal,
+}
+
 #[derive(Default)]
 pub(super) struct Patience {
-    /// The references to retiring DEKs that the last step has found.
-    pub(super) references: u64,
-    /// Those references and the steps of other stores, at the last pause. A change is progress.
-    before: (u64, Option<u64>),
+    pub(super) awaited: Awaited,
+    /// That reason and the steps of other stores, at the last pause. A change is progress.
+    before: (Awaited, u64),
     waited: Duration,
 }
 
 impl Patience {
-    /// Returns the time to wait before the next step, or fails if nothing has changed for too long.
-    pub(super) fn pause(&mut self, others: Others) -> Result<Duration> {
-        let now = (self.references, others.lagging);
+    /// Returns what to do before the next step, or fails if waiting is unlikely to help.
+    pub(super) fn next(&mut self, others: &Others, has_also: bool) -> Result<Next> {
+        let now = (self.awaited, others.steps);
         if core::mem::replace(&mut self.before, now) != now {
             self.waited = Duration::ZERO;
         }
-        let is_needed = self.references != 0;
-        if !others.is_working && self.waited >= others.lagging.map_or(Sweep::PATIENCE, |_| IDLE) {
-            self.waited = Duration::ZERO;
-            let why = match (is_needed || others.lagging.is_some(), others.left.is_empty()) {
-                // The calling thread may hold the guard itself.
-                (false, _) => Misuse::InFlight,
-                (true, false) => Misuse::NotShown(others.left),
-                (true, true) => Misuse::State(
-                    "the sweep keeps seeing data under a retiring DEK: re-seal that data",
-                ),
-            };
-            return Err(why.into());
-        }
-        let pause = if is_needed { self.waited.clamp(PAUSE, MAX_PAUSE) } else { PAUSE };
-        self.waited += pause;
-        Ok(pause)
+        let waited = core::mem::take(&mut self.waited);
+        let is_over = |limit| waited >= limit && !others.is_working;
+        let is_idle = !others.lagging.is_empty() && is_over(IDLE);
+        let not_shown = || Err(Misuse::NotShown(others.left.clone()).into());
+        let longest = match self.awaited {
+            // A poisoned store never releases its guards.
+            _ if is_idle && (others.has_poisoned || !has_also) => return not_shown(),
+            Awaited::References { .. } if is_idle => return Ok(Next::Reseal),
+            Awaited::References { has_callers: false, .. }
+                if others.has_closed && is_over(Sweep::PATIENCE) =>
+            {
+                return not_shown();
+            }
+            Awaited::LastGuards if is_over(Sweep::PATIENCE) => return Err(Misuse::InFlight.into()),
+            Awaited::References { .. } => COUNT_PAUSE,
+            Awaited::Guards | Awaited::LastGuards => GUARD_PAUSE,
+        };
+        let pause = waited.clamp(PAUSE, longest);
+        self.waited = waited + pause;
+        Ok(Next::Sleep(pause))
     }
 }

@@ -10,7 +10,7 @@ use nodeseal_testkit::sample::extent;
 use super::*;
 
 /// Returns stores named 0, 1 and so on, whose DEK has begun to retire.
-fn rotating(disk: &SimFs, count: usize) -> (Keyring, Vec<Store>) {
+pub(super) fn rotating(disk: &SimFs, count: usize) -> (Keyring, Vec<Store>) {
     let keyring = new_keyring(disk);
     let stores = (0..count).map(|n| store(disk, &keyring, &n.to_string())).collect();
     let _ = keyring.rotate_dek(Reason::Requested).unwrap();
@@ -119,7 +119,10 @@ fn another_stores_rotation_never_keeps_a_store_from_opening() {
                 run_alone(&stores[0]).unwrap_err();
             }
         });
-        let opened = (0..100).try_for_each(|_| open(&disk, &keyring, "1").map(drop));
+        let opened = (0..100).try_for_each(|_| {
+            drop(open(&disk, &keyring, "1")?);
+            Store::open_or_create(at(&disk, "1"), &keyring, options("1")).map(drop)
+        });
         is_done.store(true, Ordering::Relaxed);
         opened.unwrap();
     });
@@ -159,13 +162,6 @@ fn a_store_that_is_poisoned_or_damaged_after_its_rotation_keeps_the_dek() {
 }
 
 #[test]
-fn a_run_ends_if_nothing_reseals_a_store_that_it_is_shown() {
-    let (_keyring, stores) = rotating(&SimFs::new(), 2);
-    let other = stores[1].clone();
-    is_not_shown(bounded(stores[0].rotation().also(move |sweep| other.show(sweep))), &["1"]);
-}
-
-#[test]
 fn a_run_waits_for_a_store_that_is_resealed_slowly() {
     let (_keyring, stores) = rotating(&SimFs::new(), 2);
     let (other, (began, has_begun)) = (stores[1].clone(), std::sync::mpsc::channel());
@@ -182,20 +178,4 @@ fn a_run_waits_for_a_store_that_is_resealed_slowly() {
         has_begun.recv().unwrap();
         assert!(bounded(stores[0].rotation().also(move |sweep| other.show(sweep))).unwrap());
     });
-}
-
-#[test]
-#[ignore = "slow: waits twice for ten seconds"]
-fn a_run_ends_if_the_caller_keeps_a_guard_or_an_old_cell() {
-    let disk = SimFs::new();
-    let keyring = new_keyring(&disk);
-    let one = store(&disk, &keyring, "one");
-    let cell = keyring.keyspace("mine").unwrap().cells().seal("table", b"row", b"value").unwrap();
-    let _ = keyring.rotate_dek(Reason::Requested).unwrap();
-    assert!(matches!(bounded(one.rotation()), Err(Error::Misuse(Misuse::InFlight))));
-    let bytes = cell.bytes().to_vec();
-    cell.durable();
-    let rotation =
-        one.rotation().also(move |sweep| sweep.see(&bytes).map(|()| sweep.shown("mine")));
-    is_not_shown(bounded(rotation), &["mine"]);
 }

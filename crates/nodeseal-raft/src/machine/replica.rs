@@ -248,6 +248,8 @@ impl AsyncReplica {
     /// exposed key of the audit file is replaced, the log is re-sealed under the active DEK, and
     /// the old DEKs are dropped.
     ///
+    /// Like [`Rotation::run`](nodeseal::store::Rotation::run), it waits for as long as you hold a guard under a retiring DEK.
+    ///
     /// # Errors
     ///
     /// Fails like [`Replica::upkeep`], and with [`Error::Poisoned`] if the audit file has failed, whose key then cannot
