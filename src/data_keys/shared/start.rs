@@ -24,7 +24,7 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// - [`DataKeysError::NeedsRepair`] if the stored keys are damaged, or are missing although rows are sealed.
     /// - [`DataKeysError::NoRowOpens`] at a first start beside rows, unless [`StartOptions::unsealed`] opens at least
-    ///   one in twenty under some label.
+    ///   one in twenty of at least one label. Empty rows do not count.
     /// - [`Misuse::State`] at a first start without an unlock key.
     /// - The other errors of [`DataKeys::create`] and [`DataKeys::unlock`].
     pub async fn start(db: D, options: StartOptions) -> Result<Self> {
@@ -65,7 +65,8 @@ async fn create(db: &impl Database, options: &StartOptions, labels: &[&str]) -> 
     for label in labels {
         let (mut pages, mut rows, mut opened) = (Pages::of(label), 0, 0);
         while pages.next(db).await? {
-            for (id, stored) in &pages.rows {
+            // An empty row, such as a column's default, says nothing about the old key.
+            for (id, stored) in pages.rows.iter().filter(|(_, stored)| !stored.is_empty()) {
                 if !head::is_unsealed(stored) || encoded::contains_sealed(stored) {
                     return Err(DataKeysError::NeedsRepair.into());
                 }

@@ -67,6 +67,19 @@ fn a_first_start_demands_one_row_in_twenty_of_some_label() {
 }
 
 #[test]
+fn an_empty_row_is_no_evidence_for_or_against_the_old_key() {
+    for (filled, is_right, starts) in [(3, true, true), (3, false, false), (0, true, true)] {
+        let db = Memory::default();
+        (0..100).for_each(|n| set(&db, "secrets", &n.to_string(), &[1][..usize::from(n < filled)]));
+        // The right key opens only the filled rows. With the wrong one, only the empty ones pass.
+        let options =
+            options(1).unsealed(move |_, _, row| (row.is_empty() != is_right).then(|| row.into()));
+        assert_eq!(block_on(SharedKeys::start(db.clone(), options)).is_ok(), starts);
+        assert_eq!(db.rows().contains_key(&at(KEYS, "")), starts);
+    }
+}
+
+#[test]
 fn sealed_rows_move_to_their_tenant_and_are_erased_with_it() {
     let db = in_plaintext();
     assert_eq!(ok(start(&db, migrating()).migrate(|_, _| None)).replaced, 9);
