@@ -149,6 +149,8 @@ impl PostgresServer {
         command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.env("PGPORT", self.port.to_string()).env("PGPASSWORD", &self.password);
         command.envs([("PGHOST", "127.0.0.1"), ("PGUSER", "postgres"), ("PGDATA", "data")]);
+        // On macOS, the server does not start without a locale.
+        command.env("LC_ALL", "C");
         command
     }
 }
