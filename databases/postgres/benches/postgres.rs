@@ -41,12 +41,18 @@ async fn main() -> DatabaseResult<()> {
     let key = std::sync::Arc::new(UnlockKey::generate()?);
     let tables =
         Tables::new().label("t", Column::new("sealed", "value", "id", IdBytes::BigEndian64));
-    let options = StartOptions::new("prod").key(key.clone()).unsealed(|_, _, it| Some(it.into()));
-    let keys = SharedKeys::start(Postgres::new(pool.clone(), tables).await?, options).await?;
-    let bench = Bench { pool, keys };
+    let start = async |tables| -> DatabaseResult<_> {
+        let options =
+            StartOptions::new("prod").key(key.clone()).unsealed(|_, _, it| Some(it.into()));
+        let keys = SharedKeys::start(Postgres::new(pool.clone(), tables).await?, options).await?;
+        Ok(Bench { pool: pool.clone(), keys })
+    };
+    let (bench, prepared) =
+        (start(tables.clone()).await?, start(tables.prepared_statements()).await?);
     println!("{}", server.run("postgres", &["--version"]));
 
-    bench.writes().await?;
+    bench.writes("default").await?;
+    prepared.writes("prepared").await?;
     bench.key_changes().await?;
     bench.reseal(rows).await?;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -60,7 +66,8 @@ async fn main() -> DatabaseResult<()> {
         stored = DataKeys::unlock(&stored, "prod", &key)?.change(&stored, KeyChange::Rotate)?;
     }
     sqlx::query("UPDATE nodeseal_keys SET value = $1").bind(stored).execute(&bench.pool).await?;
-    bench.writes().await
+    bench.writes("default").await?;
+    prepared.writes("prepared").await
 }
 
 /// Prints the round with the median ratio. In each round the two took turns, so a busy machine slows them alike.
@@ -118,7 +125,7 @@ impl Bench {
         Ok(f64::from(count) / began.elapsed().as_secs_f64())
     }
 
-    async fn writes(&self) -> DatabaseResult<()> {
+    async fn writes(&self, mode: &str) -> DatabaseResult<()> {
         for (what, open_for) in [("put", None), ("seal_in", Some(Duration::ZERO))] {
             let mut rounds = Vec::new();
             for _ in 0..5 {
@@ -128,7 +135,10 @@ impl Bench {
                     self.rate(true, open_for, 2).await?,
                 ]);
             }
-            compare(&format!("{what}, {} DEKs", self.keys.status().await?.deks.len()), rounds);
+            compare(
+                &format!("{what}, {mode}, {} DEKs", self.keys.status().await?.deks.len()),
+                rounds,
+            );
         }
         Ok(())
     }

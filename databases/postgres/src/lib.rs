@@ -8,6 +8,7 @@
 use base64ct::{Base64, Encoding};
 
 mod id;
+mod inputs;
 mod sql;
 #[cfg(feature = "sqlx-0_9")]
 pub mod sqlx_0_9;

@@ -1,12 +1,12 @@
 //! The queries, for any client. Ids travel as text, and values as `bytea`.
 //!
-//! Queries for a single row have no parameters, so that each is one message that no pooler can split. Ids and bytes enter
-//! them only in hexadecimal. They also return bytes in hexadecimal, whatever `bytea_output` is.
+//! Queries for a single row take them through [`Inputs`], and return bytes in hexadecimal, whatever `bytea_output` is.
 
 use nodeseal::data_keys::{DatabaseResult, STAMP_LEN};
 use sha2::{Digest, Sha256};
 
 use crate::id::{IdBytes, IdType};
+use crate::inputs::{Inputs, Query};
 use crate::tables::Column;
 
 /// The start of sealed data, in base64.
@@ -41,20 +41,6 @@ pub(crate) type Described = (String, String, String, [i32; 2], bool, bool, bool)
 
 pub(crate) fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-fn bytes_literal(bytes: Option<&[u8]>) -> String {
-    let hex = bytes.map(base16ct::lower::encode_string);
-    hex.map_or("NULL::bytea".into(), |hex| format!(r"E'\\x{hex}'::bytea"))
-}
-
-fn text_literal(text: &str) -> String {
-    if text.is_ascii() {
-        // A constant is quicker to plan, but other bytes depend on the server's encoding.
-        return format!("E'{}'", String::from_iter(text.bytes().map(|it| format!(r"\x{it:02x}"))));
-    }
-    // The casts remove the function's collation "C", under which the id's index would not be used.
-    format!("convert_from({}, 'UTF8')::cstring::text", bytes_literal(Some(text.as_bytes())))
 }
 
 /// Returns the start of a transaction that fails on a standby, and wherever a policy would hide a row.
@@ -173,21 +159,24 @@ impl Table {
         format!("t.{} = {text}::{}", self.id, self.id_type.sql())
     }
 
-    fn row(&self, id: &str) -> String {
-        format!("FROM {} t WHERE {}", self.name, self.has_id(&text_literal(id)))
+    fn row(&self, inputs: &mut Inputs, id: &str) -> String {
+        format!("FROM {} t WHERE {}", self.name, self.has_id(&inputs.text(id)))
     }
 
-    pub(crate) fn get(&self, id: &str) -> String {
-        format!("SELECT encode({}, 'hex') {}", self.bytes(), self.row(id))
+    pub(crate) fn get(&self, mut inputs: Inputs, id: &str) -> Query {
+        let select =
+            format!("SELECT encode({}, 'hex') {}", self.bytes(), self.row(&mut inputs, id));
+        inputs.finish(&select, "", "")
     }
 
     /// Locks a row until the commit, and reads it. If it begins with `stamp`, it reads only that.
-    pub(crate) fn lock(&self, id: &str, stamp: Option<&[u8]>) -> String {
+    pub(crate) fn lock(&self, mut inputs: Inputs, id: &str, stamp: Option<&[u8]>) -> Query {
         let (found, stamp, bytes, row) =
-            (self.stamp(), bytes_literal(stamp), self.bytes(), self.row(id));
-        format!(
-            "SELECT encode(CASE WHEN {found} = {stamp} THEN {stamp} ELSE {bytes} END, 'hex') {row} FOR SHARE"
-        )
+            (self.stamp(), inputs.bytes(stamp), self.bytes(), self.row(&mut inputs, id));
+        let select = format!(
+            "SELECT encode(CASE WHEN {found} = {stamp} THEN {stamp} ELSE {bytes} END, 'hex') {row}"
+        );
+        inputs.finish(&select, "", "FOR SHARE")
     }
 
     /// Takes the id before the page, or NULL for the first page.
@@ -209,29 +198,36 @@ impl Table {
     }
 
     /// Returns the condition that a row begins with `stamp`. It locks that row until the commit.
-    pub(crate) fn guard(&self, id: &str, stamp: &[u8]) -> String {
-        let (row, found, stamp) = (self.row(id), self.stamp(), bytes_literal(Some(stamp)));
+    pub(crate) fn guard(&self, inputs: &mut Inputs, id: &str, stamp: &[u8]) -> String {
+        let (row, found, stamp) = (self.row(inputs, id), self.stamp(), inputs.bytes(Some(stamp)));
         format!(" AND EXISTS (SELECT {row} AND {found} = {stamp} FOR SHARE)")
     }
 
     /// It is one statement, so if a trigger alters the id or the bytes, it fails by a division by zero.
-    pub(crate) fn put(&self, row: &str, new: Option<&[u8]>, guards: &str) -> String {
+    pub(crate) fn put(
+        &self,
+        mut inputs: Inputs,
+        row: &str,
+        new: Option<&[u8]>,
+        guards: &str,
+    ) -> Query {
         let Self { name, id, value, .. } = self;
-        let hash = bytes_literal(new.map(Sha256::digest).as_ref().map(|hash| &hash[..]));
-        let (row, new, bytes) =
-            (text_literal(row), self.encoded(&bytes_literal(new)), self.bytes());
-        let write = if self.is_insertable {
-            format!(
-                "INSERT INTO {name} AS t ({id}, {value}) SELECT {row}::{}, {new} WHERE true{guards}
-                ON CONFLICT ({id}) DO UPDATE SET {value} = excluded.{value}",
-                self.id_type.sql(),
+        let hash = inputs.bytes(new.map(Sha256::digest).as_ref().map(|hash| &hash[..]));
+        let (row, new, bytes) = (inputs.text(row), self.encoded(&inputs.bytes(new)), self.bytes());
+        let check = format!(
+            "RETURNING 1 / (sha256({bytes}) IS NOT DISTINCT FROM {hash} AND t.{id}::text = {row})::int"
+        );
+        if self.is_insertable {
+            let id_type = self.id_type.sql();
+            inputs.finish(
+                &format!("INSERT INTO {name} AS t ({id}, {value}) SELECT {row}::{id_type}, {new} WHERE true"),
+                guards,
+                &format!("ON CONFLICT ({id}) DO UPDATE SET {value} = excluded.{value} {check}"),
             )
         } else {
-            format!("UPDATE {name} t SET {value} = {new} WHERE {}{guards}", self.has_id(&row))
-        };
-        format!(
-            "{write} RETURNING 1 / (sha256({bytes}) IS NOT DISTINCT FROM {hash} AND t.{id}::text = {row})::int"
-        )
+            let update = format!("UPDATE {name} t SET {value} = {new} WHERE {}", self.has_id(&row));
+            inputs.finish(&update, guards, &check)
+        }
     }
 
     /// Takes arrays of ids, of old and of new bytes. Returns the number of changed rows, and whether

@@ -13,6 +13,7 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::{Arguments, AssertSqlSafe, Executor, FromRow, PgPool, PgTransaction, Row};
 
 use crate::id::IdType;
+use crate::inputs::{Inputs, Parameter, Query};
 use crate::sql::{self, Old, Table, quote};
 use crate::tables::Tables;
 
@@ -22,7 +23,8 @@ const TRIES: usize = 20;
 /// A pool of connections to the primary, and the tables in it. Its transactions work with
 /// [`SharedKeys::seal_in`](nodeseal::data_keys::SharedKeys::seal_in).
 ///
-/// It also works through a pooler in transaction mode, such as PgBouncer, with sqlx's statement cache on or off.
+/// It also works through a pooler in transaction mode, such as PgBouncer, with sqlx's statement cache on or off. On
+/// direct connections, [`Tables::prepared_statements`] is faster.
 ///
 /// The client's errors arrive as [`nodeseal::Error::Database`], and downcast to [`sqlx::Error`].
 ///
@@ -45,6 +47,7 @@ pub struct Postgres {
     keys_id: String,
     begin: String,
     max_stall: Duration,
+    prepares: bool,
 }
 
 fn has_code(error: &sqlx::Error, codes: &[&str]) -> bool {
@@ -69,6 +72,21 @@ async fn unnamed<T: for<'r> FromRow<'r, PgRow> + Send + Unpin>(
     sqlx::query_as_with(AssertSqlSafe(sql), arguments).persistent(false).fetch_all(&mut **tx).await
 }
 
+/// Returns a query in the form that sqlx executes. Without arguments, it takes the simple protocol.
+fn bound(
+    Query { sql, parameters }: Query,
+) -> DatabaseResult<(AssertSqlSafe<String>, Option<PgArguments>)> {
+    let Some(parameters) = parameters else { return Ok((AssertSqlSafe(sql), None)) };
+    let mut arguments = PgArguments::default();
+    for parameter in parameters {
+        match parameter {
+            Parameter::Text(text) => arguments.add(text)?,
+            Parameter::Bytes(bytes) => arguments.add(bytes)?,
+        }
+    }
+    Ok((AssertSqlSafe(sql), Some(arguments)))
+}
+
 /// Decodes the result of a query for one row. Returns `Some(None)` for NULL.
 fn value_of(row: Option<PgRow>) -> DatabaseResult<Option<Option<Vec<u8>>>> {
     let Some(row) = row else { return Ok(None) };
@@ -83,7 +101,8 @@ impl Postgres {
     /// Fails if a column is missing or is not as [`Column::new`](crate::Column::new) demands, or if a label or a column
     /// is named twice.
     pub async fn new(pool: PgPool, tables: Tables) -> DatabaseResult<Self> {
-        let Tables { keys: (keys, keys_id), records, mut labels, role, max_stall } = tables;
+        let Tables { keys: (keys, keys_id), records, mut labels, role, max_stall, prepares } =
+            tables;
         labels.extend([(RECORDS.into(), records), (KEYS.into(), keys)]);
         let (mut tables, mut tx) = (BTreeMap::new(), pool.begin().await?);
         for (label, column) in labels {
@@ -105,7 +124,7 @@ impl Postgres {
         }
         tx.commit().await?;
         let begin = sql::begin(role.as_deref());
-        Ok(Self { pool, tables: Arc::new(tables), keys_id, begin, max_stall })
+        Ok(Self { pool, tables: Arc::new(tables), keys_id, begin, max_stall, prepares })
     }
 
     fn table(&self, label: &str) -> DatabaseResult<&Table> {
@@ -116,16 +135,20 @@ impl Postgres {
         if label == KEYS { Ok(self.keys_id.clone()) } else { self.table(label)?.id_text(id) }
     }
 
+    const fn inputs(&self) -> Inputs {
+        if self.prepares { Inputs::Bound(Vec::new()) } else { Inputs::Literal }
+    }
+
     async fn begin(&self, more: &str) -> sqlx::Result<PgTransaction<'static>> {
         self.pool.begin_with(AssertSqlSafe(format!("{}{more}", self.begin))).await
     }
 
     /// Returns the guards' conditions.
-    fn guards(&self, write: &GuardedWrite) -> DatabaseResult<String> {
+    fn guards(&self, inputs: &mut Inputs, write: &GuardedWrite) -> DatabaseResult<String> {
         let mut conditions = String::new();
         for guard in &write.guards {
             let id = self.id(&guard.label, &guard.id)?;
-            conditions += &self.table(&guard.label)?.guard(&id, &guard.stamp);
+            conditions += &self.table(&guard.label)?.guard(inputs, &id, &guard.stamp);
         }
         Ok(conditions)
     }
@@ -133,9 +156,10 @@ impl Postgres {
     async fn put(&self, write: &GuardedWrite) -> DatabaseResult<usize> {
         let (table, mut changed) = (self.table(&write.label)?, 0);
         for row in &write.rows {
-            let id = self.id(&write.label, &row.id)?;
-            let sql = table.put(&id, row.new.as_deref(), &self.guards(write)?);
-            changed += match self.pool.execute(AssertSqlSafe(sql)).await {
+            let (id, mut inputs) = (self.id(&write.label, &row.id)?, self.inputs());
+            let guards = self.guards(&mut inputs, write)?;
+            let query = bound(table.put(inputs, &id, row.new.as_deref(), &guards))?;
+            changed += match self.pool.execute(query).await {
                 // A race that was lost under REPEATABLE READ or SERIALIZABLE. `SharedKeys::put` tries again.
                 Err(error) if has_code(&error, &["40001"]) => 0,
                 Err(error) if has_code(&error, &["22012"]) => return Err(altered(table).into()),
@@ -199,7 +223,7 @@ impl Postgres {
             arguments.add(ids)?;
             arguments.add(old)?;
             arguments.add(new)?;
-            let sql = table.swap(kind, gets_value, &self.guards(write)?);
+            let sql = table.swap(kind, gets_value, &self.guards(&mut Inputs::Literal, write)?);
             let [(count, true)] = unnamed::<(i64, bool)>(&mut tx, sql, arguments).await?[..] else {
                 return Err(altered(table).into());
             };
@@ -216,12 +240,12 @@ impl Postgres {
         id: &[u8],
         as_caller: bool,
     ) -> DatabaseResult<Option<Option<Vec<u8>>>> {
-        let sql = AssertSqlSafe(self.table(label)?.get(&self.id(label, id)?));
+        let query = bound(self.table(label)?.get(self.inputs(), &self.id(label, id)?))?;
         if as_caller {
-            return value_of(self.pool.fetch_optional(sql).await?);
+            return value_of(self.pool.fetch_optional(query).await?);
         }
         let mut tx = self.begin("").await?;
-        let row = tx.fetch_optional(sql).await?;
+        let row = tx.fetch_optional(query).await?;
         tx.commit().await?;
         value_of(row)
     }
@@ -298,7 +322,7 @@ impl Transaction<Postgres> for PgTransaction<'_> {
         id: &[u8],
         stamp: Option<&[u8]>,
     ) -> DatabaseResult<Option<Vec<u8>>> {
-        let sql = AssertSqlSafe(db.table(label)?.lock(&db.id(label, id)?, stamp));
-        Ok(value_of(self.fetch_optional(sql).await?)?.flatten())
+        let query = bound(db.table(label)?.lock(db.inputs(), &db.id(label, id)?, stamp))?;
+        Ok(value_of(self.fetch_optional(query).await?)?.flatten())
     }
 }

@@ -50,6 +50,7 @@ pub struct Tables {
     pub(crate) labels: Vec<(String, Column)>,
     pub(crate) role: Option<String>,
     pub(crate) max_stall: Duration,
+    pub(crate) prepares: bool,
 }
 
 impl Default for Tables {
@@ -73,6 +74,7 @@ impl Tables {
             labels: Vec::new(),
             role: None,
             max_stall: Duration::from_millis(800),
+            prepares: false,
         }
     }
 
@@ -96,6 +98,24 @@ impl Tables {
     /// writes keep the connection's role.
     pub fn role(self, role: &str) -> Self {
         Self { role: Some(role.into()), ..self }
+    }
+
+    /// Runs `put`, `get` and `seal_in` as prepared statements with bound parameters. That is faster, and keeps ids and
+    /// sealed values out of the queries' text, and so out of default logs.
+    ///
+    /// **This is not supported behind a pooler in transaction mode**, such as PgBouncer. Nothing detects one. There, a
+    /// call fails if it reaches another of this package's statements, but one of your own has no such check.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use nodeseal_postgres::{Column, IdBytes, Tables};
+    ///
+    /// let column = Column::new("secrets", "value", "name", IdBytes::Text);
+    /// let tables = Tables::new().label("secrets", column).prepared_statements();
+    /// ```
+    pub fn prepared_statements(self) -> Self {
+        Self { prepares: true, ..self }
     }
 
     /// Sets how long a key change may hold up new writers, in one try, while it waits for open transactions. It must be

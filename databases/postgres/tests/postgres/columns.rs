@@ -118,6 +118,11 @@ async fn an_erasure_that_fails_is_not_recorded() {
 
 #[tokio::test]
 async fn ids_stay_text_and_use_the_index_whatever_the_servers_settings() {
+    check_ids(tables()).await;
+    check_ids(tables().prepared_statements()).await;
+}
+
+async fn check_ids(tables: Tables) {
     let site = Site::new("").await;
     site.run(
         "ALTER ROLE postgres SET bytea_output = escape; ALTER ROLE postgres SET enable_seqscan = off;
@@ -130,7 +135,7 @@ async fn ids_stay_text_and_use_the_index_whatever_the_servers_settings() {
         let options = (*site.pool.connect_options()).clone().database(encoding);
         let pool = PgPoolOptions::new().max_connections(1).connect_with(options).await.unwrap();
         sqlx::raw_sql(SCHEMA).execute(&pool).await.unwrap();
-        let keys = start(&pool, tables()).await.unwrap();
+        let keys = start(&pool, tables.clone()).await.unwrap();
         let scans = async || -> i64 {
             sqlx::raw_sql("SELECT pg_stat_force_next_flush()").execute(&pool).await.unwrap();
             let sql = "SELECT seq_scan FROM pg_stat_user_tables WHERE relname = 'secrets'";

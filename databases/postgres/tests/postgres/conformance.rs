@@ -91,9 +91,17 @@ fn with_text_ids() -> (Schema, PostgresServer) {
     )
 }
 
+/// Checks a schema without prepared statements, and then with them.
+fn check_both((mut schema, _server): (Schema, PostgresServer), bytes: IdBytes) {
+    assert_eq!(check(&schema), Ok(()));
+    let db = Postgres::new(schema.pool.clone(), odd_tables(bytes).prepared_statements());
+    schema.db = schema.block_on(db).unwrap();
+    assert_eq!(check(&schema), Ok(()));
+}
+
 #[test]
 fn text_ids_and_binary_values() {
-    assert_eq!(check(&with_text_ids().0), Ok(()));
+    check_both(with_text_ids(), IdBytes::Text);
 }
 
 #[test]
@@ -112,13 +120,13 @@ fn behind_pgbouncer_with_and_without_the_statement_cache() {
 fn integer_ids_and_values_in_base64() {
     let id = |n| (i64::from(n) - 1200).to_be_bytes().into();
     let values = "('x' || encode($1, 'hex'))::bit(64)::int8, encode($2, 'base64')";
-    assert_eq!(check(&schema(["int", "text"], IdBytes::BigEndian64, id, values).0), Ok(()));
+    check_both(schema(["int", "text"], IdBytes::BigEndian64, id, values), IdBytes::BigEndian64);
 }
 
 #[test]
 fn uuids_and_bytes_that_are_assigned_to_text() {
     let (id, values) = (|n: u16| n.to_le_bytes().repeat(8), "encode($1, 'hex')::uuid, $2");
-    assert_eq!(check(&schema(["uuid", "varchar(20000)"], IdBytes::Uuid, id, values).0), Ok(()));
+    check_both(schema(["uuid", "varchar(20000)"], IdBytes::Uuid, id, values), IdBytes::Uuid);
 }
 
 #[test]

@@ -3,8 +3,10 @@
 
 mod columns;
 mod conformance;
+mod deployments;
 mod locks;
 mod pooler;
+mod prepared;
 mod restores;
 mod visibility;
 
