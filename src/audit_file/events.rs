@@ -12,6 +12,8 @@ use crate::time::Time;
 pub(crate) struct History {
     /// The time of the first line, whatever its action.
     pub(crate) begun: Option<Time>,
+    /// The time of the first command. All later commands have their lines.
+    pub(crate) first_command: Option<Time>,
     /// Oldest first.
     pub(crate) events: Vec<Event>,
     /// The number of oldest files that were deleted.
@@ -51,12 +53,13 @@ impl FileSink {
         // Only commands are recorded in order: a failed unlock, for one, is added later.
         let times =
             lines.iter().filter_map(|(_, time, is_command, _)| time.filter(|_| *is_command));
+        let first_command = times.clone().next();
         let pairs = times.clone().zip(times.skip(1).chain([Time::now()]));
         let went_back = pairs
             .filter(|(one, next)| one.nanos().saturating_sub(next.nanos()) > SKEW)
             .reduce(|all, one| (all.0.max(one.0), all.1.min(one.1)));
         let events = lines.into_iter().filter_map(|(.., event)| Some(*event?)).collect();
-        Ok(History { begun, events, deleted: verified.deleted, went_back })
+        Ok(History { begun, first_command, events, deleted: verified.deleted, went_back })
     }
 
     /// Returns the version of the current file's last [`Action::LockBehind`], unless an [`Action::LockFollowed`] came

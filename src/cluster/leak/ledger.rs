@@ -53,6 +53,8 @@ pub(super) struct Ledger<'a> {
     pub(super) upgraded: Option<Time>,
     /// The number of oldest audit files that were deleted.
     pub(super) deleted: u64,
+    /// The time of the first command that has a line.
+    first_command: Option<Time>,
     /// The times from which and to which the clock went back. Between them, times do not show what came first.
     pub(super) went_back: Option<(Time, Time)>,
     /// The versions of secrets, each with the period in which the state had it.
@@ -84,6 +86,7 @@ impl<'a> Ledger<'a> {
             restarted: None,
             upgraded: None,
             deleted: history.deleted,
+            first_command: history.first_command,
             went_back: history.went_back,
             versions: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -185,6 +188,18 @@ impl<'a> Ledger<'a> {
 
     pub(super) const fn has_lost_lines(&self) -> bool {
         self.restarted.is_some() || self.restored.is_some() || self.deleted > 0
+    }
+
+    /// Returns the period in which commands may lack their lines, if there is one.
+    pub(super) fn lost(&self) -> Option<Period> {
+        let mut until = self.restored.max(self.restarted);
+        if self.deleted > 0 {
+            until = self.first_command.and(until.max(self.first_command));
+        }
+        // Nothing shows where a gap ends, or what came first if the clock went back.
+        let until = until.filter(|_| !self.locks.has_gap && self.went_back.is_none());
+        (self.has_lost_lines() || self.locks.has_gap)
+            .then_some(Period { from: Time::default(), until })
     }
 
     /// Returns the time from which the clock went back, if that may have misdated changes during a leak at `at`.

@@ -126,6 +126,8 @@ impl Locks {
                 }
                 self.end_leak(at);
             }
+            // The current key's line is missing.
+            "pending" if is_first => self.unlock_keys.extend([begun; 2]),
             "pending" => self.unlock_keys.push(begun),
             "confirmed" => {
                 let new = self.unlock_keys.pop();

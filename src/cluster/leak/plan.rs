@@ -14,7 +14,7 @@ pub(super) fn of(ledger: &Ledger<'_>, leak: &Leak, at: Time) -> Result<Vec<Found
     match leak {
         Leak::Node(node) if node != ledger.node => {
             if ledger.state.node(node).is_none_or(|known| known.keys.is_none()) {
-                return of_worker(ledger, node, at);
+                return of_worker(ledger, node);
             }
             of_manager(ledger, leak, at, removal(ledger, node))
         }
@@ -23,20 +23,31 @@ pub(super) fn of(ledger: &Ledger<'_>, leak: &Leak, at: Time) -> Result<Vec<Found
 }
 
 /// Plans for a node that only ran tasks.
-fn of_worker(ledger: &Ledger<'_>, node: &NodeId, at: Time) -> Result<Vec<Found>> {
+fn of_worker(ledger: &Ledger<'_>, node: &NodeId) -> Result<Vec<Found>> {
     let given = ledger.assigned.iter().filter(|(to, _)| to == node);
     let mut given: Vec<_> = given.map(|(_, version)| version.clone()).collect();
     let steps = removal(ledger, node);
     let is_unknown = given.is_empty() && steps.is_empty();
     let mut opens = format!("what tasks on {node} were given, also after the leak");
-    // It may have joined, and run any task, after the backup was made.
-    if let Some(restored) = ledger.restored.filter(|restored| at < *restored || is_unknown) {
-        given.extend(ledger.versions_in(&Period { from: Time::default(), until: Some(restored) }));
-        opens += ": at worst, everything from before the restore";
+    // It may have joined, and run any task, while lines are missing.
+    if let Some(lost) = ledger.lost() {
+        given.extend(ledger.versions_in(&lost));
+        opens += ": at worst, everything from the time for which the audit files have no record";
     } else if is_unknown {
         return Err(Misuse::State("there is no record of that node").into());
     }
-    Ok([vec![Found::Opens(opens)], steps, reveal(ledger, given)].concat())
+    let unrecorded = ledger.lost().map(|lost| unrecorded(ledger, lost.from)).unwrap_or_default();
+    Ok([vec![Found::Opens(opens)], steps, reveal(ledger, given), unrecorded].concat())
+}
+
+/// Names the secrets that were removed since `from`, and whose versions are not on record.
+fn unrecorded(ledger: &Ledger<'_>, from: Time) -> Vec<Found> {
+    let removed = ledger.unrecorded.iter().filter(|(_, at)| *at >= from);
+    Vec::from_iter(removed.map(|(name, at)| {
+        Found::Unseen(format!(
+            "the versions of secret {name}, which was removed at {at}: assume that all were read"
+        ))
+    }))
 }
 
 /// Returns the steps that remove a node, if the state has it.
@@ -63,11 +74,7 @@ fn of_manager(ledger: &Ledger<'_>, leak: &Leak, at: Time, first: Vec<Found>) -> 
     // Nothing records a compaction, and a segment keeps purged entries. Only a backup lacks removed secrets.
     let from = if *leak == Leak::Backup { period.from } else { Time::default() };
     found.extend(reveal(ledger, ledger.versions_in(&Period { from, ..period })));
-    for (name, removed) in ledger.unrecorded.iter().filter(|(_, at)| *at >= from) {
-        found.push(Found::Unseen(format!(
-            "the versions of secret {name}, which was removed at {removed}: assume that all were read"
-        )));
-    }
+    found.extend(unrecorded(ledger, from));
     for name in period.until.into_iter().flat_map(|until| ledger.methods.at(until)) {
         found.push(Found::Unseen(format!(
             "the unlock method {name}, which outlived those keys: if it has leaked, or an attacker added it, assume \
@@ -102,11 +109,15 @@ fn extent(
     }
     Ok(Some(match leak {
         Leak::UnlockKey | Leak::RecoveryKey => {
-            let key = leaked.ok_or(Misuse::State(if is_recovery {
+            let mut key = leaked.ok_or(Misuse::State(if is_recovery {
                 "there was no recovery key at that time"
             } else {
                 "there was no unlock key at that time"
             }))?;
+            // The first key on record may be older than the record.
+            if ledger.has_lost_lines() && keys.first().is_some_and(|it| it.from == key.from) {
+                key.from = always.from;
+            }
             (format!("copies of the disk and backups from {} {}", key.from, until(&key)), key)
         }
         Leak::KeyFile | Leak::Disk | Leak::Backup => {

@@ -9,6 +9,19 @@ use serde_json::{Deserializer, Value};
 use super::{DATA, Unpacked};
 use crate::support::{code, text};
 
+/// Results that a release got wrong, each with the right one. That store's audit file was restarted, so the worker may
+/// also have had version 1.
+const CORRECTED: [(&str, &str); 3] = [
+    ("out[0].secrets.db has 2", "out[0].secrets.db = [1,2,3]"),
+    ("out[0].secrets.db[0] = 2", "out[0].secrets.db[1] = 2"),
+    ("out[0].secrets.db[1] = 3", "out[0].secrets.db[2] = 3"),
+];
+
+fn corrected<'a>(command: &str, fact: &'a str) -> &'a str {
+    let is_plan = command.starts_with("plan leak --what node --node w1");
+    CORRECTED.iter().find(|(wrong, _)| is_plan && *wrong == fact).map_or(fact, |(_, right)| right)
+}
+
 /// Adds the facts about a value. `place` has the indexes of arrays, and `key` omits them.
 fn describe(value: &Value, place: &str, key: &str, facts: &mut BTreeSet<String>) {
     let kind = match value {
@@ -52,7 +65,8 @@ pub(super) fn replay(unpacked: &Unpacked, name: &str) {
         assert_eq!(code(&output).to_string(), expected, "{command}: {}", text(&output.stderr));
         let facts = facts(&output.stdout);
         let released = std::iter::from_fn(|| lines.next_if(|line| line.starts_with("  ")));
-        let gone: Vec<_> = released.filter(|fact| !facts.contains(&fact[2..])).collect();
+        let gone: Vec<_> =
+            released.filter(|fact| !facts.contains(corrected(command, &fact[2..]))).collect();
         assert!(gone.is_empty(), "{command}: {gone:#?} not in {}", text(&output.stdout));
     }
 }
