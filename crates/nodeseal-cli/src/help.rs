@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 
@@ -54,6 +55,18 @@ fn with_examples(mut command: Command, path: &str) -> Command {
         let path = format!("{path} {}", child.get_name());
         with_examples(child, &path)
     })
+}
+
+/// Lists follow Docker's spelling, and reports have their own.
+pub(crate) fn tell_json_spelling(error: &clap::Error) {
+    let option = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    if error.kind() == ErrorKind::UnknownArgument
+        && matches!(option.as_deref(), Some("--json" | "--format"))
+    {
+        tell!(
+            "for JSON, `ls` and `versions` take `--format json`, and reports such as `status` take `--json`"
+        );
+    }
 }
 
 pub(crate) fn completion(shell: Shell) -> Result<ExitCode> {
@@ -105,7 +118,7 @@ mod tests {
     #[test]
     fn every_example_parses() {
         let lines = examples().flat_map(|(_, lines)| lines.lines()).map(str::trim);
-        for line in lines.filter(|line| !line.starts_with('#')) {
+        for line in lines.filter(|line| !line.starts_with('#') && !line.starts_with("mkdir ")) {
             assert!(line.starts_with("nodeseal "), "{line}");
             // The only shell syntax in the examples is output redirection and single quotes.
             let parts = line.split('\'').zip([false, true].into_iter().cycle());

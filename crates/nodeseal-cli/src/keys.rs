@@ -63,6 +63,7 @@ fn restore(dir: &Path) -> Result<ExitCode> {
 struct WithSpare<'a> {
     #[serde(flatten)]
     file: &'a KeyFileInspection,
+    locked: bool,
     /// The path of the spare, if it is intact.
     spare: Option<String>,
 }
@@ -77,7 +78,7 @@ fn show(file: &Path, json: bool) -> Result<ExitCode> {
         dir.map(|dir| dir.join("node.keys.spare")).filter(|it| KeyFileInspection::read(it).is_ok());
     let spare = spare.map(|it| it.display().to_string());
     if json {
-        stdio::write_json(&WithSpare { file: &found, spare })?;
+        stdio::write_json(&WithSpare { file: &found, locked: found.is_locked(), spare })?;
     } else {
         stdio::write_out(text(&found).as_bytes())?;
         spare.map_or(Ok(()), |spare| say!("spare        {spare}"))?;

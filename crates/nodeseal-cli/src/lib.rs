@@ -81,6 +81,7 @@ pub fn run() -> ExitCode {
     let args = match matches.and_then(|it| Args::from_arg_matches(&it)) {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {
+            help::tell_json_spelling(&error);
             return shown::usage(&shown::escaped(misplaced::unquoted(error)));
         }
         // Help, or the version.

@@ -172,6 +172,9 @@ fn secret(name: String, state: &State) -> Result<ExitCode> {
     let state = read(state)?;
     // If two secrets share a name, the removal of the older one was lost.
     let named = state.objects.secrets.values().filter(|secret| secret.facts.name == name);
+    if named.clone().count() > 1 {
+        tell!("several secrets have this name, so this is the newest: `swarm secrets` lists them");
+    }
     if let Some(secret) = named.max_by_key(|secret| secret.facts.meta.version) {
         if let Some(driver) = &secret.facts.driver {
             let why =

@@ -117,7 +117,18 @@ fn report(done: Reconciliation) {
     for (task, target) in done.withdrawn.iter().filter(|(task, _)| !done.ready.contains_key(task)) {
         tell!("withdrew {target} from {task}");
     }
-    done.failed.into_iter().for_each(|(name, error)| tell!("{name}: {}", Failure::from(error)));
+    for (name, error) in done.failed {
+        match Failure::from(error) {
+            Failure::Library(error @ Error::Io { op: "chown", .. }) => tell!(
+                "{name}: {error}; only root can give files away, so grant the secret to this user: \
+                 `service update SERVICE --secret-rm SECRET --secret-add \
+                 source=SECRET,uid={},gid={} --refresh`, with the grant's other fields",
+                rustix::process::geteuid().as_raw(),
+                rustix::process::getegid().as_raw()
+            ),
+            failure => tell!("{name}: {failure}"),
+        }
+    }
     done.removed.iter().for_each(|name| tell!("withdrew the secrets of {name}"));
     done.missing.iter().for_each(|one| tell!("{one}"));
     if done.missing.contains(&Missing::Propagation) {

@@ -8,9 +8,9 @@ use nodeseal::id::NodeId;
 use super::args::{LabelChange, List};
 use super::list::{self, Field, column};
 use super::output::{inspected, print_line};
-use super::selector;
 use super::session::Session;
 use super::words::{self, Filters};
+use super::{selector, task};
 use crate::fail::{Failure, Result};
 
 pub(super) fn add(session: &mut Session, word: &str, labels: &[String]) -> Result<ExitCode> {
@@ -59,7 +59,8 @@ pub(super) fn update(session: &mut Session, word: &str, change: &LabelChange) ->
         )));
     }
     let labels = words::changed(&labels, change);
-    session.propose(Request::put_node(node, labels, None))?;
+    session.propose(Request::put_node(node.clone(), labels, None))?;
+    task::tell_withheld(&session.cluster, session.cluster.tasks_on(&node));
     print_line(word)
 }
 

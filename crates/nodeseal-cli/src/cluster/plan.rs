@@ -11,7 +11,6 @@ use nodeseal::{Error, Misuse, Store};
 use serde::Serialize;
 
 use super::args::{Data, Leaked, Plan as Command};
-use super::files::Files;
 use super::keys;
 use super::session::{KeyChange, Session, within};
 use super::view::View;
@@ -59,8 +58,7 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
     // A pipe can be read only once.
     let mut key = data.unlock_key()?.map(Rc::new);
     let (view, store) = View::with_key(data, key.as_deref())?;
-    let methods = method::list(&Files::of(&data.data_dir).keys)?;
-    let mut plan = Plan::of(&view, store, &methods, *what, *at, node.as_deref())?;
+    let mut plan = Plan::of(&view, store, *what, *at, node.as_deref())?;
     if *act {
         // The first step would finish that change, and the key may not open the store for the second.
         if view.key_file_lags() && !view.awaits_new_key {
@@ -106,18 +104,15 @@ pub(super) fn run(command: &Command) -> Result<ExitCode> {
 }
 
 impl Plan {
-    fn of(
-        view: &View,
-        store: Store,
-        methods: &[Method],
-        what: Leaked,
-        at: Time,
-        node: Option<&str>,
-    ) -> Result<Self> {
+    fn of(view: &View, store: Store, what: Leaked, at: Time, node: Option<&str>) -> Result<Self> {
         let leak = leak(what, node, view.identity.node_id())?;
         let found = view.assess_leak(&store, &leak, at).map_err(|failure| match failure {
             Failure::Library(Error::Misuse(Misuse::State(why))) => {
-                refused(&format!("{why}: check --what, --at and --node"))
+                let (begun, now) = (begun(view).unwrap_or_default(), Time::now());
+                refused(&match (begun..=now).contains(&at) {
+                    true => format!("{why}: check --what, --at and --node"),
+                    false => format!("{why}: give --at a time from {begun} to {now}"),
+                })
             }
             other => other,
         })?;
@@ -126,7 +121,11 @@ impl Plan {
         let mut nodes = deliveries::due(view, &leak, &found)?;
         found.into_iter().for_each(|found| plan.add(found, &mut nodes));
         plan.commands.extend(nodes.iter().map(deliver));
-        if plan.steps.contains(&Step::ReplaceUnlockKey) {
+        let methods = view.methods()?;
+        if plan.steps.contains(&Step::ReplaceUnlockKey) && !methods.is_empty() {
+            tell!(
+                "the plan removes all unlock methods: add again only those that are yours and have not leaked"
+            );
             plan.commands.extend(methods.iter().map(add_again));
         }
         if !plan.commands.is_empty() || !plan.secrets.is_empty() || ends {
@@ -209,6 +208,15 @@ impl Plan {
     }
 }
 
+/// Returns the time of the audit files' first line.
+fn begun(view: &View) -> Option<Time> {
+    let lines = view.history().ok()?;
+    let times = lines.iter().filter_map(|line| {
+        serde_json::from_str::<serde_json::Value>(line).ok()?["time"].as_str()?.parse().ok()
+    });
+    times.min()
+}
+
 fn deliver(node: &NodeId) -> String {
     format!("nodeseal deliver --node {node} --dir DIR")
 }
@@ -220,7 +228,7 @@ fn add_again(Method { name, kind, .. }: &Method) -> String {
         method::UNKNOWN => format!("KIND --name {name} OPTIONS"),
         kind => format!("{kind} --name {name} OPTIONS"),
     };
-    format!("nodeseal unlock-method add {method}  # only if it is yours and has not leaked")
+    format!("nodeseal unlock-method add {method}")
 }
 
 fn leak(what: Leaked, node: Option<&str>, own: &NodeId) -> Result<Leak> {

@@ -14,7 +14,7 @@ use super::args::{LabelChange, List, Policy};
 use super::list::{self, Field, column, hidden};
 use super::output::{inspected, print_line};
 use super::session::Session;
-use super::{lookup, selector, table, words};
+use super::{lookup, selector, table, task, words};
 use crate::fail::{Failure, Result};
 
 pub(super) fn create(
@@ -61,6 +61,9 @@ pub(super) fn update(
         let secret = secret.id.clone();
         version = session.propose(Request::update_secret(secret, version, change))?.index;
     }
+    let cluster = &session.cluster;
+    let tasks = cluster.services().into_iter().flat_map(|it| cluster.tasks_of(&it.id));
+    task::tell_withheld(cluster, tasks.filter(|task| task.withheld.contains(&secret.id)));
     print_line(word)
 }
 
@@ -90,12 +93,26 @@ pub(super) fn payload_key(session: &Session, payload: &SecretBytes) -> Result<Pa
              {found}: check the file or the pipe"
         )));
     }
+    if is_blank(payload.expose()) {
+        tell!(
+            "warning: the payload is only white space, as from an empty variable: check the file or the pipe"
+        );
+    }
     let key = session.cluster.payload_key();
     key.ok_or_else(|| {
         Failure::Refused(
             "the store has no payload key: run `payload-key rotate` to create one".to_owned(),
         )
     })
+}
+
+/// Returns `true` if `bytes` are only white space, in UTF-8 or in the UTF-16 that PowerShell writes.
+fn is_blank(bytes: &[u8]) -> bool {
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => rest.chunks(2).all(|it| matches!(it, [b'\t'..=b'\r' | b' ', 0])),
+        _ => str::from_utf8(bytes)
+            .is_ok_and(|it| it.trim_start_matches('\u{feff}').trim().is_empty()),
+    }
 }
 
 const FIELDS: [Field; 6] = [

@@ -68,7 +68,7 @@ fn refresh_one(session: &mut Session, task: &TaskId) -> Result<()> {
     Ok(())
 }
 
-fn tell_withheld(cluster: &Cluster, tasks: impl IntoIterator<Item = TaskInfo>) {
+pub(super) fn tell_withheld(cluster: &Cluster, tasks: impl IntoIterator<Item = TaskInfo>) {
     for task in tasks {
         for secret in &task.withheld {
             let name = cluster.secret(secret).map(|secret| secret.name).unwrap_or_default();

@@ -44,23 +44,39 @@ pub(super) fn roll_back(
     refresh: bool,
 ) -> Result<ExitCode> {
     let secret = lookup::secret(&session.cluster, word)?;
-    let earlier = || {
-        let numbers = secret.versions.iter().map(|version| version.number);
-        numbers.filter(|number| *number < secret.current).max()
-    };
-    let number = to.or_else(earlier).ok_or_else(|| {
+    let earlier = secret.versions.iter().map(|it| it.number).filter(|it| *it < secret.current);
+    let number = to.or_else(|| earlier.clone().max()).ok_or_else(|| {
         let (name, current) = (&secret.name, secret.current);
         Failure::Refused(format!(
             "secret {name} has no version before {current}, the current one: see `secret \
              versions {name}`"
         ))
     })?;
-    if number != secret.current {
+    if number == secret.current {
+        tell!("version {number} is the current one already");
+    } else {
         let change = SecretChange::Current(number);
         let (secret, version) = (secret.id.clone(), secret.index);
         session.propose(Request::update_secret(secret, version, change))?;
     }
+    if to.is_none() && secret.versions.len() > 2 {
+        tell!(
+            "chose version {number}, the next lower number, which need not be the one that was \
+             current before: see `secret versions {}`, and choose another with --to",
+            secret.name
+        );
+    }
+    let version = secret.versions.iter().find(|it| it.number == number);
+    if version.is_some_and(|it| may_predate_leak(&session.cluster, it.created)) {
+        tell!("warning: version {number} may be from before a declared leak: see `plan leak`");
+    }
     follow(session, &secret.id, refresh, number)
+}
+
+/// The state does not have the time of a leak, but each one replaces the payload key.
+fn may_predate_leak(cluster: &Cluster, created: Time) -> bool {
+    cluster.lock_record().is_some_and(|record| record.leaked() != 0)
+        && cluster.payload_keys().iter().any(|key| created < key.made)
 }
 
 /// Brings the tasks of the services that follow a secret up to date, if that is asked for.
@@ -114,9 +130,15 @@ pub(super) fn prune(session: &mut Session, word: &str, keep: usize) -> Result<()
     let unused: Vec<u64> = unused.collect();
     // A closed output must not keep old payloads.
     let mut printed = Ok(());
-    for number in unused.iter().take(unused.len().saturating_sub(keep)) {
+    let (removed, kept) = unused.split_at(unused.len().saturating_sub(keep));
+    for number in removed {
         session.propose(Request::remove_version(id.clone(), *number))?;
         printed = printed.and_then(|()| stdio::write_out(format!("{name} {number}\n").as_bytes()));
+    }
+    if !removed.is_empty() && !kept.is_empty() {
+        tell!(
+            "{name}: kept the unused versions with the highest numbers, {kept:?}, which need not be the last that were current"
+        );
     }
     printed
 }

@@ -23,14 +23,33 @@ fn malformed(error: nodeseal::Error) -> Failure {
 
 /// Parses labels of the form `KEY=VALUE` or `KEY`.
 pub(super) fn labels(texts: &[String]) -> Labels {
-    let pairs = texts.iter().map(|text| text.split_once('=').unwrap_or((text, "")));
-    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    let mut labels = Labels::new();
+    for text in texts {
+        let (key, value) = text.split_once('=').unwrap_or((text, ""));
+        if labels.insert(key.to_owned(), value.to_owned()).is_some_and(|it| it != value) {
+            tell!("warning: label {key} is given twice, and gets the last value");
+        } else if value.is_empty() && text.contains('=') {
+            tell!("warning: label {key} gets an empty value: if you mean that, omit the `=`");
+        } else if value.split_once(',').is_some_and(|(_, rest)| rest.contains('=')) {
+            tell!("warning: all after `{key}=` is one value: repeat the option for each label");
+        }
+    }
+    labels
 }
 
 /// Returns the labels after a change. Removal wins if a label is both added and removed.
 pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Labels {
-    let mut labels = labels.clone();
-    labels.extend(self::labels(&change.add));
+    let (mut labels, added) = (labels.clone(), self::labels(&change.add));
+    for key in &change.remove {
+        if added.contains_key(key) {
+            tell!("warning: label {key} is both added and removed, so it is removed");
+        } else if !labels.contains_key(key) {
+            tell!(
+                "warning: there is no label {key} to remove: --label-rm takes a key, without its value"
+            );
+        }
+    }
+    labels.extend(added);
     labels.retain(|key, _| !change.remove.contains(key));
     labels
 }
@@ -164,11 +183,16 @@ fn reference(cluster: &Cluster, text: &str) -> Result<Reference> {
     let (mut target, mut uid, mut gid, mut mode, mut follow) =
         (None, 0, 0, Mode::DEFAULT, Follow::Current);
     if text.contains('=') {
+        let mut seen = std::collections::BTreeSet::new();
         for field in text.split(',') {
             let (key, value) = field.split_once('=').ok_or_else(|| {
                 usage(format!("invalid field '{field}' must be a key=value pair"))
             })?;
-            match key.to_ascii_lowercase().as_str() {
+            let name = key.to_ascii_lowercase();
+            if !seen.insert(name.replace("src", "source")) {
+                tell!("warning: only the last {key}= counts: repeat the option for each secret");
+            }
+            match name.as_str() {
                 "source" | "src" => source = Some(value),
                 "target" => target = Some(value),
                 "uid" => uid = parse_owner(value).map_err(malformed)?,

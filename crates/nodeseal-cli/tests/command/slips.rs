@@ -1,5 +1,6 @@
 //! An operator's slip costs no data, and changes nothing that was not meant.
 
+mod answers;
 mod backup;
 mod duties;
 mod faults;
@@ -7,6 +8,7 @@ mod interrupted;
 mod key_spare;
 #[cfg(target_os = "linux")]
 mod leak_plan;
+mod lost_history;
 mod methods;
 mod model;
 mod new_key;

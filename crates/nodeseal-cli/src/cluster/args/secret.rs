@@ -96,7 +96,7 @@ pub(crate) enum Secret {
     Rollback {
         /// The secret's name, ID or ID prefix.
         secret: String,
-        /// The version to make current. Defaults to the previous one.
+        /// The version to make current. Defaults to the next lower number, even if that was rolled back before.
         #[arg(long, value_name = "VERSION")]
         to: Option<u64>,
         #[command(flatten)]
@@ -109,7 +109,7 @@ pub(crate) enum Secret {
         /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]
         secrets: Vec<String>,
-        /// Keeps this many of the newest unused versions for rollbacks.
+        /// Keeps this many unused versions: those with the highest numbers, even if they were rolled back.
         #[arg(long, value_name = "NUMBER", default_value_t = 0)]
         keep: usize,
         #[command(flatten)]

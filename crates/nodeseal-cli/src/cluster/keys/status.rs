@@ -18,12 +18,13 @@ use crate::stdio;
 /// The output of `status`.
 #[derive(Serialize)]
 struct Shown<'a> {
+    protection: String,
     keys: &'a Status,
     methods: Vec<Method>,
     payload_keys: Vec<PayloadKeyInfo>,
     /// Exposed keys and data that are still in use.
     exposed: Vec<String>,
-    /// Actions that are due.
+    /// Actions that are due, in order.
     due: Vec<String>,
     /// The things left for the operator to do about the keys, in order.
     duties: &'a [Duty],
@@ -48,13 +49,16 @@ struct Memory {
     ordinary: usize,
     /// The protections that the system refused.
     refused: Vec<String>,
+    /// The reason for each refusal.
+    reasons: Vec<String>,
 }
 
 impl Memory {
     fn of(report: &ProtectionReport) -> Self {
         let refused = report.refused.iter().map(|(guard, _)| format!("{guard:?}").to_lowercase());
         let ProtectionReport { locked, swappable, ordinary, .. } = *report;
-        Self { locked, swappable, ordinary, refused: refused.collect() }
+        let reasons = report.to_string().lines().skip(1).map(str::to_owned).collect();
+        Self { locked, swappable, ordinary, refused: refused.collect(), reasons }
     }
 }
 
@@ -67,8 +71,8 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
     // The other steps are refused until the operator has presented the new key.
     let first = view.interrupted().filter(|_| view.awaits_new_key);
     let mut due = Vec::from_iter(first.map(String::from));
-    due.extend(task.iter().map(advice::duty));
-    due.extend(view.duties.iter().filter(|it| **it == Duty::DeclareLeak).map(advice::duty));
+    let task = task.filter(|task| !view.duties.contains(task));
+    due.extend(view.duties.iter().chain(&task).map(advice::duty));
     due.extend(view.interrupted().filter(|_| first.is_none()).map(Into::into));
     let named = |what: &str, secrets: Vec<SecretInfo>| -> Vec<String> {
         secrets.iter().map(|secret| format!("secret {} {what}", secret.name)).collect()
@@ -92,19 +96,21 @@ pub(in crate::cluster) fn status(view: &View, json: bool) -> Result<ExitCode> {
     let (name, failed) = (hazmat::kernel(), hazmat::failed_kernel());
     let kernel = Kernel { name, reason: hazmat::kernel_reason(), failed };
     let methods = view.methods()?;
-    let shown = Shown { keys, methods, payload_keys, exposed, due, duties, memory, kernel };
+    let protection = format!("{:?}", keys.protection).to_lowercase();
+    let shown =
+        Shown { protection, keys, methods, payload_keys, exposed, due, duties, memory, kernel };
     if json {
         stdio::write_json(&shown)?;
     } else {
-        stdio::write_out(shown.text(&report, now, first).as_bytes())?;
+        stdio::write_out(shown.text(&report, now).as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
 impl Shown<'_> {
-    fn text(&self, report: &ProtectionReport, now: Time, first: Option<&str>) -> String {
+    fn text(&self, report: &ProtectionReport, now: Time) -> String {
         let age = |made: u64| (now.seconds().saturating_sub(made)) / 86_400;
-        let mut text = format!("protection   {:?}\n", self.keys.protection).to_lowercase();
+        let mut text = format!("protection   {}\n", self.protection);
         text += &format!("unlock key   version {}\n", self.keys.kek_version);
         if self.keys.slots.iter().any(|slot| slot.kind == SlotKind::RecoveryKey) {
             text += "recovery key enrolled\n";
@@ -136,16 +142,12 @@ impl Shown<'_> {
         let methods = self.methods.iter().map(method).collect();
         text += &format!("kernel       {}: {}\n", self.kernel.name, self.kernel.reason);
         let memory = report.to_string().lines().map(str::to_owned).collect();
-        let duties: Vec<String> = first
-            .map(String::from)
-            .into_iter()
-            .chain(self.duties.iter().map(advice::duty))
-            .collect();
-        let others = self.due.iter().filter(|line| !duties.contains(line));
-        let due = duties.iter().chain(others).cloned().collect();
-        for (name, lines) in
-            [("method", &methods), ("memory", &memory), ("exposed", &self.exposed), ("due", &due)]
-        {
+        for (name, lines) in [
+            ("method", &methods),
+            ("memory", &memory),
+            ("exposed", &self.exposed),
+            ("due", &self.due),
+        ] {
             let line = |what| format!("{name:<12} {}\n", crate::shown::Shown(what));
             text.extend(lines.iter().map(String::as_str).map(line));
         }

@@ -1,0 +1,151 @@
+//! The command says what it has chosen, what looks like a slip, and what would work. Its JSON says as much as its text.
+
+use super::*;
+
+fn with_versions(count: u8) -> Place {
+    let place = Place::open();
+    for n in 1..=count {
+        place.write("payload", &[n]);
+        place.ok(if n == 1 { "secret create db payload" } else { "secret rotate db payload" });
+    }
+    place
+}
+
+fn refusal(place: &Place, line: &str) -> String {
+    let output = place.run(line);
+    assert_ne!(code(&output), 0, "{line}");
+    text(&output.stderr).to_string()
+}
+
+#[test]
+fn a_choice_among_versions_is_reported() {
+    for (versions, line, printed, messages) in [
+        (2, "secret rollback db", "1\n", 0),
+        (3, "secret rollback db", "2\n", 1),
+        (3, "secret rollback db --to 2", "2\n", 0),
+        (3, "secret rollback db --to 3", "3\n", 1),
+        (2, "secret prune db --keep 1", "", 0),
+        (3, "secret prune db --keep 1", "db 1\n", 1),
+        (3, "secret prune db", "db 1\ndb 2\n", 0),
+    ] {
+        let output = with_versions(versions).run(line);
+        assert_eq!((code(&output), &*output.stdout), (0, printed.as_bytes()), "{line}");
+        assert_eq!(text(&output.stderr).lines().count(), messages, "{line}");
+    }
+}
+
+#[test]
+fn a_rollback_to_before_a_leak_is_reported() {
+    let place = with_versions(1);
+    place.ok("lock --to first");
+    place.ok("unlock-key rotate --leaked --to key --unlock-key-file first");
+    for payload in ["first", "data/audit.log.end"] {
+        place.ok(&format!("secret rotate db {payload} --unlock-key-file key"));
+    }
+    let messages =
+        |to| place.messages(&format!("secret rollback db --to {to} --unlock-key-file key"));
+    assert_eq!(messages(2) + 1, messages(1));
+}
+
+#[test]
+fn a_blank_payload_is_accepted_with_a_warning() {
+    let place = with_versions(1);
+    let blank: [&[u8]; 5] =
+        [b"\n", b" \t\r\n", b"\xef\xbb\xbf\r\n", b"\xff\xfe\r\0\n\0", b"\xc2\xa0"];
+    for (n, payload) in blank.into_iter().chain([&b" x\n"[..], b"\xff", b"\0"]).enumerate() {
+        place.write("payload", payload);
+        for line in [&format!("secret create s{n} payload"), "secret rotate db payload"] {
+            assert_eq!(place.messages(line), usize::from(n < blank.len()), "{payload:?}");
+        }
+        let sizes = place.ok(&format!("secret versions s{n} --format '{{{{.Size}}}}'"));
+        assert_eq!(sizes, payload.len().to_string());
+    }
+}
+
+#[test]
+fn an_option_that_is_ignored_or_withdraws_a_secret_is_reported() {
+    let place = with_versions(1);
+    place.ok("node add w1 --label zone=a");
+    for (line, messages) in [
+        ("service create web --label a=1 --label b=1 --secret db", 0),
+        ("task run web --node w1", 0),
+        ("service update web --label-rm a=1", 1),
+        ("service update web --label-rm a", 0),
+        ("secret update db --label-rm absent", 1),
+        ("service update web --label-add c=1 --label-rm c", 1),
+        ("node add w2 --label a=1 --label a=2", 1),
+        ("node add w3 --label a=1,b=2", 1),
+        ("node add w4 --label a=", 1),
+        ("service create two --secret src=other,source=db", 1),
+        ("secret update db --node-selector zone=a", 0),
+        ("secret update db --node-selector zone=typo", 1),
+        ("node update w1 --label-add zone=typo", 0),
+        ("node update w1 --label-rm zone", 1),
+    ] {
+        assert_eq!(place.messages(line), messages, "{line}");
+    }
+}
+
+#[test]
+fn json_has_what_the_text_has_under_the_same_name() {
+    let place = Place::locked();
+    place.ok("recovery new --to recovery");
+    place.ok("recovery card --recovery-key-file recovery --to card");
+    place.ok("recovery enroll card --unlock-key-file key");
+    place.ok("unlock-key rotate --leaked --to new --unlock-key-file key");
+    let status = "status --unlock-key-file new";
+    let (text, json) = (place.ok(status), place.json(&format!("{status} --json")));
+    let lines =
+        |name| Vec::from_iter(text.lines().filter_map(|it| it.strip_prefix(name)).map(str::trim));
+    for name in ["due", "exposed"] {
+        assert!(!lines(name).is_empty());
+        assert_eq!(json[name], Value::from(lines(name)));
+    }
+    assert_eq!(json["protection"], lines("protection")[0]);
+    assert_eq!(json["memory"]["reasons"], Value::from(&lines("memory")[1..]));
+    for (place, is_locked) in [(place, true), (Place::open(), false)] {
+        assert_eq!(place.json("keys inspect data/keys/node.keys --json")["locked"], is_locked);
+    }
+}
+
+#[test]
+fn each_spelling_of_json_leads_to_the_other() {
+    let place = Place::open();
+    assert!(refusal(&place, "secret ls --json").contains("--format json"));
+    assert!(refusal(&place, "status --format json").contains("--json"));
+}
+
+#[test]
+fn a_leak_before_the_store_existed_is_refused_with_a_time_that_works() {
+    let (place, plan) = (Place::locked(), "plan leak --what unlock-key --unlock-key-file key --at");
+    let said = refusal(&place, &format!("{plan} 2026-01-31T12:00:00Z"));
+    let time = said.split_whitespace().find_map(|it| it.parse::<nodeseal::time::Time>().ok());
+    place.ok(&format!("{plan} {}", time.unwrap()));
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_shared_directory_is_refused_for_its_files_whatever_its_mode() {
+    let place = Place::open();
+    place.ok("node add w1");
+    let said = ["1777", "700"].map(|mode| {
+        place.shell(&format!("mkdir -p shared; touch shared/other; chmod {mode} shared"));
+        refusal(&place, "deliver --node w1 --in-place --allow-disk --dir shared")
+    });
+    assert_eq!(said[0], said[1]);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+#[ignore = "needs root"]
+fn an_owner_that_cannot_be_set_is_refused_with_a_grant_that_works() {
+    let place = with_versions(1);
+    place.ok("service create web --secret source=db,uid=4242");
+    place.ok("task run web --node w1");
+    let line = "deliver --node w1 --in-place --allow-disk --dir out";
+    let deliver = || place.under("setpriv --bounding-set -chown", line);
+    let said = text(&deliver().stderr).to_string();
+    let cure = said.split('`').nth(1).unwrap();
+    place.ok(&cure.replace("SERVICE", "web").replace("SECRET", "db"));
+    assert_eq!(code(&deliver()), 0);
+}

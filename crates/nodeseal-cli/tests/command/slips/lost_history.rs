@@ -1,0 +1,90 @@
+//! A leak's plan does not shrink when audit history is lost.
+
+use nodeseal::time::Time;
+
+use super::*;
+
+fn ok(place: &Place, line: &str) -> String {
+    place.ok(&format!("{line} --unlock-key-file key"))
+}
+
+/// Returns the secrets that an incomplete plan rotates.
+fn rotated(place: &Place, what: &str, at: Time) -> Vec<String> {
+    let plan = place.run(&format!("plan leak --what {what} --at {at} --unlock-key-file key"));
+    assert_eq!(code(&plan), 4, "{what}: {}", text(&plan.stderr));
+    let names = text(&plan.stdout).to_string();
+    let names =
+        names.lines().filter_map(|it| it.split_once("secret rotate ")?.1.strip_suffix(" FILE"));
+    names.map(str::to_owned).collect()
+}
+
+fn run_once(place: &Place, service: &str, node: &str) {
+    ok(place, &format!("task stop {}", ok(place, &format!("task run {service} --node {node}"))));
+}
+
+fn delete_the_oldest_file(place: &Place) {
+    // Each grant of each task takes a line.
+    let secrets = String::from_iter((0..40).map(|n| {
+        ok(place, &format!("secret create s{n} payload"));
+        format!(" --secret s{n}")
+    }));
+    ok(place, &format!("service create busy{secrets}"));
+    while !place.path("data/audit.log.1").exists() {
+        run_once(place, "busy", "w3");
+    }
+    fs::remove_file(place.path("data/audit.log.1")).unwrap();
+}
+
+fn restart_the_file(place: &Place) {
+    // Otherwise the new file would get the commands again from the log.
+    ok(place, "payload-key rotate");
+    place.write("data/audit.log", b"");
+    ok(place, "audit restart");
+}
+
+fn restore(place: &Place) {
+    ok(place, "backup saved");
+    place.shell("rm -r data");
+    ok(place, "restore saved --data-dir data");
+}
+
+fn assumes_the_worst(lose: fn(&Place)) {
+    let place = Place::locked();
+    place.write("payload", b"hunter2");
+    ok(&place, "secret create db payload");
+    ok(&place, "service create job --secret db");
+    let before = Time::now();
+    ["w1", "w2"].into_iter().for_each(|node| run_once(&place, "job", node));
+    ok(&place, "node rm w2");
+    lose(&place);
+    ok(&place, "unlock-key rotate --to pending");
+    let after = Time::now();
+    ok(&place, "unlock-key withdraw");
+    ok(&place, "secret create later payload");
+
+    // The first key is still in use, although no line shows it. No worker can have had the later secret.
+    for (what, has_later) in
+        [("unlock-key", true), ("node --node w1", false), ("node --node w2", false)]
+    {
+        for at in [before, after] {
+            let rotated = rotated(&place, what, at);
+            let has = |name: &str| rotated.iter().any(|it| it == name);
+            assert_eq!((has("db"), has("later")), (true, has_later), "{what}, {}", at == after);
+        }
+    }
+}
+
+#[test]
+fn after_a_deletion() {
+    assumes_the_worst(delete_the_oldest_file);
+}
+
+#[test]
+fn after_an_audit_restart() {
+    assumes_the_worst(restart_the_file);
+}
+
+#[test]
+fn after_a_restore() {
+    assumes_the_worst(restore);
+}
