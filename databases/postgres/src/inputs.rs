@@ -1,9 +1,11 @@
 //! How ids and bytes enter a query for one row.
 
+use std::hash::{DefaultHasher, Hasher};
+
 use sha2::{Digest, Sha256};
 
-/// Stands for the digest of a statement's text, until that is complete. No name in PostgreSQL can contain it.
-const DIGEST: char = '\0';
+/// Stands for the mark that identifies a statement's text, until that is complete. No name in PostgreSQL can contain it.
+const MARK: char = '\0';
 
 pub(crate) enum Parameter {
     Text(String),
@@ -36,6 +38,24 @@ impl Inputs {
         format!("${}", bound.len() + 1)
     }
 
+    /// Returns `bytes`, and the condition that `stored` equals them.
+    pub(crate) fn bytes_and_check(
+        &mut self,
+        bytes: Option<&[u8]>,
+        stored: &str,
+    ) -> (String, String) {
+        let given = self.bytes(bytes);
+        let check = match self {
+            Self::Bound(_) => format!("{stored} IS NOT DISTINCT FROM {given}"),
+            // A second literal would double the text.
+            Self::Literal => {
+                let hash = bytes_literal(bytes.map(Sha256::digest).as_ref().map(|hash| &hash[..]));
+                format!("sha256({stored}) IS NOT DISTINCT FROM {hash}")
+            }
+        };
+        (given, check)
+    }
+
     /// Joins a query whose `start` ends with a condition, to which `guards` add more.
     ///
     /// sqlx names the statements of all connections alike, so behind a pooler it may execute another one. That one then
@@ -45,12 +65,17 @@ impl Inputs {
             return Query { sql: format!("{start}{guards} {end}"), parameters: None };
         };
         let sql = format!(
-            "{start} AND CASE WHEN $1 = '{DIGEST}' THEN true{guards} ELSE ('a pooler has mixed up \
-            statements: remove Tables::prepared_statements' || left($1, 0))::bool END {end}"
+            "{start} AND CASE WHEN $1 = '{MARK}' THEN true{guards} ELSE $1::bool END {end}"
         );
-        let digest = base16ct::lower::encode_string(&Sha256::digest(&sql)[..16]);
-        let sql = sql.replace(DIGEST, &digest);
-        bound.insert(0, Parameter::Text(digest));
+        let mut hasher = DefaultHasher::new();
+        hasher.write(sql.as_bytes());
+        // The server's error quotes it.
+        let mark = format!(
+            "nodeseal prepared statement {:x}, not for use behind a pooler",
+            hasher.finish()
+        );
+        let sql = sql.replace(MARK, &mark);
+        bound.insert(0, Parameter::Text(mark));
         Query { sql, parameters: Some(bound) }
     }
 }

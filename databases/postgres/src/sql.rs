@@ -3,7 +3,6 @@
 //! Queries for a single row take them through [`Inputs`], and return bytes in hexadecimal, whatever `bytea_output` is.
 
 use nodeseal::data_keys::{DatabaseResult, STAMP_LEN};
-use sha2::{Digest, Sha256};
 
 use crate::id::{IdBytes, IdType};
 use crate::inputs::{Inputs, Query};
@@ -212,11 +211,9 @@ impl Table {
         guards: &str,
     ) -> Query {
         let Self { name, id, value, .. } = self;
-        let hash = inputs.bytes(new.map(Sha256::digest).as_ref().map(|hash| &hash[..]));
-        let (row, new, bytes) = (inputs.text(row), self.encoded(&inputs.bytes(new)), self.bytes());
-        let check = format!(
-            "RETURNING 1 / (sha256({bytes}) IS NOT DISTINCT FROM {hash} AND t.{id}::text = {row})::int"
-        );
+        let (new, is_whole) = inputs.bytes_and_check(new, &self.bytes());
+        let (row, new) = (inputs.text(row), self.encoded(&new));
+        let check = format!("RETURNING 1 / ({is_whole} AND t.{id}::text = {row})::int");
         if self.is_insertable {
             let id_type = self.id_type.sql();
             inputs.finish(

@@ -1,6 +1,6 @@
 //! `Tables::prepared_statements`, also where it is not supported.
 
-use nodeseal::data_keys::Database;
+use nodeseal::data_keys::{Database, Transaction};
 use tokio::task::JoinSet;
 
 use super::*;
@@ -53,8 +53,11 @@ async fn a_trigger_that_cuts_a_value_fails_the_put() {
 /// Two clients give their statements the same names, on the pooler's only connection.
 #[tokio::test]
 async fn a_call_that_reaches_another_tables_statement_fails() {
-    for plan in ["custom", "generic"] {
-        let site = Site::new(TOKENS).await;
+    // With another column that a new row needs, `put` is an UPDATE.
+    let wider = "ALTER TABLE secrets ADD n int NOT NULL; ALTER TABLE tokens ADD n int NOT NULL;
+        INSERT INTO secrets VALUES ('a', NULL, 0); INSERT INTO tokens TABLE secrets";
+    for (plan, more) in [("custom", ""), ("generic", ""), ("generic", wider)] {
+        let site = Site::new(&format!("{TOKENS}; {more}")).await;
         start(&site.pool, both()).await.unwrap();
         site.run(&format!("ALTER ROLE postgres SET plan_cache_mode = force_{plan}_plan")).await;
         let (pooler, mut nodes) = (site.server.pgbouncer(1), Vec::new());
@@ -63,16 +66,20 @@ async fn a_call_that_reaches_another_tables_statement_fails() {
             // As if the pooler had opened a new connection.
             sqlx::raw_sql("DEALLOCATE ALL").execute(&pool).await.unwrap();
             let keys = start(&pool, both()).await.unwrap();
-            let db = Postgres::new(pool, both()).await.unwrap();
+            let db = Postgres::new(pool.clone(), both()).await.unwrap();
             keys.put(label, "a", b"a").await.unwrap();
             db.get(label, b"a").await.unwrap().unwrap();
-            nodes.push((keys, db));
+            pool.begin().await.unwrap().guard(&db, label, b"a", None).await.unwrap().unwrap();
+            nodes.push((keys, db, pool));
         }
-        let ((keys, db), before) = (&nodes[0], site.psql("TABLE tokens"));
+        let ((keys, db, pool), before) = (&nodes[0], site.psql("TABLE tokens"));
         for id in ["a", "absent"] {
             assert_eq!(sql_state(keys.put("secrets", id, b"").await), "22P02");
             let read = db.get("secrets", id.as_bytes()).await;
             assert_eq!(sql_state(read.map_err(Error::Database)), "22P02");
+            let locked =
+                pool.begin().await.unwrap().guard(db, "secrets", id.as_bytes(), None).await;
+            assert_eq!(sql_state(locked.map_err(Error::Database)), "22P02");
         }
         assert_eq!((site.psql("TABLE tokens"), site.whole_rows(1).await), (before, 1));
     }
