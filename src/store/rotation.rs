@@ -126,6 +126,7 @@ pub struct Rotation {
     restocked: bool,
     /// It is `false` on behalf of another store's run, which has the only complete sweep.
     sweeps: bool,
+    copying: Option<Arc<()>>,
     patience: Patience,
 }
 
@@ -158,6 +159,7 @@ impl Store {
             also: None,
             restocked: false,
             sweeps: true,
+            copying: None,
             patience: Patience::default(),
         }
     }
@@ -222,13 +224,15 @@ impl Rotation {
     /// call**, until `progress` stops it.
     ///
     /// If `also` shows another open store that nothing has re-sealed for two seconds, this call re-seals it. Meanwhile,
-    /// `progress` gets [`RotationStep::Waiting`] after each of that store's files.
+    /// `progress` gets [`RotationStep::Waiting`] only after each of that store's files. Opening that store again, and
+    /// the rotations of further stores, wait for the end of the file.
     ///
     /// # Errors
     ///
     /// Fails like [`Rotation::step`], and in these cases. Call it again to continue.
     ///
-    /// - [`Misuse::InFlight`] if a guard is still held ten seconds after the scan.
+    /// - [`Misuse::InFlight`] if a guard is still held ten seconds after the scan, unless another store's rotation is
+    ///   amid a file.
     /// - [`Misuse::NotShown`] if another store keeps the DEK, and is closed, read-only, poisoned, or idle and not shown.
     pub fn run(
         &mut self,
@@ -301,6 +305,8 @@ impl Rotation {
             self.patience = Patience::default();
             self.store.inner.rotated.steps.fetch_add(1, Ordering::Relaxed);
         }
+        self.copying = matches!(self.work, Work::Reseal(_) | Work::Rewrite(_))
+            .then(|| Arc::clone(&self.store.inner.rotated.copying));
         step.inspect_err(|e| self.store.inner.stats.failed(e))
     }
 

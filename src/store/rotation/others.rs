@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use super::{Count, Rotation, RotationStep, Work};
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::fs;
 use crate::key::DekId;
 use crate::keyring::{Following, Sweep};
 use crate::store::{Inner, Store};
@@ -19,6 +20,8 @@ pub(in crate::store) struct Rotated {
     pub(super) steps: AtomicU64,
     /// Its rotations hold a clone during each step, and during the pause that their rate demands.
     pub(super) working: Arc<()>,
+    /// They hold a clone while they copy a file, and so hold guards, also between their steps.
+    pub(super) copying: Arc<()>,
     /// The count that they share, while it is under way, and the retiring DEKs that it has not found. Those cannot come
     /// back, so one count serves all rotations that end at the same time.
     count: Mutex<(Option<Count>, BTreeSet<DekId>)>,
@@ -41,6 +44,8 @@ pub(super) struct Others {
     pub(super) steps: u64,
     /// One of them is being re-sealed, however slowly.
     pub(super) is_working: bool,
+    /// A rotation of any open store is amid a file.
+    pub(super) is_copying: bool,
     pub(super) has_poisoned: bool,
     /// A store is closed, or open only for reading.
     pub(super) has_closed: bool,
@@ -56,6 +61,7 @@ impl Others {
             match visit(&store, |it| {
                 let is_resealed = it.is_resealed(&retiring);
                 others.is_working |= !is_resealed && Arc::strong_count(&it.rotated.working) > 1;
+                others.is_copying |= Arc::strong_count(&it.rotated.copying) > 1;
                 others.has_poisoned |= it.intact().is_err();
                 (is_resealed, it.rotated.steps.load(Ordering::Relaxed))
             }) {
@@ -76,7 +82,7 @@ impl Others {
 }
 
 impl Rotation {
-    /// Re-seals one file of another store, at this rotation's rate. Returns `false` if none is left.
+    /// Re-seals one file of another store, at this rotation's rate. Returns `false` if there is none to do now.
     ///
     /// The handle ends with the visit, so that the store can be closed and opened again.
     pub(super) fn reseal_other(&self, other: &Following) -> Result<bool> {
@@ -89,6 +95,12 @@ impl Rotation {
                     Ok(RotationStep::Done) => return Ok(false),
                     // It tells its own callers that it is poisoned.
                     Err(_) if rotation.store.inner.intact().is_err() => return Ok(false),
+                    // Its owner may make room.
+                    Err(Error::Io { source, .. } | Error::Stream(source))
+                        if fs::is_full(&source) =>
+                    {
+                        return Ok(false);
+                    }
                     step => step.map(|_| rotation.pace(begun))?,
                 }
                 if matches!(rotation.work, Work::Nothing) {

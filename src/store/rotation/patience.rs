@@ -61,7 +61,9 @@ impl Patience {
             {
                 return not_shown();
             }
-            Awaited::LastGuards if is_over(Sweep::PATIENCE) => return Err(Misuse::InFlight.into()),
+            Awaited::LastGuards if is_over(Sweep::PATIENCE) && !others.is_copying => {
+                return Err(Misuse::InFlight.into());
+            }
             Awaited::References { .. } => COUNT_PAUSE,
             Awaited::Guards | Awaited::LastGuards => GUARD_PAUSE,
         };
