@@ -80,16 +80,19 @@ impl Root {
         RealFs.create_dir_all(&path).map_err(|e| Error::io("create", &path, e))?;
         let base = fs::open(&path, SEEN, Mode::empty()).map_err(failed("open", &path))?;
         let names = tree::names(&base).map_err(failed("list", &path))?;
-        if !names.iter().all(|name| name.to_str().is_ok_and(is_litter))
-            && !names.iter().any(|name| name.to_bytes() == LOCK.as_bytes())
+        let stat = fs::fstat(&base).map_err(failed("stat", &path))?;
+        // Like /dev/shm, which may be empty.
+        let is_shared = stat.st_mode & 0o1002 == 0o1002;
+        if is_shared
+            || !names.iter().all(|name| name.to_str().is_ok_and(is_litter))
+                && !names.iter().any(|name| name.to_bytes() == LOCK.as_bytes())
         {
             return Err(Misuse::State(
-                "the delivery directory contains unrelated files: use an empty directory",
+                "the delivery directory is shared, or contains unrelated files: use a new one, for example inside it",
             )
             .into());
         }
         // After that check, because this advice would lock others out of a shared directory.
-        let stat = fs::fstat(&base).map_err(failed("stat", &path))?;
         if stat.st_mode & 0o077 != 0 || stat.st_uid != rustix::process::geteuid().as_raw() {
             return Err(Misuse::State(
                 "the delivery directory is not private: make this user its owner and set mode 0700",

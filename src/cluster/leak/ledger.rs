@@ -114,8 +114,9 @@ impl<'a> Ledger<'a> {
                 self.versions.insert((id, number), begun);
             }
             (Action::SecretRotated, Some(id), Some(number)) => {
-                // Also when an earlier version becomes current again.
-                self.versions.entry((id, number)).or_insert(begun);
+                // Also when an earlier version becomes current again, whose creation may lack its line.
+                let from = if self.names.contains_key(&id) { time } else { Time::default() };
+                self.versions.entry((id, number)).or_insert(Period::since(from));
             }
             (Action::VersionRemoved, Some(id), Some(number)) => {
                 // Its creation may be in a deleted file.

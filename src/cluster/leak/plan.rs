@@ -29,15 +29,20 @@ fn of_worker(ledger: &Ledger<'_>, node: &NodeId) -> Result<Vec<Found>> {
     let steps = removal(ledger, node);
     let is_unknown = given.is_empty() && steps.is_empty();
     let mut opens = format!("what tasks on {node} were given, also after the leak");
-    // It may have joined, and run any task, while lines are missing.
-    if let Some(lost) = ledger.lost() {
+    let mut unseen = Vec::new();
+    // It may have joined, and run any task, while lines are missing. A peer's snapshot leaves no trace of those.
+    let in_snapshot = (is_unknown && ledger.has_peers).then(|| Period::since(Time::default()));
+    if let Some(lost) = in_snapshot.or(ledger.lost()) {
         given.extend(ledger.versions_in(&lost));
         opens += ": at worst, everything from the time for which the audit files have no record";
+        unseen = unrecorded(ledger, lost.from);
+        unseen.extend(
+            is_unknown.then(|| Found::Unseen(format!("any record of node {node}: check its name"))),
+        );
     } else if is_unknown {
         return Err(Misuse::State("there is no record of that node").into());
     }
-    let unrecorded = ledger.lost().map(|lost| unrecorded(ledger, lost.from)).unwrap_or_default();
-    Ok([vec![Found::Opens(opens)], steps, reveal(ledger, given), unrecorded].concat())
+    Ok([vec![Found::Opens(opens)], steps, reveal(ledger, given), unseen].concat())
 }
 
 /// Names the secrets that were removed since `from`, and whose versions are not on record.

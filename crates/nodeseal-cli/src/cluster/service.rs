@@ -49,6 +49,9 @@ pub(super) fn update(
         let (id, version) = (service.id.clone(), service.index);
         session.propose(Request::update_service(id, version, labels, references))?;
     }
+    if nothing_asked && service.previous.is_some() {
+        tell!("no change was given, so this has only discarded what --rollback would return to");
+    }
     task::after_change(session, &[service], refresh, word)
 }
 

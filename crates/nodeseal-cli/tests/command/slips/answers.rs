@@ -71,6 +71,7 @@ fn an_option_that_is_ignored_or_withdraws_a_secret_is_reported() {
         ("task run web --node w1", 0),
         ("service update web --label-rm a=1", 1),
         ("service update web --label-rm a", 0),
+        ("service update web", 1),
         ("secret update db --label-rm absent", 1),
         ("service update web --label-add c=1 --label-rm c", 1),
         ("node add w2 --label a=1 --label a=2", 1),
@@ -125,14 +126,14 @@ fn a_leak_before_the_store_existed_is_refused_with_a_time_that_works() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_shared_directory_is_refused_for_its_files_whatever_its_mode() {
+fn a_shared_directory_gets_the_same_advice_whatever_its_mode() {
     let place = Place::open();
     place.ok("node add w1");
-    let said = ["1777", "700"].map(|mode| {
-        place.shell(&format!("mkdir -p shared; touch shared/other; chmod {mode} shared"));
+    let said = ["chmod 1777 .", "touch other; chmod 755 .", "chmod 700 ."].map(|step| {
+        place.shell(&format!("mkdir -p shared; cd shared; {step}"));
         refusal(&place, "deliver --node w1 --in-place --allow-disk --dir shared")
     });
-    assert_eq!(said[0], said[1]);
+    assert_eq!(said[..2], said[1..]);
 }
 
 #[cfg(target_os = "linux")]

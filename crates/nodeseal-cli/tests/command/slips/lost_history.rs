@@ -88,3 +88,25 @@ fn after_an_audit_restart() {
 fn after_a_restore() {
     assumes_the_worst(restore);
 }
+
+#[test]
+fn a_rollback_is_not_taken_for_the_creation_of_a_version() {
+    let place = Place::locked();
+    ok(&place, "node add w1");
+    for (verb, payload) in [("create", b"1"), ("rotate", b"2")] {
+        place.write("payload", payload);
+        ok(&place, &format!("secret {verb} db payload"));
+    }
+    restore(&place);
+    for line in ["secret rollback db", "secret rollback db --to 2", "secret prune db"] {
+        ok(&place, line);
+    }
+    // A node without a record may be a typing error, which gets a line of its own.
+    for (node, unseen) in [("w1", 1), ("typo", 2)] {
+        let line = format!("plan leak --what node --node {node} --at {} --json", Time::now());
+        let plan = place.run(&format!("{line} --unlock-key-file key"));
+        let plan: Value = serde_json::from_slice(&plan.stdout).unwrap();
+        assert_eq!(plan["secrets"]["db"], Value::from([1, 2]));
+        assert_eq!(plan["unseen"].as_array().unwrap().len(), unseen);
+    }
+}
