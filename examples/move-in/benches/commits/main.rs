@@ -9,6 +9,7 @@
 #[path = "../../src/old/disk.rs"]
 mod disk;
 mod node;
+mod on_raft_log;
 mod peer;
 mod runs;
 mod syncs;
@@ -24,7 +25,12 @@ use runs::{Load, Run};
 
 type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
-const ENGINES: [Engine; 4] = [Engine::Sealed, Engine::Redb, Engine::RedbUnmarked, Engine::File];
+const ENGINES: [Engine; 4] = [
+    Engine::Sealed,
+    Engine::Redb,
+    Engine::RaftLog { waits: false },
+    Engine::RaftLog { waits: true },
+];
 
 /// Lets the engines take turns, and returns the median of each figure for each of them.
 fn measure(run: Run, engines: &[Engine]) -> Result<Vec<Vec<f64>>> {
@@ -62,18 +68,19 @@ fn main() -> Result {
         return Err(format!("no row contains {filter:?}").into());
     }
     println!(
-        "Each pair is sealed / redb with `save_committed`. `redb, no mark` is redb without it.\n"
+        "Each pair is sealed / raft-log, which has the better of its two settings in each row.\n"
     );
     println!(
-        "| fsync | nodes | clients | command | writes/s | against redb | against redb, no mark | against plain file \
-         | p99, ms | fsyncs per write | peak MB |\n|{}",
+        "| fsync | nodes | clients | command | writes/s | against raft-log | against redb | p99, ms \
+         | processor, µs | fsyncs per write | peak MB |\n|{}",
         "---|".repeat(11)
     );
     for load in loads {
         let found = measure(Run::Writes(load), &ENGINES)?;
-        let ratios = [1, 2, 3].map(|peer| format!("{:.2}×", found[0][0] / found[peer][0]));
-        let pairs = [(1, 1), (2, 2), (3, 0)]
-            .map(|(n, digits)| format!("{:.digits$} / {:.digits$}", found[0][n], found[1][n]));
+        let better = if found[2][0] >= found[3][0] { 2 } else { 3 };
+        let ratios = [better, 1].map(|peer| format!("{:.2}×", found[0][0] / found[peer][0]));
+        let pairs = [(1, 1), (4, 0), (2, 2), (3, 0)]
+            .map(|(n, digits)| format!("{:.digits$} / {:.digits$}", found[0][n], found[better][n]));
         println!(
             "| {load} | {:.0} | {} | {} |",
             found[0][0],
@@ -85,7 +92,7 @@ fn main() -> Result {
         let found = measure(Run::Restart, &ENGINES[..2])?;
         let (ours, redb) = (&found[0], &found[1]);
         println!(
-            "\nrestart with 100,000 entries: {:.2} / {:.2} s ({:.2}×), {} / {} fsyncs",
+            "\nrestart with 100,000 entries, sealed / redb: {:.2} / {:.2} s ({:.2}×), {} / {} fsyncs",
             ours[0],
             redb[0],
             redb[0] / ours[0],

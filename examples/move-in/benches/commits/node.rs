@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, fs};
 
-use nodeseal::fs::RealFs;
-use nodeseal::keyring::Location;
 use nodeseal::store::Options;
 use nodeseal::{Identity, Keyring, Store, UnlockKey};
 use nodeseal_openraft10::{
@@ -24,16 +22,15 @@ use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
-use crate::peer::{PlainLog, PlainMachine};
-use crate::syncs::Counted;
+use crate::disk::Disk;
+use crate::on_raft_log::OnRaftLog;
+use crate::peer::PlainMachine;
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Engine {
     Sealed,
     Redb,
-    /// redb without `save_committed`.
-    RedbUnmarked,
-    File,
+    RaftLog { waits: bool },
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -165,18 +162,20 @@ impl Cluster {
         let (dir, applied) = (root.join(id.to_string()), Arc::default());
         fs::create_dir_all(&dir)?;
         let running = if self.engine == Engine::Sealed {
-            let at = |name| Location::on(Arc::new(Counted(RealFs::default())), dir.join(name));
             let me = Identity::new("prod", &format!("m{id}"))?;
-            let keyring = Keyring::open_or_create(at("keys"), &me, &self.key, None)?;
-            let store = Store::open_or_create(at("raft"), &keyring, Options::new("raft"))?;
+            let keyring = Keyring::open_or_create(dir.join("keys"), &me, &self.key, None)?;
+            let store = Store::open_or_create(dir.join("raft"), &keyring, Options::new("raft"))?;
             let (audit, counter) = (dir.join("audit.log"), Counter(Arc::clone(&applied)));
             Running::Sealed(
                 Manager::start_with(id, config, self.clone(), store, audit, counter).await?,
             )
         } else {
-            let log = PlainLog::open(self.engine, &dir.join("log"))?;
             let machine = PlainMachine { applied: Arc::clone(&applied), ..Default::default() };
-            Running::Plain(Raft::new(id, config, self.clone(), log, machine).await?)
+            Running::Plain(if let Engine::RaftLog { waits } = self.engine {
+                Raft::new(id, config, self.clone(), OnRaftLog::open(&dir, waits)?, machine).await?
+            } else {
+                Raft::new(id, config, self.clone(), Disk::open(&dir.join("log"))?, machine).await?
+            })
         };
         let node = Node { running, applied };
         self.up().insert(id, node.clone());

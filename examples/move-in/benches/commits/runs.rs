@@ -26,7 +26,8 @@ pub struct Load {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Run {
-    /// Gives writes per second, the p99 in ms, fsyncs per write on each node, and the peak memory in MB.
+    /// Gives writes per second, the p99 in ms, fsyncs per write on each node, the peak memory in MB, and the
+    /// processor time per write in µs.
     Writes(Load),
     /// Gives seconds and fsyncs.
     Restart,
@@ -109,15 +110,25 @@ async fn writes(leader: &Node, load: Load) -> Result<Vec<f64>> {
     };
     syncs::model(load.is_modeled);
     during(leader, load.clients, &command, millis(100)).await?;
-    let (begun, before) = (Instant::now(), syncs::count());
+    let (begun, before, ticks) = (Instant::now(), syncs::count(), processor_ticks()?);
     let times = during(leader, load.clients, &command, millis(500)).await?;
     let (seconds, synced, count) =
         (begun.elapsed().as_secs_f64(), syncs::count() - before, times.len() as f64);
+    let processor = (processor_ticks()? - ticks) * 1e4 / count;
+    if synced == 0 {
+        return Err("no sync was counted".into());
+    }
     let p99 = times.get(times.len() * 99 / 100).ok_or("nothing was written")?.as_secs_f64() * 1e3;
     let status = fs::read_to_string("/proc/self/status")?;
     let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
     let peak = peak.ok_or("no VmHWM")?.parse::<f64>()? * 1024.0 / 1e6;
-    Ok(vec![count / seconds, p99, synced as f64 / count / load.nodes as f64, peak])
+    Ok(vec![count / seconds, p99, synced as f64 / count / load.nodes as f64, peak, processor])
+}
+
+/// Returns the process's time in user and kernel mode, in hundredths of a second.
+fn processor_ticks() -> Result<f64> {
+    let stat = fs::read_to_string("/proc/self/stat")?;
+    stat.split(' ').skip(13).take(2).map(|ticks| Ok(ticks.parse::<f64>()?)).sum()
 }
 
 async fn restart(cluster: &Cluster, leader: Node, dir: &Path) -> Result<Vec<f64>> {

@@ -1,14 +1,9 @@
-//! The real file system, whose fsyncs are counted, and can be replaced with a pause of 2 ms.
+//! Counts the process's syncs, and can replace each with a pause of 2 ms.
+//!
+//! `raft-log` has no interface for its files, so these functions take the place of the C library's for every log.
+#![allow(unsafe_code, reason = "it replaces two functions of the C library")]
 
-use std::ffi::OsString;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
-use std::{io, thread};
-
-use nodeseal::fs::{Dir, File, FileId, Fs, Lock, RealFs};
-use redb::StorageBackend;
-use redb::backends::FileBackend;
 
 static COUNT: AtomicU64 = AtomicU64::new(0);
 static IS_MODELED: AtomicBool = AtomicBool::new(false);
@@ -21,93 +16,31 @@ pub fn model(is_modeled: bool) {
     IS_MODELED.store(is_modeled, Ordering::Relaxed);
 }
 
-pub fn sync(real: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    COUNT.fetch_add(1, Ordering::Relaxed);
-    if !IS_MODELED.load(Ordering::Relaxed) {
-        return real();
-    }
-    thread::sleep(Duration::from_millis(2));
-    Ok(())
-}
+#[cfg(target_os = "linux")]
+mod replaced {
+    use std::ffi::{c_int, c_long};
+    use std::thread::sleep;
+    use std::time::Duration;
 
-#[derive(Debug)]
-pub struct Counted<T>(pub T);
+    use super::{COUNT, IS_MODELED, Ordering};
 
-/// Passes methods on, including those with a default, which would spare the store some system calls.
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $name(&self, $($argument: $type),*) -> io::Result<$result> {
-            self.0.$name($($argument),*)
-        })*
-    };
-}
-
-impl Fs for Counted<RealFs> {
-    fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(Counted(self.0.create_new(path)?)))
+    fn sync(call: c_long, file: c_int) -> c_int {
+        COUNT.fetch_add(1, Ordering::Relaxed);
+        if IS_MODELED.load(Ordering::Relaxed) {
+            sleep(Duration::from_millis(2));
+            return 0;
+        }
+        // SAFETY: both calls take a descriptor, and touch no memory.
+        if unsafe { libc::syscall(call, file) } == 0 { 0 } else { -1 }
     }
 
-    fn open_read(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(Counted(self.0.open_read(path)?)))
+    #[unsafe(no_mangle)]
+    extern "C" fn fsync(file: c_int) -> c_int {
+        sync(libc::SYS_fsync, file)
     }
 
-    fn open_write(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(Counted(self.0.open_write(path)?)))
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        sync(|| self.0.sync_dir(dir))
-    }
-
-    forward! {
-        rename(from: &Path, to: &Path) -> ();
-        hard_link(from: &Path, to: &Path) -> ();
-        remove(path: &Path) -> ();
-        create_dir(dir: &Path) -> ();
-        remove_dir(dir: &Path) -> ();
-        list(dir: &Path) -> Vec<OsString>;
-        list_special(dir: &Path) -> Vec<OsString>;
-        try_lock(path: &Path) -> Option<Box<dyn Lock>>;
-        try_lock_shared(path: &Path) -> Option<Box<dyn Lock>>;
-        try_lock_open(path: &Path) -> Option<Box<dyn Lock>>;
-        id_of(path: &Path) -> Option<FileId>;
-        owner_of(path: &Path) -> Option<(u32, u32)>;
-        is_symlink(path: &Path) -> bool;
-        open_dir(dir: &Path) -> Option<Box<dyn Dir>>;
-    }
-}
-
-impl File for Counted<Box<dyn File>> {
-    fn sync(&self) -> io::Result<()> {
-        sync(|| self.0.sync())
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        sync(|| self.0.sync_data())
-    }
-
-    forward! {
-        id() -> Option<FileId>;
-        link_count() -> u64;
-        len() -> u64;
-        read_at(bytes: &mut [u8], at: u64) -> usize;
-        write_all_at(bytes: &[u8], at: u64) -> ();
-        set_len(len: u64) -> ();
-        allocate(len: u64) -> ();
-        copy_owner_from(other: &Path) -> ();
-    }
-}
-
-impl StorageBackend for Counted<FileBackend> {
-    fn sync_data(&self) -> io::Result<()> {
-        sync(|| self.0.sync_data())
-    }
-
-    forward! {
-        len() -> u64;
-        read(at: u64, bytes: &mut [u8]) -> ();
-        write(at: u64, bytes: &[u8]) -> ();
-        set_len(len: u64) -> ();
-        close() -> ();
+    #[unsafe(no_mangle)]
+    extern "C" fn fdatasync(file: c_int) -> c_int {
+        sync(libc::SYS_fdatasync, file)
     }
 }

@@ -10,7 +10,9 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf};
 use openraft::{RaftLogReader, RaftTypeConfig};
-use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use redb::{
+    Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -27,11 +29,7 @@ pub struct Disk<C>(Arc<Database>, PhantomData<C>);
 impl<C: RaftTypeConfig> Disk<C> {
     /// Like most programs, this takes a missing file for a first start.
     pub fn open(path: &Path) -> io::Result<Self> {
-        Self::on(Database::create(path).map_err(io::Error::other)?)
-    }
-
-    pub fn on(database: Database) -> io::Result<Self> {
-        let disk = Self(database.into(), PhantomData);
+        let disk = Self(Database::create(path).map_err(io::Error::other)?.into(), PhantomData);
         disk.write(|tx| Ok(tx.open_table(ENTRIES).and(tx.open_table(STATE)).map(drop)?))?;
         Ok(disk)
     }
@@ -76,9 +74,9 @@ impl<C: RaftTypeConfig> Disk<C> {
         read(self.0.begin_read().map_err(io::Error::other)?).map_err(io::Error::other)
     }
 
-    fn write(&self, write: impl FnOnce(&WriteTransaction) -> Result) -> io::Result<()> {
-        let tx = self.0.begin_write().map_err(io::Error::other)?;
-        write(&tx).map_err(io::Error::other)?;
+    fn write(&self, write: impl FnOnce(&mut WriteTransaction) -> Result) -> io::Result<()> {
+        let mut tx = self.0.begin_write().map_err(io::Error::other)?;
+        write(&mut tx).map_err(io::Error::other)?;
         tx.commit().map_err(io::Error::other)
     }
 }
@@ -131,7 +129,11 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk<C> {
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<C>>) -> io::Result<()> {
-        self.write(|tx| set(tx, "committed", &committed))
+        self.write(|tx| {
+            // It becomes durable with the next write.
+            tx.set_durability(Durability::None)?;
+            set(tx, "committed", &committed)
+        })
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogIdOf<C>>> {

@@ -139,8 +139,8 @@ pub async fn export(dir: &Path, keyring: &Keyring) -> Result {
             old.purge(meta.last_log_id.ok_or("the snapshot covers nothing")?).await?;
         }
         old.insert(export.entries())?;
-        old.save_vote(&export.vote()?).await?;
         old.save_committed(export.committed()?).await?;
+        old.save_vote(&export.vote()?).await?;
         File::open(&temp)?.sync_all()?;
         fs::rename(temp, back)?;
     }
