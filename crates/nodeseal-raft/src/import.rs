@@ -10,7 +10,7 @@ use nodeseal::store::{Change, Options};
 use nodeseal::{Error, Keyring, Misuse, Store};
 
 use crate::format::{Encoding, Entry, HardState, LogId, SnapshotMeta, Vote};
-use crate::log::push;
+use crate::log::Encoder;
 use crate::snapshot::{self, Counted};
 use crate::{Data, NodeId, read, state};
 
@@ -184,13 +184,13 @@ impl<N: NodeId, M: Data, D: Data> Import<N, M, D> {
     /// Fails with `InvalidInput` if an entry is missing or repeated, or is of another history than the one before it or
     /// the snapshot. Also fails like [`Log::append`](crate::Log::append).
     pub fn append(&mut self, entries: impl IntoIterator<Item = Entry<N, M, D>>) -> io::Result<()> {
-        let (store, mut bytes) = (self.take()?, SecretBytes::new());
+        let (store, mut encoder) = (self.take()?, Encoder::new(self.encoding));
         for entry in entries {
             if self.is_covered(&entry.id)? {
                 continue;
             }
             self.check_next(&entry.id)?;
-            push(&mut self.batch, &entry, self.encoding, &mut bytes).map_err(|error| {
+            let (_, bytes) = encoder.push(&mut self.batch, &entry).map_err(|error| {
                 io::Error::new(
                     error.kind(),
                     format!("cannot import entry {}: {error}", entry.id.index),

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nodeseal::Store;
 use nodeseal::store::StoreStats;
 
-pub(crate) use write::push;
+pub(crate) use write::Encoder;
 
 use crate::format::{Encoding, Entry, LogId};
 use crate::threads::Threads;

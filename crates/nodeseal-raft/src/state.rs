@@ -44,7 +44,7 @@ pub(crate) fn edit<N: NodeId>(
 ) -> Make {
     Box::new(|store| {
         let mut state = of(store)?;
-        let mut change = Change::new();
+        let mut change = store.change();
         edit(&mut state, &mut change, store);
         change.vote(&state.encode()?);
         Ok(change)

@@ -5,12 +5,12 @@ use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use nodeseal::Store;
-use nodeseal::seal::LogId as SealedId;
+use nodeseal::seal::{Era, LogId as SealedId};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 
 use super::Log;
-use crate::format::{Encoding, Entry, LogId};
+use crate::format::{Encoding, Entry, LeaderId, LogId};
 use crate::{Data, NodeId, io_error, state};
 
 impl<N: NodeId> Log<N> {
@@ -31,12 +31,13 @@ impl<N: NodeId> Log<N> {
         durable: impl FnOnce(io::Result<()>) + Send + 'static,
     ) -> io::Result<()> {
         let encoding = Encoding::of(self.threads.store())?;
-        let (mut change, mut bytes, mut first) = (Change::new(), SecretBytes::new(), u64::MAX);
+        let (mut change, mut first) = (self.threads.store().change(), u64::MAX);
+        let mut encoder = Encoder::new(encoding);
         for entry in entries {
-            push(&mut change, &entry, encoding, &mut bytes)?;
-            first = first.min(entry.id.index);
+            let (id, _) = encoder.push(&mut change, &entry)?;
+            first = first.min(id.index);
         }
-        drop(bytes);
+        drop(encoder);
         self.threads.append(first, change, Box::new(durable)).await
     }
 
@@ -90,15 +91,35 @@ impl<N: NodeId> Log<N> {
     }
 }
 
-/// Adds an entry to `change`, unless it would not decode again. `bytes` then holds it.
-pub(crate) fn push<N: NodeId, M: Data, D: Data>(
-    change: &mut Change,
-    entry: &Entry<N, M, D>,
+/// Encodes the entries of one batch.
+pub(crate) struct Encoder<N> {
     encoding: Encoding,
-    bytes: &mut SecretBytes,
-) -> io::Result<()> {
-    entry.round_trip(encoding, bytes)?;
-    change.push(entry.id.sealed()?, |out| out.extend_from_slice(bytes.expose())).map_err(io_error)
+    bytes: SecretBytes,
+    /// The last entry's leader, whose era takes a hash.
+    known: Option<(LeaderId<N>, Era)>,
+}
+
+impl<N: NodeId> Encoder<N> {
+    pub(crate) const fn new(encoding: Encoding) -> Self {
+        Self { encoding, bytes: SecretBytes::new(), known: None }
+    }
+
+    /// Adds an entry to `change`, unless it would not decode again. Returns its id and its bytes.
+    pub(crate) fn push<M: Data, D: Data>(
+        &mut self,
+        change: &mut Change,
+        entry: &Entry<N, M, D>,
+    ) -> io::Result<(SealedId, &[u8])> {
+        entry.round_trip(self.encoding, &mut self.bytes)?;
+        let LogId { leader, index } = &entry.id;
+        let era = match &self.known {
+            Some((known, era)) if known == leader => *era,
+            _ => self.known.insert((leader.clone(), leader.era()?)).1,
+        };
+        let (id, bytes) = (SealedId::new(*index, era), self.bytes.expose());
+        change.push(id, |out| out.extend_from_slice(bytes)).map_err(io_error)?;
+        Ok((id, bytes))
+    }
 }
 
 /// Purges a log whose snapshots are kept elsewhere. An engine purges what a snapshot covers, which is
