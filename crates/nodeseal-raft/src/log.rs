@@ -1,5 +1,6 @@
 //! The raft log and vote, backed by a store.
 
+mod recent;
 mod vote;
 mod write;
 
@@ -8,11 +9,12 @@ use std::io;
 use std::num::NonZeroUsize;
 use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nodeseal::Store;
 use nodeseal::store::StoreStats;
 
+use recent::Recent;
 pub(crate) use write::Encoder;
 
 use crate::format::{Encoding, Entry, LogId};
@@ -24,6 +26,9 @@ use crate::{Data, NodeId, Settings, Snapshots, io_error, read, snapshot, state};
 /// Calls never block the caller's thread on the disk. The I/O threads finish their pending work and
 /// exit when the last handle is dropped, including those from [`Log::snapshots`]. Only then is the
 /// store's lock released.
+///
+/// Up to 1 MiB of the latest entries stay in memory, unsealed. They are wiped once [`Log::read`] has passed them, as an
+/// engine does to apply them, or when they are truncated or purged.
 ///
 /// # Examples
 ///
@@ -57,6 +62,7 @@ pub struct Log<N> {
     truncations: Arc<AtomicU64>,
     /// The number of truncations when this reader was created, if it is one.
     reads_since: Option<u64>,
+    recent: Arc<Mutex<Recent>>,
 }
 
 /// The ends of a log.
@@ -104,6 +110,7 @@ impl<N: NodeId> Log<N> {
             voted,
             truncations,
             reads_since: None,
+            recent: Arc::default(),
         })
     }
 
@@ -148,7 +155,9 @@ impl<N: NodeId> Log<N> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        self.entries(from, end, None).await
+        let entries = self.entries(from, end, None).await;
+        self.recent().forget(end);
+        entries
     }
 
     /// Returns entries of `start..end` for a follower: the first ones, up to
@@ -182,6 +191,12 @@ impl<N: NodeId> Log<N> {
         limit: Option<NonZeroUsize>,
     ) -> io::Result<Vec<Entry<N, M, D>>> {
         let from = from.max(self.purged().map_or(0, |id| id.index.saturating_add(1)));
+        let most = limit.map_or(usize::MAX, NonZeroUsize::get);
+        let kept = self.recent().get(self.threads.store(), from..end, most);
+        if let Some(kept) = kept {
+            let all = kept.iter().map(|(id, bytes)| Ok(Entry::decode(id.index, bytes.expose())?));
+            return all.collect::<Result<_, _>>().map_err(io_error);
+        }
         let read = self
             .threads
             .run(move |store| read::entries(store, from, end, limit, Entry::<N, M, D>::decode));
@@ -204,6 +219,10 @@ impl<N: NodeId> Log<N> {
         Ok(Ends { purged, last })
     }
 
+    fn recent(&self) -> MutexGuard<'_, Recent> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn purged(&self) -> Option<LogId<N>> {
         self.purged.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -218,6 +237,7 @@ impl<N> Clone for Log<N> {
             voted: Arc::clone(&self.voted),
             truncations: Arc::clone(&self.truncations),
             reads_since: self.reads_since,
+            recent: Arc::clone(&self.recent),
         }
     }
 }

@@ -9,7 +9,7 @@ use nodeseal::seal::{Era, LogId as SealedId};
 use nodeseal::secret::SecretBytes;
 use nodeseal::store::Change;
 
-use super::Log;
+use super::{Log, Recent};
 use crate::format::{Encoding, Entry, LeaderId, LogId};
 use crate::{Data, NodeId, io_error, state};
 
@@ -32,13 +32,16 @@ impl<N: NodeId> Log<N> {
     ) -> io::Result<()> {
         let encoding = Encoding::of(self.threads.store())?;
         let (mut change, mut first) = (self.threads.store().change(), u64::MAX);
-        let mut encoder = Encoder::new(encoding);
+        let (mut encoder, mut batch) = (Encoder::new(encoding), Recent::default());
         for entry in entries {
-            let (id, _) = encoder.push(&mut change, &entry)?;
+            let (id, bytes) = encoder.push(&mut change, &entry)?;
+            batch.push(id, bytes);
             first = first.min(id.index);
         }
         drop(encoder);
-        self.threads.append(first, change, Box::new(durable)).await
+        self.threads.append(first, change, Box::new(durable)).await?;
+        self.recent().keep(batch);
+        Ok(())
     }
 
     /// Removes the entries from `from` on and returns once that is durable.
@@ -48,6 +51,7 @@ impl<N: NodeId> Log<N> {
     /// Returns an error if the store fails.
     pub async fn truncate(&self, from: u64) -> io::Result<()> {
         self.truncations.fetch_add(1, Ordering::SeqCst);
+        *self.recent() = Recent::default();
         let mut change = Change::new();
         change.truncate(from);
         self.threads.write_durably(Box::new(|_| Ok(change)), true).await
@@ -65,6 +69,7 @@ impl<N: NodeId> Log<N> {
     pub async fn purge(&self, id: LogId<N>) -> io::Result<()> {
         let to = id.sealed()?;
         self.hide(&id);
+        self.recent().forget(id.index.saturating_add(1));
         let here = self.settings.snapshots_here;
         let make = state::edit(move |state, change, store| {
             if state.purged.as_ref().is_none_or(|before| before.index < id.index) {

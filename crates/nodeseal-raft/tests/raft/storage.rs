@@ -7,6 +7,7 @@ mod older;
 pub mod order;
 mod pieces;
 mod reading;
+mod recent;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

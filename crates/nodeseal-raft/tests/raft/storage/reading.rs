@@ -68,9 +68,10 @@ async fn disturbed() -> (Log<u64>, Store, During) {
     });
     let store = nodeseal_testkit::open(Arc::new(fs));
     let settings = Settings::new().snapshots_elsewhere();
-    let log = Log::with(store.clone(), settings).unwrap();
-    append(&log, (0..100).map(|index| entry(1, index, 10_000))).await.unwrap();
-    (log, store, during)
+    let log = || Log::with(store.clone(), settings.clone()).unwrap();
+    append(&log(), (0..100).map(|index| entry(1, index, 10_000))).await.unwrap();
+    // This one has no entry in memory.
+    (log(), store, during)
 }
 
 async fn read(log: &Log<u64>) -> Vec<(u64, u64)> {
