@@ -4,6 +4,7 @@ use super::*;
 use crate::crypto::testing::pattern;
 
 pub(super) mod reference;
+mod solved;
 
 fn array<const N: usize>(seed: usize) -> [u8; N] {
     pattern(seed + N)[seed..].try_into().unwrap()

@@ -24,6 +24,14 @@ pub(crate) fn seal(key: &[u8; 32], suffix: &[u8; 8], data: &mut [u8]) -> [u8; TA
     mac(key, sealed)
 }
 
+/// Returns the key of the tag that [`seal`] computes.
+pub(super) fn one_time_key(key: &[u8; 32], suffix: &[u8; 8]) -> [u8; 32] {
+    let mut start = [0; 32];
+    let stream = SalsaCore::<U10>::new(key.into(), suffix.into());
+    stream.apply_keystream_partial((&mut start[..]).into());
+    start
+}
+
 /// Seals each of `messages`.
 pub(super) fn seal_many(key: &[u8; 32], messages: &mut [Message<'_>]) {
     for message in messages {
