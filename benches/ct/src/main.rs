@@ -3,10 +3,13 @@
 //! - `secrets KERNEL`, under valgrind: keys and plaintexts are marked as undefined memory, and memcheck
 //!   reports every branch and every address that depends on them.
 //! - `planted branch|index|opened|verdict-KERNEL`, under valgrind: a mistake that memcheck must find.
-//! - `timing SAMPLES BYTES`: a statistical test of every kernel, for those that valgrind cannot run.
+//! - `trace`, on x86-64: single-steps calls under different secrets, and compares their branches and addresses.
+//! - `timing SAMPLES BYTES`: a statistical test of every kernel.
 
 mod memcheck;
 mod timing;
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod trace;
 mod work;
 
 use std::process::ExitCode;
@@ -17,6 +20,8 @@ fn main() -> ExitCode {
     match &*arguments {
         ["secrets", kernel] => memcheck::secrets(kernel),
         ["planted", mistake] => memcheck::planted(mistake),
+        #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+        ["trace"] => trace::run(),
         ["timing", samples, len] => match (samples.parse(), len.parse()) {
             (Ok(samples), Ok(len)) => timing::run(samples, len),
             _ => usage(),
@@ -27,7 +32,7 @@ fn main() -> ExitCode {
 
 fn usage() -> ExitCode {
     eprintln!(
-        "usage: secrets KERNEL | planted branch|index|opened|verdict-KERNEL | timing SAMPLES BYTES"
+        "usage: secrets KERNEL | planted branch|index|opened|verdict-KERNEL | trace | timing SAMPLES BYTES"
     );
     ExitCode::from(2)
 }
