@@ -43,14 +43,23 @@
 //! name of a file, because other users can read a process's arguments:
 //!
 //! ```
+//! use std::io::{ErrorKind, Read};
 //! use std::sync::Arc;
 //!
 //! use nodeseal::UnlockKey;
 //! use nodeseal::secret::SecretBytes;
 //!
 //! fn read_key(path: &str) -> std::io::Result<Arc<UnlockKey>> {
-//!     let saved = SecretBytes::from(std::fs::read(path)?);
-//!     Ok(Arc::new(UnlockKey::from_saved(saved.expose())?))
+//!     // A fixed buffer: with a pipe, `fs::read` would grow its vector, and leave copies behind.
+//!     let (mut file, mut saved, mut len) = (std::fs::File::open(path)?, SecretBytes::new(), 0);
+//!     saved.resize(64 << 10);
+//!     while len < saved.len() {
+//!         match file.read(&mut saved.expose_mut()[len..])? {
+//!             0 => return Ok(Arc::new(UnlockKey::from_saved(&saved.expose()[..len])?)),
+//!             more => len += more,
+//!         }
+//!     }
+//!     Err(ErrorKind::FileTooLarge.into())
 //! }
 //!
 //! # let (file, saved) = (tempfile::NamedTempFile::new()?, UnlockKey::generate()?);
