@@ -86,6 +86,13 @@ impl Error {
             }
             Self::Unrecorded { .. } => "check that store's disk: its next change records the keys",
             Self::Unanchored(_) => "make the anchor's device available, then try again",
+            Self::Io { op: "lock", path, source }
+                if cfg!(not(target_os = "linux"))
+                    && source.kind() == io::ErrorKind::Unsupported
+                    && path.extension().is_some_and(|it| it == "wal") =>
+            {
+                "locking a Swarm manager's log needs Linux, so run this there"
+            }
             Self::Io { source, .. } | Self::Stream(source) => after_io(source),
             Self::Unsynced(_) => "reopen the storage, then sweep again",
             Self::Random => "check that no sandbox blocks getrandom",

@@ -159,6 +159,10 @@ impl Salvage {
         let Opening { keys, locked, kek_version, cipher, taken: mut image, found, findings } =
             opening;
         if image.is_empty() {
+            if cfg!(not(target_os = "linux")) {
+                // The others may have been left out only for their locks.
+                others.iter().try_for_each(|other| other.lock().map(drop))?;
+            }
             return Err(Error::corrupted(
                 "nothing can be salvaged: the log is empty, or the key file does not belong to it",
             )

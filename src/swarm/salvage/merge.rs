@@ -360,8 +360,13 @@ pub(super) fn read_merged(
         match other.lock().and_then(|locks| Folio::open(other, locks)) {
             Ok(folio) => waiting.push((other.dir, folio)),
             Err(error) => {
-                let more =
-                    if matches!(error, Error::WrongKey) { ": it uses a different key" } else { "" };
+                let more = match error {
+                    Error::WrongKey => ": it uses a different key",
+                    Error::Io { op: "lock", .. } if cfg!(not(target_os = "linux")) => {
+                        ": that needs Linux"
+                    }
+                    _ => "",
+                };
                 notes.push(format!("{} is left out: {error}{more}", other.dir.display()));
             }
         }
