@@ -1,5 +1,7 @@
 //! Many logs on one node, as engines of many raft groups have them.
 
+// It reads /proc.
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
@@ -47,7 +49,6 @@ fn append(stores: &[Store], index: u64) {
 
 #[test]
 #[ignore = "slow: syncs thousands of times"]
-#[cfg(target_os = "linux")]
 fn hundreds_of_stores_share_a_few_threads_and_little_room() {
     let dir = tempfile::tempdir().unwrap();
     let me = Identity::new("prod", "m1").unwrap();

@@ -47,12 +47,13 @@ jobs:
         stages:
           - searches
           - system docker nemesis manual
-          - kernels valgrind
+          - kernels
           - rustcrypto
           - docsrs
           - openraft10 prost
           - features
           - msrv minimal semver targets
+          - laptop
           - windows
           - musl
           - aarch64
@@ -79,16 +80,29 @@ jobs:
       - run: echo core >/proc/sys/kernel/core_pattern
       - run: .ci/full ${{ matrix.stages }}
 
-  platforms:
-    runs-on: ${{ matrix.os }}
+  constant-time:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v6
+      - run: apt-get update && apt-get install -y valgrind
+      - run: benches/ct/check
+
+  arm:
+    runs-on: ubuntu-24.04-arm
     timeout-minutes: 60
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - { os: ubuntu-24.04-arm, command: test --all-features }
-          - { os: macos-26, command: test --features cluster }
     steps:
       - uses: actions/checkout@v6
       - run: rustup toolchain install --profile minimal 1.95.0
-      - run: cargo +1.95.0 ${{ matrix.command }} --locked -p nodeseal --lib
+      - run: cargo +1.95.0 test --all-features --locked -p nodeseal --lib
+
+  # The README's two commands.
+  macos:
+    runs-on: macos-26
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install --profile minimal 1.95.0 && rustup default 1.95.0
+      - run: cargo run -p quickstart
+      - run: cargo test --all-features

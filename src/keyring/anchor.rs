@@ -34,7 +34,7 @@ pub trait Anchor: Send + Sync {
     /// [puts off its raise](Keyring::set_anchor) until something is stored. An anchor that wraps another must forward
     /// this method, which must not block.
     ///
-    /// Returning `true` gives an anchor the behavior of release `5043cca3`. Any other is raised at every start, so
+    /// An anchor that returns `false` is raised at every start, so
     /// [`Keyring::set_anchor`] fails if it can be read but not written.
     fn wears_out(&self) -> bool {
         false

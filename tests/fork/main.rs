@@ -77,6 +77,7 @@ fn in_both<T>(
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for guarded memory")]
 fn a_forked_child_cannot_use_data_keys() {
     let _alone = alone();
     let (dir, unlock) = (tempfile::tempdir().unwrap(), UnlockKey::generate().unwrap());
@@ -98,6 +99,7 @@ fn a_forked_child_cannot_use_data_keys() {
 
 /// No nonce can come twice, and nothing is sealed under a key of zeros, which is what the child has.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for guarded memory")]
 fn a_forked_child_has_no_keys() {
     let _alone = alone();
     let dir = tempfile::tempdir().unwrap();

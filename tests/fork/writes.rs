@@ -258,6 +258,8 @@ fn a_child_cannot_change_the_store() {
         refused("show", node.keyring.sweep().and_then(|mut sweep| store.show(&mut sweep)));
         drop(unfinished);
 
+        // Elsewhere, the child still has the keys.
+        #[cfg(target_os = "linux")]
         refused("read", store.read(1..=4, |_, _| Ok::<(), Error>(())));
         drop(store);
     });

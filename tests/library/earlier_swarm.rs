@@ -90,6 +90,7 @@ mod converted {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
     fn an_attestation_verifies_under_each_key_and_detects_changes() {
         for name in CAPTURES {
             let (capture, whole) = (Capture::unpack(name), attestation(name));
@@ -138,6 +139,7 @@ mod converted {
 
     #[test]
     #[expect(deprecated, reason = "they are what is tested")]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
     fn the_old_functions_read_the_old_files() {
         use nodeseal::swarm::{Attestation, import, verify};
         for name in CAPTURES {

@@ -8,14 +8,6 @@ mod faults;
 mod key_file;
 mod manifest;
 mod migrate;
+mod renewal;
 
-use nodeseal::swarm::{Directory, Plan};
-use nodeseal::time::Time;
-use nodeseal_testkit::capture::Capture;
-
-/// Renews the certificate of a capture, because the original is valid for only 90 days.
-fn renewed(capture: Capture) -> Capture {
-    let directory = Directory::open(capture.dir(), capture.key().as_ref()).unwrap();
-    directory.renew_certificate(Time::now()).and_then(Plan::apply).unwrap();
-    capture
-}
+use renewal::renewed;

@@ -7,6 +7,7 @@ use nodeseal_testkit::capture::Capture;
 use super::watch::wiped;
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_directory_whose_keys_change() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, old) = (capture.dir(), capture.key().unwrap());

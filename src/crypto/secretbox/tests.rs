@@ -34,6 +34,7 @@ impl Sealer for Secretbox {
 }
 
 /// The stream under a subkey, from its first byte.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "for the searches of memory"))]
 pub(crate) fn keystream(subkey: &Subkey, suffix: &[u8; SUFFIX_LEN], out: &mut [u8]) {
     out.fill(0);
     Salsa20::new(subkey.as_key().into(), suffix.into()).apply_keystream(out);

@@ -56,7 +56,7 @@ fn an_exposure_says_what_is_exposed_and_what_ends_it() {
         (Exposed::UnlockKey, "slot of the unlock key", "Keyring::reconcile"),
         (Exposed::RecoveryKey, "slot of a recovery key", "Keyring::add_recovery"),
         (Exposed::Passphrases(2), "slots of 2 passphrases", "LockedKeyring::unlock "),
-        (Exposed::Provider("tpm".to_owned()), "slot of the provider tpm", "unlock_any"),
+        (Exposed::Provider("tpm".to_owned()), "slot of the provider tpm", "renew_provider"),
     ] {
         let text = exposed.to_string();
         let (found, advice) = text.split_once(" was exposed; resolve this with ").unwrap();

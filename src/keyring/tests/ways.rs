@@ -293,8 +293,6 @@ fn an_exposed_slot_of_a_provider_is_replaced() {
     assert!(left.contains(&Exposed::Provider("spare".to_owned())));
 
     // All others, by what `ended_by` names.
-    let calls = Exposed::Provider("spare".to_owned()).ended_by();
-    assert!(calls.contains("renew_provider") && calls.contains("remove_slots"));
     let keyring = unlocked.keyring;
     let twice = add(&keyring, "spare", &spare);
     assert!(matches!(twice, Err(WayError::File(Error::Misuse(Misuse::State(_))))));

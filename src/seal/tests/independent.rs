@@ -102,6 +102,7 @@ impl Node {
     }
 
     /// Returns the subkey for `record`, which is specific to its random prefix.
+    #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "for the searches of memory"))]
     pub(super) fn subkey(&self, spot: Spot, record: &[u8]) -> [u8; 32] {
         let prefix: [u8; 16] = concat(&[&record[9..25]]);
         hsalsa::<U10>(&self.record_key(spot).into(), &prefix.into()).into()
@@ -289,6 +290,7 @@ impl Node {
 }
 
 /// Returns the key of one chunk of a stream.
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "for the searches of memory"))]
 pub(super) fn chunk_key(content: &[u8; 32], prefix: &[u8; 16]) -> [u8; 32] {
     hsalsa::<U10>(content.into(), prefix.into()).into()
 }

@@ -51,6 +51,7 @@ fn old_names_mean_the_present_types() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_old_fields_are_filled() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, key) = (capture.dir(), capture.key());
@@ -79,6 +80,7 @@ fn the_old_fields_are_filled() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_old_functions_copy_and_change_a_manager() {
     let (capture, temp) = (Capture::unpack("3-unlocked"), tempfile::tempdir().unwrap());
     let (dir, at) = (capture.dir(), |name: &str| temp.path().join(name));

@@ -30,16 +30,19 @@ fn check_manifest(name: &str, tags: usize) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_manifest_of_an_unlocked_manager() {
     check_manifest("3-unlocked", 1);
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_manifest_of_a_locked_manager_with_a_snapshot() {
     check_manifest("4-dek-rotated", 2);
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_export_imports_as_the_manager_that_it_was() {
     let (capture, temp) =
         (Capture::unpack("4-dek-rotated"), unpack("964e6d2f/swarm/4-dek-rotated.export.tar.xz"));

@@ -250,6 +250,7 @@ fn a_log_of_another_node_is_foreign() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn leftovers_are_shown_and_removed_unless_they_may_be_needed() {
     let capture = renewed(Capture::unpack("1-autolocked"));
     let dir = capture.dir();

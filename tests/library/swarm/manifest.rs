@@ -118,6 +118,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn every_capture_matches_its_manifest() {
     for name in capture::all() {
         let target = Target::new(&name);
@@ -140,6 +141,7 @@ fn every_capture_matches_its_manifest() {
 
 /// W1: the entry that removes a secret is given the sealed content of a no-op.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_spliced_record_is_found() {
     let target = Target::new("2-snapshots");
     let (dek, mut frames) = (target.dek(), target.frames());
@@ -169,6 +171,7 @@ fn a_spliced_record_is_found() {
 
 /// W2: the log is cut between two frames.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_log_cut_between_two_frames_is_found() {
     let target = Target::new("1-autolocked");
     let frames = target.frames();
@@ -185,6 +188,7 @@ fn a_log_cut_between_two_frames_is_found() {
 
 /// W2: an older copy of `raft`, sealed under the same DEK.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_older_copy_is_found_also_when_it_was_gone_on_from() {
     let target = Target::new("2-snapshots");
     let frames = target.frames();
@@ -213,6 +217,7 @@ fn an_older_copy_is_found_also_when_it_was_gone_on_from() {
 
 /// W2: the log alone is removed, or all of `raft` is put back by an older one.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_removed_log_and_another_nodes_are_found() {
     let target = Target::new("2-snapshots");
     fs::remove_dir_all(target.wal().parent().unwrap()).unwrap();
@@ -229,6 +234,7 @@ fn a_removed_log_and_another_nodes_are_found() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn every_dropped_doubled_or_exchanged_record_is_found() {
     let target = Target::new("1-autolocked");
     let frames = target.frames();
@@ -259,6 +265,7 @@ fn every_dropped_doubled_or_exchanged_record_is_found() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn every_field_outside_the_seal_is_covered() {
     let target = Target::new("1-autolocked");
     let frames = target.frames();
@@ -282,6 +289,7 @@ fn every_field_outside_the_seal_is_covered() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_the_daemon_adds_is_no_fault_and_the_rest_still_counts() {
     let whole = Capture::unpack("2-snapshots");
     let wal = only(&whole.dir());
@@ -315,6 +323,7 @@ fn what_the_daemon_adds_is_no_fault_and_the_rest_still_counts() {
 
 /// A segment that a snapshot covers may go, another one may not.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn only_what_a_snapshot_covers_may_be_compacted() {
     let target = Capture::unpack("2-snapshots");
     let wal = only(&target.dir());
@@ -346,6 +355,7 @@ fn only_what_a_snapshot_covers_may_be_compacted() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn snapshots_and_the_key_files_facts_are_covered() {
     let target = Target::new("4-dek-rotated");
     let dir = target.capture.dir().join("raft/snap-v3-encrypted");
@@ -373,6 +383,7 @@ fn snapshots_and_the_key_files_facts_are_covered() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_manifest_needs_its_key_and_its_bytes() {
     let target = Target::new("1-autolocked");
     let other = UnlockKey::generate().unwrap();
@@ -416,6 +427,7 @@ fn a_manifest_needs_its_key_and_its_bytes() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_damaged_directory_gets_no_manifest() {
     let capture = Capture::unpack("1-autolocked");
     let wal = only(&capture.dir());
@@ -427,6 +439,7 @@ fn a_damaged_directory_gets_no_manifest() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_link_that_dockerd_would_follow_is_a_fault() {
     let target = Target::new("4-dek-rotated");
     for name in ["snap-v3-encrypted/9-9.snap", "wal-v3-encrypted/9-9.wal"] {
@@ -438,6 +451,7 @@ fn a_link_that_dockerd_would_follow_is_a_fault() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_altered_crc_is_a_fault() {
     let target = Target::new("1-autolocked");
     let entry = target.frames().into_iter().rfind(|frame| frame.kind == ENTRY).unwrap();

@@ -49,7 +49,9 @@ impl Hook {
             .args(["--exact", test, "--nocapture"])
             .env(appends::DIR, dir)
             .env(appends::THREADS, threads.to_string())
-            .env("LD_PRELOAD", &self.object)
+            // A path would be split at its spaces.
+            .env("LD_PRELOAD", self.object.file_name().unwrap())
+            .env("LD_LIBRARY_PATH", self.object.parent().unwrap())
             .env("SYNC_HOOK_LOG", &log)
             .env("SYNC_HOOK_ARM", dir.join("armed"))
             .env("SYNC_HOOK_FAULT", fault)

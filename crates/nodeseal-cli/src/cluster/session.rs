@@ -282,6 +282,7 @@ impl Session {
         self.replica.keyring()
     }
 
+    #[cfg(target_os = "linux")]
     pub(super) fn cluster_name(&self) -> &str {
         self.replica.keyring().identity().cluster()
     }

@@ -122,6 +122,7 @@ impl View {
     }
 
     /// Reads only the state, even if the audit file is corrupted.
+    #[cfg(target_os = "linux")]
     pub(super) fn state(data: &Data, key: Option<&Key>) -> Result<(Cluster, Identity)> {
         let files = Files::of(&data.data_dir);
         let keyring = files.keyring(key, Access::Read)?;

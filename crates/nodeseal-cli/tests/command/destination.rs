@@ -51,6 +51,7 @@ fn each_command<T: AsRef<Path>>(prepare: impl Fn(PathBuf) -> T, check: impl Fn(&
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn litter_in_the_destination_stays_and_is_no_obstacle() {
     let prepare = |dir: PathBuf| {
         for name in ["lost+found", ".Trashes"] {

@@ -36,6 +36,7 @@ fn a_doctor_reports_the_status_and_ends_with_it() {
 
 /// The only snapshot after a rotation is lost: of 17 entries that the key does not open, one is reported.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_repeats_or_follows_is_told_once() {
     let capture = Capture::unpack("4-dek-rotated");
     let snapshots = capture.dir().join("raft/snap-v3-encrypted");
@@ -80,6 +81,7 @@ fn that_dockerd_would_delete_the_directory_is_said_first() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_directory_is_compared_with_its_manifest() {
     let capture = Capture::unpack("2-snapshots");
     let file = capture.dir().parent().unwrap().join("manifest");
@@ -116,6 +118,7 @@ fn a_directory_is_compared_with_its_manifest() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn leftovers_are_shown_before_they_are_removed() {
     let capture = Capture::unpack("1-autolocked");
     let stale = capture.dir().join("certificates/.tmp-swarm-node.key7");
@@ -131,6 +134,7 @@ fn leftovers_are_shown_before_they_are_removed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_is_lost_is_told_and_the_rest_is_salvaged() {
     let capture = Capture::unpack("1-autolocked");
     let to = capture.dir().parent().unwrap().join("saved");
@@ -155,6 +159,7 @@ fn what_is_lost_is_told_and_the_rest_is_salvaged() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_copy_is_redacted_and_a_directory_goes_there_and_back() {
     let capture = Capture::unpack("2-snapshots");
     let beside = |name: &str| capture.dir().parent().unwrap().join(name);

@@ -55,6 +55,7 @@ fn the_store_commands_keep_their_exit_codes_and_json_keys() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_swarm_commands_keep_their_exit_codes_and_json_keys() {
     for release in RELEASES {
         let dir = Unpacked::new("964e6d2f", "swarm.tar.xz");

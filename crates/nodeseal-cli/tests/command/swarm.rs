@@ -185,7 +185,8 @@ fn everything_in_the_store_can_be_seen() {
     assert_eq!(ca.stdout.trim_ascii_end(), held.trim_ascii_end());
     assert!(String::from_utf8_lossy(&ca.stderr).contains("the CA key is in the store"));
     let until = swarm(&capture, &["renew-certificate", "--dry-run"]);
-    assert!(String::from_utf8_lossy(&until.stdout).contains("would be valid until"));
+    let is_planned = String::from_utf8_lossy(&until.stdout).contains("would be valid until");
+    assert_eq!(is_planned, cfg!(target_os = "linux"));
     assert_eq!(code(&swarm(&capture, &["objects", "service", "none"])), 1);
     assert_eq!(code(&swarm(&capture, &["config", "none", "--reveal"])), 1);
     assert_eq!(code(&swarm(&capture, &["config", "none"])), 2);
@@ -197,6 +198,7 @@ fn everything_in_the_store_can_be_seen() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn managers_are_compared() {
     let managers =
         ["m1", "m2", "m3"].map(|name| Capture::unpack(&format!("three-managers-{name}")));
@@ -291,6 +293,7 @@ fn rewrite(path: &Path, bytes: &[u8]) {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_change_is_planned_made_or_refused() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, key) = (state_dir(&capture), key_text(&capture));
@@ -372,4 +375,28 @@ fn a_change_whose_report_cannot_be_printed_succeeds() {
         .output()
         .unwrap();
     assert!(output.status.success() && !output.stderr.is_empty(), "{output:?}");
+}
+
+#[test]
+#[cfg(not(target_os = "linux"))]
+fn a_command_that_locks_the_log_names_the_system_that_it_needs() {
+    let (capture, dir) = (Capture::unpack("1-autolocked"), tempfile::tempdir().unwrap());
+    let to = dir.path().join("to");
+    let copies = ["manifest", "salvage", "redact", "export"]
+        .map(|it| vec![it, "--to", to.to_str().unwrap()]);
+    let changes = [
+        "repair",
+        "rotate-dek",
+        "renew-certificate",
+        "autolock-off",
+        "finish-rotation",
+        "force-new-cluster",
+    ];
+    for words in
+        copies.into_iter().chain(changes.map(|it| vec![it])).chain([vec!["clean", "--remove"]])
+    {
+        let output = swarm(&capture, &words);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(code(&output) == 1 && said.contains("Linux") && !to.exists(), "{words:?}: {said}");
+    }
 }

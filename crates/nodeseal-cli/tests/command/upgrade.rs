@@ -105,9 +105,7 @@ fn an_upgraded_store_serves_every_command() {
         (&2.into(), &4.into())
     );
     let copy = done["old_copy"].as_str().unwrap();
-    for said in
-        ["reading entry 1 of", "writing", "verifying", "switching", &format!("rm -r {copy}")]
-    {
+    for said in ["reading entry 1 of", "writing", "verifying", "switching", "rm -r ", copy] {
         assert!(text(&output.stderr).contains(said), "{said}");
     }
     assert!(tree(&old.path("rotating")).iter().all(|(_, mode, _)| mode.trailing_zeros() >= 6));

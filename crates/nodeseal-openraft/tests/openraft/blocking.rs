@@ -123,6 +123,8 @@ fn timers_fire_while_the_log_is_written_and_read() {
         slow.during("committed", committed).await.0.unwrap();
 
         let mut reader = log.get_log_reader().await;
+        // Only the first read is from memory.
+        slow.during("read", reader.try_get_log_entries(0..40)).await.0.unwrap();
         let (read, seen) = slow.during("read", reader.try_get_log_entries(0..40)).await;
         assert_eq!(read.unwrap().len(), 40);
         waited_for(&seen, &[Operation::Read], "a read");

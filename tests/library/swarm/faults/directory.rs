@@ -154,6 +154,7 @@ fn a_workers_directory_is_told_from_a_managers_that_lost_its_log() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn nothing_changes_under_a_dockerd_that_waits_for_its_key() {
     let patient = Patient::new(ROTATED);
     let dir = patient.capture.dir();

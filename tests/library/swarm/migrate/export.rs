@@ -11,6 +11,7 @@ use super::{Capture, beside, captures, content, read, snapshot_of};
 use crate::swarm::renewed;
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn every_capture_goes_into_the_native_store_and_back() {
     for name in captures() {
         let capture = renewed(Capture::unpack(&name));
@@ -71,6 +72,7 @@ fn every_capture_goes_into_the_native_store_and_back() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_is_not_whole_is_not_exported_and_what_is_taken_is_not_written_over() {
     let capture = Capture::unpack("1-autolocked");
     let (key, native) = (capture.key(), beside(&capture, "native"));
@@ -117,6 +119,7 @@ fn what_is_not_whole_is_not_exported_and_what_is_taken_is_not_written_over() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_unlock_key_imports_no_export_that_is_not_locked() {
     let capture = Capture::unpack("3-unlocked");
     let (native, back) = (beside(&capture, "native"), beside(&capture, "back"));
@@ -126,6 +129,7 @@ fn an_unlock_key_imports_no_export_that_is_not_locked() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_missing_certificate_and_a_link_are_refused_by_the_plan() {
     let capture = Capture::unpack("3-unlocked");
     let directory = Directory::open(capture.dir(), None).unwrap();

@@ -63,6 +63,7 @@ fn with_retired_dek(text: &str) -> String {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_key_file_that_lost_its_dek_is_made_up_for() {
     for name in ["3-unlocked", "5-kek-rotated-killed"] {
         let patient = Patient::new(name);
@@ -77,6 +78,7 @@ fn a_key_file_that_lost_its_dek_is_made_up_for() {
 
 /// A key file that lost its DEK gets a new one when dockerd starts, which opens nothing.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_dek_counts_that_opens_the_log() {
     let patient = Patient::new("3-unlocked");
     let retired = with_retired_dek(&patient.whole);
@@ -98,6 +100,7 @@ fn the_dek_counts_that_opens_the_log() {
 
 /// A locked directory is not saved in plaintext because the file that a crash left is.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_was_locked_is_locked_again() {
     let patient = Patient::new("5-kek-rotated-killed");
     let clear = clear_copy(&patient);
@@ -121,6 +124,7 @@ fn clear_copy(patient: &Patient) -> String {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn cleaning_keeps_the_only_key_that_opens_the_log() {
     let patient = Patient::new("3-unlocked");
     patient.put(OWN, &with_retired_dek(&patient.whole));

@@ -59,6 +59,7 @@ fn objects(state: &ManagerState) -> String {
 
 /// Each entry behind the election is damaged at one of two managers.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_entry_is_lost_where_no_manager_has_it() {
     let managers = Managers::new(&["three-managers-m1", "three-managers-m2"]);
     let whole = read(&managers.all[0].0.dir(), &managers.all[0].0);
@@ -83,6 +84,7 @@ fn an_entry_is_lost_where_no_manager_has_it() {
 
 /// The third was down when the unlock key was changed and a secret was made.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_manager_that_lags_behind_gets_what_came_later() {
     let managers = Managers::new(&["three-managers-m3", "three-managers-m1"]);
     let newest = read(&managers.all[1].0.dir(), &managers.all[1].0);
@@ -94,6 +96,7 @@ fn a_manager_that_lags_behind_gets_what_came_later() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_does_not_belong_to_it_is_left_out() {
     let managers = Managers::new(&["three-managers-m1", "1-autolocked"]);
     let (capture, wal, frames) = &managers.all[0];
@@ -113,6 +116,7 @@ fn what_does_not_belong_to_it_is_left_out() {
 
 /// Its snapshot and log are of another history from some entry on.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_cluster_that_went_its_own_way_gives_nothing_new() {
     let managers = Managers::new(&["three-managers-m1", "three-managers-m1"]);
     let before = read(&managers.all[0].0.dir(), &managers.all[0].0);
@@ -127,6 +131,7 @@ fn a_cluster_that_went_its_own_way_gives_nothing_new() {
 
 /// No single manager determines the log's end, because one that lags behind does not know it.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_lost_end_counts_until_a_majority_knows_it() {
     let lost = |others: &[&str]| {
         let managers = Managers::new(&[&["three-managers-m1"], others].concat());
@@ -147,6 +152,7 @@ fn a_lost_end_counts_until_a_majority_knows_it() {
 
 /// It knew of an entry that was committed, and has lost it; the other one has it, and does not know that.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_another_lost_and_nobody_else_has_is_told() {
     let managers = Managers::new(&["three-managers-m3", "three-managers-m1"]);
     for index in [33, 34] {
@@ -158,6 +164,7 @@ fn what_another_lost_and_nobody_else_has_is_told() {
 
 /// Without the entries that made the others members a manager looks like the only one, whose last entry counts.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_uncommitted_entry_does_not_count_where_the_members_are_lost() {
     let managers = Managers::new(&["three-managers-m1", "three-managers-m3"]);
     let (capture, wal, frames) = &managers.all[0];
@@ -175,6 +182,7 @@ fn an_uncommitted_entry_does_not_count_where_the_members_are_lost() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_directory_of_which_nothing_is_left_takes_no_other_clusters_objects() {
     let managers = Managers::new(&["1-autolocked", "three-managers-m1"]);
     fs::remove_dir_all(managers.all[0].0.dir().join("raft/snap-v3-encrypted")).unwrap();
@@ -187,6 +195,7 @@ fn a_directory_of_which_nothing_is_left_takes_no_other_clusters_objects() {
 
 /// Its commit index is behind, and the older copy knows a part of what counts.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_a_sole_manager_wrote_last_counts_beside_an_older_copy() {
     let managers = Managers::new(&["1-autolocked", "1-autolocked"]);
     let (capture, wal, frames) = &managers.all[0];
@@ -206,6 +215,7 @@ fn what_a_sole_manager_wrote_last_counts_beside_an_older_copy() {
 
 /// The first manager committed the last entry and lost it. The second has it, but not the record that commits it.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_entry_that_may_have_been_acknowledged_is_reported_as_lost() {
     let mut managers =
         Managers::new(&["three-managers-m1", "three-managers-m2", "three-managers-m3"]);
@@ -227,6 +237,7 @@ fn an_entry_that_may_have_been_acknowledged_is_reported_as_lost() {
 
 /// The key file has the old unlock key, and the entry with the new one is not known to be committed.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_new_cluster_warns_of_an_unlock_key_that_it_commits() {
     let managers = Managers::new(&["three-managers-m1", "three-managers-m3"]);
     let [(capture, wal, frames), (lagging, ..)] = &managers.all[..] else { unreachable!() };
@@ -253,6 +264,7 @@ fn a_new_cluster_warns_of_an_unlock_key_that_it_commits() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_altered_version_does_not_bring_a_retired_unlock_key_back() {
     let managers = Managers::new(&["three-managers-m3", "three-managers-m1"]);
     let [(lagging, ..), (current, ..)] = &managers.all[..] else { unreachable!() };
@@ -271,6 +283,7 @@ fn an_altered_version_does_not_bring_a_retired_unlock_key_back() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_key_whose_entry_is_not_known_to_be_committed_is_the_newer_one() {
     let managers = Managers::new(&["three-managers-m1"]);
     let (capture, wal, frames) = &managers.all[0];
@@ -282,6 +295,7 @@ fn a_key_whose_entry_is_not_known_to_be_committed_is_the_newer_one() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_unlocked_directory_is_not_filled_from_a_locked_one() {
     let managers = Managers::new(&["3-unlocked", "3-unlocked"]);
     let key = UnlockKey::generate().unwrap();

@@ -135,6 +135,7 @@ fn keys_of_clusters(dir: &Path, dek: &SecretKey) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn no_payload_and_no_key_is_in_a_redacted_copy_and_all_else_is() {
     for name in captures() {
         let capture = Capture::unpack(&name);
@@ -214,6 +215,7 @@ fn no_payload_and_no_key_is_in_a_redacted_copy_and_all_else_is() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_key_in_a_certificate_file_is_left_out_and_the_copy_is_not_exported() {
     let capture = Capture::unpack("3-unlocked");
     let file = |name| capture.dir().join("certificates").join(name);
@@ -230,6 +232,7 @@ fn a_key_in_a_certificate_file_is_left_out_and_the_copy_is_not_exported() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_damaged_directory_is_redacted_too() {
     let capture = Capture::unpack("1-autolocked");
     let wal = segment::only(&capture.dir());
@@ -250,6 +253,7 @@ fn a_damaged_directory_is_redacted_too() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_planted_staging_directory_is_refused() {
     let capture = Capture::unpack("3-unlocked");
     let (to, temp) = (beside(&capture, "out"), beside(&capture, ".out.nodeseal-tmp"));
@@ -278,6 +282,7 @@ fn a_planted_staging_directory_is_refused() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn links_out_of_the_directory_are_not_followed() {
     let capture = Capture::unpack("3-unlocked");
     let (dir, outside) = (capture.dir(), beside(&capture, "outside"));
@@ -320,6 +325,7 @@ fn links_out_of_the_directory_are_not_followed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_redacted_copy_is_not_salvaged() {
     let capture = Capture::unpack("3-unlocked");
     let (copy, to) = (beside(&capture, "redacted"), beside(&capture, "saved"));
@@ -338,6 +344,7 @@ fn a_redacted_copy_is_not_salvaged() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_entry_of_another_record_type_is_left_out() {
     const SNAPSHOT: u8 = 5;
     let capture = Capture::unpack("3-unlocked");

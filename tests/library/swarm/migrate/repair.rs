@@ -19,6 +19,7 @@ fn secrets(state: &ManagerState) -> Vec<(&str, Vec<u8>)> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn one_repair_mends_what_is_corrupted_and_not_lost() {
     type Corruption = fn(&Path);
     let damages: [(&str, &str, Corruption); 7] = [
@@ -103,6 +104,7 @@ fn a_log_that_was_truncated_is_not_well() {
 
 /// As dockerd leaves it when it ends a log at damage by itself.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn entries_that_only_a_segment_aside_has_are_kept() {
     let capture = Capture::unpack("1-autolocked");
     let wal = only(&capture.dir());

@@ -80,6 +80,7 @@ impl Patient {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_whole_directory_is_saved_whole() {
     for name in captures() {
         let patient = Patient::new(&name);
@@ -98,6 +99,7 @@ fn a_whole_directory_is_saved_whole() {
 
 /// Every fault of the log that stops or misleads dockerd: what it costs, and not more.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn each_fault_of_the_log_costs_what_it_destroyed() {
     let patient = Patient::new("1-autolocked");
     let (frames, last) = (&patient.frames, patient.entry_of("tls.key"));
@@ -169,6 +171,7 @@ fn each_fault_of_the_log_costs_what_it_destroyed() {
 /// The only snapshot after a rotation is lost: what the new key sealed is saved, with what dockerd
 /// needs to start.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_lost_snapshot_costs_what_only_it_had() {
     let patient = Patient::new("4-dek-rotated");
     let path = patient.snapshot();
@@ -197,6 +200,7 @@ fn a_lost_snapshot_costs_what_only_it_had() {
 
 /// Dockerd renamed the only snapshot after a rotation, for its CRC: it did not look what is in it.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_snapshot_that_was_set_aside_is_used_where_something_would_be_lost() {
     let patient = Patient::new("4-dek-rotated");
     let path = patient.snapshot();
@@ -236,6 +240,7 @@ fn a_snapshot_that_was_set_aside_is_used_where_something_would_be_lost() {
 
 /// The log is gone: dockerd would start an empty cluster beside the snapshot.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_lost_log_costs_what_came_after_the_snapshot() {
     let patient = Patient::new("2-snapshots");
     fs::remove_dir_all(patient.wal.parent().unwrap()).unwrap();
@@ -259,6 +264,7 @@ fn a_lost_log_costs_what_came_after_the_snapshot() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn keys_are_judged_and_mended() {
     let patient = Patient::new("5-kek-rotated-killed");
     let (dir, key) = (patient.capture.dir(), patient.capture.key());
@@ -318,6 +324,7 @@ fn keys_are_judged_and_mended() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn nothing_is_written_where_something_stands_or_nothing_opens() {
     let patient = Patient::new("1-autolocked");
     let (dir, key) = (patient.capture.dir(), patient.capture.key());

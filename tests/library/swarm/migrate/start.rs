@@ -18,6 +18,7 @@ fn findings(capture: &Capture, kind: FindingKind) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_expired_certificate_is_told_and_renewed() {
     for name in ["1-autolocked", "3-unlocked", "three-managers-m2"] {
         let capture = Capture::unpack(name);
@@ -39,6 +40,7 @@ fn an_expired_certificate_is_told_and_renewed() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_certificate_that_the_ca_did_not_sign_is_told_and_replaced() {
     let capture = Capture::unpack("3-unlocked");
     let (dir, path) = (capture.dir(), capture.dir().join("certificates/swarm-node.crt"));
@@ -58,6 +60,7 @@ fn a_certificate_that_the_ca_did_not_sign_is_told_and_replaced() {
 
 /// The key and the names are intact, so a search for them notices nothing.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_certificate_that_does_not_parse_is_reported_and_replaced() {
     let capture = Capture::unpack("3-unlocked");
     let path = capture.dir().join("certificates/swarm-node.crt");
@@ -73,6 +76,7 @@ fn a_certificate_that_does_not_parse_is_reported_and_replaced() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn files_that_dockerd_needs_are_missed_and_recreated() {
     let capture = Capture::unpack("3-unlocked");
     let (dir, key) = (capture.dir(), capture.key());
@@ -118,6 +122,7 @@ fn files_that_dockerd_needs_are_missed_and_recreated() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_repair_gives_the_node_a_certificate_and_removes_what_is_half_written() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, key) = (capture.dir(), capture.key());

@@ -65,6 +65,7 @@ fn the_certificate_of_the_key_is_used_where_a_crash_left_it() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_directory_that_dockerd_would_delete_is_mended_or_not_touched() {
     let capture = Capture::unpack("1-autolocked");
     let (dir, key) = (capture.dir(), capture.key());
@@ -103,6 +104,7 @@ fn a_directory_that_dockerd_would_delete_is_mended_or_not_touched() {
 
 /// The CA's key was in the snapshot: nobody signs, and dockerd deletes nothing.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn what_is_salvaged_without_a_certificate_is_not_deleted() {
     let capture = Capture::unpack("4-dek-rotated");
     let dir = capture.dir();
@@ -115,6 +117,7 @@ fn what_is_salvaged_without_a_certificate_is_not_deleted() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_certificate_of_no_key_is_still_told() {
     let other = Capture::unpack("3-unlocked");
     let capture = Capture::unpack("1-autolocked");

@@ -150,6 +150,7 @@ fn saved_keys_shares_and_cards_open_the_store() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_swarm_manager_takes_saved_files_and_litter() {
     let capture = Capture::unpack("1-autolocked");
     let dir = tempfile::tempdir().unwrap();

@@ -314,13 +314,13 @@ fn no_key_goes_to_an_output_that_is_closed() {
     let new = data.path() + "2";
     let closed = |words: &str| {
         let program = env!("CARGO_BIN_EXE_nodeseal");
-        let line = format!("{program} {words} >&-");
+        let line = format!("'{program}' {words} >&-");
         let output = std::process::Command::new("sh").args(["-c", &line]).output().unwrap();
         assert!(err(&output).contains("would be lost"), "{words}: {}", err(&output));
     };
-    closed(&format!("init --autolock --data-dir {new}"));
+    closed(&format!("init --autolock --data-dir '{new}'"));
     assert!(run(&["init", "--data-dir", &new], b"").status.success());
-    closed(&format!("lock --to - --data-dir {}", data.path()));
+    closed(&format!("lock --to - --data-dir '{}'", data.path()));
     data.ok(&["secret", "ls"]);
 }
 

@@ -35,6 +35,7 @@ pub(super) fn deliver(data: &Data, dir: &Path) -> PathBuf {
 
 /// Nothing can be recorded: so nothing comes, but what was taken from the task goes.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_lost_audit_file_keeps_no_secret_that_was_withdrawn() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     let task = deliver(&data, dir.path());
@@ -63,6 +64,7 @@ pub(super) fn restored(data: &Data, dir: &Path) -> impl Fn(&[&str], &str) -> Out
 /// The restored store gives the number of a version that the task has to another payload, and did so before the
 /// first one delivered its own.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn after_a_restore_a_task_gets_the_new_payload() {
     let (data, dir) = (with_task(&["one"]), memory());
     let on_new = restored(&data, dir.path());
@@ -77,6 +79,7 @@ fn after_a_restore_a_task_gets_the_new_payload() {
 
 /// It never delivered to the node.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn what_a_node_has_goes_when_a_restored_store_removed_it() {
     let (data, dir) = (with_task(&["one"]), memory());
     let task = deliver(&data, dir.path());
@@ -95,6 +98,7 @@ fn what_a_node_has_goes_when_a_restored_store_removed_it() {
 /// moby/moby#33945. `docker stack deploy` of an unchanged file restarted services with more than one secret now
 /// and then: the references came in another order. Here the order is no change.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn moby_33945_the_order_of_secrets_is_no_change() {
     let (data, dir) = (with_task(&["one", "two", "three"]), memory());
     let task = deliver(&data, dir.path());
@@ -118,6 +122,7 @@ fn moby_33945_the_order_of_secrets_is_no_change() {
 /// cloudflare/certinel#23. A program that reloads its certificate when the file changes fails if certificate and key
 /// are replaced one after the other. Here both change by one rename, as in Kubernetes.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn certinel_23_certificate_and_key_change_together() {
     let (data, dir) = (with_task(&["cert", "key"]), memory());
     let task = deliver(&data, dir.path());
@@ -171,6 +176,7 @@ fn systemd_31202_a_large_secret_is_replaced_only_when_the_task_is_refreshed() {
 /// because it was in use. Here one command moves it for the running tasks, and another one takes it away from
 /// them, after which it can be removed.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn portainer_3180_a_secret_in_use_is_moved_and_removed() {
     let (data, dir) = (with_task(&["config"]), memory());
     let task = deliver(&data, dir.path());

@@ -13,17 +13,18 @@ fn shell(data: &Data, dir: &Path, script: &str) -> Output {
     command.env("DATA", data.path()).env("DIR", dir.join("w1")).output().unwrap()
 }
 
-const DELIVER: &str = "$N deliver --node w1 --in-place --dir $DIR --data-dir $DATA";
+const DELIVER: &str = "\"$N\" deliver --node w1 --in-place --dir \"$DIR\" --data-dir \"$DATA\"";
 const REVOKE: [&str; 6] = ["service", "update", "web", "--secret-rm", "one", "--refresh"];
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn an_older_log_in_the_same_directory_does_not_overtake_a_revocation() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     let task = deliver(&data, dir.path());
-    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    assert!(shell(&data, dir.path(), "cp -a \"$DATA\" \"$DATA\".old").status.success());
     data.ok(&REVOKE);
     deliver(&data, dir.path());
-    assert!(shell(&data, dir.path(), "cp -a $DATA.old/. $DATA").status.success());
+    assert!(shell(&data, dir.path(), "cp -a \"$DATA\".old/. \"$DATA\"").status.success());
     for _ in 0..3 {
         data.ok(&["task", "run", "web", "--node", "w1"]);
     }
@@ -34,14 +35,15 @@ fn an_older_log_in_the_same_directory_does_not_overtake_a_revocation() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn an_older_log_that_is_refused_does_not_keep_the_right_one_from_revoking() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
-    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    assert!(shell(&data, dir.path(), "cp -a \"$DATA\" \"$DATA\".old").status.success());
     data.ok_with(&["secret", "rotate", "two", "-", "--refresh"], "new");
     let task = deliver(&data, dir.path());
     let mistake = format!(
-        "cp -a $DATA $DATA.new; cp -a $DATA.old/log $DATA.old/keys $DATA; {DELIVER} && exit 1
-         cp -a $DATA.new/log $DATA.new/keys $DATA"
+        "cp -a \"$DATA\" \"$DATA\".new; cp -a \"$DATA\".old/log \"$DATA\".old/keys \"$DATA\"; {DELIVER} && exit 1
+         cp -a \"$DATA\".new/log \"$DATA\".new/keys \"$DATA\""
     );
     assert!(shell(&data, dir.path(), &mistake).status.success());
     data.ok(&REVOKE);
@@ -50,6 +52,7 @@ fn an_older_log_that_is_refused_does_not_keep_the_right_one_from_revoking() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_restored_store_that_could_not_leave_its_mark_still_revokes() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     let task = deliver(&data, dir.path());
@@ -67,6 +70,7 @@ fn a_restored_store_that_could_not_leave_its_mark_still_revokes() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_node_may_have_more_tasks_than_the_command_has_descriptors() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     for _ in 0..40 {
@@ -82,47 +86,51 @@ fn a_node_may_have_more_tasks_than_the_command_has_descriptors() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn tasks_are_refreshed_even_if_the_result_cannot_be_printed() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
-    let revoke = format!("$N {} --data-dir $DATA >/dev/full", REVOKE.join(" "));
+    let revoke = format!("\"$N\" {} --data-dir \"$DATA\" >/dev/full", REVOKE.join(" "));
     assert!(err(&shell(&data, dir.path(), &revoke)).contains("could not be printed"));
     assert!(!deliver(&data, dir.path()).join("one").exists());
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn versions_are_pruned_even_if_they_cannot_be_printed() {
     let (data, dir) = (Data::new(), memory());
     for (verb, payload) in [("create", "1"), ("rotate", "2"), ("rotate", "3")] {
         data.ok_with(&["secret", verb, "one", "-"], payload);
     }
-    let prune = "$N secret prune one --keep 0 --data-dir $DATA >/dev/full";
+    let prune = "\"$N\" secret prune one --keep 0 --data-dir \"$DATA\" >/dev/full";
     assert!(!shell(&data, dir.path(), prune).status.success());
     assert_eq!(data.ok(&["secret", "prune", "one", "--keep", "0"]), "");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_mark_that_could_not_be_renewed_is_renewed_by_the_next_run() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     let task = deliver(&data, dir.path());
     let (marks, progress) = (data.path() + "/deliveries", dir.path().join("w1/nodeseal.progress"));
     let mark = fs::read(&progress).unwrap()[..16].to_vec();
-    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    assert!(shell(&data, dir.path(), "cp -a \"$DATA\" \"$DATA\".old").status.success());
     data.ok(&REVOKE);
     deliver(&data, dir.path());
     // This is what a store leaves that cannot be written to: the new position with the old mark.
     write(&progress, &[&mark, &fs::read(&progress).unwrap()[16..]].concat());
-    let old_marks = format!("rm -r {marks}; cp -a $DATA.old/deliveries {marks}");
+    let old_marks = format!("rm -r {marks}; cp -a \"$DATA\".old/deliveries {marks}");
     assert!(shell(&data, dir.path(), &old_marks).status.success());
     deliver(&data, dir.path());
 
-    let overtake = "DATA=$DATA.old; for n in 1 2 3 4 5 6; do \
-        echo $n | $N secret rotate two - --refresh --data-dir $DATA; done";
+    let overtake = "DATA=\"$DATA\".old; for n in 1 2 3 4 5 6; do \
+        echo $n | \"$N\" secret rotate two - --refresh --data-dir \"$DATA\"; done";
     let refused = shell(&data, dir.path(), &format!("{overtake}; {DELIVER}"));
     assert!(err(&refused).contains("another copy") && !task.join("one").exists(), "{refused:?}");
 }
 
 /// A run that is killed while it withdraws a file leaves zeros in it.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn the_files_of_a_run_that_did_not_succeed_are_compared() {
     let (data, dir) = (with_task(&["one"]), memory());
     let file = deliver(&data, dir.path()).join("one");
@@ -137,6 +145,7 @@ fn the_files_of_a_run_that_did_not_succeed_are_compared() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_denied_secret_does_not_block_the_removal_of_another() {
     let (data, dir) = (with_task(&["one", "two", "three"]), memory());
     data.ok(&["secret", "update", "two", "--service-selector", "team=other"]);
@@ -147,6 +156,7 @@ fn a_denied_secret_does_not_block_the_removal_of_another() {
 
 /// A container has the directory mounted, and would not see a new one.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_running_task_keeps_its_directory_when_it_loses_its_last_secret() {
     let (data, dir) = (with_task(&["one"]), memory());
     let task = deliver(&data, dir.path());
@@ -161,6 +171,7 @@ fn a_running_task_keeps_its_directory_when_it_loses_its_last_secret() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_secret_is_revoked_by_its_id_and_by_its_name_in_any_case() {
     let (data, dir) = (with_task(&["one", "two", "three"]), memory());
     let task = deliver(&data, dir.path());
@@ -173,6 +184,7 @@ fn a_secret_is_revoked_by_its_id_and_by_its_name_in_any_case() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_delivery_waits_for_another_in_the_same_directory() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     let task = deliver(&data, dir.path());
@@ -188,6 +200,7 @@ fn a_delivery_waits_for_another_in_the_same_directory() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_removed_node_without_its_progress_is_emptied_as_advised() {
     let (data, dir) = (with_task(&["one"]), memory());
     let task = deliver(&data, dir.path());
@@ -204,10 +217,11 @@ fn a_removed_node_without_its_progress_is_emptied_as_advised() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn no_flipped_bit_in_the_progress_lets_an_older_copy_deliver() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     let task = deliver(&data, dir.path());
-    assert!(shell(&data, dir.path(), "cp -a $DATA $DATA.old").status.success());
+    assert!(shell(&data, dir.path(), "cp -a \"$DATA\" \"$DATA\".old").status.success());
     data.ok(&REVOKE);
     deliver(&data, dir.path());
     let file = dir.path().join("w1/nodeseal.progress");
@@ -216,12 +230,13 @@ fn no_flipped_bit_in_the_progress_lets_an_older_copy_deliver() {
         let mut bytes = intact.clone();
         bytes[at] ^= 4;
         write(&file, &bytes);
-        let output = shell(&data, dir.path(), &format!("DATA=$DATA.old; {DELIVER}"));
+        let output = shell(&data, dir.path(), &format!("DATA=\"$DATA\".old; {DELIVER}"));
         assert!(!output.status.success() && !task.join("one").exists(), "{at}: {output:?}");
     }
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_secret_whose_name_is_the_id_of_another_is_revoked_by_that_name() {
     let (data, dir) = (with_task(&["one"]), memory());
     let name = data.ok(&["secret", "ls", "-q"]).trim().to_owned();
@@ -234,6 +249,7 @@ fn a_secret_whose_name_is_the_id_of_another_is_revoked_by_that_name() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_rotation_reaches_a_task_whose_service_has_dropped_the_secret() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     data.ok(&REVOKE[..5]);
@@ -242,6 +258,7 @@ fn a_rotation_reaches_a_task_whose_service_has_dropped_the_secret() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn a_refresh_alone_keeps_the_target_of_a_rollback() {
     let (data, dir) = (with_task(&["one"]), memory());
     data.ok_with(&["secret", "create", "two", "-"], PAYLOAD);

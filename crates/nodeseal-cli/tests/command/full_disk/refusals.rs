@@ -69,6 +69,7 @@ fn a_slow_backup_does_not_replace_a_later_one() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for delivery")]
 fn marks_that_cannot_be_listed_do_not_block_a_withdrawal() {
     let made = Made::new();
     let base = made.path("base");

@@ -12,12 +12,14 @@ use crate::support::{code, text};
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases/ad94381/swarm");
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_swarm_commands_keep_their_flags_exit_codes_and_json_keys() {
     transcript::replay(&Unpacked::new("964e6d2f", "swarm.tar.xz"), &format!("{DATA}/swarm.txt"));
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "it sets up the test")]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn an_attestation_verifies_and_an_export_imports() {
     let (capture, here) =
         (Capture::unpack("4-dek-rotated"), Unpacked(tempfile::tempdir().unwrap()));

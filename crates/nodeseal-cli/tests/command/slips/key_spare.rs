@@ -42,7 +42,7 @@ fn every_refusal_of_a_key_file_names_the_intact_spare() {
     place.ok("init --cluster prod --data-dir namesake --unlock-key-file other");
     place.ok("init --cluster test --data-dir open");
     let releases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/releases");
-    place.shell(&format!("mkdir old; tar -C old -xJf {releases}/ad94381/keys/files.tar.xz"));
+    place.shell(&format!("mkdir old; tar -C old -xJf '{releases}'/ad94381/keys/files.tar.xz"));
     for wrong in ["namesake/keys", "open/keys", "old/locked"] {
         place.shell(&format!("cp {wrong}/node.keys data/keys"));
         for line in READERS {

@@ -108,7 +108,9 @@ fn a_receiving_command_must_read_the_key_and_succeed() {
     step("init --data-dir new --to-command", "d", "secret ls --data-dir new --unlock-key-file");
     step("recovery new --to-command", "e", "recovery card --to card --recovery-key-file");
     let secrets = "swarm secrets --state-dir swarm --unlock-key-file";
-    step(&format!("{ROTATE} --new-unlock-key-command"), "f", secrets);
+    if cfg!(target_os = "linux") {
+        step(&format!("{ROTATE} --new-unlock-key-command"), "f", secrets);
+    }
     for line in ["lock --to x", "init --data-dir x --unlock-key-file x"] {
         assert_eq!(place.code(&format!("{line} --to-command cat")), 2, "{line}");
     }
@@ -152,6 +154,9 @@ fn a_key_elsewhere_inside_the_directory_gets_a_warning() {
         ("recovery new --to data.key", "recovery new --to data/recovery.key"),
         (&format!("{dry} new.key"), &format!("{dry} swarm/new.key")),
     ] {
+        if inside.starts_with("swarm") && cfg!(not(target_os = "linux")) {
+            continue;
+        }
         assert_eq!(place.messages(inside), place.messages(outside) + 1, "{inside}");
     }
     let usual = place.messages(&format!("{rotate} new.key"));
