@@ -278,6 +278,14 @@ impl Store {
         self.inner.index().id_at(index)
     }
 
+    /// Like [`Store::id_at`], but returns `None` instead of waiting, as for a rotation's rename. It is public for
+    /// `nodeseal-raft`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn try_id_at(&self, index: u64) -> Option<LogId> {
+        self.inner.index.try_read().ok()?.id_at(index)
+    }
+
     /// Returns the store's [anchor](crate::glossary#anchor): the key file's epoch and the sequence
     /// number of the last durable change.
     ///

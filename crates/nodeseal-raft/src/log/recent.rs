@@ -48,7 +48,7 @@ impl Recent {
     /// Returns all of `range`, if it has at most `limit` bytes. The store must still hold those very
     /// entries, so neither a snapshot nor another `Log` can make the result stale.
     pub(super) fn get(&self, store: &Store, range: Range<u64>, limit: usize) -> Option<Vec<Kept>> {
-        let holds = |(id, _): &&Kept| store.id_at(id.index) == Some(*id);
+        let holds = |(id, _): &&Kept| store.try_id_at(id.index) == Some(*id);
         let found: Option<Vec<_>> =
             range.map(|index| self.entries.get(&index).filter(holds).cloned()).collect();
         found.filter(|all| all.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() <= limit)
@@ -66,4 +66,35 @@ impl Recent {
 
 fn size((_, bytes): &Kept) -> usize {
     bytes.len() + OVERHEAD
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use nodeseal::fs::SimFs;
+
+    use crate::format::{Entry, LeaderId, LogId, Payload};
+    use crate::{Log, Settings};
+
+    fn id(term: u64, index: u64) -> LogId<u64> {
+        LogId { leader: LeaderId { term, node: None }, index }
+    }
+
+    #[tokio::test]
+    async fn no_entry_stays_in_memory_that_the_log_has_dropped() {
+        // A purge with another leader's id also drops what follows it.
+        for purge in [None, Some(id(1, 2)), Some(id(2, 2))] {
+            let store = nodeseal_testkit::open(Arc::new(SimFs::new()));
+            let log = Log::with(store.clone(), Settings::new().snapshots_elsewhere()).unwrap();
+            let entry = |index| Entry::<_, (), _> { id: id(1, index), payload: Payload::Normal(7) };
+            log.append((0..6).map(entry), drop).await.unwrap();
+            assert_eq!(log.recent().entries.len(), 6);
+            match purge {
+                Some(id) => log.purge(id).await.unwrap(),
+                None => log.truncate(3).await.unwrap(),
+            }
+            assert!(log.recent().entries.keys().all(|index| store.id_at(*index).is_some()));
+        }
+    }
 }

@@ -44,10 +44,11 @@ impl<N: NodeId> Log<N> {
     /// Returns an error if the store fails, and fails like [`LogId::check_kept`] of the entry that was saved before.
     pub async fn save_committed(&self, committed: Option<LogId<N>>) -> io::Result<()> {
         if let Some((before, now)) = self.committed()?.zip(committed.as_ref())
+            && let Err(diverged) = before.check_kept(now)
             // The node's own loss may have taken that entry.
             && self.threads.store().id_at(before.index) == Some(before.sealed()?)
         {
-            before.check_kept(now)?;
+            return Err(diverged);
         }
         let sealed = committed.as_ref().map(LogId::sealed).transpose()?;
         let make = edit(move |state, change, store| {

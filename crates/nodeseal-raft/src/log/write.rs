@@ -69,7 +69,7 @@ impl<N: NodeId> Log<N> {
     pub async fn purge(&self, id: LogId<N>) -> io::Result<()> {
         let to = id.sealed()?;
         self.hide(&id);
-        self.recent().forget(id.index.saturating_add(1));
+        *self.recent() = Recent::default();
         let here = self.settings.snapshots_here;
         let make = state::edit(move |state, change, store| {
             if state.purged.as_ref().is_none_or(|before| before.index < id.index) {

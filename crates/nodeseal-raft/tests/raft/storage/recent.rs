@@ -1,7 +1,12 @@
 //! The entries that stay in memory until they are applied. The oracle is a new `Log`, which has only the disk.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::mpsc;
+use std::task::{Context, Waker};
+use std::thread;
+use std::time::Duration;
 
 use nodeseal::fs::Fault;
 use nodeseal_testkit::{Hooked, Operation};
@@ -126,4 +131,35 @@ async fn a_refused_append_and_a_failed_sync_show_nothing_that_the_store_lacks() 
         assert!(append(&it.log, entries(1, index..index + 1, 0)).await.is_err());
         it.assert_like_the_disk().await;
     }
+}
+
+#[tokio::test]
+async fn no_poll_waits_for_a_rename_of_a_rotation() {
+    let (stalled, stalls) = mpsc::channel();
+    let finished = stalled.clone();
+    let fs = Hooked::new(move |operation| {
+        if matches!(operation, Operation::Name) && thread::current().name() == Some("rotation") {
+            let (resume, resumed) = mpsc::channel();
+            stalled.send(Some(resume)).unwrap();
+            // This ends the deadlock of a poll that does wait.
+            let _ = resumed.recv_timeout(Duration::from_secs(30));
+        }
+    });
+    let (keyring, store) = nodeseal_testkit::open_in(Arc::new(fs), "/".as_ref(), 4096);
+    let log = Log::new(store.clone()).unwrap();
+    append(&log, entries(1, 0..10, 0)).await.unwrap();
+    log.save_committed(Some(id(1, 5))).await.unwrap();
+    let _ = keyring.rotate_dek(nodeseal::Reason::Requested).unwrap();
+    let rotation = thread::Builder::new().name("rotation".into()).spawn(move || {
+        let done = store.rotation().run(|_| ControlFlow::Continue(()));
+        finished.send(None).unwrap();
+        done
+    });
+    let mut context = Context::from_waker(Waker::noop());
+    while let Some(resume) = stalls.recv().unwrap() {
+        let _ = pin!(log.read_for_follower::<String, String>(0, 10)).poll(&mut context);
+        let _ = pin!(log.save_committed(Some(id(1, 6)))).poll(&mut context);
+        resume.send(()).expect("a poll has waited for the disk");
+    }
+    assert!(rotation.unwrap().join().unwrap().unwrap());
 }
