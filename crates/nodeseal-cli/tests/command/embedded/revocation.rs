@@ -111,15 +111,15 @@ fn versions_are_pruned_even_if_they_cannot_be_printed() {
 fn a_mark_that_could_not_be_renewed_is_renewed_by_the_next_run() {
     let (data, dir) = (with_task(&["one", "two"]), memory());
     let task = deliver(&data, dir.path());
-    let (marks, progress) = (data.path() + "/deliveries", dir.path().join("w1/nodeseal.progress"));
+    let progress = dir.path().join("w1/nodeseal.progress");
     let mark = fs::read(&progress).unwrap()[..16].to_vec();
     assert!(shell(&data, dir.path(), "cp -a \"$DATA\" \"$DATA\".old").status.success());
     data.ok(&REVOKE);
     deliver(&data, dir.path());
     // This is what a store leaves that cannot be written to: the new position with the old mark.
     write(&progress, &[&mark, &fs::read(&progress).unwrap()[16..]].concat());
-    let old_marks = format!("rm -r {marks}; cp -a \"$DATA\".old/deliveries {marks}");
-    assert!(shell(&data, dir.path(), &old_marks).status.success());
+    let old_marks = "rm -r \"$DATA\"/deliveries; cp -a \"$DATA\".old/deliveries \"$DATA\"";
+    assert!(shell(&data, dir.path(), old_marks).status.success());
     deliver(&data, dir.path());
 
     let overtake = "DATA=\"$DATA\".old; for n in 1 2 3 4 5 6; do \

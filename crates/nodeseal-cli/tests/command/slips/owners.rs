@@ -16,7 +16,7 @@ fn roots_refused_delivery_creates_nothing_and_names_a_way_that_works() {
         place.ok(&format!("{line} --unlock-key-file key"));
     }
     let binary = env!("CARGO_BIN_EXE_nodeseal");
-    place.shell(&format!("cp {binary} .; chown -R 1234:4321 ."));
+    place.shell(&format!("cp '{binary}' .; chown -R 1234:4321 ."));
     let before = files(&place.path("data"));
     let deliver = "deliver --data-dir data --unlock-key-file key --node w1 --dir out";
     let refused = place.run(deliver);

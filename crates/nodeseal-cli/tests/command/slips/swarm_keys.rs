@@ -14,7 +14,7 @@ fn a_repeated_change_says_whether_the_given_key_opens_the_manager() {
     let swarm = |line| format!("swarm {line} --state-dir swarm --unlock-key-file key");
     let (rotate, mut seen) = ("rotate-unlock-key --new-unlock-key-file new", [false; 2]);
     for n in 1.. {
-        place.shell(&format!("rm -rf swarm new; cp -a {} swarm", state_dir(&capture)));
+        place.shell(&format!("rm -rf swarm new; cp -a '{}' swarm", state_dir(&capture)));
         if place.faulty("fsync", &format!("signal=KILL:when={n}"), &swarm(rotate)).status.success()
         {
             break;
