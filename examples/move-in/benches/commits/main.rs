@@ -79,13 +79,15 @@ fn main() -> Result {
         let found = measure(Run::Writes(load), &ENGINES)?;
         let better = if found[2][0] >= found[3][0] { 2 } else { 3 };
         let ratios = [better, 1].map(|peer| format!("{:.2}×", found[0][0] / found[peer][0]));
-        let pairs = [(1, 1), (4, 0), (2, 2), (3, 0)]
+        let pairs = [(1, 1), (4, 0), (2, 2)]
             .map(|(n, digits)| format!("{:.digits$} / {:.digits$}", found[0][n], found[better][n]));
         println!(
-            "| {load} | {:.0} | {} | {} |",
+            "| {load} | {:.0} | {} | {} | {:.0} |",
             found[0][0],
             ratios.join(" | "),
-            pairs.join(" | ")
+            pairs.join(" | "),
+            // Most of raft-log's memory is a cache, whose size is a setting.
+            found[0][3]
         );
     }
     if "restart".contains(&filter) {

@@ -9,6 +9,7 @@ use std::{fmt, fs};
 use futures_util::future::try_join_all;
 use nodeseal::UnlockKey;
 use nodeseal::cluster::KeyIntent;
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -110,11 +111,11 @@ async fn writes(leader: &Node, load: Load) -> Result<Vec<f64>> {
     };
     syncs::model(load.is_modeled);
     during(leader, load.clients, &command, millis(100)).await?;
-    let (begun, before, ticks) = (Instant::now(), syncs::count(), processor_ticks()?);
+    let (begun, before, used) = (Instant::now(), syncs::count(), processor_time()?);
     let times = during(leader, load.clients, &command, millis(500)).await?;
     let (seconds, synced, count) =
         (begun.elapsed().as_secs_f64(), syncs::count() - before, times.len() as f64);
-    let processor = (processor_ticks()? - ticks) * 1e4 / count;
+    let processor = (processor_time()? - used) * 1e6 / count;
     if synced == 0 {
         return Err("no sync was counted".into());
     }
@@ -125,10 +126,9 @@ async fn writes(leader: &Node, load: Load) -> Result<Vec<f64>> {
     Ok(vec![count / seconds, p99, synced as f64 / count / load.nodes as f64, peak, processor])
 }
 
-/// Returns the process's time in user and kernel mode, in hundredths of a second.
-fn processor_ticks() -> Result<f64> {
-    let stat = fs::read_to_string("/proc/self/stat")?;
-    stat.split(' ').skip(13).take(2).map(|ticks| Ok(ticks.parse::<f64>()?)).sum()
+/// Returns the process's time in user and kernel mode, in seconds.
+fn processor_time() -> Result<f64> {
+    Ok(Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?.as_secs_f64())
 }
 
 async fn restart(cluster: &Cluster, leader: Node, dir: &Path) -> Result<Vec<f64>> {
