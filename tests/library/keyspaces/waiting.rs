@@ -112,7 +112,7 @@ fn a_run_waits_for_a_guard_from_before_the_sweep() {
         sweep.shown("mine");
         Ok(())
     });
-    assert!(run_with(rotation, || _ = cell.durable()).unwrap());
+    assert!(run_with(rotation, || cell.durable()).unwrap());
 }
 
 #[test]
