@@ -17,7 +17,7 @@ use step::traced;
 const KERNELS: [&str; 6] =
     ["avx512", "avx512-integers", "avx512f", "avx2", "avx2-integers", "portable"];
 /// Lengths for the kernels' short, medium and long paths.
-const LENGTHS: [usize; 10] = [0, 20, 33, 96, 200, 450, 1000, 1100, 2500, 17_000];
+const LENGTHS: [usize; 11] = [0, 20, 33, 96, 200, 300, 450, 1000, 1100, 2500, 17_000];
 const ROUNDS: usize = 3;
 
 /// Fills a secret with zeros in the first round, with ones in the second, and at random in the third.
@@ -76,6 +76,7 @@ impl Report {
                 "XChaCha20-Poly1305" => &[100, 1100],
                 "batch of 16" => &[640, 6400],
                 "batch of 5" | "batch of 3" => &[300, 1500],
+                "batch of mixed lengths" => &[2500],
                 _ => &[],
             };
             lengths.iter().for_each(|len| self.work(kernel, work, *len));
@@ -88,7 +89,7 @@ impl Report {
                 assert!(hazmat::secretbox_open(&key, &[1; 24], &tag, &mut text).is_err())
             });
         });
-        assert!(self.has_failed || self.calls == LENGTHS.len() + 9, "an operation was renamed");
+        assert!(self.has_failed || self.calls == LENGTHS.len() + 10, "an operation was renamed");
         self.print(&format!("{kernel}: boxes, batches and XChaCha20-Poly1305"));
     }
 

@@ -27,6 +27,7 @@ pub(crate) const BOXES: &[Work] = &[
     Work { name: "batch of 16", run: |key, text| batch(key, text, 16) },
     Work { name: "batch of 5", run: |key, text| batch(key, text, 5) },
     Work { name: "batch of 3", run: |key, text| batch(key, text, 3) },
+    Work { name: "batch of mixed lengths", run: mixed_batch },
 ];
 
 /// The other operations on secrets, which use no curve.
@@ -87,18 +88,26 @@ fn open(key: &SecretKey, text: &mut [u8], alter: fn(&mut [u8; 16])) {
     assert_eq!(hazmat::secretbox_open(key, &NONCE, &tag, text).is_ok(), !altered);
 }
 
-/// The text as so many messages. Every third is damaged before it is opened.
+/// The text as so many messages.
 fn batch(key: &SecretKey, text: &mut [u8], count: usize) {
     let len = text.len() / count;
-    if len < 16 {
-        return;
+    if len >= 16 {
+        seal_and_open(key, text.chunks_exact_mut(len));
     }
-    let mut messages: Vec<_> =
-        (0..).map(u64::to_le_bytes).zip(text.chunks_exact_mut(len)).collect();
+}
+
+fn mixed_batch(key: &SecretKey, mut text: &mut [u8]) {
+    let lengths = [16, 300, 49, 17, 130, 600, 80].into_iter().cycle();
+    seal_and_open(key, lengths.map_while(|len| text.split_off_mut(..len)));
+}
+
+/// Every third message is damaged before it is opened.
+fn seal_and_open<'a>(key: &SecretKey, messages: impl Iterator<Item = &'a mut [u8]>) {
+    let mut messages: Vec<_> = (0..).map(u64::to_le_bytes).zip(messages).collect();
     hazmat::secretbox_batch(key, &[7; 16], &mut messages, hazmat::BatchOperation::Seal);
     for (n, (_, sealed)) in messages.iter_mut().enumerate() {
         crate::memcheck::defined(sealed);
-        sealed[n % len] ^= u8::from(n % 3 == 0);
+        sealed[n % sealed.len()] ^= u8::from(n % 3 == 0);
     }
     let opened =
         hazmat::secretbox_batch(key, &[7; 16], &mut messages, hazmat::BatchOperation::Open);
