@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use nodeseal::UnlockKey;
-use nodeseal::cluster::{KeyIntent, KeyRefusal, Unopened};
+use nodeseal::cluster::{Duty, KeyIntent, KeyRefusal, Unopened};
 use nodeseal::key::{LockRecord, RecoveryCard};
 
 use super::files::Files;
@@ -119,9 +119,11 @@ fn change_to(session: &mut Session, to: Target<'_>, intent: &KeyIntent) -> Resul
     let before = session.lock_version();
     let done = change(session, intent);
     let after = session.lock_version();
+    // A failed audit file makes even a success print errors.
+    let has_errors = done.is_err() || session.duties().contains(&Duty::RepairAudit);
     if done.is_err() && before == after && !session.is_unsure {
         tell!("the unlock key was not changed, and the new one opens nothing");
-    } else if done.is_err() && before != after && !session.key_file_lags() {
+    } else if has_errors && before != after && !session.key_file_lags() {
         tell!("the store is locked with the new unlock key: pass that one from now on");
     } else if done.is_err() {
         let file = if let Target::File(file) = to { file } else { Path::new("FILE") }.display();

@@ -120,6 +120,11 @@ impl Plan {
         let ends = found.iter().any(|it| matches!(it, LeakFinding::Period { until: Some(_), .. }));
         let mut nodes = deliveries::due(view, &leak, &found)?;
         found.into_iter().for_each(|found| plan.add(found, &mut nodes));
+        if !plan.unseen.is_empty() {
+            tell!(
+                "if audit history is missing, the plan cannot name secrets or versions that were removed in that time"
+            );
+        }
         plan.commands.extend(nodes.iter().map(deliver));
         let methods = view.methods()?;
         if plan.steps.contains(&Step::ReplaceUnlockKey) && !methods.is_empty() {

@@ -69,9 +69,11 @@ impl View {
         let cluster = Replica::read(&store).map_err(|error| files.lost(error))?;
         let (audit_key, audit_anchor) = Replica::audit_key(&store)?;
         let audit = FileSink::peek(&files.audit, &audit_key, audit_anchor.as_ref());
+        let mut duties = cluster.duties(&keyring);
         let audit = match audit.map_err(|error| lost(error, Failure::Audit)) {
             Err(failure @ Failure::Audit(_)) if last => {
                 tell!("{failure}");
+                duties.insert(0, Duty::RepairAudit);
                 None
             }
             found => found?,
@@ -88,7 +90,7 @@ impl View {
         let identity = keyring.identity().clone();
         let awaits_new_key = cluster.key_file_lags(&keys) && exists(&files.key_change)?;
         let view = Self {
-            duties: undeclared::with_duty(&files.dir, &cluster, cluster.duties(&keyring)),
+            duties: undeclared::with_duty(&files.dir, &cluster, duties),
             cluster,
             keys,
             lock_record,

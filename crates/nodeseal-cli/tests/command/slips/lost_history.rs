@@ -110,3 +110,15 @@ fn a_rollback_is_not_taken_for_the_creation_of_a_version() {
         assert_eq!(plan["unseen"].as_array().unwrap().len(), unseen);
     }
 }
+
+#[test]
+fn a_missing_audit_file_is_the_first_duty_until_it_is_restarted() {
+    let place = Place::locked();
+    let status = || serde_json::from_str::<Value>(&ok(&place, "status --json")).unwrap();
+    fs::remove_file(place.path("data/audit.log")).unwrap();
+    let repair = serde_json::to_value(nodeseal::cluster::Duty::RepairAudit).unwrap();
+    assert_eq!(status()["duties"][0], repair);
+    assert!(status()["due"][0].as_str().unwrap().contains("`audit restart`"));
+    ok(&place, "audit restart");
+    assert!(!status()["duties"].as_array().unwrap().contains(&repair));
+}
