@@ -25,7 +25,8 @@ use crate::{Data, NodeId, Settings, Snapshots, io_error, read, snapshot, state};
 ///
 /// Calls never block the caller's thread on the disk. The I/O threads finish their pending work and
 /// exit when the last handle is dropped, including those from [`Log::snapshots`]. Only then is the
-/// store's lock released.
+/// store's lock released, which may be after `drop` has returned. So to reopen it in the same process, retry on
+/// [`Misuse::KeyspaceOpen`](nodeseal::Misuse::KeyspaceOpen) and [`Error::Busy`](nodeseal::Error::Busy).
 ///
 /// Up to 1 MiB of the latest entries stay in memory, unsealed. They are wiped once [`Log::read`] has passed them, as an
 /// engine does to apply them, or when they are truncated or purged.
