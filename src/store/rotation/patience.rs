@@ -48,7 +48,11 @@ impl Patience {
         if core::mem::replace(&mut self.before, now) != now {
             self.waited = Duration::ZERO;
         }
-        let waited = core::mem::take(&mut self.waited);
+        let mut waited = core::mem::take(&mut self.waited);
+        if self.awaited == Awaited::LastGuards && others.is_copying {
+            // Otherwise the limit would be over just when that rotation releases its guards.
+            waited = waited.min(IDLE);
+        }
         let is_over = |limit| waited >= limit && !others.is_working;
         let is_idle = !others.lagging.is_empty() && is_over(IDLE);
         let not_shown = || Err(Misuse::NotShown(others.left.clone()).into());
@@ -61,7 +65,7 @@ impl Patience {
             {
                 return not_shown();
             }
-            Awaited::LastGuards if is_over(Sweep::PATIENCE) && !others.is_copying => {
+            Awaited::LastGuards if is_over(Sweep::PATIENCE) => {
                 return Err(Misuse::InFlight.into());
             }
             Awaited::References { .. } => COUNT_PAUSE,
