@@ -192,6 +192,7 @@ fn snapshots_and_keys_have_their_statuses() {
 
 /// A manager gets the cluster's unlock key together with a certificate, whatever its log has by then.
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn one_of_several_managers_may_have_an_unlock_key_from_ahead_of_its_log() {
     let capture = renewed(Capture::unpack("three-managers-m1"));
     let (path, key) = (key_file(&capture), capture.key());

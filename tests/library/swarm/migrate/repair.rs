@@ -83,6 +83,7 @@ fn one_repair_mends_what_is_corrupted_and_not_lost() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn a_log_that_was_truncated_is_not_well() {
     // After the last of these there is a first entry, but no cluster.
     for len in [0, 16, 120, 392] {

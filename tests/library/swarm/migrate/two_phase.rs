@@ -23,6 +23,7 @@ fn certificate_errors(dir: &Path, capture: &Capture) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
 fn the_certificate_of_the_key_is_used_where_a_crash_left_it() {
     let other = Capture::unpack("3-unlocked");
     let foreign = fs::read(other.dir().join(OWN)).unwrap();
