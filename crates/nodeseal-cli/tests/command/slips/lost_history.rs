@@ -122,3 +122,26 @@ fn a_missing_audit_file_is_the_first_duty_until_it_is_restarted() {
     ok(&place, "audit restart");
     assert!(!status()["duties"].as_array().unwrap().contains(&repair));
 }
+
+#[test]
+fn only_an_incomplete_plan_warns_of_what_it_cannot_name() {
+    let place = Place::locked();
+    let plan = || {
+        let line = format!("plan leak --what unlock-key --at {}", Time::now());
+        let plan = place.run(&format!("{line} --unlock-key-file key"));
+        (code(&plan), text(&plan.stderr).lines().count())
+    };
+    assert_eq!(plan(), (0, 0));
+    restore(&place);
+    assert_eq!(plan(), (4, 1));
+}
+
+#[test]
+fn the_errors_of_a_missing_audit_file_do_not_hide_that_a_leaked_key_was_replaced() {
+    let place = Place::locked();
+    fs::remove_file(place.path("data/audit.log")).unwrap();
+    let done = place.run("unlock-key rotate --leaked --to new --unlock-key-file key");
+    assert!(code(&done) == 0 && text(&done.stderr).contains("new unlock key"), "{done:?}");
+    assert_eq!(place.code("audit restart --unlock-key-file key"), 3);
+    place.ok("audit restart --unlock-key-file new");
+}
