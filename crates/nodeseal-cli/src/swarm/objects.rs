@@ -50,8 +50,19 @@ pub(super) fn objects(
 
 pub(super) fn config(name: &str, state: &State) -> Result<ExitCode> {
     let (key, work) = (super::open::unlock_key(state)?, Work::new(state));
-    let (payload, findings) = work.open(state, key.as_ref())?.config(name)?;
+    let directory = work.open(state, key.as_ref())?;
+    let (payload, findings) = directory.config(name)?;
+    // Only a lost removal leaves two with one name, so an intact log is read once.
+    let has_namesakes = findings.iter().any(|finding| finding.loss.is_some())
+        && directory
+            .table(SwarmObjectKind::Config)
+            .is_ok_and(|table| table.objects.iter().filter(|one| one.name == name).count() > 1);
     work.end();
+    if has_namesakes {
+        tell!(
+            "several configs have this name, so this is the newest: `swarm objects config` lists them"
+        );
+    }
     // The config may be in the lost data.
     if payload.is_none() && findings::losses(&findings) != ExitCode::SUCCESS {
         tell!(

@@ -20,6 +20,7 @@ mod daemon;
 mod fips;
 mod interrupted;
 mod kill;
+mod namesakes;
 mod rescue;
 mod search;
 mod states;
