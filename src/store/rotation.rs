@@ -13,8 +13,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::Store;
-#[cfg(doc)]
-use crate::error::Misuse;
 use crate::error::{Error, Result};
 use crate::fs;
 use crate::keyring::Sweep;
@@ -116,6 +114,8 @@ pub enum RotationStep {
 /// assert!(done && keyring.status().deks.len() == 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// [`Misuse::NotShown`]: crate::Misuse::NotShown
 pub struct Rotation {
     store: Store,
     budget: u64,
@@ -223,6 +223,9 @@ impl Rotation {
     /// - [`Misuse::InFlight`] if a guard is still held ten seconds after the scan, unless another store's rotation is
     ///   amid a file.
     /// - [`Misuse::NotShown`] if another store keeps the DEK, and is closed, read-only, poisoned, or idle and not shown.
+    ///
+    /// [`Misuse::InFlight`]: crate::Misuse::InFlight
+    /// [`Misuse::NotShown`]: crate::Misuse::NotShown
     pub fn run(
         &mut self,
         mut progress: impl FnMut(RotationStep) -> ControlFlow<()>,
@@ -278,6 +281,9 @@ impl Rotation {
     /// - [`Misuse::Orphans`] if that callback showed data under a DEK that the keyring does not hold.
     /// - [`Error::Corrupted`] if corruption keeps the sweep from completing.
     /// - Any error of [`Store::read`], [`Store::snapshot`] or [`Store::apply`].
+    ///
+    /// [`Misuse::NotShown`]: crate::Misuse::NotShown
+    /// [`Misuse::Orphans`]: crate::Misuse::Orphans
     pub fn step(&mut self) -> Result<RotationStep> {
         let _working = Arc::clone(&self.store.inner.rotated.working);
         let work = core::mem::replace(&mut self.work, Work::Nothing);

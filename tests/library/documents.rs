@@ -93,11 +93,10 @@ fn predicates(source: &str) -> Vec<&str> {
 
 /// The names in a predicate that are set from outside, but for those of the compiler and of cargo.
 fn plain_names(predicate: &str) -> Vec<&str> {
-    const KNOWN: [&str; 15] = [
+    const KNOWN: [&str; 14] = [
         "all",
         "any",
         "debug_assertions",
-        "doc",
         "docsrs",
         "doctest",
         "feature",
