@@ -4,6 +4,8 @@ mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use repair::version;
+
 use crate::error::{Error, Result};
 use crate::secret::SecretBytes;
 use crate::swarm::log::{EntryRecord, RaftMember};

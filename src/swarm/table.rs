@@ -14,7 +14,7 @@ use crate::fs::Fs;
 use crate::key::UnlockKey;
 use crate::secret::SecretBytes;
 use crate::swarm::finding::{DataLoss, Finding, FindingKind, Findings, at};
-use crate::swarm::image::Image;
+use crate::swarm::image::{Image, version};
 use crate::swarm::layout::Layout;
 use crate::swarm::objects::{SwarmObjectKind, Timestamp, id, last_bytes, map_entry};
 use crate::swarm::state::{check_cluster, gather, read_key_file};
@@ -78,9 +78,7 @@ pub(crate) fn config(
     key: Option<&UnlockKey>,
     wanted: &str,
 ) -> Result<(Option<SecretBytes>, Vec<Finding>)> {
-    let (mut image, findings) = image(fs, dir, key)?;
-    // If two configs share a name, the removal of the older one was lost.
-    image.drop_namesakes();
+    let (image, findings) = image(fs, dir, key)?;
     let payload = config_payload(image.objects(SwarmObjectKind::Config), wanted)?;
     Ok((payload, findings.finish()))
 }
@@ -90,16 +88,22 @@ fn config_payload<'a>(
     configs: impl Iterator<Item = (&'a String, &'a SecretBytes)>,
     wanted: &str,
 ) -> Result<Option<SecretBytes>> {
-    let mut unread = None;
+    let (mut found, mut unread) = (Vec::new(), None);
     for (id, object) in configs {
-        let named = name(SwarmObjectKind::Config, object.expose());
-        if id == wanted || named.as_ref().is_ok_and(|name| name == wanted) {
-            let payload = last_bytes(last_bytes(object.expose(), 3)?, 2)?;
-            return Ok(Some(SecretBytes::from(payload)));
+        if id == wanted && found.is_empty() {
+            found.push(object);
+            break;
         }
-        unread = unread.or(named.err());
+        match name(SwarmObjectKind::Config, object.expose()) {
+            Ok(name) => found.extend((name == wanted).then_some(object)),
+            Err(error) => unread = unread.or(Some(error)),
+        }
     }
-    unread.map_or(Ok(None), Err)
+    // If two configs share a name, the removal of the older one was lost.
+    let Some(newest) = found.into_iter().max_by_key(|object| version(object).ok()) else {
+        return unread.map_or(Ok(None), Err);
+    };
+    Ok(Some(SecretBytes::from(last_bytes(last_bytes(newest.expose(), 3)?, 2)?)))
 }
 
 fn image(fs: &dyn Fs, dir: &Path, key: Option<&UnlockKey>) -> Result<(Image, Findings)> {

@@ -64,7 +64,8 @@ impl Image {
     }
 }
 
-fn version(object: &SecretBytes) -> Result<u64> {
+/// Returns the index of the log entry that last changed an object.
+pub(crate) fn version(object: &SecretBytes) -> Result<u64> {
     last_uint(last_bytes(last_bytes(object.expose(), 2)?, 1)?, 1)
 }
 
