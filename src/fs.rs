@@ -447,7 +447,7 @@ pub trait File: fmt::Debug + Send + Sync {
 pub trait Lock: fmt::Debug + Send + Sync {}
 
 pub(crate) fn not_plain() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "not a plain file (a symbolic link?)")
+    io::Error::new(io::ErrorKind::InvalidInput, "not a plain file, but a link, a pipe or a device")
 }
 
 /// Returns the directory that holds `path`.
