@@ -203,15 +203,16 @@ fn an_unlocked_key_file_on_its_own_volume_is_reported() {
 
 #[cfg(unix)]
 #[test]
+#[ignore = "needs root"]
 fn root_does_not_convert_another_users_directory() {
+    nodeseal_testkit::needs::root();
     let root = unpack("unlocked/state.tar.xz");
     let (dir, before) = (root.path().join("data"), files(root.path()));
-    // Only root can give it away. The lock files stay root's.
-    if std::os::unix::fs::chown(&dir, Some(4321), None).is_ok() {
-        assert!(matches!(upgrade(&dir, None).run(|_| ()), Err(Error::Misuse(Misuse::State(_)))));
-        upgrade(&dir, None).dry_run().run(|_| ()).unwrap();
-        assert!(files(root.path()) == before);
-    }
+    // The lock files stay root's.
+    std::os::unix::fs::chown(&dir, Some(4321), None).unwrap();
+    assert!(matches!(upgrade(&dir, None).run(|_| ()), Err(Error::Misuse(Misuse::State(_)))));
+    upgrade(&dir, None).dry_run().run(|_| ()).unwrap();
+    assert!(files(root.path()) == before);
 }
 
 #[test]

@@ -143,14 +143,6 @@ fn old_targets_are_delivered_unless_delivery_uses_their_name() {
     let task = old.ok("task run mine --node w3");
     assert_eq!(code(&deliver("w3")), 0);
     assert_eq!(fs::read(old.path(&format!("w3/{task}/db"))).unwrap(), b"one");
-    // The old files belong to root.
-    if rustix::process::geteuid().is_root() {
-        assert_eq!(code(&deliver("w1")), 0);
-        for line in fs::read_to_string(old.path("odd.said/delivered")).unwrap().lines() {
-            let (file, payload) = line.split_once(' ').unwrap();
-            assert_eq!(fs::read_to_string(old.path(&format!("w1/{file}"))).unwrap(), payload);
-        }
-    }
     assert_eq!(code(&deliver("w2")), 1);
     assert!(tree(&old.path("w2")).iter().all(|(.., bytes)| bytes != b"three"));
 
@@ -159,6 +151,22 @@ fn old_targets_are_delivered_unless_delivery_uses_their_name() {
     old.ok("service update deep --label-add still=there");
     old.ok("service rm deep");
     old.ok("secret rm nobody");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "needs root"]
+fn old_grants_of_roots_files_are_delivered_as_they_were() {
+    nodeseal_testkit::needs::root();
+    let old = Old::new("--data-dir odd");
+    old.ok("upgrade");
+    old.ok("deliver --node w1 --dir w1 --in-place --allow-disk");
+    let delivered = fs::read_to_string(old.path("odd.said/delivered")).unwrap();
+    assert!(!delivered.is_empty());
+    for line in delivered.lines() {
+        let (file, payload) = line.split_once(' ').unwrap();
+        assert_eq!(fs::read_to_string(old.path(&format!("w1/{file}"))).unwrap(), payload);
+    }
 }
 
 #[test]
