@@ -62,6 +62,8 @@ pub(crate) enum Command {
     Lock(cluster::Lock),
     /// Removes the lock from an embedded store permanently, so that it opens without a key.
     ///
+    /// The unlock key, the recovery key and all unlock methods are removed for good.
+    ///
     /// Unlike `docker swarm unlock`, this is not needed to use a locked store. Asks first if the key is typed at the
     /// prompt.
     #[command(visible_alias = "unlock")]
@@ -78,8 +80,13 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Plan(cluster::Plan),
     /// Backs up an embedded store to one file, which opens with the unlock key or the recovery key.
+    ///
+    /// An earlier backup in that file is replaced for good.
     Backup(cluster::Backup),
     /// Verifies a backup, or creates a new store from it.
+    ///
+    /// That store has no unlock methods and no earlier audit history. Later revocations and rotations are undone in it,
+    /// even those of leaked payloads.
     Restore(cluster::Restore),
     /// Converts an embedded store of an earlier release.
     ///
@@ -320,7 +327,7 @@ pub(crate) enum Swarm {
         #[command(flatten)]
         new: NewKey,
     },
-    /// Turns autolock off and replaces the DEK.
+    /// Turns autolock off, removes the unlock key for good, and replaces the DEK.
     AutolockOff {
         #[command(flatten)]
         of: Changing,
@@ -348,7 +355,7 @@ pub(crate) enum Swarm {
     },
     /// Makes this node the only manager of a cluster that has permanently lost its quorum.
     ///
-    /// Never start the other managers alongside it again.
+    /// The other managers are removed for good: never start them alongside it again.
     ForceNewCluster {
         #[command(flatten)]
         of: Changing,
@@ -385,6 +392,8 @@ pub(crate) struct Changing {
     #[command(flatten)]
     pub(crate) state: State,
     /// Shows what would be done, without changing anything.
+    ///
+    /// A change that re-seals the state replaces the log and the snapshots for good, so copy the directory first.
     #[arg(long)]
     pub(crate) dry_run: bool,
 }

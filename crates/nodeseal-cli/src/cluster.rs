@@ -45,7 +45,7 @@ use crate::fail::{Failure, Result};
 use crate::method::Allowed;
 use crate::stdio;
 use args::{Audit, Deliver, Init, Node, Refresh, Secret, Service, Task};
-use output::{all, each};
+use output::removing;
 use session::{KeyChange, Session, in_key_change, within};
 pub(crate) use upgrade::Upgrade;
 use view::View;
@@ -71,9 +71,11 @@ pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
         Secret::Inspect { secrets, data } => {
             in_view(&data, |view| secret::inspect(&view.cluster, &secrets))
         }
-        Secret::Rm { secrets, data } => {
-            in_withdrawal(&data, |session| each(&secrets, |word| secret::remove(session, word)))
-        }
+        Secret::Rm { secrets, data } => in_withdrawal(&data, |session| {
+            removing(&secrets, "secrets and all their versions", |word| {
+                secret::remove(session, word)
+            })
+        }),
         Secret::Rotate { secret, file, refresh, data } => {
             let (session, payload) = with_payload(&file, &data)?;
             let refresh = refresh.refresh;
@@ -85,9 +87,9 @@ pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
         Secret::Rollback { secret, to, refresh, data } => in_withdrawal(&data, |session| {
             version::roll_back(session, &secret, to, refresh.refresh)
         }),
-        Secret::Prune { secrets, keep, data } => in_withdrawal(&data, |session| {
-            Ok(all(&secrets, |word| version::prune(session, word, keep)))
-        }),
+        Secret::Prune { secrets, keep, data } => {
+            in_withdrawal(&data, |session| Ok(version::prune(session, &secrets, keep)))
+        }
     }
 }
 
@@ -118,9 +120,9 @@ pub(crate) fn service(command: Service) -> Result<ExitCode> {
         Service::Inspect { services, data } => {
             in_view(&data, |view| service::inspect(&view.cluster, &services))
         }
-        Service::Rm { services, data } => {
-            in_withdrawal(&data, |session| each(&services, |word| service::remove(session, word)))
-        }
+        Service::Rm { services, data } => in_withdrawal(&data, |session| {
+            removing(&services, "services and their tasks", |word| service::remove(session, word))
+        }),
     }
 }
 
@@ -138,9 +140,9 @@ pub(crate) fn node(command: Node) -> Result<ExitCode> {
         Node::Update { node, labels, data } => {
             in_withdrawal(&data, |session| node::update(session, &node, &labels))
         }
-        Node::Rm { nodes, data } => {
-            in_withdrawal(&data, |session| each(&nodes, |word| node::remove(session, word)))
-        }
+        Node::Rm { nodes, data } => in_withdrawal(&data, |session| {
+            removing(&nodes, "nodes and their labels", |word| node::remove(session, word))
+        }),
     }
 }
 
@@ -156,7 +158,7 @@ pub(crate) fn task(command: Task) -> Result<ExitCode> {
             in_withdrawal(&data, |session| task::refresh(session, &tasks, &services))
         }
         Task::Stop { tasks, data } => {
-            in_withdrawal(&data, |session| each(&tasks, |id| task::stop(session, id)))
+            in_withdrawal(&data, |session| removing(&tasks, "tasks", |id| task::stop(session, id)))
         }
     }
 }

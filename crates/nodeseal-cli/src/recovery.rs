@@ -56,14 +56,19 @@ pub(crate) enum Recovery {
         #[command(flatten)]
         to: Destination,
     },
-    /// Lets a recovery key open an embedded store and its later backups, in addition to the unlock key.
+    /// Lets a recovery key open an embedded store and its later backups, in place of any other recovery key.
+    ///
+    /// The unlock key keeps working. A store has only one recovery key, so the previous one is removed for good: it and
+    /// its shares then open only earlier backups, and it cannot be enrolled again.
     Enroll {
         /// The file with the key's card.
         card: PathBuf,
         #[command(flatten)]
         data: Data,
     },
-    /// Removes the recovery key from an embedded store.
+    /// Removes the recovery key from an embedded store for good.
+    ///
+    /// It and its shares then open only earlier backups, and it cannot be enrolled again.
     Drop {
         #[command(flatten)]
         data: Data,

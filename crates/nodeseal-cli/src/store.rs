@@ -47,7 +47,7 @@ pub(crate) enum Store {
         /// Prints the risks without changing anything.
         #[arg(long)]
         dry_run: bool,
-        /// Accepts the risks, so that the store opens again.
+        /// Accepts the risks for good, so that the store opens again.
         #[arg(long)]
         accept: bool,
     },

@@ -185,6 +185,8 @@ pub(crate) enum Audit {
         data: Data,
     },
     /// Moves a corrupted audit file aside and starts a new one. Also accepts a log that was rolled back.
+    ///
+    /// The earlier history is given up for good, even if it is intact: `plan leak` assumes the worst for that time.
     Restart {
         #[command(flatten)]
         data: Data,

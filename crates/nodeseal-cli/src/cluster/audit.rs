@@ -30,7 +30,7 @@ pub(super) fn verify(view: &View) -> Result<ExitCode> {
 pub(super) fn restart(data: &Data) -> Result<ExitCode> {
     let (session, aside) = Session::restart_audit(data)?;
     session.close();
-    tell!("started a new audit file");
+    tell!("started a new audit file: from now on, `plan leak` assumes the worst for earlier times");
     if let Some(aside) = aside {
         tell!("moved the previous audit file to {}", aside.display());
     }

@@ -46,6 +46,7 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         ((view.cluster, view.lock_record, view.identity, view.keys), true)
     };
     let is_damaged = |previous| is_damaged(previous, key.as_ref());
+    let earlier = Backup::open(&command.file).map(|backup| backup.info().clone());
     let info = Backup::replace_from(
         Some(&Files::of(&command.data.data_dir).keys),
         &command.file,
@@ -55,6 +56,9 @@ pub(super) fn write(command: &args::Backup) -> Result<ExitCode> {
         &keys,
         &is_damaged,
     )?;
+    if let Some(earlier) = earlier.ok().filter(|earlier| earlier.kept == info.kept) {
+        tell!("replaced the backup of {} for good", earlier.time);
+    }
     if !lock_record.is_locked() {
         tell!(
             "the backup is NOT locked, so anyone who can read it has every secret: `lock` the \

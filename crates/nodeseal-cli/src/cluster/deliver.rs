@@ -104,7 +104,10 @@ fn begin_incarnation(session: &mut Session, reconciler: &Reconciler) -> Result<(
             break;
         }
     }
-    tell!("began a new incarnation: run `deliver` for every other directory, without this option");
+    tell!(
+        "began a new incarnation, in place of every other copy of the store: run `deliver` for every \
+         other directory, without this option"
+    );
     Ok(())
 }
 

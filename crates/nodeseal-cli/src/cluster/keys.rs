@@ -19,6 +19,11 @@ use crate::new_key::{Home, Target};
 use crate::stdio;
 pub(super) use status::status;
 
+const REPLACED: &str = "the old unlock key no longer opens the store: use the new one from now on, and keep the old \
+     one for earlier backups";
+const DISCARDED: &str =
+    "discarded the pending unlock key for good: it opens only the backups of its time";
+
 /// Locks a store that is not locked.
 pub(super) fn lock(session: &mut Session, to: Target<'_>) -> Result<ExitCode> {
     let (intent, _) = with_new_key(session, to, KeyIntent::lock, false)?;
@@ -76,8 +81,14 @@ pub(super) fn rotate(session: &mut Session, to: Target<'_>, leaked: bool) -> Res
             );
             intent = KeyIntent::slot_leak(&key, |slot| methods::name_of(slot).is_some());
         }
+        let had_pending = has(session, LockRecord::has_pending);
         // The library records these removals.
-        return methods::removing(session, &[], |session| change_to(session, to, &intent));
+        let code = methods::removing(session, &[], |session| change_to(session, to, &intent))?;
+        tell!("{REPLACED}");
+        if had_pending {
+            tell!("{DISCARDED}");
+        }
+        return Ok(code);
     }
     // A method cannot withdraw a pending key, and may be all that the operator has left.
     let replaces = session.is_opened_by_method() && has(session, LockRecord::has_pending);
@@ -102,7 +113,7 @@ pub(super) fn confirm(session: &mut Session, new: &UnlockKey) -> Result<ExitCode
     })?;
     let code = change(session, &intent)?;
     if was_pending {
-        tell!("use the new unlock key from now on; earlier backups still need the old one");
+        tell!("{REPLACED}");
         for name in methods::names(session) {
             tell!("the unlock method {name} still opens the store");
         }
@@ -141,18 +152,20 @@ pub(super) fn withdraw(session: &mut Session) -> Result<ExitCode> {
     if !has(session, LockRecord::has_pending) {
         return Err(KeyRefusal::NonePending.into());
     }
-    change(session, &intent)
+    change(session, &intent).inspect(|_| tell!("{DISCARDED}"))
 }
 
-/// Lets a recovery key open the store and its backups, in addition to the unlock key.
+/// Lets a recovery key open the store and its backups, in place of any other recovery key.
 pub(super) fn enroll(session: &mut Session, card: &RecoveryCard) -> Result<ExitCode> {
     let intent = KeyIntent::enroll_recovery(card, session.credential()?);
-    let had_recovery = has(session, LockRecord::has_recovery);
+    let (had_recovery, before) = (has(session, LockRecord::has_recovery), session.lock_version());
     let enrolled = change(session, &intent);
     if had_recovery && !has(session, LockRecord::has_recovery) {
         tell!(
             "the old recovery key was removed and the new one is NOT enrolled: repeat `recovery enroll`"
         );
+    } else if had_recovery && enrolled.is_ok() && session.lock_version() != before {
+        tell_revoked("replaced the previous");
     }
     enrolled
 }
@@ -166,7 +179,14 @@ pub(super) fn drop_recovery(session: &mut Session) -> Result<ExitCode> {
                 .to_owned(),
         ));
     }
-    change(session, &intent)
+    change(session, &intent).inspect(|_| tell_revoked("removed the"))
+}
+
+fn tell_revoked(how: &str) {
+    tell!(
+        "{how} recovery key for good: it and its shares no longer open the store or later backups, \
+         and it cannot be enrolled again"
+    );
 }
 
 pub(super) fn rotate_payload_key(session: &mut Session, leaked: bool) -> Result<ExitCode> {

@@ -27,6 +27,24 @@ pub(super) fn each(words: &[String], mut act: impl FnMut(&str) -> Result<()>) ->
     }))
 }
 
+/// Like [`each`], and says once what is gone with the objects that `remove` removed.
+pub(super) fn removing(
+    words: &[String],
+    what: &str,
+    mut remove: impl FnMut(&str) -> Result<()>,
+) -> Result<ExitCode> {
+    let mut count = 0_usize;
+    let code = each(words, |word| remove(word).map(|()| count += 1));
+    tell_removed(what, count);
+    code
+}
+
+pub(super) fn tell_removed(what: &str, count: usize) {
+    if count > 0 {
+        tell!("{what} removed for good: {count}");
+    }
+}
+
 /// Prints the objects that exist, then fails if any does not.
 pub(super) fn inspected<T: Serialize>(
     words: &[String],

@@ -12,7 +12,7 @@ use nodeseal::time::Time;
 use super::args::List;
 use super::list::{self, Field, column};
 use super::session::Session;
-use super::{lookup, secret, table, task, words};
+use super::{lookup, output, secret, table, task, words};
 use crate::fail::{Failure, Result};
 use crate::stdio;
 
@@ -122,7 +122,14 @@ pub(super) fn list(cluster: &Cluster, word: &str, list: &List) -> Result<ExitCod
 }
 
 /// Removes unused versions, except the newest `keep`. Prints `NAME VERSION` for each.
-pub(super) fn prune(session: &mut Session, word: &str, keep: usize) -> Result<()> {
+pub(super) fn prune(session: &mut Session, words: &[String], keep: usize) -> ExitCode {
+    let mut count = 0;
+    let code = output::all(words, |word| prune_one(session, word, keep, &mut count));
+    output::tell_removed("versions", count);
+    code
+}
+
+fn prune_one(session: &mut Session, word: &str, keep: usize, count: &mut usize) -> Result<()> {
     let SecretInfo { id, name, current, versions, .. } = lookup::secret(&session.cluster, word)?;
     let users = users(&session.cluster, &id);
     let numbers = versions.iter().map(|version| version.number);
@@ -133,6 +140,7 @@ pub(super) fn prune(session: &mut Session, word: &str, keep: usize) -> Result<()
     let (removed, kept) = unused.split_at(unused.len().saturating_sub(keep));
     for number in removed {
         session.propose(Request::remove_version(id.clone(), *number))?;
+        *count += 1;
         printed = printed.and_then(|()| stdio::write_out(format!("{name} {number}\n").as_bytes()));
     }
     if !removed.is_empty() && !kept.is_empty() {

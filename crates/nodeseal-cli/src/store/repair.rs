@@ -63,6 +63,9 @@ pub(super) fn run(args: &StoreArgs, accept: bool) -> Result<ExitCode> {
     }
     drop(Store::open(&args.dir, &keyring, accepting(args, &needed))?);
     args.open(&keyring, args.options())?;
+    tell!(
+        "accepted these risks for good: the store is no longer refused for what it may have lost"
+    );
     say!("done: the store opens")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -103,6 +103,7 @@ pub(crate) fn run(of: &Changing, what: What, to: Option<&NewKey>) -> Result<Exit
         let _ = std::io::stderr().write_all(text.as_bytes());
     }
     warn(&report);
+    tell_losses(what, &report);
     if matches!(what, What::FinishRotation) {
         tell_keys(of, old.as_ref(), None);
     }
@@ -137,6 +138,30 @@ fn warn(report: &ChangeReport) {
         |one: &&Finding| one.severity != Severity::Note && one.kind != FindingKind::RetiredKey;
     for finding in report.findings.iter().filter(told) {
         tell!("found before the change: {finding}");
+    }
+}
+
+/// Says what the change has taken away for good.
+fn tell_losses(what: What, report: &ChangeReport) {
+    if !report.replaced.is_empty() {
+        tell!(
+            "replaced the log and the snapshots for good: only the latest state is left, and an \
+             earlier manifest no longer fits"
+        );
+    }
+    match what {
+        What::RotateUnlockKey(_) => tell!(
+            "the old unlock key no longer opens the manager: keep it for earlier copies of the directory"
+        ),
+        What::AutolockOff => {
+            tell!(
+                "removed the unlock key for good: anyone who can read the files has every secret"
+            );
+        }
+        _ => {}
+    }
+    if !report.members_removed.is_empty() {
+        tell!("removed the other managers for good: never start them alongside this one");
     }
 }
 

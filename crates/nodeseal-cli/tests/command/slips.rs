@@ -8,6 +8,7 @@ mod interrupted;
 mod key_spare;
 #[cfg(target_os = "linux")]
 mod leak_plan;
+mod losses;
 mod lost_history;
 mod methods;
 mod model;

@@ -18,13 +18,15 @@ pub(crate) enum UnlockKey {
         #[command(flatten)]
         to: Destination,
         /// Declares the old key leaked. It is revoked without waiting for `confirm`, and data written under the old
-        /// keys is no longer trusted as authentic. All unlock methods are removed.
+        /// keys is no longer trusted as authentic. A pending key and all unlock methods are removed.
         #[arg(long)]
         leaked: bool,
         #[command(flatten)]
         data: Data,
     },
     /// Confirms that you have the new unlock key and makes it the only one. Also finishes an interrupted change.
+    ///
+    /// The old key is revoked for good, and then opens only earlier backups.
     Confirm {
         /// The file that holds the new key.
         #[arg(long, value_name = "FILE|-")]
@@ -32,7 +34,7 @@ pub(crate) enum UnlockKey {
         #[command(flatten)]
         data: Data,
     },
-    /// Discards a new unlock key that has not been confirmed.
+    /// Discards a new unlock key that has not been confirmed, for good.
     Withdraw {
         #[command(flatten)]
         data: Data,

@@ -35,7 +35,9 @@ pub(crate) enum UnlockMethod {
         #[command(flatten)]
         data: Data,
     },
-    /// Removes a method, and re-seals the store under a new DEK. A key or another method must open the store.
+    /// Removes a method and its settings for good, and re-seals the store under a new DEK.
+    ///
+    /// A key or another method must open the store.
     ///
     /// If the method's secret has leaked, run `unlock-key rotate --leaked` instead, which removes all methods.
     Rm {

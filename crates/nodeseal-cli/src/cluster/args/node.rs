@@ -43,7 +43,9 @@ pub(crate) enum Node {
         #[command(flatten)]
         data: Data,
     },
-    /// Removes nodes that have no tasks. The next `deliver` for such a node withdraws its remaining secrets.
+    /// Removes nodes that have no tasks, with their labels, for good.
+    ///
+    /// The next `deliver` for such a node withdraws its remaining secrets.
     Rm {
         /// The names of the nodes.
         #[arg(required = true)]

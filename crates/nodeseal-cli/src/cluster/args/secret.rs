@@ -59,7 +59,7 @@ pub(crate) enum Secret {
         #[command(flatten)]
         data: Data,
     },
-    /// Removes secrets that nothing refers to.
+    /// Removes secrets that nothing refers to, with all their versions, for good.
     Rm {
         /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]
@@ -105,6 +105,8 @@ pub(crate) enum Secret {
         data: Data,
     },
     /// Removes and prints the secret versions that are neither current nor used by a service or task.
+    ///
+    /// They are gone for good: no rollback returns to them.
     Prune {
         /// The secrets' names, IDs or ID prefixes.
         #[arg(required = true)]

@@ -22,6 +22,8 @@ pub(crate) enum Service {
     /// Changes a service's labels and the secrets that its new tasks get.
     ///
     /// Running tasks keep their secrets, unless a policy no longer allows them for the service's labels.
+    ///
+    /// Each update replaces what --rollback returns to. One without options only discards that.
     Update {
         /// The service's name, ID or ID prefix.
         service: String,
@@ -59,7 +61,7 @@ pub(crate) enum Service {
         #[command(flatten)]
         data: Data,
     },
-    /// Removes services and their tasks.
+    /// Removes services and their tasks for good.
     Rm {
         /// The services' names, IDs or ID prefixes.
         #[arg(required = true)]

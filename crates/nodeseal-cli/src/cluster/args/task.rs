@@ -42,7 +42,7 @@ pub(crate) enum Task {
         #[command(flatten)]
         data: Data,
     },
-    /// Stops tasks. The next `deliver` withdraws their secrets.
+    /// Stops tasks, and removes them for good. The next `deliver` withdraws their secrets.
     Stop {
         /// The IDs of the tasks.
         #[arg(required = true)]

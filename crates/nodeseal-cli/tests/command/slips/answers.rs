@@ -25,8 +25,8 @@ fn a_choice_among_versions_is_reported() {
         (3, "secret rollback db --to 2", "2\n", 0),
         (3, "secret rollback db --to 3", "3\n", 1),
         (2, "secret prune db --keep 1", "", 0),
-        (3, "secret prune db --keep 1", "db 1\n", 1),
-        (3, "secret prune db", "db 1\ndb 2\n", 0),
+        (3, "secret prune db --keep 1", "db 1\n", 2),
+        (3, "secret prune db", "db 1\ndb 2\n", 1),
     ] {
         let output = with_versions(versions).run(line);
         assert_eq!((code(&output), &*output.stdout), (0, printed.as_bytes()), "{line}");

@@ -30,7 +30,9 @@ fn a_change_needs_four_characters_of_an_id() {
     assert_eq!(place.json(&format!("secret inspect {s}"))[0]["ID"], secret);
 
     place.ok(&format!("secret create {s} one"));
-    assert_eq!(place.messages(&format!("secret rm {s}")), 0, "a short name is a name");
+    place.ok("secret create long_name one");
+    let [short, long] = [s, "long_name"].map(|name| place.messages(&format!("secret rm {name}")));
+    assert_eq!(short, long, "a short name is a name");
     for (kind, id, name) in [("service", &service, "frontend"), ("secret", &secret, "db_password")]
     {
         let output = place.run(&format!("{kind} rm {}", &id[..4]));
