@@ -20,6 +20,8 @@ pub(crate) struct History {
     pub(crate) deleted: u64,
     /// The latest time from which the clock went back, and the earliest to which it did.
     pub(crate) went_back: Option<(Time, Time)>,
+    /// The number of events from before the clock last went back.
+    pub(crate) misdated: usize,
 }
 
 /// The nanoseconds by which concurrent commands may be out of order.
@@ -51,15 +53,19 @@ impl FileSink {
         }
         let begun = lines.first().and_then(|(_, time, ..)| *time);
         // Only commands are recorded in order: a failed unlock, for one, is added later.
-        let times =
-            lines.iter().filter_map(|(_, time, is_command, _)| time.filter(|_| *is_command));
-        let first_command = times.clone().next();
-        let pairs = times.clone().zip(times.skip(1).chain([Time::now()]));
-        let went_back = pairs
-            .filter(|(one, next)| one.nanos().saturating_sub(next.nanos()) > SKEW)
-            .reduce(|all, one| (all.0.max(one.0), all.1.min(one.1)));
+        let commands = lines.iter().enumerate().filter(|(_, (_, _, is_command, _))| *is_command);
+        let times = commands.filter_map(|(at, (_, time, ..))| Some((at, (*time)?)));
+        let first_command = times.clone().next().map(|(_, time)| time);
+        let pairs = times.clone().zip(times.skip(1).chain([(lines.len(), Time::now())]));
+        let steps = pairs
+            .map(|((_, one), (at, next))| ((one, next), at))
+            .filter(|((one, next), _)| one.nanos().saturating_sub(next.nanos()) > SKEW)
+            .reduce(|(all, _), (one, at)| ((all.0.max(one.0), all.1.min(one.1)), at));
+        let (went_back, steady) = steps.unzip();
+        let early = lines.iter().take(steady.unwrap_or(0));
+        let misdated = early.filter(|(.., event)| event.is_some()).count();
         let events = lines.into_iter().filter_map(|(.., event)| Some(*event?)).collect();
-        Ok(History { begun, first_command, events, deleted: verified.deleted, went_back })
+        Ok(History { begun, first_command, events, deleted: verified.deleted, went_back, misdated })
     }
 
     /// Returns the version of the current file's last [`Action::LockBehind`], unless an [`Action::LockFollowed`] came

@@ -132,7 +132,7 @@ pub(super) fn assess(
     if at > Time::now() {
         return Err(Misuse::State("the time of the leak is in the future").into());
     }
-    if at < begun && !ledger.has_lost_lines() && ledger.misdated_until(at).is_none() {
+    if at < begun && !ledger.has_lost_lines() && !ledger.is_misdated(at) {
         return Err(Misuse::State("the leak predates the audit file's first record").into());
     }
     let mut found = plan::of(&ledger, leak, at)?;

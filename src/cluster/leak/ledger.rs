@@ -1,6 +1,6 @@
 //! A node's history, reconstructed from its audit files, its key file and the state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::locks::{Locks, Period};
@@ -93,12 +93,17 @@ impl<'a> Ledger<'a> {
             unrecorded: Vec::new(),
             assigned: Vec::new(),
         };
-        for event in history.events {
+        let steady = history.events.iter().skip(history.misdated).map(|event| event.time).collect();
+        for (count, event) in (1..).zip(history.events) {
             ledger.locks.add(&event);
             ledger.methods.add(&event);
             ledger.add(event);
+            if count == history.misdated {
+                ledger.locks.note_misdated();
+            }
         }
         ledger.add_objects();
+        ledger.backdate(&steady);
         ledger.add_keys(begun);
         ledger
     }
@@ -156,7 +161,15 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Likewise for the keys, with what the key files have followed.
+    /// Dates the versions from before the clock went back earlier than all that followed, at the `steady` times.
+    fn backdate(&mut self, steady: &BTreeSet<Time>) {
+        let Some((_, to)) = self.went_back else { return };
+        for lived in self.versions.values_mut().filter(|lived| !steady.contains(&lived.from)) {
+            lived.from = lived.from.min(Time::from_nanos(to.nanos().saturating_sub(1)));
+        }
+    }
+
+    /// Adds the keys that only the state has, with what the key files have followed.
     fn add_keys(&mut self, begun: Time) {
         let has_recovery = self.has_recovery();
         let (locks, set_at) = (&mut self.locks, self.state.keys.lock_at);
@@ -197,17 +210,34 @@ impl<'a> Ledger<'a> {
         if self.deleted > 0 {
             until = self.first_command.and(until.max(self.first_command));
         }
-        // Nothing shows where a gap ends, or what came first if the clock went back.
-        let until = until.filter(|_| !self.locks.has_gap && self.went_back.is_none());
+        // Nothing shows where a gap ends.
+        let until = until.filter(|_| !self.locks.has_gap);
+        let until = until.map(|until| self.went_back.map_or(until, |(_, to)| until.max(to)));
         (self.has_lost_lines() || self.locks.has_gap)
             .then_some(Period { from: Time::default(), until })
     }
 
-    /// Returns the time from which the clock went back, if that may have misdated changes during a leak at `at`.
-    pub(super) fn misdated_until(&self, at: Time) -> Option<Time> {
-        let (from, to) = self.went_back?;
-        let ended_before = self.locks.renewed_after(at, false).is_some_and(|ended| ended < to);
-        (at <= from && !ended_before).then_some(from)
+    /// Returns `true` if the clock went back, and that may have misdated changes during a leak at `at`.
+    pub(super) fn is_misdated(&self, at: Time) -> bool {
+        self.went_back.is_some_and(|(from, to)| {
+            at <= from && self.locks.renewed_after(at, false, 0).is_none_or(|ended| ended >= to)
+        })
+    }
+
+    /// Returns the first time by which all keys of a leak at `at` had surely been replaced.
+    pub(super) fn renewed_after(&self, at: Time, or_locked: bool) -> Option<Time> {
+        let doubtful = if self.is_misdated(at) { self.locks.misdated } else { 0 };
+        self.locks.renewed_after(at, or_locked, doubtful)
+    }
+
+    /// Returns a time by which any recovery key of the time `at` was gone.
+    pub(super) fn recovery_ended(&self, at: Time) -> Option<Time> {
+        match self.locks.recovery_changes.iter().find(|changed| **changed > at) {
+            Some(changed) => self.locks.followed(*changed),
+            None if self.has_recovery() => None,
+            // It went with a lock record that has no line.
+            None => Some(if self.locks.has_gap { self.state.keys.lock_at } else { at }),
+        }
     }
 
     /// Returns the versions of secrets that existed in `period`.

@@ -59,6 +59,10 @@ pub(super) struct Locks {
     /// The unlock keys, oldest first. Two periods overlap while a new key awaits confirmation.
     pub(super) unlock_keys: Vec<Period>,
     pub(super) recovery_keys: Vec<Period>,
+    /// The times at which a recovery key was enrolled or removed, since the clock last went back.
+    pub(super) recovery_changes: Vec<Time>,
+    /// The number of renewals from before the clock last went back.
+    pub(super) misdated: usize,
     /// The periods after a first lock in which a key file may not have followed it yet.
     pub(super) locking: Vec<Period>,
     /// The key file has followed a lock record that has no line.
@@ -142,6 +146,7 @@ impl Locks {
             }
             "off" => {
                 self.unlocked.push(at);
+                self.recovery_changes.push(at);
                 self.declared = None;
                 end(&mut self.unlock_keys, at);
                 end(&mut self.recovery_keys, at);
@@ -150,6 +155,7 @@ impl Locks {
             "recovery key" => {
                 end(&mut self.recovery_keys, at);
                 self.recovery_keys.push(begun);
+                self.recovery_changes.push(at);
             }
             _ => {}
         }
@@ -163,6 +169,12 @@ impl Locks {
             (true, true) => "pending",
         };
         self.change(version, kind, at, Some(""));
+    }
+
+    /// Notes that the clock went back after the events so far, whose times may be too late.
+    pub(super) fn note_misdated(&mut self) {
+        self.misdated = self.renewals.len() + usize::from(self.declared.is_some());
+        self.recovery_changes.clear();
     }
 
     fn end_leak(&mut self, done: Time) {
@@ -195,7 +207,7 @@ impl Locks {
     }
 
     /// Returns the time by which the key file had followed a change that was logged at `logged`, if it has.
-    fn followed(&self, logged: Time) -> Option<Time> {
+    pub(super) fn followed(&self, logged: Time) -> Option<Time> {
         self.lags().try_fold(logged, |at, lag| if lag.has(at) { lag.until } else { Some(at) })
     }
 
@@ -206,15 +218,16 @@ impl Locks {
     }
 
     /// Returns the first time by which all keys that existed at `at` had been replaced. A first lock counts only if
-    /// `or_locked`.
-    pub(super) fn renewed_after(&self, at: Time, or_locked: bool) -> Option<Time> {
+    /// `or_locked`, and the first `skip` renewals do not.
+    pub(super) fn renewed_after(&self, at: Time, or_locked: bool, skip: usize) -> Option<Time> {
         // A key file that catches up with a lock and its removal at once may keep its keys.
         let is_skipped = |time| {
             let mut lags = self.lags().filter(|lag| lag.has(time));
             lags.any(|lag| self.unlocked.iter().any(|off| lag.has(*off)))
         };
         // One that was under way at `at` may have brought the very keys that leaked.
-        let later = self.renewals.iter().filter(|it| it.begun > at && (or_locked || it.is_leak));
+        let later =
+            self.renewals.iter().skip(skip).filter(|it| it.begun > at && (or_locked || it.is_leak));
         later.filter(|it| !is_skipped(it.done)).find_map(|it| self.followed(it.done))
     }
 }

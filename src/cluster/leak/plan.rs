@@ -66,9 +66,7 @@ fn removal(ledger: &Ledger<'_>, node: &NodeId) -> Vec<Found> {
 /// Plans for a manager's keys or data. The steps begin with `first`.
 fn of_manager(ledger: &Ledger<'_>, leak: &Leak, at: Time, first: Vec<Found>) -> Result<Vec<Found>> {
     // A node may have been compromised at any time since `at`, so an ordinary lock does not end that.
-    let renewed = ledger
-        .locks
-        .renewed_after(ledger.misdated_until(at).unwrap_or(at), !matches!(leak, Leak::Node(_)));
+    let renewed = ledger.renewed_after(at, !matches!(leak, Leak::Node(_)));
     let Some((opens, period)) = extent(ledger, leak, at, renewed)? else {
         return Ok(of_locked_copy(ledger, at));
     };
@@ -104,10 +102,12 @@ fn extent(
     let keys = if is_recovery { &locks.recovery_keys } else { &locks.unlock_keys };
     let leaked = in_use(&locks.on_disk(keys), at);
     let is_partial = ledger.deleted > 0 || ledger.restored.is_some() || ledger.has_peers;
-    let always = Period { from: Time::default(), until: renewed.filter(|_| !is_recovery) };
+    // A recovery key outlives a renewal.
+    let ended = if is_recovery { ledger.recovery_ended(at) } else { renewed };
+    let always = Period { from: Time::default(), until: renewed.zip(ended).map(|(a, b)| a.max(b)) };
     let is_lost = ledger.restarted.is_some()
         || ledger.upgraded.max(ledger.restored).is_some_and(|since| at < since)
-        || ledger.misdated_until(at).is_some();
+        || ledger.is_misdated(at);
     if is_lost || locks.has_gap || is_partial && leaked.is_none() {
         // The history of the keys is lost, so assume the worst.
         return Ok(Some((format!("at worst, everything {}", until(&always)), always)));

@@ -64,7 +64,7 @@ fn following_an_unrecorded_change_is_a_gap() {
 #[test]
 fn an_earlier_releases_first_lock_declares_no_leak() {
     let locks = locks(&[(LockChanged, 1, "locked"), (LockChanged, 2, "locked")]);
-    assert_eq!(locks.renewed_after(Time::default(), false), Some(Time::from_seconds(2)));
+    assert_eq!(locks.renewed_after(Time::default(), false, 0), Some(Time::from_seconds(2)));
 }
 
 #[test]
