@@ -48,7 +48,7 @@ pub enum Leak {
 
 /// One result of [`Replica::assess_leak`](super::Replica::assess_leak): part of the leak's extent, a step that contains
 /// it, or a gap in the evidence. Take the steps in the order in which they are listed. Afterward, deliver the
-/// changes to the nodes, and make a new backup.
+/// changes to the nodes, remove the exposed versions so that no rollback returns to them, and make a new backup.
 ///
 /// # Examples
 ///

@@ -147,7 +147,8 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
         })?;
         tell!("restored to {}: pass it as --data-dir", dir.display());
         tell!(
-            "repeat the revocations since the backup before `deliver`, or those secrets come back"
+            "repeat the revocations and rotations since the backup before `deliver`, or those secrets \
+             come back, even payloads that have leaked"
         );
         if state.lock_record().is_some_and(|record| record.is_locked()) {
             tell!("it has the backup's keys: if one has leaked since, declare the leak again");

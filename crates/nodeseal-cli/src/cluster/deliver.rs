@@ -105,8 +105,9 @@ fn begin_incarnation(session: &mut Session, reconciler: &Reconciler) -> Result<(
         }
     }
     tell!(
-        "began a new incarnation, in place of every other copy of the store: run `deliver` for every \
-         other directory, without this option"
+        "began a new incarnation, in place of every other copy of the store and of the rotations \
+         that only those have, even after a leak: run `deliver` for every other directory, without \
+         this option"
     );
     Ok(())
 }

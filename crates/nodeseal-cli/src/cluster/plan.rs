@@ -22,6 +22,7 @@ use crate::shown::Shown;
 use crate::stdio;
 
 mod deliveries;
+mod versions;
 
 const CONFIRM: &str = "nodeseal unlock-key confirm --new-key-file FILE";
 
@@ -119,13 +120,14 @@ impl Plan {
         let mut plan = Self::default();
         let ends = found.iter().any(|it| matches!(it, LeakFinding::Period { until: Some(_), .. }));
         let mut nodes = deliveries::due(view, &leak, &found)?;
+        let removal = versions::removal(&view.cluster, &found);
         found.into_iter().for_each(|found| plan.add(found, &mut nodes));
         if !plan.unseen.is_empty() {
             tell!(
                 "if audit history is missing, the plan cannot name secrets or versions that were removed in that time"
             );
         }
-        plan.commands.extend(nodes.iter().map(deliver));
+        plan.commands.extend(nodes.iter().map(deliver).chain(removal));
         let methods = view.methods()?;
         if plan.steps.contains(&Step::ReplaceUnlockKey) && !methods.is_empty() {
             tell!(

@@ -11,7 +11,7 @@ use super::list::{self, Field, column, hidden};
 use super::output::{inspected, print_line};
 use super::session::Session;
 use super::words::{self, Filters};
-use super::{lookup, selector, table, task};
+use super::{lookup, selector, table, task, version};
 use crate::fail::Result;
 
 pub(super) fn create(
@@ -23,7 +23,8 @@ pub(super) fn create(
     let references = words::references(&session.cluster, secrets)?;
     let service = ServiceId::random()?;
     let labels = words::labels(labels);
-    session.propose(Request::create_service(service.clone(), name, labels, references))?;
+    session.propose(Request::create_service(service.clone(), name, labels, references.clone()))?;
+    version::warn_of_pins(&session.cluster, &references);
     print_line(service.as_str())
 }
 
@@ -48,6 +49,7 @@ pub(super) fn update(
     if nothing_asked || (&references, &labels) != (&service.references, &service.labels) {
         let (id, version) = (service.id.clone(), service.index);
         session.propose(Request::update_service(id, version, labels, references))?;
+        version::warn_of_pins(&session.cluster, &add);
     }
     if nothing_asked && service.previous.is_some() {
         tell!("no change was given, so this has only discarded what --rollback would return to");
@@ -78,6 +80,7 @@ pub(super) fn roll_back(session: &mut Session, word: &str, refresh: bool) -> Res
     let service = lookup::service(&session.cluster, word)?;
     let (id, version) = (service.id.clone(), service.index);
     session.propose(Request::rollback_service(id, version))?;
+    version::warn_of_pins(&session.cluster, service.previous.as_deref().unwrap_or_default());
     task::after_change(session, &[service], refresh, word)
 }
 

@@ -66,17 +66,31 @@ pub(super) fn roll_back(
             secret.name
         );
     }
-    let version = secret.versions.iter().find(|it| it.number == number);
-    if version.is_some_and(|it| may_predate_leak(&session.cluster, it.created)) {
-        tell!("warning: version {number} may be from before a declared leak: see `plan leak`");
-    }
+    warn_of_leak(&session.cluster, &secret, number);
     follow(session, &secret.id, refresh, number)
 }
 
-/// The state does not have the time of a leak, but each one replaces the payload key.
-fn may_predate_leak(cluster: &Cluster, created: Time) -> bool {
-    cluster.lock_record().is_some_and(|record| record.leaked() != 0)
-        && cluster.payload_keys().iter().any(|key| created < key.made)
+/// Warns of the references that go back to a version that may have leaked.
+pub(super) fn warn_of_pins(cluster: &Cluster, references: &[Reference]) {
+    for one in references {
+        if let (Follow::Pinned(number), Some(secret)) = (one.follow, cluster.secret(&one.secret))
+            && number != secret.current
+        {
+            warn_of_leak(cluster, &secret, number);
+        }
+    }
+}
+
+/// The state has neither the time of a leak nor the reason for a new payload key, but each leak of keys replaces that.
+fn warn_of_leak(cluster: &Cluster, secret: &SecretInfo, number: u64) {
+    let Some(version) = secret.versions.iter().find(|it| it.number == number) else { return };
+    if cluster.payload_keys().iter().any(|key| key.exposed || version.created < key.made) {
+        tell!(
+            "warning: version {number} of {} is from before a change of keys: if that followed a \
+             leak, tasks get a leaked payload; see `plan leak`",
+            secret.name
+        );
+    }
 }
 
 /// Brings the tasks of the services that follow a secret up to date, if that is asked for.

@@ -1,5 +1,7 @@
 //! An operator who runs the steps of `plan leak` has closed the leak.
 
+mod end;
+
 use nodeseal::time::Time;
 
 use super::*;

@@ -22,7 +22,7 @@ fn run_once(place: &Place, service: &str, node: &str) {
     ok(place, &format!("task stop {}", ok(place, &format!("task run {service} --node {node}"))));
 }
 
-fn delete_the_oldest_file(place: &Place) {
+pub(super) fn delete_the_oldest_file(place: &Place) {
     // Each grant of each task takes a line.
     let secrets = String::from_iter((0..40).map(|n| {
         ok(place, &format!("secret create s{n} payload"));
@@ -35,14 +35,14 @@ fn delete_the_oldest_file(place: &Place) {
     fs::remove_file(place.path("data/audit.log.1")).unwrap();
 }
 
-fn restart_the_file(place: &Place) {
+pub(super) fn restart_the_file(place: &Place) {
     // Otherwise the new file would get the commands again from the log.
     ok(place, "payload-key rotate");
     place.write("data/audit.log", b"");
     ok(place, "audit restart");
 }
 
-fn restore(place: &Place) {
+pub(super) fn restore(place: &Place) {
     ok(place, "backup saved");
     place.shell("rm -r data");
     ok(place, "restore saved --data-dir data");
