@@ -295,8 +295,8 @@ impl Directory {
     ///
     /// - It contains a snapshot of the whole state and a log that continues from it. Objects are kept byte for byte.
     /// - The snapshot is sealed under a new DEK, and the key file is locked with the same unlock key.
-    /// - Certificates and other files are copied. A missing or expired certificate is reissued if the store has the
-    ///   CA's key.
+    /// - Certificates and other files are copied. A certificate that is missing, expired or another node's is reissued
+    ///   if the store has the CA's key. [`Directory::diagnose`] on the result finds those that still do not fit.
     /// - The raft index is beyond every index seen, so no version is assigned twice.
     /// - A key file left behind by a crash is used if the regular one is unusable, has no DEK, or opens less data.
     ///

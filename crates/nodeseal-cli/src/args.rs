@@ -248,7 +248,7 @@ pub(crate) enum Swarm {
     },
     /// Copies everything that is still readable to a new directory that dockerd can start from.
     ///
-    /// Reports what is lost, and exits with code 4 if anything is.
+    /// Reports what is lost. Exits with code 4 if anything is, or if the new directory does not pass `doctor`.
     Salvage {
         #[command(flatten)]
         state: State,

@@ -100,8 +100,13 @@ impl Files {
             let (ca, root) = (ca?, root.as_ref()?);
             certificate::issue(ca, root, &keys.tls_key, &member.node_id, now).ok()
         };
+        // Files of another manager may have been copied over this one's.
+        let is_foreign = held.as_ref().is_some_and(|held| {
+            !member.node_id.is_empty()
+                && !certificate::contains(&held.der, member.node_id.as_bytes())
+        });
         let (text, signed) = match (held, signed) {
-            (Some(held), _) if held.is_fit(ca, now) && !held.is_workers() => {
+            (Some(held), _) if held.is_fit(ca, now) && !held.is_workers() && !is_foreign => {
                 (Some(held.text), false)
             }
             (held, signed) => match signed() {
@@ -109,11 +114,17 @@ impl Files {
                 None => (held.map(|held| held.text), false),
             },
         };
-        if text.is_none() {
+        if text.is_none() || is_foreign && !signed {
             lacks("there is no certificate for the node's key");
         }
         if root.is_none() {
             lacks("the CA's certificate is missing");
+        }
+        if is_foreign {
+            let node = &member.node_id;
+            notes.push(format!(
+                "the certificate is another node's: the new directory belongs to node {node}, like the log"
+            ));
         }
         if signed {
             notes.push("the node's certificate is reissued".to_owned());

@@ -6,9 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use nodeseal::UnlockKey;
 use nodeseal::keyring::KeyFileInspection;
-use nodeseal::swarm::Migrated;
 use nodeseal::swarm::objects::SwarmObjectKind;
+use nodeseal::swarm::{Directory, Migrated, Severity};
 use nodeseal::upgrade::import_swarm_export;
 
 use super::destination::Destination;
@@ -78,6 +79,7 @@ pub(crate) fn salvage(
         say!("note: {note}")?;
     }
     let whole = report.losses().next().is_none() && report.startable;
+    let mut is_healthy = true;
     if dry_run {
         objects("would save", &report.objects)?;
     } else {
@@ -89,15 +91,27 @@ pub(crate) fn salvage(
         objects("saved", &report.objects)?;
         say!("written to {}", to.display())?;
         owner(&state.state_dir, to);
+        is_healthy = passes_doctor(to, key.as_ref())?;
     }
     if whole {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(CORRUPTED) });
     }
     tell!(
         "the state is NOT complete: review the losses above; if you have other managers or \
          older copies, pass them to --with"
     );
     Ok(ExitCode::from(CORRUPTED))
+}
+
+/// Checks the result of a salvage, and reports what is wrong with it.
+fn passes_doctor(dir: &Path, key: Option<&UnlockKey>) -> Result<bool> {
+    let found = Directory::open(dir, key)?.diagnose()?;
+    if !found.is_healthy() {
+        let errors = found.inspection.findings.iter().filter(|it| it.severity == Severity::Error);
+        findings::lines(errors).iter().for_each(|line| tell!("in the new directory: {line}"));
+        tell!("the new directory does NOT pass `swarm doctor`: mend it before you start dockerd");
+    }
+    Ok(found.is_healthy())
 }
 
 pub(crate) fn redact(state: &State, to: &Path, dry_run: bool) -> Result<ExitCode> {

@@ -22,6 +22,8 @@ mod receiver;
 mod recovery_use;
 mod remove_lock;
 mod salvage;
+#[cfg(target_os = "linux")]
+mod salvage_check;
 mod selector;
 mod swarm_keys;
 mod unfinished;
