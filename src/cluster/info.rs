@@ -212,14 +212,22 @@ impl Filter {
         Self { internal: true, ..Self::default() }
     }
 
-    fn shows(&self, secret: &Secret) -> bool {
-        let Self { ids, names, name_prefixes, labels, internal } = self;
-        let any = ids.is_empty() && names.is_empty() && name_prefixes.is_empty();
-        let fits = any
-            || ids.iter().any(|id| secret.id.as_str().starts_with(id.as_str()))
-            || names.iter().any(|name| name.eq_ignore_ascii_case(&secret.name))
-            || name_prefixes.iter().any(|prefix| secret.name.starts_with(prefix.as_str()));
-        fits && has(&secret.labels, labels) && (*internal || !secret.internal)
+    /// Returns the test for a secret. Its cost does not grow with the number of ids and names.
+    fn test(&self) -> impl Fn(&Secret) -> bool {
+        let [ids, prefixes] = [&self.ids, &self.name_prefixes]
+            .map(|all| all.iter().map(String::as_str).collect::<BTreeSet<_>>());
+        let names: BTreeSet<_> = self.names.iter().filter_map(|name| Folded::new(name)).collect();
+        let any = ids.is_empty() && self.names.is_empty() && prefixes.is_empty();
+        let begins = |text: &str, all: &BTreeSet<&str>| {
+            (0..=text.len()).any(|len| text.get(..len).is_some_and(|it| all.contains(it)))
+        };
+        move |secret| {
+            let fits = any
+                || begins(secret.id.as_str(), &ids)
+                || Folded::new(&secret.name).is_some_and(|name| names.contains(&name))
+                || begins(&secret.name, &prefixes);
+            fits && has(&secret.labels, &self.labels) && (self.internal || !secret.internal)
+        }
     }
 }
 
@@ -241,9 +249,8 @@ impl Cluster {
     pub fn secrets(&self, filter: &Filter) -> Vec<SecretInfo> {
         // In the order of the folded names, which are unique.
         let all = self.secret_names.values().filter_map(|id| self.secrets.get(id));
-        all.filter(|secret| filter.shows(secret))
-            .map(|secret| SecretInfo::from(&**secret))
-            .collect()
+        let shows = filter.test();
+        all.filter(|secret| shows(secret)).map(|secret| SecretInfo::from(&**secret)).collect()
     }
 
     /// Returns the secret with this id.
@@ -377,7 +384,7 @@ fn find<K: Key + Clone, V: Clone, T>(
         return Found::One(info(found));
     }
     let begins = |(id, _): &(&K, &V)| !word.is_empty() && text(id).starts_with(word);
-    let mut hits = all.iter().filter(begins);
+    let mut hits = all.iter_from(|id| text(id) < word).take_while(begins);
     match (hits.next(), hits.count()) {
         (None, _) => Found::None,
         (Some((_, only)), 0) => Found::One(info(only)),

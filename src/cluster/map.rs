@@ -120,6 +120,23 @@ impl<K: Key + Clone, V: Clone> Map<K, V> {
         iter
     }
 
+    /// Like [`Map::iter`], without the leading entries whose key `is_before`.
+    pub(crate) fn iter_from(&self, is_before: impl Fn(&K) -> bool) -> Iter<'_, K, V> {
+        let mut iter = Iter { branches: Vec::new(), leaf: [].iter() };
+        let mut next = self.root.as_deref();
+        while let Some(Node::Branch(children)) = next {
+            let all = children.iter().as_slice();
+            let at = all[1..].partition_point(|(bound, _)| is_before(bound));
+            iter.branches.push(all[at + 1..].iter());
+            next = Some(children.at(at));
+        }
+        if let Some(Node::Leaf(entries)) = next {
+            let all = entries.iter().as_slice();
+            iter.leaf = all[all.partition_point(|(key, _)| is_before(key))..].iter();
+        }
+        iter
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }

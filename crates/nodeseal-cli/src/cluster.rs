@@ -71,11 +71,9 @@ pub(crate) fn secret(command: Secret) -> Result<ExitCode> {
         Secret::Inspect { secrets, data } => {
             in_view(&data, |view| secret::inspect(&view.cluster, &secrets))
         }
-        Secret::Rm { secrets, data } => in_withdrawal(&data, |session| {
-            removing(&secrets, "secrets and all their versions", |word| {
-                secret::remove(session, word)
-            })
-        }),
+        Secret::Rm { secrets, data } => {
+            in_withdrawal(&data, |session| secret::remove(session, &secrets))
+        }
         Secret::Rotate { secret, file, refresh, data } => {
             let (session, payload) = with_payload(&file, &data)?;
             let refresh = refresh.refresh;

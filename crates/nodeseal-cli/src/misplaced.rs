@@ -1,6 +1,8 @@
 //! Secrets in arguments and variables, where they do not belong. No message repeats one.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::env;
+use std::sync::LazyLock;
 
 use clap::ArgMatches;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -44,14 +46,28 @@ pub(crate) fn is_in_variable(matches: &ArgMatches) -> bool {
         || matches.subcommand().is_some_and(|(_, inner)| is_in_variable(inner))
 }
 
-/// Removes the arguments and variables that may be keys from a message.
-pub(crate) fn hide(mut message: String) -> String {
+/// The arguments and variables that may be keys, by their length. Each argument may cause a message, so none must
+/// scan them all.
+static SUSPECTS: LazyLock<BTreeMap<usize, BTreeSet<String>>> = LazyLock::new(|| {
+    let mut suspects = BTreeMap::<_, BTreeSet<_>>::new();
     for word in env::args_os().skip(1).chain(VARIABLES.iter().filter_map(env::var_os)) {
         let word = word.to_string_lossy();
         let value =
             word.split_once('=').filter(|_| word.starts_with("--")).map_or(&*word, |it| it.1);
         if may_be_secret(value) {
-            message = message.replace(value, "(not shown: it may be a key)");
+            suspects.entry(value.len()).or_default().insert(value.to_owned());
+        }
+    }
+    suspects
+});
+
+/// Removes the arguments and variables that may be keys from a message.
+pub(crate) fn hide(mut message: String) -> String {
+    // The longest first, because one may contain another.
+    for (len, words) in SUSPECTS.iter().rev() {
+        let found = (0..message.len()).filter_map(|at| words.get(message.get(at..at + len)?));
+        for word in found.collect::<BTreeSet<_>>() {
+            message = message.replace(word, "(not shown: it may be a key)");
         }
     }
     message

@@ -15,6 +15,9 @@ impl Key for u16 {
 
 fn same(map: &Map<u16, u32>, model: &BTreeMap<u16, u32>) {
     assert!(map.iter().eq(model.iter()) && map.len() == model.len());
+    for from in (0..3100).step_by(97) {
+        assert!(map.iter_from(|key| *key < from).eq(model.range(from..)));
+    }
 }
 
 proptest! {

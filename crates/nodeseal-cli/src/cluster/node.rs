@@ -33,9 +33,7 @@ pub(super) fn list(cluster: &Cluster, list: &List, texts: &[String]) -> Result<E
     let mut nodes = cluster.nodes();
     nodes.retain(|node| {
         // A node's name is its id.
-        let begins = |word: &str| node.id.as_str().starts_with(word);
-        filters.fits("id", begins)
-            && filters.fits("name", begins)
+        ["id", "name"].iter().all(|name| filters.begins(name, node.id.as_str()))
             && filters.fit_labels(&node.labels)
     });
     if nodes.is_empty() {

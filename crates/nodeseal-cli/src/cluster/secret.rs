@@ -1,18 +1,18 @@
 //! The `secret` commands, except those for versions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use nodeseal::cluster::{
-    Cluster, MAX_PAYLOAD, NewSecret, PayloadKey, Request, Required, SecretChange,
+    Cluster, MAX_PAYLOAD, NewSecret, PayloadKey, Request, Required, SecretChange, ServiceInfo,
 };
-use nodeseal::grant::Reference;
 use nodeseal::id::SecretId;
 use nodeseal::secret::SecretBytes;
 use nodeseal::time::Time;
 
 use super::args::{LabelChange, List, Policy};
 use super::list::{self, Field, column, hidden};
-use super::output::{inspected, print_line};
+use super::output::{inspected, print_line, removing};
 use super::session::Session;
 use super::{lookup, selector, table, task, words};
 use crate::fail::{Failure, Result};
@@ -147,34 +147,40 @@ pub(super) fn inspect(cluster: &Cluster, wanted: &[String]) -> Result<ExitCode> 
     inspected(wanted, |word| words::secret(cluster, word))
 }
 
-pub(super) fn remove(session: &mut Session, word: &str) -> Result<()> {
-    let secret = lookup::secret(&session.cluster, word)?.id;
-    match session.propose(Request::remove_secret(secret.clone())) {
-        Err(Failure::Refused(why)) => {
-            Err(Failure::Refused(why + &way_out(&session.cluster, &secret)))
+pub(super) fn remove(session: &mut Session, words: &[String]) -> Result<ExitCode> {
+    let mut ways = None;
+    removing(words, "secrets and all their versions", |word| {
+        let secret = lookup::secret(&session.cluster, word)?.id;
+        match session.propose(Request::remove_secret(secret.clone())) {
+            Err(Failure::Refused(why)) => Err(Failure::Refused(
+                match ways.get_or_insert_with(|| ways_out(&session.cluster)).get(&secret) {
+                    Some(ways) => format!("{why}: first run {}", ways.join(", then ")),
+                    None => {
+                        why + "; first remove it from each service with `service update --secret-rm`"
+                    }
+                },
+            )),
+            done => done.map(drop),
         }
-        done => done.map(drop),
-    }
+    })
 }
 
-/// Returns the commands that release a secret, as a suffix for the refusal to remove it.
-fn way_out(cluster: &Cluster, secret: &SecretId) -> String {
-    let mut ways = Vec::new();
-    for service in cluster.services() {
-        let asks = |references: &[Reference]| references.iter().any(|one| one.secret == *secret);
-        if asks(&service.references) {
-            continue;
-        }
-        let tasks = cluster.tasks_of(&service.id);
-        if tasks.iter().any(|task| task.grants.iter().any(|grant| grant.secret == *secret)) {
-            ways.push(format!("`task refresh --service {}`", service.name));
-        }
-        if service.previous.is_some_and(|previous| asks(&previous)) {
-            ways.push(format!("`service update {}`, which discards its rollback", service.name));
+/// Returns the commands that release each secret from the services that no longer ask for it.
+fn ways_out(cluster: &Cluster) -> BTreeMap<SecretId, Vec<String>> {
+    let mut ways = BTreeMap::<_, Vec<_>>::new();
+    for ServiceInfo { id, name, references, previous, .. } in cluster.services() {
+        let asked: BTreeSet<_> = references.into_iter().map(|one| one.secret).collect();
+        let grants = cluster.tasks_of(&id).into_iter().flat_map(|task| task.grants);
+        let held: BTreeSet<_> = grants.map(|grant| grant.secret).collect();
+        let before = previous.into_iter().flatten().map(|one| one.secret).collect();
+        for (secrets, way) in [
+            (held, format!("`task refresh --service {name}`")),
+            (before, format!("`service update {name}`, which discards its rollback")),
+        ] {
+            for secret in secrets.difference(&asked) {
+                ways.entry(secret.clone()).or_default().push(way.clone());
+            }
         }
     }
-    if ways.is_empty() {
-        return "; first remove it from each service with `service update --secret-rm`".to_owned();
-    }
-    format!(": first run {}", ways.join(", then "))
+    ways
 }

@@ -98,8 +98,8 @@ pub(super) fn list(cluster: &Cluster, list: &List, texts: &[String]) -> Result<E
     let filters = Filters::new(texts, &["id", "name", "label"])?;
     let mut services = cluster.services();
     services.retain(|service| {
-        filters.fits("id", |id| service.id.as_str().starts_with(id))
-            && filters.fits("name", |name| service.name.starts_with(name))
+        filters.begins("id", service.id.as_str())
+            && filters.begins("name", &service.name)
             && filters.fit_labels(&service.labels)
     });
     if services.is_empty() {

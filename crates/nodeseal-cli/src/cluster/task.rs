@@ -136,19 +136,20 @@ pub(super) fn list(cluster: &Cluster, list: &List, filters: &[String]) -> Result
     filters.check_flag("behind")?;
     let secrets = cluster.secrets(&Filter::all());
     let names = secrets.into_iter().map(|secret| (secret.id, secret.name)).collect();
+    let services: BTreeSet<_> = filters.values("service").map(str::to_ascii_lowercase).collect();
     let mut rows = Vec::new();
     for service in cluster.services() {
         let (id, name) = (service.id.as_str(), &service.name);
-        if !filters.fits("service", |it| id.starts_with(it) || name.eq_ignore_ascii_case(it)) {
+        if !filters.begins("service", id) && !services.contains(&name.to_ascii_lowercase()) {
             continue;
         }
         let behind: BTreeSet<TaskId> = cluster.tasks_behind(&service.id).into_iter().collect();
         for task in cluster.tasks_of(&service.id) {
             let behind = if behind.contains(&task.id) { "true" } else { "false" };
             let node = task.node.as_ref().map(ToString::to_string).unwrap_or_default();
-            if filters.fits("id", |id| task.id.as_str().starts_with(id))
-                && filters.fits("node", |id| node == id)
-                && filters.fits("behind", |it| behind == it)
+            if filters.begins("id", task.id.as_str())
+                && filters.is("node", &node)
+                && filters.is("behind", behind)
             {
                 let state = format!("{:?}", task.state).to_lowercase();
                 let secrets = granted(&task, &names);

@@ -125,10 +125,11 @@ const FIELDS: [Field; 5] = [
 
 pub(super) fn list(cluster: &Cluster, word: &str, list: &List) -> Result<ExitCode> {
     let secret = words::secret(cluster, word)?;
-    let (users, now) = (users(cluster, &secret.id), Time::now());
+    let (users, now) = (users(cluster), Time::now());
     let row = |version: &nodeseal::cluster::VersionInfo| {
         let current = if version.number == secret.current { "yes" } else { "" };
-        let users = users.get(&version.number).map(|users| users.join(", ")).unwrap_or_default();
+        let users = users.get(&(secret.id.clone(), version.number));
+        let users = users.map(|users| users.join(", ")).unwrap_or_default();
         let (number, size) = (version.number.to_string(), version.size.to_string());
         [number, current.to_owned(), table::ago(version.created, now), size, users]
     };
@@ -137,17 +138,23 @@ pub(super) fn list(cluster: &Cluster, word: &str, list: &List) -> Result<ExitCod
 
 /// Removes unused versions, except the newest `keep`. Prints `NAME VERSION` for each.
 pub(super) fn prune(session: &mut Session, words: &[String], keep: usize) -> ExitCode {
-    let mut count = 0;
-    let code = output::all(words, |word| prune_one(session, word, keep, &mut count));
+    let (users, mut count) = (users(&session.cluster), 0);
+    let code = output::all(words, |word| prune_one(session, word, keep, &users, &mut count));
     output::tell_removed("versions", count);
     code
 }
 
-fn prune_one(session: &mut Session, word: &str, keep: usize, count: &mut usize) -> Result<()> {
+fn prune_one(
+    session: &mut Session,
+    word: &str,
+    keep: usize,
+    users: &Users,
+    count: &mut usize,
+) -> Result<()> {
     let SecretInfo { id, name, current, versions, .. } = lookup::secret(&session.cluster, word)?;
-    let users = users(&session.cluster, &id);
     let numbers = versions.iter().map(|version| version.number);
-    let unused = numbers.filter(|number| *number != current && !users.contains_key(number));
+    let unused =
+        numbers.filter(|number| *number != current && !users.contains_key(&(id.clone(), *number)));
     let unused: Vec<u64> = unused.collect();
     // A closed output must not keep old payloads.
     let mut printed = Ok(());
@@ -165,33 +172,35 @@ fn prune_one(session: &mut Session, word: &str, keep: usize, count: &mut usize) 
     printed
 }
 
-/// Returns the users of each version, except references that follow the current version.
-fn users(cluster: &Cluster, secret: &SecretId) -> BTreeMap<u64, Vec<String>> {
-    let mut users = BTreeMap::<u64, Vec<String>>::new();
+/// The users of each version of each secret, except references that follow the current version.
+type Users = BTreeMap<(SecretId, u64), Vec<String>>;
+
+fn users(cluster: &Cluster) -> Users {
+    let mut users = Users::new();
     for service in cluster.services() {
         let name = &service.name;
-        let pinned = |references: &[Reference]| -> BTreeSet<u64> {
-            let of = references.iter().filter(|one| one.secret == *secret);
-            let numbers = of.filter_map(|one| match one.follow {
-                Follow::Pinned(number) => Some(number),
+        let pinned = |references: &[Reference]| -> BTreeSet<_> {
+            let versions = references.iter().filter_map(|one| match one.follow {
+                Follow::Pinned(number) => Some((one.secret.clone(), number)),
                 _ => None,
             });
-            numbers.collect()
+            versions.collect()
         };
-        for number in pinned(&service.references) {
-            users.entry(number).or_default().push(name.clone());
+        for version in pinned(&service.references) {
+            users.entry(version).or_default().push(name.clone());
         }
-        for number in pinned(service.previous.as_deref().unwrap_or_default()) {
-            users.entry(number).or_default().push(format!("{name} (previous specification)"));
+        for version in pinned(service.previous.as_deref().unwrap_or_default()) {
+            users.entry(version).or_default().push(format!("{name} (previous specification)"));
         }
-        let mut tasks = BTreeMap::<u64, usize>::new();
+        let mut tasks = BTreeMap::<_, usize>::new();
         for task in cluster.tasks_of(&service.id) {
-            let grants = task.grants.iter().filter(|grant| grant.secret == *secret);
-            let versions: BTreeSet<u64> = grants.map(|grant| grant.version).collect();
-            versions.into_iter().for_each(|number| *tasks.entry(number).or_default() += 1);
+            let versions = task.grants.into_iter().map(|grant| (grant.secret, grant.version));
+            for version in versions.collect::<BTreeSet<_>>() {
+                *tasks.entry(version).or_default() += 1;
+            }
         }
-        for (number, tasks) in tasks {
-            users.entry(number).or_default().push(format!("{name} ({tasks} running)"));
+        for (version, tasks) in tasks {
+            users.entry(version).or_default().push(format!("{name} ({tasks} running)"));
         }
     }
     users

@@ -1,5 +1,7 @@
 //! Parsing of user input: labels, filters and secret references.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use nodeseal::cluster::{
     Cluster, Filter, Found, Labels, ObjectKind, Refusal, Required, SecretInfo, Selector,
     ServiceInfo,
@@ -50,7 +52,9 @@ pub(super) fn changed(labels: &Labels, change: &LabelChange) -> Labels {
         }
     }
     labels.extend(added);
-    labels.retain(|key, _| !change.remove.contains(key));
+    for key in &change.remove {
+        labels.remove(key);
+    }
     labels
 }
 
@@ -83,21 +87,31 @@ pub(super) fn required_label(text: &str) -> (&str, Option<String>) {
 }
 
 /// Docker-style filters. Filters with the same name are alternatives, but all label filters must match.
-pub(super) struct Filters<'a>(Vec<(&'a str, &'a str)>);
+pub(super) struct Filters<'a> {
+    values: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// The label filters, as the selector for services.
+    labels: Selector,
+}
 
 impl<'a> Filters<'a> {
     /// Parses `NAME=VALUE` filters, accepting only `names`.
     pub(super) fn new(texts: &'a [String], names: &[&str]) -> Result<Self> {
-        let filter = |text: &'a String| {
+        let mut filters = Self { values: BTreeMap::new(), labels: Selector::default() };
+        for text in texts {
             let (name, value) = text
                 .split_once('=')
                 .ok_or_else(|| usage(format!("invalid filter '{text}', expected NAME=VALUE")))?;
-            if names.contains(&name.trim()) {
-                return Ok((name.trim(), value));
+            if !names.contains(&name.trim()) {
+                let names = names.join(", ");
+                return Err(usage(format!("invalid filter '{name}', expected one of {names}")));
             }
-            Err(usage(format!("invalid filter '{name}', expected one of {}", names.join(", "))))
-        };
-        texts.iter().map(filter).collect::<Result<_>>().map(Self)
+            filters.values.entry(name.trim()).or_default().insert(value);
+            if name.trim() == "label" {
+                let (key, value) = required_label(value);
+                filters.labels.services.insert(key.to_owned(), value);
+            }
+        }
+        Ok(filters)
     }
 
     /// Fails if the filter `name` has a value other than `true` or `false`.
@@ -110,25 +124,23 @@ impl<'a> Filters<'a> {
         }
     }
 
-    fn values(&self, name: &str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(of, _)| *of == name).map(|(_, value)| *value)
+    pub(super) fn values(&self, name: &str) -> impl Iterator<Item = &'a str> {
+        self.values.get(name).into_iter().flatten().copied()
     }
 
-    /// Returns `true` if there is no filter with this name, or one of them matches.
-    pub(super) fn fits(&self, name: &str, fits: impl FnMut(&str) -> bool) -> bool {
-        self.values(name).next().is_none() || self.values(name).any(fits)
+    /// Returns `true` if there is no filter with this name, or one of them is `text`.
+    pub(super) fn is(&self, name: &str, text: &str) -> bool {
+        self.values.get(name).is_none_or(|values| values.contains(text))
+    }
+
+    /// Like [`Filters::is`], for a prefix of `text`.
+    pub(super) fn begins(&self, name: &str, text: &str) -> bool {
+        (0..=text.len()).filter_map(|len| text.get(..len)).any(|prefix| self.is(name, prefix))
     }
 
     /// Returns `true` if all label filters match.
     pub(super) fn fit_labels(&self, labels: &Labels) -> bool {
-        let mut selector = Selector::default();
-        selector.services = self.labels();
-        selector.allows_service(labels)
-    }
-
-    fn labels(&self) -> Required {
-        let labels = self.values("label").map(required_label);
-        labels.map(|(key, value)| (key.to_owned(), value)).collect()
+        self.labels.allows_service(labels)
     }
 }
 
@@ -138,7 +150,8 @@ pub(super) fn filter(texts: &[String]) -> Result<Filter> {
     let values = |name| filters.values(name).map(str::to_owned).collect();
     let (ids, name_prefixes) = (values("id"), values("name"));
     let mut filter = Filter::default();
-    (filter.ids, filter.name_prefixes, filter.labels) = (ids, name_prefixes, filters.labels());
+    (filter.ids, filter.name_prefixes, filter.labels) =
+        (ids, name_prefixes, filters.labels.services);
     Ok(filter)
 }
 
@@ -166,8 +179,9 @@ pub(super) fn one<T>(found: Found<T>, kind: ObjectKind, word: &str) -> Result<T>
 pub(super) fn references(cluster: &Cluster, texts: &[String]) -> Result<Vec<Reference>> {
     let references: Vec<Reference> =
         texts.iter().map(|text| reference(cluster, text)).collect::<Result<_>>()?;
-    for (at, one) in references.iter().enumerate() {
-        if references.iter().take(at).any(|other| other.target == one.target) {
+    let mut targets = BTreeSet::new();
+    for one in &references {
+        if !targets.insert(&one.target) {
             let name = &one.target;
             return Err(usage(format!(
                 "duplicate secret target for {name} not allowed; give one of them another target="
@@ -183,7 +197,7 @@ fn reference(cluster: &Cluster, text: &str) -> Result<Reference> {
     let (mut target, mut uid, mut gid, mut mode, mut follow) =
         (None, 0, 0, Mode::DEFAULT, Follow::Current);
     if text.contains('=') {
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for field in text.split(',') {
             let (key, value) = field.split_once('=').ok_or_else(|| {
                 usage(format!("invalid field '{field}' must be a key=value pair"))
@@ -222,9 +236,11 @@ fn reference(cluster: &Cluster, text: &str) -> Result<Reference> {
         .filter(|source| !source.is_empty())
         .ok_or_else(|| usage("source is required; add source=NAME"))?;
     // Look up by name only, because a reference must contain the name.
-    let mut wanted = Filter::all();
-    wanted.names.push(source.to_owned());
-    let found = cluster.secrets(&wanted).into_iter().find(|secret| secret.name == source);
+    let found = match cluster.find_secret(source) {
+        Found::One(secret) if secret.name == source => Some(secret),
+        // The name may be another secret's ID.
+        _ => cluster.secrets(&Filter::all()).into_iter().find(|secret| secret.name == source),
+    };
     let found = found
         .ok_or_else(|| Refusal::SecretsNotFound { names: vec![source.to_owned()], more: 0 })?;
     let target = Target::new(target.unwrap_or(source)).map_err(malformed)?;

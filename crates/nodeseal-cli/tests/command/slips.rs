@@ -2,6 +2,8 @@
 
 mod answers;
 mod backup;
+#[cfg(target_os = "linux")]
+mod cost;
 mod duties;
 mod faults;
 mod interrupted;

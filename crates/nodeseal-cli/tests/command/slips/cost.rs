@@ -1,0 +1,68 @@
+//! A command's work grows in proportion to its arguments. Valgrind counts instructions, which no other load changes.
+
+use nodeseal::cluster::{Labels, NewSecret, Replica, Request};
+use nodeseal::grant::Reference;
+use nodeseal::id::{SecretId, ServiceId};
+use nodeseal::store::Options;
+use nodeseal::{Keyring, LockPolicy, Opened, Store};
+
+use super::*;
+
+/// Returns a store in which each secret `sNNNN`, with the ID `idNNNNx`, has a service of its own.
+fn filled(count: usize) -> Place {
+    let place = Place::with("init --cluster prod");
+    let me = nodeseal::Identity::new("prod", "node").unwrap();
+    let opened = Keyring::open(place.path("data/keys"), &me, LockPolicy::Any).unwrap();
+    let Opened::Unlocked(keyring) = opened else { unreachable!() };
+    let store = Store::open(place.path("data/log"), &keyring, Options::new("cluster")).unwrap();
+    let replica = Replica::open(store, place.path("data/audit.log")).unwrap();
+    let key = replica.view().payload_key().unwrap();
+    for n in 0..count {
+        let (id, name) = (SecretId::new(&format!("id{n:04}x")).unwrap(), format!("s{n:04}"));
+        let secret = key.create_secret(NewSecret::new(id.clone(), &name), b"payload").unwrap();
+        let references = vec![Reference::new(id, &name).unwrap()];
+        let service = ServiceId::random().unwrap();
+        for request in [secret, Request::create_service(service, name, Labels::new(), references)] {
+            replica.propose("test", request).unwrap().result.unwrap();
+        }
+    }
+    replica.close().unwrap();
+    place
+}
+
+/// Counts the instructions of `command`, with `argument` for each number below `count`.
+fn instructions(place: &Place, (command, argument): (&str, &str), count: usize) -> u64 {
+    let arguments = (0..count).map(|n| argument.replace('@', &format!("{n:04}")));
+    place.write("arguments", arguments.collect::<Vec<_>>().join(" ").as_bytes());
+    place.shell("rm -rf copy; cp -a data copy");
+    let valgrind = "valgrind --tool=cachegrind --cache-sim=no --cachegrind-out-file=counts";
+    let done = place.under(valgrind, &format!("{command} $(cat arguments) --data-dir copy"));
+    assert!(code(&done) < 2, "{command}: {}", text(&done.stderr));
+    let counts = text(&place.read("counts"));
+    counts.lines().find_map(|line| line.strip_prefix("summary: ")).unwrap().parse().unwrap()
+}
+
+#[test]
+#[ignore = "needs valgrind"]
+fn four_times_the_arguments_take_at_most_five_times_the_work() {
+    nodeseal_testkit::needs::program("valgrind");
+    let places = [250, 1000].map(|count| (filled(count), count));
+    let mut lines = vec![
+        ("secret inspect", "absent@"),
+        ("secret inspect", "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklm@"),
+        ("secret inspect", "id@"),
+        ("secret rm", "s@"),
+        ("secret prune", "s@"),
+        ("secret ls -q", "-f name=s@"),
+        ("service ls -q", "-f name=s@"),
+        ("service ls -q", "-f label=l@"),
+        ("task ls -q", "-f service=s@"),
+        ("service update s0000 --label-add a", "--label-add a@ --label-rm b@"),
+        ("service create all", "--secret s@"),
+    ];
+    lines.retain(|line| {
+        let [few, many] = places.each_ref().map(|(place, n)| instructions(place, *line, *n));
+        many > 5 * few
+    });
+    assert_eq!(lines, []);
+}
