@@ -14,6 +14,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use self::backup::BackupRefusal;
+pub(crate) use self::backup::{NO_BACKUP, NO_DATA};
 pub use self::data_keys::DataKeysError;
 pub use self::saved::SavedFault;
 use crate::length::wide;

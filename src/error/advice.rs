@@ -2,7 +2,8 @@
 
 use std::io;
 
-use super::{Error, Misuse, RecoveryFault};
+use super::{Error, Misuse, NO_BACKUP, NO_DATA, RecoveryFault};
+use crate::fs;
 
 impl Error {
     /// Returns the operator's next step, in lower case and without a full stop.
@@ -42,6 +43,14 @@ impl Error {
             {
                 return None;
             }
+            Self::Corrupted { what: NO_DATA, .. } => "check the command that wrote or copied it",
+            Self::Corrupted {
+                what: NO_BACKUP | "the manifest is not UTF-8 text" | "not an integrity manifest",
+                ..
+            } => {
+                "if the file is compressed, archived or encoded, unpack it first; otherwise it is \
+                 another file, or its start is damaged"
+            }
             Self::Unauthentic | Self::Corrupted { .. } => {
                 "keep a copy of the data, then repair it or use an intact backup"
             }
@@ -59,6 +68,9 @@ impl Error {
             }
             Self::Unsupported { what: "mount propagation" | "owner with this offset", .. } => {
                 "check the delivery's options against the runtime's namespaces"
+            }
+            Self::Unsupported { what: "backup version", found } if found.ends_with('\r') => {
+                "its line breaks were converted, so copy the backup again in binary mode"
             }
             Self::Unsupported { .. } => "check which program and version wrote the data",
             Self::EarlierRelease { .. } => {
@@ -126,13 +138,17 @@ impl RecoveryFault {
 fn after_io(error: &io::Error) -> &'static str {
     use io::ErrorKind as Kind;
     match error.kind() {
-        Kind::NotFound | Kind::NotADirectory => "check the path",
+        Kind::NotFound | Kind::NotADirectory | Kind::InvalidFilename => "check the path",
         Kind::IsADirectory => "pass the path of a file",
         Kind::AlreadyExists => "choose a path that does not exist",
         Kind::PermissionDenied => "check the owner and permissions",
         Kind::StorageFull | Kind::QuotaExceeded => "free some disk space",
         Kind::ReadOnlyFilesystem => "find out why it is read-only, then mount it for writing",
         Kind::BrokenPipe => "check the program that reads it",
+        Kind::InvalidInput if error.to_string() == fs::not_plain().to_string() => {
+            "use the file itself, or first save a pipe's data to a file"
+        }
+        _ if fs::lacks_descriptor(error) => "raise the limit on open files",
         _ => "check the file system or device",
     }
 }

@@ -2,7 +2,7 @@
 
 use core::fmt;
 
-use super::{Error, ErrorLocation, KeyTextFault, Misuse, RecoveryFault};
+use super::{Error, ErrorLocation, KeyTextFault, Misuse, NO_BACKUP, NO_DATA, RecoveryFault};
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -21,6 +21,9 @@ impl fmt::Display for Error {
             Self::Recovery(fault) => fault.fmt(f),
             Self::Saved(fault) => fault.fmt(f),
             Self::Unauthentic => f.write_str("the data does not authenticate"),
+            Self::Corrupted { what: what @ (NO_BACKUP | NO_DATA), location } => {
+                write!(f, "{what}{location}")
+            }
             Self::Corrupted { what, location } => write!(f, "corrupted: {what}{location}"),
             Self::RolledBack { what: "key file", found, expected } => write!(
                 f,

@@ -132,7 +132,7 @@ pub(crate) enum Swarm {
     },
     /// Writes a secret's raw payload to standard output.
     Secret {
-        /// The name of the secret.
+        /// The name or ID of the secret.
         name: String,
         #[command(flatten)]
         state: State,

@@ -213,7 +213,10 @@ impl fmt::Display for Failure {
                 path.display()
             ),
             Self::NoSuchSecret(name) => {
-                write!(f, "there is no secret named {name:?}: run `swarm secrets` to list them")
+                write!(
+                    f,
+                    "there is no secret named {name:?}, or with that whole ID: run `swarm secrets` to list them"
+                )
             }
         }
     }

@@ -175,7 +175,8 @@ fn secret(name: String, state: &State) -> Result<ExitCode> {
     if named.clone().count() > 1 {
         tell!("several secrets have this name, so this is the newest: `swarm secrets` lists them");
     }
-    if let Some(secret) = named.max_by_key(|secret| secret.facts.meta.version) {
+    let newest = named.max_by_key(|secret| secret.facts.meta.version);
+    if let Some(secret) = newest.or_else(|| state.objects.secrets.get(&name)) {
         if let Some(driver) = &secret.facts.driver {
             let why =
                 format!("the payload is not in the store: ask the driver {:?} for it", driver.name);
@@ -187,7 +188,7 @@ fn secret(name: String, state: &State) -> Result<ExitCode> {
     // The secret may be in the lost data.
     if findings::losses(&state.findings) != ExitCode::SUCCESS {
         tell!(
-            "there is no secret named {name:?} in the readable data: try another manager or \
+            "there is no secret named {name:?}, or with that whole ID, in the readable data: try another manager or \
              an older copy"
         );
         return Ok(ExitCode::from(CORRUPTED));

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::previous::{self, Previous, Turn};
 use crate::crypto::sha256;
-use crate::error::{Error, Result};
+use crate::error::{Error, NO_BACKUP, NO_DATA, Result};
 use crate::fs::{self, File, Fs, Positioned};
 use crate::keyring::{KeyFileInspection, Keyring, KeyspaceId, LockedKeyring, MAX_FILE, Opened};
 use crate::seal::{LogId, StreamReader, StreamWriter};
@@ -85,17 +85,23 @@ impl Facts {
     /// Reads the line `name value`, and returns the value.
     pub(crate) fn next<T: FromStr>(&mut self, name: &str) -> Result<T> {
         let start = self.read.len();
+        // Nothing shows yet that the file is a backup at all.
+        let wrong = || if start == 0 { Error::corrupted(NO_BACKUP) } else { malformed() };
         let mut byte = [0];
         while byte != *b"\n" {
-            self.file.read_exact(&mut byte).map_err(cut_short)?;
+            self.file.read_exact(&mut byte).map_err(|error| match error.kind() {
+                ErrorKind::UnexpectedEof if self.read.is_empty() => Error::corrupted(NO_DATA),
+                ErrorKind::UnexpectedEof if start == 0 => wrong(),
+                _ => cut_short(error),
+            })?;
             if !byte.is_ascii() || self.read.len() - start == MAX_LINE {
-                return Err(malformed());
+                return Err(wrong());
             }
             self.read.push(char::from(byte[0]));
         }
         let line = self.read.get(start..).and_then(|line| line.strip_prefix(name));
         let value = line.and_then(|line| line.strip_prefix(' ')?.strip_suffix('\n'));
-        value.and_then(|value| value.parse().ok()).ok_or_else(malformed)
+        value.and_then(|value| value.parse().ok()).ok_or_else(wrong)
     }
 
     /// Reads the line with the store's id.

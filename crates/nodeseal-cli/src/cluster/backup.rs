@@ -103,7 +103,16 @@ pub(super) fn restore(command: &args::Restore) -> Result<ExitCode> {
     if command.info {
         return describe(&command.file);
     }
-    let backup = Backup::open(&command.file)?;
+    let backup = match Backup::open(&command.file) {
+        Err(_) if StoreBackup::open(&command.file).is_ok() => {
+            tell!(
+                "{} is the backup of another program's store: restore it with that program",
+                command.file.display()
+            );
+            return Ok(ExitCode::from(CORRUPTED));
+        }
+        opened => opened?,
+    };
     let (info, needs) = (backup.info().clone(), needs(backup.keys()));
     let unopened = |error| match error {
         Error::ExpectedLocked => Failure::Refused(NOT_LOCKED.to_owned()),

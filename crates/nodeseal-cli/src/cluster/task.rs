@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use nodeseal::cluster::{
-    Cluster, Command, Filter, Labels, Request, ServiceInfo, TaskInfo, TaskState,
+    Cluster, Command, Filter, Found, Labels, Request, ServiceInfo, TaskInfo, TaskState,
 };
 use nodeseal::id::{NodeId, SecretId, TaskId};
 use nodeseal::time::Time;
@@ -16,6 +16,9 @@ use super::output::{all, each, print_line};
 use super::session::Session;
 use super::words::Filters;
 use crate::fail::{Failure, Result};
+
+/// The length of the IDs that `task run` generates.
+const ID_LEN: usize = 25;
 
 pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<ExitCode> {
     let service = lookup::service(&session.cluster, service)?.id;
@@ -42,7 +45,8 @@ pub(super) fn run(session: &mut Session, service: &str, node: &str) -> Result<Ex
 pub(super) fn stop(session: &mut Session, id: &str) -> Result<()> {
     let task = TaskId::new(id)?;
     let state = TaskState::Shutdown;
-    session.propose(Request::update_task(task.clone(), None, state))?;
+    let stopped = session.propose(Request::update_task(task.clone(), None, state));
+    stopped.map_err(|failure| explain(&session.cluster, &task, failure))?;
     session.propose(Request::remove_task(task)).map(drop)
 }
 
@@ -63,9 +67,25 @@ pub(super) fn refresh(
 }
 
 fn refresh_one(session: &mut Session, task: &TaskId) -> Result<()> {
-    session.propose(Request::refresh_task(task.clone()))?;
+    let refreshed = session.propose(Request::refresh_task(task.clone()));
+    refreshed.map_err(|failure| explain(&session.cluster, task, failure))?;
     tell_withheld(&session.cluster, session.cluster.task(task));
     Ok(())
+}
+
+/// Says how to name a task that was not found. Unlike other objects, it has no name, and takes no prefix.
+fn explain(cluster: &Cluster, task: &TaskId, failure: Failure) -> Failure {
+    let Failure::Refused(why) = &failure else { return failure };
+    Failure::Refused(match cluster.find_service(task.as_str()) {
+        _ if cluster.task(task).is_some() => return failure,
+        Found::One(ServiceInfo { name, .. }) => {
+            format!("{task} is a service, not a task: see `task ls --filter service={name}`")
+        }
+        _ if task.as_str().len() < ID_LEN => {
+            format!("{why}, and pass a whole ID, not a prefix")
+        }
+        _ => return failure,
+    })
 }
 
 pub(super) fn tell_withheld(cluster: &Cluster, tasks: impl IntoIterator<Item = TaskInfo>) {

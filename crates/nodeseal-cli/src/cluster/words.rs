@@ -235,17 +235,27 @@ fn reference(cluster: &Cluster, text: &str) -> Result<Reference> {
     let source = source
         .filter(|source| !source.is_empty())
         .ok_or_else(|| usage("source is required; add source=NAME"))?;
-    // Look up by name only, because a reference must contain the name.
-    let found = match cluster.find_secret(source) {
-        Found::One(secret) if secret.name == source => Some(secret),
-        // The name may be another secret's ID.
-        _ => cluster.secrets(&Filter::all()).into_iter().find(|secret| secret.name == source),
-    };
-    let found = found
-        .ok_or_else(|| Refusal::SecretsNotFound { names: vec![source.to_owned()], more: 0 })?;
+    // A reference must contain the name.
+    let found = named(cluster, source)?;
     let target = Target::new(target.unwrap_or(source)).map_err(malformed)?;
     let reference = Reference::new(found.id, &found.name).map_err(malformed)?.at(target);
     Ok(reference.following(follow).owned_by(uid, gid).with_mode(mode))
+}
+
+/// Finds a secret by its exact name.
+fn named(cluster: &Cluster, word: &str) -> Result<SecretInfo> {
+    let secret = match cluster.find_secret(word) {
+        Found::One(secret) if secret.name == word => return Ok(secret),
+        Found::One(secret) => secret,
+        _ => return Err(Refusal::SecretsNotFound { names: vec![word.to_owned()], more: 0 }.into()),
+    };
+    // The name may be another secret's ID.
+    cluster.secrets(&Filter::all()).into_iter().find(|it| it.name == word).ok_or_else(|| {
+        refused(format!(
+            "secret not found: {word}; a grant takes only the exact name, not an ID: did you mean {}?",
+            secret.name
+        ))
+    })
 }
 
 #[cfg(test)]

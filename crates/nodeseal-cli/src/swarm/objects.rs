@@ -41,7 +41,7 @@ pub(super) fn objects(
     match wanted {
         Some(wanted) if table.objects.is_empty() && code == ExitCode::SUCCESS => {
             Err(Failure::Refused(format!(
-                "there is no {kind} {wanted:?}: run `swarm objects {kind}` to list them"
+                "there is no {kind} {wanted:?}: pass a name or a whole ID from `swarm objects {kind}`"
             )))
         }
         _ => Ok(code),
@@ -72,7 +72,7 @@ pub(super) fn config(name: &str, state: &State) -> Result<ExitCode> {
     }
     let payload = payload.ok_or_else(|| {
         Failure::Refused(format!(
-            "there is no config {name:?}: run `swarm objects config` to list them"
+            "there is no config {name:?}: pass a name or a whole ID from `swarm objects config`"
         ))
     })?;
     stdio::write_out(payload.expose())?;

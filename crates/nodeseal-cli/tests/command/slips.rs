@@ -2,6 +2,7 @@
 
 mod answers;
 mod backup;
+mod causes;
 #[cfg(target_os = "linux")]
 mod cost;
 mod duties;

@@ -33,7 +33,7 @@ pub(crate) enum Task {
     /// The next `deliver` updates the files.
     #[command(group = clap::ArgGroup::new("which").required(true).multiple(true))]
     Refresh {
-        /// The IDs of the tasks.
+        /// The whole IDs of the tasks.
         #[arg(group = "which")]
         tasks: Vec<String>,
         /// Refreshes all tasks of this service that are behind.
@@ -44,7 +44,7 @@ pub(crate) enum Task {
     },
     /// Stops tasks, and removes them for good. The next `deliver` withdraws their secrets.
     Stop {
-        /// The IDs of the tasks.
+        /// The whole IDs of the tasks.
         #[arg(required = true)]
         tasks: Vec<String>,
         #[command(flatten)]

@@ -143,8 +143,12 @@ fn test(names: Vec<String>, retry_pin: bool, data: &Data) -> Result<ExitCode> {
     let files = Files::of(&data.data_dir);
     files.check_exists()?;
     let known = method::names(&files.keys)?;
-    if known.is_empty() || names.iter().any(|name| !known.contains(name)) {
+    if names.iter().any(|name| !known.contains(name)) {
         return Err(not_found());
+    }
+    if known.is_empty() {
+        let why = "the store has no unlock methods: add one with `unlock-method add`";
+        return Err(Failure::Refused(why.to_owned()));
     }
     let opens = |name: &str| {
         if name != PASSPHRASE {

@@ -1,0 +1,89 @@
+//! A refusal names its true cause, so it differs from the refusal for a cause that is not there.
+
+use nodeseal::{Error, cluster::Backup};
+
+use super::*;
+
+impl Place {
+    /// Returns the refusal of `line` with `word` in place of `@`, and then `@` in place of `word`.
+    fn refusal(&self, line: &str, word: &str) -> String {
+        let output = self.run(&line.replace('@', word));
+        assert_ne!(code(&output), 0, "{line}: {word}");
+        text(&output.stderr).replace(word, "@")
+    }
+}
+
+#[test]
+fn an_intact_backup_in_another_form_is_not_to_be_repaired() {
+    let place = Place::open();
+    place.ok("backup good");
+    place.shell("xz -k good; tar -cf good.tar good; head -c 40 good >cut; : >void; mkfifo fifo");
+    let advice = |file| Backup::open(place.path(file)).unwrap_err().advice();
+    for file in ["good.xz", "good.tar", "void"] {
+        assert_ne!(advice(file), advice("cut"), "{file}");
+        assert_eq!(place.code(&format!("restore {file} --verify")), 4);
+    }
+    let of_a_device = Error::Stream(std::io::Error::other("failed")).advice();
+    assert_ne!(advice("fifo"), of_a_device);
+    assert_ne!(advice(&"long".repeat(80)), of_a_device);
+}
+
+#[test]
+fn a_compressed_manifest_is_not_to_be_repaired() {
+    let compressed = nodeseal::swarm::Manifest::from_saved(b"\x1f\x8b\x08\x08").unwrap_err();
+    assert_ne!(compressed.advice(), Error::Unauthentic.advice());
+}
+
+#[test]
+fn a_backup_of_another_programs_store_is_not_to_be_repaired() {
+    let place = Place::open();
+    let (me, keys) = (nodeseal::Identity::new("prod", "m1").unwrap(), place.path("keys"));
+    let keyring = nodeseal::Keyring::create(keys, &me, nodeseal::Protector::none(), &[]).unwrap();
+    let options = nodeseal::store::Options::new("raft");
+    let store = nodeseal::Store::create(place.path("raft"), &keyring, options).unwrap();
+    store.backup(place.path("theirs")).unwrap();
+    place.ok("backup good");
+    place.shell("sed 's/^index /undex /' good >broken");
+    let line = "restore @ --verify";
+    assert_ne!(place.refusal(line, "theirs"), place.refusal(line, "broken"));
+}
+
+#[test]
+fn an_object_that_is_named_in_another_way_is_not_called_absent() {
+    let place = Place::open();
+    place.write("payload", b"one");
+    let secret = place.ok("secret create db_password payload");
+    place.ok("service create web");
+    let task = place.ok("task run web --node w1");
+    for (line, word) in [
+        ("service create other --secret @", &*secret),
+        ("service create other --secret source=@,target=db", &secret[..8]),
+        ("service update web --secret-add @", "DB_PASSWORD"),
+        ("task stop @", "web"),
+        ("task refresh @", "web"),
+    ] {
+        assert_ne!(place.refusal(line, word), place.refusal(line, "absent"), "{line}");
+    }
+    for line in ["task stop @", "task refresh @"] {
+        assert_ne!(place.refusal(line, &task[..8]), place.refusal(line, &secret), "{line}");
+    }
+}
+
+#[test]
+fn a_test_of_all_methods_does_not_blame_a_name() {
+    let place = Place::locked();
+    let [all, one] = ["", "absent"].map(|name| place.run(&format!("unlock-method test {name}")));
+    assert_eq!((code(&all), code(&one)), (1, 1));
+    assert_ne!(all.stderr, one.stderr);
+}
+
+#[test]
+fn a_managers_secret_is_found_by_its_id() {
+    let place = Place::open();
+    let _manager = place.manager();
+    let state = "--state-dir swarm --unlock-key-file swarm.key";
+    let listed = place.json(&format!("swarm secrets --json {state}"));
+    let [by_name, by_id] = ["name", "id"].map(|field| listed[0][field].as_str().unwrap());
+    let reveal = |word| place.ok(&format!("swarm secret {word} --reveal {state}"));
+    assert_eq!(reveal(by_id), reveal(by_name));
+}
