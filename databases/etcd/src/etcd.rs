@@ -10,9 +10,11 @@ use nodeseal::data_keys::{
 
 use super::client::CompareOp::{Equal, Greater, Less};
 use super::client::{
-    Client, Compare, Error, GetOptions, KeyValue, KvClient, PutOptions, Txn, TxnOp, TxnOpResponse,
-    TxnResponse,
+    Client, Compare, Error, GetOptions, GetResponse, KeyValue, KvClient, PutOptions, Txn, TxnOp,
+    TxnOpResponse, TxnResponse,
 };
+use super::grpc::Code;
+use super::repeat;
 use crate::prefixes::{Prefixes, end_of};
 
 const PAGE_ROWS: i64 = 256;
@@ -24,12 +26,14 @@ const MAX_KEY: usize = 2 << 10;
 const RESERVE: usize = 24 << 10;
 /// The length of a sealed value's start that is compared, in bytes. It includes the nonce and the tag.
 const COMPARED: usize = 128;
-/// gRPC's code for a response that is too large, and for a revision that is compacted or in the future.
-const OUT_OF_RANGE: i32 = 11;
 
 /// A client, and the prefixes in its cluster. It never compacts, and its writes keep a key's lease.
 ///
 /// A key has at most 2 KiB, and a sealed value 24 KiB less than a request.
+///
+/// A request that reaches no member is repeated, and so is a read whose member or connection fails: up to 32 attempts,
+/// which begin within about five seconds. A write that may have arrived is never repeated. It fails, and may or may not
+/// have been applied.
 #[derive(Clone)]
 pub struct Etcd {
     kv: KvClient,
@@ -51,10 +55,11 @@ fn continues(key: &[u8], start: &[u8]) -> [Compare; 2] {
     [Compare::value(key, Greater, start), Compare::value(key, Less, end_of(start))]
 }
 
+/// Returns `true` for a response that is too large, and for a revision that is compacted or in the future.
 fn is_out_of_range(error: &Error) -> bool {
     let Error::GRpcStatus(status) = error else { return false };
     // The gRPC proxy passes on only the message.
-    status.code() as i32 == OUT_OF_RANGE || status.message().contains("mvcc: required revision")
+    status.code() == Code::OutOfRange || status.message().contains("mvcc: required revision")
 }
 
 impl Etcd {
@@ -88,14 +93,22 @@ impl Etcd {
         }
         let txn =
             Txn::new().when(compares).and_then(Vec::from_iter(txns.into_iter().map(TxnOp::txn)));
-        let responses = self.kv.clone().txn(txn).await?.op_responses().into_iter();
+        let responses = repeat::write(|| self.txn_once(&txn)).await?.op_responses().into_iter();
         Ok(responses
             .filter_map(|it| if let TxnOpResponse::Txn(it) = it { Some(it) } else { None })
             .collect())
     }
 
+    async fn txn_once(&self, txn: &Txn) -> Result<TxnResponse, Error> {
+        self.kv.clone().txn(txn.clone()).await
+    }
+
+    async fn range(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, Error> {
+        repeat::read(|| async { self.kv.clone().get(key, Some(options.clone())).await }).await
+    }
+
     async fn read(&self, key: &[u8], options: GetOptions) -> Result<Option<KeyValue>, Error> {
-        Ok(self.kv.clone().get(key, Some(options)).await?.take_kvs().pop())
+        Ok(self.range(key, options).await?.take_kvs().pop())
     }
 
     /// Returns the transaction that changes one row, or `None` if the row has changed already.
@@ -157,7 +170,7 @@ impl Database for Etcd {
         let mut limit = limits().get(label).copied().unwrap_or(PAGE_ROWS);
         let mut page = loop {
             let options = GetOptions::new().with_range(end_of(prefix)).with_limit(limit);
-            match self.kv.clone().get(&from[..], Some(options)).await {
+            match self.range(&from, options).await {
                 Err(error) if is_out_of_range(&error) && limit > 1 => limit /= 4,
                 page => break page?,
             }
@@ -201,8 +214,8 @@ impl Database for Etcd {
     }
 
     async fn revision(&self) -> DatabaseResult<u64> {
-        let options = Some(GetOptions::new().with_count_only());
-        let response = self.kv.clone().get(self.prefixes.key(KEYS, &[])?, options).await?;
+        let options = GetOptions::new().with_count_only();
+        let response = self.range(&self.prefixes.key(KEYS, &[])?, options).await?;
         Ok(response.header().ok_or("etcd sent no revision")?.revision().try_into()?)
     }
 
@@ -249,7 +262,9 @@ impl Transaction<Etcd> for GuardedTxn {
         let read = TxnOp::get(&key[..], Some(GetOptions::new().with_count_only()));
         let test = Txn::new().when(continues(&key, stamp.unwrap_or_default())).and_then([read]);
         let stored = match stamp {
-            Some(stamp) if db.kv.clone().txn(test).await?.succeeded() => Some(stamp.to_owned()),
+            Some(stamp) if repeat::read(|| db.txn_once(&test)).await?.succeeded() => {
+                Some(stamp.to_owned())
+            }
             _ => db.get(label, id).await?,
         };
         let guard = stored.as_ref().map(|stored| RowGuard::new(label, id, stored));

@@ -19,7 +19,9 @@ pub use prefixes::{IdBytes, Prefixes};
 #[path = "."]
 pub mod client_0_14 {
     use etcd_client_0_14 as client;
+    use tonic_0_12 as grpc;
     mod etcd;
+    mod repeat;
     pub use etcd::{Etcd, GuardedTxn};
 }
 
@@ -50,6 +52,8 @@ pub mod client_0_14 {
 #[path = "."]
 pub mod client_0_21 {
     use etcd_client as client;
+    use tonic as grpc;
     mod etcd;
+    mod repeat;
     pub use etcd::{Etcd, GuardedTxn};
 }

@@ -17,6 +17,8 @@ pub struct EtcdCluster {
     pub endpoints: Vec<String>,
     peers: Vec<String>,
     processes: Vec<Option<Child>>,
+    /// The option with which `etcdctl` logs in.
+    login: Option<String>,
 }
 
 impl EtcdCluster {
@@ -26,7 +28,8 @@ impl EtcdCluster {
         let urls = || (0..members).map(|_| format!("http://127.0.0.1:{}", free_port())).collect();
         let (directory, processes) =
             (tempfile::tempdir().unwrap(), (0..members).map(|_| None).collect());
-        let mut cluster = Self { directory, endpoints: urls(), peers: urls(), processes };
+        let mut cluster =
+            Self { directory, endpoints: urls(), peers: urls(), processes, login: None };
         cluster.resume();
         cluster
     }
@@ -65,11 +68,33 @@ impl EtcdCluster {
         metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap()
     }
 
-    /// Kills the leader.
-    pub fn kill_leader(&mut self) {
+    /// Admits only the user `root`, with this password.
+    pub fn require_password(&mut self, password: &str) {
+        self.etcdctl(&["user", "add", &format!("root:{password}")]);
+        self.etcdctl(&["auth", "enable"]);
+        self.login = Some(format!("--user=root:{password}"));
+    }
+
+    /// Returns the leader's position among the endpoints. All members must be running.
+    #[must_use]
+    pub fn leader(&self) -> usize {
         let status = self.etcdctl(&["endpoint", "status"]);
         let leader = status.lines().find(|line| line.contains("true")).unwrap();
-        self.kill(self.endpoints.iter().position(|url| leader.starts_with(url)).unwrap());
+        self.endpoints.iter().position(|url| leader.starts_with(url)).unwrap()
+    }
+
+    /// Kills a member.
+    pub fn kill(&mut self, member: usize) {
+        if let Some(mut process) = self.processes[member].take() {
+            _ = process.kill();
+            _ = process.wait();
+        }
+    }
+
+    /// Stops a member's process. Its connections stay open, and its port accepts new ones.
+    pub fn freeze(&self, member: usize) {
+        let id = self.processes[member].as_ref().unwrap().id().to_string();
+        run(Command::new("sh").args(["-c", "kill -STOP $0", &id])).unwrap();
     }
 
     /// Replaces all members' data with a file that `snapshot save` wrote.
@@ -106,16 +131,10 @@ impl EtcdCluster {
         ]
     }
 
-    fn kill(&mut self, member: usize) {
-        if let Some(mut process) = self.processes[member].take() {
-            _ = process.kill();
-            _ = process.wait();
-        }
-    }
-
     fn client(&self) -> Command {
         let mut command = self.command("etcdctl");
         command.args(["--command-timeout=60s", "--endpoints", &self.endpoints.join(",")]);
+        command.args(&self.login);
         command
     }
 

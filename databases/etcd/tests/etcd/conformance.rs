@@ -69,7 +69,7 @@ fn a_killed_leader_loses_no_row() {
     check_under_faults(&connect(&cluster), || {
         for round in 0..5 {
             sleep(Duration::from_millis(5000 + 370 * round));
-            cluster.kill_leader();
+            cluster.kill(cluster.leader());
             sleep(Duration::from_secs(4));
             cluster.resume();
         }

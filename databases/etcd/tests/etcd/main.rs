@@ -7,6 +7,7 @@ mod client_0_14 {
     use etcd_client_0_14 as client;
     use nodeseal_etcd::client_0_14::Etcd;
     mod conformance;
+    mod outages;
     mod scenarios;
 }
 
@@ -15,5 +16,6 @@ mod client_0_21 {
     use etcd_client as client;
     use nodeseal_etcd::client_0_21::Etcd;
     mod conformance;
+    mod outages;
     mod scenarios;
 }

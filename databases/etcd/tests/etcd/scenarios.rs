@@ -66,8 +66,6 @@ async fn a_restore_that_repeats_a_revision_does_not_fool_the_guard() {
     sleeper.change(KeyChange::Rotate).await.unwrap();
     let revision = site.read(KEYS).await.mod_revision();
     site.cluster.restore("backup");
-    // The client may first report the broken connection.
-    _ = site.db.revision().await;
     site.node(Duration::ZERO).await.change(KeyChange::Rotate).await.unwrap();
     assert_eq!(site.read(KEYS).await.mod_revision(), revision);
 
