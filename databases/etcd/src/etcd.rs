@@ -16,6 +16,7 @@ use super::client::{
 use super::grpc::Code;
 use super::repeat;
 use crate::prefixes::{Prefixes, end_of};
+use crate::reach::Reach;
 
 const PAGE_ROWS: i64 = 256;
 /// After a full page of fewer bytes than this, the next may have four times the rows.
@@ -38,8 +39,8 @@ const COMPARED: usize = 128;
 pub struct Etcd {
     kv: KvClient,
     prefixes: Arc<Prefixes>,
-    /// The number of rows to ask for, by label. etcd builds a whole page before the client finds it too large.
-    page_limits: Arc<Mutex<BTreeMap<String, i64>>>,
+    /// The number of rows to ask for, and where, by label. etcd builds a whole page before the client finds it too large.
+    next_pages: Arc<Mutex<BTreeMap<String, (i64, Reach)>>>,
 }
 
 /// The guards of the values that were [sealed in](nodeseal::data_keys::SharedKeys::seal_in) it.
@@ -73,7 +74,7 @@ impl Etcd {
         let kv = client
             .kv_client()
             .max_decoding_message_size(prefixes.max_request_bytes.saturating_add(4 << 20));
-        Ok(Self { kv, prefixes: Arc::new(prefixes), page_limits: Arc::default() })
+        Ok(Self { kv, prefixes: Arc::new(prefixes), next_pages: Arc::default() })
     }
 
     /// Begins a transaction for your own comparisons and operations.
@@ -166,19 +167,29 @@ impl Database for Etcd {
         let (prefix, omitted) = self.prefixes.prefix(label)?;
         let from =
             after.map_or(Ok(prefix.into()), |id| self.prefixes.key(label, &[id, &[0]].concat()))?;
-        let limits = || self.page_limits.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut limit = limits().get(label).copied().unwrap_or(PAGE_ROWS);
+        let next = || self.next_pages.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut limit, reach) = next().get(label).copied().unwrap_or((PAGE_ROWS, Reach::ALL));
+        let (mut reach, mut empty) = (after.map_or(Reach::ALL, |_| reach), 0);
         let mut page = loop {
-            let options = GetOptions::new().with_range(end_of(prefix)).with_limit(limit);
+            let options =
+                GetOptions::new().with_range(reach.end(&from, prefix.len())).with_limit(limit);
             match self.range(&from, options).await {
                 Err(error) if is_out_of_range(&error) && limit > 1 => limit /= 4,
+                // Only the whole rest of the label shows that no row is left.
+                Ok(page) if page.kvs().is_empty() && reach != Reach::ALL => {
+                    empty += 1;
+                    reach = reach.wider(empty);
+                }
                 page => break page?,
             }
         };
         if page.more() && page.kvs().iter().map(|it| it.value().len()).sum::<usize>() < SMALL_PAGE {
             limit = PAGE_ROWS.min(limit * 4);
         }
-        limits().insert(label.into(), limit);
+        if let Some((first, last)) = page.kvs().first().zip(page.kvs().last()) {
+            reach = reach.after([first.key(), last.key()], prefix.len(), page.count());
+        }
+        next().insert(label.into(), (limit, reach));
         let rows = page.take_kvs().into_iter().map(KeyValue::into_key_value);
         Ok(rows.map(|(key, value)| (key.into_iter().skip(omitted).collect(), value)).collect())
     }

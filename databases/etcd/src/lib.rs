@@ -11,6 +11,7 @@
 #![allow(clippy::duplicate_mod, reason = "one source serves each version of the client")]
 
 mod prefixes;
+mod reach;
 
 pub use prefixes::{IdBytes, Prefixes};
 

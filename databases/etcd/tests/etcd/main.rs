@@ -8,6 +8,7 @@ mod client_0_14 {
     use nodeseal_etcd::client_0_14::Etcd;
     mod conformance;
     mod outages;
+    mod paging;
     mod scenarios;
 }
 
@@ -17,5 +18,6 @@ mod client_0_21 {
     use nodeseal_etcd::client_0_21::Etcd;
     mod conformance;
     mod outages;
+    mod paging;
     mod scenarios;
 }
