@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, PutOptions, Txn, TxnOp};
+use etcd_client::{Client, ConnectOptions, PutOptions, Txn, TxnOp};
 use nodeseal::UnlockKey;
 use nodeseal::data_keys::{
     DatabaseDuty, DatabaseResult, KeyChange, Permit, SharedKeys, StartOptions,
@@ -14,7 +14,13 @@ use nodeseal_test_servers::EtcdCluster;
 #[tokio::main]
 async fn main() -> DatabaseResult<()> {
     let cluster = EtcdCluster::start(1);
-    let mut client = Client::connect(&cluster.endpoints, None).await?;
+    let options = ConnectOptions::new()
+        .with_connect_timeout(Duration::from_secs(2))
+        .with_timeout(Duration::from_secs(10))
+        .with_keep_alive(Duration::from_secs(10), Duration::from_secs(5))
+        .with_keep_alive_while_idle(false)
+        .with_auto_token_refresh(true);
+    let mut client = Client::connect(&cluster.endpoints, Some(options)).await?;
     client.put("/secrets/old", "from before encryption", None).await?;
     let lease = PutOptions::new().with_lease(client.lease_grant(3600, None).await?.id());
     // A real program reads these from where its operator has saved them.

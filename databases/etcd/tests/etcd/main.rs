@@ -17,6 +17,7 @@ mod client_0_21 {
     use etcd_client as client;
     use nodeseal_etcd::client_0_21::Etcd;
     mod conformance;
+    mod manual;
     mod outages;
     mod paging;
     mod scenarios;
