@@ -99,11 +99,13 @@ impl EtcdCluster {
 
     /// Replaces all members' data with a file that `snapshot save` wrote.
     pub fn restore(&mut self, file: &str) {
+        // etcd 3.4 lacks the first, and since 3.6 the second cannot restore.
+        let program = if self.command("etcdutl").output().is_ok() { "etcdutl" } else { "etcdctl" };
         for member in 0..self.peers.len() {
             self.kill(member);
             fs::remove_dir_all(self.directory.path().join(format!("m{member}"))).unwrap();
-            run(self.client().args(["snapshot", "restore", file]).args(self.identity(member)))
-                .unwrap();
+            let mut command = self.command(program);
+            run(command.args(["snapshot", "restore", file]).args(self.identity(member))).unwrap();
         }
         self.resume();
     }
