@@ -250,6 +250,9 @@ impl GuardedTxn {
     /// Runs `txn` if the keys are still those that sealed its values, and returns its response. etcd leaves the header
     /// of that response empty, so take the revision from the responses of its operations.
     ///
+    /// The guards count against the server's `--max-txn-ops`: two for the stored keys, and two for each tenant. Of 128,
+    /// that leaves 126 operations, or 42 if each is for another tenant.
+    ///
     /// # Errors
     ///
     /// Fails with [`DataKeysError::Contended`], whose kind is `Busy`, if the keys have changed. Nothing was written then:

@@ -106,6 +106,9 @@ impl Tables {
     /// **This is not supported behind a pooler in transaction mode**, such as PgBouncer. Nothing detects one. There, a
     /// call fails if it reaches another of this package's statements, but one of your own has no such check.
     ///
+    /// Do not let the pool run `DISCARD ALL` or `DEALLOCATE` on its connections. sqlx prepares a statement again only
+    /// outside a transaction, so `seal_in` would fail.
+    ///
     /// # Examples
     ///
     /// ```

@@ -29,6 +29,9 @@ impl<D: Database> SharedKeys<D> {
     /// It reads every row, and holds one page and the keys of all tenants in memory. Before it disables, it gives reads
     /// that are under way two seconds to end, or [`max_age`](super::StartOptions::max_age) if that is less.
     ///
+    /// After [`require_protection`](crate::secret::require_protection), the keys of all tenants must fit into
+    /// `ulimit -l`. 64 KiB is enough for 100 tenants, but not for 300.
+    ///
     /// # Examples
     ///
     /// ```
