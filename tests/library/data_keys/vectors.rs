@@ -67,6 +67,7 @@ impl Vectors {
         let keys = DataKeys::unlock(&stored, &self.cluster, &unlock_key).unwrap();
         assert_eq!(keys.status().names, self.names);
         let tenant = keys.tenant("tenants", "acme", &tenant).unwrap();
+        assert!(!self.cases.is_empty());
         for case in &self.cases {
             let result = match case.open(if case.by_tenant { &tenant } else { &keys }) {
                 Ok(plain) => &hex(&Sha256::digest(plain)),

@@ -165,7 +165,8 @@ async fn the_callers_comparisons_and_revisions_pass_through() {
         let txn = Txn::new().when([Compare::version("/s/a", CompareOp::Equal, 0)]).and_then([put]);
         let response = tx.commit(txn).await.unwrap();
         assert_eq!(response.succeeded(), is_created);
-        if let [TxnOpResponse::Put(put)] = &response.op_responses()[..] {
+        if is_created {
+            let [TxnOpResponse::Put(put)] = &response.op_responses()[..] else { panic!() };
             assert_eq!(put.header().unwrap().revision(), site.read("/s/a").await.mod_revision());
         }
     }

@@ -164,7 +164,8 @@ fn another_node_may_act_at_any_point() {
     let all = async |keys: &SharedKeys<Eventful>, _: &Memory| {
         for id in ["0", "acme/0"] {
             owner(keys, id).put("secrets", id, id.as_bytes()).await.unwrap();
-            owner(keys, id).get("secrets", id).await.unwrap();
+            let found = owner(keys, id).get("secrets", id).await.unwrap();
+            assert_eq!(found.unwrap().expose(), id.as_bytes());
         }
         keys.change(KeyChange::Rotate).await.unwrap();
         finish(keys).await
