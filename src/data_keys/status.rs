@@ -44,7 +44,7 @@ pub struct DekReport {
     pub id: DekId,
     /// Its state.
     pub state: DekState,
-    /// The time since it was made, in whole seconds.
+    /// The time since it was made, in whole seconds. If the clock that made it was ahead, it is zero until that date.
     pub age: Duration,
     /// The attempts of this handle to open data under it, since it was loaded as retired or as disabled. Re-sealing
     /// counts too.

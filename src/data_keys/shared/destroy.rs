@@ -19,6 +19,10 @@ impl<D: Database> SharedKeys<D> {
     ///
     /// The week is measured by the nodes' clocks. If no record says when a DEK was disabled, it begins now.
     ///
+    /// It never begins before the active DEK was made. So after a rotation or a disabling by a node whose clock was
+    /// ahead, `TooEarly` names more than a week. Correct that clock, wait as long as you meant to, and pass
+    /// [`Permit::After`] with [`Duration::ZERO`](std::time::Duration::ZERO). That ends the wait of all disabled DEKs.
+    ///
     /// # Examples
     ///
     /// ```

@@ -44,9 +44,10 @@ pub(super) struct Records {
 }
 
 impl Since {
-    /// Returns what is left of `wait`.
+    /// Returns what is left of `wait`, which is more than all of it if it begins in the future. No wait needs no clock.
     pub(super) fn left_of(&self, wait: Duration) -> Duration {
-        wait.saturating_sub(Duration::from_secs(Time::now().seconds().saturating_sub(self.time)))
+        let [start, now] = [self.time, Time::now().seconds()].map(Duration::from_secs);
+        if wait.is_zero() { wait } else { start.saturating_add(wait).saturating_sub(now) }
     }
 }
 

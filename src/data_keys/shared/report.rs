@@ -3,6 +3,7 @@
 use core::fmt;
 use std::time::Duration;
 
+use super::disabled::WEEK;
 use crate::error::Error;
 use crate::key::DekId;
 use crate::keyring::SlotStatus;
@@ -59,7 +60,7 @@ pub enum DatabaseDuty {
     ResealPlaces(Vec<String>),
     /// Compact the database up to this revision.
     Compact(u64),
-    /// Call `destroy` after this time.
+    /// Call `destroy` after this time. It is more than a week only if [a clock was wrong](super::SharedKeys::destroy).
     Destroy(Duration),
     /// This node lacks the table of this label, so it re-seals none of its rows, and disables and destroys no DEK.
     Unmapped(String),
@@ -125,7 +126,14 @@ impl fmt::Display for DatabaseDuty {
             ),
             Self::Destroy(Duration::ZERO) => f.write_str("DEKs are disabled: call destroy"),
             Self::Destroy(wait) => {
-                write!(f, "DEKs are disabled: call destroy in {} h", wait.as_secs().div_ceil(3600))
+                write!(f, "DEKs are disabled: call destroy in {} h", wait.as_secs().div_ceil(3600))?;
+                if wait.saturating_sub(WEEK).as_secs() >= 3600 {
+                    f.write_str(
+                        "; that is more than a week because a node's clock was ahead, or this one's is \
+                         behind: correct it, and after a week pass Permit::After(Duration::ZERO)",
+                    )?;
+                }
+                Ok(())
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The refusals of a destruction.
 
-use nodeseal::data_keys::DekState;
+use nodeseal::data_keys::{DataKeysError, DekState};
 use sha2::{Digest, Sha256};
 
 use super::super::{scan, unlock};
@@ -8,11 +8,11 @@ use super::conformance::{Flaw, flawed};
 use super::*;
 
 /// Moves the time of each record's last DEK back, by the documented layout: five bytes before the revision, which is 0.
-fn age(db: &Memory, days: u64) {
+fn age(db: &Memory, days: i64) {
     for (_, record) in db.rows().iter_mut().filter(|((label, _), _)| label == RECORDS) {
         record.truncate(record.len() - 32);
         let time = &mut record.last_chunk_mut::<6>().unwrap()[..5];
-        let seconds = time.iter().rev().fold(0, |sum, byte| sum << 7 | u64::from(byte & 0x7f));
+        let seconds = time.iter().rev().fold(0, |sum, byte| sum << 7 | i64::from(byte & 0x7f));
         for (at, byte) in time.iter_mut().enumerate() {
             *byte =
                 *byte & 0x80 | u8::try_from((seconds - days * 86400) >> (7 * at) & 0x7f).unwrap();
@@ -34,6 +34,26 @@ fn each_dek_waits_its_own_week() {
     assert_eq!(ok(start(&db, options(1)).destroy(&[])), 2);
     assert_eq!(ok(keys.destroy(&[NOW])), 14);
     assert!(db.rows().keys().all(|(label, _)| label != RECORDS));
+    assert_whole(&db, 1);
+}
+
+#[test]
+fn a_clock_that_was_ahead_shows_in_what_is_left_of_the_wait() {
+    let (db, keys) = filled();
+    retire(&keys);
+    age(&db, -365);
+    let days = |left: Duration| (left.as_secs() + 43_200) / 86_400;
+    for expected in [372, 272] {
+        let refused = block_on(keys.destroy(&[]));
+        let Err(nodeseal::Error::DataKeys(DataKeysError::TooEarly(left))) = refused else {
+            panic!("{refused:?}")
+        };
+        let [DatabaseDuty::Destroy(duty)] = ok(keys.duties())[..] else { panic!() };
+        assert_eq!([days(left), days(duty)], [expected; 2]);
+        age(&db, 100);
+    }
+    refused!(block_on(keys.destroy(&[Permit::After(NEVER)])), DataKeys(TooEarly(_)));
+    assert_eq!(ok(keys.destroy(&[NOW])), 2);
     assert_whole(&db, 1);
 }
 
@@ -100,10 +120,7 @@ fn what_the_second_count_finds_holds_it_off() {
     set(&db, "secrets", "acme/0", b"plain");
     refused!(block_on(keys.destroy(&[NOW])), DataKeys(Strays { count: 1, .. }));
     assert!(ok(keys.erase_tenant("acme")));
-    refused!(
-        block_on(keys.destroy(&[NOW, Permit::Strays])),
-        DataKeys(nodeseal::data_keys::DataKeysError::Orphans(_))
-    );
+    refused!(block_on(keys.destroy(&[NOW, Permit::Strays])), DataKeys(DataKeysError::Orphans(_)));
     assert_eq!(ok(keys.destroy(&[NOW, Permit::Strays, Permit::Orphans])), 1);
 }
 
