@@ -20,6 +20,7 @@ use crate::keyring::Sweep;
 mod count;
 mod others;
 mod patience;
+mod paused;
 mod reseal;
 mod rewrite;
 mod work;
@@ -28,6 +29,7 @@ pub(super) use count::Count;
 use others::Others;
 pub(super) use others::Rotated;
 use patience::{Awaited, Next, Patience};
+use paused::Paused;
 use work::Work;
 
 /// The default number of bytes that a step reads or writes.
@@ -126,7 +128,8 @@ pub struct Rotation {
     restocked: bool,
     /// It is `false` on behalf of another store's run, which has the only complete sweep.
     sweeps: bool,
-    copying: Option<Arc<()>>,
+    /// It has the work in place of `work` while that is the copy of a file.
+    paused: Option<Arc<Paused>>,
     patience: Patience,
 }
 
@@ -148,7 +151,7 @@ impl Store {
             also: None,
             restocked: false,
             sweeps: true,
-            copying: None,
+            paused: None,
             patience: Patience::default(),
         }
     }
@@ -212,6 +215,10 @@ impl Rotation {
     /// and for your own data that [`Rotation::also`] shows under a retiring DEK. **Holding such a guard blocks this
     /// call**, until `progress` stops it.
     ///
+    /// A rotation that is paused amid a file holds guards too. After two seconds, this call discards that unfinished
+    /// copy if its store is re-sealed already, as this one is, or if the calling thread has paused it. The paused rotation
+    /// can still be resumed. This call waits for any other one until it is resumed or dropped.
+    ///
     /// If `also` shows another open store that nothing has re-sealed for two seconds, this call re-seals it. Meanwhile,
     /// `progress` gets [`RotationStep::Waiting`] only after each of that store's files. Opening that store again, and
     /// the rotations of further stores, wait for the end of the file.
@@ -248,6 +255,10 @@ impl Rotation {
                     let others = Others::of(&self.store.inner);
                     match self.patience.next(&others, self.also.is_some())? {
                         Next::Sleep(pause) => thread::sleep(pause),
+                        Next::Discard(pause) => {
+                            self.store.inner.discard_paused();
+                            thread::sleep(pause);
+                        }
                         Next::Reseal => {
                             for other in &others.lagging {
                                 while self.reseal_other(other)? {
@@ -287,6 +298,7 @@ impl Rotation {
     pub fn step(&mut self) -> Result<RotationStep> {
         let _working = Arc::clone(&self.store.inner.rotated.working);
         let work = core::mem::replace(&mut self.work, Work::Nothing);
+        let work = self.paused.as_ref().map_or(work, |paused| paused.take());
         self.patience.awaited = Awaited::Guards;
         let step = match self.next(work) {
             Err(Error::Io { source, .. } | Error::Stream(source))
@@ -300,8 +312,10 @@ impl Rotation {
             self.patience = Patience::default();
             self.store.inner.rotated.steps.fetch_add(1, Ordering::Relaxed);
         }
-        self.copying = matches!(self.work, Work::Reseal(_) | Work::Rewrite(_))
-            .then(|| Arc::clone(&self.store.inner.rotated.copying));
+        self.paused = matches!(self.work, Work::Reseal(_) | Work::Rewrite(_)).then(|| {
+            let copy = core::mem::replace(&mut self.work, Work::Nothing);
+            self.store.inner.rotated.copies.pause(copy)
+        });
         step.inspect_err(|e| self.store.inner.stats.failed(e))
     }
 }

@@ -1,6 +1,7 @@
 //! Keyspaces, and what a sweep must be shown before a DEK goes: one store's rotation must not take what
 //! another, or the caller's own data, is sealed under.
 
+mod paused;
 mod several;
 mod waiting;
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use super::paused::Copies;
 use super::{Count, Rotation, RotationStep, Work};
 use crate::error::{Error, Result};
 use crate::fs;
@@ -20,8 +21,7 @@ pub(in crate::store) struct Rotated {
     pub(super) steps: AtomicU64,
     /// Its rotations hold a clone during each step, and during the pause that their rate demands.
     pub(super) working: Arc<()>,
-    /// They hold a clone while they copy a file, and so hold guards, also between their steps.
-    pub(super) copying: Arc<()>,
+    pub(super) copies: Copies,
     /// The count that they share, while it is under way, and the retiring DEKs that it has not found. Those cannot come
     /// back, so one count serves all rotations that end at the same time.
     count: Mutex<(Option<Count>, BTreeSet<DekId>)>,
@@ -61,7 +61,7 @@ impl Others {
             match visit(&store, |it| {
                 let is_resealed = it.is_resealed(&retiring);
                 others.is_working |= !is_resealed && Arc::strong_count(&it.rotated.working) > 1;
-                others.is_copying |= Arc::strong_count(&it.rotated.copying) > 1;
+                others.is_copying |= !it.rotated.copies.is_empty();
                 others.has_poisoned |= it.intact().is_err();
                 (is_resealed, it.rotated.steps.load(Ordering::Relaxed))
             }) {
@@ -103,7 +103,7 @@ impl Rotation {
                     }
                     step => step.map(|_| rotation.pace(begun))?,
                 }
-                if matches!(rotation.work, Work::Nothing) {
+                if matches!(rotation.work, Work::Nothing) && rotation.paused.is_none() {
                     return Ok(true);
                 }
             }
@@ -114,6 +114,17 @@ impl Rotation {
 }
 
 impl Inner {
+    /// Releases the guards of paused rotations, in all open stores of the keyring. The calling thread cannot resume one
+    /// while it waits, and a store that is re-sealed needs no copy.
+    pub(super) fn discard_paused(&self) {
+        let retiring = self.retiring();
+        let discard = |it: &Self| it.rotated.copies.discard(it.is_resealed(&retiring));
+        discard(self);
+        for store in self.keyring.shared().stores().iter().filter(|it| it.name != self.name) {
+            visit(store, discard);
+        }
+    }
+
     /// Takes a step of the shared count. Returns `false` once that has ruled out every DEK that `sweep` would drop.
     fn count_for_other(
         &self,

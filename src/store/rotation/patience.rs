@@ -29,6 +29,8 @@ pub(super) enum Awaited {
 
 pub(super) enum Next {
     Sleep(Duration),
+    /// Discard the paused copies that need not be waited for, and then sleep.
+    Discard(Duration),
     /// Re-seal the stores that lag.
     Reseal,
 }
@@ -73,6 +75,8 @@ impl Patience {
         };
         let pause = waited.clamp(PAUSE, longest);
         self.waited = waited + pause;
-        Ok(Next::Sleep(pause))
+        let is_stuck =
+            matches!(self.awaited, Awaited::Guards | Awaited::LastGuards) && is_over(IDLE);
+        Ok(if is_stuck { Next::Discard(pause) } else { Next::Sleep(pause) })
     }
 }

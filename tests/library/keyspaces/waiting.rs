@@ -11,7 +11,7 @@ use super::several::rotating;
 use super::*;
 
 /// Runs a rotation, and calls `late` once all its limits have passed. Stops it after a minute.
-fn run_with(rotation: Rotation, late: impl FnOnce()) -> Result<bool> {
+pub(super) fn run_with(rotation: Rotation, late: impl FnOnce()) -> Result<bool> {
     let (begun, mut late) = (Instant::now(), Some(late));
     rotation.rate(u64::MAX).run(|_| {
         let seconds = begun.elapsed().as_secs();
@@ -145,14 +145,4 @@ fn a_run_waits_for_the_callers_rows_and_then_a_limited_time_for_their_guards() {
             ended => assert!(ended.unwrap() && is_released),
         }
     }
-}
-
-#[test]
-#[ignore = "slow: waits for more than ten seconds"]
-fn a_run_waits_for_the_guards_of_another_stores_paused_rotation() {
-    let (_keyring, stores) = rotating(&SimFs::new(), 2);
-    let (other, mut paused) = (stores[1].clone(), stores[1].rotation().budget(1));
-    assert!(matches!(paused.step().unwrap(), RotationStep::Resealed { entries: 1, .. }));
-    let show = move |sweep: &mut Sweep| other.show(sweep).map(|()| sweep.shown("mine"));
-    assert!(run_with(stores[0].rotation().also(show), || drop(paused)).unwrap());
 }
