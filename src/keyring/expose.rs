@@ -13,6 +13,9 @@ use super::transition::Next;
 use crate::error::{Error, Misuse, Result};
 use crate::key::valid_name;
 
+/// The most snapshots of one store that are hashed ahead. A leak must not wait for an engine that builds them without end.
+const PASSES: usize = 8;
+
 impl Keyring {
     /// Allows changes that expose a DEK even if the store `name` is not open, or is poisoned. This lasts as long as
     /// this keyring is open.
@@ -36,8 +39,16 @@ impl Shared {
     /// Makes a change that exposes a DEK. The caller holds off all other changes.
     pub(super) fn expose(&self, next: Next) -> Result<()> {
         let open = self.followers().open();
-        for (_, store) in &open {
-            unless_poisoned(store.hash_ahead())?;
+        // A snapshot that is installed meanwhile would be hashed with its log held, which stops a leader's heartbeats.
+        let mut hashed = vec![None; open.len()];
+        for _ in 0..PASSES {
+            let mut took_long = false;
+            for ((_, store), hashed) in open.iter().zip(&mut hashed) {
+                took_long |= unless_poisoned(store.hash_ahead(hashed))? == Some(true);
+            }
+            if !took_long {
+                break;
+            }
         }
         let mut quiet = Vec::with_capacity(open.len());
         for (id, store) in &open {

@@ -205,8 +205,8 @@ pub(super) struct Held<'a> {
 }
 
 impl Inner {
-    /// Hashes the finished files that have no hash yet.
-    pub(super) fn hash_files(&self) -> Result<()> {
+    /// Hashes the finished segments that have no hash yet.
+    pub(super) fn hash_segments(&self) -> Result<()> {
         let last = self.writer().segment;
         loop {
             let next = {
@@ -225,7 +225,11 @@ impl Inner {
                 entry.file = Some(hash?);
             }
         }
-        let Some(id) = self.view.seen().state.snapshot else { return Ok(()) };
+        Ok(())
+    }
+
+    /// Hashes the snapshot `id`, and keeps the hash if it is still installed.
+    pub(super) fn hash_installed(&self, id: StreamId) -> Result<()> {
         let listed = self.current().ok().flatten().and_then(|it| self.listed_hash(&it));
         let file = self.hash_snapshot(id, listed)?;
         let mut writer = self.writer();

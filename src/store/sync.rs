@@ -52,9 +52,13 @@ impl Follower for Inner {
         self.sync(sequence)
     }
 
-    fn hash_ahead(&self) -> Result<()> {
+    fn hash_ahead(&self, hashed: &mut Option<[u8; 16]>) -> Result<bool> {
         self.intact()?;
-        self.hash_files()
+        let snapshot = self.view.seen().state.snapshot;
+        let new = snapshot.filter(|id| hashed.replace(id.to_bytes()) != Some(id.to_bytes()));
+        new.map(|id| self.hash_installed(id)).transpose()?;
+        // Last, because segments end while a large snapshot is hashed.
+        self.hash_segments().map(|()| new.is_some())
     }
 
     fn quiesce(&self) -> Result<Box<dyn Quiet + '_>> {

@@ -105,6 +105,37 @@ fn a_reader_gets_the_snapshot_that_replaces_the_one_that_it_was_about_to_open() 
     assert_eq!(read_snapshot(&store).unwrap(), Some((id(8, 1), b"newer".to_vec())));
 }
 
+/// A leader sends no heartbeat while its log is held.
+#[test]
+fn a_leak_hashes_what_arrives_meanwhile_before_it_holds_the_log() {
+    let (fs, keyring, store) = Faulty::fresh();
+    store.install(take_snapshot(&store, id(5, 1), b"first"), Change::new()).unwrap();
+    let (other, read_held) = (store.clone(), Arc::new(Mutex::new(Vec::new())));
+    let (seen, last) = (Arc::clone(&read_held), Mutex::new(5));
+    fs.rule(move |op, path| {
+        if op == "open" && other.inner.writer.try_lock().is_err() {
+            seen.lock().unwrap().push(path.to_owned());
+        } else if op == "open"
+            && path.ends_with(".snap")
+            && let Ok(mut last) = last.try_lock()
+            && *last < 11
+        {
+            // Three times, as soon as the newest snapshot is read.
+            *last += 2;
+            other.install(take_snapshot(&other, id(*last, 1), b"newer"), Change::new()).unwrap();
+            let next = other.state().last.index + 1;
+            (next..next + 20).for_each(|n| other.apply(entries(n..=n, 1)).unwrap());
+        }
+        None
+    });
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    fs.rule(|_, _| None);
+    let read_held = read_held.lock().unwrap();
+    assert!(matches!(&read_held[..], [last] if last.ends_with(".wal")), "{read_held:?}");
+    let reopened = Faulty::new(&fs.disk.after_kill()).open(options()).unwrap();
+    assert_eq!(read_snapshot(&reopened).unwrap(), Some((id(11, 1), b"newer".to_vec())));
+}
+
 #[test]
 fn the_copy_of_a_snapshot_ends_at_once_when_a_newer_one_is_installed() {
     let (_fs, _keyring, store) = leaked();
