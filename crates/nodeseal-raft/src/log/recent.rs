@@ -45,8 +45,8 @@ impl Recent {
         }
     }
 
-    /// Returns all of `range`, if it has at most `limit` bytes. The store must still hold those very
-    /// entries, so neither a snapshot nor another `Log` can make the result stale.
+    /// Returns all of `range`, if it has at most `limit` bytes. The store must still hold entries
+    /// with those very ids, so a snapshot cannot make the result stale.
     pub(super) fn get(&self, store: &Store, range: Range<u64>, limit: usize) -> Option<Vec<Kept>> {
         let holds = |(id, _): &&Kept| store.try_id_at(id.index) == Some(*id);
         let found: Option<Vec<_>> =
