@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::audit::{Event, Sink};
 use crate::error::{Error, Result};
-use crate::fs::{self, File, Fs, Lock, RealFs, with_suffix};
+use crate::fs::{self, Closing, File, Fs, Lock, RealFs, with_suffix};
 use crate::process::Process;
 use crate::secret::SecretKey;
 
@@ -125,6 +125,8 @@ pub struct FileSink {
     #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only a replica asks"))]
     indices: BTreeSet<u64>,
     _lock: Option<Box<dyn Lock>>,
+    #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only a replica marks it"))]
+    closing: Closing,
 }
 
 struct Inner {
@@ -335,6 +337,7 @@ impl FileSink {
             process,
             indices: BTreeSet::new(),
             _lock: Some(lock),
+            closing: Closing::default(),
         })
     }
 
@@ -351,7 +354,14 @@ impl FileSink {
             process,
             indices: BTreeSet::new(),
             _lock: None,
+            closing: Closing::default(),
         }
+    }
+
+    /// Makes opening the file again wait briefly until this is dropped.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn closes_late(&self) {
+        self.closing.mark(with_suffix(&self.path, ".lock"));
     }
 
     #[cfg(feature = "cluster")]

@@ -86,7 +86,7 @@ use std::sync::{
 };
 
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{Dir, Fs, Lock, is_full};
+use crate::fs::{Closing, Dir, Fs, Lock, is_full};
 use crate::keyring::{Keyring, Keyspace};
 use crate::process::Process;
 use crate::seal::{Cells, Log, LogId, LogState, Streams};
@@ -226,6 +226,7 @@ struct Inner {
     /// `None` if the store is read-only and either a writer has it open or shared locks are
     /// unsupported.
     _lock: Option<Box<dyn Lock>>,
+    closing: Closing,
 }
 
 impl Store {
@@ -284,6 +285,14 @@ impl Store {
     #[must_use]
     pub fn try_id_at(&self, index: u64) -> Option<LogId> {
         self.inner.index.try_read().ok()?.id_at(index)
+    }
+
+    /// Declares that another thread will drop the last handle, so that opening the store or its key file again waits
+    /// for that. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn closes_late(&self) {
+        self.inner.closing.mark(self.inner.dir.join(names::LOCK));
+        self.inner.keyspace.closes_late();
     }
 
     /// Returns the store's [anchor](crate::glossary#anchor): the key file's epoch and the sequence

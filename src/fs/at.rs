@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
+use super::closing::{is_marked, outlast};
 use super::{File, Fs, Lock};
 use crate::error::{Error, Result};
 
@@ -74,9 +75,9 @@ impl At<'_, dyn Fs + '_> {
         self.context("rename", self.inner.rename(self.path, to))
     }
 
-    /// Takes the lock, or fails with [`Error::Busy`].
+    /// Takes the lock, or fails with [`Error::Busy`]. It waits briefly for one that this process is closing.
     pub(crate) fn lock(self) -> Result<Box<dyn Lock>> {
-        self.held(self.inner.try_lock(self.path))
+        outlast(|| is_marked(self.inner, self.path), || self.held(self.inner.try_lock(self.path)))
     }
 
     /// Like [`At::lock`], with the kind of lock that etcd takes.

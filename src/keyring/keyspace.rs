@@ -17,6 +17,7 @@ use super::shared::Shared;
 use super::transition::Edits;
 use crate::crypto::random;
 use crate::error::{Error, Misuse, Result};
+use crate::fs;
 use crate::key::{KeyEvent, valid_name};
 
 /// An open [keyspace](crate::glossary#keyspace): one owner's log, cells and streams, under keys of their own.
@@ -166,6 +167,12 @@ impl Keyspace {
         self.registered()?.fence
     }
 
+    /// Makes opening this keyspace or its key file again wait briefly until it is closed.
+    pub(crate) fn closes_late(&self) {
+        self.open.shared.closes_late();
+        self.open.shared.names().open().entry(self.name().to_owned()).and_modify(|it| *it = true);
+    }
+
     fn registered(&self) -> Option<Registered> {
         self.open.shared.registered(self.name()).filter(|found| found.id == self.open.id)
     }
@@ -190,10 +197,11 @@ impl Claim {
     fn take(shared: &Arc<Shared>, name: &str) -> Result<Self> {
         valid_name("keyspace", name)?;
         shared.check_process()?;
-        let mut names = shared.names().0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !names.insert(name.to_owned()) {
+        let mut names = shared.names().open();
+        if names.contains_key(name) {
             return Err(Misuse::KeyspaceOpen(name.to_owned()).into());
         }
+        names.insert(name.to_owned(), false);
         Ok(Self { shared: Arc::clone(shared), name: name.to_owned() })
     }
 
@@ -355,7 +363,8 @@ impl Keyring {
     }
 
     pub(crate) fn claim(&self, name: &str) -> Result<Claim> {
-        Claim::take(self.shared(), name)
+        let is_closing = || self.shared().names().open().get(name) == Some(&true);
+        fs::outlast(is_closing, || Claim::take(self.shared(), name))
     }
 
     /// Opens the keyspace `name` for reading, even while another handle has it open.

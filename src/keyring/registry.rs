@@ -1,8 +1,8 @@
 //! The keyring's records of its keyspaces: ids, owners, fences and names in use.
 
 use core::fmt;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of keyspaces in a key file.
 pub(super) const MAX_KEYSPACES: usize = 4096;
@@ -85,9 +85,16 @@ pub(crate) struct Fence {
     pub(crate) hash: [u8; 32],
 }
 
-/// The names that are open, and those among them that the keyring keeps open for its deprecated methods.
+/// The names that are open, each with `true` if another thread will close it. Then those among them that the keyring
+/// keeps open for its deprecated methods.
 #[derive(Default)]
 pub(super) struct Names(
-    pub(super) Mutex<BTreeSet<String>>,
+    pub(super) Mutex<BTreeMap<String, bool>>,
     pub(super) Mutex<BTreeMap<String, KeyspaceId>>,
 );
+
+impl Names {
+    pub(super) fn open(&self) -> MutexGuard<'_, BTreeMap<String, bool>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -16,7 +16,7 @@ use super::set::KeySet;
 use super::spare::{Copies, is_deliberate};
 use super::striped::Striped;
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{self, Lock, Unreplaced};
+use crate::fs::{self, Closing, Lock, Unreplaced};
 use crate::key::{DekId, Identity, Mode};
 use crate::process::Process;
 use crate::secret::SecretBytes;
@@ -41,6 +41,8 @@ pub(crate) struct Shared {
     /// The keyspaces that are open.
     names: Names,
     pools: Arc<Pools>,
+    /// It is dropped after the lock in `writer`.
+    closing: Closing,
 }
 
 pub(super) struct KeyFileWriter {
@@ -131,6 +133,7 @@ impl Shared {
             followers: Followers::default(),
             names: Names::default(),
             pools: Arc::default(),
+            closing: Closing::default(),
         }
     }
 
@@ -158,6 +161,11 @@ impl Shared {
 
     pub(super) const fn location(&self) -> &Location {
         &self.location
+    }
+
+    /// Makes opening the key file again wait briefly until its last handle is dropped.
+    pub(super) fn closes_late(&self) {
+        self.closing.mark(self.location.lock_file());
     }
 
     pub(super) const fn names(&self) -> &Names {
@@ -471,9 +479,13 @@ impl Location {
         self.dir.join("node.keys")
     }
 
+    fn lock_file(&self) -> PathBuf {
+        self.dir.join("node.keys.lock")
+    }
+
     /// Takes a shared lock, if one is available.
     pub(super) fn shared_lock(&self) -> Result<Option<Box<dyn Lock>>> {
-        let path = self.dir.join("node.keys.lock");
+        let path = self.lock_file();
         match self.fs.try_lock_shared(&path) {
             Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => Ok(None),
             Err(e) if fs::is_bad_medium(&e) => Ok(None),
@@ -483,7 +495,7 @@ impl Location {
 
     /// Takes the lock that everything that writes the key file holds. None is created for an earlier release's file.
     pub(super) fn lock(&self) -> Result<Held> {
-        let is_new = self.fs.is_symlink(&self.dir.join("node.keys.lock")).is_err();
+        let is_new = self.fs.is_symlink(&self.lock_file()).is_err();
         match is_new.then(|| self.earlier(&self.file())).flatten() {
             Some(earlier) => Err(earlier),
             None => self.lock_any().map_err(|error| self.earlier(&self.file()).unwrap_or(error)),
@@ -492,7 +504,7 @@ impl Location {
 
     /// Like [`Location::lock`], whichever release wrote the key file.
     pub(super) fn lock_any(&self) -> Result<Held> {
-        let lock = self.fs.at(&self.dir.join("node.keys.lock")).lock()?;
+        let lock = self.fs.at(&self.lock_file()).lock()?;
         Ok(Held { process: Process::current(), _lock: lock })
     }
 }

@@ -322,7 +322,7 @@ impl Looking<'_> {
             return self.high_water(dir, path);
         }
         if names::is_temp(&path)
-            || ["store.lock", names::RESERVE, names::HEADER, names::LOSS]
+            || [names::LOCK, names::RESERVE, names::HEADER, names::LOSS]
                 .iter()
                 .any(|it| path.ends_with(it))
         {

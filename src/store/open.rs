@@ -23,7 +23,7 @@ use super::sync::Synced;
 use super::view::View;
 use super::{Inner, Store, earlier, loss, names, read_only};
 use crate::error::{Error, Result};
-use crate::fs::{self, Fs, Lock};
+use crate::fs::{self, Closing, Fs, Lock};
 use crate::keyring::{Follower, Following, Keyring, Keyspace, Location};
 use crate::process::Process;
 use crate::time::Time;
@@ -254,6 +254,7 @@ impl Inner {
             rotated: Rotated::default(),
             stats: Counters::default(),
             _lock: lock,
+            closing: Closing::default(),
         })
     }
 
@@ -286,7 +287,7 @@ impl Inner {
 }
 
 pub(super) fn lock(fs: &dyn Fs, dir: &Path) -> Result<Box<dyn Lock>> {
-    fs.at(&dir.join("store.lock")).lock()
+    fs.at(&dir.join(names::LOCK)).lock()
 }
 
 pub(super) fn remove_temps(fs: &dyn Fs, dir: &Path) -> Result<()> {

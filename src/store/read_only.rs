@@ -57,7 +57,7 @@ fn open_on(
     earlier::refuse(&*fs, &dir)?;
     let keyspace = keyring.keyspace_to_read(&options.name);
     let keyspace = keyspace.map_err(|e| missing_or(e, &*fs, &dir))?;
-    let others = others(&*fs, &dir.join("store.lock"))?;
+    let others = others(&*fs, &dir.join(super::names::LOCK))?;
     let beside = matches!(others, Others::Writer);
     // There may also be a writer whose lock is not visible here.
     let alone = matches!(others, Others::Shared(_));

@@ -260,13 +260,15 @@ impl<C: ClusterTypes, F: Forward<C>> Manager<C, F> {
     }
 
     /// Stops openraft, and records the audit file's position. The locks of the store, the key file
-    /// and the audit file are released soon after the last handle is dropped.
+    /// and the audit file are released soon after the last handle is dropped. Opening them
+    /// again in this process [waits for that](nodeseal_raft::Log).
     ///
     /// # Errors
     ///
     /// Returns an error if the store fails, or if a task of openraft panicked.
     pub async fn stop(self) -> io::Result<()> {
         self.raft().shutdown().await.map_err(|e| io::Error::other(e.to_string()))?;
+        self.shared.await_readers().await;
         self.shared.close().await
     }
 }

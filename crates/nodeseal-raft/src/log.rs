@@ -25,8 +25,9 @@ use crate::{Data, NodeId, Settings, Snapshots, io_error, read, snapshot, state};
 ///
 /// Calls never block the caller's thread on the disk. The I/O threads finish their pending work and
 /// exit when the last handle is dropped, including those from [`Log::snapshots`]. Only then is the
-/// store's lock released, which may be after `drop` has returned. So to reopen it in the same process, retry on
-/// [`Misuse::KeyspaceOpen`](nodeseal::Misuse::KeyspaceOpen) and [`Error::Busy`](nodeseal::Error::Busy).
+/// store's lock released, which may be after `drop` has returned. Opening the store, its key file or its audit file
+/// again in the same process waits for that, for up to two seconds. That blocks the thread, so do not open them on
+/// the only thread of a runtime whose tasks still have handles, as openraft's do right after a bare `shutdown`.
 ///
 /// Up to 1 MiB of the latest entries stay in memory, unsealed. They are wiped once [`Log::read`] has passed them, as an
 /// engine does to apply them, or when they are truncated or purged.
@@ -61,8 +62,8 @@ pub struct Log<N> {
     pub(crate) voted: Arc<AtomicBool>,
     /// The number of truncations that were begun.
     truncations: Arc<AtomicU64>,
-    /// The number of truncations when this reader was created, if it is one.
-    reads_since: Option<u64>,
+    /// The number of truncations when this reader was created, and its token, if it is one.
+    reads_since: Option<(u64, Arc<()>)>,
     recent: Arc<Mutex<Recent>>,
 }
 
@@ -121,7 +122,8 @@ impl<N: NodeId> Log<N> {
     /// follower](Log::read_for_follower), which would append another leader's entries to this one's.
     #[must_use]
     pub fn reader(&self) -> Self {
-        Self { reads_since: Some(self.truncations.load(Ordering::SeqCst)), ..self.clone() }
+        let since = (self.truncations.load(Ordering::SeqCst), Arc::clone(self.threads.readers()));
+        Self { reads_since: Some(since), ..self.clone() }
     }
 
     /// Returns the store's counters and the depth of its queue, without waiting for the disk. Changes wait for
@@ -177,8 +179,8 @@ impl<N: NodeId> Log<N> {
     ) -> io::Result<Vec<Entry<N, M, D>>> {
         let mut entries = self.entries(start, end, Some(self.settings.read_limit)).await?;
         // After the read, which a truncation may have overtaken.
-        let deposed =
-            self.reads_since.is_some_and(|then| then != self.truncations.load(Ordering::SeqCst));
+        let now = self.truncations.load(Ordering::SeqCst);
+        let deposed = self.reads_since.as_ref().is_some_and(|(then, _)| *then != now);
         if deposed || entries.first().is_some_and(|first| first.id.index != start) {
             entries.clear();
         }
@@ -237,7 +239,7 @@ impl<N> Clone for Log<N> {
             purged: Arc::clone(&self.purged),
             voted: Arc::clone(&self.voted),
             truncations: Arc::clone(&self.truncations),
-            reads_since: self.reads_since,
+            reads_since: self.reads_since.clone(),
             recent: Arc::clone(&self.recent),
         }
     }

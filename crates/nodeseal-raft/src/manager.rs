@@ -32,6 +32,8 @@ const AT_ONCE: usize = 4;
 const COMPACTION_PAUSES: usize = 100;
 /// The number of further pauses for which it waits after a leak, for a snapshot of an application's state.
 const SNAPSHOT_PAUSES: usize = 1200;
+/// The number of pauses for which a stop waits for the engine's tasks, which may be amid a call to another node.
+const READER_PAUSES: usize = 20;
 /// The number of consecutive refusals that races with other managers can explain.
 const OVERTAKEN: usize = 8;
 
@@ -115,6 +117,15 @@ impl<E> Manager<E> {
 }
 
 impl<E: Consensus> Manager<E> {
+    /// Lets the tasks of an engine that was shut down end, which they cannot while a restart blocks their only thread.
+    /// It is public for the adapters.
+    #[doc(hidden)]
+    pub async fn await_readers(&self) {
+        for _ in (0..READER_PAUSES).take_while(|_| self.replica.has_readers()) {
+            self.engine.sleep(PAUSE).await;
+        }
+    }
+
     /// Proposes a change to the cluster. `by` names the requester, for the audit files.
     ///
     /// # Errors

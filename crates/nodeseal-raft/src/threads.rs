@@ -50,6 +50,7 @@ struct Shared {
     store: Store,
     writer: Writer,
     appends: Appends,
+    readers: Arc<()>,
     /// Dropped after the other handles.
     gone: Option<Sender<()>>,
 }
@@ -67,8 +68,16 @@ impl Drop for Shared {
 
 impl Threads {
     pub(crate) fn new(store: Store) -> Self {
+        // Not at the drop: an engine's tasks keep their handles for a moment after its shutdown.
+        store.closes_late();
         let (writer, appends) = (Writer::new(store.clone()), Appends::default());
-        Self { shared: Arc::new(Shared { store, writer, appends, gone: None }) }
+        let readers = Arc::default();
+        Self { shared: Arc::new(Shared { store, writer, appends, readers, gone: None }) }
+    }
+
+    /// Returns the token of which each [reader](crate::Log::reader) holds a clone.
+    pub(crate) fn readers(&self) -> &Arc<()> {
+        &self.shared.readers
     }
 
     /// Returns the store, for calls that do not wait for the disk.

@@ -34,6 +34,12 @@ impl Replica<Engine> {
         replica.record_restore(store).map(|()| replica)
     }
 
+    /// Like [`Store::closes_late`], for the audit file. It is public for `nodeseal-raft`.
+    #[doc(hidden)]
+    pub fn closes_late(&self) {
+        self.audit.closes_late();
+    }
+
     /// Like [`Replica::for_store`], for a log that need not be a [`Store`].
     ///
     /// `anchor` is the last value of

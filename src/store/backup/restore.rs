@@ -176,8 +176,6 @@ impl Store {
     }
 }
 
-const LOCK: &str = "store.lock";
-
 /// Creates `dir`, or removes what an interrupted restore left in it. Nothing has used that.
 fn clear(fs: &dyn Fs, dir: &Path, keyring: &Keyring, name: &str) -> Result<()> {
     earlier::refuse(fs, dir)?;
@@ -185,7 +183,7 @@ fn clear(fs: &dyn Fs, dir: &Path, keyring: &Keyring, name: &str) -> Result<()> {
     // First without the lock, so that nothing is created in a directory that is in use.
     left_in(fs, dir)?;
     // Locking would create it for root. It may exist already.
-    let _ = names::create(fs, &dir.join(LOCK));
+    let _ = names::create(fs, &dir.join(names::LOCK));
     let _lock = lock(fs, dir)?;
     let left = left_in(fs, dir)?;
     Store::forget_if_at(fs, dir, keyring, name)?;
@@ -198,7 +196,7 @@ fn clear(fs: &dyn Fs, dir: &Path, keyring: &Keyring, name: &str) -> Result<()> {
 fn left_in(fs: &dyn Fs, dir: &Path) -> Result<Vec<PathBuf>> {
     let (mut all, mut left) = (fs.at(dir).list()?, Vec::new());
     let is_unfinished = all.iter().any(|name| name == names::RESTORING);
-    all.retain(|name| name != LOCK && name != names::RESTORING && !fs::is_litter(name));
+    all.retain(|name| name != names::LOCK && name != names::RESTORING && !fs::is_litter(name));
     for name in all {
         let path = dir.join(&name);
         let is_own = name.to_string_lossy().starts_with("store.")

@@ -80,6 +80,7 @@ impl AsyncReplica {
             false => Replica::for_store(store, audit),
         });
         let replica = Arc::new(opened.await?.map_err(io_error)?);
+        replica.closes_late();
         let (turns, asking) = (Turns::new(AT_ONCE), Asking::default());
         Ok(Self { replica, threads, is_wrapped, turns, asking, full_at: Arc::default() })
     }
@@ -94,6 +95,11 @@ impl AsyncReplica {
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
         Snapshots::new(self.threads.clone())
+    }
+
+    /// Returns `true` while a task of the engine has a [reader](Log::reader) of the log.
+    pub(crate) fn has_readers(&self) -> bool {
+        Arc::strong_count(self.threads.readers()) > 1
     }
 
     /// Returns this node's name in the cluster.

@@ -8,6 +8,7 @@ pub mod order;
 mod pieces;
 mod reading;
 mod recent;
+mod reopening;
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

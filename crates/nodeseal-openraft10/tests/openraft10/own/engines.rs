@@ -247,5 +247,7 @@ macro_rules! engine {
     };
 }
 
+#[macro_use]
+mod restarts;
 mod nine;
 mod ten;
