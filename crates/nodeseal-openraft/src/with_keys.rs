@@ -32,7 +32,7 @@ use crate::{LogStore, SnapshotBuilder, SnapshotData, Snapshots};
 /// # }
 /// ```
 pub struct WithKeys<C: RaftTypeConfig, A> {
-    machine: machine::WithKeys<C::NodeId, C::Node, A>,
+    pub(crate) machine: machine::WithKeys<C::NodeId, C::Node, A>,
 }
 
 impl<C: RaftTypeConfig, A: Application> WithKeys<C, A> {

@@ -84,6 +84,7 @@ where
         let log = LogStore::new(store)?;
         let mut machine = StateMachine::start(&log, audit).await?;
         machine.machine.expect_blank_first_entries();
+        machine.machine.replay(log.shared()).await?;
         let replica = machine.replica().clone();
         let raft = Raft::new(id, config, network.clone(), log, machine).await;
         Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))
@@ -111,7 +112,8 @@ where
         application: A,
     ) -> io::Result<Self> {
         let log = LogStore::new(store)?;
-        let machine = WithKeys::start(&log, audit, application).await?;
+        let mut machine = WithKeys::start(&log, audit, application).await?;
+        machine.machine.replay(log.shared()).await?;
         let replica = machine.replica().clone();
         let raft = Raft::new(id, config, network.clone(), log, machine).await;
         Ok(Self::new(raft.map_err(io::Error::other)?, replica, network))

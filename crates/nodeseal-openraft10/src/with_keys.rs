@@ -32,7 +32,7 @@ use crate::{LogStore, SnapshotBuilder, Types};
 /// # }
 /// ```
 pub struct WithKeys<C: RaftTypeConfig, A> {
-    machine: machine::WithKeys<C::NodeId, C::Node, A>,
+    pub(crate) machine: machine::WithKeys<C::NodeId, C::Node, A>,
 }
 
 impl<C: Types, A: Application> WithKeys<C, A> {

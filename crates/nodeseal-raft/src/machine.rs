@@ -8,6 +8,7 @@ mod application;
 mod both_parts;
 mod command;
 mod dispatch;
+mod replay;
 mod replica;
 mod restore;
 mod with_keys;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::{self, BufWriter, Read, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use nodeseal::fs::{Fault, SimFs};
@@ -39,6 +40,8 @@ pub struct Rows {
     rows: Arc<Mutex<Vec<String>>>,
     /// Its file is durable at once, so it is as far ahead of the log as the wrapper lets it be.
     disk: Option<SimFs>,
+    /// The number of calls of `apply`.
+    pub batches: Arc<AtomicUsize>,
 }
 
 impl Rows {
@@ -74,6 +77,7 @@ impl Application for Rows {
     }
 
     fn apply(&mut self, commands: Vec<(u64, Command)>, last: u64) -> io::Result<Vec<String>> {
+        self.batches.fetch_add(1, Ordering::Relaxed);
         let added = commands.into_iter().map(|(_, command)| match command {
             Command::Add(row) if *row == "fails" => Err(io::Error::other("a planted failure")),
             Command::Add(row) => Ok(row.into_inner()),

@@ -54,5 +54,28 @@ macro_rules! restarts {
             }
             frozen.shutdown_background();
         }
+
+        #[tokio::test]
+        async fn only_a_managers_start_replays_the_log_and_in_large_batches() {
+            let (network, disk) = (Network(Arc::default(), 0), SimFs::new());
+            let manager = start(&network, &disk, 1, Rows::default()).await;
+            lead(&manager).await;
+            let written = Vec::from_iter((0..1500).map(|n| n.to_string()));
+            let writes = written.iter().map(|row| manager.raft().client_write(add(row)));
+            futures_util::future::try_join_all(writes).await.unwrap();
+            let live = manager.view().applied();
+            manager.stop().await.unwrap();
+
+            let rows = Rows::default();
+            let store = nodeseal_testkit::open(Arc::new(disk.after_kill()));
+            let log = adapter::LogStore::<Types>::new(store).unwrap();
+            adapter::WithKeys::start(&log, AUDIT, rows.clone()).await.unwrap();
+            assert!(rows.all().is_empty());
+
+            let manager = start(&network, &disk, 1, rows.clone()).await;
+            assert!(rows.batches.load(std::sync::atomic::Ordering::Relaxed) <= 3);
+            assert_eq!(BTreeSet::from_iter(rows.all()), BTreeSet::from_iter(written.clone()));
+            assert!(rows.all().len() == written.len() && manager.view().applied() >= live);
+        }
     };
 }
