@@ -8,7 +8,6 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::Duration;
 
 use network::{Network, Types};
 use nodeseal::cluster::{Labels, NewSecret, Request, TaskState};
@@ -59,7 +58,8 @@ async fn main() -> Result<()> {
     let any = &managers[0];
     any.propose("alice", key.add_version(&secret, 2, b"battery staple", true)?).await?;
     any.propose("alice", Request::refresh_task(task)).await?;
-    managers.push(restart(dir.path(), 3, &unlock_key, &network).await?);
+    let store = open(dir.path(), 3, &unlock_key)?;
+    managers.push(start(dir.path(), 3, store, &network).await?);
     for manager in &managers {
         check(manager, &worker, b"battery staple").await?;
     }
@@ -101,19 +101,6 @@ async fn start(dir: &Path, id: u64, store: Store, network: &Network) -> Result<M
     let manager = Manager::start(id, config, network.clone(), store, audit).await?;
     network.join(id, manager.raft().clone());
     Ok(manager)
-}
-
-/// Restarts a manager that was stopped in this process. Its file locks take a moment to be released.
-async fn restart(dir: &Path, id: u64, key: &UnlockKey, network: &Network) -> Result<Manager> {
-    for _ in 0..100 {
-        if let Ok(store) = open(dir, id, key)
-            && let Ok(manager) = start(dir, id, store, network).await
-        {
-            return Ok(manager);
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-    start(dir, id, open(dir, id, key)?, network).await
 }
 
 /// Checks that a manager sends the payload to the worker.

@@ -25,7 +25,7 @@ pub struct Cluster {
     pub acknowledged: Rows,
 }
 
-/// Repeats a call that an election, a node that is behind, or one that is still closing its files can fail.
+/// Repeats a call that an election, or a node that is behind, can fail.
 pub async fn retry<T>(call: impl AsyncFn() -> Result<T>) -> Result<T> {
     for _ in 0..600 {
         if let Ok(done) = call().await {
@@ -57,7 +57,7 @@ impl Cluster {
         };
         fs::create_dir(self.dir(id))?;
         moving::join(&self.dir(id), &identity(id)?, protector).await?;
-        let manager = retry(async || self.start_sealed(id, key).await).await?;
+        let manager = self.start_sealed(id, key).await?;
         retry(async || {
             let leader = member.raft().current_leader().await.ok_or("there is no leader")?;
             Ok(self.network.call::<()>(leader, "add", (id, address(id))).await?)

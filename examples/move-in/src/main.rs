@@ -53,7 +53,7 @@ async fn main() -> Result {
     let first = UnlockKey::generate()?;
     let move_in = async |id| {
         moving::create_keys(&cluster.dir(id), &identity(id)?, Protector::unlock_key(&first))?;
-        retry(async || cluster.start_sealed(id, &first).await).await
+        cluster.start_sealed(id, &first).await
     };
     cluster.leave_behind(1).await?;
     let m1 = move_in(1).await?;
@@ -62,7 +62,7 @@ async fn main() -> Result {
     let m2 = move_in(2).await?;
     report("m2 has moved").await?;
     cluster.leave_behind(3).await?;
-    retry(async || old::start(3, &cluster.dir(3), network).await).await?;
+    old::start(3, &cluster.dir(3), network).await?;
     report("the old m3 got a sealed node's snapshot").await?;
     let m4 = cluster.join(4, &m1, &first).await?;
     report("m4 has joined before the first key command").await?;
@@ -87,7 +87,7 @@ async fn main() -> Result {
     let mut refusals = 0;
     for id in NODES {
         network.stop(id).await?;
-        retry(async || Ok(cluster.unlock(id, &second)?)).await?;
+        cluster.unlock(id, &second)?;
         refusals += usize::from(matches!(cluster.unlock(id, &first), Err(Error::WrongKey)));
         refusals += refused(old::start(id, &cluster.dir(id), network).await, "invalid data");
     }
@@ -109,8 +109,7 @@ async fn main() -> Result {
     let mut refusals = 0;
     for id in NODES {
         network.stop(id).await?;
-        retry(async || moving::export(&cluster.dir(id), &cluster.unlock(id, &second)?).await)
-            .await?;
+        moving::export(&cluster.dir(id), &cluster.unlock(id, &second)?).await?;
         refusals += refused(cluster.start_sealed(id, &second).await, "was exported");
     }
     fact("exported: no sealed node starts", refusals == 5)?;
@@ -134,7 +133,7 @@ async fn main() -> Result {
     *cluster.acknowledged.lock() = saved;
     let client = tokio::spawn(cluster.clone().write("later row"));
     for step in ["m6 has started", "m6 has restarted"] {
-        maintain(&[retry(async || cluster.start_sealed(id, &third).await).await?]).await?;
+        maintain(&[cluster.start_sealed(id, &third).await?]).await?;
         report(step).await?;
         network.stop(id).await?;
     }
@@ -169,7 +168,7 @@ fn config() -> Result<Arc<Config>> {
     Ok(config.validate()?.into())
 }
 
-/// Returns 1 if a start has failed for this reason, and not just for a lock that is still held.
+/// Returns 1 if a start has failed for this reason.
 fn refused<T>(started: Result<T>, why: &str) -> usize {
     started.is_err_and(|error| error.to_string().contains(why)).into()
 }

@@ -27,7 +27,7 @@ pub struct Cluster {
     inbox: Receiver<(u64, String)>,
 }
 
-/// Repeats a call that an election, or a node that is still closing its files, can fail.
+/// Repeats a call that an election can fail.
 pub async fn retry<T>(call: impl AsyncFn() -> Result<T>) -> Result<T> {
     for _ in 0..100 {
         if let Ok(done) = call().await {
@@ -72,7 +72,7 @@ impl Cluster {
 
     pub async fn start(&self, id: u64, typed: Option<&UnlockKey>) -> Result {
         let home = self.home(id)?;
-        let started = retry(async || home.start(typed, self.network.clone()).await);
+        let started = home.start(typed, self.network.clone());
         let node = timeout(Duration::from_secs(120), started).await??;
         self.network.up().insert(id, node);
         Ok(())

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nodeseal::keyring::{FileAnchor, Order, Provider, Way};
 use nodeseal::store::Options;
-use nodeseal::{Identity, Keyring, LockPolicy, Opened, Store, UnlockKey};
+use nodeseal::{Error, Identity, Keyring, LockPolicy, LockedKeyring, Opened, Store, UnlockKey};
 use nodeseal_openraft10::WithKeys;
 use openraft::Config;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -51,7 +51,7 @@ impl Home {
     /// Runs at every start. The operator types a key only if the provider cannot unlock the node.
     pub async fn start(&self, typed: Option<&UnlockKey>, network: Network) -> Result<Node> {
         let keyring = match typed {
-            Some(key) => Keyring::unlock(self.dir.join("keys"), &self.me, key)?,
+            Some(key) => self.open().await?.unlock(key).map_err(Error::from)?,
             None => self.unlock().await?,
         };
         keyring.set_anchor(Arc::new(FileAnchor::open(&self.anchor)), TIMEOUT)?;
@@ -81,13 +81,18 @@ impl Home {
         Ok(Node { manager, keyring, rows, _timers: timers.into() })
     }
 
+    async fn open(&self) -> Result<LockedKeyring> {
+        let (dir, me) = (self.dir.join("keys"), self.me.clone());
+        match spawn_blocking(move || Keyring::open(dir, &me, LockPolicy::Locked)).await?? {
+            Opened::Locked(locked) => Ok(locked),
+            Opened::Unlocked(_) => Err("the node is not locked".into()),
+        }
+    }
+
     /// Tries until the provider answers. After a power cut, it may come up later than this node.
     async fn unlock(&self) -> Result<Keyring> {
         loop {
-            let opened = Keyring::open(self.dir.join("keys"), &self.me, LockPolicy::Locked)?;
-            let Opened::Locked(locked) = opened else {
-                return Err("the node is not locked".into());
-            };
+            let locked = self.open().await?;
             let ways = vec![Way::provider(SLOT, self.provider.clone())];
             match spawn_blocking(|| locked.unlock_any(ways, Order::InTurn)).await? {
                 Ok(unlocked) => return Ok(unlocked.keyring),

@@ -5,13 +5,16 @@ use std::marker::PhantomData;
 use std::ops::RangeBounds;
 use std::path::Path;
 use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf};
 use openraft::{RaftLogReader, RaftTypeConfig};
 use redb::{
-    Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction,
+    Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, TableDefinition,
+    WriteTransaction,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,7 +32,17 @@ pub struct Disk<C>(Arc<Database>, PhantomData<C>);
 impl<C: RaftTypeConfig> Disk<C> {
     /// Like most programs, this takes a missing file for a first start.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let disk = Self(Database::create(path).map_err(io::Error::other)?.into(), PhantomData);
+        // After a shutdown in this process, openraft's tasks keep redb's lock for a moment.
+        let end = Instant::now() + Duration::from_secs(2);
+        let database = loop {
+            match Database::create(path) {
+                Err(DatabaseError::DatabaseAlreadyOpen) if Instant::now() < end => {
+                    thread::sleep(Duration::from_millis(5));
+                }
+                created => break created.map_err(io::Error::other)?,
+            }
+        };
+        let disk = Self(database.into(), PhantomData);
         disk.write(|tx| Ok(tx.open_table(ENTRIES).and(tx.open_table(STATE)).map(drop)?))?;
         Ok(disk)
     }
