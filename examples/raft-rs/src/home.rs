@@ -28,6 +28,11 @@ pub fn open(dir: &Path, id: u64, key: &UnlockKey) -> Result<Store> {
     Store::open(dir.join("raft"), &keyring, Options::new("raft"))
 }
 
+/// Returns the name in the cluster of raft's member `id`.
+pub(crate) fn name(id: u64) -> String {
+    format!("m{id}")
+}
+
 fn identity(id: u64) -> Result<Identity> {
-    Identity::new("prod", &format!("m{id}"))
+    Identity::new("prod", &name(id))
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use nodeseal::store::Change;
 use nodeseal::time::Time;
 use raft::eraftpb::{ConfChange, ConfChangeV2, ConfState, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole};
-use slog::Logger;
+use slog::{Drain as _, Level, Logger};
 
 use crate::storage::{SealedStorage, decode};
 pub use keys::Keys;
@@ -66,6 +66,16 @@ enum Input {
     Stop,
 }
 
+/// The members as of the last applied entry.
+#[derive(Debug, Clone)]
+struct Members(Arc<Mutex<ConfState>>);
+
+impl Members {
+    fn lock(&self) -> MutexGuard<'_, ConfState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// The outcome of a proposal, and the state right after it.
 type Proposed = Result<(Outcome, Cluster), Unanswered>;
 
@@ -104,9 +114,12 @@ impl Node {
             pre_vote: true,
             ..Config::default()
         };
+        // Below this level, raft logs whole entries, which hold the cluster's keys.
+        let quiet = Logger::root(logger.clone().filter_level(Level::Info).fuse(), slog::o!());
+        let members = Members(Arc::new(Mutex::new(storage.members()?)));
         let running = Running {
-            members: storage.members()?,
-            raft: RawNode::new(&config, storage.clone(), logger)?,
+            members: members.clone(),
+            raft: RawNode::new(&config, storage.clone(), &quiet)?,
             storage,
             store: store.clone(),
             replica: Arc::clone(&replica),
@@ -127,7 +140,8 @@ impl Node {
             let ended = running.run(&inbox);
             ended.inspect_err(|error| slog::crit!(log, "the node stopped"; "error" => %error))
         })?;
-        let keys = Keys { replica, store, handle: Handle(input), leads, turn: Mutex::new(()) };
+        let (handle, turn) = (Handle(input), Mutex::new(()));
+        let keys = Keys { replica, store, handle, leads, members, turn };
         let mut node = Self { keys: Arc::new(keys), thread: Some(thread), keeper: None };
         let (keys, log, (stop, stopped)) = (Arc::clone(&node.keys), logger.clone(), channel());
         let keeper = std::thread::Builder::new().name(format!("keys {id}"));
@@ -247,8 +261,7 @@ struct Running {
     store: Store,
     replica: Arc<Replica<Engine>>,
     leads: Arc<AtomicBool>,
-    /// The members as of the last applied entry.
-    members: ConfState,
+    members: Members,
     applied: u64,
     /// The last entry that the snapshot covers.
     compacted: u64,
@@ -398,7 +411,7 @@ impl Running {
         }
         self.replica.install(&snapshot.data)?;
         let meta = snapshot.get_metadata();
-        self.members = meta.get_conf_state().clone();
+        *self.members.lock() = meta.get_conf_state().clone();
         (self.applied, self.compacted) = (meta.index, meta.index);
         self.members_changed = false;
         // The snapshot may cover any of them.
@@ -419,11 +432,11 @@ impl Running {
                 EntryType::EntryNormal => {}
                 EntryType::EntryConfChange => {
                     let change: ConfChange = decode(&entry.data)?;
-                    self.members = self.raft.apply_conf_change(&change)?;
+                    *self.members.lock() = self.raft.apply_conf_change(&change)?;
                 }
                 EntryType::EntryConfChangeV2 => {
                     let change: ConfChangeV2 = decode(&entry.data)?;
-                    self.members = self.raft.apply_conf_change(&change)?;
+                    *self.members.lock() = self.raft.apply_conf_change(&change)?;
                 }
             }
             self.members_changed |= entry.get_entry_type() != EntryType::EntryNormal;
@@ -445,8 +458,8 @@ impl Running {
         if self.applied - self.compacted >= after {
             let mut change = Change::new();
             self.replica.note_audit(&self.store, &mut change);
-            let state = self.replica.view().encode();
-            self.storage.compact(self.applied, state.expose(), &self.members, change)?;
+            let (state, members) = (self.replica.view().encode(), self.members.lock().clone());
+            self.storage.compact(self.applied, state.expose(), &members, change)?;
             (self.compacted, self.members_changed) = (self.applied, false);
         }
         if let Some(covered) = self.store.snapshot_at().filter(|_| has_old_keys) {
@@ -458,7 +471,8 @@ impl Running {
     }
 }
 
-/// Returns `true` if [`Replica::apply_committed`] accepts an entry that another node proposes.
+/// Returns `true` if [`Replica::apply_committed`] accepts an entry that another node proposes. If you add commands of
+/// your own, accept them here too, or writes through followers are dropped.
 fn can_apply(entry: &Entry) -> bool {
     let command = || Command::decode(&entry.data).is_ok_and(|command| command.check().is_ok());
     entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() || command()

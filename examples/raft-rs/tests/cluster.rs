@@ -13,6 +13,7 @@
 mod cluster {
     pub mod client;
     pub mod incident;
+    pub mod leaks;
     pub mod network;
 }
 
@@ -42,6 +43,7 @@ struct Nodes {
     key: UnlockKey,
     network: Network,
     nodes: BTreeMap<u64, Node>,
+    logger: slog::Logger,
 }
 
 impl Nodes {
@@ -50,7 +52,8 @@ impl Nodes {
         let dir = tempfile::tempdir().unwrap();
         let (key, network) = (UnlockKey::generate().unwrap(), Network::new(seed));
         let lock = LockRecord::locked(1, &key);
-        let mut nodes = Self { dir, key, network, nodes: BTreeMap::new() };
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        let mut nodes = Self { dir, key, network, nodes: BTreeMap::new(), logger };
         for id in VOTERS {
             let store = home::create(&nodes.dir(id), id, &lock).unwrap();
             nodes.start(id, store);
@@ -68,9 +71,8 @@ impl Nodes {
 
     fn start(&mut self, id: u64, store: Store) {
         self.network.revive(id);
-        let logger = slog::Logger::root(slog::Discard, slog::o!());
         let (audit, port) = (self.dir(id).join("audit.log"), self.network.port(id));
-        let node = Node::start(id, &VOTERS, store, &audit, &logger, port).unwrap();
+        let node = Node::start(id, &VOTERS, store, &audit, &self.logger, port).unwrap();
         self.network.join(id, node.handle());
         self.nodes.insert(id, node);
     }

@@ -1,5 +1,6 @@
 //! The maintenance of a node's keys, and changes of the cluster's. The library decides the steps.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +13,8 @@ use nodeseal::cluster::{
 use nodeseal::id::NodeId;
 use slog::Logger;
 
-use super::{Failed, Handle};
+use super::{Failed, Handle, Members};
+use crate::home::name;
 
 /// The interval at which a node checks whether maintenance is due. Use a larger value in production.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -26,6 +28,7 @@ pub struct Keys {
     pub(super) store: Store,
     pub(super) handle: Handle,
     pub(super) leads: Arc<AtomicBool>,
+    pub(super) members: Members,
     /// Held during maintenance.
     pub(super) turn: Mutex<()>,
 }
@@ -68,10 +71,30 @@ impl Keys {
         Err("the keys keep changing".into())
     }
 
-    /// Returns what the operator still has to do, as far as this node knows.
+    /// Returns what the operator still has to do, as far as this node knows. That includes each member of the raft group
+    /// that has never reported its keys: the replica does not know it, but its disk may hold the log.
     #[must_use]
     pub fn duties(&self) -> Vec<Duty> {
-        self.replica.duties(&self.store)
+        // In this order, so that a report which arrives in between is judged by one of the two.
+        let mut silent = self.silent();
+        let mut duties = self.replica.duties(&self.store);
+        let me = self.replica.keyring().identity().node_id();
+        if silent.remove(me) && !duties.contains(&Duty::Maintain) {
+            duties.push(Duty::Maintain);
+        }
+        match duties.iter_mut().find(|duty| matches!(duty, Duty::AwaitManagers(_))) {
+            Some(Duty::AwaitManagers(nodes)) => nodes.extend(silent),
+            _ if silent.is_empty() => {}
+            _ => duties.push(Duty::AwaitManagers(Vec::from_iter(silent))),
+        }
+        duties
+    }
+
+    fn silent(&self) -> BTreeSet<NodeId> {
+        let (all, view) = (self.members.lock().clone(), self.replica.view());
+        let ids = [all.voters, all.voters_outgoing, all.learners, all.learners_next].concat();
+        let names = ids.into_iter().filter_map(|id| NodeId::new(&name(id)).ok());
+        names.filter(|name| view.node(name).is_none_or(|node| node.keys.is_none())).collect()
     }
 
     fn commit(&self, by: &str, request: Request) -> Result<Outcome, Failed> {
