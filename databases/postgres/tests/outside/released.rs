@@ -1,4 +1,4 @@
-//! A node on release 5043cca3 and one on today's code take turns at changing the keys of one database.
+//! A node on a release's `DataKeys` and one on today's code take turns at changing the keys of one database.
 //! `.ci/released-node` builds this with both libraries.
 
 use std::time::Duration;
@@ -16,7 +16,7 @@ const SCHEMA: &str = "
     CREATE TABLE secrets (id text PRIMARY KEY, value bytea NOT NULL);
     CREATE TABLE nodeseal_records (id text PRIMARY KEY, value bytea NOT NULL)";
 
-/// The procedures of that release's manual. Each row holds its id.
+/// The procedures of the manual of 5043cca3. Each row holds its id.
 struct OldNode<'a> {
     pool: PgPool,
     keys: DataKeys,

@@ -1,12 +1,12 @@
-//! `SharedKeys` of release 0.1.1 and of today's code take turns in one database. `.ci/released-node` builds this.
+//! `SharedKeys` of a release and of today's code take turns in one database. `.ci/released-node` builds this.
 
 use std::time::Duration;
 
 use nodeseal::data_keys::{DatabaseResult, KeyChange, Permit};
 use nodeseal::{Costs, Passphrase};
 use nodeseal_test_servers::PostgresServer;
+use released::data_keys as earlier;
 use sqlx::PgPool;
-use v0_1_1::data_keys as earlier;
 
 const SCHEMA: &str = "
     CREATE TABLE nodeseal_keys (id text PRIMARY KEY, value bytea NOT NULL);
@@ -31,7 +31,7 @@ async fn main() -> DatabaseResult<()> {
     let server = PostgresServer::start();
     let pool = PgPool::connect(&server.url()).await?;
     sqlx::raw_sql(SCHEMA).execute(&pool).await?;
-    let old = start!(v0_1_1, postgres_0_1_1, pool);
+    let old = start!(released, released_postgres, pool);
     let new = start!(nodeseal, nodeseal_postgres, pool);
     old.put("s", "a", b"a").await?;
     new.put("s", "b", b"b").await?;
@@ -48,7 +48,7 @@ async fn main() -> DatabaseResult<()> {
     assert_eq!(old.maintain().await?.replaced, 2);
     assert_eq!(new.destroy(&[Permit::After(Duration::ZERO)]).await?, 2);
 
-    let old = start!(v0_1_1, postgres_0_1_1, pool);
+    let old = start!(released, released_postgres, pool);
     let new = start!(nodeseal, nodeseal_postgres, pool);
     for id in ["a", "b"] {
         assert_eq!(old.tenant("acme").get("s", id).await?.ok_or(id)?.expose(), id.as_bytes());
