@@ -186,10 +186,7 @@ impl Database for Etcd {
         if page.more() && page.kvs().iter().map(|it| it.value().len()).sum::<usize>() < SMALL_PAGE {
             limit = PAGE_ROWS.min(limit * 4);
         }
-        if let Some((first, last)) = page.kvs().first().zip(page.kvs().last()) {
-            reach = reach.after([first.key(), last.key()], prefix.len(), page.count());
-        }
-        next().insert(label.into(), (limit, reach));
+        next().insert(label.into(), (limit, reach.after(page.count())));
         let rows = page.take_kvs().into_iter().map(KeyValue::into_key_value);
         Ok(rows.map(|(key, value)| (key.into_iter().skip(omitted).collect(), value)).collect())
     }
