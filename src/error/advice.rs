@@ -3,7 +3,6 @@
 use std::io;
 
 use super::{Error, Misuse, NO_BACKUP, NO_DATA, RecoveryFault};
-use crate::fs;
 
 impl Error {
     /// Returns the operator's next step, in lower case and without a full stop.
@@ -145,10 +144,13 @@ fn after_io(error: &io::Error) -> &'static str {
         Kind::StorageFull | Kind::QuotaExceeded => "free some disk space",
         Kind::ReadOnlyFilesystem => "find out why it is read-only, then mount it for writing",
         Kind::BrokenPipe => "check the program that reads it",
-        Kind::InvalidInput if error.to_string() == fs::not_plain().to_string() => {
+        Kind::InvalidInput if error.to_string().starts_with("not a plain file") => {
             "use the file itself, or first save a pipe's data to a file"
         }
-        _ if fs::lacks_descriptor(error) => "raise the limit on open files",
+        // ENFILE and EMFILE, which have no kind.
+        _ if cfg!(unix) && matches!(error.raw_os_error(), Some(23 | 24)) => {
+            "raise the limit on open files"
+        }
         _ => "check the file system or device",
     }
 }

@@ -26,6 +26,7 @@ fn an_intact_backup_in_another_form_is_not_to_be_repaired() {
     let of_a_device = Error::Stream(std::io::Error::other("failed")).advice();
     assert_ne!(advice("fifo"), of_a_device);
     assert_ne!(advice(&"long".repeat(80)), of_a_device);
+    assert_ne!(Error::Stream(rustix::io::Errno::MFILE.into()).advice(), of_a_device);
 }
 
 #[test]
