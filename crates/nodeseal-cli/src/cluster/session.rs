@@ -185,7 +185,8 @@ impl Session {
 
     /// Applies a change durably. Returns an error if it is refused.
     pub(super) fn propose(&mut self, request: Request) -> Result<Outcome> {
-        let before = self.cluster.applied();
+        // While a view exists, each change copies what it touches, such as all of a node's tasks.
+        let before = core::mem::take(&mut self.cluster).applied();
         let outcome = self.replica.propose(&self.by, request);
         self.cluster = self.replica.view();
         let is_applied = self.cluster.applied() > before;

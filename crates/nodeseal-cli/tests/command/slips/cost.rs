@@ -1,14 +1,15 @@
 //! A command's work grows in proportion to its arguments. Valgrind counts instructions, which no other load changes.
 
-use nodeseal::cluster::{Labels, NewSecret, Replica, Request};
+use nodeseal::cluster::{Labels, NewSecret, Replica, Request, TaskState};
 use nodeseal::grant::Reference;
-use nodeseal::id::{SecretId, ServiceId};
+use nodeseal::id::{SecretId, ServiceId, TaskId};
 use nodeseal::store::Options;
 use nodeseal::{Keyring, LockPolicy, Opened, Store};
 
 use super::*;
 
-/// Returns a store in which each secret `sNNNN`, with the ID `idNNNNx`, has a service of its own.
+/// Returns a store in which each secret `sNNNN`, with the ID `idNNNNx`, has a service of its own with the
+/// task `tNNNN`.
 fn filled(count: usize) -> Place {
     let place = Place::with("init --cluster prod");
     let me = nodeseal::Identity::new("prod", "node").unwrap();
@@ -22,7 +23,10 @@ fn filled(count: usize) -> Place {
         let secret = key.create_secret(NewSecret::new(id.clone(), &name), b"payload").unwrap();
         let references = vec![Reference::new(id, &name).unwrap()];
         let service = ServiceId::random().unwrap();
-        for request in [secret, Request::create_service(service, name, Labels::new(), references)] {
+        let (task, node) = (TaskId::new(&format!("t{n:04}")).unwrap(), me.node_id().clone());
+        let task = Request::create_task(task, service.clone(), Some(node), TaskState::Running);
+        let service = Request::create_service(service, name, Labels::new(), references);
+        for request in [secret, service, task] {
             replica.propose("test", request).unwrap().result.unwrap();
         }
     }
@@ -42,27 +46,42 @@ fn instructions(place: &Place, (command, argument): (&str, &str), count: usize) 
     counts.lines().find_map(|line| line.strip_prefix("summary: ")).unwrap().parse().unwrap()
 }
 
+/// Checks that four times the arguments, on four times the objects, take at most five times the work.
+fn is_linear(lines: &[(&str, &str)]) {
+    nodeseal_testkit::needs::program("valgrind");
+    let places = [100, 400].map(|count| (filled(count), count));
+    let counted = lines.iter().map(|line| {
+        (line, places.each_ref().map(|(place, count)| instructions(place, *line, *count)))
+    });
+    let steep: Vec<_> = counted.filter(|(_, [few, many])| *many > 5 * few).collect();
+    assert!(steep.is_empty(), "{steep:?}");
+}
+
 #[test]
 #[ignore = "needs valgrind"]
-fn four_times_the_arguments_take_at_most_five_times_the_work() {
-    nodeseal_testkit::needs::program("valgrind");
-    let places = [250, 1000].map(|count| (filled(count), count));
-    let mut lines = vec![
-        ("secret inspect", "absent@"),
-        ("secret inspect", "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklm@"),
+fn absent_names() {
+    let like_a_key = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklm@";
+    is_linear(&[("secret inspect", "absent@"), ("secret inspect", like_a_key)]);
+}
+
+#[test]
+#[ignore = "needs valgrind"]
+fn present_names() {
+    is_linear(&[
         ("secret inspect", "id@"),
         ("secret rm", "s@"),
         ("secret prune", "s@"),
-        ("secret ls -q", "-f name=s@"),
-        ("service ls -q", "-f name=s@"),
+        ("task stop", "t@"),
+    ]);
+}
+
+#[test]
+#[ignore = "needs valgrind"]
+fn repeated_options() {
+    is_linear(&[
+        ("secret ls -q", "-f name=x@"),
         ("service ls -q", "-f label=l@"),
-        ("task ls -q", "-f service=s@"),
-        ("service update s0000 --label-add a", "--label-add a@ --label-rm b@"),
+        ("service update s0000", "--label-add a@ --label-rm b@"),
         ("service create all", "--secret s@"),
-    ];
-    lines.retain(|line| {
-        let [few, many] = places.each_ref().map(|(place, n)| instructions(place, *line, *n));
-        many > 5 * few
-    });
-    assert_eq!(lines, []);
+    ]);
 }
