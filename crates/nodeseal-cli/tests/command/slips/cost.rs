@@ -46,14 +46,18 @@ fn instructions(place: &Place, (command, argument): (&str, &str), count: usize) 
     counts.lines().find_map(|line| line.strip_prefix("summary: ")).unwrap().parse().unwrap()
 }
 
-/// Checks that four times the arguments, on four times the objects, take at most five times the work.
+/// Checks that four times the arguments, on four times the objects, add at most six times the work.
 fn is_linear(lines: &[(&str, &str)]) {
     nodeseal_testkit::needs::program("valgrind");
     let places = [100, 400].map(|count| (filled(count), count));
     let counted = lines.iter().map(|line| {
-        (line, places.each_ref().map(|(place, count)| instructions(place, *line, *count)))
+        // Opening the store would hide the arguments' share.
+        let added = |(place, count): &(Place, usize)| {
+            instructions(place, *line, *count).saturating_sub(instructions(place, *line, 1))
+        };
+        (line, places.each_ref().map(added))
     });
-    let steep: Vec<_> = counted.filter(|(_, [few, many])| *many > 5 * few).collect();
+    let steep: Vec<_> = counted.filter(|(_, [few, many])| *many > 6 * few).collect();
     assert!(steep.is_empty(), "{steep:?}");
 }
 
