@@ -14,7 +14,10 @@ pub(super) fn removal(cluster: &Cluster, found: &[LeakFinding]) -> Vec<String> {
             _ => None,
         })
         .collect();
-    let pins = |one: &Reference| matches!(one.follow, Follow::Pinned(number) if leaked.contains(&(&one.secret, number)));
+    let pins = |one: &Reference| match one.follow {
+        Follow::Pinned(number) => leaked.contains(&(&one.secret, number)),
+        _ => false,
+    };
     let mut services = cluster.services();
     // The step that unpins a version leaves it in what a rollback returns to.
     services.retain(|it| it.references.iter().chain(it.previous.iter().flatten()).any(pins));
