@@ -21,7 +21,7 @@ pub(crate) trait Follower: Any + Send + Sync {
     fn sync_written(&self) -> Result<()>;
 
     /// Hashes the files that do not change any more, so that nobody waits for that in
-    /// [`Follower::quiesce`]. `hashed` keeps the snapshot's id between calls. Returns `true` if there was a new one.
+    /// [`Follower::quiesce`]. `hashed` keeps the snapshot's id between calls. Returns `true` if it met a new one.
     fn hash_ahead(&self, hashed: &mut Option<[u8; 16]>) -> Result<bool>;
 
     /// Makes everything durable and holds back every change of the log until the result is dropped.

@@ -58,7 +58,8 @@ impl Follower for Inner {
         let new = snapshot.filter(|id| hashed.replace(id.to_bytes()) != Some(id.to_bytes()));
         new.map(|id| self.hash_installed(id)).transpose()?;
         // Last, because segments end while a large snapshot is hashed.
-        self.hash_segments().map(|()| new.is_some())
+        self.hash_segments()?;
+        Ok(new.is_some() || self.view.seen().state.snapshot != snapshot)
     }
 
     fn quiesce(&self) -> Result<Box<dyn Quiet + '_>> {

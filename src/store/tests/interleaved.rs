@@ -137,6 +137,24 @@ fn a_leak_hashes_what_arrives_meanwhile_before_it_holds_the_log() {
 }
 
 #[test]
+fn a_first_snapshot_that_arrives_while_the_segments_are_hashed_is_hashed_ahead() {
+    let (fs, keyring, store) = Faulty::fresh();
+    (1..=20).for_each(|n| store.apply(entries(n..=n, 1)).unwrap());
+    let (other, is_first) = (store.clone(), AtomicBool::new(true));
+    fs.rule(move |op, path| {
+        if op == "open" && is_first.swap(false, Ordering::Relaxed) {
+            install_newer(&other);
+        }
+        let is_held = other.inner.writer.try_lock().is_err();
+        assert!(!(op == "open" && path.ends_with(".snap") && is_held));
+        None
+    });
+    let _ = keyring.rotate_dek(Reason::Leaked).unwrap();
+    fs.rule(|_, _| None);
+    assert!(store.inner.writer().snapshot_file.is_some());
+}
+
+#[test]
 fn the_copy_of_a_snapshot_ends_at_once_when_a_newer_one_is_installed() {
     let (_fs, _keyring, store) = leaked();
     let mut rotation = store.rotation().budget(1);
