@@ -213,11 +213,17 @@ impl fmt::Display for DataKeysError {
             Self::Contended => f.write_str(
                 "the keys or the row kept changing, or the row stayed locked: try again",
             ),
-            Self::TooEarly(left) => write!(
-                f,
-                "no DEK was destroyed: the wait after the disabling ends in {} h",
-                left.as_secs().div_ceil(3600)
-            ),
+            Self::TooEarly(left) => {
+                let hours = left.as_secs().div_ceil(3600);
+                write!(f, "no DEK was destroyed: the wait after the disabling ends in {hours} h")?;
+                if hours > 7 * 24 + 1 {
+                    f.write_str(
+                        "; if you asked for less, a node's clock was ahead, or this one's is behind: \
+                         correct it, wait as long as you meant to, and pass Permit::After(Duration::ZERO)",
+                    )?;
+                }
+                Ok(())
+            }
             Self::NotCompacted(revision) => write!(
                 f,
                 "no DEK was destroyed: past revisions still need one; compact the database up to \

@@ -15,7 +15,6 @@ use crate::key::DekId;
 use crate::time::Time;
 use crate::wire::{self, record};
 
-pub(super) const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 const PREFIX: &str = "disabled-";
 const VERSION: u8 = 1;
 /// The length of the longest record, in bytes.

@@ -3,10 +3,12 @@
 use core::fmt;
 use std::time::Duration;
 
-use super::disabled::WEEK;
 use crate::error::Error;
 use crate::key::DekId;
 use crate::keyring::SlotStatus;
+
+/// The default wait between the disabling of a DEK and its destruction.
+pub(super) const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The result of a migration, a re-sealing, a repair or a rescue. [`SharedKeys::maintain`](super::SharedKeys::maintain)
 /// has an example.
