@@ -39,6 +39,11 @@ impl fmt::Display for Error {
                  exposure was declared",
                 path.display()
             ),
+            Self::Unsupported { what, found }
+                if ["a ", "an ", "the "].iter().any(|article| what.starts_with(article)) =>
+            {
+                write!(f, "{what} is unsupported: {found}")
+            }
             Self::Unsupported { what, found } => write!(f, "unsupported {what}: {found}"),
             Self::EarlierRelease { what, path } => {
                 let path = path.as_ref().map(|path| format!(" {}", path.display()));
