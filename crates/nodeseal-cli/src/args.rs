@@ -304,6 +304,8 @@ pub(crate) enum Swarm {
     ///
     /// Re-seals everything, so that the old unlock key with an old copy of the key file opens nothing that is on the
     /// disk afterward. A cluster with several managers requires --to-unlock-key-file.
+    ///
+    /// It replaces the log and the snapshots for good, so copy the directory first.
     RotateUnlockKey {
         #[command(flatten)]
         of: Changing,
@@ -316,11 +318,15 @@ pub(crate) enum Swarm {
     /// Replaces the data encryption key (DEK) and re-seals everything.
     ///
     /// Also works on one of several managers, because only that manager's files change.
+    ///
+    /// It replaces the log and the snapshots for good, so copy the directory first.
     RotateDek {
         #[command(flatten)]
         of: Changing,
     },
     /// Locks an unlocked manager and replaces its DEK.
+    ///
+    /// It replaces the log and the snapshots for good, so copy the directory first.
     Lock {
         #[command(flatten)]
         of: Changing,
@@ -328,11 +334,15 @@ pub(crate) enum Swarm {
         new: NewKey,
     },
     /// Turns autolock off, removes the unlock key for good, and replaces the DEK.
+    ///
+    /// It replaces the log and the snapshots for good, so copy the directory first.
     AutolockOff {
         #[command(flatten)]
         of: Changing,
     },
     /// Finishes an interrupted DEK rotation or unlock key change.
+    ///
+    /// It replaces the log and the snapshots for good, so copy the directory first.
     FinishRotation {
         #[command(flatten)]
         of: Changing,
@@ -392,8 +402,6 @@ pub(crate) struct Changing {
     #[command(flatten)]
     pub(crate) state: State,
     /// Shows what would be done, without changing anything.
-    ///
-    /// A change that re-seals the state replaces the log and the snapshots for good, so copy the directory first.
     #[arg(long)]
     pub(crate) dry_run: bool,
 }

@@ -50,6 +50,11 @@ pub(super) fn update(
         let (id, version) = (service.id.clone(), service.index);
         session.propose(Request::update_service(id, version, labels, references))?;
         version::warn_of_pins(&session.cluster, &add);
+        if !nothing_asked && service.previous.is_some() {
+            tell!(
+                "--rollback now undoes this update: what it would have returned to is gone for good"
+            );
+        }
     }
     if nothing_asked && service.previous.is_some() {
         tell!("no change was given, so this has only discarded what --rollback would return to");

@@ -43,6 +43,14 @@ fn a_removal_is_reported_once_and_only_if_something_went() {
 }
 
 #[test]
+fn an_update_that_discards_a_rollback_says_so() {
+    let place = Place::open();
+    place.ok("service create web");
+    let update = |label| place.messages(&format!("service update web --label-add {label}"));
+    assert_eq!(["a=1", "b=2", "b=2"].map(update), [0, 1, 0]);
+}
+
+#[test]
 fn a_backup_that_replaces_another_says_so() {
     let place = Place::locked();
     place.write("reserved", b"");
