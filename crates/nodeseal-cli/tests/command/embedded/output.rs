@@ -50,7 +50,12 @@ fn lists_take_templates() {
         listed(r"table {{.Name}}\t{{.Labels}}"),
         "NAME          LABELS\ndb_password   env=prod"
     );
-    assert_eq!(listed("{{json .}}"), listed("json"));
+    // The ages may change between the two calls.
+    let [template, json] = ["{{json .}}", "json"].map(|format| {
+        let row: serde_json::Map<_, _> = serde_json::from_str(&listed(format)).unwrap();
+        (Vec::from_iter(row.keys().cloned()), row["ID"].clone(), row["Labels"].clone())
+    });
+    assert_eq!(template, json);
     for wrong in ["{{.Nme}}", "{{range .}}", "jsn"] {
         assert_eq!(data.fails(&["secret", "ls", "--format", wrong], "").0, 2, "{wrong}");
     }
