@@ -1,8 +1,8 @@
 //! The files in a data directory, and how its keys and its log are opened.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use nodeseal::store::Options;
 use nodeseal::{Error, ErrorKind, ErrorLocation, Keyring, Store};
@@ -144,7 +144,11 @@ impl Files {
 
 /// Checks for a marker file. Unlike [`Path::exists`], does not take an error for its absence.
 pub(super) fn exists(marker: &Path) -> Result<bool> {
-    marker.try_exists().map_err(Failure::io(marker))
+    marker.try_exists().map_err(|error| {
+        // The operator has named the data directory, not the marker.
+        let dir = marker.parent().filter(|_| error.kind() == io::ErrorKind::NotADirectory);
+        Failure::io(dir.unwrap_or(marker))(error)
+    })
 }
 
 /// Applies `failure` to errors about corrupted or missing files, and passes other errors through.

@@ -85,6 +85,9 @@ pub(super) fn roll_back(session: &mut Session, word: &str, refresh: bool) -> Res
     let service = lookup::service(&session.cluster, word)?;
     let (id, version) = (service.id.clone(), service.index);
     session.propose(Request::rollback_service(id, version))?;
+    if service.previous.as_ref() == Some(&service.references) {
+        tell!("the previous specification has the same secrets, so the rollback changes none");
+    }
     version::warn_of_pins(&session.cluster, service.previous.as_deref().unwrap_or_default());
     task::after_change(session, &[service], refresh, word)
 }

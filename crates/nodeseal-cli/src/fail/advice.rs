@@ -4,6 +4,7 @@
 //! what to do.
 
 use std::io::{self, ErrorKind};
+use std::path::Path;
 
 use nodeseal::cluster::{ObjectKind, Refusal};
 use nodeseal::{Error, Misuse};
@@ -59,6 +60,20 @@ pub(super) fn after_error(error: &Error) -> String {
             "; check the path, and that its volume is mounted; if node.keys.spare is there, run \
              `keys restore`"
         }
+        Error::Missing(path) if path.is_dir() => {
+            "; the directory is there, but not the files that belong in it: check the path, and that \
+             its volume is mounted"
+        }
+        Error::Missing(path) if path.parent().is_some_and(lacks_directory) => {
+            "; its directory does not exist: check the path, and that its volume is mounted"
+        }
+        Error::Corrupted { what: "a stream is too short for its header", .. } => {
+            "; the file is truncated: keep it, and use an intact copy or backup"
+        }
+        Error::Corrupted { what, .. } if what.starts_with("nothing can be salvaged") => {
+            "; if it has another manager's files, pass that manager's directory with --with, and \
+             its key with --with-unlock-key-file if that differs"
+        }
         Error::Exists(path) if path.ends_with("node.keys.spare") => {
             "; it may be the last copy of a store's keys: run `keys restore`"
         }
@@ -80,6 +95,10 @@ pub(super) fn after_error(error: &Error) -> String {
         _ => return error.advice().map(|advice| format!("; {advice}")).unwrap_or_default(),
     };
     own.to_owned()
+}
+
+fn lacks_directory(dir: &Path) -> bool {
+    !dir.as_os_str().is_empty() && !dir.exists()
 }
 
 /// Returns the next step after an I/O error.

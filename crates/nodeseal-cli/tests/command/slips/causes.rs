@@ -88,3 +88,33 @@ fn a_managers_secret_is_found_by_its_id() {
     let reveal = |word| place.ok(&format!("swarm secret {word} --reveal {state}"));
     assert_eq!(reveal(by_id), reveal(by_name));
 }
+
+#[test]
+fn a_path_that_is_wrong_in_another_way_has_another_refusal() {
+    let place = Place::open();
+    place.ok("backup good");
+    place.shell("mkdir void");
+    assert_ne!(
+        place.refusal("restore @ --verify", "absent/x"),
+        place.refusal("restore @ --verify", "void/x")
+    );
+    assert!(!place.refusal("secret ls --data-dir @", "good").contains("@/"));
+    let verify = "store verify --keys data/keys --name cluster --dir @";
+    assert_ne!(place.refusal(verify, "void"), place.refusal(verify, "absent"));
+}
+
+#[test]
+fn a_rollback_that_changes_no_secret_says_so() {
+    let place = Place::open();
+    place.write("payload", b"one");
+    for line in
+        ["secret create db payload", "service create web", "service update web --secret-add db"]
+    {
+        place.ok(line);
+    }
+    assert_eq!(place.messages("service update web --rollback"), 0);
+    for line in ["service update web --secret-add db", "service update web"] {
+        place.ok(line);
+    }
+    assert_eq!(place.messages("service update web --rollback"), 1);
+}
