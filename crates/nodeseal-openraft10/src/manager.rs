@@ -264,6 +264,9 @@ impl<C: ClusterTypes, F: Forward<C>, S: RaftStateMachine<C>> Manager<C, F, S> {
     /// and the audit file are released soon after the last handle is dropped. Opening them
     /// again in this process [waits for that](nodeseal_raft::Log).
     ///
+    /// A leader's call to a member that is frozen keeps a handle until it returns, so your network must apply the
+    /// timeout in its `RPCOption`.
+    ///
     /// # Errors
     ///
     /// Returns an error if the store fails, or if openraft's shutdown does.

@@ -30,7 +30,11 @@ impl RaftNetworkV2<Types> for Link {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        Ok(self.0.peer(self.1).map_err(down)?.raft().append_entries(request).await.map_err(down)?)
+        let peer = self.0.peer(self.1).map_err(down)?;
+        // This version of openraft leaves the timeout to the transport.
+        let sent =
+            tokio::time::timeout(Duration::from_millis(500), peer.raft().append_entries(request));
+        Ok(sent.await.map_err(down)?.map_err(down)?)
     }
 
     async fn vote(
