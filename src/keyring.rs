@@ -10,13 +10,11 @@
 //! is allowed (`spawn_blocking`).
 
 use core::fmt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use subtle::ConstantTimeEq;
 
 use crate::error::{Error, Misuse, Result};
-use crate::fs::{Fs, RealFs};
 use crate::key::{
     Card, Holder, Identity, KeyEvent, LockRecord, LockSetting, MAX_VERSION, Mode, Reason,
     Reconciled, Rekey, RotateDek, SlotChange, SlotId, SlotIds, UnlockKey, Wanted, valid_name,
@@ -38,6 +36,7 @@ pub(crate) mod format;
 mod inspect;
 mod keyspace;
 mod live;
+mod location;
 #[cfg(feature = "cluster")]
 mod mark;
 mod open;
@@ -64,6 +63,7 @@ pub(crate) use format::{KeyFile, MAX_FILE};
 pub use inspect::{KeyFileInspection, SlotInfo};
 pub use keyspace::Keyspace;
 pub(crate) use live::{LiveDek, Pin};
+pub use location::Location;
 pub use open::{LockPolicy, LockedKeyring, Opened, UnlockError};
 pub(crate) use registry::Fence;
 pub use registry::KeyspaceId;
@@ -90,34 +90,6 @@ pub(crate) const PEERS: &str = "peers";
 pub(crate) const PEER_SHARES: &str = "peer-shares";
 /// The size of the largest attachment, in bytes.
 const MAX_ATTACHMENT: usize = 64 << 10;
-
-/// The location of a key file: a directory, by default on the real file system.
-#[derive(Debug, Clone)]
-pub struct Location {
-    fs: Arc<dyn Fs>,
-    dir: PathBuf,
-}
-
-impl Location {
-    /// Returns the location of the directory `dir` on `fs`.
-    #[must_use]
-    pub fn on(fs: Arc<dyn Fs>, dir: impl Into<PathBuf>) -> Self {
-        Self { fs, dir: dir.into() }
-    }
-
-    /// Returns the file system and the directory.
-    pub(crate) fn into_parts(self) -> (Arc<dyn Fs>, PathBuf) {
-        (self.fs, self.dir)
-    }
-}
-
-impl<P: AsRef<Path>> From<P> for Location {
-    /// Resolves a relative path against the current working directory.
-    fn from(dir: P) -> Self {
-        let dir = dir.as_ref();
-        Self::on(Arc::new(RealFs), std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()))
-    }
-}
 
 /// An open, unlocked key file.
 ///

@@ -1,8 +1,6 @@
 //! The state shared by all handles of an open key file, and the single path by which it is written.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
-use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,6 +9,7 @@ use super::Location;
 use super::follow::{Followers, Following, Opening};
 use super::format::KeyFile;
 use super::live::{DekHandle, Live, OVERDRAFT, Pin, Pins, Poison};
+use super::location::Held;
 use super::registry::Names;
 use super::set::KeySet;
 use super::spare::{Copies, is_deliberate};
@@ -66,18 +65,6 @@ pub(super) enum Access {
     Write(Held),
     /// Read-only, with a shared lock if one was available.
     Read { _lock: Option<Box<dyn Lock>> },
-}
-
-/// The lock on a key file that is to be written, and the process that took it.
-pub(super) struct Held {
-    process: Process,
-    _lock: Box<dyn Lock>,
-}
-
-impl Held {
-    pub(super) fn is_of_this_process(&self) -> bool {
-        self.process.is_current()
-    }
 }
 
 pub(super) const READ_ONLY: &str = "the key file is open read-only";
@@ -471,40 +458,4 @@ pub(super) fn live(set: &KeySet, epoch: u64) -> Result<Live> {
 /// Seconds since the Unix epoch.
 pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
-}
-
-impl Location {
-    /// Returns the key file.
-    pub(crate) fn file(&self) -> PathBuf {
-        self.dir.join("node.keys")
-    }
-
-    fn lock_file(&self) -> PathBuf {
-        self.dir.join("node.keys.lock")
-    }
-
-    /// Takes a shared lock, if one is available.
-    pub(super) fn shared_lock(&self) -> Result<Option<Box<dyn Lock>>> {
-        let path = self.lock_file();
-        match self.fs.try_lock_shared(&path) {
-            Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::Unsupported) => Ok(None),
-            Err(e) if fs::is_bad_medium(&e) => Ok(None),
-            locked => locked.map_err(|e| Error::io("lock", &path, e)),
-        }
-    }
-
-    /// Takes the lock that everything that writes the key file holds. None is created for an earlier release's file.
-    pub(super) fn lock(&self) -> Result<Held> {
-        let is_new = self.fs.is_symlink(&self.lock_file()).is_err();
-        match is_new.then(|| self.earlier(&self.file())).flatten() {
-            Some(earlier) => Err(earlier),
-            None => self.lock_any().map_err(|error| self.earlier(&self.file()).unwrap_or(error)),
-        }
-    }
-
-    /// Like [`Location::lock`], whichever release wrote the key file.
-    pub(super) fn lock_any(&self) -> Result<Held> {
-        let lock = self.fs.at(&self.lock_file()).lock()?;
-        Ok(Held { process: Process::current(), _lock: lock })
-    }
 }

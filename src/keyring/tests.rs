@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::format::{Header, KeyFile, SlotLine, Slots};
 use super::*;
 use crate::crypto::{random, xchacha};
-use crate::fs::SimFs;
+use crate::fs::{Fs, RealFs, SimFs};
 use crate::key::{Costs, Passphrase, UnlockKey};
 use crate::seal::{Era, InFlight, Log, LogId, RECORD_OVERHEAD};
 use crate::secret::{SecretBytes, SecretKey};
