@@ -19,6 +19,9 @@ pub use self::data_keys::DataKeysError;
 pub use self::saved::SavedFault;
 use crate::length::wide;
 
+/// The text of the system error for a path that names a link, a pipe or a device. It has advice of its own.
+pub(crate) const NOT_PLAIN: &str = "not a plain file, but a link, a pipe or a device";
+
 /// The result type of this crate's fallible calls.
 pub type Result<T, E = Error> = core::result::Result<T, E>;
 

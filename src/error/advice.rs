@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Error, Misuse, NO_BACKUP, NO_DATA, RecoveryFault};
+use super::{Error, Misuse, NO_BACKUP, NO_DATA, NOT_PLAIN, RecoveryFault};
 
 impl Error {
     /// Returns the operator's next step, in lower case and without a full stop.
@@ -144,7 +144,7 @@ fn after_io(error: &io::Error) -> &'static str {
         Kind::StorageFull | Kind::QuotaExceeded => "free some disk space",
         Kind::ReadOnlyFilesystem => "find out why it is read-only, then mount it for writing",
         Kind::BrokenPipe => "check the program that reads it",
-        Kind::InvalidInput if error.to_string().starts_with("not a plain file") => {
+        Kind::InvalidInput if error.to_string() == NOT_PLAIN => {
             "use the file itself, or first save a pipe's data to a file"
         }
         // ENFILE and EMFILE, which have no kind.

@@ -209,6 +209,18 @@ mod tests {
         }
     }
 
+    /// The advice depends on the library's text.
+    #[test]
+    fn a_truncated_stream_has_advice_of_its_own() {
+        let (dir, me) = (tempfile::tempdir().unwrap(), nodeseal::Identity::new("c", "n").unwrap());
+        let keyring = nodeseal::Keyring::create(&dir, &me, nodeseal::Protector::none(), &[]);
+        let streams = keyring.unwrap().keyspace("files").unwrap().streams();
+        let open = |len| streams.open("file", io::Cursor::new(vec![0; len])).unwrap_err();
+        let (truncated, damaged) = (open(1), open(4096));
+        assert_eq!(truncated.kind(), damaged.kind());
+        assert_ne!(after_error(&truncated), after_error(&damaged));
+    }
+
     #[test]
     fn a_system_error_ends_with_the_next_step() {
         for code in 1..40 {

@@ -55,6 +55,20 @@ fn what_repeats_or_follows_is_told_once() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux, for etcd's lock")]
+fn a_salvage_of_nothing_points_to_another_manager() {
+    let capture = Capture::unpack("3-unlocked");
+    for part in ["raft/wal-v3-encrypted", "raft/snap-v3-encrypted"] {
+        for file in fs::read_dir(capture.dir().join(part)).unwrap() {
+            fs::write(file.unwrap().path(), []).unwrap();
+        }
+    }
+    let told = swarm(&capture, &["salvage", "--dry-run", "--to", "new"]);
+    assert_eq!(code(&told), 4);
+    assert!(text(&told.stderr).contains("--with"), "{}", text(&told.stderr));
+}
+
+#[test]
 #[ignore = "needs root"]
 fn whose_a_salvaged_directory_must_become_is_told() {
     use std::os::unix::fs::chown;
