@@ -52,8 +52,11 @@ fn lists_take_templates() {
     );
     // The ages may change between the two calls.
     let [template, json] = ["{{json .}}", "json"].map(|format| {
-        let row: serde_json::Map<_, _> = serde_json::from_str(&listed(format)).unwrap();
-        (Vec::from_iter(row.keys().cloned()), row["ID"].clone(), row["Labels"].clone())
+        let mut row: serde_json::Map<_, _> = serde_json::from_str(&listed(format)).unwrap();
+        for age in ["CreatedAt", "UpdatedAt"] {
+            assert!(row.remove(age).unwrap().is_string());
+        }
+        row
     });
     assert_eq!(template, json);
     for wrong in ["{{.Nme}}", "{{range .}}", "jsn"] {
