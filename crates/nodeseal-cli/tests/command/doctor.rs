@@ -60,7 +60,7 @@ fn a_salvage_of_nothing_points_to_another_manager() {
     let capture = Capture::unpack("3-unlocked");
     for part in ["raft/wal-v3-encrypted", "raft/snap-v3-encrypted"] {
         for file in fs::read_dir(capture.dir().join(part)).unwrap() {
-            fs::write(file.unwrap().path(), []).unwrap();
+            fs::File::create(file.unwrap().path()).unwrap();
         }
     }
     let told = swarm(&capture, &["salvage", "--dry-run", "--to", "new"]);
